@@ -5,6 +5,7 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("stdx", 0),
     ("types", 0),
     ("http1", 0),
+    ("http2", 0),
     ("testkit", 0),
     ("consensus-core", 1),
     ("scheduler-core", 1),
@@ -32,8 +33,9 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("xtask", 6),
 ];
 
-/// Uses within a layer that are meant: L0 crates stand on `stdx`.
-pub(crate) const WITHIN: &[(&str, &str)] = &[("testkit", "stdx"), ("types", "stdx"), ("http1", "stdx")];
+/// Uses within a layer that are meant: L0 crates stand on `stdx`, and HTTP/2 on the messages of HTTP/1.1.
+pub(crate) const WITHIN: &[(&str, &str)] =
+    &[("testkit", "stdx"), ("types", "stdx"), ("http1", "stdx"), ("http2", "stdx"), ("http2", "http1")];
 
 /// What the test bed may link: it runs the binary from outside.
 pub(crate) const TESTBED_MAY: &[&str] = &["types", "stdx", "http1", "testkit", "api", "os"];

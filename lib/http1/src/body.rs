@@ -52,6 +52,16 @@ impl BodyReader {
         matches!(self.state, State::Done(_))
     }
 
+    /// Whether the next byte is content, and not framing.
+    #[must_use]
+    pub const fn is_in_content(&self) -> bool {
+        match &self.state {
+            State::Length(_) | State::UntilClose => true,
+            State::Chunked(chunked) => chunked.is_in_content(),
+            State::Done(_) => false,
+        }
+    }
+
     /// Read the next run of content.
     ///
     /// # Errors

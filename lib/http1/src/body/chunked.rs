@@ -60,6 +60,10 @@ impl Chunked {
         }
     }
 
+    pub(super) const fn is_in_content(&self) -> bool {
+        matches!(self.at, At::Content { .. })
+    }
+
     pub(super) fn take_trailers(&mut self) -> Option<Headers> {
         self.trailers.take()
     }

@@ -1,0 +1,336 @@
+//! One connection, as its owner and the users of its streams see it.
+
+mod receive;
+mod send;
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use crate::Code;
+use crate::budget::Budget;
+use crate::frame::{self, FIRST_WINDOW, NUMBER_MAX, Opening, PREFACE, StreamId, narrow};
+use crate::hpack::Decoder;
+use crate::limits::{
+    CONNECTION_WINDOW_BYTES, FIELDS_BYTES_MAX, OUTPUT_BYTES_MAX, RESETS_KEPT, STREAM_WINDOW_BYTES, STREAMS_MAX,
+};
+use crate::message::Framing;
+use crate::stream::{Outbound, Stream, Window};
+
+/// What the owner of a connection is to look at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum News {
+    /// A client has begun a stream: its request can be read. It must be [closed](Connection::close) in the end.
+    Opened(StreamId),
+    /// More can be read from it, or written to it.
+    Ready(StreamId),
+    /// It is broken, and all that is left is to close it.
+    Reset(StreamId),
+}
+
+/// What a stream gave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Read {
+    /// So many bytes.
+    Bytes(usize),
+    /// Nothing until there is news of it.
+    Wait,
+    /// Nothing any more. A server is told so only when its response is whole, as by a client that closes after one exchange.
+    End,
+}
+
+/// The stream is broken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the stream was reset")]
+pub struct Reset;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Server,
+    Client,
+}
+
+/// What must come next.
+#[derive(Debug)]
+enum Awaited {
+    /// This rest of it.
+    Preface(&'static [u8]),
+    Settings,
+    Any,
+    /// The rest of the fields of a stream.
+    Fields(StreamId, Opening, Vec<u8>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Open,
+    /// The client was told to begin no more streams; those that cross the message are still served.
+    Warned,
+    /// No more streams.
+    Closing,
+    Failed,
+}
+
+/// One end of a connection.
+#[derive(Debug)]
+pub struct Connection {
+    role: Role,
+    phase: Phase,
+    awaited: Awaited,
+    /// The start of a frame.
+    partial: Vec<u8>,
+    decoder: Decoder,
+    budget: Budget,
+    streams: BTreeMap<StreamId, Box<Stream>>,
+    /// The highest id in use so far.
+    last: u32,
+    resets: VecDeque<StreamId>,
+    news: VecDeque<News>,
+    /// Streams that wait for room on the connection, in the order in which they get it.
+    queued: VecDeque<StreamId>,
+    window: Window,
+    /// Content in streams that nobody has read yet.
+    unread: u32,
+    /// What may be sent on all streams, and on a new one.
+    credit: i64,
+    first_credit: u32,
+    peer_streams_max: usize,
+    /// The peer has changed the size of our table, and must hear that it was noted.
+    owes_table_size: bool,
+    output: Vec<u8>,
+    written: usize,
+}
+
+impl Connection {
+    /// The end that answers. It expects the [`PREFACE`].
+    #[must_use]
+    pub fn server() -> Connection {
+        let settings = [(frame::MAX_CONCURRENT_STREAMS, narrow(STREAMS_MAX)), (frame::ENABLE_CONNECT_PROTOCOL, 1)];
+        Connection::new(Role::Server, Awaited::Preface(PREFACE), Vec::new(), &settings)
+    }
+
+    /// The end that asks.
+    #[must_use]
+    pub fn client() -> Connection {
+        Connection::new(Role::Client, Awaited::Settings, PREFACE.to_vec(), &[(frame::ENABLE_PUSH, 0)])
+    }
+
+    fn new(role: Role, awaited: Awaited, mut output: Vec<u8>, own: &[(u16, u32)]) -> Connection {
+        let both = [
+            (frame::INITIAL_WINDOW_SIZE, STREAM_WINDOW_BYTES),
+            (frame::MAX_HEADER_LIST_SIZE, narrow(FIELDS_BYTES_MAX)),
+        ];
+        frame::encode_settings(&[own, &both].concat(), &mut output);
+        let mut window = Window::new(FIRST_WINDOW);
+        window.free(StreamId::CONNECTION, CONNECTION_WINDOW_BYTES - FIRST_WINDOW, &mut output);
+        Connection {
+            role,
+            phase: Phase::Open,
+            awaited,
+            partial: Vec::new(),
+            decoder: Decoder::new(),
+            budget: Budget::default(),
+            streams: BTreeMap::new(),
+            last: 0,
+            resets: VecDeque::new(),
+            news: VecDeque::new(),
+            queued: VecDeque::new(),
+            window,
+            unread: 0,
+            credit: FIRST_WINDOW.into(),
+            first_credit: FIRST_WINDOW,
+            peer_streams_max: STREAMS_MAX,
+            owes_table_size: false,
+            output,
+            written: 0,
+        }
+    }
+
+    /// Whether the wire is to be read. Not while a peer that reads nothing asks for ever more.
+    #[must_use]
+    pub fn wants_read(&self) -> bool {
+        self.pending().len() < 2 * OUTPUT_BYTES_MAX
+    }
+
+    /// What is to be written to the wire. It grows only at its end.
+    #[must_use]
+    pub fn pending(&self) -> &[u8] {
+        &self.output[self.written..]
+    }
+
+    /// So many bytes of it were written.
+    pub fn wrote(&mut self, n: usize) {
+        self.written += n;
+        if self.written == self.output.len() || self.written >= OUTPUT_BYTES_MAX {
+            self.output.drain(..core::mem::take(&mut self.written));
+        }
+        if self.output.is_empty() && self.streams.is_empty() {
+            self.output = Vec::new();
+        }
+    }
+
+    /// The next stream to look at. Ask until there is none, after [`Connection::receive`] and [`Connection::wrote`].
+    pub fn news(&mut self) -> Option<News> {
+        while let Some(news @ (News::Opened(id) | News::Ready(id) | News::Reset(id))) = self.news.pop_front() {
+            let Some(stream) = self.streams.get_mut(&id) else { continue };
+            stream.is_told = false;
+            match (news, stream.is_reset) {
+                // Nobody has heard of it, and nobody need to.
+                (News::Opened(_), true) => self.close(id),
+                (_, true) => return Some(News::Reset(id)),
+                (_, false) => return Some(news),
+            }
+        }
+        if self.room() == 0 {
+            return None;
+        }
+        let id = self.queued.pop_front()?;
+        self.streams.get_mut(&id)?.is_queued = false;
+        Some(News::Ready(id))
+    }
+
+    /// Whether a client can begin another stream.
+    #[must_use]
+    pub fn can_open(&self) -> bool {
+        (self.role, self.phase) == (Role::Client, Phase::Open)
+            && self.streams.len() < self.peer_streams_max
+            && self.last < NUMBER_MAX
+    }
+
+    /// Begin a stream as a client. The head of its request must be written before that of the next.
+    pub fn open(&mut self) -> Option<StreamId> {
+        self.can_open().then(|| {
+            self.last = (self.last + 1) | 1;
+            self.streams.insert(StreamId(self.last), Box::new(Stream::new(self.first_credit)));
+            StreamId(self.last)
+        })
+    }
+
+    /// Read the peer's message as HTTP/1.1, into room for a byte at least.
+    ///
+    /// # Errors
+    /// When the stream is broken.
+    pub fn read(&mut self, id: StreamId, space: &mut [u8]) -> Result<Read, Reset> {
+        let stream = self.streams.get_mut(&id).filter(|stream| !stream.is_reset).ok_or(Reset)?;
+        if self.role == Role::Server && stream.is_sent() && !stream.is_tunnel {
+            return Ok(Read::End);
+        }
+        let mut filled = 0;
+        loop {
+            // What is sent into a tunnel that is then refused would be taken for the next request.
+            if stream.is_tunnel || stream.inbound.framing != Some(Framing::Tunnel) {
+                stream.inbound.frame();
+            }
+            let (n, freed) = stream.inbound.read(&mut space[filled..]);
+            if n == 0 {
+                break;
+            }
+            filled += n;
+            self.unread -= freed;
+            self.window.free(StreamId::CONNECTION, freed, &mut self.output);
+            if !stream.inbound.has_ended {
+                stream.window.free(id, freed, &mut self.output);
+            }
+        }
+        Ok(match filled {
+            0 if stream.inbound.has_ended && (self.role == Role::Client || stream.is_tunnel) => Read::End,
+            0 => Read::Wait,
+            n => Read::Bytes(n),
+        })
+    }
+
+    /// Forget a stream. The peer is told if one of its two messages is not whole.
+    pub fn close(&mut self, id: StreamId) {
+        let Some(stream) = self.streams.remove(&id) else { return };
+        if stream.is_queued {
+            self.queued.retain(|other| *other != id);
+        }
+        self.unread -= stream.inbound.unread();
+        if self.phase == Phase::Failed {
+            return;
+        }
+        self.window.free(StreamId::CONNECTION, stream.inbound.unread(), &mut self.output);
+        match (self.role, &stream.outbound) {
+            _ if stream.is_reset => {}
+            (_, Outbound::Ended) if stream.inbound.has_ended => {}
+            // The server has not heard of it.
+            (Role::Client, Outbound::Head(..)) => {}
+            (Role::Client, _) => self.reset(id, Code::Cancel),
+            // The response counts, and the rest of the request is not needed (RFC 9113 8.1).
+            (Role::Server, Outbound::Ended) => self.reset(id, Code::NoError),
+            (Role::Server, _) => self.reset(id, Code::Internal),
+        }
+    }
+
+    /// Ask the client to go elsewhere with further requests. None is lost: the last stream is named only after a round trip
+    /// (RFC 9113 6.8), or when this is called a second time.
+    pub fn go_away(&mut self) {
+        let why = Code::NoError.because("");
+        match self.phase {
+            Phase::Open => {
+                self.phase = Phase::Warned;
+                frame::encode_goaway(NUMBER_MAX, why, &mut self.output);
+                frame::encode(frame::PING, 0, StreamId::CONNECTION, b"goodbye.", &mut self.output);
+            }
+            Phase::Warned => {
+                self.phase = Phase::Closing;
+                frame::encode_goaway(self.last_of_peer(), why, &mut self.output);
+            }
+            Phase::Closing | Phase::Failed => {}
+        }
+    }
+
+    /// Whether nothing more will happen on it, once what is pending is written.
+    #[must_use]
+    pub fn is_over(&self) -> bool {
+        self.phase == Phase::Failed || (self.phase == Phase::Closing && self.streams.is_empty())
+    }
+
+    /// Streams that were not closed yet.
+    #[must_use]
+    pub fn streams(&self) -> usize {
+        self.streams.len()
+    }
+
+    /// About how many bytes of memory it has.
+    #[must_use]
+    pub fn held_bytes(&self) -> usize {
+        let block = if let Awaited::Fields(.., block) = &self.awaited { block.capacity() } else { 0 };
+        self.output.capacity() + self.partial.capacity() + block + self.decoder.held_bytes() + self.unread as usize
+    }
+
+    /// Content that the connection takes now.
+    fn room(&self) -> usize {
+        usize::try_from(self.credit).unwrap_or(0).min(OUTPUT_BYTES_MAX.saturating_sub(self.pending().len()))
+    }
+
+    fn last_of_peer(&self) -> u32 {
+        if self.role == Role::Server { self.last } else { 0 }
+    }
+
+    fn tell(&mut self, id: StreamId) {
+        if self.streams.get_mut(&id).is_some_and(|stream| !core::mem::replace(&mut stream.is_told, true)) {
+            self.news.push_back(News::Ready(id));
+        }
+    }
+
+    fn reset(&mut self, id: StreamId, code: Code) {
+        frame::encode(frame::RST_STREAM, 0, id, &(code as u32).to_be_bytes(), &mut self.output);
+        if self.resets.len() == RESETS_KEPT {
+            self.resets.pop_front();
+        }
+        self.resets.push_back(id);
+        self.break_off(id);
+    }
+
+    fn break_off(&mut self, id: StreamId) {
+        if let Some(stream) = self.streams.get_mut(&id) {
+            stream.is_reset = true;
+            self.tell(id);
+        }
+    }
+
+    fn streams_after(&self, last: StreamId) -> Vec<StreamId> {
+        self.streams.keys().copied().filter(|id| *id > last).collect()
+    }
+}

@@ -1,0 +1,34 @@
+//! Why a stream or a connection ends.
+
+/// The error codes of RFC 9113 7 that are sent from here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+#[expect(missing_docs, reason = "the names are the RFC's")]
+pub enum Code {
+    NoError = 0,
+    Protocol = 1,
+    Internal = 2,
+    FlowControl = 3,
+    StreamClosed = 5,
+    FrameSize = 6,
+    RefusedStream = 7,
+    Cancel = 8,
+    Compression = 9,
+    EnhanceYourCalm = 11,
+}
+
+/// The peer broke a rule of the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{what}")]
+pub struct Error {
+    /// What it is told in the last frame.
+    pub code: Code,
+    /// What it sent.
+    pub what: &'static str,
+}
+
+impl Code {
+    pub(crate) const fn because(self, what: &'static str) -> Error {
+        Error { code: self, what }
+    }
+}
