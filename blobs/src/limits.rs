@@ -1,5 +1,10 @@
 //! Every maximum, with its reason.
 
+use std::time::Duration;
+
+/// How long uploads and downloads may go on when the store is asked to end: within the grace that its job has.
+pub(crate) const FINISH_WAIT: Duration = Duration::from_secs(8);
+
 /// Largest blob when nothing else is said: slugs are below 1 GiB, stack layers below 2.
 pub(crate) const BLOB_BYTES_MAX: u64 = 4 << 30;
 

@@ -11,7 +11,7 @@ use os::signal::Shutdown;
 use types::{ApiError, Code, Digest};
 
 use crate::copies::Copies;
-use crate::limits::{BLOB_BYTES_MAX, PAGE_MAX, RESERVE_BYTES};
+use crate::limits::{BLOB_BYTES_MAX, FINISH_WAIT, PAGE_MAX, RESERVE_BYTES};
 use crate::store::{OpenStoreError, Store};
 
 /// What the role is told.
@@ -115,7 +115,7 @@ pub fn run_within(options: Options, limits: Limits, shutdown: &Shutdown) -> Resu
     });
     let listening = service.listen(&options.socket, shutdown)?;
     log::info!(dir:% = options.dir.display(), socket:% = options.socket.display(); "blobs served");
-    listening.finish();
+    listening.finish_within(FINISH_WAIT);
     Ok(())
 }
 

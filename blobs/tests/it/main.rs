@@ -4,6 +4,7 @@
 mod copies;
 mod crash;
 mod hostile;
+mod replace;
 mod store;
 
 use std::path::{Path, PathBuf};

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::path::Path;
+use std::time::Duration;
 
 use http1::Method;
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,9 @@ use crate::endpoint::{Endpoint, Raw};
 
 /// The name of the service, and of the folder with its sockets.
 pub const SERVICE: &str = "blobs";
+
+/// How long a blob store is waited for: when it is deployed, one ends before the next begins.
+const PATIENCE: Duration = Duration::from_secs(9);
 
 /// The query by which a call is about the asked host's blobs alone: all else is about the cluster's.
 pub const HERE: &str = "here";
@@ -84,7 +88,9 @@ impl BlobClient {
     /// A client of the cluster's blob store.
     #[must_use]
     pub fn service(run_dir: &Path) -> BlobClient {
-        BlobClient { client: Client::service(run_dir, SERVICE), is_here: false }
+        // Where none has ever run, none is being replaced.
+        let patience = if crate::paths::service_dir(run_dir, SERVICE).exists() { PATIENCE } else { Duration::ZERO };
+        BlobClient { client: Client::service(run_dir, SERVICE).patience(patience), is_here: false }
     }
 
     /// A client of the blob store on `socket`.

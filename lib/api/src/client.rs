@@ -337,9 +337,7 @@ impl Client {
         headers: &[(&str, &str)],
         body: Body<'_>,
     ) -> Result<Response, CallError> {
-        let mut wire = self.connection()?;
         let failed = |source| lost(path, source);
-        wire.stream.set_read_timeout(self.timeout).map_err(failed)?;
         let mut head = RequestHead::new(method.clone(), path)
             .map_err(|error| failed(io::Error::new(io::ErrorKind::InvalidInput, error.to_string())))?;
         let mut add = |name: &str, value: &str| {
@@ -360,27 +358,35 @@ impl Client {
             Body::None if matches!(method, Method::Get | Method::Head | Method::Delete) => {}
             Body::None => add("Content-Length", "0")?,
             Body::Bytes(bytes) => add("Content-Length", &bytes.len().to_string())?,
-            Body::Reader(_) => add("Transfer-Encoding", "chunked")?,
+            Body::Reader(_) => add("Transfer-Encoding", "chunked").and_then(|()| add("Expect", "100-continue"))?,
         }
         let mut bytes = Vec::with_capacity(256);
         http1::encode_request(&head, &mut bytes);
         if let Body::Bytes(body) = &body {
             bytes.extend_from_slice(body);
         }
-        let sent = match (wire.stream.write_all(&bytes), body) {
-            (Ok(()), Body::Reader(content)) => match send_chunks(&mut wire.stream, content) {
+        // Content is sent only when the server has asked for it, so up to then an upload can begin again, as a question can.
+        let can_repeat = matches!(body, Body::Reader(_)) || *method == Method::Get;
+        let deadline = os::clock::now().after(self.patience);
+        let (mut wire, mut head) = loop {
+            let mut wire = self.connection()?;
+            let sent = wire.stream.set_read_timeout(self.timeout).and_then(|()| wire.stream.write_all(&bytes));
+            // A server may refuse before it has read everything: its reply says more than our broken pipe.
+            match wire.any_response() {
+                Ok(head) => break (wire, head),
+                Err(_) if can_repeat && os::clock::now() < deadline => os::clock::pause(AGAIN),
+                Err(source) => return Err(failed(sent.err().unwrap_or(source))),
+            }
+        };
+        if head.is_interim() {
+            let sent = if let Body::Reader(content) = body { send_chunks(&mut wire.stream, content) } else { Ok(()) };
+            head = match sent {
                 // The server waits for the rest: it learns from the closed connection that there is none.
                 Err(Unsent::Content(source)) => return Err(failed(source)),
-                Err(Unsent::Stream(source)) => Err(source),
-                Ok(()) => Ok(()),
-            },
-            (sent, _) => sent,
-        };
-        // A server may refuse before it has read everything: its reply says more than our broken pipe.
-        let head = match (wire.response(), sent) {
-            (Ok(head), _) => head,
-            (Err(_), Err(source)) | (Err(source), Ok(())) => return Err(failed(source)),
-        };
+                Err(Unsent::Stream(source)) => wire.response().map_err(|_| failed(source))?,
+                Ok(()) => wire.response().map_err(failed)?,
+            };
+        }
         let length = http1::response_body(&head, method)
             .map_err(|error| failed(io::Error::new(io::ErrorKind::InvalidData, error.to_string())))?;
         let body = BodyReader::new(length, &Limits::STANDARD);

@@ -78,15 +78,21 @@ impl<S: Read + Write> Wire<S> {
 
     /// The next response head that is no interim one.
     pub(crate) fn response(&mut self) -> io::Result<ResponseHead> {
+        loop {
+            let head = self.any_response()?;
+            if !head.is_interim() {
+                return Ok(head);
+            }
+        }
+    }
+
+    /// The next response head.
+    pub(crate) fn any_response(&mut self) -> io::Result<ResponseHead> {
         let mut parser = HeadParser::new();
         loop {
             match parser.response(self.unread(), &Limits::STANDARD) {
                 Ok(Parsed::Complete { head, consumed }) => {
                     self.consume(consumed);
-                    if head.is_interim() && head.status != 101 {
-                        parser = HeadParser::new();
-                        continue;
-                    }
                     return Ok(head);
                 }
                 Ok(Parsed::Incomplete) => {}

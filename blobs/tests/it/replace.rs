@@ -1,0 +1,50 @@
+//! One blob store takes the place of another, as when it is deployed.
+
+use std::io::{self, Read};
+use std::os::unix::net::UnixListener;
+use std::time::Duration;
+
+use api::blobs::BlobClient;
+use testkit::{TempDir, wait_until};
+use types::JobId;
+
+use crate::{Running, digest_of};
+
+/// Does something when it is read, and has no bytes.
+struct Meanwhile<F>(F);
+
+impl<F: FnMut()> Read for Meanwhile<F> {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        (self.0)();
+        Ok(0)
+    }
+}
+
+#[test]
+fn store_that_is_asked_to_end_finishes_its_uploads() {
+    let running = Running::start(|_, _| {});
+    let asked_to_end = Meanwhile(|| {
+        wait_until("the upload", Duration::from_secs(20), || (running.unfinished() == 1).then_some(()));
+        running.shutdown.ask();
+        wait_until("no more callers", Duration::from_secs(20), || (!running.socket().exists()).then_some(()));
+        let has_ended = || running.thread.as_ref().unwrap().is_finished().then_some(());
+        assert_eq!(os::clock::wait_for(Duration::from_millis(200), has_ended), None, "its program would end here");
+    });
+    let mut content = b"one".chain(asked_to_end).chain(b"two".as_slice());
+    assert_eq!(running.client.put(&digest_of(b"onetwo"), &mut content).unwrap().size, 6);
+}
+
+#[test]
+fn upload_that_meets_a_store_at_its_end_goes_to_the_next() {
+    let run_dir = TempDir::new("blobs");
+    let socket = api::paths::service_socket(run_dir.path(), api::blobs::SERVICE, &JobId::parse("h-1").unwrap());
+    std::fs::create_dir_all(socket.parent().unwrap()).unwrap();
+    let last = UnixListener::bind(&socket).unwrap();
+    let next = os::thread::spawn("next", move || {
+        drop((last.accept().unwrap(), last));
+        Running::start(|options, _| options.socket = socket)
+    });
+    let stored = BlobClient::service(run_dir.path()).put(&digest_of(b"one"), &mut b"one".as_slice());
+    drop(next.unwrap().join());
+    assert_eq!(stored.unwrap().size, 3);
+}
