@@ -9,8 +9,9 @@ use api::controller::{Deleted, Job, WrittenJob};
 use api::serve::{Call, Exchange};
 use os::clock::WallTime;
 use serde_json::{Value, json};
-use types::app::{App, Artifact, ArtifactKind, Formation, Map, Port, ProcessSpec, ProcessVolume, Release, Route};
+use types::app::{App, Artifact, ArtifactKind, Formation, Map, Port, ProcessSpec, ProcessVolume, Release};
 use types::job::Resources;
+use types::route::Route;
 use types::{ApiError, Code, ProcessType, ReleaseId, ResourceId, flynn};
 
 use crate::jobs;

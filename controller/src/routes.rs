@@ -5,7 +5,8 @@ use api::objects::{ROUTE_NAMES, ROUTES};
 use api::serve::Call;
 use api::store::StoreClient;
 use controller_core::validate;
-use types::app::{App, Route};
+use types::app::App;
+use types::route::Route;
 use types::{ApiError, Code, Fault, RouteId, ServiceName};
 
 use crate::persist::{Change, json, now_text};
@@ -60,15 +61,13 @@ pub(crate) fn add_default(controller: &Controller, change: Change, app: &App) ->
 
 pub(crate) fn new_route(app: &App, service: ServiceName, domain: String, path: String) -> Route {
     let now = Some(now_text());
+    let id = RouteId::parse(&os::entropy::uuid()).expect("a UUID is an id");
     Route {
-        id: RouteId::parse(&os::entropy::uuid()).expect("a UUID is an id"),
-        kind: "http".into(),
         parent_ref: parent_of(app),
-        service,
-        domain,
         path,
         created_at: now.clone(),
         updated_at: now,
+        ..Route::http(id, service, &domain)
     }
 }
 
@@ -162,7 +161,7 @@ fn find(controller: &Controller, call: &Call) -> Result<(App, Route), ApiError> 
         false => ROUTES.get(&controller.store, &[call.param(2)])?,
     };
     let route = row.ok_or_else(missing)?.value;
-    let here = route.parent_ref == parent_of(&app) && route.kind == call.param(1);
+    let here = route.parent_ref == parent_of(&app) && route.kind.as_str() == call.param(1);
     if here { Ok((app, route)) } else { Err(missing()) }
 }
 

@@ -11,7 +11,7 @@ use os::signal::Shutdown;
 use router_core::session::Proto;
 use router_core::{Instance, Proxies, Settings};
 use serde::Deserialize;
-use types::app::Route;
+use types::route::Route;
 use types::{RouteId, ServiceName};
 
 use crate::{AccessLog, Certificates, Engine, EngineError, EngineOptions, Listen, serve};
@@ -192,16 +192,8 @@ impl Plan {
 
 impl Way {
     fn route(&self, number: usize) -> Route {
-        Route {
-            id: RouteId::parse(&format!("route-{number}")).expect("a word and a number are an id"),
-            kind: "http".to_owned(),
-            parent_ref: String::new(),
-            service: self.service.clone(),
-            domain: self.domain.clone(),
-            path: self.path.clone(),
-            created_at: None,
-            updated_at: None,
-        }
+        let id = RouteId::parse(&format!("route-{number}")).expect("a word and a number are an id");
+        Route { path: self.path.clone(), ..Route::http(id, self.service.clone(), &self.domain) }
     }
 }
 

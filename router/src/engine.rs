@@ -14,7 +14,8 @@ use router_core::session::Proto;
 use router_core::{Backend, BackendState, Change, Load, Mirror, Progress, Proxies, Settings};
 use serde::Serialize;
 use types::ServiceName;
-use types::app::{Route, Share};
+use types::app::Share;
+use types::route::Route;
 
 use crate::access::{self, AccessLog};
 use crate::certificates::{Certificates, Shelf};

@@ -26,7 +26,7 @@
 //! flight are finished with `Connection: close`, and what is left after `drain_wait` is cut.
 //!
 //! Tested with real sockets in `tests/it`: replacing backends under keep-alive load without a failed request,
-//! against a store played by the test; measured with `examples/bench_router.rs`.
+//! against a store played by the test; measured by `cargo xtask bench router`.
 #![forbid(unsafe_code)]
 
 mod access;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::endpoint::{Endpoint, Raw};
 use api::serve::Service;
 use serde::Serialize;
-use types::app::Route;
+use types::route::Route;
 
 use crate::{BackendView, Engine};
 

@@ -19,7 +19,7 @@ use os::signal::Shutdown;
 use os::text::chain;
 use router_core::{Change, Instance, Progress};
 use stdx::Instant;
-use types::app::Route;
+use types::route::Route;
 use types::{RouteId, ServiceName};
 
 use crate::limits::{DRAIN_UNTOLD, LOADS_GAP, LOADS_RETRY, OBSERVER_TTL, REPORT_GAP, TXN_OPS_MAX};

@@ -7,7 +7,8 @@ use api::Client;
 use api::controller::{self as endpoints, NewApp};
 use clap::Args;
 use types::Fault;
-use types::app::{App, META_SYSTEM_APP, Route};
+use types::app::{App, META_SYSTEM_APP};
+use types::route::Route;
 
 use super::Context;
 use super::context::{Front, REMOTE, no_app};

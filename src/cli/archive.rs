@@ -9,7 +9,8 @@ use std::io::{self, Read, Write};
 use anyhow::{Context as _, Result};
 use api::controller::Task;
 use serde::{Deserialize, Serialize};
-use types::app::{App, Artifact, ArtifactKind, Release, Route};
+use types::app::{App, Artifact, ArtifactKind, Release};
+use types::route::Route;
 use types::secret::HIDDEN;
 use types::{ApiError, AppName, Code, Digest, ProcessType};
 

@@ -15,8 +15,9 @@ use api::controller::{self as endpoints, NewApp, NewArtifact, NewRelease, NewRou
 use api::host::StackProgress;
 use api::{CallError, Client};
 use clap::Args;
-use types::app::{App, Artifact, ArtifactKind, Map, Release, Route};
+use types::app::{App, Artifact, ArtifactKind, Map, Release};
 use types::rollout::RolloutChange;
+use types::route::Route;
 use types::secret::HIDDEN;
 use types::stack::META_LAYERS;
 use types::{ApiError, AppName, Code, Digest, Fault, ProcessType, ServiceName};

@@ -4,7 +4,8 @@ use anyhow::Result;
 use api::Client;
 use api::controller::{self as endpoints, NewRoute};
 use clap::{Args, Subcommand};
-use types::app::{App, Route};
+use types::app::App;
+use types::route::Route;
 
 use super::Context;
 use super::app::route_url;
@@ -72,7 +73,7 @@ pub(super) fn routes(context: &Context, args: Routes) -> Result<()> {
         Verb::Update { route: typed, service } => {
             let route = find(&controller, &app, &typed)?;
             let request = NewRoute { service: service.unwrap_or_default(), ..NewRoute::default() };
-            let id = [app.id.as_str(), &route.kind, route.id.as_str()];
+            let id = [app.id.as_str(), route.kind.as_str(), route.id.as_str()];
             let route = controller.call(&endpoints::ROUTE_UPDATE, &id, &request)?;
             if context.format == Format::Json {
                 return term::json(&route);
@@ -82,7 +83,7 @@ pub(super) fn routes(context: &Context, args: Routes) -> Result<()> {
         Verb::Remove { route: typed } => {
             let route = find(&controller, &app, &typed)?;
             controller
-                .call(&endpoints::ROUTE_DELETE, &[app.id.as_str(), &route.kind, route.id.as_str()], &())
+                .call(&endpoints::ROUTE_DELETE, &[app.id.as_str(), route.kind.as_str(), route.id.as_str()], &())
                 .map_err(|error| named(error, "route", &typed))?;
             term::out(&format!("Removed {}", route_url(&front, &route)));
         }

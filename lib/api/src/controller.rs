@@ -6,9 +6,10 @@
 use serde::{Deserialize, Deserializer};
 use types::AppName;
 use types::access::{Role, Token};
-use types::app::{App, Artifact, Autoscale, Deployment, Formation, Release, Route, SshKey};
+use types::app::{App, Artifact, Autoscale, Deployment, Formation, Release, SshKey};
 use types::keep::{ClusterKeep, Kept};
 use types::provider::{Provider, Resource};
+use types::route::Route;
 
 use crate::endpoint::{Endpoint, Lines, Needs, Raw, Upgrade, endpoints};
 use crate::host::{Exec, NewSnapshot, StackProgress, VolumeProgress};

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use types::access::Token;
-use types::app::{App, Artifact, Deployment, Event, Formation, Release, Route, SshKey};
+use types::app::{App, Artifact, Deployment, Event, Formation, Release, SshKey};
 use types::provider::{Provider, Resource};
+use types::route::Route;
 use types::sink::Sink;
 use types::{AppId, DeploymentId, KeyId, ReleaseId};
 

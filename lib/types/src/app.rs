@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Grant;
 use crate::flynn;
-use crate::id::{
-    AppId, AppName, ArtifactId, DeploymentId, Digest, KeyId, ProcessType, ReleaseId, RouteId, ServiceName,
-};
+use crate::id::{AppId, AppName, ArtifactId, DeploymentId, Digest, KeyId, ProcessType, ReleaseId, ServiceName};
 use crate::job::{HealthCheck, Resources};
 use crate::keep::{Keep, Replaced};
 use crate::rollout::{Progress, Rollout};
@@ -516,31 +514,6 @@ impl DeploymentStatus {
     }
 }
 
-/// Which requests go to which service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Route {
-    /// Its id.
-    pub id: RouteId,
-    /// `http`.
-    #[serde(rename = "type", default = "default_route_kind")]
-    pub kind: String,
-    /// Whose: `controller/apps/ID`.
-    pub parent_ref: String,
-    /// Where to.
-    pub service: ServiceName,
-    /// The host name, or `*.NAME`.
-    pub domain: String,
-    /// The path prefix; `/` for all.
-    #[serde(default = "default_path")]
-    pub path: String,
-    /// RFC 3339.
-    #[serde(default)]
-    pub created_at: Option<String>,
-    /// RFC 3339.
-    #[serde(default)]
-    pub updated_at: Option<String>,
-}
-
 /// A part of a service's new requests for one release, as while a new one is tried.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Share {
@@ -548,14 +521,6 @@ pub struct Share {
     pub release: ReleaseId,
     /// How much, from 0 to 100.
     pub percent: u8,
-}
-
-fn default_route_kind() -> String {
-    String::from("http")
-}
-
-fn default_path() -> String {
-    String::from("/")
 }
 
 /// A public SSH key that may push.

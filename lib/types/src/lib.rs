@@ -2,7 +2,7 @@
 //!
 //! Knows no I/O, no store and no HTTP. What is here crosses a process or reaches a disk, so its JSON
 //! form is a promise: fields are only added, and a missing field has a default that keeps the old meaning.
-//! Entry points: [`id`], [`job`], [`app`], [`access`], [`host`], [`cell`], [`rollout`], [`limit`], [`provider`], [`secret`],
+//! Entry points: [`id`], [`job`], [`app`], [`access`], [`host`], [`cell`], [`rollout`], [`route`], [`limit`], [`provider`], [`secret`],
 //! [`sink`], [`error`], [`fault`], [`flynn`].
 #![no_std]
 #![forbid(unsafe_code)]
@@ -23,6 +23,7 @@ pub mod keep;
 pub mod limit;
 pub mod provider;
 pub mod rollout;
+pub mod route;
 pub mod secret;
 pub mod sink;
 pub mod stack;

@@ -7,7 +7,8 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use stdx::{Instant, Rng};
-use types::app::{Route, Share};
+use types::app::Share;
+use types::route::Route;
 use types::{ReleaseId, RouteId, ServiceName};
 
 use crate::queue::Queue;

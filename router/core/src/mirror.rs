@@ -4,7 +4,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use types::app::{Route, Share};
+use types::app::Share;
+use types::route::Route;
 use types::{RouteId, ServiceName};
 
 use crate::{Change, Instance};

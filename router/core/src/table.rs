@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use types::app::Route;
+use types::route::{Route, RouteKind};
 use types::{RouteId, ServiceName};
 
 /// The routes of one worker. Lookup cost depends on the number of labels in the host, not of routes.
@@ -36,7 +36,7 @@ impl Table {
     pub fn put(&mut self, route: Route) {
         self.remove(&route.id.clone());
         // Other kinds are for other listeners.
-        if route.kind == "http" {
+        if route.kind == RouteKind::Http {
             let prefix = route.path.trim_end_matches('/').to_owned();
             let entries = self.hosts.entry(host_key(&route.domain)).or_default();
             entries.push(Entry { prefix, route: route.id.clone(), service: route.service.clone() });

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use http1::{BodyReader, Limits, Method, Parsed, ResponseHead};
 use router::{AccessLog, Change, Engine, EngineOptions, Instance, Listen, Proto, Proxies, Settings};
-use types::app::Route;
+use types::route::Route;
 use types::{RouteId, ServiceName};
 
 /// How long a backend that drains has for its requests.
@@ -32,16 +32,7 @@ pub(crate) fn engine_within(memory_bytes: Option<u64>, workers: usize) -> Engine
 }
 
 pub(crate) fn route(id: &str, domain: &str) -> Change {
-    Change::Route(Route {
-        id: RouteId::parse(id).unwrap(),
-        kind: "http".into(),
-        parent_ref: String::new(),
-        service: service(),
-        domain: domain.into(),
-        path: "/".into(),
-        created_at: None,
-        updated_at: None,
-    })
+    Change::Route(Route::http(RouteId::parse(id).unwrap(), service(), domain))
 }
 
 pub(crate) fn service() -> ServiceName {

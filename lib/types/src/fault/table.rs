@@ -532,6 +532,26 @@ faults! {
         AppStartingCrowded = "app_starting_crowded", Unavailable,
             "Answered with 503. Requests wait until the first job is up, and only so many can.",
             ["try again in a few seconds"];
+        /// The route is closed for maintenance.
+        Maintenance = "maintenance", Unavailable,
+            "Answered with 503. The route's policy has `maintenance`.",
+            ["try again later; its owner ends it by taking `maintenance` out of the policy"];
+        /// One address sends more requests than the route allows.
+        RouteRate = "route_rate", RateLimited,
+            "Answered with 429. The route's policy has a `rate`.",
+            ["wait for as long as `Retry-After` says"];
+        /// The route has as many requests at a time as it allows.
+        RouteBusy = "route_busy", Unavailable,
+            "Answered with 503. The route's policy has a `concurrency`.",
+            ["try again in a few seconds"];
+        /// The request has more content than the route allows.
+        ContentTooLarge = "content_too_large", TooLarge,
+            "Answered with 413. The route's policy has `body_bytes`.",
+            ["send less, or raise the limit"];
+        /// The app has failed again and again, and is left alone.
+        CircuitOpen = "circuit_open", Unavailable,
+            "Answered with 503. The route's policy has a `breaker`; one request in each second finds out whether the app is back.",
+            ["`slipway log` has what it said"];
         /// The app takes no connections.
         BackendRefused = "backend_refused", Unavailable,
             "Answered with 502. The job runs, and nothing listens on its port any more.",

@@ -17,16 +17,7 @@ fn instance(id: &str, port: u16, draining: bool) -> Instance {
 
 fn hub() -> Hub {
     let mut hub = Hub::new(Rng::new(7), DRAIN);
-    let route = Route {
-        id: RouteId::parse("r1").unwrap(),
-        kind: "http".into(),
-        parent_ref: String::new(),
-        service: ServiceName::parse("web").unwrap(),
-        domain: "h".into(),
-        path: "/".into(),
-        created_at: None,
-        updated_at: None,
-    };
+    let route = Route::http(RouteId::parse("r1").unwrap(), ServiceName::parse("web").unwrap(), "h");
     hub.apply(Change::Route(route), &mut Due::default());
     hub
 }

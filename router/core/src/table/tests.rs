@@ -2,14 +2,8 @@ use super::*;
 
 fn route(id: &str, domain: &str, path: &str, service: &str) -> Route {
     Route {
-        id: RouteId::parse(id).unwrap(),
-        kind: "http".to_owned(),
-        parent_ref: String::new(),
-        service: ServiceName::parse(service).unwrap(),
-        domain: domain.to_owned(),
         path: path.to_owned(),
-        created_at: None,
-        updated_at: None,
+        ..Route::http(RouteId::parse(id).unwrap(), ServiceName::parse(service).unwrap(), domain)
     }
 }
 
@@ -76,6 +70,6 @@ fn put_replaces_and_remove_leaves_the_others() {
 #[test]
 fn find_ignores_other_kinds() {
     let mut table = Table::new();
-    table.put(Route { kind: "tcp".to_owned(), ..route("r1", "a", "/", "one") });
+    table.put(Route { kind: RouteKind::Tcp, ..route("r1", "a", "/", "one") });
     check(&table, "a", "/", None);
 }
