@@ -105,6 +105,9 @@ pub(crate) struct Router {
     /// Proxies that are believed in what they say of their clients
     #[arg(long, env = "SLIPWAY_TRUSTED_PROXIES", value_delimiter = ',', value_name = "ADDRESSES")]
     trusted_proxies: Vec<String>,
+    /// Balancers that begin each connection with the PROXY protocol
+    #[arg(long, env = "SLIPWAY_PROXY_PROTOCOL_FROM", value_delimiter = ',', value_name = "ADDRESSES")]
+    proxy_protocol_from: Vec<String>,
     /// Memory that it may use; how many connections it keeps follows from it
     #[arg(long, env = "SLIPWAY_MEMORY_BYTES", value_name = "BYTES")]
     memory_bytes: Option<u64>,
@@ -203,9 +206,12 @@ fn router(args: Router) -> Result<()> {
         run_dir: args.run_dir,
         job: args.job.context("SLIPWAY_JOB is not set: the router runs as a job, or with --config")?,
         workers: 0,
-        settings: router::Settings::STANDARD,
-        proxies: config::proxies(&args.trusted_proxies)?,
-        access_log: router::AccessLog::Stderr,
+        settings: router::Settings {
+            proxies: config::proxies(&args.trusted_proxies)?,
+            balancers: config::proxies(&args.proxy_protocol_from)?,
+            ..router::Settings::STANDARD
+        },
+        access_log: router::AccessLog::Logfmt,
         memory_bytes: args.memory_bytes,
         drain_wait: ROUTER_DRAIN,
     };

@@ -1,29 +1,48 @@
-//! The access log: one logfmt line per exchange, in batches, by a thread that may lag but never holds up a worker.
+//! The access log: one line per exchange, in batches, by a thread that may lag but never holds up a worker.
 
-use std::fmt::Write as _;
 use std::io::{self, Write as _};
+use std::sync::Weak;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
 
-use router_core::Record;
-use stdx::Instant;
+use api::router::ACCESS_MARK;
+use router_core::{Hub, Record};
+use serde::Deserialize;
+use stdx::{Instant, Rng};
+use types::RouteId;
+use types::traffic::Access;
 
 use crate::limits::{LOG_BATCH_BYTES, LOG_BATCHES_MAX, LOG_DELAY, LOG_VALUE_BYTES_MAX};
 
-/// Whether requests are logged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How requests are written to standard error, which is the job's log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum AccessLog {
-    /// To stderr, which is the job's log.
-    Stderr,
+    /// As all other lines are.
+    #[default]
+    Logfmt,
+    /// One object in each line.
+    Json,
     /// Not at all.
     Off,
+}
+
+/// Somebody who watches the requests of a route.
+#[derive(Clone, Debug)]
+pub(crate) struct Tap {
+    pub(crate) route: RouteId,
+    pub(crate) to: SyncSender<Access>,
+    /// Leads somewhere for as long as they do.
+    pub(crate) watcher: Weak<()>,
 }
 
 /// A worker's end of the log.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    queue: Option<SyncSender<String>>,
-    batch: String,
+    form: AccessLog,
+    taps: Vec<Tap>,
+    queue: Option<SyncSender<Vec<u8>>>,
+    batch: Vec<u8>,
     lines: u64,
     /// Lines that nobody will read, since that was last told.
     lost: u64,
@@ -38,14 +57,16 @@ pub(crate) struct Writer {
 pub(crate) fn start(log: AccessLog, workers: usize) -> io::Result<(Vec<Writer>, Option<JoinHandle<()>>)> {
     let (queue, thread) = match log {
         AccessLog::Off => (None, None),
-        AccessLog::Stderr => {
+        AccessLog::Logfmt | AccessLog::Json => {
             let (queue, batches) = sync_channel(LOG_BATCHES_MAX);
             (Some(queue), Some(os::thread::spawn("access-log", move || write_all(&batches))?))
         }
     };
     let writer = || Writer {
         queue: queue.clone(),
-        batch: String::new(),
+        form: log,
+        taps: Vec::new(),
+        batch: Vec::new(),
         lines: 0,
         lost: 0,
         time: String::new(),
@@ -55,27 +76,46 @@ pub(crate) fn start(log: AccessLog, workers: usize) -> io::Result<(Vec<Writer>, 
     Ok(((0..workers).map(|_| writer()).collect(), thread))
 }
 
-fn write_all(batches: &Receiver<String>) {
+fn write_all(batches: &Receiver<Vec<u8>>) {
     for batch in batches {
         // Nowhere is left to report a stderr that is gone.
-        let _ = io::stderr().lock().write_all(batch.as_bytes());
+        let _ = io::stderr().lock().write_all(&batch);
     }
 }
 
 impl Writer {
-    pub(crate) fn add(&mut self, now: Instant, record: &Record) {
-        if self.queue.is_none() {
+    pub(crate) fn tap(&mut self, tap: Tap) {
+        self.taps.push(tap);
+    }
+
+    pub(crate) fn add(&mut self, now: Instant, record: &Record, hub: &Hub, rng: &mut Rng) {
+        let route = record.entry.as_ref().map(|entry| entry.route());
+        let sample =
+            route.and_then(|route| route.policy.log_percent).filter(|_| record.code.is_none() && record.status < 500);
+        let is_logged = self.form != AccessLog::Off && sample.is_none_or(|percent| rng.chance(percent.into(), 100));
+        let mut taps = self.taps.iter().filter(|tap| route.is_some_and(|route| route.id == tap.route)).peekable();
+        if !is_logged && taps.peek().is_none() {
             return;
-        }
-        if self.batch.is_empty() {
-            self.due = Some(now.after(LOG_DELAY));
         }
         if self.round != Some(now) {
             // One reading per round of the loop.
             self.round = Some(now);
             self.time = os::clock::wall().to_string();
         }
-        format_line(&mut self.batch, &self.time, record);
+        let access = describe(&self.time, record, hub);
+        // Who reads too slowly misses some.
+        taps.for_each(|tap| drop(tap.to.try_send(access.clone())));
+        if !is_logged {
+            return;
+        }
+        let app = route.and_then(|route| route.parent_ref.rsplit_once('/')).map_or("-", |(_, app)| app);
+        let written = match self.form {
+            AccessLog::Json => serde_json::to_writer(&mut self.batch, &access).map_err(io::Error::from),
+            AccessLog::Logfmt | AccessLog::Off => logfmt(&mut self.batch, app, &access),
+        };
+        written.expect("memory takes every write");
+        self.batch.push(b'\n');
+        self.due.get_or_insert(now.after(LOG_DELAY));
         self.lines += 1;
         if self.batch.len() >= LOG_BATCH_BYTES {
             self.hand_over();
@@ -89,6 +129,7 @@ impl Writer {
 
     /// Hand over what has waited long enough; how many lines were lost because the thread is too far behind.
     pub(crate) fn flush(&mut self, now: Instant) -> u64 {
+        self.taps.retain(|tap| tap.watcher.strong_count() > 0);
         if self.due.is_some_and(|due| due <= now) {
             self.hand_over();
         }
@@ -112,41 +153,52 @@ impl Writer {
     }
 }
 
-fn format_line(line: &mut String, time: &str, record: &Record) {
-    let ms = |duration: std::time::Duration| duration.as_secs_f64() * 1000.0;
-    write!(
-        line,
-        "time={time} level=info target=router::access msg=request method={} path={} host={} status={} service_ms={:.2}",
-        Plain(&record.method),
-        Plain(&record.path),
-        Plain(&record.host),
-        record.status,
-        ms(record.service)
-    )
-    .and_then(|()| match record.connect {
-        Some(connect) => write!(line, " connect_ms={:.2}", ms(connect)),
-        None => Ok(()),
-    })
-    .and_then(|()| write!(line, " bytes={} request_id={}", record.bytes_out, Plain(&record.request_id)))
-    .and_then(|()| match record.code {
-        Some(code) => write!(line, " code={code}"),
-        None => Ok(()),
-    })
-    .expect("a String takes every write");
-    line.push('\n');
+fn describe(time: &str, record: &Record, hub: &Hub) -> Access {
+    let ms = |duration: std::time::Duration| (duration.as_secs_f64() * 100_000.0).round() / 100.0;
+    Access {
+        time: time.to_owned(),
+        method: cut(record.method.as_ref().map_or("-", http1::Method::as_str)),
+        path: cut(&record.path),
+        host: cut(&record.host),
+        status: record.status,
+        service_ms: ms(record.service),
+        connect_ms: record.connect.map(ms),
+        bytes: record.bytes_out,
+        bytes_in: record.bytes_in,
+        request_id: record.request_id.clone(),
+        client: record.client.to_string(),
+        protocol: record.protocol.to_owned(),
+        instance: record.backend.and_then(|id| hub.backend(id)).map(|backend| backend.instance.clone()),
+        code: record.code.map(str::to_owned),
+    }
 }
 
-/// As the log sink writes values: quoted where a reader would be misled, and cut where a client would fill the log.
+/// So that no client fills the log.
+fn cut(text: &str) -> String {
+    text.get(..LOG_VALUE_BYTES_MAX).map_or_else(|| text.to_owned(), |start| format!("{start}..."))
+}
+
+fn logfmt(line: &mut Vec<u8>, app: &str, access: &Access) -> io::Result<()> {
+    let Access { time, status, service_ms, bytes, bytes_in, client, protocol, .. } = access;
+    let [method, path, host, id] =
+        [&access.method, &access.path, &access.host, &access.request_id].map(|text| Plain(text));
+    write!(
+        line,
+        "time={time} {ACCESS_MARK}{app} method={method} path={path} host={host} status={status} service_ms={service_ms:.2}"
+    )?;
+    access.connect_ms.iter().try_for_each(|ms| write!(line, " connect_ms={ms:.2}"))?;
+    write!(line, " bytes={bytes} bytes_in={bytes_in} request_id={id} client={client} protocol={protocol}")?;
+    access.instance.iter().try_for_each(|instance| write!(line, " instance={instance}"))?;
+    access.code.iter().try_for_each(|code| write!(line, " code={code}"))
+}
+
+/// As the log sink writes values: quoted where a reader would be misled.
 struct Plain<'a>(&'a str);
 
 impl std::fmt::Display for Plain<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (text, more) = match self.0.get(..LOG_VALUE_BYTES_MAX) {
-            Some(start) if start.len() < self.0.len() => (start, "..."),
-            _ => (self.0, ""),
-        };
-        let plain = !text.is_empty() && text.bytes().all(|b| b > b' ' && b != b'"' && b != b'=' && b < 0x7f);
-        if plain { write!(f, "{text}{more}") } else { write!(f, "{text:?}{more}") }
+        let plain = !self.0.is_empty() && self.0.bytes().all(|b| b > b' ' && b != b'"' && b != b'=' && b < 0x7f);
+        if plain { f.write_str(self.0) } else { write!(f, "{:?}", self.0) }
     }
 }
 

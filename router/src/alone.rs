@@ -1,93 +1,28 @@
 //! The router without the platform: what others read from the store stands in a file.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod handover;
+mod plan;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::tls::{Written, written};
+use api::{Endpoint, Service};
 use os::signal::Shutdown;
-use router_core::session::Proto;
-use router_core::{Instance, Proxies, Settings};
-use serde::Deserialize;
-use types::route::Route;
-use types::{RouteId, ServiceName};
+use types::{ApiError, Code, ServiceName};
 
-use crate::{AccessLog, Certificates, Engine, EngineError, EngineOptions, Listen, serve};
+use self::plan::Plan;
+use crate::{Change, Engine, EngineError, serve};
 
 /// How often the file is looked at.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// What stands in the file, as JSON. Paths are relative to its folder.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Plan {
-    /// Where clients connect.
-    pub(crate) listen: Vec<Door>,
-    /// What hosts and paths lead to.
-    pub(crate) routes: Vec<Way>,
-    /// Where the servers of each service listen.
-    #[serde(default)]
-    pub(crate) services: BTreeMap<ServiceName, Vec<SocketAddr>>,
-    /// Shown to clients that speak TLS, each to those who ask for one of its names.
-    #[serde(default)]
-    pub(crate) certificates: Vec<Pair>,
-    /// Who is believed in what it says of its clients: addresses or ranges.
-    #[serde(default)]
-    pub(crate) trusted_proxies: Vec<String>,
-    /// Threads; one per core if it is 0.
-    #[serde(default)]
-    pub(crate) workers: usize,
-    /// Whether requests are written to standard error.
-    #[serde(default = "yes")]
-    pub(crate) access_log: bool,
-    /// The unix socket of its API: `GET /routes /backends /metrics /.well-known/status`.
-    #[serde(default)]
-    pub(crate) admin: Option<PathBuf>,
-}
-
-fn yes() -> bool {
-    true
-}
-
-/// Where clients connect.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Door {
-    /// As `0.0.0.0:443`.
-    pub(crate) address: SocketAddr,
-    /// Whether they speak TLS.
-    #[serde(default)]
-    pub(crate) tls: bool,
-}
-
-/// A route.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Way {
-    /// The host name, or `*.NAME` for all below it.
-    pub(crate) domain: String,
-    /// A path and all below it.
-    #[serde(default = "root")]
-    pub(crate) path: String,
-    /// Who answers.
-    pub(crate) service: ServiceName,
-}
-
-fn root() -> String {
-    "/".to_owned()
-}
-
-/// A certificate with what leads from it to its authority, and its key, both files in PEM.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Pair {
-    /// The certificate.
-    pub(crate) certificate: PathBuf,
-    /// Its key.
-    pub(crate) key: PathBuf,
-}
+/// Read the file now, and say what is wrong with it.
+const RELOAD: Endpoint<(), ()> = Endpoint::post("/reload");
+/// Give a service these servers, until the file is read again.
+const SERVICE_SET: Endpoint<Vec<SocketAddr>, ()> = Endpoint::put("/services/:service");
 
 /// Why it does not run.
 #[derive(Debug, thiserror::Error)]
@@ -101,26 +36,24 @@ pub enum AloneError {
         source: std::io::Error,
     },
     /// It is not as it should be.
-    #[error("{}: {source}", path.display())]
+    #[error("read {}", path.display())]
     Form {
         /// Which.
         path: PathBuf,
         /// Where and why.
         source: serde_json::Error,
     },
-    /// A route leads to a service that the file does not have.
-    #[error("{domain}{path} leads to {service}, which is not among the services")]
-    NoService {
-        /// The route's host.
-        domain: String,
-        /// Its path.
-        path: String,
-        /// What is missing.
-        service: ServiceName,
+    /// A field cannot be so.
+    #[error("{field}: {why}")]
+    Invalid {
+        /// Which.
+        field: String,
+        /// Why not.
+        why: String,
     },
-    /// An address of a proxy is none.
-    #[error("trusted_proxies: {0:?} is neither an address nor a range as 10.0.0.0/8")]
-    Proxy(String),
+    /// The router that runs already did not hand its listeners over.
+    #[error("take over from the router at the admin socket")]
+    Handover(#[source] std::io::Error),
     /// A certificate cannot be used.
     #[error("use the certificate {}", path.display())]
     Certificate {
@@ -137,150 +70,103 @@ pub enum AloneError {
     Api(#[from] api::serve::ListenError),
 }
 
-impl Plan {
-    /// Read it, and check what can be checked before it is used.
-    ///
-    /// # Errors
-    /// See [`AloneError`].
-    pub(crate) fn read(file: &Path) -> Result<Plan, AloneError> {
-        let text = read(file)?;
-        let plan: Plan =
-            serde_json::from_slice(&text).map_err(|source| AloneError::Form { path: file.to_path_buf(), source })?;
-        match plan.routes.iter().find(|way| !plan.services.contains_key(&way.service)) {
-            Some(Way { domain, path, service }) => {
-                let (domain, path, service) = (domain.clone(), path.clone(), service.clone());
-                Err(AloneError::NoService { domain, path, service })
-            }
-            None => Ok(plan),
-        }
+/// The file as the engine was last told of it.
+struct Loaded {
+    file: PathBuf,
+    plan: Plan,
+    revision: u64,
+    /// How it and the files that it names were, before they were read last.
+    seen: Vec<Option<Written>>,
+}
+
+impl Loaded {
+    fn folder(&self) -> &Path {
+        self.file.parent().unwrap_or(Path::new(""))
     }
 
-    fn certificates(&self, folder: &Path) -> Result<Certificates, AloneError> {
-        let mut all = Certificates::default();
-        for pair in &self.certificates {
-            let path = folder.join(&pair.certificate);
-            let (certificate, key) = (read(&path)?, read(&folder.join(&pair.key))?);
-            all.add(&certificate, &key).map_err(|source| AloneError::Certificate { path, source })?;
-        }
-        Ok(all)
+    fn looks(&self) -> Vec<Option<Written>> {
+        self.plan.files().map(|name| written(&self.folder().join(name))).chain([written(&self.file)]).collect()
     }
 
-    fn proxies(&self) -> Result<Proxies, AloneError> {
-        let mut proxies = Proxies::default();
-        match self.trusted_proxies.iter().find(|range| !proxies.add(range)) {
-            Some(bad) => Err(AloneError::Proxy(bad.clone())),
-            None => Ok(proxies),
-        }
-    }
-
-    /// What may change while it runs: routes, servers and certificates.
-    fn give(&self, engine: &Engine, folder: &Path, revision: u64) -> Result<(), AloneError> {
-        // First, since it can fail: then all stays as it was.
-        engine.certify(self.certificates(folder)?);
-        engine.want(self.services.keys().cloned().collect::<BTreeSet<_>>());
-        let instances = self.services.iter().flat_map(|(service, addresses)| {
-            addresses.iter().map(|addr| {
-                let (service, id) = (service.clone(), addr.to_string());
-                (Instance { service, id, addr: *addr, release: None, drains: None }, revision)
-            })
-        });
-        engine.list_instances(instances.collect(), revision);
-        engine.list_routes(self.routes.iter().enumerate().map(|(number, way)| way.route(number)).collect());
+    /// All that can fail comes first: then all stays as it was.
+    fn reload(&mut self, engine: &Engine) -> Result<(), AloneError> {
+        self.seen = self.looks();
+        let plan = Plan::read(&self.file)?;
+        let (routes, certificates) = (plan.routes()?, plan.certificates(self.folder())?);
+        engine.listen(&plan.options()?.listen)?;
+        engine.certify(certificates);
+        log::info!(listen:? = engine.addrs(), routes = routes.len(), services = plan.services.len(); "file taken in");
+        // New servers, then the routes, and only then the old servers go: no request finds a route without one.
+        self.revision += 1;
+        engine.apply(plan.instances().map(|instance| Change::Instance(instance, self.revision)).collect());
+        engine.list_routes(routes);
+        engine.list_instances(plan.instances().map(|instance| (instance, self.revision)).collect(), self.revision);
+        engine.want(plan.services.keys().cloned().collect());
+        self.plan = plan;
         Ok(())
     }
-}
 
-impl Way {
-    fn route(&self, number: usize) -> Route {
-        let id = RouteId::parse(&format!("route-{number}")).expect("a word and a number are an id");
-        Route { path: self.path.clone(), ..Route::http(id, self.service.clone(), &self.domain) }
+    fn set(&mut self, engine: &Engine, name: &str, mut addresses: Vec<SocketAddr>) -> Option<()> {
+        let service = ServiceName::parse(name).ok()?;
+        let servers = self.plan.services.get_mut(&service)?;
+        std::mem::swap(servers, &mut addresses);
+        self.revision += 1;
+        let there = plan::instances((&service, servers)).map(|instance| Change::Instance(instance, self.revision));
+        let gone = addresses
+            .iter()
+            .filter(|old| !servers.contains(old))
+            .map(|old| Change::InstanceGone(service.clone(), old.to_string()));
+        engine.apply(there.chain(gone).chain([Change::Seen(self.revision)]).collect());
+        Some(())
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, AloneError> {
-    std::fs::read(path).map_err(|source| AloneError::Read { path: path.to_path_buf(), source })
+fn held(loaded: &Mutex<Loaded>) -> MutexGuard<'_, Loaded> {
+    loaded.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Route as the file says until `shutdown` is asked for, and as it says then whenever it is changed. Addresses to listen on, workers
-/// and the log stay as they were at the start.
+fn admin(engine: &Arc<Engine>, loaded: &Arc<Mutex<Loaded>>) -> Service<Engine> {
+    let (reloaded, changed) = (Arc::clone(loaded), Arc::clone(loaded));
+    serve::service(engine)
+        .on(&RELOAD, move |engine, _, ()| {
+            held(&reloaded).reload(engine).map_err(|error| ApiError::new(Code::Validation, os::text::chain(&error)))
+        })
+        .on(&SERVICE_SET, move |engine, call, addresses| {
+            held(&changed)
+                .set(engine, call.param(0), addresses)
+                .ok_or_else(|| ApiError::not_found("service", call.param(0)))
+        })
+}
+
+/// Route as the file says, and as it says then whenever it is changed, until `shutdown` is asked for or another router takes over.
 ///
 /// # Errors
 /// See [`AloneError`]. A change that cannot be used is logged, and the last one that could be goes on.
 pub fn run_alone(file: &Path, drain_wait: Duration, shutdown: &Shutdown) -> Result<(), AloneError> {
-    let folder = file.parent().unwrap_or(Path::new("")).to_path_buf();
-    let mut plan = Plan::read(file)?;
-    let listen = plan
-        .listen
-        .iter()
-        .map(|door| Listen { addr: door.address, proto: if door.tls { Proto::Https } else { Proto::Http } });
-    let engine = Arc::new(Engine::start(&EngineOptions {
-        listen: listen.collect(),
-        workers: plan.workers,
-        settings: Settings::STANDARD,
-        proxies: plan.proxies()?,
-        access_log: if plan.access_log { AccessLog::Stderr } else { AccessLog::Off },
-        memory_bytes: None,
-    })?);
-    let mut revision = 1;
-    plan.give(&engine, &folder, revision)?;
+    let mut loaded = Loaded { file: file.to_path_buf(), plan: Plan::read(file)?, revision: 0, seen: Vec::new() };
+    let (options, socket) = (loaded.plan.options()?, loaded.plan.admin.as_ref().map(|name| loaded.folder().join(name)));
+    let (predecessor, inherited) =
+        socket.as_deref().map_or(Ok(None), handover::ask).map_err(AloneError::Handover)?.unzip();
+    let engine = Arc::new(Engine::succeed(&options, inherited.unwrap_or_default())?);
+    let started = loaded.reload(&engine);
+    let loaded = Arc::new(Mutex::new(loaded));
+    let listen = |socket: PathBuf| handover::offer(admin(&engine, &loaded), shutdown.clone()).listen(&socket, shutdown);
+    let listening =
+        started.and_then(|()| Ok(socket.map(listen).transpose()?)).inspect_err(|_| engine.finish(Duration::ZERO))?;
     engine.open();
-    let admin = plan.admin.as_ref().map(|socket| serve::service(&engine).listen(&folder.join(socket), shutdown));
-    let admin = admin.transpose()?;
-    log::info!(listen:? = engine.addrs(), workers = engine.workers(), routes = plan.routes.len(); "router started");
-    let mut seen = looks(file, &plan, &folder);
+    log::info!(workers = engine.workers(), took_over = predecessor.is_some(); "router started");
+    predecessor.into_iter().for_each(handover::Predecessor::dismiss);
     while !shutdown.wait_for(LOOK) {
-        let now = looks(file, &plan, &folder);
-        if now == seen {
-            continue;
-        }
-        seen = now;
-        revision += 1;
-        let changed = Plan::read(file).and_then(|new| new.give(&engine, &folder, revision).map(|()| new));
-        match changed {
-            Ok(new) => {
-                log::info!(routes = new.routes.len(), services = new.services.len(); "file taken in again");
-                plan = new;
-                seen = looks(file, &plan, &folder);
-            }
-            Err(error) => log::error!(error:% = os::text::chain(&error); "file not usable; all stays as it was"),
+        engine.mend();
+        let mut loaded = held(&loaded);
+        if loaded.looks() != loaded.seen
+            && let Err(error) = loaded.reload(&engine)
+        {
+            log::error!(error:% = os::text::chain(&error); "file not usable; all stays as it was");
         }
     }
+    log::info!("router finishing what is in flight");
     engine.finish(drain_wait);
-    if let Some(admin) = admin {
-        admin.finish();
-    }
+    listening.into_iter().for_each(api::serve::Listening::finish);
     Ok(())
-}
-
-/// How the file and those that it names are now.
-fn looks(file: &Path, plan: &Plan, folder: &Path) -> Vec<Option<Written>> {
-    let pairs = plan.certificates.iter().flat_map(|pair| [folder.join(&pair.certificate), folder.join(&pair.key)]);
-    std::iter::once(file.to_path_buf()).chain(pairs).map(|path| written(&path)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn file_is_refused_with_what_is_wrong_in_it() {
-        let dir = testkit::TempDir::new("router-alone");
-        let file = dir.path().join("router.json");
-        let read = |text: &str| {
-            std::fs::write(&file, text).unwrap();
-            Plan::read(&file)
-        };
-        let whole = r#"{"listen": [{"address": "127.0.0.1:8080"}], "routes": [{"domain": "a.example", "service": "a"}],
-            "services": {"a": ["127.0.0.1:9000"]}}"#;
-        let plan = read(whole).unwrap();
-        assert_eq!((plan.routes[0].path.as_str(), plan.workers, plan.access_log), ("/", 0, true));
-        for (text, words) in [
-            (whole.replace("\"a\": [", "\"b\": [").as_str(), "leads to a, which is not among"),
-            (whole.replace("listen", "lisen").as_str(), "unknown field `lisen`"),
-            (whole.replace("127.0.0.1:8080", "here").as_str(), "line 1"),
-        ] {
-            let error = read(text).unwrap_err().to_string();
-            assert!(error.contains(words), "{error}");
-        }
-    }
 }

@@ -2,28 +2,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use mio::{Poll, Waker};
 use router_core::session::Proto;
-use router_core::{Backend, BackendState, Change, Load, Mirror, Progress, Proxies, Settings};
-use serde::Serialize;
+use router_core::{Change, Load, Mirror, Progress, Settings};
 use types::ServiceName;
 use types::app::Share;
-use types::route::Route;
+use types::route::{Route, RouteKind};
 
-use crate::access::{self, AccessLog};
+use crate::access::{self, AccessLog, Tap};
 use crate::certificates::{Certificates, Shelf};
 use crate::limits::INBOX_MAX;
-use crate::listener;
-use crate::metrics;
+use crate::listener::Ports;
+use crate::metrics::{BackendView, Survey};
 use crate::room::Room;
-use crate::worker::{self, Bound, Message, Parts, Shown};
+use crate::worker::{self, Message, Parts, Shown};
+
+/// What may be spoken in TLS, the best first. The last is for authorities that check a name (RFC 8737).
+const PROTOCOLS: [&[u8]; 4] = [http2::ALPN, b"http/1.1", b"http/1.0", b"acme-tls/1"];
 
 /// Where clients connect, and what they speak through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,8 +44,6 @@ pub struct EngineOptions {
     pub workers: usize,
     /// Waits and limits of sessions.
     pub settings: Settings,
-    /// Who is believed in what it says of its clients.
-    pub proxies: Proxies,
     /// Whether requests are logged.
     pub access_log: AccessLog,
     /// Memory that the program may use, if there is a limit.
@@ -79,49 +78,6 @@ pub enum EngineError {
     },
 }
 
-/// A backend as one or all workers see it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct BackendView {
-    /// Of which service.
-    pub service: String,
-    /// Which instance.
-    pub instance: String,
-    /// Where it listens.
-    pub address: String,
-    /// `up`, `draining` or `gone`.
-    pub state: &'static str,
-    /// Requests it has now.
-    pub in_flight: u64,
-    /// Requests it was given.
-    pub requests: u64,
-    /// Refused connections since the last good one.
-    pub refusals: u32,
-}
-
-impl BackendView {
-    pub(crate) fn of(backend: &Backend) -> BackendView {
-        BackendView {
-            service: backend.service.to_string(),
-            instance: backend.instance.clone(),
-            address: backend.addr.to_string(),
-            state: match backend.state {
-                BackendState::Up => "up",
-                BackendState::Draining(_) => "draining",
-                BackendState::Gone => "gone",
-            },
-            in_flight: backend.in_flight,
-            requests: backend.requests,
-            refusals: backend.refusals,
-        }
-    }
-
-    fn add(&mut self, other: &BackendView) {
-        self.in_flight += other.in_flight;
-        self.requests += other.requests;
-        self.refusals = self.refusals.max(other.refusals);
-    }
-}
-
 struct Handle {
     inbox: SyncSender<Message>,
     waker: Waker,
@@ -135,18 +91,31 @@ impl std::fmt::Debug for Handle {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Starting,
+    Open,
+    Finishing,
+}
+
+/// What the workers were told last. It is held while they are told more, so that all hear it in one order.
+#[derive(Debug)]
+struct Told {
+    mirror: Mirror,
+    ports: Ports,
+    phase: Phase,
+}
+
 /// The running data plane.
 #[derive(Debug)]
 pub struct Engine {
-    addrs: Vec<SocketAddr>,
     workers: Vec<Handle>,
     /// The thread that writes the access log; it ends after the workers.
     log: Mutex<Option<JoinHandle<()>>>,
-    mirror: Mutex<Mirror>,
+    told: Mutex<Told>,
     certificates: Arc<Shelf>,
     news: Mutex<Option<Receiver<()>>>,
     wake_news: SyncSender<()>,
-    is_open: AtomicBool,
 }
 
 impl Engine {
@@ -155,47 +124,45 @@ impl Engine {
     /// # Errors
     /// When a port, a thread or an event loop cannot be had.
     pub fn start(options: &EngineOptions) -> Result<Engine, EngineError> {
+        Engine::succeed(options, Vec::new())
+    }
+
+    /// The same with the listeners of a predecessor.
+    pub(crate) fn succeed(options: &EngineOptions, inherited: Vec<TcpListener>) -> Result<Engine, EngineError> {
         let files = os::file::allow_open();
         let count = match options.workers {
             0 => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
             count => count,
         };
-        let mut addrs = Vec::new();
-        let mut doors: Vec<Vec<Bound>> = (0..count).map(|_| Vec::new()).collect();
-        for Listen { mut addr, proto } in options.listen.iter().copied() {
-            for listeners in &mut doors {
-                let failed = |source| EngineError::Listen { addr, source };
-                let listener = listener::bound(addr).map_err(failed)?;
-                addr = listener.local_addr().map_err(failed)?;
-                listeners.push(Bound { listener, proto });
-            }
-            addrs.push(addr);
-        }
+        let mut ports = Ports::new(count, inherited);
+        ports.tell(&options.listen)?;
         let certificates = Arc::new(Shelf::default());
-        let tls = api::tls::for_names(certificates.clone())?;
+        let mut tls = api::tls::for_names(certificates.clone())?;
+        tls.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
         let (wake_news, news) = sync_channel(1);
-        let settings = Arc::new(options.settings.clone());
-        let proxies = Arc::new(options.proxies.clone());
+        let secure = options.listen.iter().zip(ports.addrs()).find(|(listen, _)| listen.proto == Proto::Https);
+        let settings = Settings {
+            https_port: secure.map_or(options.settings.https_port, |(_, addr)| addr.port()),
+            unix_millis_at_start: os::clock::wall().unix_millis().saturating_sub(os::clock::now().millis()),
+            ..options.settings.clone()
+        };
         let room = Room::share(options.memory_bytes, files, count);
         let (writers, log) =
             access::start(options.access_log, count).map_err(|source| EngineError::Thread { source })?;
         let mut workers = Vec::new();
-        for (number, (listeners, access)) in doors.into_iter().zip(writers).enumerate() {
+        for (number, access) in writers.into_iter().enumerate() {
             let poll = Poll::new().map_err(|source| EngineError::Loop { source })?;
             let waker = worker::waker(&poll).map_err(|source| EngineError::Loop { source })?;
             let (inbox, messages) = sync_channel(INBOX_MAX);
             let shown = Arc::new(Shown::default());
             let parts = Parts {
                 poll,
-                listeners,
                 inbox: messages,
                 shown: Arc::clone(&shown),
-                settings: Arc::clone(&settings),
-                proxies: Arc::clone(&proxies),
-                tls: Arc::clone(&tls),
+                settings: settings.clone(),
+                tls: Arc::new(tls.clone()),
                 access,
                 room,
-                seed: os::entropy::seed(),
                 news: wake_news.clone(),
             };
             let thread = os::thread::spawn(&format!("router-{number}"), move || {
@@ -208,21 +175,68 @@ impl Engine {
             workers.push(Handle { inbox, waker, shown, thread: Mutex::new(Some(thread)) });
         }
         Ok(Engine {
-            addrs,
             workers,
             log: Mutex::new(log),
-            mirror: Mutex::new(Mirror::new()),
+            told: Mutex::new(Told { mirror: Mirror::new(), ports, phase: Phase::Starting }),
             certificates,
             news: Mutex::new(Some(news)),
             wake_news,
-            is_open: AtomicBool::new(false),
         })
     }
 
     /// Take connections from now on: it is known where they lead.
     pub fn open(&self) {
-        let _ = self.ask(Message::Open);
-        self.is_open.store(true, Ordering::Release);
+        let mut told = self.told();
+        if told.phase == Phase::Starting {
+            told.phase = Phase::Open;
+            self.give_doors(&mut told);
+        }
+    }
+
+    /// Listen at these in place of those before. Connections that were made go on.
+    ///
+    /// # Errors
+    /// When a port cannot be had; nothing has changed then.
+    pub fn listen(&self, listen: &[Listen]) -> Result<(), EngineError> {
+        let mut told = self.told();
+        if told.phase != Phase::Finishing {
+            told.ports.tell(listen)?;
+            self.route_ports(&mut told);
+            self.give_doors(&mut told);
+        }
+        Ok(())
+    }
+
+    /// Try again for the ports of TCP routes that somebody else had. Gives those that are still missing.
+    pub fn mend(&self) -> BTreeSet<u16> {
+        let mut told = self.told();
+        if !told.ports.missing.is_empty() {
+            self.route_ports(&mut told);
+        }
+        told.ports.missing.clone()
+    }
+
+    pub(crate) fn sockets(&self) -> Vec<Arc<mio::net::TcpListener>> {
+        self.told().ports.sockets()
+    }
+
+    fn told(&self) -> MutexGuard<'_, Told> {
+        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn route_ports(&self, told: &mut Told) {
+        let wanted =
+            told.mirror.routes().filter(|route| route.kind == RouteKind::Tcp).map(|route| route.port).collect();
+        if told.phase != Phase::Finishing && told.ports.route(&wanted) {
+            self.give_doors(told);
+        }
+    }
+
+    fn give_doors(&self, told: &mut Told) {
+        if told.phase == Phase::Open {
+            let mut shares = told.ports.open().into_iter();
+            self.tell(|| Message::Doors(shares.next().unwrap_or_default()));
+        }
     }
 
     /// Show these certificates from the next handshake on.
@@ -233,13 +247,13 @@ impl Engine {
     /// Whether connections are taken.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.is_open.load(Ordering::Acquire)
+        self.told().phase != Phase::Starting
     }
 
     /// Where clients connect, with the ports that were chosen.
     #[must_use]
-    pub fn addrs(&self) -> &[SocketAddr] {
-        &self.addrs
+    pub fn addrs(&self) -> Vec<SocketAddr> {
+        self.told().ports.addrs()
     }
 
     /// How many workers there are.
@@ -250,17 +264,17 @@ impl Engine {
 
     /// Give every worker these changes, in order.
     pub fn apply(&self, changes: Vec<Change>) {
-        let mut mirror = self.mirror.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told();
         let mut changes = changes;
-        changes.retain(|change| mirror.apply(change));
-        self.send(changes);
+        changes.retain(|change| told.mirror.apply(change));
+        self.send(&mut told, changes);
     }
 
     /// Make the routes those of a whole listing.
     pub fn list_routes(&self, routes: Vec<Route>) {
-        let mut mirror = self.mirror.lock().unwrap_or_else(PoisonError::into_inner);
-        let changes = mirror.list_routes(routes);
-        self.send(changes);
+        let mut told = self.told();
+        let changes = told.mirror.list_routes(routes);
+        self.send(&mut told, changes);
     }
 
     /// Say which services are to have instances.
@@ -275,10 +289,10 @@ impl Engine {
 
     /// Make the instances those of a whole listing at `revision`, each with the revision it is of.
     pub fn list_instances(&self, instances: Vec<(router_core::Instance, u64)>, revision: u64) {
-        let mut mirror = self.mirror.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut changes = mirror.list_instances(instances);
+        let mut told = self.told();
+        let mut changes = told.mirror.list_instances(instances);
         changes.push(Change::Seen(revision));
-        self.send(changes);
+        self.send(&mut told, changes);
     }
 
     /// What all workers have taken in and finished.
@@ -304,31 +318,23 @@ impl Engine {
     /// The routes as last given.
     #[must_use]
     pub fn routes(&self) -> Vec<Route> {
-        let mirror = self.mirror.lock().unwrap_or_else(PoisonError::into_inner);
-        mirror
-            .snapshot()
-            .into_iter()
-            .filter_map(|c| if let Change::Route(route) = c { Some(route) } else { None })
-            .collect()
+        self.told().mirror.routes().cloned().collect()
     }
 
     /// The backends, summed over the workers.
     #[must_use]
     pub fn backends(&self) -> Vec<BackendView> {
-        let mut all: Vec<BackendView> = Vec::new();
-        for part in self.ask(Message::Backends) {
-            for view in part {
-                let same = |known: &&mut BackendView| {
-                    (&known.service, &known.instance, &known.address) == (&view.service, &view.instance, &view.address)
-                };
-                match all.iter_mut().find(same) {
-                    Some(known) => known.add(&view),
-                    None => all.push(view),
-                }
-            }
-        }
-        all.sort_by(|a, b| (&a.service, &a.instance).cmp(&(&b.service, &b.instance)));
-        all
+        self.survey().backends.into_values().collect()
+    }
+
+    pub(crate) fn survey(&self) -> Survey {
+        self.ask(Message::Survey).into_iter().reduce(Survey::with).unwrap_or_default()
+    }
+
+    /// Show somebody the requests of a route; whether there is such a one.
+    pub(crate) fn tap(&self, tap: &Tap) -> bool {
+        self.tell(|| Message::Tap(tap.clone()));
+        self.told().mirror.routes().any(|route| route.id == tap.route)
     }
 
     /// What each service has had to do, summed over the workers. None when one has not answered: what it did until now would count as
@@ -348,7 +354,7 @@ impl Engine {
 
     /// Grows when requests begin to wait for a service, or end to.
     pub(crate) fn waits(&self) -> u64 {
-        self.workers.iter().map(|worker| worker.shown.waits.load(Ordering::Acquire)).sum()
+        self.workers.iter().map(|worker| worker.shown.waits.load(std::sync::atomic::Ordering::Acquire)).sum()
     }
 
     /// The answers of the workers to one question.
@@ -366,19 +372,24 @@ impl Engine {
     /// Every counter, as Prometheus reads it.
     #[must_use]
     pub fn metrics(&self) -> String {
-        let parts: Vec<&metrics::Metrics> = self.workers.iter().map(|worker| &worker.shown.metrics).collect();
-        metrics::render(&parts, self.routes().len(), self.backends().len())
+        let routes = self.told().mirror.routes().count();
+        self.survey().render(routes)
     }
 
     /// Requests answered so far.
     #[must_use]
     pub fn requests(&self) -> u64 {
-        self.workers.iter().map(|worker| worker.shown.metrics.requests()).sum()
+        self.survey().all.requests()
     }
 
     /// Accept no more, finish what is in flight for at most `wait`, and end the workers.
     pub fn finish(&self, wait: Duration) {
-        self.tell(|| Message::Finish(wait));
+        {
+            // The workers have the listeners alone then, and close each when they have emptied it.
+            let mut told = self.told();
+            (told.phase, told.ports) = (Phase::Finishing, Ports::default());
+            self.tell(|| Message::Finish(wait));
+        }
         for thread in self.workers.iter().map(|worker| &worker.thread).chain([&self.log]) {
             let thread = thread.lock().unwrap_or_else(PoisonError::into_inner).take();
             if let Some(thread) = thread {
@@ -388,15 +399,18 @@ impl Engine {
         }
     }
 
-    fn send(&self, changes: Vec<Change>) {
+    fn send(&self, told: &mut Told, changes: Vec<Change>) {
         if changes.is_empty() {
             return;
         }
         let changes = Arc::new(changes);
         self.tell(|| Message::Changes(Arc::clone(&changes)));
+        if changes.iter().any(|change| matches!(change, Change::Route(_) | Change::RouteGone(_))) {
+            self.route_ports(told);
+        }
     }
 
-    fn tell(&self, message: impl Fn() -> Message) {
+    fn tell(&self, mut message: impl FnMut() -> Message) {
         for worker in &self.workers {
             // A worker ends only with the program, and then nobody needs to know.
             let _ = worker.inbox.send(message());

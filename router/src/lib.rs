@@ -27,7 +27,7 @@
 //!
 //! Tested with real sockets in `tests/it`: replacing backends under keep-alive load without a failed request,
 //! against a store played by the test; measured by `cargo xtask bench router`.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod access;
 mod alone;
@@ -38,9 +38,11 @@ mod link;
 mod listener;
 mod loads;
 mod metrics;
+mod pipe;
 mod room;
 mod serve;
 mod sync;
+mod sys;
 mod timers;
 pub mod worker;
 
@@ -56,7 +58,8 @@ use types::JobId;
 pub use access::AccessLog;
 pub use alone::{AloneError, run_alone};
 pub use certificates::Certificates;
-pub use engine::{BackendView, Engine, EngineError, EngineOptions, Listen};
+pub use engine::{Engine, EngineError, EngineOptions, Listen};
+pub use metrics::BackendView;
 
 /// What the router is told when it starts.
 #[derive(Clone, Debug)]
@@ -71,8 +74,6 @@ pub struct Options {
     pub workers: usize,
     /// Waits and limits of sessions.
     pub settings: Settings,
-    /// Who is believed in what it says of its clients.
-    pub proxies: Proxies,
     /// Whether requests are logged.
     pub access_log: AccessLog,
     /// Memory that the job may use, if there is a limit: the number of connections follows it.
@@ -109,7 +110,6 @@ pub fn run(options: &Options, shutdown: &Shutdown) -> Result<(), RunError> {
         listen: options.listen.iter().map(|addr| Listen { addr: *addr, proto: Proto::Http }).collect(),
         workers: options.workers,
         settings: options.settings.clone(),
-        proxies: options.proxies.clone(),
         access_log: options.access_log,
         memory_bytes: options.memory_bytes,
     })?;
@@ -117,7 +117,7 @@ pub fn run(options: &Options, shutdown: &Shutdown) -> Result<(), RunError> {
     // Instances wait for this router as long as it has requests: it goes on reporting until it has none.
     let finished = Shutdown::new();
     let sync = sync::start(&engine, options, &finished)?;
-    let socket = api::paths::service_socket(&options.run_dir, "router", &options.job);
+    let socket = api::paths::service_socket(&options.run_dir, api::router::SERVICE, &options.job);
     let listening = serve::service(&engine).listen(&socket, shutdown)?;
     log::info!(listen:? = engine.addrs(), workers = engine.workers(); "router started");
     shutdown.wait();

@@ -11,8 +11,9 @@ pub(crate) const SESSION_BYTES: usize = 4 * 1024;
 /// What TLS adds to a connection: its keys, and the records that are not whole yet.
 pub(crate) const TLS_SESSION_BYTES: usize = 12 * 1024;
 
-/// Plain bytes that TLS takes at once: two of the buffers they come from.
-pub(crate) const TLS_BUFFER_BYTES: usize = 2 * router_core::limits::BUFFER_BYTES;
+/// Plain bytes that TLS takes at once: all that a session can have pending.
+pub(crate) const TLS_BUFFER_BYTES: usize =
+    router_core::limits::LARGE_BUFFER_BYTES + router_core::limits::OUTPUT_BYTES_MAX;
 
 /// What a connection to a backend adds.
 pub(crate) const UPSTREAM_BYTES: usize = 4 * 1024;
@@ -38,8 +39,24 @@ pub(crate) const SHED_PAUSE: Duration = Duration::from_millis(10);
 /// Unused buffers that a worker keeps. One is in use only while bytes are moved or stalled.
 pub(crate) const BUFFERS_KEPT: usize = 64;
 
+/// What a pipe moves at once.
+pub(crate) const PIPE_BYTES: usize = 512 * 1024;
+
+/// Pipes of a worker. One is in use only while its reader is slow, and takes two files.
+pub(crate) const PIPES_MAX: usize = 16;
+
+/// How long a router may take to hand its listeners over.
+pub(crate) const HANDOVER_WAIT: Duration = Duration::from_secs(5);
+
+/// Those who watch requests at a time, and the requests that wait for each of them.
+pub(crate) const TAPS_MAX: usize = 64;
+pub(crate) const TAPPED_MAX: usize = 256;
+
+/// An address that has more than one of so many connections loses its own first, when room is needed.
+pub(crate) const GREEDY_SHARE: usize = 8;
+
 /// Idle connections kept per backend and worker.
-pub(crate) const IDLE_PER_BACKEND_MAX: usize = 256;
+pub(crate) const IDLE_PER_BACKEND_MAX: usize = 1024;
 
 /// How long a connection to a backend may be idle. Below what the usual servers allow theirs (gunicorn 2 s,
 /// Node.js 5 s): then the backend never closes one just when a request is sent on it.

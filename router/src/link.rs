@@ -1,141 +1,151 @@
-//! A connection as the session sees it: plain bytes both ways, whatever goes over the wire.
+//! A connection as a session sees it: its own bytes both ways, whatever goes over the wire.
 
-use std::io::{self, ErrorKind, IoSlice, Read, Write};
+mod h2c;
+mod socket;
+mod tls;
+
+use std::io::{self, IoSlice, Read as _, Write as _};
 use std::net::Shutdown;
 use std::sync::Arc;
 
-use mio::net::TcpStream;
-use rustls::{ServerConfig, ServerConnection};
+use router_core::{BufferPool, Speech};
+use rustls::ServerConfig;
+use stdx::Instant;
 
-use crate::limits::TLS_BUFFER_BYTES;
+use self::h2c::H2c;
+pub(crate) use self::socket::Socket;
+use self::tls::Tls;
 
-/// A connection to a client or a backend.
+/// A connection to a client or a backend. Nothing here waits: what cannot be done now is `WouldBlock`.
 pub(crate) struct Link {
-    pub(crate) stream: TcpStream,
-    tls: Option<Box<Tls>>,
+    pub(crate) socket: Socket,
+    layer: Layer,
 }
 
-struct Tls {
-    session: ServerConnection,
-    /// Plain bytes that were taken, whose records the kernel does not have in full. They count as written when it has: a connection
-    /// that is closed after its last answer must not take the end of it along.
-    owed: usize,
-    /// The sending side is to be closed after what is left.
-    ends: bool,
+enum Layer {
+    None,
+    Tls(Box<Tls>),
+    H2c(Box<H2c>),
+}
+
+/// How much it would cost if an idle connection proved dead.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Care {
+    /// Little: what the kernel has told so far will do.
+    Usual,
+    /// Enough to ask it.
+    Great,
 }
 
 impl Link {
-    /// One that speaks none.
-    pub(crate) fn plain(stream: TcpStream) -> Link {
-        Link { stream, tls: None }
+    /// To a client; it speaks TLS when there are settings for that.
+    pub(crate) fn down(socket: Socket, tls: Option<&Arc<ServerConfig>>) -> Result<Link, rustls::Error> {
+        Ok(Link { socket, layer: tls.map(Tls::new).transpose()?.map_or(Layer::None, Layer::Tls) })
     }
 
-    /// One that speaks TLS when there are settings for it.
-    pub(crate) fn new(stream: TcpStream, tls: Option<&Arc<ServerConfig>>) -> Result<Link, rustls::Error> {
-        let session = tls.map(|settings| ServerConnection::new(Arc::clone(settings))).transpose()?;
-        let tls = session.map(|mut session| {
-            session.set_buffer_limit(Some(TLS_BUFFER_BYTES));
-            Box::new(Tls { session, owed: 0, ends: false })
-        });
-        Ok(Link { stream, tls })
+    /// To a backend.
+    pub(crate) fn up(socket: Socket, speech: Speech) -> Link {
+        Link { socket, layer: if speech == Speech::H2c { Layer::H2c(H2c::new()) } else { Layer::None } }
     }
 
-    /// Read plain bytes; none is the end.
-    pub(crate) fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
-        match &mut self.tls {
-            None => self.stream.read(space),
-            Some(tls) => tls.read(&mut self.stream, space),
+    /// The socket, if the session's bytes go over it as they are.
+    pub(crate) fn bare(&mut self) -> Option<&mut Socket> {
+        matches!(self.layer, Layer::None).then_some(&mut self.socket)
+    }
+
+    /// What was agreed in the handshake to be spoken.
+    pub(crate) fn protocol(&self) -> Option<&[u8]> {
+        if let Layer::Tls(tls) = &self.layer { tls.protocol() } else { None }
+    }
+
+    /// Whether it is worth finding room to read into.
+    pub(crate) fn may_read(&self) -> bool {
+        match &self.layer {
+            Layer::None => self.socket.is_readable,
+            Layer::Tls(tls) => self.socket.is_readable || tls.may_have_more,
+            Layer::H2c(_) => true,
         }
     }
 
-    /// Whether a read of `n` bytes into so much room took all there was (epoll(7)).
-    pub(crate) fn is_drained_by(&self, n: usize, room: usize) -> bool {
-        // Of records some may be left in memory, where the kernel knows nothing of them.
-        self.tls.is_none() && n < room
+    /// None is the end. `Interrupted` says that something has happened, and there are no bytes.
+    pub(crate) fn read(&mut self, now: Instant, space: &mut [u8], pool: &mut BufferPool) -> io::Result<usize> {
+        match &mut self.layer {
+            Layer::None => self.socket.read(space),
+            Layer::Tls(tls) => tls.read(&mut self.socket, space, pool),
+            Layer::H2c(h2c) => h2c.read(&mut self.socket, now, space),
+        }
     }
 
-    /// Whether a write of `n` bytes out of so many left the kernel no room for more.
-    pub(crate) fn is_filled_by(&self, n: usize, pending: usize) -> bool {
-        // TLS takes a part at a time, and has given all of it to the kernel.
-        self.tls.is_none() && n < pending
-    }
-
-    /// Write plain bytes, as many as are taken. After `WouldBlock` the next call must begin with the same ones.
+    /// Write as many bytes as are taken, and what the layer has to say by itself. After `WouldBlock` the next call must begin with the
+    /// same ones.
     pub(crate) fn write(&mut self, parts: [&[u8]; 2]) -> io::Result<usize> {
-        let slices = parts.map(IoSlice::new);
-        match (&mut self.tls, parts) {
-            (None, [first, []]) => self.stream.write(first),
-            (None, [[], second]) => self.stream.write(second),
-            (None, _) => self.stream.write_vectored(&slices),
-            (Some(tls), _) => tls.write(&mut self.stream, &slices),
+        match (&mut self.layer, parts) {
+            (Layer::None, [[], []]) => Ok(0),
+            (Layer::None, [only, []] | [[], only]) => self.socket.write(only),
+            (Layer::None, _) => self.socket.write_vectored(&parts.map(IoSlice::new)),
+            (Layer::Tls(tls), _) => tls.write(&mut self.socket, parts),
+            (Layer::H2c(h2c), _) => h2c.write(&mut self.socket, parts),
         }
     }
 
-    /// Whether there are records to be sent that no write of the session's will send.
-    pub(crate) fn has_unsent(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.session.wants_write())
+    /// Send no more. It fails only where the peer is gone, which the next read says too.
+    pub(crate) fn end(&mut self) {
+        let _ = match &mut self.layer {
+            Layer::Tls(tls) => tls.end(&mut self.socket),
+            Layer::None | Layer::H2c(_) => self.socket.stream.shutdown(Shutdown::Write),
+        };
     }
 
-    /// Send them.
-    pub(crate) fn flush(&mut self) -> io::Result<()> {
-        match &mut self.tls {
-            None => Ok(()),
-            Some(tls) => tls.flush(&mut self.stream),
+    /// Whether a backend's connection can carry a request, now that it has none. One that says anything unasked cannot.
+    pub(crate) fn is_sound(&mut self, now: Instant, care: Care) -> bool {
+        self.socket.is_readable |= care == Care::Great;
+        match &mut self.layer {
+            Layer::H2c(h2c) => h2c.rest(&mut self.socket, now),
+            Layer::None | Layer::Tls(_) => self.socket.read(&mut [0]).is_err_and(|error| is_wait(&error)),
         }
     }
 
-    /// Send no more.
-    pub(crate) fn end(&mut self) -> io::Result<()> {
-        match &mut self.tls {
-            None => self.stream.shutdown(Shutdown::Write),
-            Some(tls) => {
-                tls.session.send_close_notify();
-                tls.ends = true;
-                tls.flush(&mut self.stream)
-            }
-        }
-    }
-
-    /// Bytes of memory that TLS takes beside the session's buffers.
+    /// Bytes of memory that it takes beside the session's buffers.
     pub(crate) fn held_bytes(&self) -> usize {
-        if self.tls.is_some() { crate::limits::TLS_SESSION_BYTES } else { 0 }
+        match &self.layer {
+            Layer::None => 0,
+            Layer::Tls(tls) => tls.held_bytes(),
+            Layer::H2c(h2c) => h2c.held_bytes(),
+        }
     }
 }
 
-impl Tls {
-    fn read(&mut self, stream: &mut TcpStream, space: &mut [u8]) -> io::Result<usize> {
-        loop {
-            match self.session.reader().read(space) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // An end without a goodbye is an end all the same: HTTP says itself where its messages end.
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
-                taken => return taken,
-            }
-            self.session.read_tls(stream)?;
-            let state = self.session.process_new_packets();
-            // Answers of the handshake, or why there is none. What does not go now goes when the kernel has room.
-            match self.flush(stream) {
-                Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
-                _ => {}
-            }
-            state.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
-        }
-    }
+pub(crate) fn is_wait(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::WouldBlock
+}
 
-    fn write(&mut self, stream: &mut TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        if self.owed == 0 {
-            self.owed = self.session.writer().write_vectored(parts)?;
-        }
-        self.flush(stream)?;
-        Ok(std::mem::take(&mut self.owed))
-    }
+/// For what may as well be done when the kernel has room.
+fn or_later(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if is_wait(&error) { Ok(()) } else { Err(error) })
+}
 
-    fn flush(&mut self, stream: &mut TcpStream) -> io::Result<()> {
-        while self.session.wants_write() {
-            if self.session.write_tls(stream)? == 0 {
-                return Err(ErrorKind::WriteZero.into());
-            }
-        }
-        if std::mem::take(&mut self.ends) { stream.shutdown(Shutdown::Write) } else { Ok(()) }
+/// Read a stream of HTTP/2 as a socket is read.
+pub(crate) fn read_stream(
+    connection: &mut http2::Connection,
+    id: http2::StreamId,
+    space: &mut [u8],
+) -> io::Result<usize> {
+    match connection.read(id, space) {
+        Ok(http2::Read::Bytes(n)) => Ok(n),
+        Ok(http2::Read::End) => Ok(0),
+        Ok(http2::Read::Wait) => Err(io::ErrorKind::WouldBlock.into()),
+        Err(http2::Reset) => Err(io::ErrorKind::ConnectionReset.into()),
+    }
+}
+
+/// Write to one as much of the first part as it takes, which may be nothing.
+pub(crate) fn write_stream(
+    connection: &mut http2::Connection,
+    id: http2::StreamId,
+    parts: [&[u8]; 2],
+) -> io::Result<usize> {
+    match parts {
+        [[], []] => Ok(0),
+        [[], part] | [part, _] => connection.write(id, part).map_err(|http2::Reset| io::ErrorKind::BrokenPipe.into()),
     }
 }

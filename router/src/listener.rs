@@ -1,16 +1,121 @@
-//! Listening sockets that several workers, and several routers, share.
+//! Listening sockets: one of each port for each worker, beside those of another router that this one replaces.
 //!
 //! A socket has its port from the start and listens later: once it does, the kernel gives it its part of the connections.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::fd::AsRawFd;
+use std::sync::Arc;
 
 use nix::sys::socket::{
     AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, bind, listen, setsockopt, socket, sockopt,
 };
+use router_core::session::Proto;
 
 use crate::limits::{BACKLOG, KEEPALIVE_SECONDS};
+use crate::{EngineError, Listen};
+
+/// A socket at which one worker lets clients in.
+#[derive(Clone, Debug)]
+pub(crate) struct Door {
+    pub(crate) socket: Arc<mio::net::TcpListener>,
+    /// With the port that it has got.
+    pub(crate) listen: Listen,
+}
+
+/// The sockets for what was asked.
+type Port = (Listen, Vec<Door>);
+
+/// All ports of a router.
+#[derive(Debug, Default)]
+pub(crate) struct Ports {
+    workers: usize,
+    /// Those that it is told, and those of TCP routes.
+    told: Vec<Port>,
+    routed: Vec<Port>,
+    /// Ports of routes that could not be had.
+    pub(crate) missing: BTreeSet<u16>,
+    /// Of a predecessor, until it is known which of them are wanted.
+    inherited: Vec<TcpListener>,
+}
+
+impl Ports {
+    pub(crate) fn new(workers: usize, inherited: Vec<TcpListener>) -> Ports {
+        Ports { workers, inherited, ..Ports::default() }
+    }
+
+    /// Have these in place of those that were told before: all of them, or nothing changes.
+    pub(crate) fn tell(&mut self, wanted: &[Listen]) -> Result<(), EngineError> {
+        let ports = wanted
+            .iter()
+            .map(|listen| self.port(*listen).map_err(|source| EngineError::Listen { addr: listen.addr, source }));
+        self.told = ports.collect::<Result<_, _>>()?;
+        Ok(())
+    }
+
+    /// Have these for TCP routes, on the address of the first listener, as far as they can be had. Whether that changed anything.
+    pub(crate) fn route(&mut self, wanted: &BTreeSet<u16>) -> bool {
+        let ip = self.told.first().map_or(Ipv4Addr::UNSPECIFIED.into(), |(listen, _)| listen.addr.ip());
+        let (known, mut routed) = (std::mem::take(&mut self.missing), Vec::new());
+        for number in wanted.iter().copied() {
+            // The kernel would let it share the port, and with it other people's requests.
+            let is_ours = self.addrs().iter().any(|addr| addr.port() == number);
+            let listen = Listen { addr: SocketAddr::new(ip, number), proto: Proto::Tcp };
+            match if is_ours { Err(io::ErrorKind::AddrInUse.into()) } else { self.port(listen) } {
+                Ok(port) => routed.push(port),
+                Err(error) if self.missing.insert(number) && !known.contains(&number) => {
+                    log::error!(port = number, error:% = error; "port of a TCP route not had; trying again");
+                }
+                Err(_) => {}
+            }
+        }
+        let before = std::mem::replace(&mut self.routed, routed);
+        before.iter().map(|port| port.0).ne(self.routed.iter().map(|port| port.0))
+    }
+
+    /// Where those that were told are.
+    pub(crate) fn addrs(&self) -> Vec<SocketAddr> {
+        self.told.iter().map(|(_, doors)| doors[0].listen.addr).collect()
+    }
+
+    /// Listen, and say at which doors each worker is to.
+    pub(crate) fn open(&mut self) -> Vec<Vec<Door>> {
+        self.inherited.clear();
+        let mut shares = vec![Vec::new(); self.workers];
+        for (nth, door) in self.told.iter().chain(&self.routed).flat_map(|(_, doors)| doors.iter().enumerate()) {
+            match Backlog::new(BACKLOG).and_then(|backlog| listen(&door.socket, backlog)) {
+                Ok(()) => shares[nth % self.workers].push(door.clone()),
+                Err(error) => log::error!(address:% = door.listen.addr, error:% = error; "not listening"),
+            }
+        }
+        shares
+    }
+
+    pub(crate) fn sockets(&self) -> Vec<Arc<mio::net::TcpListener>> {
+        self.told.iter().chain(&self.routed).flat_map(|(_, doors)| doors).map(|door| Arc::clone(&door.socket)).collect()
+    }
+
+    fn port(&mut self, asked: Listen) -> io::Result<Port> {
+        if let Some(had) = self.told.iter().chain(&self.routed).find(|(listen, _)| *listen == asked) {
+            return Ok(had.clone());
+        }
+        // All of a predecessor's, also if it had more workers: connections wait in each.
+        let is_asked = |socket: &mut TcpListener| socket.local_addr().is_ok_and(|addr| addr == asked.addr);
+        let (mut sockets, mut listen) = (self.inherited.extract_if(.., is_asked).collect::<Vec<_>>(), asked);
+        while sockets.len() < self.workers {
+            sockets.push(bound(listen.addr)?);
+            listen.addr = sockets[0].local_addr()?;
+        }
+        Ok((
+            asked,
+            sockets
+                .into_iter()
+                .map(|socket| Door { socket: Arc::new(mio::net::TcpListener::from_std(socket)), listen })
+                .collect(),
+        ))
+    }
+}
 
 /// Have `addr` beside others that do so with the same option.
 pub(crate) fn bound(addr: SocketAddr) -> io::Result<TcpListener> {
@@ -24,9 +129,4 @@ pub(crate) fn bound(addr: SocketAddr) -> io::Result<TcpListener> {
     setsockopt(&fd, sockopt::TcpKeepIdle, &KEEPALIVE_SECONDS)?;
     bind(fd.as_raw_fd(), &SockaddrStorage::from(addr))?;
     Ok(TcpListener::from(fd))
-}
-
-/// Take connections from now on.
-pub(crate) fn open(listener: &TcpListener) -> io::Result<()> {
-    Ok(listen(listener, Backlog::new(BACKLOG)?)?)
 }

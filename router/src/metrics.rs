@@ -1,108 +1,191 @@
-//! What a worker counts, and how it is shown.
+//! What workers count, each for itself, and how the sum is shown to Prometheus.
 
-use std::fmt::Write as _;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Upper bounds of the latency buckets in microseconds.
-const BUCKETS: [u64; 12] =
-    [500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 1_000_000, 5_000_000, 30_000_000];
+use router_core::{BackendState, Hub};
+use serde::Serialize;
+use stdx::Instant;
+use types::traffic::{BUCKETS_US, Tally};
+use types::{RouteId, ServiceName};
 
-/// One worker's counters. Written by its thread alone, read by the API.
-#[derive(Debug, Default)]
-pub(crate) struct Metrics {
-    /// Responses by the first digit of their status.
-    by_class: [AtomicU64; 6],
-    latency: [AtomicU64; BUCKETS.len()],
-    latency_micros: AtomicU64,
-    /// Downstream connections accepted.
-    pub(crate) accepted: AtomicU64,
-    /// Downstream connections open.
-    pub(crate) open: AtomicU64,
-    /// Downstream connections closed or turned away because room was needed.
-    pub(crate) shed: AtomicU64,
+/// What belongs to no route and no backend.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Counts {
+    /// Every request, also those that have found no route.
+    pub(crate) all: Tally,
+    /// Downstream connections accepted, and open now.
+    pub(crate) accepted: u64,
+    pub(crate) open: usize,
+    /// Closed or turned away because room was needed.
+    pub(crate) shed: u64,
+    /// Sent away for breaking a rule of HTTP/2, or for a flood.
+    pub(crate) h2_refused: u64,
     /// Connections made to backends.
-    pub(crate) connects: AtomicU64,
+    pub(crate) connects: u64,
     /// Requests sent on a connection that had carried others.
-    pub(crate) reused: AtomicU64,
+    pub(crate) reused: u64,
     /// Backends that refused a connection or took too long.
-    pub(crate) refusals: AtomicU64,
-    /// Content bytes to clients and from them.
-    bytes_out: AtomicU64,
-    bytes_in: AtomicU64,
+    pub(crate) refusals: u64,
     /// Access log lines lost because nobody read them.
-    pub(crate) log_lost: AtomicU64,
+    pub(crate) log_lost: u64,
 }
 
-impl Metrics {
-    pub(crate) fn record(&self, record: &router_core::Record) {
-        let class = usize::from(record.status / 100).min(5);
-        add(&self.by_class[class], 1);
-        add(&self.bytes_out, record.bytes_out);
-        add(&self.bytes_in, record.bytes_in);
-        let micros = micros(record.service);
-        add(&self.latency_micros, micros);
-        if let Some(bucket) = BUCKETS.iter().position(|bound| micros <= *bound) {
-            add(&self.latency[bucket], 1);
+/// A backend as one or all workers see it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct BackendView {
+    /// Of which service.
+    pub service: ServiceName,
+    /// Which instance.
+    pub instance: String,
+    /// Where it listens.
+    pub address: SocketAddr,
+    /// `up`, `draining` or `gone`.
+    pub state: &'static str,
+    /// Whether a worker passes over it, since it has refused connections or kept failing.
+    pub ejected: bool,
+    /// Requests it has now.
+    pub in_flight: u64,
+    /// Requests it was given.
+    pub requests: u64,
+    /// Refused connections since the last good one.
+    pub refusals: u32,
+    /// What became of its requests.
+    pub tally: Tally,
+}
+
+/// All that one worker has counted, or several.
+#[derive(Debug, Default)]
+pub(crate) struct Survey {
+    pub(crate) all: Tally,
+    numbers: BTreeMap<&'static str, u64>,
+    /// Those that have carried something, with their names.
+    pub(crate) routes: BTreeMap<RouteId, (String, Tally)>,
+    pub(crate) backends: BTreeMap<(ServiceName, String, SocketAddr), BackendView>,
+}
+
+impl Survey {
+    pub(crate) fn of(now: Instant, hub: &Hub, counts: &Counts) -> Survey {
+        let numbers = [
+            ("connections_accepted_total", counts.accepted),
+            ("connections_open", counts.open as u64),
+            ("connections_shed_total", counts.shed),
+            ("connections_h2_refused_total", counts.h2_refused),
+            ("upstream_connects_total", counts.connects),
+            ("upstream_reused_total", counts.reused),
+            ("upstream_refusals_total", counts.refusals),
+            ("log_lines_lost_total", counts.log_lost),
+        ];
+        let used = hub.routes().filter(|entry| entry.tally.borrow().requests() > 0);
+        let routes =
+            used.map(|entry| (entry.route().id.clone(), (entry.route().to_string(), entry.tally.borrow().clone())));
+        let views = hub.backends().map(|(_, backend)| BackendView {
+            service: backend.service.clone(),
+            instance: backend.instance.clone(),
+            address: backend.addr,
+            state: match backend.state {
+                BackendState::Up => "up",
+                BackendState::Draining(_) => "draining",
+                BackendState::Gone => "gone",
+            },
+            ejected: !backend.is_well(now),
+            in_flight: backend.in_flight,
+            requests: backend.requests,
+            refusals: backend.refusals,
+            tally: backend.tally.clone(),
+        });
+        let backends = views.map(|view| ((view.service.clone(), view.instance.clone(), view.address), view));
+        Survey {
+            all: counts.all.clone(),
+            numbers: numbers.into(),
+            routes: routes.collect(),
+            backends: backends.collect(),
         }
     }
 
-    /// Requests answered.
-    pub(crate) fn requests(&self) -> u64 {
-        self.by_class.iter().map(|count| count.load(Ordering::Relaxed)).sum()
+    pub(crate) fn with(mut self, other: Survey) -> Survey {
+        self.all.add(&other.all);
+        other.numbers.into_iter().for_each(|(name, number)| *self.numbers.entry(name).or_default() += number);
+        for (id, route) in other.routes {
+            self.routes.entry(id).and_modify(|(_, tally)| tally.add(&route.1)).or_insert(route);
+        }
+        for (key, view) in other.backends {
+            let add = |known: &mut BackendView| {
+                known.ejected |= view.ejected;
+                known.in_flight += view.in_flight;
+                known.requests += view.requests;
+                known.refusals = known.refusals.max(view.refusals);
+                known.tally.add(&view.tally);
+            };
+            self.backends.entry(key).and_modify(add).or_insert(view);
+        }
+        self
+    }
+
+    /// As Prometheus reads it, for a router with so many routes.
+    pub(crate) fn render(&self, routes: usize) -> String {
+        let mut out = String::new();
+        self.write(routes, &mut out).expect("a String takes every write");
+        out
+    }
+
+    fn write(&self, routes: usize, out: &mut String) -> fmt::Result {
+        let sizes = [("routes", routes as u64), ("backends", self.backends.len() as u64)];
+        for (name, number) in self.numbers.clone().into_iter().chain(sizes) {
+            family(out, name, [(String::new(), number)])?;
+        }
+        tallies(out, "", &[(String::new(), &self.all)])?;
+        tallies(
+            out,
+            "route_",
+            &self.routes.values().map(|(name, tally)| (format!("route={name:?},"), tally)).collect::<Vec<_>>(),
+        )?;
+        let labels = |view: &BackendView| format!("service=\"{}\",backend={:?},", view.service, view.instance);
+        let backends = || self.backends.values().filter(|view| view.state != "gone");
+        tallies(out, "backend_", &backends().map(|view| (labels(view), &view.tally)).collect::<Vec<_>>())?;
+        family(out, "backend_in_flight", backends().map(|view| (labels(view), view.in_flight)))?;
+        family(out, "backend_ejected", backends().map(|view| (labels(view), view.ejected.into())))
     }
 }
 
-fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+fn sample(out: &mut String, name: &str, labels: &str, value: impl fmt::Display) -> fmt::Result {
+    match labels.trim_end_matches(',') {
+        "" => writeln!(out, "slipway_router_{name} {value}"),
+        labels => writeln!(out, "slipway_router_{name}{{{labels}}} {value}"),
+    }
 }
 
-pub(crate) fn add(counter: &AtomicU64, n: u64) {
-    counter.fetch_add(n, Ordering::Relaxed);
+fn family(out: &mut String, name: &str, samples: impl IntoIterator<Item = (String, u64)>) -> fmt::Result {
+    writeln!(out, "# TYPE slipway_router_{name} {}", if name.ends_with("_total") { "counter" } else { "gauge" })?;
+    samples.into_iter().try_for_each(|(labels, value)| sample(out, name, &labels, value))
 }
 
-/// All workers together, as Prometheus reads it.
-pub(crate) fn render(workers: &[&Metrics], routes: usize, backends: usize) -> String {
-    let mut out = String::with_capacity(4096);
-    let sum = |pick: &dyn Fn(&Metrics) -> &AtomicU64| -> u64 {
-        workers.iter().map(|metrics| pick(metrics).load(Ordering::Relaxed)).sum()
-    };
-    let mut line = |text: std::fmt::Arguments<'_>| {
-        out.write_fmt(text).expect("a String takes every write");
-        out.push('\n');
-    };
-    line(format_args!("# TYPE slipway_router_requests_total counter"));
-    for class in 1..6 {
-        let count = sum(&|metrics| &metrics.by_class[class]);
-        line(format_args!("slipway_router_requests_total{{class=\"{class}xx\"}} {count}"));
+fn tallies(out: &mut String, of: &str, all: &[(String, &Tally)]) -> fmt::Result {
+    let statuses = all.iter().flat_map(|(labels, tally)| {
+        tally
+            .statuses
+            .iter()
+            .map(move |(status, count)| (format!("{labels}class=\"{}xx\",status=\"{status}\"", status / 100), *count))
+    });
+    family(out, &format!("{of}requests_total"), statuses)?;
+    family(out, &format!("{of}sent_bytes_total"), all.iter().map(|(labels, tally)| (labels.clone(), tally.bytes_out)))?;
+    family(
+        out,
+        &format!("{of}received_bytes_total"),
+        all.iter().map(|(labels, tally)| (labels.clone(), tally.bytes_in)),
+    )?;
+    writeln!(out, "# TYPE slipway_router_{of}request_seconds histogram")?;
+    let seconds = |micros| Duration::from_micros(micros).as_secs_f64().to_string();
+    for (labels, tally) in all {
+        let mut below = 0;
+        for (bound, count) in BUCKETS_US.into_iter().map(seconds).chain(["+Inf".to_owned()]).zip(tally.durations) {
+            below += count;
+            sample(out, &format!("{of}request_seconds_bucket"), &format!("{labels}le=\"{bound}\""), below)?;
+        }
+        sample(out, &format!("{of}request_seconds_sum"), labels, seconds(tally.total_us))?;
+        sample(out, &format!("{of}request_seconds_count"), labels, below)?;
     }
-    line(format_args!("# TYPE slipway_router_request_seconds histogram"));
-    let mut below = 0;
-    for (bucket, bound) in BUCKETS.iter().enumerate() {
-        below += sum(&|metrics| &metrics.latency[bucket]);
-        let seconds = Duration::from_micros(*bound).as_secs_f64();
-        line(format_args!("slipway_router_request_seconds_bucket{{le=\"{seconds}\"}} {below}"));
-    }
-    let requests: u64 = workers.iter().map(|metrics| metrics.requests()).sum();
-    line(format_args!("slipway_router_request_seconds_bucket{{le=\"+Inf\"}} {requests}"));
-    let seconds = Duration::from_micros(sum(&|metrics| &metrics.latency_micros)).as_secs_f64();
-    line(format_args!("slipway_router_request_seconds_sum {seconds}"));
-    line(format_args!("slipway_router_request_seconds_count {requests}"));
-    let counters: [(&str, &str, u64); 11] = [
-        ("connections_accepted_total", "counter", sum(&|m| &m.accepted)),
-        ("connections_open", "gauge", sum(&|m| &m.open)),
-        ("connections_shed_total", "counter", sum(&|m| &m.shed)),
-        ("upstream_connects_total", "counter", sum(&|m| &m.connects)),
-        ("upstream_reused_total", "counter", sum(&|m| &m.reused)),
-        ("upstream_refusals_total", "counter", sum(&|m| &m.refusals)),
-        ("sent_bytes_total", "counter", sum(&|m| &m.bytes_out)),
-        ("received_bytes_total", "counter", sum(&|m| &m.bytes_in)),
-        ("log_lines_lost_total", "counter", sum(&|m| &m.log_lost)),
-        ("routes", "gauge", routes as u64),
-        ("backends", "gauge", backends as u64),
-    ];
-    for (name, kind, value) in counters {
-        line(format_args!("# TYPE slipway_router_{name} {kind}\nslipway_router_{name} {value}"));
-    }
-    out
+    Ok(())
 }

@@ -1,10 +1,14 @@
 //! What the connections of a worker may cost, so that no number of clients ends the job.
 
-use router_core::Standing;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use router_core::{Standing, subscriber};
 use stdx::Instant;
 
 use crate::limits::{
-    FILES_RESERVED, MEMORY_UNLIMITED, SESSION_BYTES, SHED_PATIENCE, SHED_SHARE, STALLED_BYTES, UPSTREAM_BYTES,
+    FILES_RESERVED, GREEDY_SHARE, MEMORY_UNLIMITED, PIPES_MAX, SESSION_BYTES, SHED_PATIENCE, SHED_SHARE, STALLED_BYTES,
+    UPSTREAM_BYTES,
 };
 
 /// What a worker may use.
@@ -47,7 +51,7 @@ impl Room {
         let whole = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
         Room {
             bytes_max: whole(memory_bytes.unwrap_or(MEMORY_UNLIMITED)) / 2 / workers,
-            sockets_max: whole(files.saturating_sub(FILES_RESERVED)).max(workers) / workers,
+            sockets_max: (whole(files.saturating_sub(FILES_RESERVED)) / workers).saturating_sub(2 * PIPES_MAX).max(1),
         }
     }
 
@@ -81,23 +85,22 @@ impl Cost {
     }
 }
 
-/// Who must go, those that lose least first: a part of all, so that looking at all is paid for by several.
-pub(crate) fn victims(
-    all: impl Iterator<Item = (usize, (Standing, Instant))>,
+/// Who must go: those of an address that has far more than its part, and then those that lose least. A part of all, so that looking at
+/// all is paid for by several.
+pub(crate) fn victims<K: Copy + Ord>(
+    all: &[(K, IpAddr, (Standing, Instant))],
     now: Instant,
     pressure: Pressure,
-) -> Vec<usize> {
-    let mut count = 0;
-    let mut stale: Vec<(Standing, Instant, usize)> = all
-        .inspect(|_| count += 1)
-        .filter(|(_, (standing, since))| {
-            *standing <= Standing::Idle || pressure == Pressure::Over || now.since(*since) >= SHED_PATIENCE
-        })
-        .map(|(index, (standing, since))| (standing, since, index))
-        .collect();
+) -> Vec<K> {
+    let mut counts: BTreeMap<u128, usize> = BTreeMap::new();
+    all.iter().for_each(|(_, client, _)| *counts.entry(subscriber(*client)).or_default() += 1);
+    let is_modest = |client: IpAddr| counts[&subscriber(client)] * GREEDY_SHARE <= all.len();
+    let stale = all.iter().filter(|(.., (standing, since))| {
+        *standing <= Standing::Idle || pressure == Pressure::Over || now.since(*since) >= SHED_PATIENCE
+    });
+    let mut stale: Vec<_> = stale.map(|(key, client, standing)| (is_modest(*client), *standing, *key)).collect();
     stale.sort_unstable();
-    stale.truncate(count / SHED_SHARE + 1);
-    stale.into_iter().map(|(.., index)| index).collect()
+    stale.into_iter().take(all.len() / SHED_SHARE + 1).map(|(.., key)| key).collect()
 }
 
 #[cfg(test)]

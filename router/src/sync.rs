@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use api::discovery::{INSTANCES, InstanceState, LOADS, OBSERVERS, Observer, SHARES, WANTED};
+use api::discovery::{INSTANCES, InstanceState, LOADS, OBSERVERS, Observer, SERVICES, SHARES, WANTED};
 use api::objects::ROUTES;
 use api::store::{LeaseId, LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
 use api::table::{Row, RowChange, TableEvent};
@@ -61,11 +61,12 @@ impl Follower {
 type Follow = fn(&Follower);
 
 /// What is followed, and who does it.
-const TABLES: [(&str, Follow); 4] = [
+const TABLES: [(&str, Follow); 5] = [
     ("routes", follow_routes),
     ("instances", follow_instances),
     ("formations", follow_wanted),
     ("shares", follow_shares),
+    ("leaders", follow_leaders),
 ];
 
 /// Follow the store behind the run directory, and let clients in when it is known where they are to go.
@@ -127,9 +128,21 @@ fn follow_shares(follower: &Follower) {
     }
 }
 
+fn follow_leaders(follower: &Follower) {
+    let mut services = BTreeMap::new();
+    for event in SERVICES.watch(&follower.store, &[], &follower.shutdown) {
+        event.apply(&mut services);
+        let chosen = services
+            .values()
+            .filter_map(|row| Some((ServiceName::parse(&row.id).ok()?, row.value.leader.as_ref()?.to_string())));
+        follower.engine.apply(vec![Change::Leaders(chosen.collect())]);
+        follower.listed();
+    }
+}
+
 fn route_change(change: RowChange<Route>) -> Option<Change> {
     match change {
-        RowChange::Put(row) => Some(Change::Route(row.value)),
+        RowChange::Put(row) => Some(Change::route(row.value)),
         RowChange::Deleted { id, .. } => RouteId::parse(&id).ok().map(Change::RouteGone),
     }
 }
@@ -174,6 +187,7 @@ fn instance(row: &Row<api::discovery::Instance>) -> Option<Instance> {
         addr,
         release: row.value.release.clone(),
         drains: (row.value.state == InstanceState::Draining).then_some(time),
+        since: row.created,
     })
 }
 
@@ -226,6 +240,7 @@ impl Reporter {
             let (now, waiting) = (os::clock::now(), self.engine.waits());
             if now >= loads_at || waiting != waits {
                 (loads_at, waits) = (now.after(LOADS_GAP), waiting);
+                self.engine.mend();
                 if !self.report_loads(&quick, now, lease) {
                     // Who waits must not wait for the next turn.
                     loads_at = now.after(LOADS_RETRY);

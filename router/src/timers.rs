@@ -1,64 +1,86 @@
-//! When to look at a session again. One entry per session is armed; later deadlines wait for it to fire.
-
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+//! When to look at a connection again: a wheel, in which arming, cancelling and firing cost the same for any number of them.
+//!
+//! A timer may fire early: when its deadline has moved later, or lies beyond one turn. Its owner then arms it again, which is far
+//! rarer than the requests that move deadlines.
 
 use stdx::Instant;
 
-/// Entries by time. A session whose deadline moved later keeps its entry; one whose deadline moved earlier gets a
-/// second one, and the first fires for nothing.
-#[derive(Debug, Default)]
+const TICK_MS: u64 = 8;
+
+/// One turn is 33 seconds.
+const SLOTS: usize = 4096;
+
+#[derive(Debug)]
 pub(crate) struct Timers {
-    heap: BinaryHeap<Reverse<(Instant, usize, u64)>>,
+    slots: Vec<Vec<usize>>,
+    /// A bit for each slot that is not empty.
+    taken: [u64; SLOTS / 64],
+    /// By key: its tick, and where it is in that slot.
+    armed: Vec<Option<(u64, usize)>>,
+    /// All before this tick have fired.
+    tick: u64,
 }
 
-/// What a session remembers of its entry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Armed {
-    at: Option<Instant>,
-    serial: u64,
-}
-
-impl Armed {
-    /// For a new session with that number, never used before.
-    pub(crate) fn new(serial: u64) -> Armed {
-        Armed { at: None, serial }
-    }
+fn slot(tick: u64) -> usize {
+    usize::try_from(tick % SLOTS as u64).expect("it is below the number of slots")
 }
 
 impl Timers {
-    /// Have `key` fire no later than `deadline`.
-    pub(crate) fn arm(&mut self, key: usize, armed: &mut Armed, deadline: Option<Instant>) {
+    pub(crate) fn new() -> Timers {
+        Timers { slots: vec![Vec::new(); SLOTS], taken: [0; SLOTS / 64], armed: Vec::new(), tick: 0 }
+    }
+
+    /// Have `key` fire no later than a tick after `deadline`. Keys are small numbers.
+    pub(crate) fn arm(&mut self, key: usize, deadline: Option<Instant>) {
         let Some(deadline) = deadline else { return };
-        if armed.at.is_none_or(|at| deadline < at) {
-            armed.at = Some(deadline);
-            self.heap.push(Reverse((deadline, key, armed.serial)));
+        let tick = (deadline.millis() / TICK_MS + 1).clamp(self.tick, self.tick + SLOTS as u64 - 1);
+        if self.armed.len() <= key {
+            self.armed.resize(key + 1, None);
+        }
+        if self.armed[key].is_none_or(|(armed, _)| tick < armed) {
+            self.cancel(key);
+            let slot = slot(tick);
+            self.armed[key] = Some((tick, self.slots[slot].len()));
+            self.slots[slot].push(key);
+            self.taken[slot / 64] |= 1 << (slot % 64);
         }
     }
 
-    /// The next entry that is due: its key and the serial it was armed with.
-    pub(crate) fn pop_due(&mut self, now: Instant) -> Option<(usize, u64, Instant)> {
-        let Reverse((at, ..)) = self.heap.peek()?;
-        if *at > now {
-            return None;
+    pub(crate) fn cancel(&mut self, key: usize) {
+        let Some((tick, place)) = self.armed.get_mut(key).and_then(Option::take) else { return };
+        let slot = slot(tick);
+        self.slots[slot].swap_remove(place);
+        if let Some(moved) = self.slots[slot].get(place) {
+            self.armed[*moved] = Some((tick, place));
+        } else if place == 0 {
+            self.slots[slot] = Vec::new();
+            self.taken[slot / 64] &= !(1 << (slot % 64));
         }
-        self.heap.pop().map(|Reverse((at, key, serial))| (key, serial, at))
     }
 
-    /// When the next entry is due.
+    /// The keys that are due. They are no longer armed.
+    pub(crate) fn take_due(&mut self, now: Instant) -> Vec<usize> {
+        let (mut due, end) = (Vec::new(), now.millis() / TICK_MS + 1);
+        for tick in (self.tick..end).take(SLOTS) {
+            while let Some(key) = self.slots[slot(tick)].last().copied() {
+                self.cancel(key);
+                due.push(key);
+            }
+        }
+        self.tick = self.tick.max(end);
+        due
+    }
+
+    /// When the next one is due.
     pub(crate) fn next(&self) -> Option<Instant> {
-        self.heap.peek().map(|Reverse((at, ..))| *at)
-    }
-}
-
-impl Armed {
-    /// Whether an entry is this session's current one; then it is no longer armed.
-    pub(crate) fn fired(&mut self, serial: u64, at: Instant) -> bool {
-        let mine = self.serial == serial && self.at == Some(at);
-        if mine {
-            self.at = None;
+        let mut tick = self.tick;
+        while tick < self.tick + SLOTS as u64 {
+            match self.taken[slot(tick) / 64] >> (tick % 64) {
+                0 => tick += 64 - tick % 64,
+                bits => return Some(Instant::from_millis((tick + u64::from(bits.trailing_zeros())) * TICK_MS)),
+            }
         }
-        mine
+        None
     }
 }
 

@@ -1,49 +1,51 @@
 //! One event loop: its listeners, its sessions, its connections to backends. Everything here is one thread's own.
 
+mod doors;
 mod drive;
 mod shed;
+mod trunks;
 mod upstream;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::Duration;
 
-use mio::net::{TcpListener, TcpStream};
-use mio::{Events, Interest, Poll, Registry, Token, Waker};
-use router_core::session::Proto;
-use router_core::{
-    BackendId, BufferPool, Change, Due, Effect, Event, Hub, Load, Peer, Progress, Proxies, Session, Settings,
-};
+use http2::StreamId;
+use mio::{Events, Poll, Registry, Token, Waker};
+use router_core::{BackendId, BufferPool, Change, Due, Effect, Event, Hub, Load, Peer, Progress, Session, Settings};
 use rustls::ServerConfig;
 use slab::Slab;
-use stdx::{Instant, Machine, Rng};
+use stdx::{Instant, Rng};
 use types::ServiceName;
 
-use crate::access::Writer;
-use crate::engine::BackendView;
-use crate::limits::{ACCEPT_BATCH, ACCEPT_PAUSE, BACKLOG, BUFFERS_KEPT, EVENTS_MAX};
+use self::doors::Doors;
+use self::trunks::Multiplexed;
+use self::upstream::{Idle, Upstream};
+use crate::access::{Tap, Writer};
+use crate::limits::{BUFFERS_KEPT, EVENTS_MAX};
 use crate::link::Link;
-use crate::listener;
-use crate::metrics::{self, Metrics};
+use crate::listener::Door;
+use crate::metrics::{Counts, Survey};
+use crate::pipe::{Pipe, Pipes};
 use crate::room::{Pressure, Room};
-use crate::timers::{Armed, Timers};
-use upstream::{Idle, Upstream};
+use crate::timers::Timers;
 
 /// What a worker is told.
 #[derive(Debug)]
 pub(crate) enum Message {
     /// Changes of routes and backends.
     Changes(Arc<Vec<Change>>),
-    /// Take connections from now on, and say when that is so.
-    Open(SyncSender<()>),
-    /// Say what the backends are doing.
-    Backends(SyncSender<Vec<BackendView>>),
+    /// Take connections at these from now on, and at no others.
+    Doors(Vec<Door>),
+    /// Say what has been counted.
+    Survey(SyncSender<Survey>),
     /// Say what services have had to do.
     Loads(SyncSender<BTreeMap<ServiceName, Load>>),
+    /// Show somebody the requests of a route.
+    Tap(Tap),
     /// Finish what is in flight, for at most that long.
     Finish(Duration),
 }
@@ -55,7 +57,6 @@ pub(crate) struct Shown {
     drained: AtomicU64,
     /// Grows when requests begin to wait for a service, or end to.
     pub(crate) waits: AtomicU64,
-    pub(crate) metrics: Metrics,
 }
 
 impl Shown {
@@ -66,170 +67,155 @@ impl Shown {
     }
 }
 
-/// A port that is had and not listened on yet.
-pub(crate) struct Bound {
-    pub(crate) listener: std::net::TcpListener,
-    pub(crate) proto: Proto,
-}
-
 /// What a worker is made of.
 pub(crate) struct Parts {
     pub(crate) poll: Poll,
-    pub(crate) listeners: Vec<Bound>,
     pub(crate) inbox: Receiver<Message>,
     pub(crate) shown: Arc<Shown>,
-    pub(crate) settings: Arc<Settings>,
-    pub(crate) proxies: Arc<Proxies>,
+    pub(crate) settings: Settings,
     pub(crate) tls: Arc<ServerConfig>,
     pub(crate) access: Writer,
     pub(crate) room: Room,
-    pub(crate) seed: u64,
     /// Told when the progress has changed.
     pub(crate) news: SyncSender<()>,
 }
 
-/// What a token stands for; the rest of it is an index.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Listener,
-    Down,
-    Up,
-    Inbox,
+/// A client's connection, by its place among those of its kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Client {
+    Down(usize),
+    Trunk(usize),
 }
 
-/// The token of a worker's waker.
-pub(crate) const INBOX: Token = Token(3);
+impl Client {
+    /// As a small number, for timers and tokens.
+    fn key(self) -> usize {
+        match self {
+            Client::Down(index) => index << 1,
+            Client::Trunk(index) => index << 1 | 1,
+        }
+    }
 
-fn token(kind: Kind, index: usize) -> Token {
-    let kind = match kind {
-        Kind::Listener => 0,
-        Kind::Down => 1,
-        Kind::Up => 2,
-        Kind::Inbox => 3,
-    };
-    Token(index << 2 | kind)
-}
-
-fn decode(token: Token) -> (Kind, usize) {
-    let kind = match token.0 & 3 {
-        0 => Kind::Listener,
-        1 => Kind::Down,
-        2 => Kind::Up,
-        _ => Kind::Inbox,
-    };
-    (kind, token.0 >> 2)
-}
-
-/// What the kernel last said of a stream. Only a hint: the next call says what is so.
-#[derive(Clone, Copy, Debug)]
-struct Ready {
-    readable: bool,
-    writable: bool,
-    /// The peer closed: a short read does not mean that there is no more.
-    closed: bool,
-}
-
-impl Ready {
-    /// Try both before waiting.
-    const FRESH: Ready = Ready { readable: true, writable: true, closed: false };
-
-    fn add(&mut self, event: &mio::event::Event) {
-        self.closed |= event.is_read_closed() || event.is_error();
-        self.readable |= event.is_readable() || self.closed;
-        self.writable |= event.is_writable() || event.is_error();
+    fn of(key: usize) -> Client {
+        if key & 1 == 0 { Client::Down(key >> 1) } else { Client::Trunk(key >> 1) }
     }
 }
 
-struct Door {
-    listener: TcpListener,
-    port: u16,
-    proto: Proto,
-    /// More may wait in the kernel.
-    waiting: bool,
+/// What the kernel has news of.
+#[derive(Clone, Copy)]
+enum Source {
+    Door(usize),
+    Client(Client),
+    Up(usize),
+    Inbox,
 }
 
-/// A downstream connection.
+impl Source {
+    fn token(self) -> Token {
+        Token(match self {
+            Source::Door(index) => index << 2,
+            Source::Client(client) => client.key() << 2 | 1,
+            Source::Up(index) => index << 2 | 2,
+            Source::Inbox => 3,
+        })
+    }
+
+    fn of(Token(token): Token) -> Source {
+        match token & 3 {
+            0 => Source::Door(token >> 2),
+            1 => Source::Client(Client::of(token >> 2)),
+            2 => Source::Up(token >> 2),
+            _ => Source::Inbox,
+        }
+    }
+}
+
+/// What carries a session's bytes to and from its client.
+enum Line {
+    Link(Link),
+    /// A stream of the trunk with that key.
+    Stream(usize, StreamId),
+}
+
+/// A session with what it runs on.
 struct Down {
-    link: Link,
-    ready: Ready,
+    line: Line,
+    /// Its balancer has yet to say whose it is.
+    awaits_preamble: bool,
     session: Session,
     /// Its connection to a backend.
     up: Option<usize>,
     /// The backend its request is placed at.
     placed: Option<BackendId>,
-    armed: Armed,
+    /// What waits in the kernel for each side.
+    pipes: [Option<Pipe>; 2],
+    /// Whether it is among those that have not had their turn to the end.
+    is_due: bool,
     /// What it costs, as counted in the worker's sum.
     cost: usize,
 }
 
 struct Worker {
     registry: Registry,
-    /// Those that do not listen yet.
-    closed: Vec<Bound>,
-    doors: Vec<Door>,
+    doors: Doors,
     downs: Slab<Down>,
+    trunks: Slab<Multiplexed>,
     ups: Slab<Upstream>,
     idle: Idle,
     hub: Hub,
     buffers: BufferPool,
+    pipes: Pipes,
     timers: Timers,
     settings: Arc<Settings>,
-    proxies: Arc<Proxies>,
     tls: Arc<ServerConfig>,
     shown: Arc<Shown>,
+    counts: Counts,
     access: Writer,
     news: SyncSender<()>,
     rng: Rng,
     now: Instant,
-    wall_at_start: u64,
-    serial: u64,
-    /// Sessions that have not had their turn to the end.
-    again: VecDeque<usize>,
+    /// Those that have more to do without news from the kernel.
+    due: VecDeque<Client>,
+    /// Both are kept for their memory.
     effects: Vec<Effect>,
-    /// Kept for its memory.
     events: VecDeque<Event>,
     room: Room,
     /// What all connections cost.
     cost: usize,
     /// When it is worth looking again for connections that can be closed.
     shed_after: Instant,
-    accept_after: Instant,
     finish_by: Option<Instant>,
 }
 
 /// Run the loop until it is told to finish and nothing is left.
 pub(crate) fn run(parts: Parts) -> io::Result<()> {
-    let Parts { mut poll, listeners, inbox, shown, settings, proxies, tls, access, room, seed, news } = parts;
-    let registry = poll.registry().try_clone()?;
-    let mut rng = Rng::new(seed);
-    let now = os::clock::now();
+    let Parts { mut poll, inbox, shown, settings, tls, access, room, news } = parts;
+    let mut rng = Rng::new(os::entropy::seed());
     let mut worker = Worker {
-        closed: listeners,
-        doors: Vec::new(),
-        registry,
+        registry: poll.registry().try_clone()?,
+        doors: Doors::default(),
         downs: Slab::new(),
+        trunks: Slab::new(),
         ups: Slab::new(),
         idle: Idle::default(),
         hub: Hub::new(rng.fork(1), settings.held_wait),
         buffers: BufferPool::new(BUFFERS_KEPT),
-        timers: Timers::default(),
-        settings,
-        proxies,
+        pipes: Pipes::default(),
+        timers: Timers::new(),
+        settings: Arc::new(settings),
         tls,
         shown,
+        counts: Counts::default(),
         access,
         news,
         rng,
-        now,
-        wall_at_start: os::clock::wall().unix_millis().saturating_sub(now.millis()),
-        serial: 0,
-        again: VecDeque::new(),
+        now: os::clock::now(),
+        due: VecDeque::new(),
         effects: Vec::new(),
         events: VecDeque::new(),
         room,
         cost: 0,
         shed_after: Instant::START,
-        accept_after: Instant::START,
         finish_by: None,
     };
     let mut events = Events::with_capacity(EVENTS_MAX);
@@ -240,12 +226,10 @@ pub(crate) fn run(parts: Parts) -> io::Result<()> {
             Err(error) => return Err(error),
         }
         worker.now = os::clock::now();
-        for event in &events {
-            worker.take(event);
-        }
         inbox.try_iter().try_for_each(|message| worker.obey(message))?;
+        events.iter().for_each(|event| worker.take(event));
         worker.turn();
-        if worker.finish_by.is_some_and(|by| worker.downs.is_empty() || worker.now >= by) {
+        if worker.finish_by.is_some_and(|by| worker.counts.open == 0 || worker.now >= by) {
             worker.access.finish();
             // What this one has taken in holds nobody up any more.
             worker.shown.seen.store(u64::MAX, Ordering::Release);
@@ -256,53 +240,32 @@ pub(crate) fn run(parts: Parts) -> io::Result<()> {
 }
 
 impl Worker {
-    fn add_door(&mut self, bound: Bound) -> io::Result<()> {
-        let Bound { listener, proto } = bound;
-        listener::open(&listener)?;
-        let port = listener.local_addr()?.port();
-        let mut listener = TcpListener::from_std(listener);
-        let at = token(Kind::Listener, self.doors.len());
-        self.registry.register(&mut listener, at, Interest::READABLE)?;
-        self.doors.push(Door { listener, port, proto, waiting: false });
-        Ok(())
-    }
-
     /// How long the kernel may be waited on.
     fn patience(&self) -> Option<Duration> {
-        let accept_soon = self.doors.iter().any(|door| door.waiting);
-        if !self.again.is_empty() || (accept_soon && self.accept_after <= self.now) {
+        if !self.due.is_empty() {
             return Some(Duration::ZERO);
         }
-        let pause = accept_soon.then_some(self.accept_after);
-        let next = [self.timers.next(), self.idle.next_expiry(), self.finish_by, pause, self.access.due()]
-            .into_iter()
-            .flatten()
-            .min();
-        // A little late rather than a little early, which would mean another round for nothing.
-        next.map(|at| at.since(os::clock::now()) + Duration::from_millis(1))
+        let next = [self.timers.next(), self.idle.next_expiry(), self.finish_by, self.doors.due(), self.access.due()];
+        next.into_iter().flatten().min().map(|at| at.since(self.now))
     }
 
     fn take(&mut self, event: &mio::event::Event) {
-        let (kind, index) = decode(event.token());
-        match kind {
-            Kind::Listener => {
-                if let Some(door) = self.doors.get_mut(index) {
-                    door.waiting = true;
-                }
-            }
-            Kind::Down => {
-                if let Some(down) = self.downs.get_mut(index) {
-                    down.ready.add(event);
+        match Source::of(event.token()) {
+            Source::Door(index) => self.doors.knock(index),
+            Source::Client(Client::Down(index)) => {
+                if let Some(Down { line: Line::Link(link), .. }) = self.downs.get_mut(index) {
+                    link.socket.note(event);
                     self.drive(index);
                 }
             }
-            Kind::Up => self.upstream_event(index, event),
-            Kind::Inbox => {}
+            Source::Client(Client::Trunk(key)) => self.trunk_event(key, event),
+            Source::Up(key) => self.upstream_event(key, event),
+            Source::Inbox => {}
         }
         self.make_room();
     }
 
-    /// Fails only where this worker could not go on.
+    /// Fails only where this worker could not go on. Whoever has asked something may have given up.
     fn obey(&mut self, message: Message) -> io::Result<()> {
         match message {
             Message::Changes(changes) => {
@@ -310,21 +273,17 @@ impl Worker {
                 changes.iter().for_each(|change| self.hub.apply(change.clone(), &mut due));
                 self.follow_up(due);
             }
-            Message::Open(reply) => {
-                for bound in std::mem::take(&mut self.closed) {
-                    self.add_door(bound)?;
-                }
-                let _ = reply.try_send(());
+            Message::Doors(doors) => self.set_doors(doors)?,
+            Message::Survey(reply) => drop(reply.try_send(Survey::of(self.now, &self.hub, &self.counts))),
+            Message::Loads(reply) => drop(reply.try_send(self.hub.loads(self.now))),
+            Message::Tap(tap) => self.access.tap(tap),
+            Message::Finish(wait) => {
+                self.set_doors(Vec::new())?;
+                let by = *self.finish_by.insert(self.now.after(wait));
+                let all: Vec<usize> = self.downs.iter().map(|(index, _)| index).collect();
+                self.tell(&all, &Event::Shutdown { by });
+                self.due.extend(self.trunks.iter().map(|(key, _)| Client::Trunk(key)));
             }
-            Message::Backends(reply) => {
-                let views = self.hub.backends().map(|(_, backend)| BackendView::of(backend)).collect();
-                // Who asked may have given up.
-                let _ = reply.try_send(views);
-            }
-            Message::Loads(reply) => {
-                let _ = reply.try_send(self.hub.loads(self.now));
-            }
-            Message::Finish(wait) => self.finish(wait),
         }
         Ok(())
     }
@@ -336,15 +295,15 @@ impl Worker {
             let by = self.now.after(time);
             let there = self.downs.iter().filter(|(_, down)| down.placed == Some(backend));
             let there: Vec<usize> = there.map(|(index, _)| index).collect();
-            self.tell(&there, Event::Leave { by });
+            self.tell(&there, &Event::Leave { by });
         }
-        self.tell(&due.awaited, Event::Retry);
+        self.tell(&due.awaited, &Event::Retry);
     }
 
-    /// Give several sessions the same event.
-    fn tell(&mut self, indices: &[usize], event: Event) {
+    /// Give sessions an event, and do what follows from it.
+    fn tell(&mut self, indices: &[usize], event: &Event) {
         for index in indices {
-            self.feed(*index, event);
+            self.feed(*index, event.clone());
             self.drive(*index);
         }
     }
@@ -352,22 +311,22 @@ impl Worker {
     /// What is due at the end of every round.
     fn turn(&mut self) {
         self.accept_all();
-        for _ in 0..self.again.len() {
-            if let Some(index) = self.again.pop_front() {
-                self.drive(index);
+        for key in self.timers.take_due(self.now) {
+            match Client::of(key) {
+                Client::Down(index) => self.tell(&[index], &Event::Tick),
+                Client::Trunk(key) => self.wake_trunk(key),
             }
         }
-        while let Some((index, serial, at)) = self.timers.pop_due(self.now) {
-            if self.downs.get_mut(index).is_some_and(|down| down.armed.fired(serial, at)) {
-                self.feed(index, Event::Tick);
-                self.drive(index);
+        for _ in 0..self.due.len() {
+            match self.due.pop_front() {
+                Some(Client::Down(index)) => self.resume(index),
+                Some(Client::Trunk(key)) => self.drive_trunk(key),
+                None => {}
             }
+            self.make_room();
         }
         self.expire_idle();
-        let lost = self.access.flush(self.now);
-        if lost > 0 {
-            metrics::add(&self.shown.metrics.log_lost, lost);
-        }
+        self.counts.log_lost += self.access.flush(self.now);
         self.publish();
     }
 
@@ -382,88 +341,36 @@ impl Worker {
         }
     }
 
-    fn accept_all(&mut self) {
-        for index in 0..self.doors.len() {
-            let mut left = ACCEPT_BATCH;
-            while left > 0 && self.doors[index].waiting {
-                if self.accept_after > self.now {
-                    return;
-                }
-                left -= 1;
-                match self.doors[index].listener.accept() {
-                    Ok((stream, peer)) => self.add_down(stream, peer, index),
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.doors[index].waiting = false,
-                    Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
-                    Err(error) => {
-                        log::warn!(error:% = error; "connection not accepted");
-                        self.accept_after = self.now.after(ACCEPT_PAUSE);
-                    }
-                }
-            }
-        }
-    }
-
-    fn add_down(&mut self, mut stream: TcpStream, peer: SocketAddr, door: usize) {
-        let Door { port, proto, .. } = self.doors[door];
-        let pressure = self.make_room();
-        if pressure == Pressure::Over {
-            // An answer would need the very memory that is missing.
-            metrics::add(&self.shown.metrics.shed, 1);
-            return;
-        }
-        let address = peer.ip().to_canonical();
-        let peer = Peer {
-            ip: address.to_string(),
-            proto,
-            port,
-            is_proxy: self.proxies.contains(address),
-            unix_millis_at_start: self.wall_at_start,
-        };
-        self.serial += 1;
-        let mut session = Session::new(Arc::clone(&self.settings), peer, self.rng.fork(self.serial), self.now);
+    /// A session for a new connection or stream. It is the caller's to drive.
+    fn add_down(&mut self, line: Line, peer: Peer, pressure: Pressure) -> usize {
+        let awaits_preamble = matches!(line, Line::Link(_)) && self.settings.balancers.contains(peer.ends.client.ip());
+        let session = Session::new(Arc::clone(&self.settings), peer, self.rng.fork(0), self.now);
+        let pipes = [None, None];
+        let index = self.downs.insert(Down {
+            line,
+            awaits_preamble,
+            session,
+            up: None,
+            placed: None,
+            pipes,
+            is_due: false,
+            cost: 0,
+        });
         if let Some(by) = self.finish_by {
-            session.handle(self.now, Event::Shutdown { by }, &mut self.effects);
+            self.feed(index, Event::Shutdown { by });
         }
-        if pressure == Pressure::Full {
-            metrics::add(&self.shown.metrics.shed, 1);
-            session.handle(self.now, Event::TurnAway, &mut self.effects);
+        if pressure > Pressure::None {
+            self.counts.shed += 1;
+            self.feed(index, Event::TurnAway);
         }
-        let entry = self.downs.vacant_entry();
-        let index = entry.key();
-        let interest = Interest::READABLE | Interest::WRITABLE;
-        if let Err(error) = self.registry.register(&mut stream, token(Kind::Down, index), interest) {
-            log::warn!(error:% = error; "connection not watched");
-            return;
+        if !awaits_preamble {
+            self.feed(index, Event::Begin);
         }
-        let link = match Link::new(stream, (proto == Proto::Https).then_some(&self.tls)) {
-            Ok(link) => link,
-            Err(error) => {
-                log::warn!(error:% = error; "no TLS for a connection");
-                return;
-            }
-        };
-        let armed = Armed::new(self.serial);
-        entry.insert(Down { link, ready: Ready::FRESH, session, up: None, placed: None, armed, cost: 0 });
-        metrics::add(&self.shown.metrics.accepted, 1);
-        self.shown.metrics.open.store(self.downs.len() as u64, Ordering::Relaxed);
-        self.drive(index);
-    }
-
-    fn finish(&mut self, wait: Duration) {
-        let by = self.now.after(wait);
-        self.finish_by = Some(by);
-        // What the kernel has accepted for us would be reset with the listener.
-        self.doors.iter_mut().for_each(|door| door.waiting = true);
-        for _ in 0..=BACKLOG.unsigned_abs() as usize / ACCEPT_BATCH {
-            self.accept_all();
-        }
-        self.doors.clear();
-        let all: Vec<usize> = self.downs.iter().map(|(index, _)| index).collect();
-        self.tell(&all, Event::Shutdown { by });
+        index
     }
 }
 
 /// A waker for the loop behind `poll`.
 pub(crate) fn waker(poll: &Poll) -> io::Result<Waker> {
-    Waker::new(poll.registry(), INBOX)
+    Waker::new(poll.registry(), Source::Inbox.token())
 }

@@ -25,6 +25,7 @@ pub mod paths;
 pub mod receiver;
 pub mod remote;
 pub mod ring;
+pub mod router;
 pub mod scheduling;
 pub mod serve;
 pub mod store;

@@ -124,14 +124,13 @@ pub fn certified(certificate: &[u8], key: &[u8]) -> Result<(Arc<CertifiedKey>, V
 ///
 /// # Errors
 /// When there is no randomness.
-pub fn for_names(keys: Arc<dyn ResolvesServerCert>) -> Result<Arc<ServerConfig>, TlsError> {
+pub fn for_names(keys: Arc<dyn ResolvesServerCert>) -> Result<ServerConfig, TlsError> {
     let config = ServerConfig::builder_with_details(provider(), Arc::new(Clock))
         .with_safe_default_protocol_versions()
         .map_err(TlsError::Unfit)?;
     let mut config = config.with_no_client_auth().with_cert_resolver(keys);
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
     config.ticketer = rustls::crypto::ring::Ticketer::new().map_err(TlsError::Unfit)?;
-    Ok(Arc::new(config))
+    Ok(config)
 }
 
 /// What changes when a file is replaced: its number, and when it was written in seconds and the rest of them.

@@ -47,8 +47,8 @@ pub fn encode_response_line(version: Version, status: u16, reason: &str, out: &m
 
 /// Append header lines, without the empty line that ends a head.
 pub fn encode_headers(headers: &Headers, out: &mut Vec<u8>) {
-    for (name, value) in headers.raw() {
-        out.extend_from_slice(name);
+    for (name, value) in headers.iter() {
+        out.extend_from_slice(name.as_bytes());
         out.extend_from_slice(b": ");
         out.extend_from_slice(value);
         out.extend_from_slice(b"\r\n");

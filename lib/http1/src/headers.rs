@@ -1,20 +1,23 @@
 //! An ordered list of header fields with case-insensitive names.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
 use crate::Error;
 
-/// Header fields in the order they came or were added. One text and one table: two allocations.
+/// Header fields in the order they came or were added. Two texts and one table, however many there are.
 #[derive(Clone, Default)]
 pub struct Headers {
-    /// Name and value of each field, one after the other.
+    /// Apart from the values, which may be any bytes: so a name is a text without being checked again.
+    names: String,
     text: Vec<u8>,
     fields: Vec<Field>,
 }
 
 #[derive(Clone, Copy)]
 struct Field {
+    name_start: usize,
     start: usize,
     name_len: usize,
     value_len: usize,
@@ -24,7 +27,7 @@ impl Headers {
     /// No fields.
     #[must_use]
     pub const fn new() -> Headers {
-        Headers { text: Vec::new(), fields: Vec::new() }
+        Headers { names: String::new(), text: Vec::new(), fields: Vec::new() }
     }
 
     /// Add a field after the others.
@@ -40,7 +43,7 @@ impl Headers {
         if !is_value(value) {
             return Err(Error::HeaderValue);
         }
-        self.push_checked(name.as_bytes(), value);
+        self.push_checked(name, value);
         Ok(())
     }
 
@@ -66,8 +69,8 @@ impl Headers {
     /// Keep the fields for which `keep(name, value)` holds; how many were removed.
     pub fn retain(&mut self, mut keep: impl FnMut(&str, &[u8]) -> bool) -> usize {
         let before = self.fields.len();
-        let text = &self.text;
-        self.fields.retain(|field| keep(field.name(text), field.value(text)));
+        let (names, text) = (&self.names, &self.text);
+        self.fields.retain(|field| keep(field.name(names), field.value(text)));
         before - self.fields.len()
     }
 
@@ -87,10 +90,7 @@ impl Headers {
     pub fn get_all<'a, 'n>(&'a self, name: &'n str) -> impl Iterator<Item = &'a [u8]> + use<'a, 'n> {
         self.fields
             .iter()
-            .filter(move |field| {
-                field.name_len == name.len()
-                    && self.text[field.start..field.start + field.name_len].eq_ignore_ascii_case(name.as_bytes())
-            })
+            .filter(move |field| field.name_len == name.len() && field.name(&self.names).eq_ignore_ascii_case(name))
             .map(|field| field.value(&self.text))
     }
 
@@ -113,7 +113,7 @@ impl Headers {
 
     /// Every field in order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        self.fields.iter().map(|field| (field.name(&self.text), field.value(&self.text)))
+        self.fields.iter().map(|field| (field.name(&self.names), field.value(&self.text)))
     }
 
     /// How many fields there are.
@@ -130,44 +130,44 @@ impl Headers {
 
     /// Room for `fields` fields of `bytes` bytes in all.
     pub(crate) fn with_room(fields: usize, bytes: usize) -> Headers {
-        Headers { text: Vec::with_capacity(bytes), fields: Vec::with_capacity(fields) }
+        Headers {
+            names: String::with_capacity(fields * 16),
+            text: Vec::with_capacity(bytes),
+            fields: Vec::with_capacity(fields),
+        }
     }
 
     /// Add a field that a parser has checked.
-    pub(crate) fn push_checked(&mut self, name: &[u8], value: &[u8]) {
-        let start = self.text.len();
-        self.text.extend_from_slice(name);
+    pub(crate) fn push_checked(&mut self, name: &str, value: &[u8]) {
+        let (name_start, start) = (self.names.len(), self.text.len());
+        self.names.push_str(name);
         self.text.extend_from_slice(value);
-        self.fields.push(Field { start, name_len: name.len(), value_len: value.len() });
+        self.fields.push(Field { name_start, start, name_len: name.len(), value_len: value.len() });
     }
 
     /// At least as many bytes as the fields take when they are written.
-    pub(crate) fn written_bytes(&self) -> usize {
-        self.text.len() + 4 * self.fields.len()
-    }
-
-    /// Name and value bytes of every field, for encoders.
-    pub(crate) fn raw(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.fields.iter().map(|field| (&self.text[field.start..field.start + field.name_len], field.value(&self.text)))
+    #[must_use]
+    pub fn written_bytes(&self) -> usize {
+        self.names.len() + self.text.len() + 4 * self.fields.len()
     }
 }
 
 impl Field {
-    fn name<'a>(&self, text: &'a [u8]) -> &'a str {
-        // Names are tokens, so ASCII; the empty name cannot occur and would match nothing.
-        core::str::from_utf8(&text[self.start..self.start + self.name_len]).unwrap_or("")
+    #[inline]
+    fn name<'a>(&self, names: &'a str) -> &'a str {
+        &names[self.name_start..self.name_start + self.name_len]
     }
 
+    #[inline]
     fn value<'a>(&self, text: &'a [u8]) -> &'a [u8] {
-        let from = self.start + self.name_len;
-        &text[from..from + self.value_len]
+        &text[self.start..self.start + self.value_len]
     }
 }
 
 impl PartialEq for Headers {
     fn eq(&self, other: &Headers) -> bool {
         self.len() == other.len()
-            && self.raw().zip(other.raw()).all(|(a, b)| a.0.eq_ignore_ascii_case(b.0) && a.1 == b.1)
+            && self.iter().zip(other.iter()).all(|(a, b)| a.0.eq_ignore_ascii_case(b.0) && a.1 == b.1)
     }
 }
 
@@ -190,8 +190,17 @@ pub(crate) const fn is_token_byte(byte: u8) -> bool {
         )
 }
 
+static TOKEN_BYTES: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], 0_u8);
+    while byte < 128 {
+        table[byte as usize] = is_token_byte(byte);
+        byte += 1;
+    }
+    table
+};
+
 pub(crate) fn is_token(bytes: &[u8]) -> bool {
-    !bytes.is_empty() && bytes.iter().all(|&b| is_token_byte(b))
+    !bytes.is_empty() && bytes.iter().all(|&b| TOKEN_BYTES[usize::from(b)])
 }
 
 /// A tab, a visible byte, a space, or obs-text.
@@ -200,7 +209,8 @@ pub(crate) const fn is_value_byte(byte: u8) -> bool {
 }
 
 fn is_value(bytes: &[u8]) -> bool {
-    bytes.iter().all(|&b| is_value_byte(b)) && trim(bytes).len() == bytes.len()
+    // Without an early end the compiler makes vector instructions of it.
+    bytes.iter().fold(true, |all, &b| all & is_value_byte(b)) && trim(bytes).len() == bytes.len()
 }
 
 /// Without the spaces and tabs at both ends.

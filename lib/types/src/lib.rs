@@ -27,6 +27,7 @@ pub mod route;
 pub mod secret;
 pub mod sink;
 pub mod stack;
+pub mod traffic;
 
 pub use error::{ApiError, Code};
 pub use fault::Fault;

@@ -1,5 +1,5 @@
 //! Which backend of a service takes the next request: the less loaded of two chosen at random, passing over
-//! those that lately refused connections. Where releases share a service's requests, the release is chosen first.
+//! those that lately refused connections or kept failing. Where releases share a service's requests, the release is chosen first.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -9,9 +9,12 @@ use core::time::Duration;
 
 use stdx::{Instant, Rng};
 use types::app::Share;
+use types::traffic::Tally;
 use types::{ReleaseId, ServiceName};
 
-use crate::Instance;
+use crate::guard::Health;
+use crate::limits::{OUTLIER_FAILURES, OUTLIER_PAUSE};
+use crate::{Choice, Instance, Record};
 
 /// How long a backend is passed over after its first refusal; doubles with each further one.
 const EJECT_FIRST: Duration = Duration::from_millis(500);
@@ -52,13 +55,26 @@ pub struct Backend {
     pub requests: u64,
     /// Refused connections since the last good one.
     pub refusals: u32,
+    /// What became of its requests.
+    pub tally: Tally,
+    mark: u64,
+    since: u64,
     ejected_until: Instant,
+    /// Failed requests since the last good one.
+    failures: u32,
+    outlier_until: Instant,
     /// Up to `counted`, the milliseconds of all its requests together.
     busy_ms: u64,
     counted: Instant,
 }
 
 impl Backend {
+    /// Whether it is not being passed over.
+    #[must_use]
+    pub fn is_well(&self, now: Instant) -> bool {
+        self.ejected_until.max(self.outlier_until) <= now
+    }
+
     /// Count what its requests took since the last time. Before their number changes.
     fn count(&mut self, now: Instant) {
         self.busy_ms = self.load(now).busy_ms;
@@ -104,6 +120,7 @@ pub struct Balance {
     services: BTreeMap<ServiceName, Vec<BackendId>>,
     by_instance: BTreeMap<(ServiceName, String), BackendId>,
     shares: BTreeMap<ServiceName, Share>,
+    leaders: BTreeMap<ServiceName, String>,
     /// What backends did that are gone.
     past: BTreeMap<ServiceName, Load>,
     /// Draining ones with requests in flight, by the revision that marked them.
@@ -131,6 +148,7 @@ impl Balance {
             Some(id) if moved.is_none() => id,
             _ => self.add(key, instance),
         };
+        self.backends.entry(id).and_modify(|backend| backend.since = instance.since);
         self.set_state(id, state);
         moved.or_else(|| (state != BackendState::Up).then_some(id))
     }
@@ -148,24 +166,64 @@ impl Balance {
         self.shares = shares;
     }
 
-    /// Choose a backend for a request, not one of `tried`. Pair with [`Balance::close`].
-    pub fn open(
-        &mut self,
-        now: Instant,
-        service: &ServiceName,
-        tried: &[BackendId],
-        rng: &mut Rng,
-    ) -> Option<(BackendId, SocketAddr)> {
+    /// From now on these instances lead their services, and the oldest all others. Gives those that did before.
+    pub fn lead(&mut self, leaders: BTreeMap<ServiceName, String>) -> BTreeMap<ServiceName, String> {
+        core::mem::replace(&mut self.leaders, leaders)
+    }
+
+    /// Any backend for a request, not one of `tried`.
+    pub fn choose(&self, now: Instant, service: &ServiceName, tried: &[BackendId], rng: &mut Rng) -> Option<BackendId> {
         let up = self.services.get(service)?;
-        let id = match self.shares.get(service) {
-            None => self.pick(now, up, tried, rng)?,
-            Some(share) => self.pick_shared(now, up, share, tried, rng)?,
-        };
+        match self.shares.get(service) {
+            None => self.pick(now, up, tried, rng),
+            Some(share) => self.pick_shared(now, up, share, tried, rng),
+        }
+    }
+
+    /// The one that leads, as discovery has it: nobody stands in for one that was chosen.
+    #[must_use]
+    pub fn leader(&self, service: &ServiceName) -> Option<BackendId> {
+        let chosen = self.leaders.get(service);
+        let eligible = self.up(service).filter(|(_, backend)| chosen.is_none_or(|chosen| *chosen == backend.instance));
+        eligible.min_by_key(|(_, backend)| (backend.since, &backend.instance)).map(|(id, _)| id)
+    }
+
+    /// The one that a cookie names, if it is well.
+    #[must_use]
+    pub fn marked(&self, now: Instant, service: &ServiceName, mark: u64) -> Option<BackendId> {
+        self.up(service).find(|(_, backend)| backend.mark == mark && backend.is_well(now)).map(|(id, _)| id)
+    }
+
+    fn up(&self, service: &ServiceName) -> impl Iterator<Item = (BackendId, &Backend)> {
+        self.services.get(service).into_iter().flatten().filter_map(|id| Some((*id, self.backends.get(id)?)))
+    }
+
+    /// Give it a request. Pair with [`Balance::close`].
+    pub fn open(&mut self, now: Instant, id: BackendId) -> Option<Choice> {
         let backend = self.backends.get_mut(&id)?;
         backend.count(now);
         backend.in_flight += 1;
         backend.requests += 1;
-        Some((id, backend.addr))
+        Some(Choice { backend: id, addr: backend.addr, mark: backend.mark })
+    }
+
+    /// Count an exchange for its backend, and pass over one that keeps failing.
+    pub fn record(&mut self, now: Instant, record: &Record) {
+        let Some((id, backend)) = record.backend.and_then(|id| Some((id, self.backends.get_mut(&id)?))) else { return };
+        record.count(&mut backend.tally);
+        backend.failures = match record.health() {
+            Health::Well => 0,
+            Health::Failing => backend.failures.saturating_add(1),
+            Health::Unknown => return,
+        };
+        if backend.failures >= OUTLIER_FAILURES {
+            let service = backend.service.clone();
+            // When most of them fail, it is not their fault, and the rest could not do the work.
+            let left = self.up(&service).filter(|(other, backend)| *other != id && backend.is_well(now)).count();
+            if left * 2 >= self.up(&service).count() {
+                self.backends.entry(id).and_modify(|backend| backend.outlier_until = now.after(OUTLIER_PAUSE));
+            }
+        }
     }
 
     /// A request that [`Balance::open`] placed has ended. Whether the backend is still up, so that its connection
@@ -259,15 +317,14 @@ impl Balance {
         };
         let (its, others): (Vec<BackendId>, Vec<BackendId>) = up.iter().copied().partition(is_of);
         let (side, other) = if rng.below(100) < u64::from(share.percent) { (its, others) } else { (others, its) };
-        let well = |id: &BackendId| {
-            !tried.contains(id) && self.backends.get(id).is_some_and(|backend| backend.ejected_until <= now)
-        };
+        let well =
+            |id: &BackendId| !tried.contains(id) && self.backends.get(id).is_some_and(|backend| backend.is_well(now));
         let chosen = [&side, &other].into_iter().find(|side| side.iter().any(well));
         self.pick(now, chosen.map_or(up, Vec::as_slice), tried, rng)
     }
 
     fn pick(&self, now: Instant, up: &[BackendId], tried: &[BackendId], rng: &mut Rng) -> Option<BackendId> {
-        let well = |id: &BackendId| self.backends.get(id).is_some_and(|backend| backend.ejected_until <= now);
+        let well = |id: &BackendId| self.backends.get(id).is_some_and(|backend| backend.is_well(now));
         // The usual case first: nothing tried, both choices well.
         if tried.is_empty() && !up.is_empty() {
             let (a, b) = two(up.len(), rng);
@@ -316,6 +373,11 @@ impl Balance {
             in_flight: 0,
             requests: 0,
             refusals: 0,
+            tally: Tally::default(),
+            mark: stdx::hash(key.0.as_str().bytes().chain(key.1.bytes())),
+            since: instance.since,
+            failures: 0,
+            outlier_until: Instant::START,
             ejected_until: Instant::START,
             busy_ms: 0,
             counted: Instant::START,

@@ -1,7 +1,9 @@
 //! A worker's routes and backends as one machine, and what it may report to those who wait for it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::rc::Rc;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -12,7 +14,10 @@ use types::route::Route;
 use types::{ReleaseId, RouteId, ServiceName};
 
 use crate::queue::Queue;
-use crate::{Backend, BackendId, BackendState, Balance, Load, Table};
+use crate::{Backend, BackendId, BackendState, Balance, Entry, Guard, Load, Record, Table};
+
+/// Where an authority of ACME asks whether a name is ours (RFC 8555 8.3).
+const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
 /// An instance as discovery holds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,13 +32,23 @@ pub struct Instance {
     pub release: Option<ReleaseId>,
     /// How long it finishes what it has, from the moment it is told; none while it takes new requests.
     pub drains: Option<Duration>,
+    /// The revision at which it first came: the oldest leads.
+    pub since: u64,
+}
+
+impl Instance {
+    /// One that takes requests, and of which nothing else is known.
+    #[must_use]
+    pub fn up(service: ServiceName, id: String, addr: SocketAddr) -> Instance {
+        Instance { service, id, addr, release: None, drains: None, since: 0 }
+    }
 }
 
 /// One difference between the store now and before.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A route is there.
-    Route(Route),
+    Route(Arc<Guard>),
     /// A route is gone.
     RouteGone(RouteId),
     /// An instance is there, in that state since that revision.
@@ -46,6 +61,54 @@ pub enum Change {
     Shares(BTreeMap<ServiceName, Share>),
     /// All changes of instances up to that revision were given.
     Seen(u64),
+    /// The instances that were chosen to lead, of all services where one was.
+    Leaders(BTreeMap<ServiceName, String>),
+    /// What to answer to each token of ACME's http-01, all of them.
+    Challenges(BTreeMap<String, String>),
+}
+
+impl Change {
+    /// That a route is there.
+    #[must_use]
+    pub fn route(route: Route) -> Change {
+        Change::Route(Arc::new(Guard::new(route)))
+    }
+}
+
+/// What a route is looked for by.
+#[derive(Clone, Copy, Debug)]
+pub enum Wanted<'a> {
+    /// A request.
+    Url {
+        /// Without a port.
+        host: &'a str,
+        /// Without a query.
+        path: &'a str,
+    },
+    /// A connection to that port.
+    Port(u16),
+}
+
+/// What there is for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Found {
+    /// A route.
+    Route(Rc<Entry>),
+    /// This proof for an authority.
+    Challenge(String),
+    /// Nothing.
+    Nothing,
+}
+
+/// What a backend is chosen by.
+#[derive(Clone, Copy, Debug)]
+pub struct Ask<'a> {
+    /// The request's route.
+    pub route: &'a Route,
+    /// Those that have refused it.
+    pub tried: &'a [BackendId],
+    /// The one that its client sticks to.
+    pub mark: Option<u64>,
 }
 
 /// What a worker has taken in and finished.
@@ -64,13 +127,13 @@ pub struct Choice {
     pub backend: BackendId,
     /// Where to connect.
     pub addr: SocketAddr,
+    /// What a cookie calls it, the same in every router.
+    pub mark: u64,
 }
 
 /// Why a request cannot be placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unroutable {
-    /// No route covers its host and path.
-    NoRoute,
     /// The service has no backend that takes requests and was not tried.
     NoBackend,
     /// The service is to have backends, and none that was not tried is up.
@@ -105,6 +168,7 @@ pub struct Hub {
     table: Table,
     balance: Balance,
     wanted: BTreeSet<ServiceName>,
+    challenges: BTreeMap<String, String>,
     queue: Queue,
     seen: u64,
     rng: Rng,
@@ -115,7 +179,7 @@ impl Hub {
     #[must_use]
     pub fn new(rng: Rng, held_wait: Duration) -> Hub {
         let (table, balance, queue) = (Table::new(), Balance::new(), Queue::new(held_wait));
-        Hub { table, balance, wanted: BTreeSet::new(), queue, seen: 0, rng }
+        Hub { table, balance, wanted: BTreeSet::new(), challenges: BTreeMap::new(), queue, seen: 0, rng }
     }
 
     /// Take in a change. What must be done because of it is added to `due`.
@@ -138,29 +202,77 @@ impl Hub {
                 self.wanted = services;
             }
             Change::Shares(shares) => self.balance.share(shares),
+            Change::Leaders(leaders) => {
+                let before = self.balance.lead(leaders.clone());
+                let services: BTreeSet<&ServiceName> = before.keys().chain(leaders.keys()).collect();
+                due.awaited.extend(services.into_iter().flat_map(|service| self.queue.awaited(service)));
+            }
+            Change::Challenges(challenges) => self.challenges = challenges,
             Change::Seen(revision) => self.seen = self.seen.max(revision),
         }
+    }
+
+    /// Look for a route.
+    #[must_use]
+    pub fn find(&self, wanted: Wanted<'_>) -> Found {
+        let entry = match wanted {
+            Wanted::Url { host, path } => {
+                match path.strip_prefix(CHALLENGES).and_then(|token| self.challenges.get(token)) {
+                    Some(proof) => return Found::Challenge(proof.clone()),
+                    None => self.table.find(host, path),
+                }
+            }
+            Wanted::Port(port) => self.table.find_port(port),
+        };
+        entry.cloned().map_or(Found::Nothing, Found::Route)
     }
 
     /// Place a request. Pair each success with [`Hub::close`].
     ///
     /// # Errors
     /// Says what is missing.
-    pub fn open(&mut self, now: Instant, host: &str, path: &str, tried: &[BackendId]) -> Result<Choice, Unroutable> {
-        let service = self.table.find(host, path).ok_or(Unroutable::NoRoute)?;
-        match self.balance.open(now, service, tried, &mut self.rng) {
-            Some((backend, addr)) => Ok(Choice { backend, addr }),
-            None if self.wanted.contains(service) => Err(Unroutable::Starting),
+    pub fn open(&mut self, now: Instant, ask: Ask<'_>) -> Result<Choice, Unroutable> {
+        match self.choose(now, ask).and_then(|backend| self.balance.open(now, backend)) {
+            Some(choice) => Ok(choice),
+            None if self.wanted.contains(&ask.route.service) => Err(Unroutable::Starting),
             None => Err(Unroutable::NoBackend),
         }
+    }
+
+    fn choose(&mut self, now: Instant, Ask { route, tried, mark }: Ask<'_>) -> Option<BackendId> {
+        let weights = &route.policy.weights;
+        if let Some(mark) = mark.filter(|_| !route.leader) {
+            let known =
+                weights.keys().chain([&route.service]).find_map(|service| self.balance.marked(now, service, mark));
+            if known.is_some_and(|backend| !tried.contains(&backend)) {
+                return known;
+            }
+        }
+        let (lot, mut sum) = (self.rng.below(100), 0);
+        let drawn = weights.iter().find_map(|(service, percent)| {
+            sum += u64::from(*percent);
+            (lot < sum).then_some(service)
+        });
+        // The part of a service that has no backend goes to the route's own.
+        drawn.into_iter().chain([&route.service]).find_map(|service| match route.leader {
+            true => self.balance.leader(service).filter(|leader| !tried.contains(leader)),
+            false => self.balance.choose(now, service, tried, &mut self.rng),
+        })
+    }
+
+    /// An exchange is over: count it for its route and its backend.
+    pub fn record(&mut self, now: Instant, record: &Record) {
+        if let Some(entry) = &record.entry {
+            record.count(&mut entry.tally.borrow_mut());
+        }
+        self.balance.record(now, record);
     }
 
     /// Let a request wait for a backend: `key` comes back in [`Due::awaited`]. Pair each success with [`Hub::unqueue`].
     ///
     /// # Errors
     /// When there is nothing to wait for, or no room.
-    pub fn queue(&mut self, now: Instant, host: &str, path: &str, key: usize) -> Result<(), Unroutable> {
-        let service = self.table.find(host, path).ok_or(Unroutable::NoRoute)?;
+    pub fn queue(&mut self, now: Instant, service: &ServiceName, key: usize) -> Result<(), Unroutable> {
         if !self.wanted.contains(service) {
             return Err(Unroutable::NoBackend);
         }
@@ -201,10 +313,10 @@ impl Hub {
         self.balance.close(now, backend)
     }
 
-    /// Whether the backend gets requests.
+    /// A backend, as long as it is known.
     #[must_use]
-    pub fn is_up(&self, backend: BackendId) -> bool {
-        self.balance.get(backend).is_some_and(|backend| backend.state == BackendState::Up)
+    pub fn backend(&self, backend: BackendId) -> Option<&Backend> {
+        self.balance.get(backend)
     }
 
     /// What may be reported.
@@ -215,7 +327,7 @@ impl Hub {
     }
 
     /// Every route.
-    pub fn routes(&self) -> impl Iterator<Item = &Route> {
+    pub fn routes(&self) -> impl Iterator<Item = &Entry> {
         self.table.iter()
     }
 

@@ -1,9 +1,10 @@
 //! Decides what the router does with every byte and every backend.
 //!
 //! Knows no sockets, clocks, threads or store: the shell in `router` reads, writes, connects and feeds changes.
-//! Two machines, both owned by one worker thread:
+//! Three machines, all owned by one worker thread:
 //!
-//! - [`Session`]: one downstream connection and the exchange on it. It owns the buffers.
+//! - [`Session`]: one downstream connection, or one stream of HTTP/2, and the exchange on it. It owns the buffers.
+//! - [`Trunk`]: a downstream connection of HTTP/2.
 //! - [`Hub`]: the worker's routes ([`Table`]) and backends ([`Balance`]), and what it may report as drained.
 //!
 //! ```text
@@ -38,19 +39,25 @@ extern crate std;
 
 pub mod balance;
 pub mod buffer;
+mod guard;
 pub mod hub;
 pub mod limits;
 pub mod mirror;
+pub mod preamble;
 pub mod proxies;
 mod queue;
 pub mod session;
 pub mod table;
+pub mod trunk;
 
 pub use balance::{Backend, BackendId, BackendState, Balance, Load};
 pub use buffer::{Buffer, BufferPool};
-pub use hub::{Change, Choice, Due, Hub, Instance, Outcome, Progress, Unroutable};
+pub use guard::{Guard, subscriber};
+pub use hub::{Ask, Change, Choice, Due, Found, Hub, Instance, Outcome, Progress, Unroutable, Wanted};
 pub use limits::Settings;
 pub use mirror::Mirror;
+pub use preamble::{Ends, Preamble};
 pub use proxies::Proxies;
-pub use session::{Connection, Effect, Event, Peer, Record, Reuse, Session, Side, Standing};
-pub use table::Table;
+pub use session::{Connection, Effect, Event, Peer, Record, Reuse, Session, Side, Speech, Standing};
+pub use table::{Entry, Table};
+pub use trunk::Trunk;

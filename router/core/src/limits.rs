@@ -4,6 +4,8 @@ use core::time::Duration;
 
 use http1::Limits;
 
+use crate::Proxies;
+
 /// Bytes of a read buffer. Two of them per session under way, none for an idle one.
 pub const BUFFER_BYTES: usize = 16 * 1024;
 
@@ -44,6 +46,37 @@ pub const HELD_MAX: usize = 256;
 /// After requests waited in vain, none waits for so long: a broken app answers at once that it is. As `Retry-After` says.
 pub const HOPELESS: Duration = Duration::from_secs(5);
 
+/// The longest name that DNS has.
+pub const HOST_BYTES_MAX: usize = 253;
+
+/// Less is copied sooner than it goes through a pipe.
+pub const SPLICE_BYTES_MIN: usize = BUFFER_BYTES;
+
+/// Bytes in a second that an upload of known length must average once its first wait is over: far below any real line, and far
+/// above the one byte now and then with which anybody could keep all of an app's workers.
+pub const UPLOAD_RATE_MIN: u64 = 100;
+
+/// What a balancer may say before a connection's first byte. Those of clouds add some hundred bytes of their own.
+pub const PREAMBLE_BYTES_MAX: usize = 2048;
+
+/// Counts that a route with a rate has for all addresses: 32 KiB. Of a hundred that flood it, one good client in 400 notices.
+pub const RATE_SLOTS: usize = 4096;
+
+/// How long an open circuit lets nothing through.
+pub const BREAKER_PAUSE: Duration = Duration::from_secs(1);
+
+/// After so many answers of 502, 503 or 504 in a row a backend is passed over, if at least half of its kind are left.
+pub const OUTLIER_FAILURES: u32 = 5;
+
+/// ... for so long. One more failure then is enough to pass it over again.
+pub const OUTLIER_PAUSE: Duration = Duration::from_secs(10);
+
+/// Less content fits into one packet as it is.
+pub const COMPRESSED_BYTES_MIN: u64 = 1024;
+
+/// Responses that a worker compresses at a time, at 350 KiB each. Others go as they are.
+pub const COMPRESSORS_MAX: usize = 16;
+
 /// What one worker allows its sessions.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -78,12 +111,20 @@ pub struct Settings {
     pub half_close_wait: Duration,
     /// Backends tried for one request.
     pub attempts_max: usize,
+    /// Who is believed in what its requests say of its clients.
+    pub proxies: Proxies,
+    /// Who begins each connection with the PROXY protocol. Nobody else may.
+    pub balancers: Proxies,
+    /// Where redirects to HTTPS lead.
+    pub https_port: u16,
+    /// Wall time at [`stdx::Instant::START`], for `Date` and `X-Request-Start`.
+    pub unix_millis_at_start: u64,
 }
 
 impl Settings {
     /// What public HTTP servers use, with waits that outlive the heartbeats of streams and web sockets.
     pub const STANDARD: Settings = Settings {
-        http: Limits { head_bytes_max: 32 * 1024, ..Limits::STANDARD },
+        http: Limits::STANDARD,
         head_wait: Duration::from_secs(15),
         idle_wait: Duration::from_secs(60),
         body_wait: Duration::from_secs(30),
@@ -98,10 +139,14 @@ impl Settings {
         linger_wait: Duration::from_secs(2),
         half_close_wait: Duration::from_secs(30),
         attempts_max: 4,
+        proxies: Proxies::NONE,
+        balancers: Proxies::NONE,
+        https_port: 443,
+        unix_millis_at_start: 0,
     };
 }
 
 const _: () = {
     assert!(COPY_BYTES_MAX <= OUTPUT_BYTES_MAX / 2, "a copied run must fit behind a head");
-    assert!(Settings::STANDARD.http.head_bytes_max >= BUFFER_BYTES, "a buffer must not refuse a legal head");
+    assert!(Limits::STANDARD.head_bytes_max >= BUFFER_BYTES, "a buffer must not refuse a legal head");
 };

@@ -2,18 +2,19 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use types::app::Share;
 use types::route::Route;
 use types::{RouteId, ServiceName};
 
-use crate::{Change, Instance};
+use crate::{Change, Guard, Instance};
 
 /// Routes and instances as last given to the workers.
 #[derive(Debug, Default)]
 pub struct Mirror {
-    routes: BTreeMap<RouteId, Route>,
+    routes: BTreeMap<RouteId, Arc<Guard>>,
     instances: BTreeMap<(ServiceName, String), (Instance, u64)>,
     wanted: BTreeSet<ServiceName>,
     shares: BTreeMap<ServiceName, Share>,
@@ -29,7 +30,11 @@ impl Mirror {
     /// One change as it came. Whether it says anything new.
     pub fn apply(&mut self, change: &Change) -> bool {
         match change {
-            Change::Route(route) => self.routes.insert(route.id.clone(), route.clone()).as_ref() != Some(route),
+            Change::Route(guard) if self.routes.get(&guard.route.id) == Some(guard) => false,
+            Change::Route(guard) => {
+                self.routes.insert(guard.route.id.clone(), Arc::clone(guard));
+                true
+            }
             Change::RouteGone(id) => self.routes.remove(id).is_some(),
             Change::Instance(instance, revision) => {
                 let key = (instance.service.clone(), instance.id.clone());
@@ -45,7 +50,7 @@ impl Mirror {
                 let old = core::mem::replace(&mut self.shares, shares.clone());
                 old != self.shares
             }
-            Change::Seen(_) => true,
+            Change::Seen(_) | Change::Leaders(_) | Change::Challenges(_) => true,
         }
     }
 
@@ -54,7 +59,7 @@ impl Mirror {
         let new: BTreeMap<RouteId, Route> = routes.into_iter().map(|route| (route.id.clone(), route)).collect();
         let gone: Vec<RouteId> = self.routes.keys().filter(|id| !new.contains_key(*id)).cloned().collect();
         // The new ones first: a host whose route was made anew is never without one.
-        let there = new.into_values().map(Change::Route);
+        let there = new.into_values().map(Change::route);
         self.keep_new(there.chain(gone.into_iter().map(Change::RouteGone)).collect())
     }
 
@@ -71,14 +76,9 @@ impl Mirror {
         self.keep_new(there.chain(gone).collect())
     }
 
-    /// Everything known, for a worker that starts.
-    #[must_use]
-    pub fn snapshot(&self) -> Vec<Change> {
-        let routes = self.routes.values().cloned().map(Change::Route);
-        let instances = self.instances.values().cloned().map(|(instance, at)| Change::Instance(instance, at));
-        let whole = [Change::Wanted(self.wanted.clone()), Change::Shares(self.shares.clone())];
-        // Shares before instances: none gets more than its part in between.
-        routes.chain(whole).chain(instances).collect()
+    /// Every route.
+    pub fn routes(&self) -> impl Iterator<Item = &Route> {
+        self.routes.values().map(|guard| &guard.route)
     }
 
     fn keep_new(&mut self, mut changes: Vec<Change>) -> Vec<Change> {

@@ -11,6 +11,15 @@ use http1::Headers;
 pub struct Proxies(Vec<(IpAddr, u8)>);
 
 impl Proxies {
+    /// Nobody.
+    pub const NONE: Proxies = Proxies(Vec::new());
+
+    /// The client behind a row of proxies: the last address that is none of them. What stands before it is only its own word.
+    pub(crate) fn client(&self, forwarded: &str) -> Option<IpAddr> {
+        let row = forwarded.rsplit(',').map_while(|text| text.trim().parse::<IpAddr>().ok());
+        row.clone().find(|address| !self.contains(*address)).or_else(|| row.last())
+    }
+
     /// Add an address, or a range as `10.0.0.0/8`. Whether it is one.
     pub fn add(&mut self, text: &str) -> bool {
         let (address, prefix) = text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
@@ -90,6 +99,8 @@ mod tests {
         let has = |address: &str| proxies.contains(address.parse().unwrap());
         assert!(has("10.1.255.1") && has("192.0.2.7") && has("2001:db8:1::1"));
         assert!(!has("10.2.0.1") && !has("192.0.2.8") && !has("2001:db9::1") && !has("::ffff:10.1.0.1"));
+        assert_eq!(proxies.client("1.1.1.1, 203.0.113.9, 10.1.0.1"), "203.0.113.9".parse().ok());
+        assert_eq!(proxies.client("1.1.1.1, unknown"), None);
         let mut all = Proxies::default();
         assert!(all.add("0.0.0.0/0") && all.add("::/0"));
         assert!(all.contains("203.0.113.1".parse().unwrap()) && all.contains("::1".parse().unwrap()));

@@ -3,152 +3,34 @@
 mod answer;
 mod exchange;
 mod frames;
+mod gzip;
 mod hold;
+mod policy;
 mod record;
 mod rewrite;
+mod splice;
+mod text;
 mod tunnel;
 mod wire;
+mod words;
 
 use alloc::boxed::Box;
-use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use http1::{HeadParser, Method, Parsed, RequestHead, Version};
+use http1::{BodyLength, HeadParser, Method, Parsed, RequestHead, Version};
 use stdx::{Instant, Machine, Rng};
 
 use self::answer::Fault;
 use self::exchange::Exchange;
+pub use self::policy::Speech;
 pub use self::record::Record;
 use self::tunnel::Tunnel;
 use self::wire::Wire;
-use crate::limits::LINGER_BYTES_MAX;
-use crate::{BackendId, Buffer, BufferPool, Settings, Unroutable};
-
-/// Which connection of a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
-    /// To the client.
-    Down,
-    /// To the backend.
-    Up,
-}
-
-/// What the client speaks through.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Proto {
-    /// Plain TCP.
-    Http,
-    /// TLS.
-    Https,
-}
-
-/// Who is on the other end of the downstream connection.
-#[derive(Clone, Debug)]
-pub struct Peer {
-    /// The client's address, without port.
-    pub ip: String,
-    /// What it speaks through.
-    pub proto: Proto,
-    /// The port it connected to.
-    pub port: u16,
-    /// Whether it is a proxy that is believed in what it says of its own client.
-    pub is_proxy: bool,
-    /// Wall time at [`Instant::START`], for X-Request-Start.
-    pub unix_millis_at_start: u64,
-}
-
-/// Which connection to a backend will do, and which one it became.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Connection {
-    /// One that carried requests before.
-    Reused,
-    /// A new one.
-    Fresh,
-}
-
-/// Whether a connection to a backend can carry another request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reuse {
-    /// It can.
-    Keep,
-    /// It must be closed.
-    Close,
-}
-
-/// What can happen to a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
-    /// `n` bytes were read into [`Session::space`].
-    Filled {
-        /// From there.
-        side: Side,
-        /// More than zero.
-        n: usize,
-    },
-    /// `n` bytes of [`Session::pending`] were written.
-    Wrote {
-        /// To there.
-        side: Side,
-        /// More than zero.
-        n: usize,
-    },
-    /// That peer sends no more.
-    Eof(Side),
-    /// That connection broke.
-    Failed(Side),
-    /// That peer takes no more; what it has sent may still be read.
-    Unwritable(Side),
-    /// A backend was found; a connection to it is being made.
-    Chosen(BackendId),
-    /// The connection is there.
-    Opened(Connection),
-    /// The backend chosen last cannot be reached.
-    Refused,
-    /// No backend can be chosen.
-    Unroutable(Unroutable),
-    /// It waits for a backend among others.
-    Queued,
-    /// It cannot wait for one.
-    NotQueued(Unroutable),
-    /// There may be a backend now.
-    Retry,
-    /// The backend of its request will be stopped.
-    Leave {
-        /// Then.
-        by: Instant,
-    },
-    /// Time has passed.
-    Tick,
-    /// The router is ending: finish what is under way.
-    Shutdown {
-        /// What is left then is cut.
-        by: Instant,
-    },
-    /// There is no room for this connection: answer its first request with that.
-    TurnAway,
-    /// Its room is needed: end what is under way, with an answer where one can still be given.
-    Shed,
-}
-
-/// What the shell must do.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// Choose a backend for [`Session::request`] and connect; a reused connection will do if it says so.
-    Open(Connection),
-    /// Let [`Session::request`] wait for a backend, if it can.
-    Queue,
-    /// Give up the attempt under way: the backend counts as refusing.
-    Abandon,
-    /// The request has left its backend; take the connection away.
-    Release(Reuse),
-    /// Send no more to that side.
-    ShutdownWrite(Side),
-    /// An exchange is over.
-    Record(Box<Record>),
-    /// Close the downstream connection. The session is over.
-    Close,
-}
+pub use self::words::{Carrier, Connection, Effect, Event, Peer, Proto, Reuse, Side};
+use crate::guard::Health;
+use crate::limits::{LINGER_BYTES_MAX, SPLICE_BYTES_MIN};
+use crate::{Buffer, BufferPool, Ends, Settings};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -266,7 +148,7 @@ impl Session {
             Side::Down => (&self.down, !matches!(self.phase, Phase::Answering | Phase::Closed)),
             Side::Up => (&self.up, self.upstream == Upstream::Open),
         };
-        open && !wire.eof && !wire.input.is_full()
+        open && !wire.eof && !wire.input.is_full() && self.piped(side.other()) == 0
     }
 
     /// What is to be written to that side now, the first slice first.
@@ -278,6 +160,13 @@ impl Session {
             Side::Down => self.down.pending(&self.up.input),
             Side::Up => self.up.pending(&self.down.input),
         }
+    }
+
+    /// Whether the sending side to the client is closed as soon as what is pending for it is written.
+    #[must_use]
+    pub fn ends_with_pending(&self) -> bool {
+        let response = self.exchange.as_ref().and_then(|exchange| exchange.response.as_ref());
+        !self.keeps && (self.phase == Phase::Answering || response.is_some_and(wire::Flow::is_moved))
     }
 
     /// Give buffers back that hold nothing.
@@ -296,12 +185,21 @@ impl Session {
         self.up.input.recycle(pool);
     }
 
-    /// Host and path of the request that needs a backend, and those that refused it.
+    /// Who its client is.
     #[must_use]
-    pub fn request(&self) -> Option<(&str, &str, &[BackendId])> {
-        let exchange = self.exchange.as_deref()?;
-        let record = self.record.as_deref()?;
-        Some((&record.host, &record.path, &exchange.tried))
+    pub fn peer(&self) -> Peer {
+        self.peer
+    }
+
+    /// The ends of the client's connection are known better now.
+    pub fn locate(&mut self, ends: Ends) {
+        self.peer.ends = ends;
+    }
+
+    /// What the client has sent and was not used.
+    #[must_use]
+    pub fn unread(&self) -> &[u8] {
+        self.down.input.filled()
     }
 
     /// Whether its request could be sent again if the connection that it goes to proved dead.
@@ -313,7 +211,8 @@ impl Session {
     /// Bytes of memory that its buffers have.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
-        self.down.held_bytes() + self.up.held_bytes()
+        let head = self.exchange.as_ref().map_or(0, |exchange| exchange.head_bytes());
+        self.down.held_bytes() + self.up.held_bytes() + head
     }
 
     /// What it would lose, and since when nothing has moved; of a head that is not whole, when it began.
@@ -362,7 +261,7 @@ impl Session {
             Phase::Answering => self.finish_answer(now, effects),
             Phase::Lingering => self.linger_step(effects),
             // Nobody waits for the answer any more: it must not keep a place, nor be sent when the app is up.
-            Phase::Held if self.down.eof => {
+            Phase::Held if self.down.eof && (self.peer.proto != Proto::Tcp || self.down.input.is_empty()) => {
                 self.abort(now, 499, "client_closed", effects);
                 false
             }
@@ -382,6 +281,15 @@ impl Session {
     }
 
     fn read_head(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
+        let is_preface = self.requests == 0 && self.unread().iter().zip(http2::PREFACE).all(|(a, b)| a == b);
+        // In TLS it is the handshake that says so (RFC 9113 3.3).
+        if is_preface && self.peer.proto == Proto::Http && !self.down.eof {
+            if self.unread().len() >= http2::PREFACE.len() {
+                self.phase = Phase::Closed;
+                effects.push(Effect::Multiplex);
+            }
+            return false;
+        }
         match self.parser.request(self.down.input.filled(), &self.settings.http) {
             Ok(Parsed::Incomplete) => {
                 if self.down.input.is_full() {
@@ -400,7 +308,6 @@ impl Session {
             }
             Err(error) => {
                 self.requests += 1;
-                self.record = Some(Box::new(self.new_record(None)));
                 self.answer(now, Fault::Bad(error), effects);
                 true
             }
@@ -408,7 +315,7 @@ impl Session {
     }
 
     fn begin(&mut self, now: Instant, mut head: RequestHead, effects: &mut Vec<Effect>) {
-        self.record = Some(Box::new(self.new_record(Some(&head))));
+        self.record = Some(self.new_record(Some(&head)));
         self.enter(now, Phase::Opening);
         let body = match http1::request_body(&head).and_then(|body| http1::expects_continue(&head).map(|_| body)) {
             Ok(body) => body,
@@ -422,18 +329,30 @@ impl Session {
             return self.answer(now, Fault::Overloaded, effects);
         }
         let version = head.version;
-        let wants = rewrite::request(&mut head, body, &self.peer, now, &mut self.ids);
-        if let Some(record) = &mut self.record {
-            record.request_id.clone_from(&wants.request_id);
-        }
+        let Some(record) = &mut self.record else { return };
+        let wants = rewrite::request(&mut head, body, &record.request_id, &self.peer, &self.settings, now);
+        record.client = wants.client.unwrap_or(record.client);
         self.exchange = Some(Box::new(Exchange::new(head, version, body, wants, &self.settings.http, now)));
-        effects.push(Effect::Open(Connection::Reused));
+        effects.push(Effect::Route);
     }
 
-    fn new_record(&self, head: Option<&RequestHead>) -> Record {
+    /// A connection to the port of a TCP route is a request for a tunnel that goes without saying.
+    fn begin_tcp(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let head =
+            RequestHead::new(Method::Connect, &alloc::format!("tcp:{}", self.peer.port)).expect("a host and a port");
+        let mut record = self.new_record(Some(&head));
+        record.host = head.target.as_str().into();
+        let exchange =
+            Exchange::new(head, Version::Http11, BodyLength::None, rewrite::Wants::default(), &self.settings.http, now);
+        (self.record, self.exchange) = (Some(record), Some(Box::new(exchange)));
+        self.enter(now, Phase::Opening);
+        if self.turned_away { self.answer(now, Fault::Overloaded, effects) } else { effects.push(Effect::Route) }
+    }
+
+    fn new_record(&mut self, head: Option<&RequestHead>) -> Box<Record> {
         let host = head.and_then(|head| head.authority().ok().flatten());
-        Record {
-            method: head.map_or("-", |head| head.method.as_str()).into(),
+        Box::new(Record {
+            method: head.map(|head| head.method.clone()),
             path: head.map_or("-", |head| head.target.path()).into(),
             host: host.map_or("", |authority| authority.host).into(),
             status: 0,
@@ -441,75 +360,41 @@ impl Session {
             connect: None,
             bytes_out: 0,
             bytes_in: 0,
-            request_id: String::new(),
+            request_id: rewrite::request_id(head, &mut self.ids),
             code: None,
             backend: None,
-        }
-    }
-
-    /// Answer by ourselves. Only while no byte of a response was sent.
-    fn answer(&mut self, now: Instant, fault: Fault, effects: &mut Vec<Effect>) {
-        self.let_go(now, Reuse::Close, effects);
-        let exchange = self.exchange.as_deref();
-        let ends = matches!(fault, Fault::Bad(_) | Fault::Method | Fault::RequestTimeout | Fault::Overloaded);
-        let read = exchange.is_some_and(Exchange::request_is_read);
-        let wants = exchange.is_some_and(|exchange| exchange.wants.keep_alive);
-        self.keeps = !ends && read && wants && self.last.is_none() && !self.down.eof;
-        if let Some(record) = self.record.as_mut().filter(|record| record.request_id.is_empty()) {
-            record.request_id = rewrite::fresh_id(&mut self.ids);
-        }
-        let record = self.record.as_deref();
-        let reader = answer::Reader {
-            host: record.map_or("", |record| &record.host),
-            accept: exchange.and_then(|exchange| exchange.head.headers.get("accept")),
-            request_id: record.map_or("-", |record| &record.request_id),
-            version: exchange.map_or(Version::Http11, |exchange| exchange.version),
-            keeps: self.keeps,
-            wants_content: record.is_none_or(|record| record.method != "HEAD"),
-        };
-        let sent = answer::encode(fault, &reader, self.down.out());
-        if let Some(record) = &mut self.record {
-            (record.status, record.code, record.bytes_out) = (fault.status(), Some(fault.code()), sent);
-        }
-        self.enter_answering(now);
-    }
-
-    fn enter_answering(&mut self, now: Instant) {
-        let since = self.since;
-        self.enter(now, Phase::Answering);
-        if self.exchange.is_none() {
-            // The service time of a refused head counts from its first byte.
-            self.since = since;
-        }
-    }
-
-    fn finish_answer(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
-        if !self.down.is_flushed() {
-            return false;
-        }
-        self.finish(now, effects);
-        true
+            entry: None,
+            client: self.peer.ends.client.ip(),
+            protocol: self.peer.protocol(),
+        })
     }
 
     /// The exchange is over and the client has all of it.
     fn finish(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.write_record(now, effects);
-        self.exchange = None;
+        let is_said = self.exchange.take().is_some_and(|exchange| exchange.is_last && exchange.request.is_read());
         let unread = self.up.input.len();
         self.up.input.consume(unread);
         self.up.eof = false;
         if self.keeps && !self.down.eof {
             self.enter(now, Phase::Idle);
+        } else if is_said && self.down.input.is_empty() && self.peer.proto == Proto::Http {
+            // The client has said that it sends no more, so no late byte will have the answer reset.
+            self.close(effects);
         } else {
             self.linger(now, effects);
         }
     }
 
     fn write_record(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.note_health(now, Health::Failing);
         let Some(mut record) = self.record.take() else { return };
         if let Some(exchange) = &self.exchange {
             record.service = now.since(exchange.started);
-            record.bytes_in += exchange.request_bytes();
+            record.bytes_in += exchange.request.bytes;
+            if let Some(entry) = exchange.entry.as_ref().filter(|_| exchange.has_entered) {
+                entry.guard.leave();
+            }
         } else {
             record.service = now.since(self.since);
         }
@@ -586,7 +471,6 @@ impl Session {
         match self.phase {
             Phase::Idle | Phase::Lingering | Phase::Closed => self.close(effects),
             Phase::Head => {
-                self.record = Some(Box::new(self.new_record(None)));
                 self.answer(now, Fault::Overloaded, effects);
             }
             Phase::Opening | Phase::Held | Phase::Exchange if self.is_unanswered() => {
@@ -603,7 +487,6 @@ impl Session {
         match self.phase {
             Phase::Idle => self.linger(now, effects),
             Phase::Head => {
-                self.record = Some(Box::new(self.new_record(None)));
                 self.answer(now, Fault::RequestTimeout, effects);
             }
             Phase::Opening => {
@@ -630,9 +513,17 @@ impl Machine for Session {
             return;
         }
         match event {
+            Event::Begin if (self.peer.proto, self.phase) == (Proto::Tcp, Phase::Idle) => self.begin_tcp(now, effects),
+            Event::Begin => {}
+            Event::Routed(found) => self.routed(now, found, effects),
+            Event::Piped { side, n } => {
+                self.activity = now;
+                self.take_piped(side, n);
+            }
             Event::Filled { side, n } => {
                 self.activity = now;
                 let is_content = matches!(self.phase, Phase::Exchange | Phase::Tunnel);
+                self.wire(side).is_bulk = n >= SPLICE_BYTES_MIN;
                 let input = &mut self.wire(side).input;
                 input.fill(n);
                 if is_content && input.is_full() {
@@ -655,7 +546,7 @@ impl Machine for Session {
             Event::Failed(side) => self.failed(now, side, effects),
             Event::Unwritable(Side::Down) => self.failed(now, Side::Down, effects),
             Event::Unwritable(Side::Up) => self.stop_request(),
-            Event::Chosen(backend) => self.chosen(backend),
+            Event::Chosen(choice) => self.chosen(choice),
             Event::Opened(connection) => self.opened(now, connection),
             Event::Refused => {
                 self.upstream = Upstream::None;
@@ -685,7 +576,7 @@ impl Machine for Session {
             Phase::Idle if self.requests == 0 => self.activity.after(settings.head_wait),
             Phase::Idle => self.activity.after(settings.idle_wait),
             Phase::Head => self.since.after(settings.head_wait),
-            Phase::Opening => self.since.after(settings.connect_wait),
+            Phase::Opening => self.since.after(self.wait(|policy| policy.connect_timeout_ms, settings.connect_wait)),
             Phase::Held => self.held_deadline(),
             Phase::Exchange => self.exchange_deadline(),
             Phase::Tunnel => self.tunnel_deadline(),

@@ -1,28 +1,50 @@
-//! Which service answers a request: exact host, then wildcards from the longest, then the longest path prefix.
+//! Which route a request takes: exact host, then wildcards from the longest, then the longest path prefix.
 
-use alloc::borrow::{Cow, ToOwned};
+use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
+use alloc::rc::Rc;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cell::RefCell;
 
+use hashbrown::HashTable;
+use types::RouteId;
 use types::route::{Route, RouteKind};
-use types::{RouteId, ServiceName};
+use types::traffic::Tally;
+
+use crate::Guard;
 
 /// The routes of one worker. Lookup cost depends on the number of labels in the host, not of routes.
 #[derive(Debug, Default)]
 pub struct Table {
-    routes: BTreeMap<RouteId, Route>,
-    /// By host in lower case; a wildcard `*.example.com` stands under `.example.com`.
-    hosts: BTreeMap<String, Vec<Entry>>,
+    routes: BTreeMap<RouteId, Rc<Entry>>,
+    /// By [`key`], the longest path first.
+    places: HashTable<(String, Vec<Rc<Entry>>)>,
+    compressors: Rc<()>,
 }
 
-/// One path prefix of a host.
-#[derive(Debug)]
-struct Entry {
-    /// Without its slash at the end; empty for all paths.
-    prefix: String,
-    route: RouteId,
-    service: ServiceName,
+/// A route in one worker. A request keeps the one that it began with.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub(crate) guard: Arc<Guard>,
+    /// What it has carried here; it outlives changes of the route.
+    pub tally: Rc<RefCell<Tally>>,
+    /// Each response of this worker that is being compressed has a weak reference to it.
+    pub(crate) compressors: Rc<()>,
+}
+
+impl Entry {
+    /// The route.
+    #[must_use]
+    pub fn route(&self) -> &Route {
+        &self.guard.route
+    }
+
+    /// Its path without the slash at the end; empty for all paths.
+    pub(crate) fn prefix(&self) -> &str {
+        self.route().path.trim_end_matches('/')
+    }
 }
 
 impl Table {
@@ -33,77 +55,111 @@ impl Table {
     }
 
     /// Add a route, or replace the one with that id.
-    pub fn put(&mut self, route: Route) {
-        self.remove(&route.id.clone());
-        // Other kinds are for other listeners.
-        if route.kind == RouteKind::Http {
-            let prefix = route.path.trim_end_matches('/').to_owned();
-            let entries = self.hosts.entry(host_key(&route.domain)).or_default();
-            entries.push(Entry { prefix, route: route.id.clone(), service: route.service.clone() });
-            // Longest first; of two routes for the same, the one with the lower id, whatever order they came in.
-            entries.sort_by(|a, b| (b.prefix.len(), &a.route).cmp(&(a.prefix.len(), &b.route)));
-        }
-        self.routes.insert(route.id.clone(), route);
+    pub fn put(&mut self, guard: Arc<Guard>) {
+        let (id, key) = (guard.route.id.clone(), key(&guard.route));
+        let tally = self.routes.get(&id).map(|old| Rc::clone(&old.tally)).unwrap_or_default();
+        self.remove(&id);
+        let entry = Rc::new(Entry { guard, tally, compressors: Rc::clone(&self.compressors) });
+        let place = self.places.entry(hash(&key), |(other, _)| *other == key, |(other, _)| hash(other));
+        let (_, entries) = place.or_insert((key, Vec::new())).into_mut();
+        entries.push(Rc::clone(&entry));
+        // Of two routes for the same, the one with the lower id, whatever order they came in.
+        entries.sort_by(|a, b| (b.prefix().len(), &a.route().id).cmp(&(a.prefix().len(), &b.route().id)));
+        self.routes.insert(id, entry);
     }
 
     /// Remove a route.
     pub fn remove(&mut self, id: &RouteId) {
-        let Some(old) = self.routes.remove(id) else { return };
-        let key = host_key(&old.domain);
-        if let Some(entries) = self.hosts.get_mut(&key) {
-            entries.retain(|entry| entry.route != *id);
-            if entries.is_empty() {
-                self.hosts.remove(&key);
+        let Some(key) = self.routes.remove(id).map(|old| key(old.route())) else { return };
+        if let Ok(mut place) = self.places.find_entry(hash(&key), |(other, _)| *other == key) {
+            place.get_mut().1.retain(|entry| entry.route().id != *id);
+            if place.get().1.is_empty() {
+                place.remove();
             }
         }
     }
 
-    /// The service for a host (without port, in any case) and a path.
+    /// The route for a host (without port, in any case) and a path.
     #[must_use]
-    pub fn find(&self, host: &str, path: &str) -> Option<&ServiceName> {
+    pub fn find(&self, host: &str, path: &str) -> Option<&Rc<Entry>> {
         let host = host.strip_suffix('.').unwrap_or(host);
         let host = if host.bytes().any(|b| b.is_ascii_uppercase()) {
             Cow::Owned(host.to_ascii_lowercase())
         } else {
             Cow::Borrowed(host)
         };
-        // It would be taken for the key of a wildcard.
-        if host.starts_with('.') {
+        // It would be taken for the key of a wildcard; and each of its labels costs a lookup.
+        if host.starts_with('.') || host.len() > crate::limits::HOST_BYTES_MAX {
             return None;
         }
         let wildcards = host.match_indices('.').map(|(at, _)| &host[at..]);
-        core::iter::once(&*host).chain(wildcards).find_map(|key| {
-            let entries = self.hosts.get(key)?;
-            entries.iter().find(|entry| covers(&entry.prefix, path)).map(|entry| &entry.service)
+        core::iter::once(&*host).chain(wildcards).chain([""]).find_map(|key| match self.at(key)? {
+            [only] if only.prefix().is_empty() => Some(only),
+            entries => {
+                let path = normal(path);
+                entries.iter().find(|entry| covers(entry.prefix(), &path))
+            }
         })
     }
 
+    /// The route for connections to a port.
+    #[must_use]
+    pub fn find_port(&self, port: u16) -> Option<&Rc<Entry>> {
+        self.at(&port_key(port))?.first()
+    }
+
+    fn at(&self, key: &str) -> Option<&[Rc<Entry>]> {
+        self.places.find(hash(key), |(other, _)| other == key).map(|(_, entries)| entries.as_slice())
+    }
+
     /// Every route, by id.
-    pub fn iter(&self) -> impl Iterator<Item = &Route> {
-        self.routes.values()
-    }
-
-    /// How many routes there are.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.routes.len()
-    }
-
-    /// Whether there are none.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.routes.is_empty()
+    pub fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.routes.values().map(Rc::as_ref)
     }
 }
 
-fn host_key(domain: &str) -> String {
-    let domain = domain.strip_suffix('.').unwrap_or(domain);
-    domain.strip_prefix('*').unwrap_or(domain).to_ascii_lowercase()
+/// The host in lower case. `*.example.com` stands under `.example.com`, `*` under nothing, a port under what no host is called.
+fn key(route: &Route) -> String {
+    match route.kind {
+        RouteKind::Http => route.domain.trim_end_matches('.').trim_start_matches('*').to_ascii_lowercase(),
+        RouteKind::Tcp => port_key(route.port),
+    }
+}
+
+fn port_key(port: u16) -> String {
+    alloc::format!(" {port}")
+}
+
+fn hash(key: &str) -> u64 {
+    stdx::hash(key.bytes())
 }
 
 /// Whether `prefix` is `path` or ends where a segment of it ends.
-fn covers(prefix: &str, path: &str) -> bool {
-    path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/') || prefix.is_empty())
+fn covers(prefix: &str, path: &[u8]) -> bool {
+    path.strip_prefix(prefix.as_bytes()).is_some_and(|rest| matches!(rest, [] | [b'/', ..]) || prefix.is_empty())
+}
+
+/// The path as servers understand it (RFC 3986 6.2.2), so that no other spelling leads past the limits of its route. It is sent on
+/// as it came.
+fn normal(path: &str) -> Cow<'_, [u8]> {
+    if !["%", "//", "/."].iter().any(|odd| path.contains(odd)) {
+        return Cow::Borrowed(path.as_bytes());
+    }
+    let (mut decoded, mut rest) = (Vec::with_capacity(path.len()), path.as_bytes());
+    while let Some(&byte) = rest.split_off_first() {
+        let digits = rest.get(..2).filter(|two| byte == b'%' && two.iter().all(u8::is_ascii_hexdigit));
+        let escaped = digits.and_then(|two| u8::from_str_radix(str::from_utf8(two).ok()?, 16).ok());
+        decoded.push(escaped.inspect(|_| rest = &rest[2..]).unwrap_or(byte));
+    }
+    let mut normal = Vec::with_capacity(decoded.len());
+    for segment in decoded.split(|byte| *byte == b'/') {
+        match segment {
+            b"" | b"." => {}
+            b".." => normal.truncate(normal.iter().rposition(|byte| *byte == b'/').unwrap_or(0)),
+            _ => normal.extend(b"/".iter().chain(segment)),
+        }
+    }
+    Cow::Owned(normal)
 }
 
 #[cfg(test)]

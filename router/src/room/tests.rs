@@ -27,10 +27,10 @@ fn victims_are_those_that_lose_least() {
         (5, (Standing::Asking, at(10))),
     ];
     let order = |pressure| {
-        let mut left = all.to_vec();
+        let mut left = all.map(|(key, standing)| (key, IpAddr::from([10, 0, 0, 1]), standing)).to_vec();
         let mut order = Vec::new();
-        while let [first, ..] = victims(left.iter().copied(), now, pressure)[..] {
-            left.retain(|(index, _)| *index != first);
+        while let [first, ..] = victims(&left, now, pressure)[..] {
+            left.retain(|(index, ..)| *index != first);
             order.push(first);
         }
         order
@@ -38,4 +38,12 @@ fn victims_are_those_that_lose_least() {
     assert_eq!(order(Pressure::Full), [4, 3, 2, 0], "who moves keeps its place");
     assert_eq!(order(Pressure::Over), [4, 3, 2, 5, 1, 0]);
     assert!(SHED_PATIENCE < Duration::from_secs(1), "a flood must not hold the door for long");
+}
+
+#[test]
+fn victims_are_first_of_the_address_that_has_most() {
+    let mut all: Vec<_> =
+        (1..20).map(|key| (key, IpAddr::from([10, 0, 0, 1]), (Standing::Tunnel, Instant::START))).collect();
+    all.push((0, IpAddr::from([10, 0, 0, 2]), (Standing::Idle, Instant::START)));
+    assert_eq!(victims(&all, Instant::from_millis(60_000), Pressure::Full), [1]);
 }

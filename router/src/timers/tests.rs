@@ -1,31 +1,38 @@
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use stdx::Rng;
+
 use super::*;
 
-fn at(millis: u64) -> Option<Instant> {
-    Some(Instant::from_millis(millis))
-}
-
 #[test]
-fn arm_later_keeps_one_entry_and_earlier_adds_one() {
-    let (mut timers, mut armed) = (Timers::default(), Armed::new(7));
-    timers.arm(1, &mut armed, at(10));
-    timers.arm(1, &mut armed, at(50));
-    timers.arm(1, &mut armed, at(5));
-    assert_eq!(timers.next(), at(5));
-    let (key, serial, when) = timers.pop_due(Instant::from_millis(5)).unwrap();
-    assert_eq!(key, 1);
-    assert!(armed.fired(serial, when));
-    assert!(timers.pop_due(Instant::from_millis(5)).is_none());
-    let (_, serial, when) = timers.pop_due(Instant::from_millis(99)).unwrap();
-    assert!(!armed.fired(serial, when), "the entry it no longer counts on");
-    assert!(timers.pop_due(Instant::from_millis(99)).is_none());
-}
-
-#[test]
-fn fired_ignores_the_entry_of_a_predecessor() {
-    let (mut timers, mut old) = (Timers::default(), Armed::new(1));
-    timers.arm(3, &mut old, at(10));
-    let mut new = Armed::new(2);
-    timers.arm(3, &mut new, at(10));
-    let (_, serial, when) = timers.pop_due(Instant::from_millis(10)).unwrap();
-    assert_eq!(new.fired(serial, when), serial == 2);
+fn sim_no_timer_is_late_and_none_fires_that_was_cancelled() {
+    testkit::sweep("sim_no_timer_is_late_and_none_fires_that_was_cancelled", |seed| {
+        let (mut rng, mut timers, mut now, mut deadlines) =
+            (Rng::new(seed), Timers::new(), Instant::START, BTreeMap::new());
+        for _ in 0..200 {
+            let (key, span) = (rng.index(20), [20, 2_000, 100_000][rng.index(3)]);
+            let later = now.after(Duration::from_millis(rng.below(span)));
+            match rng.index(4) {
+                0 => {
+                    deadlines.remove(&key);
+                    timers.cancel(key);
+                }
+                1 => {
+                    now = timers.next().unwrap_or(later);
+                    for key in timers.take_due(now) {
+                        let deadline: Instant = deadlines.remove(&key).expect("it was armed");
+                        deadlines.extend((deadline > now).then_some((key, deadline)));
+                        timers.arm(key, deadlines.get(&key).copied());
+                    }
+                }
+                _ => {
+                    deadlines.insert(key, later);
+                    timers.arm(key, Some(later));
+                }
+            }
+            let first = deadlines.values().min().map(|at| at.after(Duration::from_millis(TICK_MS)));
+            assert!(timers.next() <= first && timers.next().is_some() == first.is_some());
+        }
+    });
 }

@@ -1,180 +1,207 @@
 //! Executing what a session says: read, write, and its effects.
 
-use std::io;
-use std::sync::atomic::Ordering;
+use std::io::{self, ErrorKind};
 
-use router_core::{Effect, Event, Side};
+use router_core::{Effect, Event, Reuse, Side};
+use slab::Slab;
 use stdx::Machine;
 
-use super::Worker;
+use super::{Client, Down, Line, Multiplexed, Upstream, Worker};
 use crate::limits::ROUNDS_MAX;
+use crate::link::{Link, Socket, read_stream, write_stream};
+
+/// One side of a session.
+enum End<'a> {
+    Link(&'a mut Link),
+    Stream(&'a mut http2::Connection, http2::StreamId),
+}
+
+impl<'a> End<'a> {
+    /// That side and the other, as far as they are there.
+    fn pair(
+        side: Side,
+        line: &'a mut Line,
+        up: Option<&'a mut Upstream>,
+        trunks: &'a mut Slab<Multiplexed>,
+    ) -> [Option<End<'a>>; 2] {
+        let down = match line {
+            Line::Link(link) => Some(End::Link(link)),
+            Line::Stream(key, id) => {
+                trunks.get_mut(*key).map(|multiplexed| End::Stream(&mut multiplexed.trunk.connection, *id))
+            }
+        };
+        let up = up.filter(|up| up.is_connected()).map(|up| End::Link(&mut up.link));
+        if side == Side::Down { [down, up] } else { [up, down] }
+    }
+
+    fn bare(&mut self) -> Option<&mut Socket> {
+        if let End::Link(link) = self { link.bare() } else { None }
+    }
+}
 
 impl Worker {
     /// Move bytes for a session until nothing moves, or others should have their turn.
     pub(super) fn drive(&mut self, index: usize) {
-        for _ in 0..ROUNDS_MAX {
-            // Writing comes before the next read of the other side: memory is freed before it is taken.
-            let moved = [
-                self.read(index, Side::Down),
-                self.write(index, Side::Up),
-                self.read(index, Side::Up),
-                self.write(index, Side::Down),
-            ];
-            if !moved.contains(&true) {
-                return self.rest(index);
-            }
+        // Writing comes before the next read of the other side: memory is freed before it is taken.
+        let has_more = (0..ROUNDS_MAX).all(|_| {
+            self.read(index, Side::Down)
+                | self.write(index, Side::Up)
+                | self.read(index, Side::Up)
+                | self.write(index, Side::Down)
+        });
+        let Some(down) = self.downs.get_mut(index) else { return };
+        if has_more && !std::mem::replace(&mut down.is_due, true) {
+            self.due.push_back(Client::Down(index));
         }
-        self.rest(index);
-        if self.downs.contains(index) {
-            self.again.push_back(index);
+        down.session.release(&mut self.buffers);
+        self.timers.arm(Client::Down(index).key(), down.session.deadline());
+        if let Line::Stream(key, _) = down.line {
+            self.wake_trunk(key);
         }
+        self.count(index);
     }
 
-    fn rest(&mut self, index: usize) {
-        if let Some(down) = self.downs.get_mut(index) {
-            down.session.release(&mut self.buffers);
-            self.timers.arm(index, &mut down.armed, down.session.deadline());
-            self.count(index);
+    /// Its turn has come again.
+    pub(super) fn resume(&mut self, index: usize) {
+        if self.downs.get_mut(index).is_some_and(|down| std::mem::take(&mut down.is_due)) {
+            self.drive(index);
         }
     }
 
     fn read(&mut self, index: usize, side: Side) -> bool {
-        let Some(down) = self.downs.get_mut(index) else { return false };
-        if !down.session.wants_read(side) {
+        let Some(Down { line, session, up, pipes, awaits_preamble, .. }) = self.downs.get_mut(index) else {
             return false;
-        }
-        let (link, ready) = match side {
-            Side::Down => (&mut down.link, &mut down.ready),
-            Side::Up => match down.up.and_then(|key| self.ups.get_mut(key)) {
-                Some(up) => (&mut up.link, &mut up.ready),
-                None => return false,
-            },
         };
-        if !ready.readable {
+        if *awaits_preamble {
+            return side == Side::Down && self.read_preamble(index);
+        }
+        let [Some(mut from), to] = End::pair(side, line, up.and_then(|key| self.ups.get_mut(key)), &mut self.trunks)
+        else {
+            return false;
+        };
+        if matches!(&from, End::Link(link) if !link.may_read()) || !session.wants_read(side) {
             return false;
         }
-        let space = down.session.space(side, &mut self.buffers);
-        let room = space.len();
-        if room == 0 {
-            // What it has is to be written first.
-            return false;
-        }
-        let event = match link.read(space) {
-            Ok(0) => {
-                ready.readable = false;
-                Event::Eof(side)
-            }
-            Ok(n) => {
-                // A short read of a stream took all there was (epoll(7)), unless an end follows.
-                ready.readable = !link.is_drained_by(n, room) || ready.closed;
-                Event::Filled { side, n }
-            }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                ready.readable = false;
-                return false;
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => return true,
-            Err(_) => {
-                ready.readable = false;
-                Event::Failed(side)
+        let result = if let most @ 1.. = session.pipeable(side)
+            && let Some(socket) = from.bare().filter(|_| to.is_some_and(|mut to| to.bare().is_some()))
+            && let Some(mut pipe) = self.pipes.take()
+        {
+            let filled = pipe.fill(socket, most);
+            pipes[side.other() as usize].replace(pipe).into_iter().for_each(|old| self.pipes.give(old));
+            filled.map(|n| Event::Piped { side, n })
+        } else {
+            let space = session.space(side, &mut self.buffers);
+            let read = match &mut from {
+                // What it has is to be written first.
+                _ if space.is_empty() => return false,
+                End::Link(link) => link.read(self.now, space, &mut self.buffers),
+                End::Stream(connection, id) => read_stream(connection, *id, space),
+            };
+            match (&from, &read) {
+                (End::Link(link), Ok(n @ 1..)) if link.protocol() == Some(http2::ALPN) => {
+                    let first = space[..*n].to_vec();
+                    self.multiplex(index, &first);
+                    return false;
+                }
+                _ => read.map(|n| Event::Filled { side, n }),
             }
         };
-        self.feed(index, event);
-        true
+        let ended = |event| {
+            if let Event::Filled { n: 0, .. } | Event::Piped { n: 0, .. } = event { Event::Eof(side) } else { event }
+        };
+        self.report(index, result.map(ended), Event::Failed(side))
     }
 
     fn write(&mut self, index: usize, side: Side) -> bool {
-        let Some(down) = self.downs.get_mut(index) else { return false };
-        let (link, ready) = match side {
-            Side::Down => (&mut down.link, &mut down.ready),
-            Side::Up => match down.up.and_then(|key| self.ups.get_mut(key)) {
-                Some(up) => (&mut up.link, &mut up.ready),
-                None => return false,
+        let Some(Down { line, session, up, pipes, .. }) = self.downs.get_mut(index) else { return false };
+        let pipe = &mut pipes[side as usize];
+        if let Some(done) = pipe.take_if(|_| session.piped(side) == 0) {
+            self.pipes.give(done);
+        }
+        let [Some(mut to), _] = End::pair(side, line, up.and_then(|key| self.ups.get_mut(key)), &mut self.trunks)
+        else {
+            return false;
+        };
+        let result = match (to.bare(), pipe, session.pending(side)) {
+            (Some(socket), Some(pipe), _) => pipe.drain(socket),
+            (Some(_), None, [[], []]) => return false,
+            (Some(socket), None, [last, []]) if side == Side::Down && session.ends_with_pending() => {
+                socket.write_last(last)
+            }
+            (.., parts) => match to {
+                End::Link(link) => link.write(parts),
+                End::Stream(connection, id) => write_stream(connection, id, parts),
             },
         };
-        let parts = down.session.pending(side);
-        let pending = parts[0].len() + parts[1].len();
-        if !ready.writable || (pending == 0 && !link.has_unsent()) {
-            return false;
+        !matches!(result, Ok(0))
+            && self.report(index, result.map(|n| Event::Wrote { side, n }), Event::Unwritable(side))
+    }
+
+    /// Tell a session what came of a read or a write; whether anything did.
+    fn report(&mut self, index: usize, result: io::Result<Event>, failure: Event) -> bool {
+        match result.map_err(|error| error.kind()) {
+            Ok(event) => self.feed(index, event),
+            Err(ErrorKind::WouldBlock) => return false,
+            Err(ErrorKind::Interrupted) => {}
+            Err(_) => self.feed(index, failure),
         }
-        // What TLS says by itself goes with the next bytes, or alone.
-        let result = if pending == 0 { link.flush().map(|()| 0) } else { link.write(parts) };
-        let event = match result {
-            Ok(n) if n > 0 => {
-                ready.writable = !link.is_filled_by(n, pending);
-                Event::Wrote { side, n }
-            }
-            Ok(_) if pending == 0 => return false,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                ready.writable = false;
-                return false;
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => return true,
-            Ok(_) | Err(_) => {
-                ready.writable = false;
-                Event::Unwritable(side)
-            }
-        };
-        self.feed(index, event);
         true
     }
 
     /// Give a session an event, and execute what it says; all effects of one event before the next.
     pub(super) fn feed(&mut self, index: usize, event: Event) {
-        let mut effects = std::mem::take(&mut self.effects);
-        let mut events = std::mem::take(&mut self.events);
-        events.push_back(event);
-        while let Some(event) = events.pop_front() {
-            let Some(down) = self.downs.get_mut(index) else { break };
-            down.session.handle(self.now, event, &mut effects);
-            for effect in effects.drain(..) {
-                events.extend(self.execute(index, effect).into_iter().flatten());
+        let (mut effects, mut next) = (std::mem::take(&mut self.effects), Some(event));
+        while let Some(event) = next {
+            if let Some(down) = self.downs.get_mut(index) {
+                down.session.handle(self.now, event, &mut effects);
             }
+            effects.drain(..).for_each(|effect| self.execute(index, effect));
+            next = self.events.pop_front();
         }
-        effects.clear();
-        events.clear();
-        (self.effects, self.events) = (effects, events);
+        self.effects = effects;
     }
 
-    fn execute(&mut self, index: usize, effect: Effect) -> [Option<Event>; 2] {
+    /// Answers go into `events`. No other session is fed from here.
+    fn execute(&mut self, index: usize, effect: Effect) {
+        let Some(Down { line, session, up, .. }) = self.downs.get_mut(index) else { return };
         match effect {
-            Effect::Open(connection) => return self.open(index, connection),
-            Effect::Queue => return [self.queue(index), None],
+            Effect::Multiplex => self.multiplex(index, &[]),
+            Effect::Route => self.events.extend(session.wanted().map(|wanted| Event::Routed(self.hub.find(wanted)))),
+            Effect::Open(connection) => self.open(index, connection),
+            Effect::Queue => {
+                let queued = session.ask().map(|ask| self.hub.queue(self.now, &ask.route.service, index));
+                self.events.extend(queued.map(|queued| queued.map_or_else(Event::NotQueued, |()| Event::Queued)));
+            }
             Effect::Abandon => self.abandon(index),
             Effect::Release(reuse) => self.detach(index, reuse),
-            Effect::ShutdownWrite(side) => self.shutdown_write(index, side),
-            Effect::Record(record) => {
-                self.shown.metrics.record(&record);
-                self.access.add(self.now, &record);
+            Effect::ShutdownWrite(side) => {
+                match End::pair(side, line, up.and_then(|key| self.ups.get_mut(key)), &mut self.trunks) {
+                    [Some(End::Link(link)), _] => link.end(),
+                    [Some(End::Stream(connection, id)), _] => connection.end(id),
+                    [None, _] => {}
+                }
             }
-            Effect::Close => self.close(index),
-        }
-        [None, None]
-    }
-
-    fn shutdown_write(&mut self, index: usize, side: Side) {
-        let Some(down) = self.downs.get_mut(index) else { return };
-        // It fails only where the peer is gone, which the next read says too.
-        let _ = match side {
-            Side::Down => down.link.end(),
-            Side::Up => match down.up.and_then(|key| self.ups.get_mut(key)) {
-                Some(up) => up.link.end(),
-                None => Ok(()),
+            Effect::Record(record) => {
+                record.count(&mut self.counts.all);
+                self.hub.record(self.now, &record);
+                self.access.add(self.now, &record, &self.hub, &mut self.rng);
+            }
+            Effect::Close => match self.remove_down(index) {
+                Some(Line::Stream(key, id)) => self.close_stream(key, id),
+                Some(Line::Link(_)) => self.counts.open -= 1,
+                None => {}
             },
-        };
+        }
     }
 
-    fn close(&mut self, index: usize) {
-        self.detach(index, router_core::Reuse::Close);
-        if let Some(mut down) = self.downs.try_remove(index) {
-            down.session.recycle(&mut self.buffers);
-            self.cost -= down.cost;
-        }
-        self.shown.metrics.open.store(self.downs.len() as u64, Ordering::Relaxed);
+    /// Take back all that a session had but its line.
+    pub(super) fn remove_down(&mut self, index: usize) -> Option<Line> {
+        self.detach(index, Reuse::Close);
+        let mut down = self.downs.try_remove(index)?;
+        down.session.recycle(&mut self.buffers);
+        down.pipes.into_iter().flatten().for_each(|pipe| self.pipes.give(pipe));
+        self.timers.cancel(Client::Down(index).key());
+        self.cost -= down.cost;
+        Some(down.line)
     }
 }
-
-const _: () = {
-    // A session that always has work must still let the others in often.
-    assert!(ROUNDS_MAX >= 2 && ROUNDS_MAX <= 64);
-};

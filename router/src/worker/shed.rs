@@ -2,39 +2,50 @@
 
 use router_core::{Event, Side};
 
-use super::Worker;
+use super::{Client, Down, Line, Worker};
 use crate::limits::SHED_PAUSE;
-use crate::metrics;
 use crate::room::{Cost, Flow, Pressure, Upstream, victims};
 
 impl Worker {
-    /// Count what a connection costs, now that nothing moves on it.
+    /// Count what a session costs, now that nothing moves on it.
     pub(super) fn count(&mut self, index: usize) {
-        let Some(down) = self.downs.get_mut(index) else { return };
-        let unsent = down.session.pending(Side::Down).iter().any(|part| !part.is_empty());
-        let unread = !down.session.wants_read(Side::Down) && !down.ready.closed;
-        let cost = Cost {
-            held: down.session.held_bytes() + down.link.held_bytes(),
-            upstream: if down.up.is_some() { Upstream::Open } else { Upstream::None },
+        let Some(Down { line, session, up, cost, .. }) = self.downs.get_mut(index) else { return };
+        let (link, up) =
+            (if let Line::Link(link) = line { Some(&*link) } else { None }, up.and_then(|key| self.ups.get(key)));
+        let unsent = session.piped(Side::Down) > 0 || session.pending(Side::Down).iter().any(|part| !part.is_empty());
+        let unread = !session.wants_read(Side::Down) && link.is_some_and(|link| !link.socket.is_closed);
+        let now = Cost {
+            held: session.held_bytes()
+                + link.map_or(0, |link| link.held_bytes())
+                + up.map_or(0, |up| up.link.held_bytes()),
+            upstream: if up.is_some() { Upstream::Open } else { Upstream::None },
             flow: if unsent || unread { Flow::Stalled } else { Flow::Free },
         };
-        self.cost = self.cost - down.cost + cost.bytes();
-        down.cost = cost.bytes();
+        self.cost = self.cost - std::mem::replace(cost, now.bytes()) + now.bytes();
     }
 
     /// Close connections until there is room, those that lose least first. What is left of the pressure.
     pub(super) fn make_room(&mut self) -> Pressure {
         let mut pressure = self.pressure();
         while pressure > Pressure::None && self.now >= self.shed_after {
-            let standings = self.downs.iter().map(|(index, down)| (index, down.session.standing()));
-            let victims = victims(standings, self.now, pressure);
+            let downs = self
+                .downs
+                .iter()
+                .map(|(index, down)| (Client::Down(index), down.session.peer(), down.session.standing()));
+            let trunks =
+                self.trunks.iter().filter_map(|(key, one)| Some((Client::Trunk(key), one.peer, one.trunk.standing()?)));
+            let all: Vec<_> =
+                downs.chain(trunks).map(|(client, peer, standing)| (client, peer.ends.client.ip(), standing)).collect();
+            let victims = victims(&all, self.now, pressure);
             if victims.is_empty() {
                 self.shed_after = self.now.after(SHED_PAUSE);
             }
-            for index in victims {
-                metrics::add(&self.shown.metrics.shed, 1);
-                self.feed(index, Event::Shed);
-                self.drive(index);
+            for victim in victims {
+                self.counts.shed += 1;
+                match victim {
+                    Client::Down(index) => self.tell(&[index], &Event::Shed),
+                    Client::Trunk(key) => self.close_trunk(key),
+                }
             }
             pressure = self.pressure();
         }
@@ -42,6 +53,6 @@ impl Worker {
     }
 
     fn pressure(&self) -> Pressure {
-        self.room.pressure(self.cost, self.downs.len() + self.ups.len())
+        self.room.pressure(self.cost, self.counts.open + self.ups.len())
     }
 }

@@ -32,7 +32,7 @@ fn requests_of_every_kind_come_through() {
     assert!(text.contains("\"X-Forwarded-For\": \"127.0.0.1\""), "{text}");
     assert!(text.contains("\"X-Request-Start\": \"t="), "{text}");
     let metrics = engine.metrics();
-    assert!(metrics.contains("slipway_router_requests_total{class=\"2xx\"} 121"), "{metrics}");
+    assert!(metrics.contains("slipway_router_requests_total{class=\"2xx\",status=\"200\"} 121"), "{metrics}");
     assert!(metrics.contains("slipway_router_upstream_connects_total 1\n"), "one connection was used again: {metrics}");
     engine.finish(Duration::from_secs(5));
 }

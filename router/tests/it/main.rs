@@ -1,10 +1,16 @@
 //! The router with real sockets: toy backends, real clients, no platform.
 #![expect(clippy::unwrap_used, reason = "a test states what must hold")]
 
+mod admin;
+mod alone;
 mod exchange;
 mod flood;
+mod peers;
+mod policy;
 mod replace;
+mod rfc;
 mod store;
 mod synced;
+mod tcp;
 mod tls;
 mod toy;

@@ -10,7 +10,7 @@ use api::objects::ROUTES;
 use api::store::StoreClient;
 use http1::Method;
 use os::signal::Shutdown;
-use router::{AccessLog, Change, Options, Proxies, Settings};
+use router::{AccessLog, Options, Settings};
 use types::{JobId, ReleaseId, ServiceName};
 
 use crate::store::{Disk, Store};
@@ -79,7 +79,7 @@ fn role_follows_the_store_reports_back_and_outlives_it() {
     let socket = api::paths::store_socket(dir.path());
     let mut up = Some(Store::start(&disk, &socket));
     let store = StoreClient::new(&socket);
-    let Change::Route(first) = route("r1", "toy.example") else { panic!("a route") };
+    let first = route("r1", "toy.example");
     ROUTES.put(&store, &["r1"], &first, None).unwrap();
     let old = Toy::start("old");
     let at = register(&store, &old, InstanceState::Up);
@@ -92,7 +92,6 @@ fn role_follows_the_store_reports_back_and_outlives_it() {
         workers: 2,
         // Long enough for an app that is woken, and then it is over.
         settings: Settings { held_wait: Duration::from_secs(5), ..Settings::STANDARD },
-        proxies: Proxies::default(),
         access_log: AccessLog::Off,
         memory_bytes: None,
         drain_wait: Duration::from_secs(5),
@@ -110,7 +109,7 @@ fn role_follows_the_store_reports_back_and_outlives_it() {
     let mut web = Client::new(addr);
     assert_eq!(web.get("/").unwrap().1, b"old");
 
-    let Change::Route(mut second) = route("r2", "later.example") else { panic!("a route") };
+    let mut second = route("r2", "later.example");
     second.service = ServiceName::parse("later").unwrap();
     ROUTES.put(&store, &["r2"], &second, None).unwrap();
     wakes_what_sleeps(&store, addr);

@@ -6,20 +6,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::Client as Api;
-use api::endpoint::Endpoint;
-use os::signal::Shutdown;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::{Value, json};
 use testkit::TempDir;
 
+use crate::alone::{self, Alone};
 use crate::toy::{Toy, wait};
 
 type Tls = StreamOwned<ClientConnection, TcpStream>;
 
 /// A certificate for these names, written as `NAME.pem` and `NAME.key`.
-fn certificate(dir: &Path, name: &str, hosts: &[&str]) -> CertificateDer<'static> {
+pub(crate) fn certificate(dir: &Path, name: &str, hosts: &[&str]) -> CertificateDer<'static> {
     let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
     let made = rcgen::generate_simple_self_signed(hosts).unwrap();
     std::fs::write(dir.join(format!("{name}.pem")), made.cert.pem()).unwrap();
@@ -60,38 +58,31 @@ fn get(line: &mut Tls, host: &str, path: &str) -> std::io::Result<String> {
     }
 }
 
-/// A router in a thread, that ends with this.
-struct Alone {
-    shutdown: Shutdown,
-    thread: Option<std::thread::JoinHandle<()>>,
-    addrs: Vec<SocketAddr>,
-}
-
-impl Alone {
-    fn start(dir: &Path) -> Alone {
-        let (shutdown, file) = (Shutdown::new(), dir.join("router.json"));
-        let until = shutdown.clone();
-        let thread = os::thread::spawn("alone", move || {
-            router::run_alone(&file, Duration::from_secs(2), &until).unwrap();
-        });
-        let status: Endpoint<(), Value> = Endpoint::get("/.well-known/status");
-        let admin = Api::socket(&dir.join("admin.sock"));
-        let mut addrs = Vec::new();
-        wait("the router answers", || {
-            let Ok(told) = admin.call(&status, &[], &()) else { return false };
-            addrs =
-                told["listen"].as_array().unwrap().iter().map(|addr| addr.as_str().unwrap().parse().unwrap()).collect();
-            told["status"] == "healthy"
-        });
-        Alone { shutdown, thread: Some(thread.unwrap()), addrs }
-    }
-}
-
-impl Drop for Alone {
-    fn drop(&mut self) {
-        self.shutdown.ask();
-        let _ = self.thread.take().map(std::thread::JoinHandle::join);
-    }
+/// Records of any size, cut anywhere; and with one bit changed, nothing of them is served.
+#[test]
+fn fuzz_tls_records_mean_the_same_however_they_are_cut() {
+    let (toy, dir) = (Toy::start("toy"), TempDir::new("router-tls"));
+    let trust = trusting(&[&certificate(dir.path(), "toy", &["toy.example"])]);
+    alone::write(dir.path(), &alone::plan(Value::Null, &[toy.addr]));
+    let router = Alone::start(dir.path());
+    testkit::sweep("fuzz_tls_records_mean_the_same_however_they_are_cut", |seed| {
+        let (mut rng, mut config) = (stdx::Rng::new(seed), (*trust).clone());
+        config.max_fragment_size = [None, Some(32 + rng.index(2_000))][rng.index(2)];
+        let mut line = connect(router.addrs[1], "toy.example", &Arc::new(config));
+        line.sock.set_nodelay(true).and_then(|()| line.flush()).unwrap();
+        let (content, mut records) = (crate::tcp::noise(seed, 1 + rng.index(40_000)), Vec::new());
+        write!(line.conn.writer(), "POST /echo HTTP/1.0\r\nHost: h\r\nContent-Length: {}\r\n\r\n", content.len())
+            .unwrap();
+        line.conn.writer().write_all(&content).unwrap();
+        while line.conn.write_tls(&mut records).unwrap() > 0 {}
+        let (is_harmed, at, mut answer) = (rng.chance(1, 4), records.len() - 1 - rng.index(16), Vec::new());
+        records[at] ^= u8::from(is_harmed);
+        records.chunks(1 + rng.index(5_000)).try_for_each(|piece| line.sock.write_all(piece)).unwrap();
+        assert_eq!((line.read_to_end(&mut answer).is_ok(), answer.ends_with(&content)), (!is_harmed, !is_harmed));
+    });
+    let mut again = connect(router.addrs[1], "toy.example", &trust);
+    get(&mut again, "toy.example", "/").unwrap();
+    assert_eq!(again.conn.handshake_kind(), Some(rustls::HandshakeKind::Resumed));
 }
 
 #[test]
@@ -105,15 +96,10 @@ fn router_alone_speaks_tls_and_follows_its_file() {
             .iter()
             .map(|name| json!({ "certificate": format!("{name}.pem"), "key": format!("{name}.key") }))
             .collect();
-        let plan = json!({
-            "listen": [{ "address": "127.0.0.1:0" }, { "address": "127.0.0.1:0", "tls": true }],
-            "routes": routes, "certificates": certificates,
-            "services": { "one": [one.addr], "two": [two.addr] },
-            "workers": 1, "access_log": false, "admin": "admin.sock",
-        });
-        let new = dir.path().join("new");
-        std::fs::write(&new, plan.to_string()).unwrap();
-        std::fs::rename(&new, dir.path().join("router.json")).unwrap();
+        alone::write(
+            dir.path(),
+            &json!({ "routes": routes, "certificates": certificates, "services": { "one": [one.addr], "two": [two.addr] } }),
+        );
     };
     let to_one = json!({ "domain": "one.example", "service": "one" });
     write(json!([to_one, { "domain": "*.wild.example", "service": "two" }]), &["first"]);

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http1::{BodyReader, Limits, Method, Parsed, ResponseHead};
-use router::{AccessLog, Change, Engine, EngineOptions, Instance, Listen, Proto, Proxies, Settings};
+use router::{AccessLog, Change, Engine, EngineOptions, Instance, Listen, Proto, Settings};
 use types::route::Route;
 use types::{RouteId, ServiceName};
 
@@ -23,16 +23,15 @@ pub(crate) fn engine_within(memory_bytes: Option<u64>, workers: usize) -> Engine
     let listen = vec![Listen { addr: SocketAddr::from(([127, 0, 0, 1], 0)), proto: Proto::Http }];
     let (connect_wait, held_wait) = (Duration::from_millis(500), Duration::from_secs(1));
     let settings = Settings { connect_wait, held_wait, ..Settings::STANDARD };
-    let proxies = Proxies::default();
-    let options = EngineOptions { listen, workers, settings, proxies, access_log: AccessLog::Off, memory_bytes };
+    let options = EngineOptions { listen, workers, settings, access_log: AccessLog::Off, memory_bytes };
     let engine = Engine::start(&options).unwrap();
-    engine.apply(vec![route("r1", "toy.example")]);
+    engine.apply(vec![Change::route(route("r1", "toy.example"))]);
     engine.open();
     engine
 }
 
-pub(crate) fn route(id: &str, domain: &str) -> Change {
-    Change::Route(Route::http(RouteId::parse(id).unwrap(), service(), domain))
+pub(crate) fn route(id: &str, domain: &str) -> Route {
+    Route::http(RouteId::parse(id).unwrap(), service(), domain)
 }
 
 pub(crate) fn service() -> ServiceName {
@@ -46,6 +45,7 @@ pub(crate) fn instance(toy: &Toy, draining: bool) -> Instance {
         addr: toy.addr,
         release: None,
         drains: draining.then_some(DRAIN),
+        since: 0,
     }
 }
 
@@ -60,7 +60,8 @@ pub(crate) fn wait(what: &str, mut ready: impl FnMut() -> bool) {
     assert!(done.is_some(), "timed out before {what}");
 }
 
-/// A keep-alive HTTP/1.1 server: `/` says its name, `/echo` the body, `/slow` its name after a while.
+/// A keep-alive HTTP/1.1 server: `/` says its name, `/echo` the body, `/slow` its name after a while, `/head` the head,
+/// `/hang` nothing; `/say` takes the body for its whole response. One that is called `sick` answers 503.
 pub(crate) struct Toy {
     pub(crate) name: String,
     pub(crate) addr: SocketAddr,
@@ -144,11 +145,21 @@ fn serve(mut stream: TcpStream, name: &str, served: &AtomicU64) -> Option<()> {
         }
         let body = read_body(&mut stream, &mut buffer, &mut reader)?;
         served.fetch_add(1, Ordering::Relaxed);
-        let mut reply = ResponseHead::new(200);
+        let mut reply = ResponseHead::new(if name == "sick" { 503 } else { 200 });
         reply.headers.append("X-Toy", name).unwrap();
         let path = head.target.path().to_owned();
         let content = match path.as_str() {
             "/echo" | "/chunked" | "/trailed" => body,
+            "/say" => {
+                stream.write_all(&body).ok().filter(|()| http1::keep_alive(head.version, &head.headers))?;
+                continue;
+            }
+            "/hang" => return more(&mut stream, &mut buffer),
+            "/head" => {
+                let mut text = Vec::new();
+                http1::encode_request(&head, &mut text);
+                text
+            }
             "/large" => vec![b'l'; 3_000_000],
             "/headers" => format!("{:?}", head.headers).into_bytes(),
             _ => name.as_bytes().to_vec(),
@@ -161,7 +172,7 @@ fn serve(mut stream: TcpStream, name: &str, served: &AtomicU64) -> Option<()> {
         }
         if path == "/socket" {
             // The example of RFC 6455, 1.3.
-            let key = head.headers.get_str("sec-websocket-key") == Some("dGhlIHNhbXBsZSBub25jZQ==");
+            let key = head.headers.get_str("sec-websocket-key").is_some_and(|key| key.len() == 24);
             assert!(key && head.headers.get_str("sec-websocket-version") == Some("13"));
             let accept = "Upgrade: websocket\r\nSec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n";
             return tunnel(&mut stream, &buffer, accept);
@@ -264,6 +275,19 @@ impl Client {
     pub(crate) fn post(&mut self, path: &str, body: &[u8]) -> Result<(ResponseHead, Vec<u8>), String> {
         let head = format!("POST {path} HTTP/1.1\r\nHost: toy.example\r\nContent-Length: {}\r\n\r\n", body.len());
         self.send(&[head.as_bytes(), body].concat(), &Method::Post)
+    }
+
+    /// The answer to `METHOD PATH` as text. Lines end in `|`, there and in `fields`.
+    pub(crate) fn ask(&mut self, what: &str, fields: &str, body: &str) -> String {
+        let length = if body.is_empty() { String::new() } else { format!("Content-Length: {}|", body.len()) };
+        self.say(&format!("{what} HTTP/1.1|Host: toy.example|{fields}{length}|{body}"))
+    }
+
+    pub(crate) fn say(&mut self, request: &str) -> String {
+        let ((head, body), mut text) =
+            (self.send(request.replace('|', "\r\n").as_bytes(), &Method::Get).unwrap(), Vec::new());
+        http1::encode_response(&head, &mut text);
+        String::from_utf8([text, body].concat()).unwrap().replace("\r\n", "|")
     }
 
     /// Send a request as it is, and read the answer.

@@ -104,7 +104,7 @@ fn slipway(dir: &Path, port: u16, backend: u16) -> Result<Vec<String>> {
         "listen": [{ "address": format!("127.0.0.1:{port}") }],
         "routes": [{ "domain": "bench.example", "service": "bench" }],
         "services": { "bench": [format!("127.0.0.1:{backend}")] },
-        "workers": 1, "access_log": false,
+        "workers": 1, "access_log": "off",
     });
     let file = written(&dir.join("router.json"), &plan.to_string())?;
     let binary = testbed::shell::binary().display().to_string();

@@ -15,6 +15,7 @@
 #![warn(missing_docs)]
 
 mod cpu;
+mod program;
 pub mod root;
 pub mod script;
 mod sweep;
@@ -23,6 +24,7 @@ mod wait;
 mod world;
 
 pub use cpu::cpu;
+pub use program::{program, python};
 pub use sweep::{Verdict, find, seed_count, steps, sweep, sweep_wide};
 pub use temp::TempDir;
 pub use wait::wait_until;

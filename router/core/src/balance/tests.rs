@@ -12,7 +12,13 @@ fn addr(port: u16) -> SocketAddr {
 }
 
 fn instance(id: &str, addr: SocketAddr) -> Instance {
-    Instance { service: service(), id: id.into(), addr, release: None, drains: None }
+    Instance::up(service(), id.into(), addr)
+}
+
+impl Balance {
+    fn place(&mut self, now: Instant, tried: &[BackendId], rng: &mut Rng) -> Option<(BackendId, SocketAddr)> {
+        self.open(now, self.choose(now, &service(), tried, rng)?).map(|choice| (choice.backend, choice.addr))
+    }
 }
 
 fn with(count: u16) -> Balance {
@@ -27,7 +33,7 @@ fn with(count: u16) -> Balance {
 fn open_spreads_by_in_flight() {
     let (mut balance, mut rng) = (with(4), Rng::new(1));
     for _ in 0..400 {
-        balance.open(Instant::START, &service(), &[], &mut rng).unwrap();
+        balance.place(Instant::START, &[], &mut rng).unwrap();
     }
     let loads: Vec<u64> = balance.iter().map(|(_, backend)| backend.in_flight).collect();
     assert!(loads.iter().all(|load| (95..=105).contains(load)), "two choices keep the loads close: {loads:?}");
@@ -38,36 +44,36 @@ fn open_passes_over_tried_and_refused() {
     let (mut balance, mut rng) = (with(3), Rng::new(1));
     let mut tried = Vec::new();
     for _ in 0..3 {
-        let (id, _) = balance.open(Instant::START, &service(), &tried, &mut rng).unwrap();
+        let (id, _) = balance.place(Instant::START, &tried, &mut rng).unwrap();
         assert!(!tried.contains(&id));
         tried.push(id);
     }
-    assert_eq!(balance.open(Instant::START, &service(), &tried, &mut rng), None);
+    assert_eq!(balance.place(Instant::START, &tried, &mut rng), None);
     let now = Instant::from_millis(10);
     balance.refused(now, tried[0]);
     for _ in 0..50 {
-        assert_ne!(balance.open(now, &service(), &[], &mut rng).unwrap().0, tried[0]);
+        assert_ne!(balance.place(now, &[], &mut rng).unwrap().0, tried[0]);
     }
     let later = now.after(EJECT_FIRST);
     let mut seen = BTreeMap::new();
     for _ in 0..50 {
-        *seen.entry(balance.open(later, &service(), &[], &mut rng).unwrap().0).or_insert(0) += 1;
+        *seen.entry(balance.place(later, &[], &mut rng).unwrap().0).or_insert(0) += 1;
     }
     assert!(seen.contains_key(&tried[0]), "it comes back after its time");
     tried.iter().for_each(|id| balance.refused(later, *id));
-    assert!(balance.open(later, &service(), &[], &mut rng).is_some(), "all ejected is as good as none ejected");
+    assert!(balance.place(later, &[], &mut rng).is_some(), "all ejected is as good as none ejected");
 }
 
 #[test]
 fn draining_reports_the_lowest_busy_revision() {
     let (mut balance, mut rng) = (with(2), Rng::new(1));
-    let (one, _) = balance.open(Instant::START, &service(), &[], &mut rng).unwrap();
-    let (two, _) = balance.open(Instant::START, &service(), &[one], &mut rng).unwrap();
+    let (one, _) = balance.place(Instant::START, &[], &mut rng).unwrap();
+    let (two, _) = balance.place(Instant::START, &[one], &mut rng).unwrap();
     let name = |id| balance.get(id).map(|backend: &Backend| (backend.instance.clone(), backend.addr)).unwrap();
     let ((a, a_addr), (b, b_addr)) = (name(one), name(two));
     assert_eq!(balance.put(&instance(&a, a_addr), BackendState::Draining(7)), Some(one));
     assert_eq!(balance.put(&instance(&b, b_addr), BackendState::Draining(9)), Some(two));
-    assert_eq!(balance.open(Instant::START, &service(), &[], &mut rng), None);
+    assert_eq!(balance.place(Instant::START, &[], &mut rng), None);
     assert_eq!(balance.draining_since(), Some(7));
     assert!(!balance.close(Instant::START, one), "its connection must not be kept");
     assert_eq!(balance.draining_since(), Some(9));
@@ -81,9 +87,9 @@ fn draining_reports_the_lowest_busy_revision() {
 #[test]
 fn put_with_a_new_address_is_a_new_backend() {
     let (mut balance, mut rng) = (with(1), Rng::new(1));
-    let (old, _) = balance.open(Instant::START, &service(), &[], &mut rng).unwrap();
+    let (old, _) = balance.place(Instant::START, &[], &mut rng).unwrap();
     assert_eq!(balance.put(&instance("i1", addr(99)), BackendState::Up), Some(old));
-    let (new, at) = balance.open(Instant::START, &service(), &[], &mut rng).unwrap();
+    let (new, at) = balance.place(Instant::START, &[], &mut rng).unwrap();
     assert_ne!(new, old);
     assert_eq!(at, addr(99));
     balance.close(Instant::START, old);
@@ -114,7 +120,7 @@ fn to_new(balance: &mut Balance, now: Instant) -> u64 {
     };
     let before = of_new(balance);
     for _ in 0..10_000 {
-        let (id, _) = balance.open(now, &service(), &[], &mut rng).unwrap();
+        let (id, _) = balance.place(now, &[], &mut rng).unwrap();
         last.replace(id).map(|id| balance.close(Instant::START, id));
     }
     last.map(|id| balance.close(Instant::START, id));
@@ -152,7 +158,7 @@ fn share_of_a_side_without_instances_goes_to_the_other() {
 #[test]
 fn share_leaves_open_requests_where_they_are() {
     let (mut balance, mut rng) = (shared(100), Rng::new(5));
-    let (held, _) = balance.open(Instant::START, &service(), &[], &mut rng).unwrap();
+    let (held, _) = balance.place(Instant::START, &[], &mut rng).unwrap();
     balance.share(BTreeMap::from([(service(), Share { release: release("new"), percent: 0 })]));
     assert_eq!(balance.get(held).map(|backend| (backend.state, backend.in_flight)), Some((BackendState::Up, 1)));
     assert!(balance.close(Instant::START, held), "and its connection may be kept");
@@ -162,8 +168,8 @@ fn share_leaves_open_requests_where_they_are() {
 fn loads_add_up_and_outlive_backends() {
     let (mut balance, mut rng) = (with(2), Rng::new(1));
     let at = Instant::from_millis;
-    let (one, _) = balance.open(at(1_000), &service(), &[], &mut rng).unwrap();
-    let (two, _) = balance.open(at(2_000), &service(), &[one], &mut rng).unwrap();
+    let (one, _) = balance.place(at(1_000), &[], &mut rng).unwrap();
+    let (two, _) = balance.place(at(2_000), &[one], &mut rng).unwrap();
     let load = |balance: &Balance, now| balance.loads(now)[&service()];
     let both = Load { in_flight: 2, waiting: 0, requests: 2, busy_ms: 3_000 };
     assert_eq!(load(&balance, at(3_000)), both, "one for two seconds, one for one");

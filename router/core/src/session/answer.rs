@@ -4,7 +4,15 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use http1::{Error, Headers, Version};
+use http1::{BodyLength, Error, Method, ResponseHead, Version};
+use stdx::Instant;
+
+use super::rewrite::{self, add};
+use super::{Effect, Phase, Proto, Record, Reuse, Session};
+use crate::guard::Refusal;
+
+/// Those that are passed on, beside all that have no meaning here.
+pub(super) const METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS";
 
 /// Why the router answers by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +41,12 @@ pub(super) enum Fault {
     BackendTimeout,
     /// The router has no room for it.
     Overloaded,
+    /// The route is closed.
+    Maintenance,
+    /// More content than the route allows.
+    TooLarge,
+    /// A limit of the route.
+    Guarded(Refusal),
 }
 
 impl Fault {
@@ -45,6 +59,9 @@ impl Fault {
             Fault::NoBackend | Fault::Starting | Fault::Crowded | Fault::Overloaded => 503,
             Fault::Refused | Fault::Gone | Fault::Invalid => 502,
             Fault::BackendTimeout => 504,
+            Fault::TooLarge => 413,
+            Fault::Guarded(Refusal::Rate) => 429,
+            Fault::Maintenance | Fault::Guarded(_) => 503,
         }
     }
 
@@ -63,6 +80,11 @@ impl Fault {
             Fault::Invalid => "backend_invalid",
             Fault::BackendTimeout => "backend_timeout",
             Fault::Overloaded => "overloaded",
+            Fault::Maintenance => "maintenance",
+            Fault::TooLarge => "content_too_large",
+            Fault::Guarded(Refusal::Rate) => "route_rate",
+            Fault::Guarded(Refusal::Busy) => "route_busy",
+            Fault::Guarded(Refusal::CircuitOpen) => "circuit_open",
         }
     }
 
@@ -81,6 +103,11 @@ impl Fault {
             Fault::Invalid => "the app's answer is not valid HTTP".into(),
             Fault::BackendTimeout => "the app did not answer in time".into(),
             Fault::Overloaded => "the router has more connections than it has memory for".into(),
+            Fault::Maintenance => "the app is closed for maintenance".into(),
+            Fault::TooLarge => "the request has more content than the app takes".into(),
+            Fault::Guarded(Refusal::Rate) => "too many requests have come from your address".into(),
+            Fault::Guarded(Refusal::Busy) => "the app has as many requests as it takes at a time".into(),
+            Fault::Guarded(Refusal::CircuitOpen) => "the app keeps failing, and is given time to recover".into(),
         }
     }
 
@@ -92,65 +119,116 @@ impl Fault {
             Fault::NoRoute => "check the name, or add it with `slipway routes add HOST` in the app's folder",
             Fault::NoBackend => "see `slipway ps`; start one with `slipway scale web=1`",
             Fault::Starting => "try again in a few seconds; if it stays so, see `slipway ps` and `slipway log`",
-            Fault::Crowded | Fault::Overloaded => "try again in a few seconds",
+            Fault::Maintenance => "try again later",
+            Fault::TooLarge => "send less",
+            Fault::Crowded | Fault::Overloaded | Fault::Guarded(_) => "try again in a few seconds",
             Fault::Refused => "it must listen on 0.0.0.0 at the port in $PORT; see `slipway log`",
             Fault::Gone | Fault::Invalid | Fault::BackendTimeout => "see `slipway log` for what it did",
         }
     }
 }
 
-/// How the client wants to read an answer, and what to name in it.
-pub(super) struct Reader<'a> {
-    pub(super) host: &'a str,
-    pub(super) accept: Option<&'a [u8]>,
-    pub(super) request_id: &'a str,
-    pub(super) version: Version,
-    pub(super) keeps: bool,
-    pub(super) wants_content: bool,
+/// The type and the content of an answer, in the form that the client accepts.
+fn page(fault: Fault, record: &Record, accept: &str) -> (&'static str, String) {
+    const HTML: &str = "text/html; charset=utf-8";
+    let (status, reason) = (fault.status(), http1::reason(fault.status()));
+    // Host and id hold no byte that means anything in HTML or JSON, but for the quotes around the host.
+    let (what, hint, code, id) = (fault.what(&record.host), fault.hint(), fault.code(), &record.request_id);
+    if accept.contains("json") && !accept.contains("text/html") {
+        let known = format!(r#""title":"{reason}","status":{status},"detail":{what:?}"#);
+        return (
+            "application/problem+json",
+            format!("{{{known},\"code\":{code:?},\"hint\":{hint:?},\"request_id\":{id:?}}}\n"),
+        );
+    }
+    let pages = record.entry.as_ref().map(|entry| &entry.route().policy.pages);
+    if let Some(own) = pages.and_then(|pages| pages.get(code).or_else(|| pages.get(&format!("{status}")))) {
+        return (HTML, own.replace("{{code}}", code).replace("{{request_id}}", id));
+    }
+    if !accept.contains("text/html") {
+        return (
+            "text/plain; charset=utf-8",
+            format!("{status} {reason}\n{what}\n{hint}\ncode {code}, request {id}\n"),
+        );
+    }
+    let content = format!(
+        "<!doctype html><meta charset=utf-8><title>{status} {reason}</title>\
+         <body style=\"font:16px/1.5 system-ui;max-width:40em;margin:4em auto;padding:0 1em\">\
+         <h1>{status} {reason}</h1><p>{what}<p>{hint}<p><small>code {code}, request {id}</small>\n"
+    );
+    (HTML, content)
 }
 
-/// Append the answer; the length of its content.
-pub(super) fn encode(fault: Fault, reader: &Reader<'_>, out: &mut Vec<u8>) -> u64 {
-    let html = reader.accept.is_some_and(|accept| accept.windows(9).any(|part| part == b"text/html"));
-    let (status, reason) = (fault.status(), http1::reason(fault.status()));
-    let (what, hint, code, id) = (fault.what(reader.host), fault.hint(), fault.code(), reader.request_id);
-    let content = if html {
-        // The host holds only letters, digits, dots and dashes, so nothing here needs escaping but its quotes.
-        format!(
-            "<!doctype html><meta charset=utf-8><title>{status} {reason}</title>\
-             <body style=\"font:16px/1.5 system-ui;max-width:40em;margin:4em auto;padding:0 1em\">\
-             <h1>{status} {reason}</h1><p>{what}<p>{hint}<p><small>code {code}, request {id}</small>\n"
-        )
-    } else {
-        format!("{status} {reason}\n{what}\n{hint}\ncode {code}, request {id}\n")
-    };
-    let mut headers = Headers::new();
-    let kind = if html { "text/html; charset=utf-8" } else { "text/plain; charset=utf-8" };
-    let mut add = |name, value: &str| headers.append(name, value).expect("a literal, a number or a checked id");
-    add("Content-Type", kind);
-    add("Content-Length", &format!("{}", content.len()));
-    add("Cache-Control", "no-store");
-    add("X-Request-Id", id);
-    add("X-Slipway-Error", code);
-    if status == 503 {
-        add("Retry-After", "5");
+impl Session {
+    /// Answer by ourselves. Only while no byte of a response was sent.
+    pub(super) fn answer(&mut self, now: Instant, fault: Fault, effects: &mut Vec<Effect>) {
+        if self.peer.proto == Proto::Tcp {
+            return self.abort(now, fault.status(), fault.code(), effects);
+        }
+        let mut record = self.record.take().unwrap_or_else(|| self.new_record(None));
+        record.code = Some(fault.code());
+        let accept = self.exchange.as_ref().and_then(|exchange| exchange.head.headers.get_str("accept"));
+        let (kind, content) = page(fault, &record, accept.unwrap_or(""));
+        let mut head = ResponseHead::new(fault.status());
+        let more = match head.status {
+            405 => Some(("Allow", METHODS)),
+            429 => Some(("Retry-After", "1")),
+            503 => Some(("Retry-After", "5")),
+            _ => None,
+        };
+        let always = [
+            ("Content-Type", kind),
+            ("Cache-Control", "no-store"),
+            ("X-Request-Id", &record.request_id),
+            ("X-Slipway-Error", fault.code()),
+        ];
+        always.into_iter().chain(more).for_each(|(name, value)| add(&mut head.headers, name, value));
+        self.record = Some(record);
+        if let Some(exchange) = &mut self.exchange {
+            exchange.wants.keep_alive &=
+                !matches!(fault, Fault::Bad(_) | Fault::RequestTimeout | Fault::Overloaded | Fault::TooLarge);
+        }
+        self.send_own(now, head, &content, effects);
     }
-    if status == 405 {
-        add("Allow", "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS");
+
+    /// The same, where nothing has gone wrong.
+    pub(super) fn reply(
+        &mut self,
+        now: Instant,
+        status: u16,
+        field: (&str, &str),
+        content: &str,
+        effects: &mut Vec<Effect>,
+    ) {
+        let mut head = ResponseHead::new(status);
+        add(&mut head.headers, field.0, field.1);
+        self.send_own(now, head, content, effects);
     }
-    match (reader.keeps, reader.version) {
-        (false, _) => add("Connection", "close"),
-        (true, Version::Http10) => add("Connection", "keep-alive"),
-        (true, Version::Http11) => {}
+
+    fn send_own(&mut self, now: Instant, mut head: ResponseHead, content: &str, effects: &mut Vec<Effect>) {
+        self.let_go(now, Reuse::Close, effects);
+        self.keeps = self.may_keep();
+        let exchange = self.exchange.as_deref().inspect(|exchange| exchange.dress(&mut head.headers));
+        let version = exchange.map_or(Version::Http11, |exchange| exchange.version);
+        rewrite::date(&mut head.headers, &self.settings, now);
+        rewrite::response(&mut head, BodyLength::Length(content.len() as u64), version, self.keeps);
+        http1::encode_response(&head, self.down.out());
+        if let Some(record) = &mut self.record {
+            let content = if record.method == Some(Method::Head) { "" } else { content };
+            self.down.out().extend_from_slice(content.as_bytes());
+            (record.status, record.bytes_out) = (head.status, content.len() as u64);
+        }
+        // `since` stays: the service time of a refused head counts from its first byte.
+        (self.phase, self.activity) = (Phase::Answering, now);
     }
-    http1::encode_response_line(Version::Http11, status, reason, out);
-    http1::encode_headers(&headers, out);
-    out.extend_from_slice(b"\r\n");
-    if !reader.wants_content {
-        return 0;
+
+    pub(super) fn finish_answer(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
+        let is_sent = self.down.is_flushed();
+        if is_sent {
+            self.finish(now, effects);
+        }
+        is_sent
     }
-    out.extend_from_slice(content.as_bytes());
-    content.len() as u64
 }
 
 #[cfg(test)]

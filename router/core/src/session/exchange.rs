@@ -1,17 +1,21 @@
 //! From a request that has a backend to the end of its response.
 
+use alloc::rc::Rc;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use http1::{BodyLength, HeadParser, Limits, Parsed, RequestHead, ResponseHead, Version};
 use stdx::Instant;
 
 use super::answer::Fault;
+use super::gzip::Gzip;
 use super::rewrite::{self, Wants};
 use super::wire::{Coding, Flow};
-use super::{Connection, Effect, Phase, Reuse, Session, Upstream};
-use crate::BackendId;
-use crate::limits::INTERIM_MAX;
+use super::{Connection, Effect, Phase, Proto, Reuse, Session, Upstream};
+use crate::guard::Health;
+use crate::limits::{INTERIM_MAX, UPLOAD_RATE_MIN};
+use crate::{BackendId, Choice, Entry, preamble};
 
 /// One request and its response.
 #[derive(Debug)]
@@ -21,19 +25,26 @@ pub(super) struct Exchange {
     /// The client's.
     pub(super) version: Version,
     pub(super) wants: Wants,
+    /// Whether its client has said that no other follows.
+    pub(super) is_last: bool,
     pub(super) started: Instant,
     pub(super) tried: Vec<BackendId>,
     /// Whether a backend refused it before it waited.
     pub(super) was_refused: bool,
     /// When its backend is stopped, if that is known.
     pub(super) leaves: Option<Instant>,
-    backend: Option<BackendId>,
+    pub(super) entry: Option<Rc<Entry>>,
+    /// Whether it counts among the route's requests.
+    pub(super) has_entered: bool,
+    /// The backend that its client sticks to.
+    pub(super) mark: Option<u64>,
+    pub(super) choice: Option<Choice>,
     connection: Connection,
-    request: Flow,
+    pub(super) request: Flow,
     /// The backend takes no more of the request.
-    request_stopped: bool,
+    pub(super) request_stopped: bool,
     parser: HeadParser,
-    response: Option<Flow>,
+    pub(super) response: Option<Flow>,
     /// Whether a byte of a response came.
     answered: bool,
     /// Whether the backend's connection broke instead of ending.
@@ -55,12 +66,16 @@ impl Exchange {
         Exchange {
             head,
             version,
+            is_last: !wants.keep_alive,
             wants,
             started: now,
             tried: Vec::new(),
             was_refused: false,
             leaves: None,
-            backend: None,
+            entry: None,
+            has_entered: false,
+            mark: None,
+            choice: None,
             connection: Connection::Fresh,
             request: Flow::new(body, coding, limits),
             request_stopped: false,
@@ -73,12 +88,9 @@ impl Exchange {
         }
     }
 
-    pub(super) fn request_is_read(&self) -> bool {
-        self.request.is_read()
-    }
-
-    pub(super) fn request_bytes(&self) -> u64 {
-        self.request.bytes
+    /// About what the request's head takes here and in its record. In HTTP/2 a client has 32 KiB of it for a few bytes.
+    pub(super) fn head_bytes(&self) -> usize {
+        self.head.headers.written_bytes() + 2 * self.head.target.as_str().len()
     }
 
     /// Whether it may be sent twice: it has no content, and a method that says so.
@@ -93,12 +105,12 @@ impl Exchange {
 }
 
 impl Session {
-    pub(super) fn chosen(&mut self, backend: BackendId) {
+    pub(super) fn chosen(&mut self, choice: Choice) {
         let Some(exchange) = self.exchange.as_mut().filter(|_| self.phase == Phase::Opening) else { return };
-        exchange.backend = Some(backend);
+        exchange.choice = Some(choice);
         self.upstream = Upstream::Opening;
         if let Some(record) = &mut self.record {
-            record.backend = Some(backend);
+            record.backend = Some(choice.backend);
         }
     }
 
@@ -108,20 +120,43 @@ impl Session {
         if let Some(record) = &mut self.record {
             record.connect = Some(now.since(exchange.started));
         }
-        http1::encode_request(&exchange.head, self.up.out());
         self.up.eof = false;
         self.upstream = Upstream::Open;
+        if let Some(version) = exchange.policy().and_then(|policy| policy.proxy_protocol) {
+            preamble::encode(version, self.peer.ends, self.up.out());
+        }
+        if self.peer.proto == Proto::Tcp {
+            return self.enter_tunnel(now, "tcp");
+        }
+        http1::encode_request(&exchange.head, self.up.out());
         self.enter(now, Phase::Exchange);
     }
 
     pub(super) fn refused(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let Some(exchange) = self.exchange.as_mut().filter(|_| self.phase == Phase::Opening) else { return };
-        exchange.tried.extend(exchange.backend.take());
-        if exchange.tried.len() < self.settings.attempts_max {
+        exchange.tried.extend(exchange.choice.take().map(|choice| choice.backend));
+        let attempts = exchange.policy().and_then(|policy| policy.attempts);
+        if exchange.tried.len() < attempts.map_or(self.settings.attempts_max, usize::from) {
             self.since = now;
-            effects.push(Effect::Open(Connection::Reused));
+            effects.push(Effect::Open(exchange.allowed()));
         } else {
             self.queue(now, effects);
+        }
+    }
+
+    /// Whether the client's connection can outlive a response that begins now.
+    pub(super) fn may_keep(&self) -> bool {
+        let is_in_step =
+            self.exchange.as_ref().is_some_and(|exchange| exchange.wants.keep_alive && exchange.request.is_read());
+        is_in_step && self.last.is_none() && !self.down.eof
+    }
+
+    /// Tell the route's breaker, if the exchange stands so. A success counts with its head, since it may go on for hours; a failure at its end.
+    pub(super) fn note_health(&self, now: Instant, health: Health) {
+        if let Some(entry) =
+            self.record.as_ref().filter(|record| record.health() == health).and_then(|record| record.entry.as_ref())
+        {
+            entry.guard.note(now, health);
         }
     }
 
@@ -147,11 +182,12 @@ impl Session {
     pub(super) fn exchange_step(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
         let Some(exchange) = self.exchange.as_deref_mut() else { return false };
         if !exchange.request_stopped && self.upstream == Upstream::Open {
-            if let Err(error) = exchange.request.pump(&mut self.down, &mut self.up) {
+            let broken = exchange.request.pump(&mut self.down, &mut self.up).err().map(Fault::Bad);
+            if let Some(fault) = broken.or_else(|| exchange.is_too_large().then_some(Fault::TooLarge)) {
                 if exchange.response.is_none() {
-                    self.answer(now, Fault::Bad(error), effects);
+                    self.answer(now, fault, effects);
                 } else {
-                    self.abort(now, 400, "bad_request", effects);
+                    self.abort(now, fault.status(), fault.code(), effects);
                 }
                 return true;
             }
@@ -193,6 +229,7 @@ impl Session {
     }
 
     fn take_response_head(&mut self, now: Instant, mut head: ResponseHead, effects: &mut Vec<Effect>) {
+        let keeps = self.may_keep();
         let Some(exchange) = self.exchange.as_deref_mut() else { return };
         if head.is_interim() {
             exchange.interim += 1;
@@ -213,14 +250,21 @@ impl Session {
             return self.answer(now, Fault::Invalid, effects);
         };
         exchange.backend_keeps = body != BodyLength::UntilClose && http1::keep_alive(head.version, &head.headers);
-        let keeps = exchange.wants.keep_alive && exchange.request.is_read() && self.last.is_none() && !self.down.eof;
-        let sending = rewrite::response(&mut head, body, &exchange.head.method, exchange.version, keeps);
+        exchange.backend_keeps &= exchange.allowed() == Connection::Reused;
+        rewrite::date(&mut head.headers, &self.settings, now);
+        exchange.dress(&mut head.headers);
+        exchange.stick(&mut head.headers);
+        let entry = exchange.entry.as_deref().filter(|_| exchange.version == Version::Http11);
+        let gzip = entry.and_then(|entry| Gzip::begin(entry, &exchange.head.headers, &mut head, body));
+        let sent = if gzip.is_some() { BodyLength::Chunked } else { body };
+        let sending = rewrite::response(&mut head, sent, exchange.version, keeps);
         self.keeps = sending.keeps;
         if let Some(record) = &mut self.record {
             record.status = head.status;
         }
         http1::encode_response(&head, self.down.out());
-        exchange.response = Some(Flow::new(body, sending.coding, &self.settings.http));
+        exchange.response.insert(Flow::new(body, sending.coding, &self.settings.http)).gzip = gzip;
+        self.note_health(now, Health::Well);
     }
 
     fn move_response(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
@@ -267,7 +311,7 @@ impl Session {
         if !exchange.is_replayable() {
             return self.answer(now, Fault::Gone, effects);
         }
-        exchange.backend = None;
+        exchange.choice = None;
         exchange.leaves = None;
         exchange.reset = false;
         exchange.request_stopped = false;
@@ -284,11 +328,17 @@ impl Session {
         let request_sent = exchange.request.is_moved() && self.up.is_flushed();
         let wait = match &exchange.response {
             _ if !self.down.is_flushed() => settings.write_wait,
-            Some(_) => settings.stream_wait,
-            None if request_sent || exchange.request_stopped => settings.response_wait,
-            None => settings.body_wait,
+            Some(_) => self.wait(|policy| policy.idle_timeout_ms, settings.stream_wait),
+            None if request_sent || exchange.request_stopped => {
+                self.wait(|policy| policy.response_timeout_ms, settings.response_wait)
+            }
+            None => self.wait(|policy| policy.idle_timeout_ms, settings.body_wait),
         };
-        let deadline = self.activity.after(wait);
+        let mut deadline = self.activity.after(wait);
+        if exchange.response.is_none() && exchange.request.plain_bytes_left() > 0 && self.up.is_flushed() {
+            deadline =
+                deadline.min(self.since.after(wait + Duration::from_secs(exchange.request.bytes / UPLOAD_RATE_MIN)));
+        }
         self.eof_at.map_or(deadline, |at| deadline.min(at.after(settings.half_close_wait)))
     }
 

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use stdx::Instant;
 
 use super::answer::Fault;
-use super::{Connection, Effect, Phase, Session, Upstream};
+use super::{Effect, Phase, Session, Upstream};
 use crate::Unroutable;
 
 impl Session {
@@ -45,8 +45,8 @@ impl Session {
         exchange.tried.clear();
         // The shell takes it out of the queue when it has found a backend.
         self.upstream = Upstream::None;
+        effects.push(Effect::Open(exchange.allowed()));
         self.enter(now, Phase::Opening);
-        effects.push(Effect::Open(Connection::Reused));
     }
 
     fn held_until(&self) -> Instant {
@@ -71,7 +71,6 @@ impl Session {
     fn give_up(&mut self, now: Instant, why: Unroutable, effects: &mut Vec<Effect>) {
         let was_refused = self.exchange.as_ref().is_some_and(|one| one.was_refused || !one.tried.is_empty());
         let fault = match why {
-            Unroutable::NoRoute => Fault::NoRoute,
             Unroutable::Crowded => Fault::Crowded,
             Unroutable::NoBackend | Unroutable::Starting if was_refused => Fault::Refused,
             Unroutable::Starting => Fault::Starting,

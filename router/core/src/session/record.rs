@@ -1,15 +1,21 @@
 //! What is written down of an exchange when it is over.
 
+use alloc::rc::Rc;
 use alloc::string::String;
+use core::net::IpAddr;
 use core::time::Duration;
 
-use crate::BackendId;
+use http1::Method;
+use types::traffic::Tally;
+
+use crate::guard::Health;
+use crate::{BackendId, Entry};
 
 /// One exchange, for the access log and the metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The request's method.
-    pub method: String,
+    /// The request's method, if it came as far.
+    pub method: Option<Method>,
     /// The path without the query: that may hold secrets.
     pub path: String,
     /// The host asked for; empty if none.
@@ -30,4 +36,27 @@ pub struct Record {
     pub code: Option<&'static str>,
     /// The backend that had it last.
     pub backend: Option<BackendId>,
+    /// Its route.
+    pub entry: Option<Rc<Entry>>,
+    /// Who asked; behind proxies that are believed, whom they name.
+    pub client: IpAddr,
+    /// `http`, `https`, `h2`, `h2c` or `tcp`.
+    pub protocol: &'static str,
+}
+
+impl Record {
+    /// Add it to a tally.
+    pub fn count(&self, tally: &mut Tally) {
+        tally.count(self.status, self.service, (self.bytes_in, self.bytes_out));
+    }
+
+    /// A 500 is a fault of the app's code, which no other backend would mend.
+    pub(crate) fn health(&self) -> Health {
+        match (self.backend, self.code, self.status) {
+            (None, ..) => Health::Unknown,
+            (_, Some(code), _) if !code.starts_with("backend_") => Health::Unknown,
+            (_, Some(_), _) | (_, None, 502..=504) => Health::Failing,
+            _ => Health::Well,
+        }
+    }
 }

@@ -2,17 +2,22 @@
 
 use alloc::format;
 use alloc::string::String;
+use core::net::IpAddr;
 
-use http1::{BodyLength, Headers, Method, RequestHead, ResponseHead, Version};
+use http1::{BodyLength, Headers, RequestHead, ResponseHead, Version};
 use stdx::{Instant, Rng};
 
+use super::text::Text;
 use super::wire::Coding;
-use super::{Peer, Proto};
+use super::{Carrier, Peer, Proto};
+use crate::Settings;
 use crate::limits::REQUEST_ID_BYTES;
 use crate::proxies::Told;
 
 /// Fields that only this router may say, or a proxy that it believes. A backend that maps `_` to `-` must not be told them by a client either.
-const OURS: [&str; 9] = [
+const OURS: [&str; 10] = [
+    // CGI makes HTTP_PROXY of it, which tells an app where to send its own requests.
+    "proxy",
     "x-forwarded-for",
     "x-forwarded-proto",
     "x-forwarded-port",
@@ -24,66 +29,95 @@ const OURS: [&str; 9] = [
     "x-request-id",
 ];
 
-/// Fields that frame or route, and must not come back in another spelling.
-const FRAMING: [&str; 3] = ["content-length", "transfer-encoding", "host"];
+/// Fields that frame, and must not come back in another spelling.
+const FRAMING: [&str; 2] = ["content-length", "transfer-encoding"];
 
 /// What the client wanted of the connection, read before the head is rewritten.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Wants {
     pub(super) keep_alive: bool,
     pub(super) upgrade: Option<alloc::vec::Vec<u8>>,
-    pub(super) request_id: String,
+    /// Whether it spoke TLS, to us or to a proxy that is believed.
+    pub(super) is_secure: bool,
+    pub(super) is_proxied: bool,
+    /// Who that proxy says it is.
+    pub(super) client: Option<IpAddr>,
+}
+
+/// Add a field of our own.
+pub(super) fn add(headers: &mut Headers, name: &str, value: impl AsRef<[u8]>) {
+    headers.append(name, value).expect("a literal, a number, an address or a checked text");
 }
 
 /// Make the head one that is sent to a backend.
-pub(super) fn request(head: &mut RequestHead, body: BodyLength, peer: &Peer, now: Instant, ids: &mut Rng) -> Wants {
+pub(super) fn request(
+    head: &mut RequestHead,
+    body: BodyLength,
+    id: &str,
+    peer: &Peer,
+    settings: &Settings,
+    now: Instant,
+) -> Wants {
     let upgrade = http1::upgrade_requested(head).filter(|name| body == BodyLength::None && may_upgrade(name));
     let upgrade = upgrade.map(<[u8]>::to_vec);
     let keep_alive = http1::keep_alive(head.version, &head.headers);
-    let request_id = request_id(&head.headers, ids);
-    let host = head.authority().ok().flatten().map(|authority| match authority.port {
-        Some(port) => format!("{}:{port}", authority.host),
-        None => String::from(authority.host),
-    });
-    let had_length = head.headers.contains("content-length");
-    let told = if peer.is_proxy { Told::by(&head.headers) } else { Told::default() };
-
-    http1::strip_hop_by_hop(&mut head.headers);
-    head.headers.retain(|name, _| {
+    let is_proxied = settings.proxies.contains(peer.ends.client.ip());
+    let told = if is_proxied { Told::by(&head.headers) } else { Told::default() };
+    let is_secure = told.proto.map_or(peer.proto == Proto::Https, |proto| proto == "https");
+    let via = match (peer.carrier, core::mem::replace(&mut head.version, Version::Http11)) {
+        (Carrier::Stream, _) => "2 slipway",
+        (Carrier::Connection, Version::Http11) => "1.1 slipway",
+        (Carrier::Connection, Version::Http10) => {
+            // It counts for nothing in that version, and would in ours (RFC 9110 10.1.1).
+            head.headers.remove("expect");
+            "1.0 slipway"
+        }
+    };
+    let (headers, ip) = (&mut head.headers, Text::address(peer.ends.client.ip()));
+    http1::strip_hop_by_hop(headers);
+    let had_length = headers.remove("content-length") > 0;
+    headers.retain(|name, _| {
         let same = |ours: &&str| equal_folded(name, ours);
         let misspelt = name.contains('_') && (FRAMING.iter().any(same) || http1::HOP_BY_HOP.iter().any(same));
-        !OURS.iter().any(same) && !misspelt && !FRAMING.iter().any(|f| f.eq_ignore_ascii_case(name))
+        !OURS.iter().any(same) && !misspelt
     });
-    head.version = Version::Http11;
-    let mut add = |name, value: &str| {
-        head.headers.append(name, value).expect("a literal, a number, an address or a checked text");
-    };
-    if let Some(host) = host {
-        add("Host", &host);
+    // The parser has seen to it that a Host which is there is the only one, and says what the target says.
+    if !headers.contains("host") {
+        let host =
+            head.target.authority().map(|at| at.port.map_or(at.host.into(), |port| format!("{}:{port}", at.host)));
+        add(headers, "Host", host.unwrap_or_default());
     }
     match body {
-        BodyLength::Length(bytes) => add("Content-Length", &format!("{bytes}")),
-        BodyLength::Chunked => add("Transfer-Encoding", "chunked"),
-        BodyLength::None if had_length => add("Content-Length", "0"),
+        BodyLength::Length(bytes) => add(headers, "Content-Length", Text::new("").number(bytes)),
+        BodyLength::Chunked => add(headers, "Transfer-Encoding", "chunked"),
+        BodyLength::None if had_length => add(headers, "Content-Length", "0"),
         BodyLength::None | BodyLength::UntilClose => {}
     }
     match &told.client {
-        Some(client) => add("X-Forwarded-For", &format!("{client}, {}", peer.ip)),
-        None => add("X-Forwarded-For", &peer.ip),
+        Some(client) => add(headers, "X-Forwarded-For", format!("{client}, {}", ip.as_str())),
+        None => add(headers, "X-Forwarded-For", ip),
     }
-    add("X-Forwarded-Proto", told.proto.unwrap_or(if peer.proto == Proto::Https { "https" } else { "http" }));
-    add("X-Forwarded-Port", &format!("{}", told.port.unwrap_or(peer.port)));
+    add(headers, "X-Forwarded-Proto", if is_secure { "https" } else { "http" });
+    add(headers, "X-Forwarded-Port", Text::new("").number(told.port.unwrap_or(peer.ends.server.port()).into()));
     if let Some(host) = &told.host {
-        add("X-Forwarded-Host", host);
+        add(headers, "X-Forwarded-Host", host);
     }
-    add("X-Request-Id", &request_id);
-    add("X-Request-Start", &format!("t={}", peer.unix_millis_at_start.saturating_add(now.millis())));
-    add("Via", "1.1 slipway");
+    add(headers, "X-Request-Id", id);
+    add(headers, "X-Request-Start", Text::new("t=").number(settings.unix_millis_at_start + now.millis()));
+    add(headers, "Via", via);
     if let Some(upgrade) = &upgrade {
-        add("Connection", "Upgrade");
-        head.headers.append("Upgrade", upgrade).expect("it was parsed as a value");
+        add(headers, "Connection", "Upgrade");
+        add(headers, "Upgrade", upgrade);
     }
-    Wants { keep_alive, upgrade, request_id }
+    let client = told.client.and_then(|forwarded| settings.proxies.client(&forwarded));
+    Wants { keep_alive, upgrade, is_secure, is_proxied, client }
+}
+
+/// Say when a response was made, if it does not (RFC 9110 6.6.1).
+pub(super) fn date(headers: &mut Headers, settings: &Settings, now: Instant) {
+    if !headers.contains("date") {
+        add(headers, "Date", Text::date(settings.unix_millis_at_start + now.millis()));
+    }
 }
 
 /// Protocols that would let a client speak HTTP past this router's parser are not passed on.
@@ -92,30 +126,18 @@ fn may_upgrade(protocol: &[u8]) -> bool {
     !(starts(b"h2") || starts(b"http") || starts(b"tls"))
 }
 
-fn equal_folded(name: &str, wanted: &str) -> bool {
+pub(super) fn equal_folded(name: &str, wanted: &str) -> bool {
     let fold = |b: u8| if b == b'_' { b'-' } else { b.to_ascii_lowercase() };
-    name.len() == wanted.len() && name.bytes().map(fold).eq(wanted.bytes())
+    name.len() == wanted.len() && name.bytes().map(fold).eq(wanted.bytes().map(fold))
 }
 
-fn request_id(headers: &Headers, ids: &mut Rng) -> String {
+/// The client's own, if it is fit for logs, or a new one.
+pub(super) fn request_id(head: Option<&RequestHead>, ids: &mut Rng) -> String {
     let safe = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'+' | b'/' | b'=' | b'.' | b':');
-    match headers.get_str("x-request-id") {
+    match head.and_then(|head| head.headers.get_str("x-request-id")) {
         Some(id) if REQUEST_ID_BYTES.contains(&id.len()) && id.bytes().all(safe) => id.into(),
-        _ => fresh_id(ids),
+        _ => Text::id(ids).as_str().into(),
     }
-}
-
-/// In the form of a UUID, version 4.
-pub(super) fn fresh_id(ids: &mut Rng) -> String {
-    let (a, b) = (ids.next_u64(), ids.next_u64());
-    format!(
-        "{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
-        a >> 32,
-        (a >> 16) & 0xffff,
-        a & 0xfff,
-        ((b >> 48) & 0x3fff) | 0x8000,
-        b & 0xffff_ffff_ffff
-    )
 }
 
 /// How a response is sent on.
@@ -125,22 +147,16 @@ pub(super) struct Sending {
 }
 
 /// Make the head one that is sent to the client. `keeps` says whether the connection would otherwise be kept.
-pub(super) fn response(
-    head: &mut ResponseHead,
-    body: BodyLength,
-    method: &Method,
-    client: Version,
-    keeps: bool,
-) -> Sending {
-    let announced = head.headers.get_str("content-length").map(String::from);
+pub(super) fn response(head: &mut ResponseHead, body: BodyLength, client: Version, keeps: bool) -> Sending {
+    let announced = head.headers.get_str("content-length").filter(|_| body == BodyLength::None).map(String::from);
     http1::strip_hop_by_hop(&mut head.headers);
     head.headers.remove("content-length");
     head.version = Version::Http11;
-    let mut add = |name, value: &str| head.headers.append(name, value).expect("a literal or a number");
+    let mut add = |name, value: &str| add(&mut head.headers, name, value);
     let mut coding = Coding::Plain;
     let mut framed = true;
     match body {
-        BodyLength::Length(bytes) => add("Content-Length", &format!("{bytes}")),
+        BodyLength::Length(bytes) => add("Content-Length", Text::new("").number(bytes).as_str()),
         BodyLength::Chunked | BodyLength::UntilClose if client == Version::Http11 => {
             add("Transfer-Encoding", "chunked");
             coding = Coding::Chunked;
@@ -148,7 +164,7 @@ pub(super) fn response(
         BodyLength::Chunked | BodyLength::UntilClose => framed = false,
         BodyLength::None => match announced {
             // Of a HEAD or a 304 it is the length that a GET would have had; elsewhere it is zero.
-            Some(length) if *method == Method::Head || !matches!(head.status, 100..=199 | 204) => {
+            Some(length) if !matches!(head.status, 100..=199 | 204) => {
                 add("Content-Length", &length);
             }
             _ => {}

@@ -1,4 +1,4 @@
-//! After 101: bytes both ways, nobody's business what they mean.
+//! After 101, and on a TCP route: bytes both ways, nobody's business what they mean.
 //!
 //! But for the end: when the backend or this router must go, a web socket is told so between two of its frames, with
 //! a close frame that says that the service restarts. Its client then knows that it may come back at once.
@@ -15,6 +15,7 @@ use super::frames::{Frames, From, encode_close};
 use super::wire::Wire;
 use super::{Effect, Phase, Session, Side, Upstream};
 use crate::Buffer;
+use crate::guard::Health;
 use crate::limits::{LEAVE_MIN, LEAVE_WINDOW, TUNNELS_FINISH};
 
 /// Close codes of RFC 6455, section 7.4, and of IANA's registry: to the client, the service restarts; to the backend, who
@@ -50,6 +51,13 @@ struct Leave {
     at: Instant,
     /// When it is cut, whatever they say.
     end: Instant,
+}
+
+impl Tunnel {
+    /// Whether its bytes mean nothing here.
+    pub(super) fn is_opaque(&self) -> bool {
+        self.down.frames.is_none() && !self.is_leaving
+    }
 }
 
 impl Leave {
@@ -111,10 +119,19 @@ impl Session {
         let mut add = |name, value: &str| head.headers.append(name, value).expect("a literal or a parsed value");
         add("Connection", "Upgrade");
         add("Upgrade", &protocol);
+        if let Some(exchange) = &self.exchange {
+            exchange.dress(&mut head.headers);
+            exchange.stick(&mut head.headers);
+        }
         http1::encode_response(&head, self.down.out());
+        self.enter_tunnel(now, &protocol);
+    }
+
+    pub(super) fn enter_tunnel(&mut self, now: Instant, protocol: &str) {
         if let Some(record) = &mut self.record {
             record.status = 101;
         }
+        self.note_health(now, Health::Well);
         let lane = || {
             let frames = protocol.eq_ignore_ascii_case("websocket").then(Frames::default);
             Lane { frames, ..Lane::default() }
@@ -136,7 +153,7 @@ impl Session {
     }
 
     pub(super) fn tunnel_deadline(&self) -> Instant {
-        let idle = self.activity.after(self.settings.tunnel_wait);
+        let idle = self.activity.after(self.wait(|policy| policy.idle_timeout_ms, self.settings.tunnel_wait));
         match self.tunnel.as_deref() {
             Some(Tunnel { leave: Some(leave), is_leaving: true, .. }) => leave.end,
             Some(Tunnel { leave: Some(leave), .. }) => leave.at.min(idle),
@@ -162,16 +179,18 @@ impl Session {
         tunnel.up.pass(&self.down.input, &mut self.up);
         let up_done = self.up.eof && self.up.input.is_empty() && self.down.is_flushed();
         let down_done = self.down.eof && self.down.input.is_empty() && self.up.is_flushed();
-        if (up_done && down_done) || self.exchange.as_ref().is_some_and(|exchange| exchange.reset) {
-            self.end_tunnel(now, effects);
-            return false;
-        }
+        let (is_reset, is_deaf) =
+            self.exchange.as_ref().map_or((false, false), |exchange| (exchange.reset, exchange.request_stopped));
         // One that has closed its side is told so once, when it has got all that was sent.
         for (done, lane, side) in [(up_done, &mut tunnel.down, Side::Down), (down_done, &mut tunnel.up, Side::Up)] {
-            if done && !lane.is_ended {
+            if done && !lane.is_ended && !is_reset {
                 (lane.is_ended, lane.is_shut) = (true, true);
                 effects.push(Effect::ShutdownWrite(side));
             }
+        }
+        // What a backend said before it broke off is delivered: it is often the reason.
+        if up_done && (down_done || is_reset || is_deaf) {
+            self.end_tunnel(now, effects);
         }
         false
     }

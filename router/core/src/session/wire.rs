@@ -1,9 +1,11 @@
 //! One side of a session: what was read from it, what is to be written to it, and moving a body across.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use http1::{BodyLength, BodyReader, Error, Limits};
 
+use super::gzip::Gzip;
 use crate::Buffer;
 use crate::limits::{COPY_BYTES_MAX, OUTPUT_BYTES_MAX};
 
@@ -20,6 +22,10 @@ pub(super) struct Wire {
     passed: usize,
     /// After those, the line end of a chunk.
     chunk_open: bool,
+    /// Bytes that wait for this side in a pipe of the shell. Nothing else waits beside them.
+    pub(super) piped: usize,
+    /// The peer's last bytes came many at once.
+    pub(super) is_bulk: bool,
 }
 
 /// How content is written.
@@ -36,6 +42,7 @@ pub(super) enum Coding {
 pub(super) struct Flow {
     reader: BodyReader,
     coding: Coding,
+    pub(super) gzip: Option<Box<Gzip>>,
     /// Whether the last chunk was written, where there is one.
     ended: bool,
     /// Bytes of content moved.
@@ -50,11 +57,15 @@ impl Wire {
 
     /// Whether everything was written.
     pub(super) fn is_flushed(&self) -> bool {
-        self.written == self.output.len() && self.passed == 0
+        self.written == self.output.len() && self.passed == 0 && self.piped == 0
     }
 
     /// `n` bytes of what was pending are written.
     pub(super) fn wrote(&mut self, n: usize, other: &mut Buffer) {
+        if self.piped > 0 {
+            self.piped = self.piped.saturating_sub(n);
+            return;
+        }
         let own = n.min(self.output.len() - self.written);
         self.written += own;
         let passed = (n - own).min(self.passed);
@@ -77,7 +88,7 @@ impl Wire {
     pub(super) fn discard_output(&mut self, other: &mut Buffer) {
         other.consume(self.passed);
         self.output.clear();
-        (self.written, self.passed, self.chunk_open) = (0, 0, false);
+        (self.written, self.passed, self.piped, self.chunk_open) = (0, 0, 0, false);
     }
 
     /// Whether a run waits to be written from the other side's input.
@@ -99,7 +110,7 @@ impl Wire {
 
     /// Bytes of memory that its buffers have.
     pub(super) fn held_bytes(&self) -> usize {
-        self.input.held_bytes() + self.output.capacity()
+        self.input.held_bytes() + self.output.capacity() + self.piped
     }
 
     fn close_chunk(&mut self) {
@@ -142,7 +153,23 @@ impl Flow {
     pub(super) fn new(length: BodyLength, coding: Coding, limits: &Limits) -> Flow {
         let reader = BodyReader::new(length, limits);
         let ended = length == BodyLength::None;
-        Flow { reader, coding, ended, bytes: 0 }
+        Flow { reader, coding, gzip: None, ended, bytes: 0 }
+    }
+
+    /// Content so far, and what is announced of the rest.
+    pub(super) fn bytes_known(&self) -> u64 {
+        self.bytes + self.reader.bytes_left().unwrap_or(0)
+    }
+
+    /// Bytes that are still to come and go on as they are.
+    pub(super) fn plain_bytes_left(&self) -> u64 {
+        self.reader.bytes_left().filter(|_| self.coding == Coding::Plain).unwrap_or(0)
+    }
+
+    /// So many of them went on unseen.
+    pub(super) fn skip(&mut self, n: u64, limits: &Limits) {
+        self.reader = BodyReader::new(BodyLength::Length(self.plain_bytes_left().saturating_sub(n)), limits);
+        self.bytes += n;
     }
 
     /// Whether all of it was read from its sender.
@@ -170,8 +197,18 @@ impl Flow {
             } else {
                 debug_assert_eq!(framing_after, 0, "content ends a step");
                 self.bytes += len as u64;
-                to.add_content(&mut from.input, len, self.coding);
+                if let Some(gzip) = &mut self.gzip {
+                    http1::encode_chunk(&gzip.take(&from.input.filled()[..len]), to.out());
+                    from.input.consume(len);
+                } else {
+                    to.add_content(&mut from.input, len, self.coding);
+                }
             }
+        }
+        if let Some(mut gzip) = self.gzip.take_if(|_| self.reader.is_done()) {
+            http1::encode_chunk(&gzip.finish(), to.out());
+        } else if let Some(gzip) = self.gzip.as_mut().filter(|_| from.input.is_empty()) {
+            http1::encode_chunk(&gzip.flush(), to.out());
         }
         if self.reader.is_done() && !self.ended && !to.is_passing() {
             if self.coding == Coding::Chunked {

@@ -1,10 +1,12 @@
+use types::ServiceName;
+
 use super::*;
 
-fn route(id: &str, domain: &str, path: &str, service: &str) -> Route {
-    Route {
-        path: path.to_owned(),
+fn route(id: &str, domain: &str, path: &str, service: &str) -> Arc<Guard> {
+    Arc::new(Guard::new(Route {
+        path: path.into(),
         ..Route::http(RouteId::parse(id).unwrap(), ServiceName::parse(service).unwrap(), domain)
-    }
+    }))
 }
 
 fn table(routes: &[(&str, &str, &str, &str)]) -> Table {
@@ -14,7 +16,7 @@ fn table(routes: &[(&str, &str, &str, &str)]) -> Table {
 }
 
 fn check(table: &Table, host: &str, path: &str, want: Option<&str>) {
-    assert_eq!(table.find(host, path).map(ServiceName::as_str), want, "{host}{path}");
+    assert_eq!(table.find(host, path).map(|entry| entry.route().service.as_str()), want, "{host}{path}");
 }
 
 #[test]
@@ -64,12 +66,23 @@ fn put_replaces_and_remove_leaves_the_others() {
     table.remove(&RouteId::parse("r1").unwrap());
     table.remove(&RouteId::parse("r1").unwrap());
     check(&table, "b", "/", None);
-    assert_eq!(table.len(), 1);
+    assert_eq!(table.iter().count(), 1);
 }
 
 #[test]
-fn find_ignores_other_kinds() {
-    let mut table = Table::new();
-    table.put(Route { kind: RouteKind::Tcp, ..route("r1", "a", "/", "one") });
-    check(&table, "a", "/", None);
+fn find_keeps_ports_and_hosts_apart_and_ends_with_the_catch_all() {
+    let mut table = table(&[("r1", "*", "/", "rest"), ("r2", "*.h", "/", "wild")]);
+    table.put(Arc::new(Guard::new(Route::tcp(RouteId::parse("r3").unwrap(), ServiceName::parse("db").unwrap(), 3000))));
+    check(&table, "a.h", "/", Some("wild"));
+    ["3000", "h", ""].iter().for_each(|host| check(&table, host, "/", Some("rest")));
+    assert_eq!([3000, 3001].map(|port| table.find_port(port).is_some()), [true, false]);
+}
+
+#[test]
+fn find_knows_a_path_in_every_spelling() {
+    let table = table(&[("r1", "h", "/", "root"), ("r2", "h", "/login/", "login")]);
+    for path in ["//login", "/%6cogin", "/./login", "/a/../login/x", "/../%2e%2E/login", "/login%2f"] {
+        check(&table, "h", path, Some("login"));
+    }
+    ["/login/..", "/login%", "/%+login", "/.login"].iter().for_each(|path| check(&table, "h", path, Some("root")));
 }

@@ -5,45 +5,49 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use router_core::session::Proto;
+use router_core::session::{Carrier, Proto};
 use router_core::{
-    BackendId, BackendState, Balance, BufferPool, Connection, Effect, Event, Peer, Session, Settings, Side, Unroutable,
+    BackendState, Balance, BufferPool, Change, Choice, Connection, Due, Effect, Ends, Event, Hub, Instance, Peer,
+    Session, Settings, Side, Unroutable,
 };
 use stdx::{Instant, Machine, Rng};
-use types::ServiceName;
+use types::route::Route;
+use types::{RouteId, ServiceName};
 
-pub(crate) fn backend_ids(count: u16) -> Vec<BackendId> {
-    let service = ServiceName::parse("web").unwrap();
-    let mut balance = Balance::new();
-    for port in 1..=count {
-        let addr = SocketAddr::from(([127, 0, 0, 1], port));
-        let id = format!("i{port}");
-        let instance = router_core::Instance { service: service.clone(), id, addr, release: None, drains: None };
-        balance.put(&instance, BackendState::Up);
+pub(crate) fn backends(count: u16) -> Vec<Choice> {
+    let (mut balance, addr) = (Balance::new(), SocketAddr::from(([127, 0, 0, 1], 1)));
+    for number in 1..=count {
+        balance.put(&Instance::up(ServiceName::parse("web").unwrap(), format!("i{number}"), addr), BackendState::Up);
     }
-    balance.iter().map(|(id, _)| id).collect()
+    balance.iter().map(|(backend, _)| Choice { backend, addr, mark: 0 }).collect()
+}
+
+/// One with a route for every host.
+pub(crate) fn hub() -> Hub {
+    let mut hub = Hub::new(Rng::new(0), Duration::ZERO);
+    let route = Route::http(RouteId::parse("all").unwrap(), ServiceName::parse("web").unwrap(), "*");
+    hub.apply(Change::route(route), &mut Due::default());
+    hub
 }
 
 pub(crate) fn session(seed: u64) -> Session {
-    session_of(seed, false)
+    session_behind(seed, "10.0.0.0/8")
 }
 
-fn session_of(seed: u64, is_proxy: bool) -> Session {
-    let peer = Peer {
-        ip: "192.0.2.7".into(),
-        proto: Proto::Http,
-        port: 80,
-        is_proxy,
-        unix_millis_at_start: 1_700_000_000_000,
-    };
-    Session::new(Arc::new(Settings::STANDARD), peer, Rng::new(seed), Instant::START)
+fn session_behind(seed: u64, proxies: &str) -> Session {
+    let mut settings = Settings { unix_millis_at_start: 1_700_000_000_000, ..Settings::STANDARD };
+    assert!(settings.proxies.add(proxies));
+    let ends = Ends { client: "192.0.2.7:1".parse().unwrap(), server: "192.0.2.1:80".parse().unwrap() };
+    let peer = Peer { ends, port: 80, proto: Proto::Http, carrier: Carrier::Connection };
+    Session::new(Arc::new(settings), peer, Rng::new(seed), Instant::START)
 }
 
 pub(crate) struct Rig {
     pub(crate) session: Session,
     pub(crate) now: Instant,
     pool: BufferPool,
-    ids: Vec<BackendId>,
+    hub: Hub,
+    ids: Vec<Choice>,
     next: usize,
     trace: String,
     client_stalls: bool,
@@ -55,7 +59,8 @@ impl Rig {
             session: session(seed),
             now: Instant::START,
             pool: BufferPool::new(4),
-            ids: backend_ids(8),
+            hub: hub(),
+            ids: backends(8),
             next: 0,
             trace: String::new(),
             client_stalls: false,
@@ -69,7 +74,7 @@ impl Rig {
     pub(crate) fn command(&mut self, line: &str) {
         let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
         match (verb, rest) {
-            ("client", "is a proxy") => self.session = session_of(0, true),
+            ("client", "is a proxy") => self.session = session_behind(0, "192.0.2.7"),
             ("client", "eof") => self.event(Event::Eof(Side::Down)),
             ("client", "reset") => self.event(Event::Failed(Side::Down)),
             ("client", "stalls") => self.client_stalls = true,
@@ -92,7 +97,8 @@ impl Rig {
                 self.event(Event::Refused);
             }
             ("choose", _) => self.choose(),
-            ("no-route", _) => self.event(Event::Unroutable(Unroutable::NoRoute)),
+            ("routes", "none") => self.hub = Hub::new(Rng::new(0), Duration::ZERO),
+            ("routes", "all") => self.hub = hub(),
             ("no-backend", _) => self.event(Event::Unroutable(Unroutable::NoBackend)),
             ("app-starting", _) => self.event(Event::Unroutable(Unroutable::Starting)),
             ("queued", _) => self.event(Event::Queued),
@@ -177,9 +183,10 @@ impl Rig {
 
     fn note(&mut self, effect: &Effect) {
         let text = match effect {
+            Effect::Route => return self.event(Event::Routed(self.hub.find(self.session.wanted().unwrap()))),
             Effect::Record(record) => format!(
                 "record {} {} {} {} in {} out {} {}",
-                record.method,
+                record.method.as_ref().map_or("-", http1::Method::as_str),
                 record.path,
                 if record.host.is_empty() { "-" } else { &record.host },
                 record.status,

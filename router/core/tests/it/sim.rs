@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use http1::{BodyReader, Limits, Method, Parsed, ResponseHead};
-use router_core::{BackendId, BufferPool, Connection, Effect, Event, Reuse, Session, Side, Unroutable};
+use router_core::{BufferPool, Choice, Connection, Effect, Event, Reuse, Session, Side, Unroutable};
 use stdx::{Instant, Machine, Rng};
 
-use crate::rig::{backend_ids, session};
+use crate::rig::{backends, session};
 
 /// More than a session may ever hold for one side: a grown buffer and what is written before it.
 const HELD_BYTES_MAX: usize = 80 * 1024;
@@ -33,7 +33,7 @@ struct World {
     now: Instant,
     session: Session,
     pool: BufferPool,
-    ids: Vec<BackendId>,
+    ids: Vec<Choice>,
     client_out: VecDeque<u8>,
     client_in: Vec<u8>,
     client_gone: bool,
@@ -69,7 +69,7 @@ impl World {
             session: session(seed),
             now: Instant::START,
             pool: BufferPool::new(2),
-            ids: backend_ids(6),
+            ids: backends(6),
             client_out: VecDeque::new(),
             client_in: Vec::new(),
             client_gone: false,
@@ -226,8 +226,8 @@ impl World {
                 let why = if self.rng.chance(1, 2) { Unroutable::NoBackend } else { Unroutable::Starting };
                 return self.event(Event::Unroutable(why));
             }
-            let tried = self.session.request().map(|(_, _, tried)| tried.to_vec()).unwrap();
-            let Some(id) = self.ids.iter().find(|id| !tried.contains(id)).copied() else { return };
+            let tried = self.session.ask().unwrap().tried;
+            let Some(id) = self.ids.iter().find(|id| !tried.contains(&id.backend)).copied() else { return };
             (self.chosen, self.placed) = (true, self.placed + 1);
             return self.event(Event::Chosen(id));
         }
@@ -326,6 +326,8 @@ impl World {
         for effect in effects {
             assert!(!self.closed, "{effect:?} after the end");
             match effect {
+                Effect::Multiplex => panic!("nobody speaks HTTP/2 here"),
+                Effect::Route => self.event(Event::Routed(crate::rig::hub().find(self.session.wanted().unwrap()))),
                 Effect::Open(connection) => {
                     assert!(self.up.is_none() && self.opening.is_none(), "two backends at once");
                     self.replays += usize::from(connection == Connection::Fresh);

@@ -16,6 +16,11 @@ fn every_answer_of_our_own_is_in_the_catalogue() {
         Fault::Invalid,
         Fault::BackendTimeout,
         Fault::Overloaded,
+        Fault::Maintenance,
+        Fault::TooLarge,
+        Fault::Guarded(Refusal::Rate),
+        Fault::Guarded(Refusal::Busy),
+        Fault::Guarded(Refusal::CircuitOpen),
     ];
     for fault in faults {
         // The status stands in the row of a kind, and in the words of what has a code of its own.

@@ -1,0 +1,19 @@
+//! What a router tells of the requests that it carries.
+
+use std::collections::BTreeMap;
+
+use types::RouteId;
+use types::traffic::{Access, Tally};
+
+use crate::endpoint::{Endpoint, Lines};
+
+/// The name of the service, and of the folder with its sockets.
+pub const SERVICE: &str = "router";
+
+/// What each route has carried since the router began; those that have carried nothing are left out.
+pub const TRAFFIC: Endpoint<(), BTreeMap<RouteId, Tally>> = Endpoint::get("/traffic");
+/// The requests of one route as they end, whatever is logged of them. A reader that is too slow misses some.
+pub const REQUESTS: Endpoint<(), Lines<Access>> = Endpoint::get("/routes/:id/requests");
+
+/// What stands in a line of the access log after its time, and before the id of the app whose route it is of.
+pub const ACCESS_MARK: &str = "level=info target=router::access msg=request app=";

@@ -1,0 +1,171 @@
+//! What its route means for an exchange: whether it is let through, what is added to it, and how long it may take.
+
+use alloc::format;
+use alloc::rc::Rc;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use http1::{Headers, Method};
+use stdx::Instant;
+use types::app::Map;
+use types::route::Policy;
+
+use super::answer::Fault;
+use super::exchange::Exchange;
+use super::rewrite::add;
+use super::{Connection, Effect, Phase, Proto, Session};
+use crate::{Ask, Entry, Found, Wanted};
+
+/// The cookie of sticky routes, up to its value.
+const COOKIE: &str = "slipway_backend=";
+
+/// How a backend is spoken to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Speech {
+    /// In the session's own bytes.
+    Plain,
+    /// In HTTP/2 without TLS.
+    H2c,
+}
+
+impl Session {
+    /// What a route is needed for.
+    #[must_use]
+    pub fn wanted(&self) -> Option<Wanted<'_>> {
+        let record = self.record.as_deref()?;
+        Some(match self.peer.proto {
+            Proto::Tcp => Wanted::Port(self.peer.port),
+            Proto::Http | Proto::Https => Wanted::Url { host: &record.host, path: &record.path },
+        })
+    }
+
+    /// What a backend is needed for.
+    #[must_use]
+    pub fn ask(&self) -> Option<Ask<'_>> {
+        let exchange = self.exchange.as_deref()?;
+        Some(Ask { route: exchange.entry.as_ref()?.route(), tried: &exchange.tried, mark: exchange.mark })
+    }
+
+    /// How that backend is to be spoken to. Web sockets go by HTTP/1.1, which all of their servers know.
+    #[must_use]
+    pub fn speech(&self) -> Speech {
+        let is_h2c = |exchange: &Exchange| {
+            exchange.policy().is_some_and(|policy| policy.h2c) && exchange.wants.upgrade.is_none()
+        };
+        if self.exchange.as_deref().is_some_and(is_h2c) { Speech::H2c } else { Speech::Plain }
+    }
+
+    pub(super) fn routed(&mut self, now: Instant, found: Found, effects: &mut Vec<Effect>) {
+        let (Phase::Opening, Some(exchange), Some(record)) = (self.phase, &mut self.exchange, &mut self.record) else {
+            return;
+        };
+        let entry = match found {
+            _ if exchange.entry.is_some() => return,
+            Found::Route(entry) => entry,
+            Found::Challenge(proof) => return self.reply(now, 200, ("Content-Type", "text/plain"), &proof, effects),
+            Found::Nothing => return self.answer(now, Fault::NoRoute, effects),
+        };
+        (exchange.entry, record.entry) = (Some(Rc::clone(&entry)), Some(Rc::clone(&entry)));
+        let policy = &entry.route().policy;
+        if policy.https_only && !exchange.wants.is_secure {
+            // A proxy in front has ports of its own.
+            let port = Some(self.settings.https_port).filter(|port| *port != 443 && !exchange.wants.is_proxied);
+            let port = port.map_or(String::new(), |port| format!(":{port}"));
+            let url = format!(
+                "https://{}{port}{}",
+                record.host,
+                exchange.head.target.path_and_query().trim_start_matches('*')
+            );
+            return self.reply(now, 308, ("Location", &url), "", effects);
+        }
+        if exchange.head.method == Method::Options && !take_hop(&mut exchange.head.headers) {
+            return self.reply(now, 200, ("Allow", super::answer::METHODS), "", effects);
+        }
+        let entered = match policy.maintenance {
+            true => Err(Fault::Maintenance),
+            false if exchange.is_too_large() => Err(Fault::TooLarge),
+            false => entry.guard.enter(now, record.client).map_err(Fault::Guarded),
+        };
+        if let Err(fault) = entered {
+            return self.answer(now, fault, effects);
+        }
+        exchange.has_entered = true;
+        exchange.mark = entry.route().sticky.then(|| mark(&exchange.head.headers)).flatten();
+        impose(&policy.request_headers, &mut exchange.head.headers);
+        if entry.route().disable_keep_alives && exchange.wants.upgrade.is_none() {
+            add(&mut exchange.head.headers, "Connection", "close");
+        }
+        effects.push(Effect::Open(exchange.allowed()));
+    }
+
+    /// A wait as the route has it, or as it usually is.
+    pub(super) fn wait(&self, own: fn(&Policy) -> Option<u64>, usual: Duration) -> Duration {
+        self.exchange.as_ref().and_then(|exchange| own(exchange.policy()?)).map_or(usual, Duration::from_millis)
+    }
+}
+
+impl Exchange {
+    pub(super) fn policy(&self) -> Option<&Policy> {
+        self.entry.as_ref().map(|entry| &entry.route().policy)
+    }
+
+    /// Whether it may share a connection with other requests. One that has named its client is that client's alone.
+    pub(super) fn allowed(&self) -> Connection {
+        let is_own = |entry: &Entry| entry.route().disable_keep_alives || entry.route().policy.proxy_protocol.is_some();
+        if self.head.method == Method::Connect || self.entry.as_deref().is_some_and(is_own) {
+            Connection::Fresh
+        } else {
+            Connection::Reused
+        }
+    }
+
+    pub(super) fn is_too_large(&self) -> bool {
+        self.policy().and_then(|policy| policy.body_bytes).is_some_and(|most| self.request.bytes_known() > most)
+    }
+
+    /// Add to a response what the route says, be it the backend's or our own.
+    pub(super) fn dress(&self, headers: &mut Headers) {
+        let Some(policy) = self.policy() else { return };
+        if let Some(seconds) =
+            policy.hsts_s.filter(|_| self.wants.is_secure && !headers.contains("strict-transport-security"))
+        {
+            add(headers, "Strict-Transport-Security", format!("max-age={seconds}"));
+        }
+        impose(&policy.response_headers, headers);
+    }
+
+    /// Have the client come back to the backend that answers.
+    pub(super) fn stick(&self, headers: &mut Headers) {
+        let (Some(entry), Some(choice)) = (&self.entry, self.choice) else { return };
+        if entry.route().sticky && self.mark != Some(choice.mark) {
+            let path = Some(entry.prefix()).filter(|path| !path.is_empty() && !path.contains(';')).unwrap_or("/");
+            let secure = if self.wants.is_secure { "; Secure" } else { "" };
+            // A path that no header can hold leaves the client free.
+            let _ = headers.append("Set-Cookie", format!("{COOKIE}{:x}; Path={path}; HttpOnly{secure}", choice.mark));
+        }
+    }
+}
+
+fn impose(rules: &Map, headers: &mut Headers) {
+    for (name, value) in rules {
+        headers.retain(|other, _| !super::rewrite::equal_folded(other, name));
+        if !value.is_empty() {
+            // Policies are checked where they are made; a header that is none is left out.
+            let _ = headers.append(name, value);
+        }
+    }
+}
+
+/// Browsers send the cookie of the longest path first.
+fn mark(headers: &Headers) -> Option<u64> {
+    let mut cookies = headers.get_all("cookie").flat_map(|line| line.split(|byte| *byte == b';'));
+    let value = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(COOKIE.as_bytes()))?;
+    u64::from_str_radix(str::from_utf8(value).ok()?, 16).ok()
+}
+
+/// Count this hop; whether the request may go further (RFC 9110 7.6.2).
+fn take_hop(headers: &mut Headers) -> bool {
+    let Some(hops) = headers.get_str("max-forwards").and_then(|text| text.parse::<u64>().ok()) else { return true };
+    hops > 0 && headers.set("Max-Forwards", format!("{}", hops - 1)).is_ok()
+}

@@ -1,0 +1,142 @@
+//! Letting clients in.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read as _};
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd as _;
+use std::sync::Arc;
+
+use mio::Interest;
+use mio::net::TcpStream;
+use mio::unix::SourceFd;
+use router_core::limits::PREAMBLE_BYTES_MAX;
+use router_core::session::{Carrier, Proto};
+use router_core::{Ends, Event, Peer, Preamble, Side, preamble};
+use slab::Slab;
+use stdx::Instant;
+
+use super::{Client, Down, Line, Source, Worker};
+use crate::Listen;
+use crate::limits::{ACCEPT_BATCH, ACCEPT_PAUSE, BACKLOG};
+use crate::link::{Link, Socket, is_wait};
+use crate::listener::Door;
+use crate::room::Pressure;
+
+#[derive(Default)]
+pub(super) struct Doors {
+    all: Slab<Door>,
+    /// Those at which more may wait in the kernel.
+    knocked: BTreeSet<usize>,
+    paused_until: Instant,
+}
+
+impl Doors {
+    pub(super) fn knock(&mut self, index: usize) {
+        self.knocked.insert(index);
+    }
+
+    pub(super) fn due(&self) -> Option<Instant> {
+        (!self.knocked.is_empty()).then_some(self.paused_until)
+    }
+}
+
+impl Worker {
+    pub(super) fn set_doors(&mut self, mut new: Vec<Door>) -> io::Result<()> {
+        let mut gone = Vec::new();
+        for (index, door) in &self.doors.all {
+            match new.iter().position(|other| Arc::ptr_eq(&other.socket, &door.socket)) {
+                Some(same) => drop(new.remove(same)),
+                None => gone.push(index),
+            }
+        }
+        for index in gone {
+            // What the kernel has accepted for us would be reset with the listener.
+            self.accept(index, BACKLOG.unsigned_abs() as usize);
+            // A successor may have it too, and then closing does not take it out of the poll.
+            self.registry.deregister(&mut SourceFd(&self.doors.all.remove(index).socket.as_raw_fd()))?;
+        }
+        for door in new {
+            let socket = door.socket.as_raw_fd();
+            self.registry.register(
+                &mut SourceFd(&socket),
+                Source::Door(self.doors.all.insert(door)).token(),
+                Interest::READABLE,
+            )?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn accept_all(&mut self) {
+        if self.doors.due().is_some_and(|due| due <= self.now) {
+            let mut knocked = std::mem::take(&mut self.doors.knocked);
+            knocked.retain(|index| self.accept(*index, ACCEPT_BATCH));
+            self.doors.knocked = knocked;
+        }
+    }
+
+    /// Let so many in at most; whether more may be waiting.
+    fn accept(&mut self, index: usize, most: usize) -> bool {
+        for _ in 0..most {
+            let Some(door) = self.doors.all.get(index) else { return false };
+            let listen = door.listen;
+            match door.socket.accept().and_then(|(stream, client)| self.let_in(stream, client, listen)) {
+                Ok(()) => {}
+                Err(error) if is_wait(&error) => return false,
+                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+                Err(error) => {
+                    log::warn!(error:% = error; "connection not accepted");
+                    self.doors.paused_until = self.now.after(ACCEPT_PAUSE);
+                    break;
+                }
+            }
+        }
+        true
+    }
+
+    fn let_in(&mut self, stream: TcpStream, client: SocketAddr, Listen { addr, proto }: Listen) -> io::Result<()> {
+        let pressure = self.make_room();
+        if pressure == Pressure::Over {
+            // An answer would need the very memory that is missing.
+            self.counts.shed += 1;
+            return Ok(());
+        }
+        let server = if addr.ip().is_unspecified() { stream.local_addr()? } else { addr };
+        let [client, server] = [client, server].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
+        let mut link =
+            Link::down(Socket::new(stream), (proto == Proto::Https).then_some(&self.tls)).map_err(io::Error::other)?;
+        // The kernel says at once that it is writable, and with that whether there is something to read.
+        let token = Source::Client(Client::Down(self.downs.vacant_key())).token();
+        self.registry.register(&mut link.socket.stream, token, Interest::READABLE | Interest::WRITABLE)?;
+        self.counts.accepted += 1;
+        self.counts.open += 1;
+        let peer = Peer { ends: Ends { client, server }, port: addr.port(), proto, carrier: Carrier::Connection };
+        let index = self.add_down(Line::Link(link), peer, pressure);
+        self.drive(index);
+        Ok(())
+    }
+
+    /// Take what a balancer says first, and no byte more: the next may be of TLS. Whether anything came of it.
+    pub(super) fn read_preamble(&mut self, index: usize) -> bool {
+        let Some(Down { line: Line::Link(Link { socket, .. }), session, awaits_preamble, .. }) =
+            self.downs.get_mut(index)
+        else {
+            return false;
+        };
+        let mut bytes = [0; PREAMBLE_BYTES_MAX];
+        let event = match socket.take(0, |stream| stream.peek(&mut bytes)).map(|n| preamble::parse(&bytes[..n])) {
+            Err(error) if is_wait(&error) => return false,
+            Ok(Preamble::Incomplete) if !socket.is_closed => return false,
+            Ok(Preamble::Whole(len, ends)) if socket.read_exact(&mut bytes[..len]).is_ok() => {
+                *awaits_preamble = false;
+                ends.into_iter().for_each(|ends| session.locate(ends));
+                Event::Begin
+            }
+            Ok(_) | Err(_) => {
+                log::debug!(from:% = session.peer().ends.client; "connection of a balancer without the PROXY protocol");
+                Event::Failed(Side::Down)
+            }
+        };
+        self.feed(index, event);
+        true
+    }
+}

@@ -1,0 +1,84 @@
+"""Mutated requests through the router. Whatever it lets through, h11 must read the same before it and behind it, and so must the
+lenient parser of Python's own library behind it."""
+
+import http.client
+import io
+import os
+import random
+import socket
+import sys
+import threading
+
+import h11
+
+PLAIN, _, BACKEND, _ = sys.argv[1:]
+HIDDEN = b"GET /hidden HTTP/1.1\r\nHost: h\r\n\r\n"
+CORPUS = [
+    b"POST /a HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n%s" % (len(HIDDEN), HIDDEN),
+    b"POST /b HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n%x;e=1\r\n%s\r\n0\r\nSum: 1\r\n\r\n" % (len(HIDDEN), HIDDEN),
+    b"GET /c?d HTTP/1.1\r\nHost: h\r\nConnection: keep-alive, x\r\nX: y\r\n\r\n",
+]
+WORDS = [bytes([byte]) for byte in b"\r\n\0 \t\x0b:;,0-+_\x85"] + [b"\r\n", b"0\r\n\r\n", b"Content-Length: 3\r\n", b"Transfer-Encoding: chunked\r\n"]
+heard, faults = [], []
+
+
+def requests(read):
+    """Whole requests, until the end."""
+    parser = h11.Connection(h11.SERVER)
+    while not isinstance(event := parser.next_event(), h11.ConnectionClosed):
+        if event is h11.NEED_DATA:
+            more = read(1 << 16)
+            if not more:
+                return
+            parser.receive_data(more)
+        elif isinstance(event, h11.Request):
+            head, content = event, b""
+        elif isinstance(event, h11.Data):
+            content += event.data
+        else:
+            yield head, content
+            # RFC 9112 2.2 asks a server to pass over an empty line before a request, and h11 does not.
+            rest, parser = parser.trailing_data[0].removeprefix(b"\r\n"), h11.Connection(h11.SERVER)
+            if rest:
+                parser.receive_data(rest)
+
+
+def serve(line):
+    try:
+        for head, content in requests(line.recv):
+            lenient = http.client.parse_headers(io.BytesIO(b"".join(b"%s: %s\r\n" % field for field in head.headers)))
+            assert [name.encode() for name in lenient] == [name for name, _ in head.headers], head
+            heard.append((head.method, head.target, content))
+            line.sendall(b"HTTP/1.1 204 \r\n\r\n")
+    except (h11.RemoteProtocolError, AssertionError) as fault:
+        faults.append(fault)
+    line.close()
+
+
+def accept(listener):
+    while True:
+        threading.Thread(target=serve, args=listener.accept()[:1], daemon=True).start()
+
+
+threading.Thread(target=accept, args=[socket.create_server(("127.0.0.1", int(BACKEND)), reuse_port=True)], daemon=True).start()
+seeds, passed = int(os.environ["SEEDS"]) * 8, 0
+for seed in range(seeds):
+    rng = random.Random(seed)
+    text = bytearray(rng.choice(CORPUS) + rng.choice(CORPUS))
+    for _ in range(rng.randint(1, 3)):
+        at = rng.randrange(1, len(text))
+        text[at : at + rng.choice([0, 0, 1, 4])] = rng.choice([b"", *WORDS])
+    meant = []
+    try:
+        meant.extend((head.method, head.target, content) for head, content in requests(io.BytesIO(text).read))
+    except h11.RemoteProtocolError:
+        pass
+    heard.clear()
+    with socket.create_connection(("127.0.0.1", PLAIN), timeout=30) as line:
+        line.sendall(text)
+        line.shutdown(socket.SHUT_WR)
+        while line.recv(1 << 16):
+            pass
+    assert not faults and heard == meant[: len(heard)], (seed, text, heard, meant, faults)
+    passed += len(heard)
+assert passed > seeds / 4, f"only {passed} requests came through: nothing was compared"

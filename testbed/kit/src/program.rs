@@ -1,0 +1,31 @@
+//! Other people's programs that tests run. `script/test` installs them; without one a test is skipped, and says so.
+
+use std::path::{Path, PathBuf};
+
+/// One of the system's.
+///
+/// # Panics
+/// If it is not there when `CI=true`: there, a skipped test would be a hole nobody sees.
+#[must_use]
+pub fn program(name: &str) -> Option<PathBuf> {
+    find(name, &[Path::new("/usr/bin"), Path::new("/usr/sbin")])
+}
+
+/// One of the Python environment that `script/test` makes.
+///
+/// # Panics
+/// As [`program`].
+#[must_use]
+pub fn python(name: &str) -> Option<PathBuf> {
+    find(name, &[&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/python/bin")])
+}
+
+#[expect(clippy::print_stderr, reason = "a skipped test must be seen")]
+fn find(name: &str, folders: &[&Path]) -> Option<PathBuf> {
+    let found = folders.iter().map(|folder| folder.join(name)).find(|path| path.exists());
+    if found.is_none() {
+        assert!(std::env::var("CI").as_deref() != Ok("true"), "{name} is not there; script/test installs it");
+        eprintln!("skipped: {name} is not there; script/test installs it");
+    }
+    found
+}
