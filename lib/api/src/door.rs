@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use nix::libc;
+use nix::sys::socket::{setsockopt, sockopt};
 use os::signal::Shutdown;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -43,6 +44,12 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// What those ask for who know HTTP and nothing of us; also those who ask for nothing.
 pub const HTTP: &str = "http/1.1";
+
+/// What gRPC clients ask for. It leads where [`HTTP`] does.
+const HTTP2: &str = "h2";
+
+/// After so many seconds of silence the kernel asks whether a client of the API is still there: a quiet stream would never find out.
+const QUIET_SECONDS: u32 = 60;
 
 /// What nobody asks for: whoever asks for something else is told that there is no such protocol.
 const NOT_HERE: &[u8] = b"-";
@@ -235,6 +242,10 @@ fn let_in(stream: TcpStream, config: &ServerConfig, porter: &dyn Porter, guest: 
     if !porter.admits(&caller, &wanted) {
         return Err(io::Error::new(ErrorKind::PermissionDenied, format!("it may not go to {wanted:?}")));
     }
+    if wanted == HTTP {
+        setsockopt(&stream, sockopt::KeepAlive, &true)?;
+        setsockopt(&stream, sockopt::TcpKeepIdle, &QUIET_SECONDS)?;
+    }
     // A stranger stays one.
     let stranger = caller.certificate.is_none().then_some(guest);
     let inside = connect_first(&porter.sockets(&wanted))?;
@@ -286,14 +297,17 @@ fn greet(mut stream: Hasty<'_>, config: &ServerConfig, porter: &dyn Porter) -> i
     };
     let asked: Option<Vec<Vec<u8>>> =
         accepted.client_hello().alpn().map(|names| names.take(NAMES_MAX).map(<[u8]>::to_vec).collect());
-    // Programs that know HTTP offer several versions of it.
-    let plain = asked.as_ref().is_none_or(|names| names.iter().any(|name| name == HTTP.as_bytes()));
+    // Programs that know HTTP offer several versions of it. Only the older one has all of the API.
+    let is_offered = |version: &&str| asked.iter().flatten().any(|name| name == version.as_bytes());
+    let version = [HTTP, HTTP2].into_iter().find(is_offered);
+    let plain = asked.is_none() || version.is_some();
     let first = asked.iter().flatten().next().map(|name| String::from_utf8_lossy(name).into_owned());
     let target = first.filter(|_| !plain).unwrap_or_else(|| HTTP.to_owned());
     let is_here = plain || connect_first(&porter.sockets(&target)).is_ok();
     let mut config = porter.face(&target).map_or_else(|| config.clone(), |face| (*face).clone());
     if asked.is_some() {
-        config.alpn_protocols = vec![if is_here { target.as_bytes().to_vec() } else { NOT_HERE.to_vec() }];
+        let agreed = version.unwrap_or(&target);
+        config.alpn_protocols = vec![if is_here { agreed.as_bytes().to_vec() } else { NOT_HERE.to_vec() }];
     }
     let mut session = match accepted.into_connection(Arc::new(config)) {
         Ok(session) => session,

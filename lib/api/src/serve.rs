@@ -6,8 +6,8 @@
 use std::io::{self, Read};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http1::{Method, RequestHead};
@@ -18,14 +18,17 @@ use serde::de::DeserializeOwned;
 use types::access::Principal;
 use types::{ApiError, Code};
 
-use crate::endpoint::{Endpoint, Lines, Needs, percent_decode};
+use crate::endpoint::{Endpoint, Lines, Needs, Raw, percent_decode};
 use crate::wire::Wire;
 
 mod exchange;
+mod grpc;
 mod lasting;
+mod streams;
 
 use exchange::Form;
 pub use exchange::{Exchange, LineWriter};
+pub use grpc::Rpc;
 use lasting::Lasting;
 
 /// Connections at once; more wait in the kernel's queue. Each costs a thread with a small stack.
@@ -38,16 +41,24 @@ pub const BODY_BYTES_MAX: u64 = 4 << 20;
 const IDLE: Duration = Duration::from_secs(600);
 
 /// What a request says besides its body.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Call {
     /// The values of the path's parameters, in order.
     pub params: Vec<String>,
     query: Vec<(String, String)>,
     head: RequestHead,
     by: Principal,
+    /// Why its caller is no longer let in.
+    refusal: OnceLock<ApiError>,
 }
 
 impl Call {
+    /// The same call as if its path had these parameters: for one that names its objects in its body.
+    #[must_use]
+    pub fn with_params(&self, params: &[&str]) -> Call {
+        Call { params: params.iter().map(ToString::to_string).collect(), ..self.clone() }
+    }
+
     /// On whose word it is made.
     #[must_use]
     pub fn by(&self) -> &Principal {
@@ -120,6 +131,8 @@ struct Entry<S> {
 pub struct Service<S> {
     state: Arc<S>,
     entries: Vec<Entry<S>>,
+    /// The paths of those that are gRPC methods.
+    rpcs: Vec<&'static str>,
     gate: Box<Gate<S>>,
     /// Calls under way, where there is a gate.
     lasting: Option<Lasting>,
@@ -136,7 +149,7 @@ impl<S: Send + Sync + 'static> Service<S> {
     #[must_use]
     pub fn new(state: Arc<S>) -> Service<S> {
         let gate = Box::new(|_: &S, _, _: &Call| Ok(Principal::operator("root")));
-        Service { state, entries: Vec::new(), gate, lasting: None }
+        Service { state, entries: Vec::new(), rpcs: Vec::new(), gate, lasting: None }
     }
 
     /// Ask `gate` before each call who makes it, and whether they may; and again every ten seconds while it is answered. Without one,
@@ -189,6 +202,22 @@ impl<S: Send + Sync + 'static> Service<S> {
         })
     }
 
+    /// Answer a gRPC method, also as gRPC-Web. A service that has one speaks HTTP/2, too, for its methods alone.
+    #[must_use]
+    pub fn rpc(
+        mut self,
+        endpoint: &Endpoint<Raw, Raw>,
+        answer: impl Fn(&S, &Call, &mut Rpc<'_, '_>) -> Result<(), ApiError> + Send + Sync + 'static,
+    ) -> Service<S> {
+        self.rpcs.push(endpoint.path);
+        let preflight = Endpoint::<(), Raw>::new(Method::Options, endpoint.path).needs(Needs::Nothing);
+        let service = self.raw(&preflight, |_, _, exchange| {
+            grpc::preflight(exchange);
+            Ok(())
+        });
+        service.raw(endpoint, move |state, call, exchange| grpc::serve(call, exchange, |rpc| answer(state, call, rpc)))
+    }
+
     /// Answer an endpoint by hand: uploads, downloads, other stream formats, upgrades.
     #[must_use]
     pub fn raw<Q, R>(
@@ -208,6 +237,9 @@ impl<S: Send + Sync + 'static> Service<S> {
     /// Find the endpoint and answer one request.
     fn answer(&self, head: RequestHead, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
         let path = head.target.path().to_owned();
+        if exchange.grpc.is_some() && !self.rpcs.contains(&path.as_str()) {
+            return Err(ApiError::new(Code::NoSuchEndpoint, format!("there is no method {path}")));
+        }
         let segments: Vec<&str> = path.split('/').skip(1).collect();
         let mut other_method = false;
         for entry in &self.entries {
@@ -217,7 +249,7 @@ impl<S: Send + Sync + 'static> Service<S> {
                 continue;
             }
             let query = parse_query(head.target.query().unwrap_or(""));
-            let mut call = Call { params, query, head, by: Principal::operator("") };
+            let mut call = Call { params, query, head, by: Principal::operator(""), refusal: OnceLock::new() };
             call.by = (self.gate)(&self.state, entry.needs, &call)?;
             let call = Arc::new(call);
             let place = match (&self.lasting, exchange.socket()) {
@@ -233,6 +265,16 @@ impl<S: Send + Sync + 'static> Service<S> {
             return Err(ApiError::new(Code::MethodNotAllowed, format!("{} is not allowed on {path}", head.method)));
         }
         Err(ApiError::new(Code::NoSuchEndpoint, format!("there is no {path}")))
+    }
+
+    fn answer_or_fail(&self, head: RequestHead, exchange: &mut Exchange<'_>) {
+        let path = head.target.path().to_owned();
+        if let Err(error) = self.answer(head, exchange) {
+            if error.code == Code::Internal {
+                log::error!(path:% = path, error:% = error; "request failed");
+            }
+            exchange.fail(&error);
+        }
     }
 
     fn ask_again(&self, shutdown: &Shutdown) {
@@ -336,31 +378,49 @@ fn accept<S: Send + Sync + 'static>(
                 continue;
             }
         };
-        open.fetch_add(1, Ordering::Relaxed);
         let (service, open_now, until) = (Arc::clone(service), Arc::clone(open), shutdown.clone());
         let is_admitted = visitors.admit(&stream);
-        let started = os::thread::spawn("api-conn", move || {
-            connection(&service, stream, is_admitted, &until);
-            open_now.fetch_sub(1, Ordering::Relaxed);
-        });
-        if let Err(error) = started {
-            open.fetch_sub(1, Ordering::Relaxed);
+        let serve = move || connection(&service, stream, is_admitted, &open_now, &until);
+        if let Err(error) = spawn_counted("api-conn", open, serve) {
             log::warn!(error:% = error; "connection thread not started");
         }
     }
 }
 
+/// Start a thread that is counted in `open` while it runs.
+fn spawn_counted(name: &str, open: &Arc<AtomicUsize>, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    open.fetch_add(1, Ordering::Relaxed);
+    let count = Arc::clone(open);
+    let started = os::thread::spawn(name, move || {
+        body();
+        count.fetch_sub(1, Ordering::Relaxed);
+    });
+    if started.is_err() {
+        open.fetch_sub(1, Ordering::Relaxed);
+    }
+    started.map(drop)
+}
+
 fn connection<S: Send + Sync + 'static>(
-    service: &Service<S>,
+    service: &Arc<Service<S>>,
     stream: UnixStream,
     is_admitted: bool,
+    count: &Arc<AtomicUsize>,
     shutdown: &Shutdown,
 ) {
     use std::os::fd::AsFd;
     if stream.set_nonblocking(false).is_err() || stream.set_read_timeout(Some(IDLE)).is_err() {
         return;
     }
-    let mut wire = Some(Wire::new(stream));
+    let mut wire = Wire::new(stream);
+    if is_admitted && !service.rpcs.is_empty() {
+        match shutdown.wait_readable(wire.stream.as_fd(), IDLE).then(|| wire.begins_with(http2::PREFACE)) {
+            Some(Ok(true)) => return streams::serve(service, wire, count, shutdown),
+            Some(Ok(false)) => {}
+            Some(Err(_)) | None => return,
+        }
+    }
+    let mut wire = Some(wire);
     while let Some(open) = wire.as_mut() {
         // One that ends takes no further request: its client finds another, since it has said nothing yet.
         if !open.has_unread() && !shutdown.wait_readable(open.stream.as_fd(), IDLE) {
@@ -384,16 +444,9 @@ fn connection<S: Send + Sync + 'static>(
                 return;
             }
         };
-        let path = head.target.path().to_owned();
-        let answered = match is_admitted {
-            true => service.answer(head, &mut exchange),
-            false => Err(ApiError::new(Code::Forbidden, "this API is not for jobs of that app")),
-        };
-        if let Err(error) = answered {
-            if error.code == Code::Internal {
-                log::error!(path:% = path, error:% = error; "request failed");
-            }
-            exchange.fail(&error);
+        match is_admitted {
+            true => service.answer_or_fail(head, &mut exchange),
+            false => exchange.fail(&ApiError::new(Code::Forbidden, "this API is not for jobs of that app")),
         }
         if !exchange.finish() || !keep {
             return;

@@ -58,6 +58,12 @@ impl<S: Read + Write> Wire<S> {
         got
     }
 
+    /// Whether these bytes come next. Waits only until that is known, and uses none of them.
+    pub(crate) fn begins_with(&mut self, bytes: &[u8]) -> io::Result<bool> {
+        while self.unread().len() < bytes.len() && bytes.starts_with(self.unread()) && self.fill()? > 0 {}
+        Ok(self.unread().starts_with(bytes))
+    }
+
     /// The next request head; `None` when the peer closed between messages.
     pub(crate) fn request(&mut self) -> io::Result<Option<Result<RequestHead, http1::Error>>> {
         let mut parser = HeadParser::new();

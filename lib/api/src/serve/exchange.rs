@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use types::{ApiError, Code};
 
+use super::grpc::{self, Dialect};
 use super::{BODY_BYTES_MAX, read_bounded};
 use crate::wire::Wire;
 
@@ -17,7 +18,7 @@ use crate::wire::Wire;
 const LEFTOVER_BYTES_MAX: u64 = 256 * 1024;
 
 /// How long a client may refuse to take more of a reply.
-const WRITE_STALL: Duration = Duration::from_secs(60);
+pub(super) const WRITE_STALL: Duration = Duration::from_secs(60);
 
 /// One request and its reply.
 #[derive(Debug)]
@@ -29,6 +30,8 @@ pub struct Exchange<'a> {
     wants_content: bool,
     /// Git and browsers send a name and password only when they are asked for them.
     demands_login: bool,
+    /// Of a gRPC call, whose failures are told as its status.
+    pub(super) grpc: Option<Dialect>,
     reply: Reply,
 }
 
@@ -68,7 +71,8 @@ impl<'a> Exchange<'a> {
             let _ = wire.stream.set_write_timeout(Some(WRITE_STALL));
         }
         let wants_content = head.method != Method::Head;
-        Ok(Exchange { wire, body, expects_continue, wants_content, demands_login: false, reply: Reply::None })
+        let grpc = Dialect::of(head);
+        Ok(Exchange { wire, body, expects_continue, wants_content, demands_login: false, grpc, reply: Reply::None })
     }
 
     /// The connection, as long as it is this exchange's.
@@ -131,7 +135,28 @@ impl<'a> Exchange<'a> {
         if self.demands_login {
             header(&mut head.headers, "WWW-Authenticate", "Basic realm=\"slipway\"");
         }
+        if self.grpc.is_some_and(|dialect| dialect != Dialect::Native) {
+            grpc::allow_pages(&mut head.headers);
+        }
         head
+    }
+
+    /// Whether any of the reply was sent.
+    pub(super) fn has_begun(&self) -> bool {
+        self.reply != Reply::None
+    }
+
+    /// Reply with these fields and no content.
+    pub(super) fn empty(&mut self, content_type: &str, fields: &Headers) {
+        let mut head = self.head(200, content_type);
+        header(&mut head.headers, "Content-Length", "0");
+        for (name, value) in fields.iter() {
+            head.headers.append(name, value).expect("it is a header already");
+        }
+        let mut bytes = Vec::new();
+        http1::encode_response(&head, &mut bytes);
+        self.reply = Reply::Whole;
+        self.send(&bytes);
     }
 
     /// Reply with these bytes.
@@ -266,6 +291,9 @@ impl<'a> Exchange<'a> {
 
     /// Reply with an error, in the form that the state of the reply still allows.
     pub(super) fn fail(&mut self, error: &ApiError) {
+        if let (Some(dialect), Reply::None | Reply::Open) = (self.grpc, self.reply) {
+            return grpc::end(self, dialect, Some(error));
+        }
         match self.reply {
             Reply::None => {
                 self.demands_login = error.code == Code::Unauthorized;
@@ -287,10 +315,10 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    fn end_stream(&mut self) {
+    pub(super) fn end_stream(&mut self, trailers: Option<&Headers>) {
         if self.reply == Reply::Open {
             let mut bytes = Vec::new();
-            http1::encode_last_chunk(None, &mut bytes);
+            http1::encode_last_chunk(trailers, &mut bytes);
             self.reply = Reply::Whole;
             self.send(&bytes);
         }
@@ -298,7 +326,7 @@ impl<'a> Exchange<'a> {
 
     /// Close what is open; whether the connection can take another request.
     pub(super) fn finish(mut self) -> bool {
-        self.end_stream();
+        self.end_stream(None);
         if self.reply == Reply::None {
             self.whole(200, "application/json", b"");
         }
@@ -335,7 +363,7 @@ fn head(status: u16, content_type: &str) -> ResponseHead {
     head
 }
 
-fn header(headers: &mut Headers, name: &str, value: &str) {
+pub(super) fn header(headers: &mut Headers, name: &str, value: &str) {
     headers.append(name, value).expect("our own header values are valid");
 }
 
@@ -442,7 +470,7 @@ impl<R: Serialize> LineWriter<'_, '_, R> {
             // Whoever has gone away needs no end.
             let _ = self.exchange.resume_stream().write_all(b"data: {\"event\":\"eof\"}\n\n");
         }
-        self.exchange.end_stream();
+        self.exchange.end_stream(None);
     }
 
     /// Whether the client has gone away.

@@ -12,6 +12,7 @@ use stdx::Instant;
 use types::{ApiError, Code};
 
 use super::Call;
+use super::grpc::Dialect;
 use crate::endpoint::Needs;
 
 /// How often those are asked for again that are there.
@@ -79,6 +80,11 @@ impl Lasting {
         for (number, call, needs) in old {
             let Err(refusal) = gate(needs, &call) else { continue };
             if !matches!(refusal.code, Code::Unauthorized | Code::Forbidden) {
+                continue;
+            }
+            // A gRPC call sends nothing more but this as its status. It is cut if it is still there the next time.
+            if Dialect::of(&call.head).is_some() && call.refusal.set(refusal.clone()).is_ok() {
+                log::info!(by:% = call.by().name, path:% = call.path(); "call ended: {}", refusal.message);
                 continue;
             }
             if let Some(entry) = self.open().calls.get(&number) {
