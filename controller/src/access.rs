@@ -64,7 +64,9 @@ pub(crate) fn outside(controller: &Controller, needs: Needs, call: &Call) -> Res
             ends_ms: 0,
         });
     }
-    let secret = call.header("authorization").and_then(password).ok_or_else(|| {
+    // Flynn's gRPC clients have a header of their own.
+    let key = || call.header("auth-key").map(str::to_owned);
+    let secret = call.header("authorization").and_then(password).or_else(key).ok_or_else(|| {
         Fault::TokenMissing.error("this needs a token").hint(
             "make one with `slipway token create NAME` on a host, and give it as the password or as a bearer token",
         )
@@ -99,7 +101,8 @@ fn known(controller: &Controller, secret: &str) -> Result<TokenRecord, ApiError>
     Ok(record)
 }
 
-fn admit(controller: &Controller, by: Principal, needs: Needs, call: &Call) -> Result<Principal, ApiError> {
+/// Refuse who does not have what an endpoint needs.
+pub(crate) fn admit(controller: &Controller, by: Principal, needs: Needs, call: &Call) -> Result<Principal, ApiError> {
     let admitted = match needs {
         Needs::Nothing => Ok(()),
         Needs::Some(role) => has_role(&by, role),

@@ -193,6 +193,35 @@ impl Filter {
     }
 }
 
+/// Follows the events that a caller may see, for streams that tell of them in another form.
+pub(crate) struct Follower<'a> {
+    controller: &'a Controller,
+    filter: Filter,
+    place: Place,
+}
+
+impl<'a> Follower<'a> {
+    /// Begins after the last event that the store has now, whether or not this controller has heard of it.
+    pub(crate) fn new(controller: &'a Controller, call: &Call) -> Result<Follower<'a>, ApiError> {
+        let place = controller.hub.place(Some(persist::last_event(&controller.store)?), &controller.shutdown);
+        Ok(Follower { controller, filter: Filter::of(controller, call), place })
+    }
+
+    /// The next events that are wanted; after a moment without any, none.
+    pub(crate) fn wait(&mut self, wanted: impl Fn(&Event) -> bool) -> Result<Vec<Event>, ApiError> {
+        let ended =
+            |why: &str| Err(ApiError::retryable(Code::Unavailable, why).hint("ask again for what there is now"));
+        if self.controller.shutdown.asked() {
+            return ended("this controller is stopping");
+        }
+        let (events, None) = self.controller.hub.after(&mut self.place, LOOK) else {
+            return ended("the stream has fallen too far behind");
+        };
+        let events = events.iter().map(|news| &news.event);
+        Ok(events.filter(|event| wanted(event) && self.filter.may_see(event)).cloned().collect())
+    }
+}
+
 /// `GET /events`: a list or a stream, by what the client accepts.
 pub(crate) fn get(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let accept = call.header("accept").unwrap_or("");

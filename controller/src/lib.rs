@@ -31,6 +31,7 @@ mod feeds;
 mod flynn;
 mod formations;
 mod garbage;
+mod grpc;
 mod history;
 mod hosts;
 mod images;

@@ -124,6 +124,30 @@ pub(crate) const PROVIDERS_MAX: usize = 100;
 /// Resources of one app.
 pub(crate) const RESOURCES_MAX: usize = 50;
 
+/// Largest gRPC request with a release or an app in it: about what the largest release is before it is sealed.
+pub(crate) const GRPC_CHANGE_BYTES_MAX: usize = 512 * 1024;
+
+/// Largest other gRPC request. Decoded, a message can take fifty times its size.
+pub(crate) const GRPC_QUERY_BYTES_MAX: usize = 64 * 1024;
+
+/// Entries of one kind of filter: each is tried on every object, and kept for as long as the stream.
+pub(crate) const GRPC_FILTERS_MAX: usize = 1_000;
+
+/// Objects of a page, also when no size is asked for, as in Flynn.
+pub(crate) const GRPC_PAGE_MAX: usize = 1_000;
+
+/// A page goes on in another message after so much. With the largest object on top it is below the 4 MiB that clients accept.
+pub(crate) const GRPC_REPLY_BYTES: usize = 1 << 20;
+
+/// gRPC calls under way at one socket. Each has a thread, and most connections stay free for the HTTP API.
+pub(crate) const GRPC_CALLS_MAX: usize = 256;
+
+/// ... and of one token, so that it leaves room for others.
+pub(crate) const GRPC_CALLS_EACH_MAX: usize = 64;
+
+/// How long `CreateScale` waits for the jobs: what Flynn's clients expect.
+pub(crate) const GRPC_SCALE_WAIT: Duration = Duration::from_secs(30);
+
 /// Tokens of a cluster: each call that shows one costs a look at the store, and nobody oversees more.
 pub(crate) const TOKENS_MAX: usize = 1_000;
 

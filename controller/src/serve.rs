@@ -53,6 +53,7 @@ pub(crate) fn service(controller: Arc<Controller>, door: Door) -> Service<Contro
         .on(&endpoints::OPENAPI, |_, _, ()| {
             Ok(api::openapi::document("Slipway controller", env!("CARGO_PKG_VERSION"), endpoints::TABLE))
         });
+    let service = crate::grpc::with_methods(service);
     with_flynns(with_storage(with_resources(with_releases(with_objects(service, door), door))), door)
 }
 
@@ -211,7 +212,7 @@ fn unhealthy(error: &ApiError, exchange: &mut Exchange<'_>) -> Result<(), ApiErr
 }
 
 /// Healthy when the store answers.
-fn status(controller: &Controller) -> Result<Status, ApiError> {
+pub(crate) fn status(controller: &Controller) -> Result<Status, ApiError> {
     let leader = LEADERS.get(&controller.store, &[deployer::LEADER])?.map(|row| row.value.job);
     Ok(Status {
         data: StatusDetail {

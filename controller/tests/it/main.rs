@@ -6,6 +6,7 @@ mod away;
 mod deploys;
 mod events;
 mod flynns;
+mod grpc;
 mod host;
 mod images;
 mod jobs;

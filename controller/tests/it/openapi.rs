@@ -14,7 +14,7 @@ use crate::rights::token;
 use crate::world::World;
 
 /// A program of the Python environment that `script/test` makes. Without it the test is skipped, and says so.
-fn checker(name: &str) -> Option<PathBuf> {
+pub(crate) fn checker(name: &str) -> Option<PathBuf> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/python/bin").join(name);
     if path.exists() {
         return Some(path);
@@ -28,7 +28,7 @@ fn checker(name: &str) -> Option<PathBuf> {
 }
 
 /// Run it, and have its words when it finds fault.
-fn content(command: &mut Command) {
+pub(crate) fn content(command: &mut Command) {
     let output = command.output().unwrap();
     let text = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
     assert!(output.status.success(), "{text}");

@@ -19,6 +19,34 @@ fn person<'a>(host: &'a Cluster, name: &'a str, role: &[&str]) -> impl Fn(&[&str
     move |args| host.slipway(&[&["--cluster", name, "--app", "shop"], args].concat())
 }
 
+/// Lists apps with Google's gRPC client, which checks the certificate: `DOCS ADDRESS DOMAIN SECRET`.
+const GRPC_CLIENT: &str = r#"
+import grpc, http.client, ssl, sys
+docs, address, domain, secret = sys.argv[1:]
+sys.path.append(docs)
+pb, services = grpc.protos_and_services("controller.proto")
+web = http.client.HTTPSConnection(address, context=ssl._create_unverified_context())
+web.request("GET", "/ca-cert")
+trust = grpc.ssl_channel_credentials(web.getresponse().read())
+options = [("grpc.ssl_target_name_override", domain), ("grpc.enable_http_proxy", 0)]
+stub = services.ControllerStub(grpc.secure_channel(address, trust, options))
+for reply in stub.StreamApps(pb.StreamAppsRequest(), metadata=[("authorization", "Bearer " + secret)], timeout=30):
+    print(*[app.display_name for app in reply.apps])
+"#;
+
+/// Each host's door lets gRPC in, wherever the controller is.
+fn grpc_is_answered(hosts: &Hosts) {
+    let (python, docs) = (shell::root().join("target/python/bin/python"), shell::root().join("docs"));
+    assert!(python.exists(), "{} is not there; script/test installs it", python.display());
+    let made = hosts.hosts[0].json(&["token", "create", "program", "--role", "app-read"]);
+    let (secret, domain) = (made["token"]["secret"].as_str().unwrap(), hosts.hosts[0].slipway(&["domain"]).ok());
+    for host in &hosts.hosts {
+        let address = host.address(7400).to_string();
+        let args = ["-c", GRPC_CLIENT, docs.to_str().unwrap(), &address, domain.trim(), secret];
+        assert_eq!(host.inside(python.to_str().unwrap(), &args).ok(), "shop\n");
+    }
+}
+
 #[track_caller]
 fn refused(out: Output, fault: Fault) {
     let said = out.failed();
@@ -38,6 +66,7 @@ fn cluster_is_worked_with_from_afar() {
     let developer = person(host, "developer", &["app-deploy", "--for", "shop"]);
     let reader = person(host, "reader", &["app-read", "--for", "shop"]);
     let operator = person(host, "operator", &["cluster-admin"]);
+    grpc_is_answered(&hosts);
 
     let jobs: serde_json::Value = serde_json::from_str(&developer(&["ps", "--json"]).ok()).unwrap();
     let word = |job: &serde_json::Value, field: &str| job[field].as_str().unwrap().to_owned();
