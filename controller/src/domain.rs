@@ -79,17 +79,20 @@ fn tell(change: Change, migration: &DomainMigration) -> Change {
 }
 
 /// Give some routes below the old domain a twin below the new one; whether there are more.
-fn some_routes(controller: &Controller, migration: &DomainMigration) -> Result<(Change, bool), ApiError> {
+pub(crate) fn some_routes(controller: &Controller, migration: &DomainMigration) -> Result<(Change, bool), ApiError> {
     let below = format!(".{}", migration.old_domain);
     if migration.old_domain.is_empty() || migration.old_domain == migration.domain {
         return Ok((Change::new(), false));
     }
+    // Where the new domain lies below the old one, so does each twin, and it must not get one of its own.
+    let below_new = format!(".{}", migration.domain);
+    let is_twin = |domain: &str| below_new.ends_with(&below) && domain.ends_with(&below_new);
     let (mut change, mut left) = (Change::new(), ROUTES_PER_TXN);
     let mut rows = ROUTES.list(&controller.store, &[])?.0;
     // Those of a path need that of their domain.
     rows.sort_by(|a, b| (&a.value.domain, &a.value.path).cmp(&(&b.value.domain, &b.value.path)));
     for route in rows.into_iter().map(|row| row.value) {
-        let Some(name) = route.domain.strip_suffix(&below) else { continue };
+        let Some(name) = route.domain.strip_suffix(&below).filter(|_| !is_twin(&route.domain)) else { continue };
         let domain = format!("{name}.{}", migration.domain);
         if ROUTE_NAMES.get(&controller.store, &[&routes::name_key(&domain, &route.path)])?.is_some() {
             continue;
