@@ -14,6 +14,7 @@ use crate::{Exit, role};
 mod app;
 mod archive;
 mod autoscale;
+mod backup;
 mod clusters;
 mod complete;
 mod context;
@@ -186,6 +187,10 @@ enum Command {
     Discover(discover::Discover),
     /// The replicated store: run a member alone, or look after one
     Store(store::Store),
+    /// Write all apps of the cluster to a file, with their secrets but without volume data
+    Backup(backup::Backup),
+    /// Bring the apps of a backup into a new cluster
+    Restore(backup::Restore),
     /// Make this machine a cluster of one host
     Init(init::Init),
     /// Make this machine a host of a cluster that there is
@@ -264,6 +269,8 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Apps(args) => app::apps(context, &args),
         Command::Info => app::show(context),
         Command::Meta(args) => meta::meta(context, args),
+        Command::Backup(args) => backup::backup(context, &args),
+        Command::Restore(args) => backup::restore(context, &args),
         Command::Export(args) => export::export(context, &args),
         Command::Import(args) => import::import(context, &args),
         Command::Open => open::open(context),

@@ -94,10 +94,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewApp) -> Resu
             created_at: now.clone(),
             updated_at: now,
         };
-        let change = Change::new()
-            .with(|txn| put(txn, &app))
-            .with(|txn| APP_NAMES.put_in(txn, &[app.name.as_str()], &app.id))
-            .tell(Some(&app.id), "app", app.id.as_str(), json(&app));
+        let change = add(&app);
         let web = service_name(&app, "web");
         if let Some(owner) = web.as_ref().map(|web| owner_of(&controller.store, web)).transpose()?.flatten() {
             let text = format!("app name {} cannot be had: {}-web is a service of app {owner}", app.name, app.name);
@@ -108,6 +105,16 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewApp) -> Resu
     })?;
     log::info!(app:% = app.name, id:% = app.id; "app created");
     Ok(app)
+}
+
+/// The change that makes an app and gives it its name.
+pub(crate) fn add(app: &App) -> Change {
+    Change::new().with(|txn| put(txn, app)).with(|txn| APP_NAMES.put_in(txn, &[app.name.as_str()], &app.id)).tell(
+        Some(&app.id),
+        "app",
+        app.id.as_str(),
+        json(app),
+    )
 }
 
 fn owner_of(store: &StoreClient, service: &ServiceName) -> Result<Option<String>, ApiError> {
@@ -152,7 +159,7 @@ fn check(new: &NewApp) -> Result<(), ApiError> {
 }
 
 /// What makes an app a part of the platform is not for the API to set or to take away, and what is read from metadata must be readable.
-fn check_meta(meta: Option<&Map>, app: Option<&App>) -> Result<(), ApiError> {
+pub(crate) fn check_meta(meta: Option<&Map>, app: Option<&App>) -> Result<(), ApiError> {
     let Some(meta) = meta else { return Ok(()) };
     retention::check_meta(meta)?;
     for key in [types::app::META_SYSTEM_APP, crate::META_CRITICAL, crate::system::META_INSTALLED] {

@@ -25,6 +25,16 @@ fn owners(controller: &Controller, call: &Call, new: &NewArtifact) -> Result<BTr
 }
 
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewArtifact) -> Result<Artifact, ApiError> {
+    create_for(controller, call, new, owners(controller, call, new)?)
+}
+
+/// Make an artifact that is for these apps.
+pub(crate) fn create_for(
+    controller: &Controller,
+    call: &Call,
+    new: &NewArtifact,
+    apps: BTreeSet<AppId>,
+) -> Result<Artifact, ApiError> {
     validate::meta("meta", &new.meta)?;
     validate::layers(new.layers.len())?;
     if new.layers.is_empty() && new.kind != ArtifactKind::System {
@@ -45,7 +55,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewArtifact) ->
         size: new.size,
         meta: new.meta.clone(),
         image: new.image.clone(),
-        apps: owners(controller, call, new)?,
+        apps,
         created_at: Some(now_text()),
     };
     let is_image = artifact.kind == ArtifactKind::Image;

@@ -107,9 +107,8 @@ pub(crate) fn check_tags(app: &App, release: &Release, wanted: &BTreeMap<Process
     Err(not_supported("choosing hosts while scaling", &format!("{there} does it, for all counts")))
 }
 
-/// What there is in place of a backup of everything.
-pub(crate) const BACKUP_INSTEAD: &str =
-    "`slipway store snapshot` keeps the cluster's state, `slipway volume snapshot` what apps keep";
+/// `flynn cluster backup` does not ask for `GET /backup`: it dumps the database of Flynn's controller by a job of its own.
+const BACKUP_INSTEAD: &str = "`slipway backup -f FILE` or GET /backup makes a backup of this cluster";
 
 /// What git is told that was given the address that Flynn's clients make of it. It shows people every line of it.
 pub(crate) fn push_elsewhere(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) {

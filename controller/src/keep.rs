@@ -10,7 +10,7 @@ use types::keep::{ClusterKeep, Kept};
 use crate::persist::{Change, json};
 use crate::state::Controller;
 
-fn told(store: &StoreClient) -> Result<ClusterKeep, ApiError> {
+pub(crate) fn told(store: &StoreClient) -> Result<ClusterKeep, ApiError> {
     let row = SETTINGS.get(store, &[KEEP_SETTING])?;
     // What cannot be read is as if nothing had been said: nothing may grow for ever for that.
     Ok(row.and_then(|row| serde_json::from_str(&row.value.value).ok()).unwrap_or_default())

@@ -111,10 +111,15 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewSshKey) -> R
         if let Some(row) = known.filter(|row| same(&row.value)) {
             return Ok((Change::new(), row.value));
         }
-        let change = Change::new().with(|txn| SSH_KEYS.put_in(txn, &[key.id.as_str()], &key));
-        Ok((change.tell(None, "key", key.id.as_str(), json(&key)), key.clone()))
+        Ok((add(&key), key.clone()))
     })?;
     Ok(key)
+}
+
+/// The change that registers a key.
+pub(crate) fn add(key: &SshKey) -> Change {
+    let id = key.id.as_str();
+    Change::new().with(|txn| SSH_KEYS.put_in(txn, &[id], key)).tell(None, "key", id, json(key))
 }
 
 pub(crate) fn list(controller: &Controller) -> Result<Vec<SshKey>, ApiError> {

@@ -2,7 +2,7 @@
 //!
 //! Knows no host, no container and no placement: it writes what it wants into the cell and reads what came of
 //! it. Entry points: [`run`] (the role), [`install_system_app`] (the platform's own apps, for the bootstrap),
-//! [`formation`] (a release as jobs).
+//! [`formation`] (a release as jobs), [`BackupIndex`] and [`archive`] (the files of backups and exports, for the command line).
 //!
 //! ```text
 //! API call -> validate -> one store transaction (objects, cell, events) -> reply
@@ -18,10 +18,12 @@
 
 mod access;
 mod apps;
+pub mod archive;
 mod artifacts;
 mod attach;
 mod audit;
 mod autoscale;
+mod backup;
 mod deployer;
 mod deployments;
 mod domain;
@@ -48,6 +50,7 @@ mod provider;
 mod pushed;
 mod releases;
 mod resources;
+mod restore;
 mod routes;
 mod run;
 mod secrets;
@@ -67,6 +70,7 @@ mod volumes;
 mod waiting;
 mod why;
 
+pub use backup::{BackupIndex, BackupPart};
 pub use controller_core::retention::{of_app as kept_of, rollback_target};
 pub use limits::GRACE_MS;
 pub use run::{Options, RunError, run};

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use api::cell::LINKS;
 use api::serve::Call;
 use types::access::Role;
+use types::app::App;
 use types::{ApiError, AppId, AppName};
 
 use crate::access;
@@ -41,13 +42,18 @@ pub(crate) fn set(controller: &Controller, call: &Call, wanted: &[AppName]) -> R
         let app = controller.app(call.param(0))?.value;
         let linked: BTreeSet<AppId> =
             wanted.iter().map(|name| linkable(controller, call, name)).collect::<Result<_, ApiError>>()?;
-        let id = [app.id.as_str()];
-        let change = Change::new().with(|txn| match linked.is_empty() {
-            true => txn.delete(&LINKS.key(&id)),
-            false => LINKS.put_in(txn, &id, &linked),
-        });
-        let told = json(&serde_json::json!({ "app": app.id, "links": linked }));
-        Ok((change.tell(Some(&app.id), "app_links", app.id.as_str(), told), linked))
+        Ok((put(&app, &linked), linked))
     })?;
     Ok(names(controller, &linked))
+}
+
+/// The change that gives an app these links.
+pub(crate) fn put(app: &App, linked: &BTreeSet<AppId>) -> Change {
+    let id = [app.id.as_str()];
+    let change = Change::new().with(|txn| match linked.is_empty() {
+        true => txn.delete(&LINKS.key(&id)),
+        false => LINKS.put_in(txn, &id, linked),
+    });
+    let told = json(&serde_json::json!({ "app": app.id, "links": linked }));
+    change.tell(Some(&app.id), "app_links", app.id.as_str(), told)
 }

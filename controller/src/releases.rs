@@ -188,7 +188,7 @@ fn check_expected(
 }
 
 /// What one store transaction could not take would be found out in the middle of a deployment.
-fn check_size(controller: &Controller, app: &App, release: &Release) -> Result<(), ApiError> {
+pub(crate) fn check_size(controller: &Controller, app: &App, release: &Release) -> Result<(), ApiError> {
     let counts = release.processes.keys().map(|one| (one.clone(), 1)).collect();
     let jobs = template::formation(app, release, &controller.artifacts(release)?, &counts);
     let bytes = json(&jobs).len().max(json(release).len());
@@ -213,7 +213,7 @@ fn artifact(store: &StoreClient, text: &str) -> Result<ArtifactId, ApiError> {
 }
 
 /// An app offers services under its own name only: otherwise it could take another app's traffic.
-fn check_services(app: &App, release: &Release) -> Result<(), ApiError> {
+pub(crate) fn check_services(app: &App, release: &Release) -> Result<(), ApiError> {
     if crate::template::is_system(app) {
         return Ok(());
     }

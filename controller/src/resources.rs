@@ -35,7 +35,7 @@ pub(crate) fn providers(controller: &Controller) -> Result<Vec<Provider>, ApiErr
     Ok(providers)
 }
 
-fn find_provider(controller: &Controller, text: &str) -> Result<Provider, ApiError> {
+pub(crate) fn find_provider(controller: &Controller, text: &str) -> Result<Provider, ApiError> {
     let found =
         providers(controller)?.into_iter().find(|provider| provider.name == text || provider.id.as_str() == text);
     found.ok_or_else(|| ApiError::not_found("provider", text))
@@ -50,14 +50,6 @@ pub(crate) fn register(controller: &Controller, call: &Call, new: &NewProvider) 
     validate::provider_url(&new.url)?;
     let id = ProviderId::parse(&os::entropy::uuid()).expect("a UUID is an id");
     let (provider, _) = controller.writer.commit(call, || {
-        let known = providers(controller)?;
-        if known.iter().any(|provider| provider.name == new.name) {
-            let error = ApiError::new(Code::ObjectExists, format!("provider name {} is taken", new.name));
-            return Err(error.hint("choose another name, or remove that provider first"));
-        }
-        if known.len() >= PROVIDERS_MAX {
-            return Err(ApiError::new(Code::OverLimit, format!("there are {PROVIDERS_MAX} providers already")));
-        }
         let now = Some(now_text());
         let provider = Provider {
             id: id.clone(),
@@ -66,10 +58,23 @@ pub(crate) fn register(controller: &Controller, call: &Call, new: &NewProvider) 
             created_at: now.clone(),
             updated_at: now,
         };
-        let change = Change::new().with(|txn| PROVIDERS.put_in(txn, &[id.as_str()], &provider));
-        Ok((change.tell(None, "provider", id.as_str(), json(&provider)), provider))
+        Ok((add_provider(controller, &provider)?, provider))
     })?;
     Ok(provider)
+}
+
+/// The change that adds a provider, if its name is free and there is room.
+pub(crate) fn add_provider(controller: &Controller, provider: &Provider) -> Result<Change, ApiError> {
+    let known = providers(controller)?;
+    if known.iter().any(|other| other.name == provider.name) {
+        let error = ApiError::new(Code::ObjectExists, format!("provider name {} is taken", provider.name));
+        return Err(error.hint("choose another name, or remove that provider first"));
+    }
+    if known.len() >= PROVIDERS_MAX {
+        return Err(ApiError::new(Code::OverLimit, format!("there are {PROVIDERS_MAX} providers already")));
+    }
+    let id = provider.id.as_str();
+    Ok(Change::new().with(|txn| PROVIDERS.put_in(txn, &[id], provider)).tell(None, "provider", id, json(provider)))
 }
 
 pub(crate) fn forget(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
@@ -254,7 +259,7 @@ fn write(
     secrets::open_resource(controller, resource)
 }
 
-fn put(change: Change, resource: &Resource, told: &str) -> Change {
+pub(crate) fn put(change: Change, resource: &Resource, told: &str) -> Change {
     let id = resource.id.as_str();
     let change = change.with(|txn| RESOURCES.put_in(txn, &[id], resource));
     change.tell(resource.apps.first(), told, id, json(&without_secrets(resource)))

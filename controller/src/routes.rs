@@ -112,7 +112,7 @@ fn check_wishes(app: &str, new: &NewRoute) -> Result<(), ApiError> {
     if matches!(new.kind.as_str(), "" | "http") { Ok(()) } else { Err(ApiError::invalid("type", "must be http")) }
 }
 
-fn service_of(app: &App, text: &str) -> Result<ServiceName, ApiError> {
+pub(crate) fn service_of(app: &App, text: &str) -> Result<ServiceName, ApiError> {
     let default = || service_name(app, "web").ok_or_else(|| ApiError::invalid("service", "is needed"));
     if text.is_empty() {
         return default();

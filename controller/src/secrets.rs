@@ -164,6 +164,13 @@ pub(crate) fn open(controller: &Controller, mut release: Release) -> Result<Rele
     Ok(release)
 }
 
+/// Seal a release of a backup. A value that was lost stays hidden, so that [`check`] still refuses to run it.
+pub(crate) fn seal_restored(controller: &Controller, mut release: Release) -> Result<Release, ApiError> {
+    let owner = release.app_id.to_string();
+    seal_texts(controller, &owner, environments(&mut release).flat_map(|(_, env)| env.values_mut()))?;
+    Ok(release)
+}
+
 /// Seal what a resource's provider says of it.
 pub(crate) fn seal_resource(controller: &Controller, resource: &mut Resource) -> Result<(), ApiError> {
     seal_texts(controller, resource.id.as_str(), resource.env.values_mut())

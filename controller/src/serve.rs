@@ -11,12 +11,12 @@ use api::serve::{Call, Exchange};
 use types::app::Release;
 use types::{ApiError, Code};
 
-use crate::flynn::{BACKUP_INSTEAD, Door};
+use crate::flynn::Door;
 use crate::state::Controller;
 use crate::{
-    apps, artifacts, attach, audit, autoscale, deployer, deployments, domain, events, expanded, flynn, formations,
-    garbage, history, hosts, images, jobs, keep, keys, links, logs, moving, plans, pushed, releases, resources, routes,
-    secrets, sinks, storage, tasks, tokens, usage, volumes, why,
+    apps, artifacts, attach, audit, autoscale, backup, deployer, deployments, domain, events, expanded, flynn,
+    formations, garbage, history, hosts, images, jobs, keep, keys, links, logs, moving, plans, pushed, releases,
+    resources, restore, routes, secrets, sinks, storage, tasks, tokens, usage, volumes, why,
 };
 
 /// The controller behind its endpoints.
@@ -59,6 +59,10 @@ pub(crate) fn service(controller: Arc<Controller>, door: Door) -> Service<Contro
 
 fn with_storage(service: Service<Controller>) -> Service<Controller> {
     service
+        .raw(&endpoints::BACKUP, backup::get)
+        .on(&endpoints::RESTORE_BEGIN, |c, call, body| restore::begin(c, call, &body))
+        .on(&endpoints::RESTORE_OBJECT, |c, call, body| restore::object(c, call, &body))
+        .on(&endpoints::RESTORE_END, |c, call, ()| restore::end(c, call))
         .on(&endpoints::STORAGE, |c, call, ()| storage::list(c, call))
         .lines(&endpoints::VOLUME_CREATE, |c, call, body, out| storage::create(c, call, &body, out))
         .on(&endpoints::VOLUME_DELETE, |c, call, ()| storage::delete(c, call))
@@ -112,7 +116,6 @@ fn with_resources(service: Service<Controller>) -> Service<Controller> {
 
 /// What Flynn's clients ask for and others need not, and what they are told is not there.
 fn with_flynns(service: Service<Controller>, door: Door) -> Service<Controller> {
-    let not_there = flynn::not_supported;
     service
         .raw(&endpoints::ALL_FORMATIONS, move |c, call, exchange| expanded::all(c, call, exchange, door))
         .on(&endpoints::APP_COLLECT, |c, call, ()| garbage::collect(c, call))
@@ -137,7 +140,6 @@ fn with_flynns(service: Service<Controller>, door: Door) -> Service<Controller> 
         .on(&endpoints::SINK_DELETE, |c, call, ()| sinks::delete(c, call))
         .on(&endpoints::DOMAIN, |c, _, ()| domain::show(c))
         .on(&endpoints::DOMAIN_SET, |c, call, body| domain::migrate(c, call, &body))
-        .on(&endpoints::BACKUP, move |_, _, ()| Err(not_there("a backup of everything", BACKUP_INSTEAD)))
 }
 
 fn with_objects(service: Service<Controller>, door: Door) -> Service<Controller> {

@@ -59,7 +59,7 @@ pub(crate) fn one(controller: &Controller, call: &Call) -> Result<KnownSink, Api
     known(controller, find(controller, call.param(0))?)
 }
 
-fn check(new: &NewSink) -> Result<(), ApiError> {
+pub(crate) fn check(new: &NewSink) -> Result<(), ApiError> {
     if !["", KIND].contains(&new.kind.as_str()) {
         return Err(ApiError::invalid("kind", "must be syslog: there is no other"));
     }
@@ -102,11 +102,15 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewSink) -> Res
             created_at: now.clone(),
             updated_at: now,
         };
-        let kept = secrets::seal_sink(controller, sink.clone())?;
-        let change = Change::new().with(|txn| SINKS.put_in(txn, &[&id], &kept));
-        Ok((change.tell(sink.app.as_ref(), "sink", &id, told(&sink)), sink))
+        Ok((add(controller, &sink)?, sink))
     })?;
     known(controller, sink)
+}
+
+/// The change that adds a sink, sealed.
+pub(crate) fn add(controller: &Controller, sink: &Sink) -> Result<Change, ApiError> {
+    let (id, kept) = (sink.id.as_str(), secrets::seal_sink(controller, sink.clone())?);
+    Ok(Change::new().with(|txn| SINKS.put_in(txn, &[id], &kept)).tell(sink.app.as_ref(), "sink", id, told(sink)))
 }
 
 /// Addresses and prefixes often hold a key, and readers of an app see its events. Of a sealed one nothing is told of where it led.

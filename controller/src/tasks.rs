@@ -65,7 +65,7 @@ pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Shown, ApiErro
     Ok(shown(task, progress.map(|row| row.value)))
 }
 
-fn check(new: &NewTask) -> Result<(), ApiError> {
+pub(crate) fn check(new: &NewTask) -> Result<(), ApiError> {
     if new.args.is_empty() {
         return Err(ApiError::invalid("args", "is empty: give the program to run and its arguments"));
     }
@@ -107,31 +107,50 @@ pub(crate) fn set(controller: &Controller, call: &Call, new: &NewTask) -> Result
         if let Some(one) = &new.process_type {
             known_type(&release, one.as_str())?;
         }
-        let now = os::clock::wall().unix_millis();
-        let goes_on = before.filter(|before| before.schedule == new.schedule);
-        let work =
-            Work { args: new.args.clone(), process_type: new.process_type.clone(), resources: new.resources.clone() };
-        let task = Task {
-            app: app.id.clone(),
-            name: name.clone(),
-            id: before.map_or_else(os::entropy::uuid, |before| before.id.clone()),
-            template: template_of(&app, &release, &controller.artifacts(&release)?, &name, &work),
-            work,
-            schedule: new.schedule.clone(),
-            overlap: new.overlap,
-            parts: new.parts,
-            parallel: new.parallel,
-            retries: new.retries,
-            asked: before.map_or(0, |before| before.asked) + u64::from(new.now),
-            since_ms: goes_on.map_or(now, |before| before.since_ms),
-        };
+        let task = build(controller, &app, &release, &name, new, before)?;
         Ok((put(Change::new(), &task, "task"), task))
     })?;
     log::info!(app:% = task.app, task:% = task.name; "task set");
     Ok(shown(task, None))
 }
 
-fn put(change: Change, task: &Task, kind: &str) -> Change {
+/// The task that is asked for, in place of `before`.
+pub(crate) fn build(
+    controller: &Controller,
+    app: &App,
+    release: &Release,
+    name: &TaskName,
+    new: &NewTask,
+    before: Option<&Task>,
+) -> Result<Task, ApiError> {
+    let now = os::clock::wall().unix_millis();
+    let goes_on = before.filter(|before| before.schedule == new.schedule);
+    let work =
+        Work { args: new.args.clone(), process_type: new.process_type.clone(), resources: new.resources.clone() };
+    Ok(Task {
+        app: app.id.clone(),
+        name: name.clone(),
+        id: before.map_or_else(os::entropy::uuid, |before| before.id.clone()),
+        template: template_of(app, release, &controller.artifacts(release)?, name, &work),
+        work,
+        schedule: new.schedule.clone(),
+        overlap: new.overlap,
+        parts: new.parts,
+        parallel: new.parallel,
+        retries: new.retries,
+        asked: before.map_or(0, |before| before.asked) + u64::from(new.now),
+        since_ms: goes_on.map_or(now, |before| before.since_ms),
+    })
+}
+
+/// What to ask for to have this task again.
+pub(crate) fn as_asked(task: Task) -> NewTask {
+    let Task { work, schedule, overlap, parts, parallel, retries, .. } = task;
+    let Work { args, process_type, resources } = work;
+    NewTask { args, process_type, resources, schedule, overlap, parts, parallel, retries, now: false }
+}
+
+pub(crate) fn put(change: Change, task: &Task, kind: &str) -> Change {
     let id = [task.app.as_str(), task.name.as_str()];
     // The template holds the app's secrets.
     let data = json(&shown(task.clone(), None));

@@ -38,7 +38,7 @@ pub(crate) fn grant(controller: &Controller, call: &Call, role: Role, apps: &[St
     Err(Fault::RoleTooSmall.error(text).hint("ask somebody who has that role"))
 }
 
-fn check_name(name: &str) -> Result<(), ApiError> {
+pub(crate) fn check_name(name: &str) -> Result<(), ApiError> {
     let fits = !name.is_empty() && name.chars().count() <= TOKEN_NAME_CHARS_MAX;
     let plain = name.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '_' | '.' | '@'));
     match fits && plain {
@@ -89,12 +89,18 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewToken) -> Re
             let error = ApiError::new(Code::OverLimit, format!("there are {TOKENS_MAX} tokens already"));
             return Err(error.hint("remove those that nobody uses: `slipway token list` shows when each was last used"));
         }
-        let change = Change::new()
-            .with(|txn| TOKENS.put_in(txn.if_absent(&TOKENS.key(&[id.as_str()])), &[id.as_str()], &record))
-            .with(|txn| TOKEN_NAMES.put_in(txn, &[&new.name], &id));
-        Ok((change.tell(None, "token", id.as_str(), json(&token)), ()))
+        Ok((add(&record), ()))
     })?;
     Ok(MadeToken { token, secret })
+}
+
+/// The change that adds a token and gives it its name.
+pub(crate) fn add(record: &TokenRecord) -> Change {
+    let (token, id) = (&record.token, record.token.id.as_str());
+    Change::new()
+        .with(|txn| TOKENS.put_in(txn.if_absent(&TOKENS.key(&[id])), &[id], record))
+        .with(|txn| TOKEN_NAMES.put_in(txn, &[&token.name], &token.id))
+        .tell(None, "token", id, json(token))
 }
 
 /// Those that the caller could have made: others are none of its business.

@@ -4,12 +4,13 @@
 //! no more is read than it may be. That a layer has the content that it is called by is checked where it is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 
 use anyhow::{Context as _, Result};
 use api::controller::Task;
+use controller::archive::{LAYERS, append, document, layer_of, own_layers, versioned};
 use serde::{Deserialize, Serialize};
-use types::app::{App, Artifact, ArtifactKind, Release};
+use types::app::{App, Artifact, Release};
 use types::route::Route;
 use types::secret::HIDDEN;
 use types::{ApiError, AppName, Code, Digest, ProcessType};
@@ -18,10 +19,6 @@ use types::{ApiError, AppName, Code, Digest, ProcessType};
 pub(super) const VERSION: u32 = 1;
 
 const CONTENTS: &str = "app.json";
-const LAYERS: &str = "layers/";
-
-/// A release with a whole environment for each process type is less than one of it.
-const CONTENTS_BYTES_MAX: u64 = 16 << 20;
 
 /// Most routes, tasks and links: each is a call when it is read.
 const OBJECTS_MAX: usize = 500;
@@ -49,15 +46,6 @@ pub(super) struct Contents {
     pub(super) tasks: Vec<Task>,
     #[serde(default)]
     pub(super) links: Vec<AppName>,
-}
-
-/// The layers of an artifact that are its own. Those of the stack are made by each cluster for itself.
-pub(super) fn own_layers(artifact: &Artifact) -> &[Digest] {
-    match artifact.kind {
-        ArtifactKind::Image => &artifact.layers,
-        ArtifactKind::Slug => artifact.layers.last().map(std::slice::from_ref).unwrap_or_default(),
-        ArtifactKind::Stack | ArtifactKind::System => &[],
-    }
 }
 
 impl Contents {
@@ -108,34 +96,11 @@ impl<W: Write> Writer<W> {
     }
 
     fn add(&mut self, name: &str, size: u64, content: &mut dyn Read) -> Result<()> {
-        let mut header = tar::Header::new_ustar();
-        header.set_path(name).with_context(|| format!("name {name}"))?;
-        header.set_size(size);
-        header.set_mode(0o600);
-        header.set_cksum();
-        let mut content = Counted { content: content.take(size), count: 0 };
-        self.tar.append(&header, &mut content).with_context(|| format!("write {name}"))?;
-        if content.count < size {
-            return Err(io::Error::from(io::ErrorKind::UnexpectedEof)).with_context(|| format!("read {name}"));
-        }
-        Ok(())
+        append(&mut self.tar, name, size, content).with_context(|| format!("write {name}"))
     }
 
     pub(super) fn finish(self) -> Result<W> {
         self.tar.into_inner().context("write the end")
-    }
-}
-
-struct Counted<R> {
-    content: R,
-    count: u64,
-}
-
-impl<R: Read> Read for Counted<R> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let got = self.content.read(out)?;
-        self.count += got as u64;
-        Ok(got)
     }
 }
 
@@ -168,38 +133,13 @@ pub(super) fn read(
 }
 
 fn contents(mut entry: tar::Entry<'_, impl Read>) -> Result<Contents> {
-    let size = entry.header().entry_size().map_err(refused)?;
-    if !is_file(&entry) || *entry.path_bytes() != *CONTENTS.as_bytes() || size > CONTENTS_BYTES_MAX {
-        return Err(refused(format!("it does not begin with {CONTENTS}")));
-    }
-    let mut text = Vec::new();
-    entry.read_to_end(&mut text).map_err(refused)?;
-    // The form first: what another one says may not be readable here.
-    #[derive(Deserialize)]
-    struct Form {
-        version: u32,
-    }
-    let form: Form = serde_json::from_slice(&text).map_err(refused)?;
-    if form.version != VERSION {
-        return Err(refused(format!("its form is {}, and this program reads {VERSION}", form.version)));
-    }
-    let contents: Contents = serde_json::from_slice(&text).map_err(refused)?;
+    let text = document(&mut entry, CONTENTS).map_err(refused)?;
+    let contents: Contents = versioned(&text, VERSION).map_err(refused)?;
     let most = contents.routes.len().max(contents.tasks.len()).max(contents.links.len()).max(contents.artifacts.len());
     if most > OBJECTS_MAX {
         return Err(refused(format!("it has over {OBJECTS_MAX} objects of a kind")));
     }
     Ok(contents)
-}
-
-fn is_file(entry: &tar::Entry<'_, impl Read>) -> bool {
-    entry.header().entry_type() == tar::EntryType::Regular
-}
-
-/// The layer that a part of the file is, by its name.
-fn layer_of(entry: &tar::Entry<'_, impl Read>) -> Option<Digest> {
-    let path = entry.path_bytes();
-    let name = std::str::from_utf8(&path).ok()?.strip_prefix(LAYERS)?;
-    Digest::parse(name).ok().filter(|_| is_file(entry))
 }
 
 #[cfg(test)]

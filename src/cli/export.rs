@@ -38,10 +38,7 @@ pub(super) struct Export {
 
 pub(super) fn export(context: &Context, args: &Export) -> Result<()> {
     let start = os::clock::now();
-    if args.file.is_none() && io::stdout().is_terminal() {
-        let error = Fault::Validation.error("the file would be written to this terminal");
-        return Err(error.hint("name one with -f FILE, or send it on to a program").into());
-    }
+    refuse_terminal(args.file.as_deref())?;
     let controller = context.controller()?.timeout(Some(QUIET_MAX));
     let app = context.app(&controller)?;
     if app.is_system() {
@@ -53,7 +50,7 @@ pub(super) fn export(context: &Context, args: &Export) -> Result<()> {
     protect(&mut contents, args.with_secrets)?;
     let name = contents.app.name.clone();
     let bytes = match &args.file {
-        Some(file) => into_file(&controller, &contents, file)?,
+        Some(file) => into_file(file, |out| Ok(write(&controller, &contents, out)?.1))?,
         None => write(&controller, &contents, io::stdout().lock())?.1,
     };
     let took = term::duration(os::clock::now().since(start));
@@ -65,6 +62,15 @@ pub(super) fn export(context: &Context, args: &Export) -> Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// Without a file the output must go to a program.
+pub(super) fn refuse_terminal(file: Option<&Path>) -> Result<()> {
+    if file.is_none() && io::stdout().is_terminal() {
+        let error = Fault::Validation.error("the file would be written to this terminal");
+        return Err(error.hint("name one with -f FILE, or send it on to a program").into());
+    }
+    Ok(())
 }
 
 /// What the app is now.
@@ -121,16 +127,17 @@ impl Drop for Unfinished {
     }
 }
 
-fn into_file(controller: &Client, contents: &Contents, file: &Path) -> Result<u64> {
+/// Write a file that only its owner can read, and that has its name only when it is whole.
+pub(super) fn into_file<T>(file: &Path, write: impl FnOnce(&File) -> Result<T>) -> Result<T> {
     let folder = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let part = Unfinished(folder.join(format!(".slipway-export-{}", os::entropy::uuid())));
     let failed = || format!("write {}", file.display());
     let new = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&part.0).with_context(failed)?;
-    let (out, bytes): (File, u64) = write(controller, contents, new)?;
-    out.sync_all().with_context(failed)?;
+    let written = write(&new)?;
+    new.sync_all().with_context(failed)?;
     Person::here()?.own(&part.0)?;
     std::fs::rename(&part.0, file).with_context(failed)?;
-    Ok(bytes)
+    Ok(written)
 }
 
 /// Write all of it as it comes; gives the number of bytes, too.

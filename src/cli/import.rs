@@ -15,6 +15,7 @@ use api::controller::{self as endpoints, NewApp, NewArtifact, NewRelease, NewRou
 use api::host::StackProgress;
 use api::{CallError, Client};
 use clap::Args;
+use controller::archive::own_layers;
 use types::app::{App, Artifact, ArtifactKind, Map, Release};
 use types::rollout::RolloutChange;
 use types::route::Route;
@@ -22,7 +23,7 @@ use types::secret::HIDDEN;
 use types::stack::META_LAYERS;
 use types::{ApiError, AppName, Code, Digest, Fault, ProcessType, ServiceName};
 
-use super::archive::{self, Contents, own_layers};
+use super::archive::{self, Contents};
 use super::context::Front;
 use super::export::{QUIET_MAX, Watched};
 use super::{Context, app, deployments, env, jobs};
@@ -136,7 +137,7 @@ fn give(contents: &mut Contents, mut variables: Map) {
 }
 
 /// Have a layer in the blob store, where its content is checked. One that is there is not sent again.
-fn store(controller: &Client, digest: &Digest, size: u64, content: &mut dyn Read) -> Result<()> {
+pub(super) fn store(controller: &Client, digest: &Digest, size: u64, content: &mut dyn Read) -> Result<()> {
     let endpoint = &endpoints::LAYER_CREATE;
     let path = endpoint.fill(&[digest.as_str()]);
     let send = |body: Body<'_>| {
@@ -153,6 +154,29 @@ fn store(controller: &Client, digest: &Digest, size: u64, content: &mut dyn Read
     let mut watched = Watched::new(content, &format!("layer {}", digest.short()), size);
     send(Body::Reader(&mut watched)).with_context(|| format!("store layer {}", digest.short()))?;
     Ok(())
+}
+
+/// The layers of an artifact in this cluster. Those of the stack are made if they are not there.
+pub(super) fn layers_here(controller: &Client, artifact: &Artifact) -> Result<Vec<Digest>> {
+    let Some(names) = artifact.meta.get(META_LAYERS).filter(|_| artifact.kind == ArtifactKind::Slug) else {
+        if artifact.kind == ArtifactKind::Slug {
+            term::note("it was pushed to an older version: if it does not start here, push it again");
+        }
+        return Ok(artifact.layers.clone());
+    };
+    let mut layers = Vec::new();
+    for name in names.split(',').filter(|name| !name.is_empty()) {
+        let mut digest = None;
+        for progress in controller.lines(&endpoints::STACK_LAYER, &[name], &[], &())? {
+            match progress? {
+                StackProgress::Step(step) => term::note(&format!("       {step}")),
+                StackProgress::Ready(layer) => digest = Some(layer.digest),
+            }
+        }
+        layers.push(digest.with_context(|| format!("the stack layer {name} was not made"))?);
+    }
+    layers.extend(own_layers(artifact).iter().cloned());
+    Ok(layers)
 }
 
 /// A service of the app under its new name.
@@ -226,7 +250,7 @@ impl Target<'_> {
             let new = NewArtifact {
                 id: os::entropy::uuid(),
                 kind: artifact.kind,
-                layers: self.layers(artifact)?,
+                layers: layers_here(self.controller, artifact)?,
                 size: artifact.size,
                 meta: artifact.meta.clone(),
                 image: artifact.image.clone(),
@@ -237,28 +261,6 @@ impl Target<'_> {
             ids.push(made.id.to_string());
         }
         Ok(ids)
-    }
-
-    fn layers(&self, artifact: &Artifact) -> Result<Vec<Digest>> {
-        let Some(names) = artifact.meta.get(META_LAYERS).filter(|_| artifact.kind == ArtifactKind::Slug) else {
-            if artifact.kind == ArtifactKind::Slug {
-                term::note("it was pushed to an older version: if it does not start here, push it again");
-            }
-            return Ok(artifact.layers.clone());
-        };
-        let mut layers = Vec::new();
-        for name in names.split(',').filter(|name| !name.is_empty()) {
-            let mut digest = None;
-            for progress in self.controller.lines(&endpoints::STACK_LAYER, &[name], &[], &())? {
-                match progress? {
-                    StackProgress::Step(step) => term::note(&format!("       {step}")),
-                    StackProgress::Ready(layer) => digest = Some(layer.digest),
-                }
-            }
-            layers.push(digest.with_context(|| format!("the stack layer {name} was not made"))?);
-        }
-        layers.extend(own_layers(artifact).iter().cloned());
-        Ok(layers)
     }
 
     fn link(&self, app: &App) -> Result<()> {

@@ -57,29 +57,29 @@ fn new_image(name: &str, layers: &[Digest], command: &[&str]) -> NewArtifact {
 }
 
 /// A world with a blob store.
-struct Gallery {
-    world: World,
-    blobs: BlobClient,
+pub(crate) struct Gallery {
+    pub(crate) world: World,
+    pub(crate) blobs: BlobClient,
     stop: Shutdown,
     role: Option<JoinHandle<()>>,
 }
 
 impl Gallery {
-    fn new() -> Gallery {
+    pub(crate) fn new() -> Gallery {
         let (world, stop) = (World::new(), Shutdown::new());
         let role = start_blobs(&world, &stop);
         let blobs = BlobClient::service(world.dir.path());
         Gallery { world, blobs, stop, role: Some(role) }
     }
 
-    fn store(&self, content: &str) -> Digest {
+    pub(crate) fn store(&self, content: &str) -> Digest {
         use sha2::Digest as _;
         let digest = Digest::parse(&data_encoding::HEXLOWER.encode(&sha2::Sha256::digest(content))).unwrap();
         self.blobs.put(&digest, &mut content.as_bytes()).unwrap();
         digest
     }
 
-    fn create(&self, name: &str, layers: &[Digest], command: &[&str]) -> Result<Artifact, ApiError> {
+    pub(crate) fn create(&self, name: &str, layers: &[Digest], command: &[&str]) -> Result<Artifact, ApiError> {
         let new = new_image(name, layers, command);
         self.world.client.call(&endpoints::ARTIFACT_CREATE, &[], &new).map_err(ApiError::from)
     }

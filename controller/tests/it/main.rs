@@ -3,6 +3,7 @@
 
 mod apps;
 mod away;
+mod backups;
 mod deploys;
 mod events;
 mod flynns;

@@ -264,7 +264,8 @@ fn token_ends_with_the_one_that_made_it_and_so_does_what_it_reads() {
     assert!(os::clock::now().since(begin) < Duration::from_secs(30), "the stream goes on");
 }
 
-const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIESipcTay8xfNMdGOIcDMpbcenWU4spQZbx/QLjOL2KG me@laptop";
+pub(crate) const KEY: &str =
+    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIESipcTay8xfNMdGOIcDMpbcenWU4spQZbx/QLjOL2KG me@laptop";
 
 #[test]
 fn key_speaks_for_its_apps_alone() {

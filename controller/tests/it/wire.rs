@@ -19,10 +19,11 @@ use std::thread::JoinHandle;
 use api::attach::{Frame, Stream, read_frame, write_bytes};
 use api::controller::{self as endpoints, NewRelease, OUTSIDE};
 use api::objects::{AUTHORITY_SETTING, SETTINGS, Setting};
-use data_encoding::BASE64;
+use data_encoding::{BASE64, HEXLOWER};
 use os::clock::WallTime;
 use os::signal::Shutdown;
 use serde_json::{Map, Value};
+use sha2::{Digest as _, Sha512};
 use types::access::Role;
 use types::app::ProcessSpec;
 
@@ -38,7 +39,7 @@ const FIELDS: &str = "id name meta strategy release deploy_timeout created_at up
     old_release new_release status deploy_batch_size finished_at deployment job_state error url provider external_id apps config \
     object_type object_id data app_deletion deleted_routes deleted_resources deleted_releases release_deletion remaining_apps \
     deleted_files kind host_managed domain certificate tls_cert sticky leader parent_ref msg job_id process_type source stream timestamp code message \
-    detail retry";
+    detail retry sha512 completed_at";
 
 /// Fields whose value is a map with keys of the user's.
 const MAPS: [&str; 8] = ["env", "meta", "processes", "new_processes", "old_processes", "tags", "resources", "hashes"];
@@ -187,6 +188,12 @@ impl Talk {
         }
         // What is followed has no end.
         let body = if first.contains("follow=true") { answer.chunk() } else { answer.body() };
+        if answer.kind == "application/tar" {
+            self.names.insert(HEXLOWER.encode(&Sha512::digest(&body)), "<sha512 of the tar>".into());
+            let mut tar = tar::Archive::new(body.as_slice());
+            let names = tar.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
+            return names.fold(head, |text, name| format!("{text}\n{name}"));
+        }
         if !answer.kind.contains("json") {
             return format!("{head}\n{}", String::from_utf8_lossy(&body));
         }
@@ -282,6 +289,7 @@ fn kind_of(fields: &Map<String, Value>) -> Option<&'static str> {
     let marks = [
         ("new_release", "deployment"),
         ("new_processes", "scale"),
+        ("sha512", "backup"),
         ("uuid", "job"),
         ("external_id", "resource"),
         ("url", "provider"),

@@ -16,6 +16,7 @@ use crate::host::{Exec, NewSnapshot, StackProgress, VolumeProgress};
 use crate::overview::ClusterStatus;
 use crate::ring::RingStatus;
 
+mod backups;
 mod bodies;
 mod changes;
 mod flynns;
@@ -25,6 +26,7 @@ mod sinks;
 mod storage;
 mod told;
 
+pub use backups::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup, ClusterRestore, Restored};
 pub use bodies::{
     AbortDeployment, AuditEntry, Deleted, HowToDeploy, Job, KeptImage, LogMessage, LogStream, MadeToken, MetaUpdate,
     NewApp, NewArtifact, NewDeployment, NewFormation, NewJob, NewLayers, NewRelease, NewRoute, NewScale, NewSshKey,
@@ -291,8 +293,17 @@ endpoints! {
     DOMAIN: get "/domain", Needs::Some(Role::AppRead), () => DomainMigration;
     /// Have all apps answer below another domain as well. The event `domain_migration` tells when it is done; so does the answer.
     DOMAIN_SET: put "/domain", Needs::Cluster, DomainMigration => DomainMigration;
-    /// Not there: store and volumes are kept by themselves.
-    BACKUP: get "/backup", Needs::Cluster, () => ();
+    /// Make a backup: a tar of all apps with their secrets in plain, without volume data and git repositories. With `json` in `Accept`,
+    /// the record of the latest backup instead.
+    BACKUP: get "/backup", Needs::Cluster, () => Raw;
+    /// The record of the latest backup, with `Accept: application/json`.
+    BACKUP_RECORD: get "/backup", Needs::Cluster, () => ClusterBackup;
+    /// Begin to restore a backup into a cluster without apps. Asked again for the same backup, it tells whether that has ended.
+    RESTORE_BEGIN: post "/restores", Needs::Cluster, BackupHead => ClusterRestore;
+    /// Restore one object, unless it is there. The layers of an artifact are stored first.
+    RESTORE_OBJECT: post "/restores/:backup/objects", Needs::Cluster, BackupObject => Restored;
+    /// End a restore. Routes below the backup's domain are added below that of this cluster.
+    RESTORE_END: post "/restores/:backup/end", Needs::Cluster, () => ClusterRestore;
 
     /// Register a public SSH key. One that is registered already is answered as it is; given another role, other apps or another end,
     /// it has those from then on.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use types::access::Token;
 use types::app::{App, Artifact, Deployment, Event, Formation, Release, SshKey};
@@ -10,7 +11,7 @@ use types::route::Route;
 use types::sink::Sink;
 use types::{AppId, DeploymentId, KeyId, ReleaseId};
 
-use crate::controller::{AuditEntry, NewScale, ScaleRequest, SinkState};
+use crate::controller::{AuditEntry, ClusterBackup, ClusterRestore, NewScale, ScaleRequest, SinkState};
 use crate::store::{StoreClient, StoreError};
 use crate::table::Table;
 
@@ -70,11 +71,17 @@ pub const SINK_STATES: Table<SinkState> = Table::new("objects/sink-states/");
 pub const GARBAGE: Table<u64> = Table::new("objects/garbage/");
 /// Whose layers are that came through the API, by digest. They count for them while they are in [`GARBAGE`], too.
 pub const PUSHED: Table<PushedLayer> = Table::new("objects/pushed/");
+/// The backup that began last: one row, [`LATEST`].
+pub const BACKUPS: Table<ClusterBackup> = Table::new("objects/backups/");
+/// The restore that began last: one row, [`LATEST`].
+pub const RESTORES: Table<ClusterRestore> = Table::new("objects/restores/");
+/// The id of those rows.
+pub const LATEST: &str = "latest";
 /// Cluster-wide settings, by name.
 pub const SETTINGS: Table<Setting> = Table::new("objects/settings/");
 
 /// A token as it is kept.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenRecord {
     /// What is known of it.
     pub token: Token,

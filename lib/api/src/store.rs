@@ -204,19 +204,29 @@ fn code_of(code: u32) -> Option<Code> {
 pub struct StoreClient {
     client: Client,
     patience: Duration,
+    /// At which revision it reads; 0 for the newest.
+    revision: i64,
 }
 
 impl StoreClient {
     /// A client of the store behind `socket`.
     #[must_use]
     pub fn new(socket: &Path) -> StoreClient {
-        StoreClient { client: Client::socket(socket).timeout(Some(Duration::from_secs(30))), patience: PATIENCE }
+        StoreClient {
+            client: Client::socket(socket).timeout(Some(Duration::from_secs(30))),
+            patience: PATIENCE,
+            revision: 0,
+        }
     }
 
     /// A client of a store elsewhere.
     #[must_use]
     pub fn remote(remote: &Remote) -> StoreClient {
-        StoreClient { client: Client::remote(remote).timeout(Some(Duration::from_secs(30))), patience: PATIENCE }
+        StoreClient {
+            client: Client::remote(remote).timeout(Some(Duration::from_secs(30))),
+            patience: PATIENCE,
+            revision: 0,
+        }
     }
 
     /// The same client with another limit on waiting for a store that is not there.
@@ -226,12 +236,19 @@ impl StoreClient {
         self
     }
 
+    /// The same client, whose `get` and `list` see the store as it was at `revision`. They fail once that is compacted away.
+    #[must_use]
+    pub fn at(mut self, revision: u64) -> StoreClient {
+        self.revision = i64::try_from(revision).unwrap_or(i64::MAX);
+        self
+    }
+
     /// The record at `key`.
     ///
     /// # Errors
     /// See [`StoreError`].
     pub fn get(&self, key: &str) -> Result<Option<Record>, StoreError> {
-        let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
+        let request = RangeRequest { key: key.into(), revision: Int(self.revision), ..RangeRequest::default() };
         let reply = self.ask(&endpoints::RANGE, &request, Repeat::Harmless)?;
         Ok(reply.kvs.into_iter().next().map(Record::from))
     }
@@ -256,6 +273,7 @@ impl StoreClient {
             key: prefix.into(),
             range_end: prefix_end(prefix).into(),
             limit: Int(LIST_PAGE),
+            revision: Int(self.revision),
             ..RangeRequest::default()
         };
         let mut records: Vec<Record> = Vec::new();

@@ -1,3 +1,5 @@
+use std::io;
+
 use serde_json::json;
 
 use super::*;

@@ -25,6 +25,8 @@ const ELSEWHERE: &[(Fault, &str)] = &[
     (Fault::SourceTooLarge, "gitd/src/spool.rs"),
     (Fault::SlugTooLarge, "gitd/src/spool.rs"),
     (Fault::OverLimit, "controller/tests/it/trouble.rs"),
+    (Fault::BackupDamaged, "testbed/tests/it/moving.rs"),
+    (Fault::ClusterNotEmpty, "testbed/tests/it/moving.rs"),
     (Fault::HostRemoved, "testbed/tests/it/hosts.rs"),
     (Fault::TokenMissing, "controller/tests/it/rights.rs"),
     (Fault::ProviderInUse, "controller/tests/it/resources.rs"),

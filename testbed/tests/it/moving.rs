@@ -1,5 +1,7 @@
 //! An app in a file: written, deleted, made out of it again; and volumes that are taken out of use.
 
+use std::os::unix::fs::MetadataExt as _;
+
 use testbed::cluster::Options;
 use testbed::{App, Cluster, shell};
 
@@ -62,7 +64,17 @@ fn cluster_exported_app_comes_back_with_all_that_it_was() {
     }
 }
 
-/// Out of one cluster and into another one, by somebody who is on no host of either.
+/// A backup of the cluster that was added as `there`.
+fn back_up(cluster: &Cluster) -> Vec<u8> {
+    let file = cluster.path("cluster.tar");
+    let out = cluster.slipway(&["--cluster", "there", "backup", "-f", file.to_str().unwrap()]);
+    assert!(out.code == 0 && out.stderr.contains("no volume data") && out.stderr.contains("secrets"), "{out}");
+    assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
+    assert!(cluster.slipway(&["restore", "-f", file.to_str().unwrap()]).failed().contains("cluster_not_empty"));
+    std::fs::read(file).unwrap()
+}
+
+/// Out of one cluster and into another one, by somebody who is on no host of either: all apps by a backup, one by an export.
 #[test]
 fn cluster_app_is_moved_to_another_cluster_over_the_network() {
     if !testkit::root::granted("cluster_app_is_moved_to_another_cluster_over_the_network") {
@@ -79,21 +91,37 @@ fn cluster_app_is_moved_to_another_cluster_over_the_network() {
     let mut old = Cluster::start(Options::default());
     let app = App::from_files(&old, "nomad", &[("index.html", "here\n")]);
     assert_eq!(app.push().code, 0);
+    let _ = app.slipway_here(&["env", "set", "TOKEN=first"]).ok();
+    let _ = app.slipway_here(&["env", "set", "TOKEN=s3cret"]).ok();
     drop(app);
     let file = old.path("nomad.tar");
     let out = afar(&old, &["export", "--app", "nomad", "--with-secrets", "-f", file.to_str().unwrap()]);
     assert_eq!(out.code, 0, "{out}");
     let kept = std::fs::read(&file).unwrap();
+    let backup = back_up(&old);
     old.purge();
     drop(old);
 
     let mut new = Cluster::start(Options::default());
     let file = new.path("nomad.tar");
     std::fs::write(&file, kept).unwrap();
-    let out = afar(&new, &["import", "-f", file.to_str().unwrap()]);
+    let tar = new.path("cluster.tar");
+    let restore = ["restore", "-f", tar.to_str().unwrap()];
+    std::fs::write(&tar, &backup[..backup.len() / 2]).unwrap();
+    assert!(new.slipway(&restore).failed().contains("backup_damaged"));
+    std::fs::write(&tar, backup).unwrap();
+    let out = afar(&new, &restore);
+    assert!(out.code == 0 && out.stderr.contains("token mover was not restored"), "{out}");
+    assert!(new.slipway(&restore).stderr.contains("nothing was changed"));
+    let out = new.slipway(&["--cluster", "there", "import", "-f", file.to_str().unwrap(), "--name", "settler"]);
     assert_eq!(out.code, 0, "{out}");
-    let _ = new.wait_answer("nomad", ANSWER);
-    assert_eq!(new.get("nomad").unwrap().body, "here\n");
+    for name in ["nomad", "settler"] {
+        let _ = new.wait_answer(name, ANSWER);
+        assert_eq!(new.get(name).unwrap().body, "here\n");
+    }
+    assert_eq!(new.slipway(&["run", "--app", "nomad", "--", "printenv", "TOKEN"]).ok(), "s3cret\n");
+    let _ = new.slipway(&["rollback", "--app", "nomad"]).ok();
+    assert_eq!(new.slipway(&["env", "get", "TOKEN", "--app", "nomad"]).ok(), "first\n");
     new.purge();
 }
 

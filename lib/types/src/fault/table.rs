@@ -426,6 +426,14 @@ faults! {
         DiskFull = "disk_full", DiskFull,
             "What is free is below what the platform keeps for itself. What runs goes on; nothing new begins.",
             ["free space on that disk, or add some; docs/operations.md says what can go"];
+        /// The backup is not whole.
+        BackupDamaged = "backup_damaged", Validation,
+            "The file was cut off or changed, is not a backup, or was written in a newer format. Nothing was restored from it.",
+            ["copy the file again or use another backup; `slipway restore --check -f FILE` checks one"];
+        /// The cluster already has apps.
+        ClusterNotEmpty = "cluster_not_empty", Conflict,
+            "A backup is restored only into a cluster without apps, so that it overwrites nothing.",
+            ["restore into a new cluster; `slipway export` and `slipway import` move single apps from there"];
     }
     "Access" {
         /// The API wants a token.

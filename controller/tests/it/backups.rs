@@ -1,0 +1,256 @@
+//! Backups: what they hold, how damage shows, and what a restore makes of them.
+
+use std::io::{Cursor, Read as _};
+
+use api::CallError;
+use api::client::{Body, Response};
+use api::controller::{self as endpoints, BackupObject, BackupStatus, ClusterBackup};
+use controller::BackupIndex;
+use http1::Method;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha512};
+use testkit::wait_until;
+use types::access::Role;
+use types::app::Release;
+use types::{Code, Fault};
+
+use crate::images::Gallery;
+use crate::rights::{KEY, outside, token};
+use crate::world::{LIMIT, World, digest, refusal};
+
+fn ask(world: &World, method: Method, path: &str, body: Value) -> Value {
+    let headers = [("Content-Type", "application/json"), ("Accept", "application/json")];
+    let answer = world.client.request(&method, path, &headers, Body::Bytes(body.to_string().as_bytes()));
+    serde_json::from_reader(answer.unwrap()).unwrap()
+}
+
+fn get(world: &World, path: &str) -> Value {
+    ask(world, Method::Get, path, Value::Null)
+}
+
+fn release(cluster: &Gallery, slug: &str, env: Value) -> Release {
+    let artifact = json!({ "type": "slug", "layers": [digest('a'), cluster.store(slug)] });
+    let artifact = ask(&cluster.world, Method::Post, "/artifacts", artifact);
+    let new = json!({ "app_id": "blog", "artifacts": [artifact["id"]], "env": env, "processes": { "web": {} } });
+    serde_json::from_value(ask(&cluster.world, Method::Post, "/releases", new)).unwrap()
+}
+
+/// A cluster with every kind of object, and the current release of its app `blog`.
+fn furnished() -> (Gallery, Release) {
+    let cluster = Gallery::new();
+    let world = &cluster.world;
+    world.app("blog");
+    world.app("shop");
+    let [_, current] = ["first slug", "second slug"].map(|slug| {
+        let release = release(&cluster, slug, json!({ "TOKEN": "s3cret" }));
+        world.ended(&world.deploy("blog", &release).unwrap());
+        release
+    });
+    world.scale("blog", &current, &[("web", 2)]);
+    world.wait_up("blog", &current, 2);
+    cluster.create("idle:1", &[cluster.store("an image")], &[]).unwrap();
+    ask(world, Method::Put, "/keep", json!({ "releases": 77 }));
+    ask(world, Method::Put, "/apps/blog/links", json!(["shop"]));
+    ask(world, Method::Post, "/apps/blog/routes", json!({ "domain": "www.example.com" }));
+    ask(
+        world,
+        Method::Put,
+        "/apps/blog/tasks/report",
+        json!({ "args": ["true"], "schedule": "0 3 1 1 *", "parts": 3 }),
+    );
+    ask(world, Method::Post, "/providers", json!({ "name": "pg", "url": "http://shop-web.internal/databases" }));
+    let resource = json!({ "external_id": "db1", "env": { "PASSWORD": "s3cret" }, "apps": ["blog"] });
+    ask(world, Method::Put, "/providers/pg/resources/r1", resource);
+    ask(world, Method::Post, "/sinks", json!({ "config": { "url": "syslog://127.0.0.1:514", "template": "s3cret" } }));
+    ask(world, Method::Post, "/keys", json!({ "key": KEY }));
+    (cluster, current)
+}
+
+fn download(world: &World) -> Response {
+    world.client.request(&Method::Get, "/backup", &[], Body::None).unwrap()
+}
+
+fn record(world: &World) -> ClusterBackup {
+    serde_json::from_value(get(world, "/backup")).unwrap()
+}
+
+struct Backup {
+    bytes: Vec<u8>,
+    index: BackupIndex,
+    objects: Vec<BackupObject>,
+}
+
+impl Backup {
+    fn read(mut answer: Response) -> Backup {
+        let mut bytes = Vec::new();
+        answer.read_to_end(&mut bytes).unwrap();
+        let index = BackupIndex::verify(&mut bytes.as_slice(), &mut |_| {}).unwrap();
+        let objects = index.objects.iter().map(|part| part.object(Cursor::new(&bytes)).unwrap()).collect();
+        Backup { bytes, index, objects }
+    }
+
+    /// Begin or continue a restore with these objects; gives the warnings.
+    fn send(&self, to: &Gallery, objects: &[BackupObject]) -> Result<Vec<String>, CallError> {
+        to.world.client.call(&endpoints::RESTORE_BEGIN, &[], &self.index.head)?;
+        for (digest, part) in &self.index.layers {
+            to.blobs.put(digest, &mut part.open(Cursor::new(&self.bytes)).unwrap())?;
+        }
+        let send = |object| to.world.client.call(&endpoints::RESTORE_OBJECT, &[&self.index.head.id], object);
+        objects.iter().filter_map(|object| send(object).map(|restored| restored.warning).transpose()).collect()
+    }
+
+    fn restore(&self, to: &Gallery) -> Vec<String> {
+        let warnings = self.send(to, &self.objects).unwrap();
+        to.world.client.call(&endpoints::RESTORE_END, &[&self.index.head.id], &()).unwrap();
+        warnings
+    }
+}
+
+#[test]
+fn restore_that_is_interrupted_after_each_object_gives_the_same_cluster() {
+    let ((old, current), new) = (furnished(), Gallery::new());
+    let secret = token(&old.world, "reader", Role::AppRead, &["blog"]);
+    let backup = Backup::read(download(&old.world));
+    let told = record(&old.world);
+    assert_eq!((told.status, told.size), (BackupStatus::Complete, Some(backup.bytes.len() as u64)));
+    assert_eq!(told.sha512.unwrap(), data_encoding::HEXLOWER.encode(&Sha512::digest(&backup.bytes)));
+    assert_eq!(get(&old.world, "/audit")[0]["request"], "GET /backup");
+    assert_eq!(backup.index.layers.len(), 3);
+
+    for count in 0..=backup.objects.len() {
+        backup.send(&new, &backup.objects[..count]).unwrap();
+    }
+    assert!(backup.restore(&new).is_empty());
+    new.world.wait_up("blog", &current, 2);
+    let of_blog = ["release", "releases", "deployments", "links", "tasks"].map(|what| format!("/apps/blog/{what}"));
+    let of_all = ["/apps", "/routes", "/providers", "/resources", "/sinks", "/keys", "/tokens", "/keep"];
+    for path in of_blog.iter().map(String::as_str).chain(of_all) {
+        assert_eq!(get(&new.world, path), get(&old.world, path), "{path}");
+    }
+    assert_eq!(get(&new.world, "/images")[0]["image"]["name"], "idle:1");
+    assert_eq!(outside(new.world.dir.path(), &secret).call(&endpoints::APPS, &[], &()).unwrap().len(), 1);
+    for row in ["objects/", "cell/"].into_iter().flat_map(|prefix| new.world.store.list(prefix).unwrap().records) {
+        assert!(!String::from_utf8_lossy(&row.value).contains("s3cret"), "{} is not sealed", row.key);
+    }
+    assert_eq!(release(&new, "third slug", json!({})).version, 3);
+    // What is deleted from now on stays deleted.
+    assert_eq!(refusal(backup.send(&new, &backup.objects)).code, Code::NotFound);
+}
+
+#[test]
+fn backup_has_neither_later_changes_nor_half_a_deployment() {
+    let ((old, current), new) = (furnished(), Gallery::new());
+    // More than a socket holds: the controller cannot get past these releases before the client reads.
+    let large = "x".repeat(60_000);
+    for _ in 0..6 {
+        release(&old, "large", json!({ "A": large, "B": large }));
+    }
+    old.world.deploy("blog", &release(&old, "stuck", json!({ "BEHAVE": "never" }))).unwrap();
+    wait_until("jobs of both releases", LIMIT, || (old.world.jobs("blog").len() > 2).then_some(()));
+    let routes = get(&old.world, "/routes");
+
+    drop(download(&old.world));
+    wait_until("the abandoned backup fails", LIMIT, || {
+        (record(&old.world).status == BackupStatus::Error).then_some(())
+    });
+    let answer = download(&old.world);
+    old.world.client.call(&endpoints::APP_DELETE, &["blog"], &()).unwrap();
+    token(&old.world, "late", Role::AppRead, &[]);
+    assert_eq!(record(&old.world).status, BackupStatus::Running);
+    Backup::read(answer).restore(&new);
+    new.world.wait_up("blog", &current, 2);
+    assert_eq!(get(&new.world, "/apps/blog/formations").as_array().unwrap().len(), 1);
+    assert_eq!((get(&new.world, "/routes"), get(&new.world, "/tokens")), (routes, json!([])));
+}
+
+#[test]
+fn restore_refuses_what_is_somebody_elses_and_what_the_api_refuses() {
+    let ((old, _), new) = (furnished(), Gallery::new());
+    let backup = Backup::read(download(&old.world));
+    assert_eq!(refusal(backup.send(&old, &[])).fault, Some(Fault::ClusterNotEmpty));
+    let brief = json!({ "name": "brief", "role": "cluster-admin", "expires_in_s": 600 });
+    let brief = ask(&new.world, Method::Post, "/tokens", brief);
+    let brief = outside(new.world.dir.path(), brief["secret"].as_str().unwrap());
+    assert_eq!(refusal(brief.call(&endpoints::RESTORE_BEGIN, &[], &backup.index.head)).code, Code::Forbidden);
+
+    backup.send(&new, &[]).unwrap();
+    let other = new.world.app("shop");
+    assert_eq!(refusal(backup.send(&new, &backup.objects)).fault, Some(Fault::NameTaken));
+    assert_eq!(new.world.app_id("shop"), other.id);
+    new.world.client.call(&endpoints::APP_DELETE, &["shop"], &()).unwrap();
+
+    let edits = [
+        ("/app/meta", json!({ "slipway-system-app": "true" })),
+        ("/release/processes/web/host_network", json!(true)),
+        ("/release/env/TOKEN", json!("\0sealed.elsewhere")),
+        ("/release/version", json!(u64::MAX)),
+        ("/deployment/status", json!("running")),
+        ("/route/service", json!("controller")),
+        ("/provider/url", json!("http://127.0.0.1/")),
+        ("/key/public", json!(format!("command=\"sh\" {KEY}"))),
+        ("/formation/processes/web", json!(1_000_000)),
+        ("/task/task/parts", json!(0)),
+    ];
+    for (field, value) in edits {
+        let at = backup.objects.iter().rposition(|object| json!(object).pointer(field).is_some()).unwrap();
+        backup.send(&new, &backup.objects[..at]).unwrap();
+        let mut edited = json!(backup.objects[at]);
+        *edited.pointer_mut(field).unwrap() = value;
+        let error = refusal(backup.send(&new, &[serde_json::from_value(edited).unwrap()]));
+        assert_eq!(error.code, Code::Validation, "{field}: {error}");
+    }
+}
+
+#[test]
+fn routes_are_added_once_below_a_domain_that_lies_below_the_old_one() {
+    let (old, new) = (World::new(), Gallery::new());
+    old.app("blog");
+    ask(&new.world, Method::Put, "/domain", json!({ "domain": "new.example.org" }));
+    Backup::read(download(&old)).restore(&new);
+    let domains = || {
+        let routes = new.world.client.call(&endpoints::ALL_ROUTES, &[], &()).unwrap();
+        routes.into_iter().map(|route| route.domain).collect::<Vec<_>>()
+    };
+    assert_eq!(domains(), ["blog.example.org", "blog.new.example.org"]);
+    ask(&new.world, Method::Put, "/domain", json!({ "domain": "new.example.org" }));
+    assert_eq!(domains(), ["blog.example.org", "blog.new.example.org"]);
+}
+
+#[test]
+fn lost_key_is_told_at_the_restore_and_lost_layer_fails_the_backup() {
+    let ((old, _), new) = (furnished(), Gallery::new());
+    std::fs::write(old.world.dir.path().join("ring"), crate::ring::ring(new.world.dir.path()).text()).unwrap();
+    let warnings = Backup::read(download(&old.world)).restore(&new);
+    assert!(warnings.len() == 3 && warnings[1].contains("blog was not started"), "{warnings:?}");
+    assert_eq!(get(&new.world, "/apps/blog/formations"), json!([]));
+
+    old.blobs.delete(&old.store("first slug"), None).unwrap();
+    let mut bytes = Vec::new();
+    assert!(download(&old.world).read_to_end(&mut bytes).is_err());
+    assert!(BackupIndex::verify(&mut bytes.as_slice(), &mut |_| {}).is_err());
+    let told = record(&old.world);
+    assert!(told.status == BackupStatus::Error && told.error.unwrap().contains("of blog v1"));
+}
+
+#[test]
+fn fuzz_backup() {
+    let cluster = Gallery::new();
+    cluster.world.app("blog");
+    release(&cluster, "the slug", json!({ "TOKEN": "s3cret" }));
+    let whole = Backup::read(download(&cluster.world)).bytes;
+    let verify = |mut bytes: &[u8]| BackupIndex::verify(&mut bytes, &mut |_| {}).map_err(|error| error.fault);
+    // Only zeros follow the checksum.
+    let end = whole.iter().rposition(|byte| *byte != 0).unwrap();
+    for length in (0..end).step_by(64).chain([end]) {
+        assert_eq!(verify(&whole[..length]), Err(Some(Fault::BackupDamaged)), "cut off after {length}");
+    }
+    for at in (0..end).step_by(512) {
+        assert!(verify(&[&whole[..at], &whole[at + 1024..]].concat()).is_err(), "without two blocks at {at}");
+    }
+    let mut rng = stdx::Rng::new(7);
+    for at in (0..=end).filter(|at| whole[*at] != 0) {
+        let mut bytes = whole.clone();
+        bytes[at] ^= 1 << rng.below(4);
+        assert!(verify(&bytes).is_err(), "byte {at} changed");
+    }
+}
