@@ -150,23 +150,30 @@ fn sim(args: &[String]) -> Result<()> {
 }
 
 fn fuzz(args: &[String]) -> Result<()> {
-    let Some(parser) = args.first() else { bail!("which parser? http1, dns, pktline, procfile, ...") };
+    let Some(parser) = args.first() else { bail!("which parser? http1, http2, proxy, router, dns, git, procfile or raft") };
     let minutes = match args.get(1..) {
         Some([flag, value]) if flag == "--minutes" => value.clone(),
         Some([]) | None => "1".to_owned(),
         Some(other) => bail!("fuzz takes --minutes N, not {other:?}"),
     };
-    let filter = format!("fuzz_{parser}");
-    let filter = if parser == "http1" { "fuzz_" } else { filter.as_str() };
-    let package = match parser.as_str() {
-        "http1" => "http1",
-        "dns" => "discovery",
-        "pktline" => "gitd",
-        "procfile" => "buildpack-runner",
-        "wal" => "consensus",
+    let (package, filter) = match parser.as_str() {
+        "http1" | "http2" | "router" => (parser.as_str(), "fuzz_"),
+        "proxy" => ("router-core", "fuzz_proxy"),
+        "dns" => ("discovery", "fuzz_dns"),
+        "git" => ("gitd", "fuzz_"),
+        "procfile" => ("buildpack-runner", "fuzz_procfile"),
+        "raft" => ("consensus", "fuzz_"),
         other => bail!("no parser {other:?} has a fuzzer"),
     };
-    cargo(&["test", "--package", package, filter, "--", "--nocapture"], &[("FUZZ_MINUTES", &minutes)])
+    let time = std::time::Duration::from_secs(60 * minutes.parse::<u64>().context("--minutes takes a number")?);
+    cargo(&["test", "--package", package, "--no-run"], &[])?;
+    #[expect(clippy::disallowed_types, reason = "the chores link nothing of the platform")]
+    let begin = std::time::Instant::now();
+    // Fuzzers count seeds, not minutes: each run takes as long as all before it.
+    for seeds in (10..40).map(|power| 1_u64 << power).take_while(|_| begin.elapsed() < time / 2) {
+        cargo(&["test", "--quiet", "--package", package, filter], &[("SIM_SEEDS", &seeds.to_string())])?;
+    }
+    Ok(())
 }
 
 fn escapes(args: &[String]) -> Result<()> {
