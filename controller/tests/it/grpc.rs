@@ -14,7 +14,7 @@ use http2::{Connection, Read, StreamId};
 use testkit::wait_until;
 use types::access::Role;
 
-use crate::openapi::{checker, content};
+use crate::openapi::content;
 use crate::rights::{outside, token};
 use crate::world::{LIMIT, World};
 
@@ -52,7 +52,7 @@ fn status(response: Response) -> u8 {
 
 #[test]
 fn googles_client_uses_every_method() {
-    let Some(python) = checker("python") else { return };
+    let Some(python) = testkit::python("python") else { return };
     let world = World::new();
     world.app("mine");
     world.release("mine", &["web"], &[]);

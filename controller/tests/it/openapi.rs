@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use api::controller::{self as endpoints, OUTSIDE};
@@ -12,20 +12,6 @@ use types::access::Role;
 
 use crate::rights::token;
 use crate::world::World;
-
-/// A program of the Python environment that `script/test` makes. Without it the test is skipped, and says so.
-pub(crate) fn checker(name: &str) -> Option<PathBuf> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/python/bin").join(name);
-    if path.exists() {
-        return Some(path);
-    }
-    assert!(std::env::var("CI").as_deref() != Ok("true"), "{name} is not there; script/test installs it");
-    #[expect(clippy::print_stderr, reason = "a skipped test must be seen")]
-    {
-        eprintln!("skipped: {name} is not there; script/test installs it");
-    }
-    None
-}
 
 /// Run it, and have its words when it finds fault.
 pub(crate) fn content(command: &mut Command) {
@@ -61,7 +47,9 @@ fn port(socket: PathBuf) -> u16 {
 
 #[test]
 fn description_is_valid_and_kept_to() {
-    let (Some(validator), Some(exerciser)) = (checker("openapi-spec-validator"), checker("schemathesis")) else {
+    let (Some(validator), Some(exerciser)) =
+        (testkit::python("openapi-spec-validator"), testkit::python("schemathesis"))
+    else {
         return;
     };
     let world = World::new();
