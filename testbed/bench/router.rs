@@ -1,81 +1,95 @@
 //! The router beside HAProxy and nginx from Debian: each has one worker on one core, and takes its turn with the same clients and the
 //! same backend, which share another core.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use anyhow::{Context as _, Result};
-
 mod load;
 mod proxies;
+mod splice;
+mod strains;
 mod wire;
 
-use load::{Outcome, Row};
-use proxies::{Proxy, Who};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+
+use self::load::{Bench, Outcome, Row, Way};
+use self::proxies::{Proxy, Who};
+use crate::quantile;
 
 /// One round of one row with one proxy.
-const SECONDS: u64 = 2;
+const ROUND: Duration = Duration::from_secs(2);
 
 /// What is measured, by its name.
 #[rustfmt::skip]
 const ROWS: &[Row] = &[
-    Row { name: "1 KiB, 64 connections", connections: 64, ..Row::KEPT },
+    Row { name: "1 KiB, 64 connections", ..Row::KEPT },
     Row { name: "1 KiB, 1,000 connections", connections: 1_000, ..Row::KEPT },
-    Row { name: "1 KiB, new connections", connections: 64, is_kept: false, ..Row::KEPT },
+    Row { name: "1 KiB, new connections", lasts: 1, ..Row::KEPT },
     Row { name: "100 KiB", connections: 32, answer: 100 << 10, ..Row::KEPT },
     Row { name: "10 MiB", connections: 8, answer: 10 << 20, ..Row::KEPT },
     Row { name: "1 MiB up", connections: 16, upload: 1 << 20, ..Row::KEPT },
+    Row { name: "TLS, kept", way: Way::Https, ..Row::KEPT },
+    Row { name: "TLS, handshakes", way: Way::Https, lasts: 1, ..Row::KEPT },
+    Row { name: "TCP, small", way: Way::Tcp, connections: 32, ..Row::KEPT },
+    Row { name: "TCP, large", way: Way::Tcp, connections: 8, answer: 10 << 20, ..Row::KEPT },
+    Row { name: "web socket echo", ..Row::SOCKET },
 ];
 
 pub(crate) fn run(args: &[String]) -> Result<()> {
-    let number = |name: &str, usual: usize| {
-        let given = args.iter().skip_while(|arg| *arg != name).nth(1);
-        given.map_or(Ok(usual), |text| text.parse().with_context(|| format!("{name} {text}")))
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    if let ["splice", from, to] = args[..] {
+        return splice::forward(from, to);
+    }
+    let given = |name: &str| args.iter().copied().skip_while(|arg| *arg != name).nth(1);
+    let number = |name, usual: usize| {
+        given(name).map_or(Ok(usual), |text| text.parse().with_context(|| format!("{name} {text}")))
     };
-    let rounds = number("--rounds", 5)?;
-    let only = args.iter().skip_while(|arg| *arg != "--row").nth(1);
-    let rows = ROWS.iter().filter(|row| only.is_none_or(|part| row.name.contains(part.as_str())));
+    let _ = os::file::allow_open();
     load::pin(1)?;
+    match args.first().copied().filter(|arg| !arg.starts_with("--")) {
+        None => compare(given("--row").unwrap_or(""), number("--rounds", 5)?),
+        Some("idle") => strains::idle(),
+        Some("churn") => strains::churn(),
+        Some("slow") => strains::slow(),
+        Some("large") => strains::large(),
+        Some("soak") => strains::soak(number("--millions", 50)?),
+        Some("upgrades") => strains::upgrades(),
+        Some(other) => bail!("there is no measurement {other:?}"),
+    }
+}
+
+fn compare(only: &str, rounds: usize) -> Result<()> {
     println!(
-        "{:<28} {:>9} {:>12} {:>10} {:>9} {:>9}  of the better",
-        "medians", "", "CPU us/req", "req/s", "p50 ms", "p99 ms"
+        "medians                        CPU s/10,000     req/s    p50 ms    p99 ms  ours against it, over 1 is better"
     );
-    for row in rows {
-        let mut all: BTreeMap<Who, Vec<Outcome>> = BTreeMap::new();
-        let backend = wire::Backend::listen()?;
-        let proxies = Who::ALL.iter().map(|who| Proxy::start(*who, backend.port())).collect::<Result<Vec<_>>>()?;
-        let mut bench = load::Bench::new(backend)?;
+    for row in ROWS.iter().filter(|row| row.name.contains(only)) {
+        let (mut bench, mut all) = (Bench::new()?, Vec::new());
+        for who in Who::PROXIES.into_iter().chain((row.way == Way::Tcp).then_some(Who::Splice)) {
+            all.push((Proxy::start(who, bench.port())?, Vec::new()));
+        }
         for _ in 0..rounds {
-            for proxy in &proxies {
-                let outcome = bench.run(row, proxy, Duration::from_secs(SECONDS))?;
-                all.entry(proxy.who).or_default().push(outcome);
+            for (proxy, outcomes) in &mut all {
+                outcomes.push(bench.run(&[*row], proxy, ROUND)?);
             }
         }
-        report(row, &all);
+        println!("{}", row.name);
+        let ours = medians(&all[0].1);
+        for (proxy, outcomes) in &all {
+            let [cpu, rate, p50, p99] = medians(outcomes);
+            let ratios = format!(
+                "CPU {:.2}, req/s {:.2}, p50 {:.2}, p99 {:.2}",
+                cpu / ours[0],
+                ours[1] / rate,
+                p50 / ours[2],
+                p99 / ours[3]
+            );
+            let ratios = if proxy.who == Who::Slipway { "" } else { &ratios };
+            println!("  {:<28} {:>12.4} {rate:>9.0} {p50:>9.2} {p99:>9.2}  {ratios}", proxy.who.name(), cpu / 100.0);
+        }
     }
     Ok(())
 }
 
-fn report(row: &Row, all: &BTreeMap<Who, Vec<Outcome>>) {
-    let median =
-        |who: Who, of: fn(&Outcome) -> f64| crate::quantile(&all[&who].iter().map(of).collect::<Vec<_>>(), 0.5);
-    for who in Who::ALL {
-        let [cpu, rate, p50, p99] = [
-            median(who, |one| one.cpu_micros),
-            median(who, |one| one.rate),
-            median(who, |one| one.p50_ms),
-            median(who, |one| one.p99_ms),
-        ];
-        let name = if who == Who::Slipway { row.name } else { "" };
-        let ratio = if who == Who::Slipway {
-            let peers = [Who::Haproxy, Who::Nginx]
-                .map(|peer| (median(peer, |one| one.cpu_micros), median(peer, |one| one.rate)));
-            let least = peers.iter().map(|peer| peer.0).fold(f64::MAX, f64::min);
-            let most = peers.iter().map(|peer| peer.1).fold(0.0, f64::max);
-            format!("CPU {:.2}, req/s {:.2}", least / cpu, rate / most)
-        } else {
-            String::new()
-        };
-        println!("{name:<28} {:>9} {cpu:>12.1} {rate:>10.0} {p50:>9.2} {p99:>9.2}  {ratio}", who.name());
-    }
+fn medians(outcomes: &[Outcome]) -> [f64; 4] {
+    let figures = |one: &Outcome| [one.cpu_micros, one.rate, one.p50_ms, one.p99_ms];
+    std::array::from_fn(|nth| quantile(&outcomes.iter().map(|one| figures(one)[nth]).collect::<Vec<_>>(), 0.5))
 }

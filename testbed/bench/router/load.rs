@@ -1,42 +1,84 @@
-//! Clients and backend in one loop on one core.
+//! Clients and backend in one loop on one core. A request that fails, is cut or hangs ends the measurement.
 
 use std::io;
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
+use nix::sys::socket::{Backlog, listen};
 use nix::unistd::Pid;
 use stdx::Instant;
 
 use super::proxies::Proxy;
-use super::wire::{Backend, Message, Wire};
+use super::wire::{Message, Wire};
 use crate::quantile;
 
 /// Before anything is counted.
 const WARM_UP: Duration = Duration::from_millis(300);
 
+/// A request that is older at the end has hung.
+const HUNG: Duration = Duration::from_secs(10);
+
+const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\n";
+
+/// Which port of a proxy is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Way {
+    Http,
+    Https,
+    Tcp,
+}
+
 /// What clients ask for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Row {
     pub(crate) name: &'static str,
+    pub(crate) way: Way,
     pub(crate) connections: usize,
-    /// Whether connections carry more than one request.
-    pub(crate) is_kept: bool,
+    /// Requests on each before it is made anew.
+    pub(crate) lasts: usize,
     /// Bytes of an answer.
     pub(crate) answer: usize,
     /// Bytes of a request's content.
     pub(crate) upload: usize,
+    /// Whether requests and answers are frames of a web socket.
+    pub(crate) is_socket: bool,
+    /// So many host names are asked for in turn.
+    pub(crate) hosts: usize,
 }
 
 impl Row {
-    pub(crate) const KEPT: Row = Row { name: "", connections: 64, is_kept: true, answer: 1 << 10, upload: 0 };
+    pub(crate) const KEPT: Row = Row {
+        name: "",
+        way: Way::Http,
+        connections: 64,
+        lasts: usize::MAX,
+        answer: 1 << 10,
+        upload: 0,
+        is_socket: false,
+        hosts: 1,
+    };
+    pub(crate) const SOCKET: Row = Row { is_socket: true, answer: 100, ..Row::KEPT };
+
+    fn request(&self, serial: usize) -> String {
+        let (method, more) = match self.upload {
+            _ if self.is_socket => (
+                "GET",
+                format!("{UPGRADE}Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"),
+            ),
+            0 => ("GET", String::from(if self.lasts == 1 { "Connection: close\r\n" } else { "" })),
+            bytes => ("POST", format!("Content-Length: {bytes}\r\n")),
+        };
+        format!("{method} /{} HTTP/1.1\r\nHost: r{}.example\r\n{more}\r\n", self.answer, serial % self.hosts)
+    }
 }
 
 /// What came of a round.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outcome {
+    pub(crate) requests: u32,
     pub(crate) cpu_micros: f64,
     pub(crate) rate: f64,
     pub(crate) p50_ms: f64,
@@ -53,96 +95,110 @@ pub(crate) fn pin(core: usize) -> Result<()> {
 const LISTENER: u64 = u64::MAX;
 /// Tokens of clients are odd, those of the backend's connections even.
 const CLIENT: u64 = 1;
+const EDGES: EpollFlags =
+    EpollFlags::EPOLLIN.union(EpollFlags::EPOLLOUT).union(EpollFlags::EPOLLRDHUP).union(EpollFlags::EPOLLET);
 
 struct Client {
     wire: Wire,
+    row: Row,
     since: Instant,
+    /// Answers that it still waits for.
+    left: usize,
 }
 
 pub(crate) struct Bench {
     epoll: Epoll,
-    backend: Backend,
+    backend: TcpListener,
     served: Vec<Option<Wire>>,
-    clients: Vec<Option<Client>>,
+    clients: Vec<Client>,
     space: Vec<u8>,
-    port: u16,
-    request: Vec<u8>,
-    row: Row,
-    /// How long each request took, in microseconds, while it is counted.
+    /// How long each request took, in milliseconds, while it is counted.
     times: Vec<f64>,
+    /// Whether clients keep their connections after an answer, and ask no more.
+    rests: bool,
+    /// Web sockets that were closed with 1012.
+    pub(crate) restarts: usize,
 }
 
 impl Bench {
-    pub(crate) fn new(backend: Backend) -> Result<Bench> {
-        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
-        epoll.add(&backend.listener, EpollEvent::new(EpollFlags::EPOLLIN, LISTENER))?;
-        Ok(Bench {
-            epoll,
-            backend,
-            served: Vec::new(),
-            clients: Vec::new(),
-            space: vec![0; 256 << 10],
-            port: 0,
-            request: Vec::new(),
-            row: Row::KEPT,
-            times: Vec::new(),
-        })
+    pub(crate) fn new() -> Result<Bench> {
+        let (epoll, backend) = (Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?, TcpListener::bind("127.0.0.1:0")?);
+        backend.set_nonblocking(true)?;
+        listen(&backend, Backlog::new(4096)?)?;
+        epoll.add(&backend, EpollEvent::new(EpollFlags::EPOLLIN, LISTENER))?;
+        let (served, clients, times) = (Vec::new(), Vec::new(), Vec::new());
+        Ok(Bench { epoll, backend, served, clients, space: vec![0; 1 << 20], times, rests: false, restarts: 0 })
     }
 
-    /// Load a proxy for some time.
-    pub(crate) fn run(&mut self, row: &Row, proxy: &Proxy, time: Duration) -> Result<Outcome> {
-        (self.row, self.port) = (*row, proxy.port);
-        let method = if row.upload > 0 { "POST" } else { "GET" };
-        let length = if row.upload > 0 { format!("Content-Length: {}\r\n", row.upload) } else { String::new() };
-        let connection = if row.is_kept { "" } else { "Connection: close\r\n" };
-        self.request = format!("{method} /{} HTTP/1.1\r\nHost: bench.example\r\n{length}{connection}\r\n", row.answer)
-            .into_bytes();
-        self.clients = (0..row.connections).map(|_| None).collect();
-        for index in 0..row.connections {
-            self.connect(index)?;
+    /// Where the backend listens.
+    pub(crate) fn port(&self) -> u16 {
+        self.backend.local_addr().unwrap().port()
+    }
+
+    /// Load a proxy with all these rows at once, for some time.
+    pub(crate) fn run(&mut self, rows: &[Row], proxy: &Proxy, time: Duration) -> Result<Outcome> {
+        (self.rests, self.clients) = (false, Vec::new());
+        for row in rows.iter().flat_map(|row| std::iter::repeat_n(row, row.connections)) {
+            self.clients.push(self.connect(self.clients.len(), row, proxy)?);
         }
-        self.turn_until(os::clock::now().after(WARM_UP))?;
+        self.turn_for(WARM_UP, proxy)?;
         self.times.clear();
-        let (begin, cpu) = (os::clock::now(), proxy.cpu_micros()?);
-        self.turn_until(begin.after(time))?;
-        let (took, cpu) = (os::clock::now().since(begin), proxy.cpu_micros()? - cpu);
-        self.clients.clear();
-        if self.times.is_empty() {
-            bail!("{} answered nothing", proxy.who.name());
-        }
-        #[expect(clippy::cast_precision_loss, reason = "a number of requests")]
-        let count = self.times.len() as f64;
+        let (begin, cpu) = (os::clock::now(), proxy.cpu_micros());
+        self.turn_for(time, proxy)?;
+        let (end, cpu, requests) = (os::clock::now(), proxy.cpu_micros() - cpu, u32::try_from(self.times.len())?);
+        ensure!(requests > 0 && self.clients.drain(..).all(|client| end.since(client.since) < HUNG), "a request hangs");
         Ok(Outcome {
-            cpu_micros: cpu / count,
-            rate: count / took.as_secs_f64(),
-            p50_ms: quantile(&self.times, 0.5) / 1_000.0,
-            p99_ms: quantile(&self.times, 0.99) / 1_000.0,
+            requests,
+            cpu_micros: cpu / f64::from(requests),
+            rate: f64::from(requests) / end.since(begin).as_secs_f64(),
+            p50_ms: quantile(&self.times, 0.5),
+            p99_ms: quantile(&self.times, 0.99),
         })
     }
 
-    fn connect(&mut self, index: usize) -> Result<()> {
-        let wire = Wire::new(TcpStream::connect(("127.0.0.1", self.port))?)?;
-        let events = EpollFlags::EPOLLIN | EpollFlags::EPOLLOUT | EpollFlags::EPOLLET;
-        self.epoll.add(wire.stream(), EpollEvent::new(events, (index as u64) << 1 | CLIENT))?;
-        self.clients[index] = Some(Client { wire, since: os::clock::now() });
-        self.ask(index)
+    /// Make the row's connections one after the other, have one request answered on each, and keep them.
+    pub(crate) fn hold(&mut self, row: &Row, proxy: &Proxy) -> Result<()> {
+        self.rests = true;
+        for _ in 0..row.connections {
+            self.times.clear();
+            self.clients.push(self.connect(self.clients.len(), row, proxy)?);
+            let end = os::clock::now().after(HUNG * 6);
+            while self.times.is_empty() {
+                ensure!(os::clock::now() < end, "a request hangs");
+                self.turn(proxy)?;
+            }
+        }
+        Ok(())
     }
 
-    fn ask(&mut self, index: usize) -> Result<()> {
-        let Some(client) = &mut self.clients[index] else { return Ok(()) };
-        client.since = os::clock::now();
-        client.wire.send(&self.request, self.row.upload).context("send a request")
+    fn connect(&self, index: usize, row: &Row, proxy: &Proxy) -> Result<Client> {
+        let (since, tls) = (os::clock::now(), (row.way == Way::Https).then(|| proxy.tls()).transpose()?);
+        let mut wire = Wire::new(TcpStream::connect(proxy.addr(row.way))?, tls)?;
+        self.epoll.add(&wire.stream, EpollEvent::new(EDGES, (index as u64) << 1 | CLIENT))?;
+        wire.send(row.request(index).as_bytes(), row.upload)?;
+        Ok(Client { wire, row: *row, since, left: row.lasts })
     }
 
-    fn turn_until(&mut self, end: Instant) -> Result<()> {
-        let mut events = [EpollEvent::empty(); 256];
+    fn turn_for(&mut self, time: Duration, proxy: &Proxy) -> Result<()> {
+        let end = os::clock::now().after(time);
         while os::clock::now() < end {
-            let count = self.epoll.wait(&mut events, EpollTimeout::from(50_u8))?;
-            for event in &events[..count] {
+            self.turn(proxy)?;
+        }
+        Ok(())
+    }
+
+    fn turn(&mut self, proxy: &Proxy) -> Result<()> {
+        let mut events = [EpollEvent::empty(); 256];
+        let count = self.epoll.wait(&mut events, EpollTimeout::from(50_u8))?;
+        for event in &events[..count] {
+            let index = usize::try_from(event.data() >> 1)?;
+            // An end that comes with the last bytes takes one more read.
+            for _ in 0..=u8::from(event.events().contains(EpollFlags::EPOLLRDHUP)) {
                 match event.data() {
                     LISTENER => self.accept()?,
-                    token if token & CLIENT == CLIENT => self.client(usize::try_from(token >> 1)?)?,
-                    token => self.serve(usize::try_from(token >> 1)?),
+                    token if token & CLIENT == CLIENT => self.client(index, proxy).with_context(|| proxy.who.name())?,
+                    // A proxy that goes away takes its connection along.
+                    _ => drop(self.served[index].take_if(|wire| serve(wire, &mut self.space).is_err())),
                 }
             }
         }
@@ -150,65 +206,69 @@ impl Bench {
     }
 
     fn accept(&mut self) -> Result<()> {
-        loop {
-            let stream = match self.backend.listener.accept() {
-                Ok((stream, _)) => stream,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(error).context("accept a proxy"),
-            };
-            let index = self.served.iter().position(Option::is_none).unwrap_or_else(|| {
-                self.served.push(None);
-                self.served.len() - 1
-            });
-            let wire = Wire::new(stream)?;
-            let events = EpollFlags::EPOLLIN | EpollFlags::EPOLLOUT | EpollFlags::EPOLLET;
-            self.epoll.add(wire.stream(), EpollEvent::new(events, (index as u64) << 1))?;
-            self.served[index] = Some(wire);
-            self.serve(index);
+        while let Ok((stream, _)) = self.backend.accept() {
+            let index = self.served.iter().position(Option::is_none).unwrap_or(self.served.len());
+            self.served.resize_with(self.served.len().max(index + 1), || None);
+            self.epoll.add(&stream, EpollEvent::new(EDGES, (index as u64) << 1))?;
+            self.served[index] = Some(Wire::new(stream, None)?);
         }
+        Ok(())
     }
 
-    /// Answer a proxy. One that goes away takes its connection along.
-    fn serve(&mut self, index: usize) {
-        let Some(wire) = &mut self.served[index] else { return };
-        let mut serve = || {
-            wire.flush()?;
-            loop {
-                match wire.read(&mut self.space)? {
-                    Message::Part => return Ok(true),
-                    Message::End => return Ok(false),
-                    Message::Whole(size) => {
-                        let head =
-                            format!("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {size}\r\n\r\n");
-                        wire.send(head.as_bytes(), size)?;
-                    }
-                }
-            }
-        };
-        let stays: io::Result<bool> = serve();
-        if !stays.unwrap_or(false) {
-            self.served[index] = None;
-        }
-    }
-
-    fn client(&mut self, index: usize) -> Result<()> {
+    fn client(&mut self, index: usize, proxy: &Proxy) -> Result<()> {
+        let Some(Client { wire, row, since, left }) = self.clients.get_mut(index) else { return Ok(()) };
+        wire.is_drained = false;
+        wire.flush()?;
         loop {
-            let Some(client) = self.clients.get_mut(index).and_then(Option::as_mut) else { return Ok(()) };
-            client.wire.flush().context("send the rest of a request")?;
-            match client.wire.read(&mut self.space).context("read an answer")? {
+            match wire.read(&mut self.space)? {
                 Message::Part => return Ok(()),
-                Message::End if self.row.is_kept => bail!("a connection was closed that was to be kept"),
-                Message::End => {
-                    self.clients[index] = None;
-                    return self.connect(index);
+                Message::End if *left == 0 => break,
+                Message::Restart => {
+                    self.restarts += 1;
+                    break;
                 }
-                Message::Whole(_) => {
-                    self.times.push(os::clock::now().since(client.since).as_secs_f64() * 1e6);
-                    if self.row.is_kept {
-                        self.ask(index)?;
+                Message::Upgrade => {}
+                whole @ (Message::Answer(bytes) | Message::LastAnswer(bytes) | Message::Frame(bytes))
+                    if bytes == row.answer =>
+                {
+                    self.times.push(os::clock::now().since(*since).as_secs_f64() * 1e3);
+                    *left = if whole == Message::LastAnswer(bytes) { 0 } else { *left - 1 };
+                    if self.rests || whole == Message::LastAnswer(bytes) {
+                        continue;
                     }
                 }
+                other => bail!("{other:?} in place of an answer, for {row:?}"),
+            }
+            *since = os::clock::now();
+            match *left {
+                0 => break,
+                _ if row.is_socket => wire.send(&[0x82, 0x80 | u8::try_from(row.answer)?, 0, 0, 0, 0], row.answer)?,
+                _ => wire.send(row.request(self.times.len()).as_bytes(), row.upload)?,
             }
         }
+        let row = *row;
+        self.clients[index] = self.connect(index, &row, proxy)?;
+        Ok(())
+    }
+}
+
+fn serve(wire: &mut Wire, space: &mut [u8]) -> io::Result<()> {
+    wire.is_drained = false;
+    wire.flush()?;
+    loop {
+        let (head, bytes) = match wire.read(space)? {
+            Message::Part => return Ok(()),
+            Message::Request(bytes) => {
+                let fields = "Date: Sun, 06 Nov 1994 08:49:37 GMT\r\nContent-Type: text/plain";
+                (format!("HTTP/1.1 200 OK\r\n{fields}\r\nContent-Length: {bytes}\r\n\r\n").into_bytes(), bytes)
+            }
+            Message::Upgrade => {
+                let accept = "Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
+                (format!("HTTP/1.1 101 Switching Protocols\r\n{UPGRADE}{accept}\r\n\r\n").into_bytes(), 0)
+            }
+            Message::Frame(bytes) => (vec![0x82, bytes.to_le_bytes()[0]], bytes),
+            _ => return Err(io::ErrorKind::UnexpectedEof.into()),
+        };
+        wire.send(&head, bytes)?;
     }
 }

@@ -1,14 +1,17 @@
 //! The programs that are compared, each with one worker pinned to the first core.
 
 use std::fs;
-use std::net::{TcpListener, TcpStream};
-use std::path::Path;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
-use serde_json::json;
+use anyhow::{Context as _, Result};
+use rustls::{ClientConfig, ClientConnection, RootCertStore};
+use serde_json::{Value, json};
 use testkit::TempDir;
+
+use super::load::Way;
 
 /// Who takes part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,122 +19,153 @@ pub(crate) enum Who {
     Slipway,
     Haproxy,
     Nginx,
+    /// The least that a forwarder of TCP can be.
+    Splice,
 }
 
 impl Who {
-    pub(crate) const ALL: [Who; 3] = [Who::Slipway, Who::Haproxy, Who::Nginx];
+    pub(crate) const PROXIES: [Who; 3] = [Who::Slipway, Who::Haproxy, Who::Nginx];
 
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Who::Slipway => "slipway",
-            Who::Haproxy => "haproxy",
-            Who::Nginx => "nginx",
-        }
+        ["slipway", "haproxy", "nginx", "splice"][self as usize]
     }
 }
 
-/// One that runs, and ends with this.
+/// A program that ends with this.
+pub(crate) struct Running(pub(crate) Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// One that listens for HTTP, HTTPS and TCP.
 pub(crate) struct Proxy {
     pub(crate) who: Who,
-    pub(crate) port: u16,
-    child: Child,
-    _dir: TempDir,
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        // All of them end at once, with their workers.
-        let _ = Command::new("kill").args(["-TERM", &self.child.id().to_string()]).status();
-        let _ = self.child.wait();
-    }
-}
-
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    addrs: [SocketAddr; 3],
+    args: Vec<String>,
+    trust: Arc<ClientConfig>,
+    running: Running,
+    dir: TempDir,
 }
 
 impl Proxy {
     pub(crate) fn start(who: Who, backend: u16) -> Result<Proxy> {
-        let (dir, port) = (TempDir::new("bench-router"), free_port()?);
-        let args = match who {
-            Who::Slipway => slipway(dir.path(), port, backend)?,
-            Who::Haproxy => haproxy(dir.path(), port, backend)?,
-            Who::Nginx => nginx(dir.path(), port, backend)?,
+        Proxy::start_with(who, backend, |_| {})
+    }
+
+    /// The same, with a change of our router's file.
+    pub(crate) fn start_with(who: Who, backend: u16, change: impl FnOnce(&mut Value)) -> Result<Proxy> {
+        let addrs = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|free| free.local_addr().unwrap());
+        let (dir, backend, [http, secure, tcp]) =
+            (TempDir::new("bench-router"), format!("127.0.0.1:{backend}"), addrs.map(|addr| addr.to_string()));
+        let mut plan = json!({
+            "listen": [{ "address": http }, { "address": secure, "tls": true }],
+            "certificates": [{ "certificate": "both.pem", "key": "both.pem" }],
+            "routes": [{ "domain": "r0.example", "service": "s0" }, { "port": addrs[2].port(), "service": "s0" }],
+            "services": { "s0": [backend] },
+            "workers": 1, "access_log": "off", "admin": "admin.sock",
+        });
+        change(&mut plan);
+        let (program, args, config) = match who {
+            Who::Slipway => {
+                (testbed::shell::binary().display().to_string(), "router --config @DIR/config", plan.to_string())
+            }
+            Who::Haproxy => ("haproxy".into(), "-db -f @DIR/config", include_str!("haproxy.cfg").into()),
+            Who::Nginx => ("nginx".into(), "-c @DIR/config -p @DIR", include_str!("nginx.conf").into()),
+            Who::Splice => {
+                (std::env::current_exe()?.display().to_string(), "router splice @TCP @BACKEND", String::new())
+            }
         };
-        let mut command = Command::new("taskset");
-        command.args(["-c", "0"]).args(&args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let child = command.spawn().with_context(|| format!("start {}", args.join(" ")))?;
-        let mut proxy = Proxy { who, port, child, _dir: dir };
-        let up = os::clock::wait_for(Duration::from_secs(10), || TcpStream::connect(("127.0.0.1", port)).ok());
-        if up.is_none() {
-            let ended = proxy.child.try_wait()?;
-            bail!("{} does not listen ({ended:?}): is it installed?", args.join(" "));
-        }
+        let words = [
+            ("@HTTP", http),
+            ("@SECURE", secure),
+            ("@TCP", tcp),
+            ("@BACKEND", backend),
+            ("@DIR", dir.path().display().to_string()),
+        ];
+        let fill = |text: &str| words.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value));
+        fs::write(dir.path().join("config"), fill(&config))?;
+        let (args, trust) =
+            ([program].into_iter().chain(args.split(' ').map(fill)).collect::<Vec<_>>(), certify(&dir)?);
+        let proxy = Proxy { who, addrs, running: launch(&args)?, args, trust, dir };
+        let up = os::clock::wait_for(Duration::from_secs(10), || TcpStream::connect(proxy.addr(Way::Tcp)).ok());
+        up.with_context(|| {
+            format!(
+                "{} does not listen; this needs the packages haproxy, nginx-light and libnginx-mod-stream",
+                who.name()
+            )
+        })?;
         Ok(proxy)
     }
 
-    /// CPU time that its processes have used, in microseconds.
-    pub(crate) fn cpu_micros(&self) -> Result<f64> {
-        let mut total = 0_u64;
-        for pid in family(self.child.id())? {
-            for task in fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
-                let text = fs::read_to_string(task.path().join("schedstat")).unwrap_or_default();
-                total += text.split(' ').next().and_then(|nanos| nanos.parse::<u64>().ok()).unwrap_or(0);
-            }
-        }
-        #[expect(clippy::cast_precision_loss, reason = "microseconds of some minutes")]
-        Ok(total as f64 / 1_000.0)
+    /// The same program once more, with the same file.
+    pub(crate) fn successor(&self) -> Result<Running> {
+        launch(&self.args)
+    }
+
+    pub(crate) fn addr(&self, way: Way) -> SocketAddr {
+        self.addrs[way as usize]
+    }
+
+    pub(crate) fn tls(&self) -> Result<ClientConnection> {
+        Ok(ClientConnection::new(Arc::clone(&self.trust), "r0.example".try_into()?)?)
+    }
+
+    pub(crate) fn admin(&self) -> api::Client {
+        api::Client::socket(&self.dir.path().join("admin.sock"))
+    }
+
+    fn entries(&self, folder: &str) -> impl Iterator<Item = fs::DirEntry> {
+        fs::read_dir(format!("/proc/{}/{folder}", self.running.0.id())).into_iter().flatten().flatten()
+    }
+
+    /// CPU time that it has used, in microseconds.
+    pub(crate) fn cpu_micros(&self) -> f64 {
+        let nanos = |task: fs::DirEntry| {
+            fs::read_to_string(task.path().join("schedstat")).ok()?.split(' ').next()?.parse::<f64>().ok()
+        };
+        self.entries("task").filter_map(nanos).sum::<f64>() / 1_000.0
+    }
+
+    pub(crate) fn files(&self) -> usize {
+        self.entries("fd").count()
+    }
+
+    /// A line of its status, in KiB.
+    pub(crate) fn memory(&self, name: &str) -> Result<f64> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.running.0.id()))?;
+        Ok(status
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.split_whitespace().nth(1))
+            .context("it has ended")?
+            .parse()?)
     }
 }
 
-/// A process and its children.
-fn family(pid: u32) -> Result<Vec<u32>> {
-    let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
-    let mut all = vec![pid];
-    for child in children.split_whitespace() {
-        all.extend(family(child.parse()?)?);
-    }
-    Ok(all)
+fn launch(args: &[String]) -> Result<Running> {
+    let child = Command::new("taskset")
+        .args(["-c", "0"])
+        .args(args)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn();
+    child.map(Running).with_context(|| format!("start {}", args.join(" ")))
 }
 
-fn written(path: &Path, text: &str) -> Result<String> {
-    fs::write(path, text)?;
-    Ok(path.display().to_string())
-}
-
-fn slipway(dir: &Path, port: u16, backend: u16) -> Result<Vec<String>> {
-    let plan = json!({
-        "listen": [{ "address": format!("127.0.0.1:{port}") }],
-        "routes": [{ "domain": "bench.example", "service": "bench" }],
-        "services": { "bench": [format!("127.0.0.1:{backend}")] },
-        "workers": 1, "access_log": "off",
-    });
-    let file = written(&dir.join("router.json"), &plan.to_string())?;
-    let binary = testbed::shell::binary().display().to_string();
-    Ok([binary.as_str(), "router", "--config", &file].map(str::to_owned).into())
-}
-
-fn haproxy(dir: &Path, port: u16, backend: u16) -> Result<Vec<String>> {
-    let text = format!(
-        "global\n  nbthread 1\n  maxconn 4000\ndefaults\n  mode http\n  timeout connect 5s\n  timeout client 60s\n  timeout server 60s\n  \
-         option forwardfor\n  http-reuse always\nfrontend f\n  bind 127.0.0.1:{port}\n  acl host hdr(host) -i bench.example\n  \
-         use_backend b if host\nbackend b\n  server s 127.0.0.1:{backend}\n"
-    );
-    let file = written(&dir.join("haproxy.cfg"), &text)?;
-    Ok(["haproxy", "-db", "-f", &file].map(str::to_owned).into())
-}
-
-fn nginx(dir: &Path, port: u16, backend: u16) -> Result<Vec<String>> {
-    let at = dir.display();
-    let text = format!(
-        "daemon off;\nworker_processes 1;\nworker_rlimit_nofile 20000;\nuser root;\npid {at}/pid;\nerror_log {at}/error.log crit;\n\
-         events {{ worker_connections 10000; }}\nhttp {{\n  access_log off;\n  keepalive_requests 100000000;\n  client_body_temp_path {at}/body;\n  proxy_temp_path {at}/proxy;\n  \
-         fastcgi_temp_path {at}/f;\n  uwsgi_temp_path {at}/u;\n  scgi_temp_path {at}/s;\n  client_max_body_size 0;\n  \
-         upstream b {{ server 127.0.0.1:{backend}; keepalive 1024; keepalive_requests 100000000; }}\n  server {{\n    listen 127.0.0.1:{port} backlog=4096;\n    \
-         server_name bench.example;\n    location / {{\n      proxy_pass http://b;\n      proxy_http_version 1.1;\n      \
-         proxy_set_header Connection \"\";\n      proxy_set_header Host $host;\n      proxy_set_header X-Forwarded-For $remote_addr;\n      \
-         proxy_request_buffering off;\n      proxy_max_temp_file_size 0;\n    }}\n  }}\n}}\n"
-    );
-    let file = written(&dir.join("nginx.conf"), &text)?;
-    Ok(["nginx", "-c", &file, "-p", &at.to_string()].map(str::to_owned).into())
+/// A certificate of ECDSA P-256, and clients that trust it: they resume nothing, and leave every proxy the same cipher.
+fn certify(dir: &TempDir) -> Result<Arc<ClientConfig>> {
+    let (made, mut roots) = (rcgen::generate_simple_self_signed(["r0.example".to_owned()])?, RootCertStore::empty());
+    fs::write(dir.path().join("both.pem"), made.cert.pem() + &made.signing_key.serialize_pem())?;
+    roots.add(made.cert.der().clone())?;
+    #[expect(deprecated, reason = "the provider that the platform has")]
+    let mut provider = rustls::crypto::ring::default_provider();
+    provider.cipher_suites.retain(|suite| suite.suite() == rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
+    let config =
+        ClientConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(&[&rustls::version::TLS13])?;
+    let mut config = config.with_root_certificates(roots).with_no_client_auth();
+    config.resumption = rustls::client::Resumption::disabled();
+    Ok(Arc::new(config))
 }

@@ -1,65 +1,68 @@
-//! Just enough HTTP to load a proxy from both sides, in one thread: what measures must cost little.
+//! Just enough HTTP and web sockets to load a proxy from both sides, in one thread: what measures must cost little.
 
-use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::os::fd::AsFd;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::os::fd::AsRawFd as _;
 
-use anyhow::Result;
-use nix::sys::socket::{Backlog, listen};
+use nix::sys::socket::{MsgFlags, recv};
+use rustls::ClientConnection;
 
 /// What content is made of.
-static FILLER: [u8; 64 << 10] = [b'x'; 64 << 10];
-
-/// The port that the proxies lead to.
-pub(crate) struct Backend {
-    pub(crate) listener: TcpListener,
-}
-
-impl Backend {
-    pub(crate) fn listen() -> Result<Backend> {
-        let listener = TcpListener::bind("127.0.0.1:0")?;
-        listener.set_nonblocking(true)?;
-        listen(&listener.as_fd(), Backlog::new(4096)?)?;
-        Ok(Backend { listener })
-    }
-
-    pub(crate) fn port(&self) -> u16 {
-        self.listener.local_addr().map_or(0, |addr| addr.port())
-    }
-}
+static FILLER: [u8; 256 << 10] = [b'x'; 256 << 10];
 
 /// What was read of a message.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Message {
     /// Not all of it yet.
     Part,
-    /// All; of a request, how long its answer is to be.
-    Whole(usize),
+    /// A request, with how long its answer is to be.
+    Request(usize),
+    /// An answer, with its length; the last one if so.
+    Answer(usize),
+    LastAnswer(usize),
+    /// Either half of the handshake of a web socket.
+    Upgrade,
+    /// One of its frames, with its length.
+    Frame(usize),
+    /// Its last frame, with the code 1012.
+    Restart,
     /// The other side has closed.
     End,
 }
 
 /// One connection. Messages come one after the other.
 pub(crate) struct Wire {
-    stream: TcpStream,
-    head: Vec<u8>,
-    /// Content that is still to come, once the head is there.
-    left: Option<usize>,
-    wanted: usize,
+    pub(crate) stream: TcpStream,
+    tls: Option<ClientConnection>,
+    is_upgraded: bool,
+    unused: Vec<u8>,
+    /// The message whose head is there, and the content that is still to come.
+    begun: Option<(Message, usize)>,
+    /// The kernel had no more, and has said nothing since.
+    pub(crate) is_drained: bool,
     out: Vec<u8>,
     /// After those, so much filler.
     fill: usize,
 }
 
+fn or_wait<T>(result: io::Result<T>, meanwhile: T) -> io::Result<T> {
+    result.or_else(|error| if error.kind() == ErrorKind::WouldBlock { Ok(meanwhile) } else { Err(error) })
+}
+
 impl Wire {
-    pub(crate) fn new(stream: TcpStream) -> io::Result<Wire> {
+    pub(crate) fn new(stream: TcpStream, tls: Option<ClientConnection>) -> io::Result<Wire> {
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;
-        Ok(Wire { stream, head: Vec::new(), left: None, wanted: 0, out: Vec::new(), fill: 0 })
-    }
-
-    pub(crate) fn stream(&self) -> &TcpStream {
-        &self.stream
+        Ok(Wire {
+            stream,
+            tls,
+            is_upgraded: false,
+            unused: Vec::new(),
+            begun: None,
+            is_drained: false,
+            out: Vec::new(),
+            fill: 0,
+        })
     }
 
     /// Send a head and so much content.
@@ -74,60 +77,93 @@ impl Wire {
 
     /// Send what waits, as far as it is taken.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
-        while !self.out.is_empty() || self.fill > 0 {
+        loop {
             let part = if self.out.is_empty() { &FILLER[..self.fill.min(FILLER.len())] } else { &self.out };
-            match self.stream.write(part) {
-                Ok(n) if self.out.is_empty() => self.fill -= n,
-                Ok(n) => drop(self.out.drain(..n)),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(error),
+            let n = match &mut self.tls {
+                Some(tls) => {
+                    while tls.wants_write() && or_wait(tls.write_tls(&mut self.stream), 0)? > 0 {}
+                    tls.writer().write(part)?
+                }
+                None if part.is_empty() => 0,
+                None => or_wait(self.stream.write(part), 0)?,
+            };
+            match n {
+                0 => return Ok(()),
+                n if self.out.is_empty() => self.fill -= n,
+                n => drop(self.out.drain(..n)),
             }
         }
-        Ok(())
     }
 
-    /// Read on. To be called until it says [`Message::Part`].
+    /// Read on. To be called until it says [`Message::Part`]. An answer that is no success is an error.
     pub(crate) fn read(&mut self, space: &mut [u8]) -> io::Result<Message> {
         loop {
-            let n = match self.stream.read(space) {
-                Ok(0) => return Ok(Message::End),
-                Ok(n) => n,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Message::Part),
-                Err(error) => return Err(error),
-            };
-            let mut content = n;
-            if self.left.is_none() {
-                let before = self.head.len();
-                self.head.extend_from_slice(&space[..n]);
-                let from = before.saturating_sub(3);
-                let Some(at) = self.head[from..].windows(4).position(|four| four == b"\r\n\r\n") else { continue };
-                let end = from + at + 4;
-                content = self.head.len() - end;
-                self.left = Some(length(&self.head[..end]));
-                self.wanted = wanted(&self.head);
-                self.head.clear();
+            if self.begun.is_none()
+                && let Some((message, head, content)) =
+                    if self.is_upgraded { frame(&self.unused) } else { head(&self.unused) }?
+            {
+                let used = self.unused.drain(..self.unused.len().min(head + content)).len();
+                self.is_upgraded |= message == Message::Upgrade;
+                self.begun = Some((message, head + content - used));
             }
-            let left = self.left.unwrap_or(0).saturating_sub(content);
-            self.left = Some(left);
-            if left == 0 {
-                self.left = None;
-                return Ok(Message::Whole(self.wanted));
+            if let Some((message, _)) = self.begun.take_if(|(_, left)| *left == 0) {
+                return Ok(message);
+            }
+            let room = self.begun.map_or(8 << 10, |(_, left)| left.min(space.len()));
+            match (or_wait(self.receive(&mut space[..room]).map(Some), None)?, &mut self.begun) {
+                (None, _) => return Ok(Message::Part),
+                (Some(0), _) => return Ok(Message::End),
+                (Some(n), Some((_, left))) => *left -= n,
+                (Some(n), None) => self.unused.extend_from_slice(&space[..n]),
+            }
+        }
+    }
+
+    fn receive(&mut self, space: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            Some(tls) => rustls::Stream::new(tls, &mut self.stream).read(space),
+            None if self.is_drained => Err(ErrorKind::WouldBlock.into()),
+            None => {
+                // Content is counted, and not copied.
+                let flags = if self.begun.is_some() { MsgFlags::MSG_TRUNC } else { MsgFlags::empty() };
+                let n = recv(self.stream.as_raw_fd(), space, flags)?;
+                self.is_drained = n < space.len();
+                Ok(n)
             }
         }
     }
 }
 
-/// What a head says of its content.
-fn length(head: &[u8]) -> usize {
-    const NAME: &[u8] = b"\ncontent-length:";
-    let at = head.windows(NAME.len()).position(|part| part.eq_ignore_ascii_case(NAME));
-    let digits = at.map_or(&[][..], |at| &head[at + NAME.len()..]);
-    let digits = digits.iter().skip_while(|byte| **byte == b' ').take_while(|byte| byte.is_ascii_digit());
-    digits.fold(0, |number, digit| number * 10 + usize::from(digit - b'0'))
+/// A message with the bytes of its head and of its content, if its head is whole.
+type Begun = io::Result<Option<(Message, usize, usize)>>;
+
+fn head(bytes: &[u8]) -> Begun {
+    let Some(end) = bytes.windows(4).position(|four| four == b"\r\n\r\n") else { return Ok(None) };
+    let text = str::from_utf8(&bytes[..end]).map_err(io::Error::other)?.to_ascii_lowercase();
+    let number = |after: &str| {
+        let digits = text.split_once(after).map_or("", |(_, rest)| rest).bytes().take_while(u8::is_ascii_digit);
+        digits.fold(0, |number, digit| number * 10 + usize::from(digit - b'0'))
+    };
+    let length = number("\ncontent-length: ");
+    let message = match text.strip_prefix("http/1.1 ") {
+        _ if text.contains("\nupgrade: websocket") => Message::Upgrade,
+        None => Message::Request(number("/")),
+        Some(status) if !status.starts_with("200") => return Err(io::Error::other(text)),
+        Some(_) if text.contains("\nconnection: close") => Message::LastAnswer(length),
+        Some(_) => Message::Answer(length),
+    };
+    Ok(Some((message, end + 4, length)))
 }
 
-/// The number in `GET /NUMBER`.
-fn wanted(head: &[u8]) -> usize {
-    let digits = head.iter().skip_while(|byte| **byte != b'/').skip(1).take_while(|byte| byte.is_ascii_digit());
-    digits.fold(0, |number, digit| number * 10 + usize::from(digit - b'0'))
+/// Ours are all shorter than 126 bytes.
+fn frame(bytes: &[u8]) -> Begun {
+    match *bytes {
+        [0x82, second, ..] => {
+            let length = usize::from(second & 0x7f);
+            Ok(Some((Message::Frame(length), 2, length + usize::from(second >> 7) * 4)))
+        }
+        [0x88, length, 0x03, 0xf4, ..] => Ok(Some((Message::Restart, 2, length.into()))),
+        [_, _, _, _, ..] => Err(io::Error::other(format!("a frame that begins {:02x?}", &bytes[..4]))),
+        _ => Ok(None),
+    }
 }
