@@ -78,13 +78,13 @@ impl Link {
 
     /// Write as many bytes as are taken, and what the layer has to say by itself. After `WouldBlock` the next call must begin with the
     /// same ones.
-    pub(crate) fn write(&mut self, parts: [&[u8]; 2]) -> io::Result<usize> {
+    pub(crate) fn write(&mut self, now: Instant, parts: [&[u8]; 2]) -> io::Result<usize> {
         match (&mut self.layer, parts) {
             (Layer::None, [[], []]) => Ok(0),
             (Layer::None, [only, []] | [[], only]) => self.socket.write(only),
             (Layer::None, _) => self.socket.write_vectored(&parts.map(IoSlice::new)),
             (Layer::Tls(tls), _) => tls.write(&mut self.socket, parts),
-            (Layer::H2c(h2c), _) => h2c.write(&mut self.socket, parts),
+            (Layer::H2c(h2c), _) => h2c.write(&mut self.socket, now, parts),
         }
     }
 

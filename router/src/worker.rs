@@ -313,7 +313,7 @@ impl Worker {
         self.accept_all();
         for key in self.timers.take_due(self.now) {
             match Client::of(key) {
-                Client::Down(index) => self.tell(&[index], &Event::Tick),
+                Client::Down(index) => self.tick(index),
                 Client::Trunk(key) => self.wake_trunk(key),
             }
         }
@@ -328,6 +328,15 @@ impl Worker {
         self.expire_idle();
         self.counts.log_lost += self.access.flush(self.now);
         self.publish();
+    }
+
+    fn tick(&mut self, index: usize) {
+        if let Some(Down { line: Line::Stream(key, id), .. }) = self.downs.get(index)
+            && let Some(at) = self.trunks.get(*key).and_then(|multiplexed| multiplexed.trunk.moved_before(*id))
+        {
+            self.feed(index, Event::Moved(at));
+        }
+        self.tell(&[index], &Event::Tick);
     }
 
     fn publish(&self) {

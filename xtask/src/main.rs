@@ -150,7 +150,9 @@ fn sim(args: &[String]) -> Result<()> {
 }
 
 fn fuzz(args: &[String]) -> Result<()> {
-    let Some(parser) = args.first() else { bail!("which parser? http1, http2, proxy, router, dns, git, procfile or raft") };
+    let Some(parser) = args.first() else {
+        bail!("which parser? http1, http2, proxy, router, dns, git, procfile or raft")
+    };
     let minutes = match args.get(1..) {
         Some([flag, value]) if flag == "--minutes" => value.clone(),
         Some([]) | None => "1".to_owned(),

@@ -1,5 +1,8 @@
 //! What a message says about its connection: reuse, upgrades, expectations, hop-by-hop fields.
 
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+
 use crate::{Error, Headers, RequestHead, ResponseHead, Version};
 
 /// Fields that concern one connection only and are never sent on (RFC 9110 7.6.1), whether listed or not.
@@ -74,19 +77,12 @@ pub fn is_hop_by_hop(name: &str) -> bool {
 ///
 /// Host and Content-Length stay even if named: taking them away would change the message itself.
 pub fn strip_hop_by_hop(headers: &mut Headers) {
-    let Some(mut options) = headers.get("connection").map(<[u8]>::to_vec) else {
-        headers.retain(|name, _| !is_hop_by_hop(name));
-        return;
+    let is_free = |option: &&str| {
+        !is_hop_by_hop(option)
+            && !["host", "content-length", "close"].iter().any(|kept| kept.eq_ignore_ascii_case(option))
     };
-    for more in headers.get_all("connection").skip(1) {
-        options.push(b',');
-        options.extend_from_slice(more);
-    }
-    let named = |name: &str| {
-        let listed = options
-            .split(|&b| b == b',')
-            .any(|option| crate::headers::trim(option).eq_ignore_ascii_case(name.as_bytes()));
-        listed && !["host", "content-length"].iter().any(|kept| kept.eq_ignore_ascii_case(name))
-    };
-    headers.retain(|name, _| !is_hop_by_hop(name) && !named(name));
+    // A set, since a hostile list has thousands of options, for each of a hundred fields.
+    let options = headers.tokens("connection").filter_map(|option| str::from_utf8(option).ok());
+    let named: BTreeSet<String> = options.filter(is_free).map(str::to_ascii_lowercase).collect();
+    headers.retain(|name, _| !is_hop_by_hop(name) && (named.is_empty() || !named.contains(&name.to_ascii_lowercase())));
 }

@@ -7,12 +7,15 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
+use stdx::Instant;
+
 use crate::Code;
 use crate::budget::Budget;
 use crate::frame::{self, FIRST_WINDOW, NUMBER_MAX, Opening, PREFACE, StreamId, narrow};
 use crate::hpack::Decoder;
 use crate::limits::{
     CONNECTION_WINDOW_BYTES, FIELDS_BYTES_MAX, OUTPUT_BYTES_MAX, RESETS_KEPT, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    WIDE_STREAMS_MAX, WIDER_BYTES,
 };
 use crate::message::Framing;
 use crate::stream::{Outbound, Stream, Window};
@@ -81,6 +84,10 @@ pub struct Connection {
     partial: Vec<u8>,
     decoder: Decoder,
     budget: Budget,
+    /// When the last input came.
+    now: Instant,
+    wide_streams: u32,
+    sent_bytes: u64,
     streams: BTreeMap<StreamId, Box<Stream>>,
     /// The highest id in use so far.
     last: u32,
@@ -130,6 +137,9 @@ impl Connection {
             partial: Vec::new(),
             decoder: Decoder::new(),
             budget: Budget::default(),
+            now: Instant::START,
+            wide_streams: 0,
+            sent_bytes: 0,
             streams: BTreeMap::new(),
             last: 0,
             resets: VecDeque::new(),
@@ -201,7 +211,7 @@ impl Connection {
     pub fn open(&mut self) -> Option<StreamId> {
         self.can_open().then(|| {
             self.last = (self.last + 1) | 1;
-            self.streams.insert(StreamId(self.last), Box::new(Stream::new(self.first_credit)));
+            self.streams.insert(StreamId(self.last), Box::new(Stream::new(self.now, self.first_credit)));
             StreamId(self.last)
         })
     }
@@ -229,7 +239,11 @@ impl Connection {
             self.unread -= freed;
             self.window.free(StreamId::CONNECTION, freed, &mut self.output);
             if !stream.inbound.has_ended {
-                stream.window.free(id, freed, &mut self.output);
+                let widens = freed >= narrow(crate::limits::FRAME_BYTES_MAX) / 2
+                    && !stream.is_wide
+                    && self.wide_streams < WIDE_STREAMS_MAX;
+                (stream.is_wide, self.wide_streams) = (stream.is_wide || widens, self.wide_streams + u32::from(widens));
+                stream.window.free(id, freed + u32::from(widens) * WIDER_BYTES, &mut self.output);
             }
         }
         Ok(match filled {
@@ -246,6 +260,7 @@ impl Connection {
             self.queued.retain(|other| *other != id);
         }
         self.unread -= stream.inbound.unread();
+        self.wide_streams -= u32::from(stream.is_wide);
         if self.phase == Phase::Failed {
             return;
         }
@@ -290,6 +305,18 @@ impl Connection {
     #[must_use]
     pub fn streams(&self) -> usize {
         self.streams.len()
+    }
+
+    /// Content that was sent on all streams.
+    #[must_use]
+    pub fn sent_bytes(&self) -> u64 {
+        self.sent_bytes
+    }
+
+    /// Whether a stream has more to send and a window for it, and others come first.
+    #[must_use]
+    pub fn awaits_turn(&self, id: StreamId) -> bool {
+        self.streams.get(&id).is_some_and(|stream| stream.is_queued)
     }
 
     /// About how many bytes of memory it has.

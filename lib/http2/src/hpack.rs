@@ -11,7 +11,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use self::tables::KNOWN;
-use crate::limits::TABLE_BYTES_MAX;
+use crate::limits::{BLOCK_BYTES_MAX, TABLE_BYTES_MAX};
 
 /// What a field counts beside its name and value.
 pub(crate) const FIELD_OVERHEAD: usize = 32;
@@ -37,18 +37,23 @@ impl Decoder {
         self.bytes
     }
 
-    /// Give each field to `take`. `None` if the block is malformed: the table is then out of step for good.
+    /// Give each field to `take`. `None` if the block is malformed, or a bomb: the table is then out of step for good.
     pub(crate) fn decode(&mut self, mut block: &[u8], mut take: impl FnMut(&[u8], &[u8])) -> Option<()> {
         while block.first().is_some_and(|first| first & 0xe0 == 0x20) {
             self.bytes_max = integer(&mut block, 0x1f).filter(|size| *size <= TABLE_BYTES_MAX)?;
             self.evict();
         }
-        let mut text = Vec::new();
+        let (mut text, mut left) = (Vec::new(), BLOCK_BYTES_MAX);
+        let mut take = |name: &[u8], value: &[u8]| {
+            left = left.checked_sub(name.len() + value.len() + FIELD_OVERHEAD)?;
+            take(name, value);
+            Some(())
+        };
         while let Some(&first) = block.first() {
             let mask = match first {
                 0x80.. => {
                     let (name, value) = self.get(integer(&mut block, 0x7f)?)?;
-                    take(name, value);
+                    take(name, value)?;
                     continue;
                 }
                 0x40.. => 0x3f,
@@ -63,7 +68,7 @@ impl Decoder {
             }
             let name_len = text.len();
             string(&mut block, &mut text)?;
-            take(&text[..name_len], &text[name_len..]);
+            take(&text[..name_len], &text[name_len..])?;
             if first >= 0x40 {
                 self.bytes += text.len() + FIELD_OVERHEAD;
                 self.table.push_front((text.as_slice().into(), name_len));

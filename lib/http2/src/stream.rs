@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use http1::{BodyReader, HeadParser, Headers, Method};
+use stdx::Instant;
 
 use crate::frame::{self, StreamId, Then};
 use crate::limits::{STREAM_WINDOW_BYTES, WINDOW_STEP_BYTES};
@@ -113,6 +114,9 @@ pub(crate) enum Outbound {
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) method: Method,
+    pub(crate) begun: Instant,
+    /// It has the larger window.
+    pub(crate) is_wide: bool,
     pub(crate) inbound: Inbound,
     pub(crate) outbound: Outbound,
     pub(crate) window: Window,
@@ -128,9 +132,11 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    pub(crate) fn new(credit: u32) -> Stream {
+    pub(crate) fn new(begun: Instant, credit: u32) -> Stream {
         Stream {
             method: Method::Get,
+            begun,
+            is_wide: false,
             inbound: Inbound::default(),
             outbound: Outbound::Head(HeadParser::new(), Vec::new()),
             window: Window::new(STREAM_WINDOW_BYTES),

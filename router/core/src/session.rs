@@ -447,6 +447,22 @@ impl Session {
         effects.push(Effect::Close);
     }
 
+    fn filled(&mut self, now: Instant, side: Side, n: usize) {
+        self.activity = now;
+        // A head gets the room that it needs by `grow`, also when no large buffer is left.
+        let has_head = side == Side::Down || self.exchange.as_ref().is_some_and(|exchange| exchange.response.is_some());
+        let is_content = self.phase == Phase::Tunnel || (self.phase == Phase::Exchange && has_head);
+        let wire = self.wire(side);
+        wire.is_bulk = n >= SPLICE_BYTES_MIN;
+        wire.input.fill(n);
+        if is_content && wire.input.is_full() {
+            wire.input.widen();
+        }
+        if side == Side::Up {
+            self.answered();
+        }
+    }
+
     fn eof(&mut self, now: Instant, side: Side) {
         self.wire(side).eof = true;
         if side == Side::Down {
@@ -520,19 +536,7 @@ impl Machine for Session {
                 self.activity = now;
                 self.take_piped(side, n);
             }
-            Event::Filled { side, n } => {
-                self.activity = now;
-                let is_content = matches!(self.phase, Phase::Exchange | Phase::Tunnel);
-                self.wire(side).is_bulk = n >= SPLICE_BYTES_MIN;
-                let input = &mut self.wire(side).input;
-                input.fill(n);
-                if is_content && input.is_full() {
-                    input.widen();
-                }
-                if side == Side::Up {
-                    self.answered();
-                }
-            }
+            Event::Filled { side, n } => self.filled(now, side, n),
             Event::Wrote { side, n } => {
                 self.activity = now;
                 self.count_tunnel(side, n);
@@ -557,6 +561,7 @@ impl Machine for Session {
             Event::NotQueued(why) => self.not_queued(now, why, effects),
             Event::Retry => self.retry(now, effects),
             Event::Leave { by } => self.leave(now, by),
+            Event::Moved(at) => self.activity = self.activity.max(at),
             Event::Tick => self.tick(now, effects),
             Event::Shutdown { by } => {
                 self.last = Some(Ending { since: now, by });

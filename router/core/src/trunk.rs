@@ -4,6 +4,7 @@ use alloc::sync::Arc;
 
 use stdx::Instant;
 
+use crate::limits::LINGER_BYTES_MAX;
 use crate::{Settings, Standing};
 
 /// What the shell must do with the connection now.
@@ -33,6 +34,9 @@ pub struct Trunk {
     /// When the client was asked to go.
     warned: Option<Instant>,
     lingering: Option<Instant>,
+    lingered: u64,
+    /// Content sent so far, and when that last grew.
+    sent: (u64, Instant),
 }
 
 impl Trunk {
@@ -40,7 +44,35 @@ impl Trunk {
     #[must_use]
     pub fn new(settings: Arc<Settings>) -> Trunk {
         let connection = http2::Connection::server();
-        Trunk { connection, settings, idle: None, was_used: false, stalled: None, warned: None, lingering: None }
+        Trunk {
+            connection,
+            settings,
+            idle: None,
+            was_used: false,
+            stalled: None,
+            warned: None,
+            lingering: None,
+            lingered: 0,
+            sent: (0, Instant::START),
+        }
+    }
+
+    /// Take in what the client has sent. After our last word nothing is answered.
+    ///
+    /// # Errors
+    /// When it has broken a rule, and is sent away for that.
+    pub fn receive(&mut self, now: Instant, bytes: &[u8]) -> Result<(), http2::Error> {
+        if self.lingering.is_none() {
+            return self.connection.receive(now, bytes);
+        }
+        self.lingered += bytes.len() as u64;
+        Ok(())
+    }
+
+    /// When the others last moved, for a stream that only waits for its turn among them.
+    #[must_use]
+    pub fn moved_before(&self, id: http2::StreamId) -> Option<Instant> {
+        self.connection.awaits_turn(id).then_some(self.sent.1)
     }
 
     /// A stream has begun.
@@ -82,7 +114,16 @@ impl Trunk {
     pub fn step(&mut self, now: Instant) -> Step {
         let until = |end: Instant| if now < end { Step::Wait(Some(end)) } else { Step::Close };
         if let Some(since) = self.lingering {
-            return until(since.after(self.settings.linger_wait));
+            // A client opens windows while it reads, and a closed socket answers that with a reset which takes the rest along.
+            let last = if self.sent.0 > 0 { self.sent.1.after(self.settings.write_wait) } else { since };
+            return if self.lingered > LINGER_BYTES_MAX {
+                Step::Close
+            } else {
+                until(last.max(since.after(self.settings.linger_wait)))
+            };
+        }
+        if self.connection.sent_bytes() > self.sent.0 {
+            self.sent = (self.connection.sent_bytes(), now);
         }
         self.idle = (self.connection.streams() == 0).then(|| self.idle.unwrap_or(now));
         if !self.connection.pending().is_empty() {
@@ -127,6 +168,24 @@ mod tests {
             }
         }
         steps
+    }
+
+    #[test]
+    fn client_that_is_still_reading_its_last_answer_is_not_cut_off() {
+        let (mut trunk, now, ping) =
+            (Trunk::new(Arc::new(Settings::STANDARD)), Instant::START, b"\0\0\x08\x06\0\0\0\0\0anything");
+        let mut client = http2::Connection::client();
+        let id = client.open().unwrap();
+        client.write(id, b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
+        trunk.receive(now, client.pending()).unwrap();
+        trunk.connection.write(id, b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\nx").unwrap();
+        trunk.connection.close(id);
+        (0..2).for_each(|_| trunk.connection.go_away());
+        trunk.wrote(trunk.connection.pending().len());
+        assert_eq!(trunk.step(now), Step::ShutdownWrite);
+        trunk.receive(now, ping).unwrap();
+        assert!(trunk.connection.pending().is_empty());
+        assert_eq!(trunk.step(Instant::from_millis(10_000)), Step::Wait(Some(Instant::from_millis(60_000))));
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use std::io::{self, ErrorKind, Read as _, Write as _};
 
 use http2::{Connection, StreamId};
+use router_core::limits::BUFFER_BYTES;
 use stdx::Instant;
 
 use super::{Socket, is_wait, or_later, read_stream, write_stream};
@@ -35,9 +36,13 @@ impl H2c {
         }
     }
 
-    pub(super) fn write(&mut self, socket: &mut Socket, parts: [&[u8]; 2]) -> io::Result<usize> {
+    pub(super) fn write(&mut self, socket: &mut Socket, now: Instant, parts: [&[u8]; 2]) -> io::Result<usize> {
         or_later(self.flush(socket))?;
         let taken = self.stream().and_then(|id| write_stream(&mut self.connection, id, parts))?;
+        // Windows and pings are heard also while the session wants nothing of the response.
+        if taken == 0 && socket.is_readable && !socket.is_closed {
+            return self.receive(socket, now, &mut [0; BUFFER_BYTES]).and(Err(ErrorKind::Interrupted.into()));
+        }
         // The next round sends it, with whatever else there is by then.
         Ok(taken)
     }

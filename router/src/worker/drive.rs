@@ -129,7 +129,7 @@ impl Worker {
                 socket.write_last(last)
             }
             (.., parts) => match to {
-                End::Link(link) => link.write(parts),
+                End::Link(link) => link.write(self.now, parts),
                 End::Stream(connection, id) => write_stream(connection, id, parts),
             },
         };
@@ -182,6 +182,7 @@ impl Worker {
                 }
             }
             Effect::Record(record) => {
+                self.hub.unqueue(self.now, index);
                 record.count(&mut self.counts.all);
                 self.hub.record(self.now, &record);
                 self.access.add(self.now, &record, &self.hub, &mut self.rng);

@@ -14,18 +14,23 @@ impl Worker {
             (if let Line::Link(link) = line { Some(&*link) } else { None }, up.and_then(|key| self.ups.get(key)));
         let unsent = session.piped(Side::Down) > 0 || session.pending(Side::Down).iter().any(|part| !part.is_empty());
         let unread = !session.wants_read(Side::Down) && link.is_some_and(|link| !link.socket.is_closed);
+        // The kernel holds nothing for a stream that has no socket on either side.
+        let has_socket = link.is_some() || up.is_some();
         let now = Cost {
             held: session.held_bytes()
                 + link.map_or(0, |link| link.held_bytes())
                 + up.map_or(0, |up| up.link.held_bytes()),
             upstream: if up.is_some() { Upstream::Open } else { Upstream::None },
-            flow: if unsent || unread { Flow::Stalled } else { Flow::Free },
+            flow: if has_socket && (unsent || unread) { Flow::Stalled } else { Flow::Free },
         };
         self.cost = self.cost - std::mem::replace(cost, now.bytes()) + now.bytes();
     }
 
     /// Close connections until there is room, those that lose least first. What is left of the pressure.
     pub(super) fn make_room(&mut self) -> Pressure {
+        if self.room.pressure(0, self.counts.open + self.ups.len()) > Pressure::None {
+            self.close_all_idle();
+        }
         let mut pressure = self.pressure();
         while pressure > Pressure::None && self.now >= self.shed_after {
             let downs = self

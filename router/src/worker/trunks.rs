@@ -32,8 +32,7 @@ impl Worker {
         let Some(session) = self.downs.get(index).map(|down| &down.session) else { return };
         let (mut trunk, peer) =
             (Trunk::new(Arc::clone(&self.settings)), Peer { carrier: Carrier::Stream, ..session.peer() });
-        self.counts.h2_refused +=
-            u64::from(trunk.connection.receive(self.now, &[session.unread(), more].concat()).is_err());
+        self.counts.h2_refused += u64::from(trunk.receive(self.now, &[session.unread(), more].concat()).is_err());
         let Some(Line::Link(mut link)) = self.remove_down(index) else { return };
         let token = Source::Client(Client::Trunk(self.trunks.vacant_key())).token();
         if let Err(error) =
@@ -97,7 +96,7 @@ impl Worker {
         if self.finish_by.is_some() {
             trunk.leave(self.now);
         }
-        let written = link.write([trunk.connection.pending(), &[]]).inspect(|n| trunk.wrote(*n));
+        let written = link.write(self.now, [trunk.connection.pending(), &[]]).inspect(|n| trunk.wrote(*n));
         Ok(written.map(|n| n > 0).or_else(has_moved)? || has_read)
     }
 
@@ -110,7 +109,7 @@ impl Worker {
         let space = scratch.space(&mut self.buffers);
         let read = link.read(self.now, space, &mut self.buffers);
         if let Ok(n) = read
-            && let Err(error) = trunk.connection.receive(self.now, &space[..n])
+            && let Err(error) = trunk.receive(self.now, &space[..n])
         {
             log::debug!(client:% = peer.ends.client, error:% = error; "client of HTTP/2 sent away");
             self.counts.h2_refused += 1;

@@ -181,6 +181,11 @@ impl Worker {
         pools.into_iter().flatten().flatten().for_each(|key| drop(self.ups.remove(key)));
     }
 
+    /// Their files are needed.
+    pub(super) fn close_all_idle(&mut self) {
+        std::mem::take(&mut self.idle).pools.into_values().flatten().for_each(|key| drop(self.ups.remove(key)));
+    }
+
     /// Close what was idle for too long.
     pub(super) fn expire_idle(&mut self) {
         if self.idle.look_at.take_if(|at| *at <= self.now).is_none() {

@@ -70,8 +70,9 @@ def streams_do_not_wait_for_one_that_is_not_read(client):
 def trailers_pass_through_small_windows(client):
     client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 8, SettingCodes.HEADER_TABLE_SIZE: 0})
     stream = client.ask("POST", "/trailed", content=b"x" * 800, end=False)
-    client.h2.send_headers(stream, [("sum", "1")], end_stream=True)
+    client.h2.send_headers(stream, [("sum", "1"), ("x-real-ip", "10.0.0.1")], end_stream=True)
     assert client.answer(stream) == b"x" * 800 and client.fields[stream][b"sum"] == b"1"
+    assert b"x-real-ip" not in client.fields[stream]
 
 
 def answer_that_is_cut_off_is_reset(client):

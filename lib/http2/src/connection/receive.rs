@@ -8,7 +8,7 @@ use stdx::Instant;
 
 use super::{Awaited, Connection, News, Phase, Role};
 use crate::frame::{self, Frame, NUMBER_MAX, Opening, StreamId, Then, narrow};
-use crate::limits::{BLOCK_BYTES_MAX, FIELDS_BYTES_MAX, PIECE_BYTES_MIN, RESET_COST, STREAMS_MAX};
+use crate::limits::{BLOCK_BYTES_MAX, FIELDS_BYTES_MAX, PIECE_BYTES_MIN, RESET_COST, STREAMS_MAX, YOUNG};
 use crate::message::{self, Fields, Refusal};
 use crate::stream::{Outbound, Stream};
 use crate::{Code, Error};
@@ -24,6 +24,7 @@ impl Connection {
         if self.phase == Phase::Failed {
             return Ok(());
         }
+        self.now = now;
         self.budget.refill(now);
         self.take_all(input).inspect_err(|error| {
             self.phase = Phase::Failed;
@@ -161,9 +162,10 @@ impl Connection {
                 self.tell(id);
                 self.budget.spend(1)
             }
-            Some(_) => {
+            Some(stream) => {
+                let is_free = !stream.is_reset && self.now.since(stream.begun) >= YOUNG;
                 self.break_off(id);
-                self.budget.spend(RESET_COST)
+                self.budget.spend(if is_free { 0 } else { RESET_COST })
             }
         }
     }
@@ -194,7 +196,7 @@ impl Connection {
             },
         };
         self.window.free(StreamId::CONNECTION, counted, &mut self.output);
-        if self.resets.contains(&id) { self.budget.spend(1) } else { self.refuse(id, code) }
+        if self.resets.contains(&id) { self.budget.spend(content.is_empty().into()) } else { self.refuse(id, code) }
     }
 
     fn piece(
@@ -220,7 +222,7 @@ impl Connection {
         // Also of a stream that is refused: later blocks refer to this one.
         let mut fields = Fields::default();
         let decoded = self.decoder.decode(block, |name, value| fields.take(name, value));
-        decoded.ok_or(Code::Compression.because("fields that cannot be read"))?;
+        decoded.ok_or(Code::Compression.because("fields that cannot be read, or are far too large"))?;
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.is_reset) else {
             return match id.0 {
                 new if self.role == Role::Server && new > self.last && new % 2 == 1 => {
@@ -260,7 +262,7 @@ impl Connection {
         }
         match fields.request(opening.then) {
             Ok((head, framing)) if !opening.depends_on_itself => {
-                let mut stream = Box::new(Stream::new(self.first_credit));
+                let mut stream = Box::new(Stream::new(self.now, self.first_credit));
                 http1::encode_request(&head, &mut stream.inbound.text);
                 (stream.inbound.framing, stream.inbound.has_ended) = (Some(framing), opening.then == Then::End);
                 (stream.method, stream.is_told) = (head.method, true);

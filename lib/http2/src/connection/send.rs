@@ -132,6 +132,7 @@ impl Connection {
         if !content.is_empty() || then == Then::End {
             frame::encode(frame::DATA, then.flags(), id, content, &mut self.output);
             stream.credit -= i64::from(narrow(content.len()));
+            self.sent_bytes += content.len() as u64;
             self.credit -= i64::from(narrow(content.len()));
             self.budget.earn(ANSWERS_PER_FRAME);
         }

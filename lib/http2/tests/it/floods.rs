@@ -44,11 +44,23 @@ fn client_that_cancels_now_and_then_is_served_for_ever() {
 }
 
 #[test]
+fn client_whose_calls_all_run_into_their_deadlines_is_served_for_ever() {
+    let mut peer = Peer::new();
+    for round in 0..50 {
+        let ids = (0..100).map(|n| 200 * round + 2 * n + 1);
+        peer.send(&ids.clone().flat_map(|id| whole(id, GET)).collect::<Vec<u8>>());
+        peer.now = peer.now.after(Duration::from_millis(200));
+        assert_eq!(peer.send(&ids.flat_map(cancel).collect::<Vec<u8>>()), "");
+    }
+}
+
+#[test]
 fn bomb_of_fields_is_answered_and_not_unpacked() {
     let mut peer = Peer::new();
     let large = [b"\x40\x01a\x7f\x80\x1e".as_slice(), &[b'x'; 3967]].concat();
-    assert_eq!(peer.send(&frame(1, 5, 1, &[block(GET), large, vec![0xbe; 12_000]].concat())), "431 end");
+    assert_eq!(peer.send(&frame(1, 5, 1, &[block(GET), large, vec![0xbe; 10]].concat())), "431 end");
     assert_eq!((peer.send(&whole(3, GET)).as_str(), peer.opened.len()), ("", 1));
+    assert_eq!(peer.send(&frame(1, 5, 5, &[0xbe; 12_000])), "goaway compression");
 }
 
 #[test]

@@ -50,7 +50,9 @@ fn rfc9113_4_and_5_frames_and_states() {
 
 #[test]
 fn rfc9113_6_kinds_of_frames() {
-    let upload = |id| [begun(id, POST), frame(0, 0, id, &[0; 16_384]).repeat(16)].concat();
+    let upload = |id| [begun(id, POST), frame(0, 0, id, &[0; 16_384]).repeat(4)].concat();
+    let all: Vec<_> = (0..).take(STREAMS_MAX).map(|n| upload(2 * n + 1)).collect();
+    let more: Vec<_> = (0..200).map(|n| [upload(2 * n + 1), cancel(2 * n + 1)].concat()).collect();
     check(&[
         ("6.1 content needs a stream", &[frame(0, 0, 0, b"x")], "goaway protocol"),
         ("6.1 padding", &[begun(1, POST), frame(0, 8, 1, &[2, 0])], "goaway protocol"),
@@ -79,7 +81,8 @@ fn rfc9113_6_kinds_of_frames() {
         ("6.9.1 too much for all", &[window(0, 0x7fff_ffff)], "goaway flow"),
         ("6.9.1 too much for one", &[whole(1, GET), window(1, 0x7fff_ffff)], "reset flow"),
         ("6.9.1 beyond a stream's window", &[upload(1), frame(0, 0, 1, b"x")], "reset flow, window 0"),
-        ("6.9.1 beyond all windows", &[1, 3, 5, 7, 9].map(upload), "goaway flow"),
+        ("5.2 streams that nobody reads hold no other up", &all, ""),
+        ("6.9.1 beyond all windows", &more, "goaway flow"),
         ("6.9.2 too much by a setting", &[whole(1, GET), window(1, 1), setting(4, 0x7fff_ffff)], "goaway flow"),
         ("6.10 no rest without a start", &[whole(1, GET), frame(9, 4, 1, &[])], "goaway protocol"),
     ]);

@@ -182,7 +182,11 @@ impl Session {
     pub(super) fn exchange_step(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
         let Some(exchange) = self.exchange.as_deref_mut() else { return false };
         if !exchange.request_stopped && self.upstream == Upstream::Open {
-            let broken = exchange.request.pump(&mut self.down, &mut self.up).err().map(Fault::Bad);
+            // Some servers take trailers for headers.
+            let imposed = || exchange.entry.iter().flat_map(|entry| entry.route().policy.request_headers.keys());
+            let passes =
+                |name: &str| rewrite::is_clients(name) && !imposed().any(|own| rewrite::equal_folded(name, own));
+            let broken = exchange.request.pump(&mut self.down, &mut self.up, passes).err().map(Fault::Bad);
             if let Some(fault) = broken.or_else(|| exchange.is_too_large().then_some(Fault::TooLarge)) {
                 if exchange.response.is_none() {
                     self.answer(now, fault, effects);
@@ -270,7 +274,7 @@ impl Session {
     fn move_response(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
         let Some(exchange) = self.exchange.as_deref_mut() else { return false };
         let Some(flow) = exchange.response.as_mut() else { return false };
-        if flow.pump(&mut self.up, &mut self.down).is_err() {
+        if flow.pump(&mut self.up, &mut self.down, |_| true).is_err() {
             self.abort(now, 502, "backend_invalid", effects);
             return true;
         }

@@ -76,11 +76,7 @@ pub(super) fn request(
     let (headers, ip) = (&mut head.headers, Text::address(peer.ends.client.ip()));
     http1::strip_hop_by_hop(headers);
     let had_length = headers.remove("content-length") > 0;
-    headers.retain(|name, _| {
-        let same = |ours: &&str| equal_folded(name, ours);
-        let misspelt = name.contains('_') && (FRAMING.iter().any(same) || http1::HOP_BY_HOP.iter().any(same));
-        !OURS.iter().any(same) && !misspelt
-    });
+    headers.retain(|name, _| is_clients(name));
     // The parser has seen to it that a Host which is there is the only one, and says what the target says.
     if !headers.contains("host") {
         let host =
@@ -111,6 +107,13 @@ pub(super) fn request(
     }
     let client = told.client.and_then(|forwarded| settings.proxies.client(&forwarded));
     Wants { keep_alive, upgrade, is_secure, is_proxied, client }
+}
+
+/// Whether a client may say a field of that name.
+pub(super) fn is_clients(name: &str) -> bool {
+    let same = |ours: &&str| equal_folded(name, ours);
+    let misspelt = name.contains('_') && (FRAMING.iter().any(same) || http1::HOP_BY_HOP.iter().any(same));
+    !OURS.iter().any(same) && !misspelt
 }
 
 /// Say when a response was made, if it does not (RFC 9110 6.6.1).

@@ -182,8 +182,8 @@ impl Flow {
         self.ended
     }
 
-    /// Move what can be moved now.
-    pub(super) fn pump(&mut self, from: &mut Wire, to: &mut Wire) -> Result<(), Error> {
+    /// Move what can be moved now; of trailers, those whose names pass.
+    pub(super) fn pump(&mut self, from: &mut Wire, to: &mut Wire, passes: impl Fn(&str) -> bool) -> Result<(), Error> {
         while to.has_room() && !self.reader.is_done() {
             let step = self.reader.read(from.input.filled())?;
             if step.consumed == 0 {
@@ -212,7 +212,9 @@ impl Flow {
         }
         if self.reader.is_done() && !self.ended && !to.is_passing() {
             if self.coding == Coding::Chunked {
-                http1::encode_last_chunk(self.reader.trailers(), to.out());
+                let mut trailers = self.reader.trailers().cloned().unwrap_or_default();
+                trailers.retain(|name, _| passes(name));
+                http1::encode_last_chunk(Some(&trailers), to.out());
             }
             self.ended = true;
         }

@@ -145,6 +145,8 @@ pub enum Event {
         /// Then.
         by: Instant,
     },
+    /// Its client is not stalled: it took bytes then, of streams whose turn came first.
+    Moved(Instant),
     /// Time has passed.
     Tick,
     /// The router is ending: finish what is under way.
