@@ -29,6 +29,14 @@ enum Exit {
 }
 
 fn main() -> ExitCode {
+    // A role that has lost a thread must end and be started again, in every profile.
+    if cfg!(panic = "unwind") {
+        let tell = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            tell(panic);
+            std::process::abort();
+        }));
+    }
     let args: Vec<std::ffi::OsString> = std::env::args_os().collect();
     // Stages that the runtime starts by itself: before any thread, any flag and any log.
     if let Some(code) = role::hidden_stage(&args) {

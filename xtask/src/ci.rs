@@ -10,8 +10,8 @@ pub(crate) fn run() -> Result<()> {
     crate::tidy::run()?;
     crate::cargo(&["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"], &[])?;
     crate::cargo(&["doc", "--workspace", "--no-deps", "--quiet"], &[("RUSTDOCFLAGS", "-D warnings")])?;
-    // The cluster tests run the binary as the other tests were built: its parts are there already.
-    let binary = build_binary(&[])?;
+    // Together with the tests: by itself it would have its dependencies built once more, with fewer features.
+    let binary = build_binary(&["--workspace", "--all-targets"])?;
     test(&binary)
 }
 
@@ -77,7 +77,7 @@ fn machine() -> String {
 /// Build the binary; gives where it is.
 pub(crate) fn build_binary(options: &[&str]) -> Result<String> {
     let output = crate::plain_cargo()
-        .args(["build", "--package", "slipway", "--message-format=json-render-diagnostics"])
+        .args(["build", "--message-format=json-render-diagnostics"])
         .args(options)
         .stderr(Stdio::inherit())
         .output()

@@ -188,7 +188,7 @@ fn escapes(args: &[String]) -> Result<()> {
 
 /// Run a program of `testbed`, which works on the released binary from outside.
 fn outside(program: &str, args: &[String]) -> Result<()> {
-    let binary = ci::build_binary(&["--release"])?;
+    let binary = ci::build_binary(&["--release", "--package", "slipway"])?;
     let mut command = vec!["run", "--quiet", "--release", "--package", "testbed", "--bin", program, "--"];
     command.extend(args.iter().map(String::as_str));
     cargo(&command, &[("SLIPWAY_BIN", &binary)])
