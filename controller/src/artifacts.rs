@@ -12,7 +12,7 @@ use types::{ApiError, AppId, ArtifactId, Code};
 
 use crate::persist::{By, Change, json, now_text};
 use crate::state::{Controller, id_taken, new_id};
-use crate::{access, images};
+use crate::{access, images, pushed};
 
 /// Whose a new artifact is. Root and others who speak for all apps may say so, or leave it to the first release that has it.
 fn owners(controller: &Controller, call: &Call, new: &NewArtifact) -> Result<BTreeSet<AppId>, ApiError> {
@@ -48,6 +48,10 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewArtifact) ->
         apps: owners(controller, call, new)?,
         created_at: Some(now_text()),
     };
+    if ARTIFACTS.get(&controller.store, &[artifact.id.as_str()])?.is_some() {
+        images::check_use(controller, call, std::slice::from_ref(&artifact.id))?;
+    }
+    pushed::check_named(controller, &call.by().grant, &artifact)?;
     let is_image = artifact.kind == ArtifactKind::Image;
     if is_image {
         // Not while others wait for their turn to write: the blob store may take its time.

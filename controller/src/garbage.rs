@@ -12,7 +12,7 @@ use api::cell::LEADERS;
 use api::controller::Collected;
 use api::objects::{
     ACTIVE_DEPLOYMENTS, APP_RELEASES, APPS, ARTIFACTS, AUDIT, DELETING, DEPLOYMENTS, EVENTS, FORMATIONS, GARBAGE,
-    RELEASES,
+    PUSHED, RELEASES,
 };
 use api::serve::Call;
 use api::store::{Repeat, StoreClient, Txn};
@@ -316,7 +316,7 @@ pub(crate) fn remove_blob(
     let key = GARBAGE.key(&[&row.id]);
     let unchanged = Txn::new().if_unchanged(&key, row.revision);
     let change = if is_gone || blobs.stat(&digest)?.is_none() {
-        unchanged.delete(&key)
+        unchanged.delete(&key).delete_prefix(&PUSHED.key(&[&row.id]))
     } else {
         // Whoever stored it again takes it off the list with an artifact, or has given up.
         GARBAGE.put_in(unchanged, &[&row.id], &os::clock::wall().unix_millis())

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::blobs::BlobClient;
 use api::cell::{CLAIMS, ONEOFFS};
-use api::controller::{Deleted, KeptImage, NewLayers};
+use api::controller::{Deleted, KeptImage};
 use api::objects::{APPS, ARTIFACTS, GARBAGE, RELEASES};
 use api::serve::Call;
 use api::table::Row;
@@ -63,11 +63,28 @@ impl Needs {
     /// Whether somebody may see and use it: one of another app holds what that app is. What is for no app that is there is only for those
     /// who speak for all of them.
     fn lets(&self, grant: &Grant, artifact: &Artifact) -> bool {
-        let of_releases = self.owners.get(&artifact.id).into_iter().flatten();
-        let mut owners = artifact.apps.iter().chain(of_releases).filter_map(|app| self.apps.get(app)).peekable();
+        let mut owners = self.owners_of(artifact).peekable();
         match owners.peek() {
             Some(_) => owners.any(|app| grant.allows(Role::AppRead, app)),
             None => grant.apps.is_empty(),
+        }
+    }
+
+    fn owners_of<'a>(&'a self, artifact: &'a Artifact) -> impl Iterator<Item = &'a App> {
+        let of_releases = self.owners.get(&artifact.id).into_iter().flatten();
+        artifact.apps.iter().chain(of_releases).filter_map(|app| self.apps.get(app))
+    }
+
+    /// Refuse somebody who does not administer every app that has the image.
+    fn check_removal(&self, grant: &Grant, artifact: &Artifact) -> Result<(), ApiError> {
+        if !self.lets(grant, artifact) {
+            return Err(ApiError::not_found("image", artifact.id.as_str()));
+        }
+        match self.owners_of(artifact).all(|app| grant.allows(Role::AppAdmin, app)) {
+            true => Ok(()),
+            false => {
+                Err(Fault::RoleTooSmall.error("removing an image needs the role app-admin for every app that has it"))
+            }
         }
     }
 
@@ -131,6 +148,17 @@ pub(crate) fn check_use(controller: &Controller, call: &Call, artifacts: &[Artif
     Ok(())
 }
 
+/// The artifacts that somebody may use and that have one of these layers.
+pub(crate) fn usable(controller: &Controller, grant: &Grant, layers: &[Digest]) -> Result<Vec<Artifact>, ApiError> {
+    let all = ARTIFACTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
+    let mut found: Vec<Artifact> = all.filter(|one| one.layers.iter().any(|layer| layers.contains(layer))).collect();
+    if !found.iter().all(|one| is_for(grant, one)) {
+        let needs = Needs::read(controller)?;
+        found.retain(|one| is_for(grant, one) || needs.lets(grant, one));
+    }
+    Ok(found)
+}
+
 /// Have an artifact be for these apps as well. It stays so when their releases are gone.
 pub(crate) fn give(change: Change, artifact: &Artifact, apps: &BTreeSet<AppId>) -> Change {
     if apps.is_subset(&artifact.apps) {
@@ -148,14 +176,13 @@ fn all(controller: &Controller, needs: &Needs) -> Result<Vec<KeptImage>, ApiErro
 }
 
 /// Remember what is about to be stored. What an artifact needs is no garbage.
-pub(crate) fn announce(controller: &Controller, call: &Call, new: &NewLayers) -> Result<(), ApiError> {
-    validate::layers(new.layers.len())?;
+pub(crate) fn announce(controller: &Controller, call: &Call, layers: &[Digest]) -> Result<(), ApiError> {
+    validate::layers(layers.len())?;
     let now = os::clock::wall().unix_millis();
     controller.writer.commit(call, || {
         let artifacts = ARTIFACTS.list(&controller.store, &[])?.0;
         let needed: BTreeSet<&Digest> = artifacts.iter().flat_map(|row| &row.value.layers).collect();
-        let change = new
-            .layers
+        let change = layers
             .iter()
             .filter(|layer| !needed.contains(layer))
             .fold(Change::new(), |change, layer| change.with(|txn| GARBAGE.put_in(txn, &[layer.as_str()], &now)));
@@ -205,7 +232,15 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, id: &ArtifactId) -> Re
         let artifacts = ARTIFACTS.list(&controller.store, &[])?.0;
         let found = artifacts.iter().find(|row| row.id == id.as_str()).filter(|row| is_image(row));
         let row = found.ok_or_else(|| ApiError::not_found("image", id.as_str()))?;
-        if let Some(user) = Needs::read(controller)?.of(&row.value).first() {
+        let mut needs = Needs::read(controller)?;
+        if let By::Call(call) = by
+            && call.by().grant.role < Role::ClusterAdmin
+        {
+            needs.check_removal(&call.by().grant, &row.value)?;
+            // Jobs are matched by their layers, so they may be of apps that the caller does not see.
+            needs.jobs.iter_mut().for_each(|(_, job)| "a job".clone_into(job));
+        }
+        if let Some(user) = needs.of(&row.value).first() {
             let name = row.value.image.as_ref().map_or(id.as_str(), |image: &Image| &image.name);
             return Err(Fault::ImageInUse.error(format!("image {name} is used by {user}")));
         }

@@ -36,9 +36,11 @@ pub(crate) const GARBAGE_EVERY: Duration = Duration::from_secs(600);
 /// A slug that nothing refers to is kept this long, so that no push that is under way loses it.
 pub(crate) const GARBAGE_GRACE: Duration = Duration::from_secs(24 * 3600);
 
-/// What layers may take that one principal pushed and no artifact names yet: the largest images fit, before they are made of
-/// their layers.
-pub(crate) const PUSHED_BYTES_MAX: u64 = 16 << 30;
+/// What one app may take of the blob store: its kept builds and a day of replaced ones fit, even when they are large.
+pub(crate) const PUSHED_BYTES_MAX: u64 = 64 << 30;
+
+/// Layers that count against one app, however small they are: each is a row in the store.
+pub(crate) const PUSHED_LAYERS_MAX: usize = 2_000;
 
 /// How much of a layer is written down ahead of its bytes.
 pub(crate) const PUSHED_STEP_BYTES: u64 = 16 << 20;

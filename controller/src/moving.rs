@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::CallError;
 use api::blobs::BlobClient;
 use api::host::{STACK, StackProgress};
-use api::objects::ARTIFACTS;
+use api::objects::{ARTIFACTS, STACK_LAYERS};
 use api::serve::{Call, Exchange, LineWriter};
 use types::stack::LayerName;
 use types::{ApiError, ArtifactId, Code, Digest};
@@ -55,7 +55,11 @@ pub(crate) fn stack(
         match client.lines(&STACK, &[name.as_str()], &[], &()) {
             Ok(lines) => {
                 for line in lines {
-                    out.send(&line?)?;
+                    let line = line?;
+                    if let StackProgress::Ready(layer) = &line {
+                        STACK_LAYERS.put(&controller.store, &[layer.digest.as_str()], &(), None)?;
+                    }
+                    out.send(&line)?;
                 }
                 return Ok(());
             }

@@ -1,6 +1,8 @@
 //! Images that Flynn's clients send: layer by layer, each a tar that is called by its SHA-256, and then what they are together.
 
 use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::slice;
 
 use api::blobs::{Blob, BlobClient};
 use api::controller::{NewArtifact, NewLayers};
@@ -8,15 +10,19 @@ use api::serve::{Call, Exchange};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use types::access::Role;
 use types::app::{ArtifactKind, Image, ImageOrigin, Map};
-use types::{ApiError, Digest};
+use types::{ApiError, Code, Digest};
 
 use crate::state::Controller;
 use crate::{artifacts, flynn, images, releases};
 
+mod proof;
 mod share;
 
-use share::Metered;
+use proof::Hashed;
+pub(crate) use proof::check_named;
+use share::{Metered, Room};
 
 /// What is known of a layer. The client gives it back in the description of its image.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -64,9 +70,10 @@ fn digest(text: &str) -> Result<Digest, ApiError> {
 
 /// `GET /layer/:sha256`
 pub(crate) fn layer(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
-    match BlobClient::service(&controller.run_dir).stat(&digest(call.param(0))?)? {
-        Some(blob) => exchange.json(200, &told(&blob)),
-        None => {
+    let digest = digest(call.param(0))?;
+    match BlobClient::service(&controller.run_dir).stat(&digest)? {
+        Some(blob) if proof::has(controller, &call.by().grant, &digest)? => exchange.json(200, &told(&blob)),
+        _ => {
             releases::none_yet(exchange);
             Ok(())
         }
@@ -76,12 +83,58 @@ pub(crate) fn layer(controller: &Controller, call: &Call, exchange: &mut Exchang
 /// `POST /layer/:sha256`
 pub(crate) fn store(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let digest = digest(call.param(0))?;
-    images::announce(controller, call, &NewLayers { layers: vec![digest.clone()] })?;
-    let blobs = BlobClient::service(&controller.run_dir);
-    let mut content = Metered::new((&controller.store, &blobs), call.by(), &digest, exchange.body())?;
-    let stored = blobs.put(&digest, &mut content);
-    let blob = content.settle(&blobs, stored)?;
+    let (blobs, by) = (BlobClient::service(&controller.run_dir), call.by());
+    let blob = if by.grant.role == Role::ClusterAdmin {
+        images::announce(controller, call, slice::from_ref(&digest))?;
+        blobs.put(&digest, &mut exchange.body())?
+    } else if proof::has(controller, &by.grant, &digest)? && blobs.stat(&digest)?.is_some() {
+        renew(controller, call, &digest)?
+    } else {
+        let room = Room::new((&controller.store, &blobs), (&by.name, &by.grant.apps), &digest)?;
+        let mut content = Metered { room, content: exchange.body(), refusal: None };
+        let blob = receive(controller, call, &digest, &mut content);
+        let blob = blob.map_err(|error| content.refusal.unwrap_or(error))?;
+        content.room.keep()?;
+        blob
+    };
     exchange.json(200, &told(&blob))
+}
+
+/// Have a layer that is there count as stored now.
+fn renew(controller: &Controller, call: &Call, layer: &Digest) -> Result<Blob, ApiError> {
+    images::announce(controller, call, slice::from_ref(layer))?;
+    Ok(BlobClient::service(&controller.run_dir).put(layer, &mut io::empty())?)
+}
+
+/// Read and check all of a layer, whether the blob store has it or not.
+fn receive(controller: &Controller, call: &Call, layer: &Digest, content: impl Read) -> Result<Blob, ApiError> {
+    let (blobs, mut content) = (BlobClient::service(&controller.run_dir), Hashed::new(content));
+    if blobs.stat(layer)?.is_some() {
+        content.check(layer)?;
+        return renew(controller, call, layer);
+    }
+    images::announce(controller, call, slice::from_ref(layer))?;
+    match blobs.put(layer, &mut content) {
+        // Somebody else may have stored it meanwhile.
+        Ok(blob) => content.check(layer).map(|()| blob),
+        Err(error) if error.code() == Some(Code::Validation) => Err(proof::other_content()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// `POST /images/layers`: from those who write to the blob store themselves.
+pub(crate) fn announce(controller: &Controller, call: &Call, new: &NewLayers) -> Result<(), ApiError> {
+    if new.app.is_empty() {
+        return images::announce(controller, call, &new.layers);
+    }
+    let [layer] = new.layers.as_slice() else {
+        return Err(ApiError::invalid("layers", "must be exactly one when an app is given"));
+    };
+    let (blobs, apps) = (BlobClient::service(&controller.run_dir), [controller.app(&new.app)?.value.id].into());
+    let mut room = Room::new((&controller.store, &blobs), (&call.by().name, &apps), layer)?;
+    room.take(new.size)?;
+    images::announce(controller, call, &new.layers)?;
+    room.keep()
 }
 
 /// `POST /artifact`

@@ -164,7 +164,7 @@ fn with_objects(service: Service<Controller>, door: Door) -> Service<Controller>
         .raw(&endpoints::ARTIFACT, |c, call, exchange| exchange.json(200, &flynn::artifact(&artifacts::one(c, call)?)))
         .on(&endpoints::IMAGES, |c, call, ()| images::list(c, call))
         .on(&endpoints::IMAGE_DELETE, |c, call, ()| images::delete(c, call))
-        .on(&endpoints::IMAGE_LAYERS, |c, call, body| images::announce(c, call, &body))
+        .on(&endpoints::IMAGE_LAYERS, |c, call, body| pushed::announce(c, call, &body))
         .on(&endpoints::FORMATIONS, |c, call, ()| formations::list(c, call))
         .raw(&endpoints::FORMATION, move |c, call, exchange| match call.flag("expand") {
             true => expanded::one(c, call, exchange, door),

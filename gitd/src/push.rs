@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::mpsc;
 
 use api::attach::{Frame, Stream, read_frame};
-use api::controller::{self as controller_api, NewArtifact, NewRelease};
+use api::controller::{self as controller_api, NewArtifact, NewLayers, NewRelease};
 use api::following::{Following, News};
 use os::clock;
 use types::app::{ArtifactKind, Deployment, DeploymentStatus, Port, ProcessSpec, Release};
@@ -145,6 +145,8 @@ pub(crate) fn current_release(receiver: &Receiver, app: &AppId) -> Result<Option
 fn publish_slug(receiver: &Receiver, session: &Session, slug: &Slug) -> Result<ArtifactId, ApiError> {
     let blobs = api::blobs::BlobClient::service(&receiver.options.run_dir);
     let digest = slug.slug.digest();
+    let coming = NewLayers { layers: vec![digest.clone()], app: session.app.id.to_string(), size: slug.slug.bytes() };
+    receiver.controller.call(&controller_api::IMAGE_LAYERS, &[], &coming)?;
     blobs.put(&digest, &mut slug.slug.reader()?)?;
     let mut layers = slug.layers_run.clone();
     layers.push(digest);

@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 use anyhow::{Context as _, Result};
 use api::controller::Task;
 use serde::{Deserialize, Serialize};
-use types::app::{App, Artifact, ArtifactKind, Release, Route};
+use types::app::{App, Artifact, Release, Route};
 use types::secret::HIDDEN;
 use types::{ApiError, AppName, Code, Digest, ProcessType};
 
@@ -50,19 +50,10 @@ pub(super) struct Contents {
     pub(super) links: Vec<AppName>,
 }
 
-/// The layers of an artifact that are its own. Those of the stack are made by each cluster for itself.
-pub(super) fn own_layers(artifact: &Artifact) -> &[Digest] {
-    match artifact.kind {
-        ArtifactKind::Image => &artifact.layers,
-        ArtifactKind::Slug => artifact.layers.last().map(std::slice::from_ref).unwrap_or_default(),
-        ArtifactKind::Stack | ArtifactKind::System => &[],
-    }
-}
-
 impl Contents {
     /// The layers that come after it.
     pub(super) fn layers(&self) -> BTreeSet<Digest> {
-        self.artifacts.iter().flat_map(own_layers).cloned().collect()
+        self.artifacts.iter().flat_map(Artifact::own_layers).cloned().collect()
     }
 
     /// The variables of the release, and those of its process types.

@@ -21,7 +21,7 @@ use types::secret::HIDDEN;
 use types::stack::META_LAYERS;
 use types::{ApiError, AppName, Code, Digest, Fault, ProcessType, ServiceName};
 
-use super::archive::{self, Contents, own_layers};
+use super::archive::{self, Contents};
 use super::context::Front;
 use super::export::{QUIET_MAX, Watched};
 use super::{Context, app, deployments, env, jobs};
@@ -256,7 +256,7 @@ impl Target<'_> {
             }
             layers.push(digest.with_context(|| format!("the stack layer {name} was not made"))?);
         }
-        layers.extend(own_layers(artifact).iter().cloned());
+        layers.extend(artifact.own_layers().iter().cloned());
         Ok(layers)
     }
 

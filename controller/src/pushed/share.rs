@@ -1,106 +1,125 @@
-//! How much of the blob store layers may take that no artifact names yet: so much for whoever pushes them, together with
-//! the others who push for the same apps.
+//! How much of the blob store an app may take. A layer counts against the apps of whoever sent it, in equal parts, for as long as it
+//! is stored: before an artifact names it, while one does, and while it waits to be collected. Callers for all apps have one share together.
 //!
 //! What is about to be taken is written down first, and the sum is made after that: of two who push at the same time,
 //! at least one sees the other.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 
-use api::CallError;
-use api::blobs::{Blob, BlobClient};
-use api::objects::{GARBAGE, PUSHED, PushedLayer};
+use api::blobs::BlobClient;
+use api::objects::{APP_NAMES, PUSHED, PushedLayer};
 use api::store::StoreClient;
-use types::access::Principal;
-use types::{ApiError, Code, Digest};
+use types::{ApiError, AppId, Code, Digest};
 
-use crate::limits::{PUSHED_BYTES_MAX, PUSHED_STEP_BYTES};
+use crate::limits::{GARBAGE_GRACE, PUSHED_BYTES_MAX, PUSHED_LAYERS_MAX, PUSHED_STEP_BYTES};
+use crate::persist::json;
+use crate::state::uuid_of;
 
-/// Bytes of layers that count for somebody. Rows of layers that an artifact has, or that are gone, are removed.
-fn held(store: &StoreClient, by: &Principal) -> Result<u64, ApiError> {
-    let pushed = PUSHED.list(store, &[])?.0;
-    // After the rows: a layer is on this list before its row is made.
-    let garbage = GARBAGE.list(store, &[])?.0;
-    let mut bytes = 0;
-    for row in pushed {
-        if garbage.binary_search_by(|layer| layer.id.cmp(&row.id)).is_err() {
+/// How many layers and bytes count against these apps. Rows of abandoned uploads are removed.
+fn held(store: &StoreClient, apps: &BTreeSet<AppId>) -> Result<(usize, u64), ApiError> {
+    let now = os::clock::wall().unix_millis();
+    let rows = PUSHED.list(store, &[])?.0;
+    let mut layers: BTreeMap<&str, u64> = BTreeMap::new();
+    for row in &rows {
+        let pushed = &row.value;
+        if pushed.until_ms.is_some_and(|end| end < now) {
             PUSHED.delete(store, &[&row.id])?;
-        } else if row.value.by == by.name || !row.value.apps.is_disjoint(&by.grant.apps) {
-            bytes += row.value.bytes;
+            continue;
         }
+        let bytes = match pushed.apps.intersection(apps).count() as u64 {
+            _ if pushed.apps == *apps => pushed.bytes,
+            0 => continue,
+            shared => pushed.bytes / pushed.apps.len() as u64 * shared,
+        };
+        // A layer is stored once, but each upload of it has a file of its own.
+        let stored = row.id.split('/').next().filter(|_| pushed.until_ms.is_none());
+        let counted = layers.entry(stored.unwrap_or(&row.id)).or_default();
+        *counted = bytes.max(*counted);
     }
-    Ok(bytes)
+    Ok((layers.len(), layers.into_values().fold(0, u64::saturating_add)))
 }
 
-/// The content of a layer on its way into the blob store, as long as there is room for whoever sends it.
-pub(super) struct Metered<'a, R> {
+/// Room for one layer. It is given back when this is dropped, unless it was kept.
+pub(super) struct Room<'a> {
     store: &'a StoreClient,
-    by: &'a Principal,
     layer: &'a Digest,
-    content: R,
-    /// What layers may take that count for the sender.
+    upload: String,
+    row: PushedLayer,
+    /// What all layers of these apps may take.
     most: u64,
     taken: u64,
-    written: u64,
-    refusal: Option<ApiError>,
 }
 
-impl<'a, R: Read> Metered<'a, R> {
+impl<'a> Room<'a> {
     pub(super) fn new(
         (store, blobs): (&'a StoreClient, &BlobClient),
-        by: &'a Principal,
+        (by, apps): (&str, &BTreeSet<AppId>),
         layer: &'a Digest,
-        content: R,
-    ) -> Result<Metered<'a, R>, ApiError> {
+    ) -> Result<Room<'a>, ApiError> {
+        let shares = match apps.len() {
+            0 => APP_NAMES.list(store, &[])?.0.len().max(1),
+            some => some,
+        };
+        let (layers, bytes) = held(store, apps)?;
+        if layers >= PUSHED_LAYERS_MAX * shares {
+            return Err(used_up(&format!("{} layers", PUSHED_LAYERS_MAX * shares)));
+        }
         // Half of what is free and of what they have already: the other half is for everybody else.
-        let most = PUSHED_BYTES_MAX.min(blobs.status()?.free_bytes.saturating_add(held(store, by)?) / 2);
-        Ok(Metered { store, by, layer, content, most, taken: 0, written: 0, refusal: None })
+        let half = blobs.status()?.free_bytes.saturating_add(bytes) / 2;
+        let most = half.min(PUSHED_BYTES_MAX.saturating_mul(shares as u64));
+        let row = PushedLayer { by: by.to_owned(), apps: apps.clone(), bytes: 0, proved: false, until_ms: None };
+        Ok(Room { store, layer, upload: os::entropy::uuid(), row, most, taken: 0 })
     }
 
-    fn write(&self, bytes: u64) -> Result<(), ApiError> {
-        let row = PushedLayer { by: self.by.name.clone(), apps: self.by.grant.apps.clone(), bytes };
-        Ok(PUSHED.put(self.store, &[self.layer.as_str()], &row, None).map(drop)?)
-    }
-
-    fn take(&mut self, bytes: u64) -> Result<(), ApiError> {
-        self.taken += bytes;
-        if self.taken <= self.written {
+    pub(super) fn take(&mut self, bytes: u64) -> Result<(), ApiError> {
+        self.taken = self.taken.saturating_add(bytes);
+        if self.taken <= self.row.bytes {
             return Ok(());
         }
-        self.written = self.taken + PUSHED_STEP_BYTES;
-        self.write(self.written)?;
+        self.row.bytes = self.taken.saturating_add(PUSHED_STEP_BYTES);
+        self.row.until_ms = Some(os::clock::wall().unix_millis() + GARBAGE_GRACE.as_secs() * 1_000);
+        PUSHED.put(self.store, &[self.layer.as_str(), &self.upload], &self.row, None)?;
         // What is written ahead is no reason to refuse the last bytes that fit.
-        if held(self.store, self.by)? <= self.most + PUSHED_STEP_BYTES {
-            return Ok(());
+        match held(self.store, &self.row.apps)?.1 <= self.most + PUSHED_STEP_BYTES {
+            true => Ok(()),
+            false => Err(used_up(&format!("{} MB", self.most >> 20))),
         }
-        let most = self.most >> 20;
-        let text =
-            format!("layers that no artifact names yet may take {most} MB of the blob store for who pushes them");
-        let hint = "make the artifact of those that are there; what no artifact names goes a day after it was pushed";
-        Err(ApiError::new(Code::OverLimit, text).hint(hint))
     }
 
-    /// The blob store has answered: count what is there.
-    pub(super) fn settle(self, blobs: &BlobClient, stored: Result<Blob, CallError>) -> Result<Blob, ApiError> {
-        if let Ok(blob) = &stored {
-            self.write(blob.size)?;
-        } else if self.written > 0 {
-            // Somebody else may have stored the same layer meanwhile.
-            match blobs.stat(self.layer)? {
-                Some(blob) => self.write(blob.size)?,
-                None => drop(PUSHED.delete(self.store, &[self.layer.as_str()])?),
-            }
-        }
-        match self.refusal {
-            Some(refusal) => Err(refusal),
-            None => Ok(stored?),
+    /// Count what was taken until the blob is removed. The content is known to be theirs.
+    pub(super) fn keep(self) -> Result<(), ApiError> {
+        let row = PushedLayer { bytes: self.taken, proved: true, until_ms: None, ..self.row.clone() };
+        PUSHED.put(self.store, &[self.layer.as_str(), &uuid_of(&json(&row.apps))], &row, None)?;
+        Ok(())
+    }
+}
+
+impl Drop for Room<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = PUSHED.delete(self.store, &[self.layer.as_str(), &self.upload]) {
+            log::warn!(layer:% = self.layer, error:% = os::text::chain(&error); "upload counts until it expires");
         }
     }
+}
+
+fn used_up(share: &str) -> ApiError {
+    ApiError::new(Code::OverLimit, format!("the app's share of the blob store is used up: it may hold {share}")).hint(
+        "`slipway image remove` frees room at once; builds of deleted releases, and layers that no artifact names, go after a day",
+    )
+}
+
+/// The content of a layer, for as long as there is room for it.
+pub(super) struct Metered<'a, R> {
+    pub(super) room: Room<'a>,
+    pub(super) content: R,
+    pub(super) refusal: Option<ApiError>,
 }
 
 impl<R: Read> Read for Metered<'_, R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let count = self.content.read(out)?;
-        self.take(count as u64).map_err(|refusal| {
+        self.room.take(count as u64).map_err(|refusal| {
             self.refusal = Some(refusal);
             io::Error::from(io::ErrorKind::QuotaExceeded)
         })?;

@@ -8,10 +8,8 @@ use api::client::{Body, Response};
 use api::controller::{
     self as endpoints, ExpandedFormation, MetaUpdate, NewApp, NewArtifact, NewRelease, WrittenJob, WrittenVolume,
 };
-use api::objects::{PUSHED, PushedLayer};
 use http1::Method;
 use serde_json::Value;
-use sha2::Digest as _;
 use testkit::wait_until;
 use types::access::Role;
 use types::app::{ArtifactKind, Map, ProcessVolume, Release};
@@ -244,42 +242,6 @@ fn log_is_a_stream_of_events_for_those_who_want_one() {
             assert_eq!(log.next(), serde_json::json!({ "event": "eof" }));
         }
     }
-}
-
-/// One who may deploy an app sends layers, and never says what they are for.
-#[test]
-fn layers_that_no_artifact_names_are_limited_for_each_who_pushes() {
-    let world = World::new();
-    let stop = os::signal::Shutdown::new();
-    let blobs = start_blobs(&world, &stop);
-    world.app("blog");
-    world.app("shop");
-    let of = |name: &str, app: &str| outside(world.dir.path(), &token(&world, name, Role::AppDeploy, &[app]));
-    let (greedy, colleague, other) = (of("greedy", "blog"), of("colleague", "blog"), of("other", "shop"));
-    let push = |client: &Client, content: &[u8]| {
-        let layer = data_encoding::HEXLOWER.encode(&sha2::Sha256::digest(content));
-        client.request(&Method::Post, &format!("/layer/{layer}"), &[], Body::Bytes(content)).map(|_| layer)
-    };
-    let first = push(&greedy, b"first").unwrap();
-    let row = PUSHED.get(&world.store, &[&first]).unwrap().unwrap().value;
-    assert_eq!((row.by.as_str(), row.bytes, row.apps.len()), ("token greedy", 5, 1));
-    // As if it had been very large.
-    PUSHED.put(&world.store, &[&first], &PushedLayer { bytes: 1 << 50, ..row }, None).unwrap();
-    for client in [&greedy, &colleague] {
-        let error = refusal(push(client, b"second"));
-        assert_eq!(error.code, Code::OverLimit, "{error:?}");
-        assert!(error.hint.is_some_and(|hint| hint.contains("artifact")));
-    }
-    let rows = PUSHED.list(&world.store, &[]).unwrap().0;
-    assert_eq!(rows.len(), 1, "what was refused does not count: {rows:?}");
-    push(&other, b"second").unwrap();
-
-    let image = serde_json::json!({ "rootfs": [{ "layers": [{ "id": first, "type": "tar", "length": 5 }] }] });
-    let made = greedy.request(&Method::Post, "/artifact", &[], Body::Bytes(image.to_string().as_bytes()));
-    drop(made.unwrap());
-    push(&greedy, b"third").unwrap();
-    stop.ask();
-    blobs.join().unwrap();
 }
 
 #[test]

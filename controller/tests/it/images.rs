@@ -30,7 +30,7 @@ pub(crate) fn start_blobs(world: &World, stop: &Shutdown) -> JoinHandle<()> {
     role
 }
 
-fn new_image(name: &str, layers: &[Digest], command: &[&str]) -> NewArtifact {
+pub(crate) fn new_image(name: &str, layers: &[Digest], command: &[&str]) -> NewArtifact {
     let image = Image {
         name: name.into(),
         digest: layers[0].clone(),
@@ -57,22 +57,22 @@ fn new_image(name: &str, layers: &[Digest], command: &[&str]) -> NewArtifact {
 }
 
 /// A world with a blob store.
-struct Gallery {
-    world: World,
+pub(crate) struct Gallery {
+    pub(crate) world: World,
     blobs: BlobClient,
     stop: Shutdown,
     role: Option<JoinHandle<()>>,
 }
 
 impl Gallery {
-    fn new() -> Gallery {
+    pub(crate) fn new() -> Gallery {
         let (world, stop) = (World::new(), Shutdown::new());
         let role = start_blobs(&world, &stop);
         let blobs = BlobClient::service(world.dir.path());
         Gallery { world, blobs, stop, role: Some(role) }
     }
 
-    fn store(&self, content: &str) -> Digest {
+    pub(crate) fn store(&self, content: &str) -> Digest {
         use sha2::Digest as _;
         let digest = Digest::parse(&data_encoding::HEXLOWER.encode(&sha2::Sha256::digest(content))).unwrap();
         self.blobs.put(&digest, &mut content.as_bytes()).unwrap();
@@ -162,6 +162,7 @@ fn image_is_for_the_apps_that_made_or_used_it() {
     let person = |name: &str, apps: &[&str]| outside(world.dir.path(), &token(world, name, Role::AppDeploy, apps));
     let (blog, shop, every) = (person("blog", &["blog"]), person("shop", &["shop"]), person("every", &[]));
     let make = |by: &Client, new: NewArtifact| by.call(&endpoints::ARTIFACT_CREATE, &[], &new);
+    crate::layers::upload(&blog, "a").unwrap();
     let own = make(&blog, new_image("own:1", &layers, &["serve"])).unwrap();
     let pulled = make(&world.client, new_image("pulled:1", &layers, &["serve"])).unwrap();
     let seen = |by: &Client| -> Vec<String> {
@@ -225,7 +226,7 @@ fn layers_of_a_pull_that_never_ends_are_garbage() {
     let world = &gallery.world;
     let (new, known) = (gallery.store("new"), gallery.store("known"));
     gallery.create("a:1", std::slice::from_ref(&known), &[]).unwrap();
-    let announced = NewLayers { layers: vec![new.clone(), known] };
+    let announced = NewLayers { layers: vec![new.clone(), known], ..NewLayers::default() };
     world.client.call(&endpoints::IMAGE_LAYERS, &[], &announced).unwrap();
     let garbage = || GARBAGE.list(&world.store, &[]).unwrap().0.into_iter().map(|row| row.id).collect::<Vec<_>>();
     assert_eq!(garbage(), [new.to_string()]);

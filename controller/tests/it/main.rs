@@ -9,6 +9,7 @@ mod flynns;
 mod host;
 mod images;
 mod jobs;
+mod layers;
 mod openapi;
 mod pushes;
 mod resources;

@@ -59,6 +59,11 @@ pub(crate) fn with_shelf<S: Send + Sync + 'static>(
     service
         .on(&endpoints::STATUS, move |_, _, ()| Ok(status(&record)))
         .on(&endpoints::JOBS, move |_, _, ()| jobs(&of_jobs))
+        .lines(&endpoints::STACK, |_, call, (), out| {
+            let name = types::stack::LayerName::parse(call.param(0)).unwrap();
+            let layer = endpoints::StackLayer { name, digest: crate::world::digest('5'), bytes: 1 };
+            out.send(&endpoints::StackProgress::Ready(layer))
+        })
         .raw(&endpoints::EXEC, |_, _, exchange| {
             let (stream, early) = exchange.upgrade(PROTOCOL)?;
             echo(std::io::Read::chain(early.as_slice(), &stream), &stream);

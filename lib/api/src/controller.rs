@@ -116,10 +116,10 @@ endpoints! {
 
     /// The artifacts that are images and for an app of the caller's, newest first, each with what needs it.
     IMAGES: get "/images", Needs::Some(Role::AppDeploy), () => Vec<KeptImage>;
-    /// Remove an image that nothing needs, and its layers as far as no other image has them.
-    IMAGE_DELETE: delete "/images/:artifact", Needs::Cluster, () => Deleted;
+    /// Remove an image that nothing needs, and its layers as far as no other image has them. The caller must administer every app that has it.
+    IMAGE_DELETE: delete "/images/:artifact", Needs::Some(Role::AppAdmin), () => Deleted;
     /// Say which layers are about to be stored: those that no artifact ever names go again.
-    IMAGE_LAYERS: post "/images/layers", Needs::Some(Role::AppDeploy), NewLayers => ();
+    IMAGE_LAYERS: post "/images/layers", Needs::Cluster, NewLayers => ();
 
     /// An app's formations.
     FORMATIONS: get "/apps/:app/formations", Needs::App(Role::AppRead), () => Vec<Formation>;
@@ -263,7 +263,7 @@ endpoints! {
     /// Remove a snapshot.
     SNAPSHOT_DELETE: delete "/apps/:app/volumes/:volume/snapshots/:snapshot", Needs::App(Role::AppAdmin), () => Deleted;
 
-    /// What Flynn's clients ask before they send a layer of an image; a bare 404 when it is not there. Also answers at its own host name.
+    /// What Flynn's clients ask before they send a layer of an image; a bare 404 when the caller has to send it. Also answers at its own host name.
     LAYER: get "/layer/:sha256", Needs::Some(Role::AppDeploy), () => Raw;
     /// Store a layer of an image: a tar, whose SHA-256 is its name.
     LAYER_CREATE: post "/layer/:sha256", Needs::Some(Role::AppDeploy), Raw => Raw;

@@ -67,7 +67,9 @@ pub const SINKS: Table<Sink> = Table::new("objects/sinks/");
 pub const SINK_STATES: Table<SinkState> = Table::new("objects/sink-states/");
 /// Slugs that no artifact needs any more, by digest, with the time in milliseconds since 1970 when that began.
 pub const GARBAGE: Table<u64> = Table::new("objects/garbage/");
-/// Whose layers are that came through the API, by digest. They count for them while they are in [`GARBAGE`], too.
+/// The stack layers that hosts have made for callers of the API, by digest: anybody may name them.
+pub const STACK_LAYERS: Table<()> = Table::new("objects/stack-layers/");
+/// Which apps a layer counts against, by its digest and an id of the apps or of one upload. The rows go with the blob.
 pub const PUSHED: Table<PushedLayer> = Table::new("objects/pushed/");
 /// Cluster-wide settings, by name.
 pub const SETTINGS: Table<Setting> = Table::new("objects/settings/");
@@ -117,6 +119,12 @@ pub struct PushedLayer {
     pub apps: BTreeSet<AppId>,
     /// What it takes of the blob store, or will soon.
     pub bytes: u64,
+    /// Whether they have sent all of its content, and so may name it in artifacts.
+    #[serde(default)]
+    pub proved: bool,
+    /// Of an upload under way: when it counts as abandoned, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until_ms: Option<u64>,
 }
 
 /// One cluster-wide setting.

@@ -139,6 +139,24 @@ pub struct Artifact {
     pub created_at: Option<String>,
 }
 
+impl Artifact {
+    /// The layers that it keeps in the blob store. Any below them are stack layers, which hosts make.
+    #[must_use]
+    pub fn own_layers(&self) -> &[Digest] {
+        match self.kind {
+            ArtifactKind::Image => &self.layers,
+            ArtifactKind::Slug => self.layers.last().map(core::slice::from_ref).unwrap_or_default(),
+            ArtifactKind::Stack | ArtifactKind::System => &[],
+        }
+    }
+
+    /// The layers below its own.
+    #[must_use]
+    pub fn stack_layers(&self) -> &[Digest] {
+        &self.layers[..self.layers.len() - self.own_layers().len()]
+    }
+}
+
 /// What an artifact is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]

@@ -71,7 +71,7 @@ pub(super) fn keep(
     let artifact = loop {
         tries -= 1;
         let layers: Vec<_> = found.layers.iter().map(|layer| layer.digest().clone()).collect();
-        controller.call(&endpoints::IMAGE_LAYERS, &[], &NewLayers { layers })?;
+        controller.call(&endpoints::IMAGE_LAYERS, &[], &NewLayers { layers, ..NewLayers::default() })?;
         let accounts = transfer.run(&found)?;
         match controller.clone().repeating().call(
             &endpoints::ARTIFACT_CREATE,

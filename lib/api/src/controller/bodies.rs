@@ -161,6 +161,12 @@ pub struct NewArtifact {
 pub struct NewLayers {
     /// Their digests.
     pub layers: Vec<Digest>,
+    /// For a single layer: the app whose share of the blob store it counts against, by name or id.
+    #[serde(default, skip_serializing_if = "String::is_empty", deserialize_with = "or_null")]
+    pub app: String,
+    /// The size of that layer in bytes.
+    #[serde(default, deserialize_with = "or_null")]
+    pub size: u64,
 }
 
 /// An image that the cluster has.
