@@ -1,4 +1,4 @@
-//! Public SSH keys: who may push.
+//! Public SSH keys: who may push. As with tokens, a caller sees and changes only those that may do no more than it may itself.
 
 use api::controller::{Deleted, NewSshKey};
 use api::objects::{SSH_KEYS, USED};
@@ -6,10 +6,11 @@ use api::serve::Call;
 use data_encoding::{BASE64, BASE64_NOPAD, HEXLOWER};
 use os::clock::WallTime;
 use sha2::{Digest as _, Sha256};
-use types::access::Grant;
+use types::access::{Grant, Role};
 use types::app::SshKey;
 use types::{ApiError, Fault, KeyId};
 
+use crate::limits::KEYS_MAX;
 use crate::persist::{Change, json, now_text};
 use crate::state::Controller;
 use crate::tokens;
@@ -107,6 +108,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewSshKey) -> R
     let key = SshKey { expires_at, ..parse(&new.key, tokens::grant(controller, call, new.role, &new.apps)?)? };
     let (key, _) = controller.writer.commit(call, || {
         let known = SSH_KEYS.get(&controller.store, &[key.id.as_str()])?;
+        check_new(controller, &call.by().grant, known.as_ref().map(|row| &row.value))?;
         let same = |known: &SshKey| (&known.grant, &known.expires_at) == (&key.grant, &key.expires_at);
         if let Some(row) = known.filter(|row| same(&row.value)) {
             return Ok((Change::new(), row.value));
@@ -117,15 +119,32 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewSshKey) -> R
     Ok(key)
 }
 
-pub(crate) fn list(controller: &Controller) -> Result<Vec<SshKey>, ApiError> {
+/// Public keys are public: adding one again must not take it away from the apps of somebody else.
+fn check_new(controller: &Controller, by: &Grant, known: Option<&SshKey>) -> Result<(), ApiError> {
+    if let Some(known) = known.filter(|known| !by.includes(&known.grant)) {
+        let text = format!("key {} is registered already, with rights that you cannot change", known.fingerprint);
+        return Err(Fault::ObjectExists.error(text).hint("use another key, or ask a cluster-admin"));
+    }
+    if known.is_none() && by.role < Role::ClusterAdmin {
+        let rows = SSH_KEYS.list(&controller.store, &[])?.0;
+        if rows.iter().filter(|row| by.includes(&row.value.grant)).count() >= KEYS_MAX {
+            let error = Fault::OverLimit.error(format!("your apps have {KEYS_MAX} keys already"));
+            return Err(error.hint("remove those that nobody uses: `slipway key list` shows when each was last used"));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<SshKey>, ApiError> {
     let (mut rows, _) = SSH_KEYS.list(&controller.store, &[])?;
+    rows.retain(|row| call.by().grant.includes(&row.value.grant));
     rows.sort_by_key(|row| std::cmp::Reverse(row.created));
     let used = |key: SshKey| Ok(SshKey { last_used_at: tokens::last_used(controller, &key.id)?, ..key });
     rows.into_iter().map(|row| used(row.value)).collect()
 }
 
 /// The key of that id or fingerprint, with or without `SHA256:`.
-pub(crate) fn find(controller: &Controller, text: &str) -> Result<SshKey, ApiError> {
+fn find(controller: &Controller, by: &Grant, text: &str) -> Result<SshKey, ApiError> {
     let missing = || Fault::KeyNotFound.error(format!("key {text:?} is not registered"));
     let fingerprint = text.strip_prefix("SHA256:").map(|rest| rest.trim_end_matches('='));
     let id = match fingerprint {
@@ -135,12 +154,15 @@ pub(crate) fn find(controller: &Controller, text: &str) -> Result<SshKey, ApiErr
     if id.contains('/') {
         return Err(missing());
     }
-    Ok(SSH_KEYS.get(&controller.store, &[&id])?.ok_or_else(missing)?.value)
+    Ok(SSH_KEYS.get(&controller.store, &[&id])?.filter(|row| by.includes(&row.value.grant)).ok_or_else(missing)?.value)
 }
 
 /// The same for whoever wants to use it: one that has run out is worth no more than one that was removed.
 pub(crate) fn valid(controller: &Controller, text: &str) -> Result<SshKey, ApiError> {
-    let key = find(controller, text)?;
+    unexpired(find(controller, &Grant::everything(), text)?)
+}
+
+fn unexpired(key: SshKey) -> Result<SshKey, ApiError> {
     // An end that cannot be read is over.
     let is_over = |end: &str| WallTime::parse(end).is_none_or(|end| end <= os::clock::wall());
     match key.expires_at.as_deref().filter(|end| is_over(end)) {
@@ -150,12 +172,12 @@ pub(crate) fn valid(controller: &Controller, text: &str) -> Result<SshKey, ApiEr
 }
 
 pub(crate) fn one(controller: &Controller, call: &Call) -> Result<SshKey, ApiError> {
-    valid(controller, call.param(0))
+    unexpired(find(controller, &call.by().grant, call.param(0))?)
 }
 
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
     let (id, _) = controller.writer.commit(call, || {
-        let key = find(controller, call.param(0))?;
+        let key = find(controller, &call.by().grant, call.param(0))?;
         let change = Change::new()
             .with(|txn| txn.delete(&SSH_KEYS.key(&[key.id.as_str()])).delete(&USED.key(&[key.id.as_str()])));
         Ok((change.tell(None, "key_deletion", key.id.as_str(), json(&key)), key.id))

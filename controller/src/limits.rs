@@ -129,6 +129,9 @@ pub(crate) const RESOURCES_MAX: usize = 50;
 /// Tokens of a cluster: each call that shows one costs a look at the store, and nobody oversees more.
 pub(crate) const TOKENS_MAX: usize = 1_000;
 
+/// SSH keys for the apps of one app-admin: enough for a large team, too few to fill the store.
+pub(crate) const KEYS_MAX: usize = 500;
+
 /// Longest name of a token.
 pub(crate) const TOKEN_NAME_CHARS_MAX: usize = 60;
 

@@ -40,7 +40,7 @@ pub(crate) fn service(controller: Arc<Controller>, door: Door) -> Service<Contro
         .lines(&endpoints::LOG, |c, call, (), out| logs::get(c, call, out))
         .raw(&endpoints::EVENTS, events::get)
         .on(&endpoints::EVENT, |c, call, ()| events::one(c, call))
-        .on(&endpoints::KEYS, |c, _, ()| keys::list(c))
+        .on(&endpoints::KEYS, |c, call, ()| keys::list(c, call))
         .on(&endpoints::KEY_CREATE, |c, call, body| keys::create(c, call, &body))
         .on(&endpoints::KEY, |c, call, ()| keys::one(c, call))
         .on(&endpoints::KEY_DELETE, |c, call, ()| keys::delete(c, call))

@@ -206,12 +206,15 @@ fn what_belongs_to_another_app_is_not_there() {
     let events = world.client.clone().header("Accept", "application/json".into());
     let events = events.call(&endpoints::EVENT_LIST, &[], &()).unwrap();
     let event = events.iter().find(|event| event.app.as_ref() == Some(&release.app_id)).unwrap().id.to_string();
+    let key = NewSshKey { key: KEY.into(), apps: vec!["theirs".into()], ..NewSshKey::default() };
+    let key = world.client.call(&endpoints::KEY_CREATE, &[], &key).unwrap();
     let fill = |part: &'static str| match part {
         ":release" => Some(release.id.as_str()),
         ":artifact" => Some(release.artifacts[0].as_str()),
         ":deployment" => Some(deployment.id.as_str()),
         ":event" => Some(event.as_str()),
         ":resource" => Some(resource),
+        ":key" => Some(key.id.as_str()),
         ":provider" => Some("pg"),
         ":app" => Some("theirs"),
         // Content by digest, stacks, tokens by name, and an address that only says where to push.
@@ -278,6 +281,27 @@ fn key_speaks_for_its_apps_alone() {
     holder.call(&endpoints::APP, &["mine"], &()).unwrap();
     assert_eq!(refusal(holder.call(&endpoints::APP, &["theirs"], &())).code, Code::NotFound);
     assert_eq!(refusal(holder.call(&endpoints::APP_DELETE, &["mine"], &())).code, Code::Forbidden);
+}
+
+#[test]
+fn app_admin_registers_keys_within_their_own_grant() {
+    let world = World::new();
+    let [(mine, end), (theirs, _)] = ["mine", "theirs"].map(|app| {
+        world.app(app);
+        let new = NewToken { name: app.into(), role: Role::AppAdmin, apps: vec![app.into()], expires_in_s: Some(600) };
+        let made = world.client.call(&endpoints::TOKEN_CREATE, &[], &new).unwrap();
+        (outside(world.dir.path(), &made.secret), made.token.expires_at)
+    });
+    let add = |by: &Client, role, apps| {
+        by.call(&endpoints::KEY_CREATE, &[], &NewSshKey { key: KEY.into(), role, apps, expires_in_s: None })
+    };
+    assert_eq!(refusal(add(&mine, Role::ClusterAdmin, vec![])).code, Code::Forbidden);
+    assert_eq!(refusal(add(&mine, Role::AppDeploy, vec!["theirs".into()])).code, Code::NotFound);
+    let key = add(&mine, Role::AppDeploy, vec![]).unwrap();
+    assert_eq!((&key.grant.apps, &key.expires_at), (&[world.app_id("mine")].into(), &end));
+    assert_eq!(refusal(add(&theirs, Role::AppDeploy, vec![])).code, Code::ObjectExists);
+    assert_eq!([&mine, &theirs].map(|by| by.call(&endpoints::KEYS, &[], &()).unwrap().len()), [1, 0]);
+    mine.call(&endpoints::KEY_DELETE, &[key.id.as_str()], &()).unwrap();
 }
 
 #[test]

@@ -295,13 +295,13 @@ endpoints! {
 
     /// Register a public SSH key. One that is registered already is answered as it is; given another role, other apps or another end,
     /// it has those from then on.
-    KEY_CREATE: post "/keys", Needs::Cluster, NewSshKey => SshKey;
-    /// All keys, also those that have run out, with when each was last used.
-    KEYS: get "/keys", Needs::Cluster, () => Vec<SshKey>;
+    KEY_CREATE: post "/keys", Needs::Some(Role::AppAdmin), NewSshKey => SshKey;
+    /// All keys that the caller could have registered, also those that have run out, with when each was last used.
+    KEYS: get "/keys", Needs::Some(Role::AppAdmin), () => Vec<SshKey>;
     /// One key that lets its holder in, by its id or its fingerprint (`SHA256:...`); 404 when it is not registered or has run out.
-    KEY: get "/keys/:key", Needs::Cluster, () => SshKey;
+    KEY: get "/keys/:key", Needs::Some(Role::AppAdmin), () => SshKey;
     /// Remove a key.
-    KEY_DELETE: delete "/keys/:key", Needs::Cluster, () => Deleted;
+    KEY_DELETE: delete "/keys/:key", Needs::Some(Role::AppAdmin), () => Deleted;
 
     /// Whether the controller can do its work.
     STATUS: get "/.well-known/status", Needs::Some(Role::AppRead), () => Status;

@@ -20,7 +20,7 @@ pub enum Role {
     AppDeploy,
     /// All of an app: its routes, what it is linked to, its volumes, who may use it, and its end.
     AppAdmin,
-    /// All of the cluster: hosts, keys, the platform's own apps.
+    /// All of the cluster: hosts, the platform's own apps.
     ClusterAdmin,
 }
 
