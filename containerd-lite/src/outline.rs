@@ -292,7 +292,7 @@ pub fn shim_plan(job: &JobId, run: u32, spec: &JobSpec, place: &Place) -> ShimPl
         Stdio::Terminal { rows, columns } => Wiring::Terminal { rows, columns },
     };
     // Output that a client waits for belongs to that client; of a build the log keeps what people read.
-    let logs_output = wiring == Wiring::Output;
+    let logs_output = spec.logs_output.unwrap_or(wiring == Wiring::Output);
     let logs_error = logs_output || (wiring == Wiring::Pipes && spec.process_type.as_str() == "build");
     let memory_bytes = runtime.cgroup.as_ref().and_then(|group| group.limits.memory_bytes);
     let memory_hint = memory_bytes.and_then(|bytes| Raise::of(spec).hint(LimitKind::Memory, bytes));

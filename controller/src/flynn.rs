@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::controller::{Deleted, Job, WrittenJob};
+use api::controller::{Deleted, Job, NewJob, WrittenJob};
 use api::serve::{Call, Exchange};
 use os::clock::WallTime;
 use serde_json::{Value, json};
@@ -224,6 +224,17 @@ pub(crate) fn command<'a>(release: &Release, args: &'a [String]) -> &'a [String]
         [first, rest @ ..] if first == LAUNCHER && release.meta.get("git").is_some_and(|git| git == "true") => rest,
         _ => args,
     }
+}
+
+/// Whether a job on a release gets its environment. Flynn's command line leaves out what is false, but always sends `release_env` or
+/// `disable_log`: one that is true makes the missing one false. A request with neither keeps the meaning that it had before.
+pub(crate) fn wants_release_env(new: &NewJob) -> bool {
+    new.release_env.unwrap_or(new.disable_log != Some(true))
+}
+
+/// Whether the output of a job is to be logged, if the request says so: see [`wants_release_env`].
+pub(crate) fn wants_log(new: &NewJob) -> Option<bool> {
+    new.disable_log.map(|disabled| !disabled).or(new.release_env.filter(|wanted| *wanted))
 }
 
 /// What a release without a description is called: by what it changes.

@@ -16,7 +16,7 @@ use controller_core::validate;
 use os::clock::WallTime;
 use types::access::{Grant, Role};
 use types::app::{App, Artifact, ArtifactKind, Image, ImageOrigin, Release};
-use types::job::{JobSpec, LayerForm};
+use types::job::{JobSpec, LayerForm, Lifecycle};
 use types::{ApiError, AppId, ArtifactId, Code, Digest, Fault};
 
 use crate::garbage::remove_blob;
@@ -31,7 +31,7 @@ struct Needs {
     releases: BTreeMap<ArtifactId, Vec<String>>,
     /// The apps of those releases.
     owners: BTreeMap<ArtifactId, BTreeSet<AppId>>,
-    /// Jobs that run on an image without a release.
+    /// Jobs that run on an image which may be in no release.
     jobs: Vec<(Vec<Digest>, String)>,
 }
 
@@ -51,7 +51,7 @@ impl Needs {
         }
         let mut jobs = Vec::new();
         let mut add = |spec: JobSpec| {
-            if spec.layer_form == LayerForm::Image && spec.release.is_none() {
+            if spec.layer_form == LayerForm::Image && (spec.release.is_none() || spec.lifecycle == Lifecycle::Batch) {
                 jobs.push((spec.layers, format!("a job of {}", spec.app_name)));
             }
         };

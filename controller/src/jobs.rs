@@ -11,7 +11,7 @@ use api::store::{Repeat, StoreClient, Txn};
 use controller_core::validate;
 use os::clock::WallTime;
 use types::access::Role;
-use types::app::{App, Map, Release};
+use types::app::{App, Artifact, Map, Release};
 use types::cell::{OneOff, OneOffState};
 use types::host::{Claim, EndedJob, StopOrder};
 use types::job::{DownReason, JobSpec, JobState, JobStatus, PlatformAccess, Stdio};
@@ -24,7 +24,7 @@ use crate::{access, audit, flynn, images, secrets, template, view, waiting};
 /// The first characters of a UUID that name a job.
 const PREFIX_MIN: usize = 4;
 
-fn time(ms: u64) -> Option<String> {
+pub(crate) fn time(ms: u64) -> Option<String> {
     (ms > 0).then(|| WallTime::from_unix_millis(ms).to_string())
 }
 
@@ -48,6 +48,7 @@ fn of_spec(id: &JobId, spec: &JobSpec, state: &JobState) -> Job {
         limits: Vec::new(),
         volumes: spec.volumes.iter().map(|mount| mount.volume.clone()).collect(),
         meta: spec.meta.clone(),
+        run_at: None,
         created_at: None,
         started_at: None,
         ended_at: None,
@@ -154,6 +155,7 @@ pub(crate) fn from_ended(end: &EndedJob) -> Job {
         limits: Vec::new(),
         volumes: Vec::new(),
         meta: Map::new(),
+        run_at: None,
         created_at: None,
         started_at: None,
         ended_at: None,
@@ -273,7 +275,8 @@ fn stop_txn(store: &StoreClient, job: &Job, how: StopOrder) -> Result<Option<Txn
 pub(crate) fn request(controller: &Controller, call: &Call, new: &NewJob, stdio: Stdio) -> Result<OneOff, ApiError> {
     let app = controller.app(call.param(0))?.value;
     let nothing = || ApiError::invalid("args", "is empty: give the program to run and its arguments");
-    if new.args.is_empty() && new.artifacts.is_empty() {
+    let is_on_release = new.artifacts.is_empty() || new.release_env == Some(true);
+    if new.args.is_empty() && is_on_release {
         return Err(nothing());
     }
     validate::args("args", &new.args)?;
@@ -286,7 +289,13 @@ pub(crate) fn request(controller: &Controller, call: &Call, new: &NewJob, stdio:
         let instead = "a job has its own root and volumes, and no rights over its host";
         return Err(flynn::not_supported("running with profiles or another job's mounts", instead));
     }
-    let mut spec = match new.artifacts.is_empty() {
+    if new.temporary_volume {
+        return Err(flynn::not_supported(
+            "a temporary volume",
+            "what a job writes outside its volumes is gone with it",
+        ));
+    }
+    let mut spec = match is_on_release {
         true => on_release(controller, call, &app, new)?,
         false => on_artifacts(controller, call, &app, new)?,
     };
@@ -295,6 +304,7 @@ pub(crate) fn request(controller: &Controller, call: &Call, new: &NewJob, stdio:
     }
     secrets::seal_job(controller, &app, &mut spec, &new.env)?;
     spec.stdio = stdio;
+    spec.logs_output = flynn::wants_log(new);
     spec.meta.clone_from(&new.meta);
     let uuid = new_id(&new.id)?;
     Ok(OneOff {
@@ -332,13 +342,20 @@ fn release_for(controller: &Controller, call: &Call, app: &App, text: &str) -> R
 }
 
 fn on_release(controller: &Controller, call: &Call, app: &App, new: &NewJob) -> Result<JobSpec, ApiError> {
-    let release = match (new.release.as_str(), &app.release) {
+    let mut release = match (new.release.as_str(), &app.release) {
         ("", None) => {
             return Err(Fault::NothingToRun.error(format!("app {} has no release to run", app.name)));
         }
         ("", Some(id)) => controller.release(id.as_str())?.value,
         (text, _) => release_for(controller, call, app, text)?,
     };
+    if !flynn::wants_release_env(new) {
+        release.env.clear();
+        release.processes.values_mut().for_each(|spec| spec.env.clear());
+    }
+    if !new.artifacts.is_empty() {
+        release.artifacts = named(controller, call, new)?.into_iter().map(|artifact| artifact.id).collect();
+    }
     if release.artifacts.is_empty() {
         let text = format!("release v{} of {} has nothing to run", release.version, app.name);
         return Err(Fault::NothingToRun.error(text));
@@ -359,6 +376,18 @@ fn on_release(controller: &Controller, call: &Call, app: &App, new: &NewJob) -> 
     Ok(spec)
 }
 
+/// The artifacts that a request names, if the caller may use them.
+fn named(controller: &Controller, call: &Call, new: &NewJob) -> Result<Vec<Artifact>, ApiError> {
+    let find = |text: &String| {
+        let row = ARTIFACTS.get(&controller.store, &[text])?;
+        row.map(|row| row.value).ok_or_else(|| ApiError::not_found("artifact", text))
+    };
+    let artifacts = new.artifacts.iter().map(find).collect::<Result<Vec<_>, ApiError>>()?;
+    let ids: Vec<ArtifactId> = artifacts.iter().map(|artifact| artifact.id.clone()).collect();
+    images::check_use(controller, call, &ids)?;
+    Ok(artifacts)
+}
+
 fn on_artifacts(controller: &Controller, call: &Call, app: &App, new: &NewJob) -> Result<JobSpec, ApiError> {
     if new.platform == PlatformAccess::Sockets {
         return Err(ApiError::invalid(
@@ -367,13 +396,7 @@ fn on_artifacts(controller: &Controller, call: &Call, app: &App, new: &NewJob) -
         ));
     }
     validate::mounts(&app.id, &new.volumes, &new.files)?;
-    let find = |text: &String| {
-        let row = ARTIFACTS.get(&controller.store, &[text])?;
-        row.map(|row| row.value).ok_or_else(|| ApiError::not_found("artifact", text))
-    };
-    let artifacts = new.artifacts.iter().map(find).collect::<Result<Vec<_>, ApiError>>()?;
-    let ids: Vec<ArtifactId> = artifacts.iter().map(|artifact| artifact.id.clone()).collect();
-    images::check_use(controller, call, &ids)?;
+    let artifacts = named(controller, call, new)?;
     let label = if new.process_type.is_empty() { "run" } else { &new.process_type };
     let label = ProcessType::parse(label).map_err(|error| ApiError::invalid("process_type", &error.to_string()))?;
     Ok(template::on_artifacts(app, &artifacts, new, label))

@@ -59,6 +59,7 @@ fn job(
         }
         None => ("pending", "waits for the scheduler".to_owned()),
     };
+    let waits = trouble.filter(|trouble| trouble.blocked == 0 && trouble.crashed_ms > 0);
     Job {
         id: OneOff::request_id(&uuid),
         uuid,
@@ -78,6 +79,7 @@ fn job(
         limits: Vec::new(),
         volumes: Vec::new(),
         meta: Map::new(),
+        run_at: waits.and_then(|trouble| crate::jobs::time(trouble.crashed_ms.saturating_add(trouble.backoff_ms))),
         created_at: None,
         started_at: None,
         ended_at: None,

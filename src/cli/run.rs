@@ -51,6 +51,9 @@ pub(super) struct Run {
     /// With the variables, limits and files of this process type
     #[arg(short = 't', long = "type", value_name = "TYPE", conflicts_with = "image")]
     process_type: Option<ProcessType>,
+    /// Write its output to the app's log as well
+    #[arg(long)]
+    enable_log: bool,
     /// Use no terminal even if there is one
     #[arg(long)]
     no_tty: bool,
@@ -83,6 +86,7 @@ pub(super) fn run(context: &Context, args: &Run) -> Result<ExitCode> {
         tty,
         tty_columns: columns,
         tty_lines: rows,
+        disable_log: args.enable_log.then_some(false),
         ..NewJob::default()
     };
     let size = args.size.iter().map(|size| format!("size={size}"));

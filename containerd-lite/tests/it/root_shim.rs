@@ -312,6 +312,21 @@ fn root_attached_client_gives_input_and_gets_everything() {
 }
 
 #[test]
+fn root_attached_output_is_logged_on_request() {
+    if !testkit::root::granted("root_attached_output_is_logged_on_request") {
+        return;
+    }
+    let mut spec = script(Lifecycle::Batch, "echo hello");
+    (spec.stdio, spec.logs_output) = (Stdio::Attached, Some(true));
+    let mut bench = Bench::new("shim-logged", spec);
+    bench.launch();
+    let mut client = bench.frames(&Request::Attach(ALL));
+    call::start(&bench.job_dir()).expect("start");
+    assert_eq!(read_all(&mut client).0, "hello\n");
+    bench.wait_for_log("hello");
+}
+
+#[test]
 fn root_terminal_echoes_resizes_and_hangs_up() {
     if !testkit::root::granted("root_terminal_echoes_resizes_and_hangs_up") {
         return;

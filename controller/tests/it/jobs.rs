@@ -155,3 +155,29 @@ fn log_is_asked_of_the_host() {
     assert_eq!(refusal(many.map(drop)).code, Code::Validation);
     assert_eq!(refusal(world.client.lines(&endpoints::LOG, &["nope"], &[], &()).map(drop)).code, Code::NotFound);
 }
+
+#[test]
+fn request_says_whether_a_job_is_logged_and_has_the_release_env() {
+    let world = World::new();
+    world.app("blog");
+    let release = world.release("blog", &["web"], &[("COLOUR", "red")]);
+    let own = vec![release.artifacts[0].to_string()];
+    let usual =
+        NewJob { release: release.id.to_string(), args: vec!["true".into()], attach: true, ..NewJob::default() };
+    for (who, release_env, disable_log, artifacts, wanted) in [
+        ("slipway run", None, None, vec![], (true, None)),
+        ("slipway run --enable-log", None, Some(false), vec![], (true, Some(true))),
+        ("flynn run", Some(true), Some(true), vec![], (true, Some(false))),
+        ("flynn run --enable-log", Some(true), None, vec![], (true, Some(true))),
+        ("flynn pg psql", None, Some(true), vec![], (false, Some(false))),
+        ("a build", None, None, own.clone(), (false, None)),
+        ("artifacts with the environment", Some(true), Some(true), own, (true, Some(false))),
+    ] {
+        let new = NewJob { release_env, disable_log, artifacts, ..usual.clone() };
+        let job = world.client.call(&endpoints::JOB_RUN, &["blog"], &new).unwrap();
+        let spec = api::cell::ONEOFFS.get(&world.store, &[&job.uuid]).unwrap().unwrap().value.spec;
+        assert_eq!((spec.env.contains_key("COLOUR"), spec.logs_output), wanted, "{who}");
+    }
+    let refused = world.client.call(&endpoints::JOB_RUN, &["blog"], &NewJob { temporary_volume: true, ..usual });
+    assert_eq!(refusal(refused).code, Code::NotSupported);
+}

@@ -26,6 +26,7 @@ fn job_that_waits_is_listed_with_its_reason() {
     let job = waiting(&world, "pending");
     let reason = job.reason.clone().unwrap();
     assert!(reason.starts_with("ended ") && reason.contains("starts again"), "{reason}");
+    assert!(job.run_at > bad.created_at, "{job:?}");
     let stop = refusal(world.client.call(&endpoints::JOB_STOP, &["blog", &job.uuid], &()));
     assert!(stop.code == Code::Conflict && stop.hint.is_some(), "{stop}");
     world.set_formation("blog", &bad, &[("web", 0)]).unwrap();

@@ -164,6 +164,9 @@ pub struct ProcessTrouble {
     /// How long the next restart waits after the last crash.
     #[serde(default)]
     pub backoff_ms: u64,
+    /// When the last crash was, in milliseconds since 1970; 0 if that is not known.
+    #[serde(default)]
+    pub crashed_ms: u64,
 }
 
 /// Work that is done in rounds: at times, on request, or both; each round in one part or many.

@@ -77,6 +77,9 @@ pub struct JobSpec {
     /// How its standard streams are wired.
     #[serde(default)]
     pub stdio: Stdio,
+    /// Whether its output goes to the app's log. When absent it does, unless the streams are a client's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logs_output: Option<bool>,
     /// The number of the signal that asks it to end; SIGTERM when there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<u8>,

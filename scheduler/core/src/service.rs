@@ -364,6 +364,7 @@ fn trouble(target: &Target<'_>, want: &Want, members: &Members<'_>, gap: &Gap, t
         blocked: gap.blocked,
         reason: gap.refusal.map_or_else(String::new, |refusal| refusal.to_string()),
         crashes: members.crashes.count,
+        crashed_ms: members.crashes.last_ms,
         backoff_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
     };
     let formation = troubles.entry((target.key.app.clone(), release)).or_default();

@@ -406,6 +406,9 @@ pub struct Job {
     /// What who asked for it wrote on it.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub meta: Map,
+    /// RFC 3339: when it is due to start again, while it waits after a crash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_at: Option<String>,
     /// RFC 3339: when it was committed or asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_at: Option<String>,
@@ -442,6 +445,15 @@ pub struct NewJob {
     /// Environment on top of the release's.
     #[serde(deserialize_with = "or_null")]
     pub env: Map,
+    /// Whether it gets the release's environment. When absent it does, unless `disable_log` is true or it runs on `artifacts`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release_env: Option<bool>,
+    /// Whether its output stays out of the app's log. When absent, that of an attached job does, unless `release_env` is true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disable_log: Option<bool>,
+    /// Flynn's temporary volume at `/data`: refused.
+    #[serde(rename = "data", skip_serializing_if = "std::ops::Not::not", deserialize_with = "or_null")]
+    pub temporary_volume: bool,
     /// Run with this process type's environment, volumes and limits.
     #[serde(deserialize_with = "or_null")]
     pub process_type: String,

@@ -229,6 +229,7 @@ pub(crate) fn spec(app: &str, release: Option<&str>, process_type: &str, lifecyc
         published: Vec::new(),
         capabilities: Vec::new(),
         stdio: Stdio::Log,
+        logs_output: None,
         stop_signal: None,
         grace_ms: 0,
         drain_ms: 0,
