@@ -88,6 +88,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewApp) -> Resu
             deploy_timeout: new.deploy_timeout.unwrap_or(120),
             wake: BTreeMap::new(),
             autoscale: BTreeMap::new(),
+            tags: BTreeMap::new(),
             rollout: new.rollout.clone().unwrap_or_default().over(&Rollout::default()),
             keep: new.keep.unwrap_or_default().over(&Keep::default()),
             replaced_volumes: BTreeMap::new(),

@@ -190,7 +190,7 @@ pub(crate) fn start(
             let shown = json(&crate::releases::without_secrets(release));
             crate::tasks::follow(controller, &app, release)?;
             let old = deployment.old_release.as_ref().map(types::ReleaseId::as_str);
-            change.txn = crate::formations::carry_over(controller, change.txn, &app, old, release)?;
+            change = crate::formations::carry_over(controller, change, &app, old, release)?;
             change = change.with(|txn| APPS.put_in(txn, &[&app_key], &app)).tell(
                 Some(&app.id),
                 "app_release",
@@ -230,7 +230,7 @@ fn first_step(
         return Ok(change);
     }
     let artifacts = controller.artifacts(release)?;
-    let change = change.with(|txn| formations::put(txn, app, release, &artifacts, &new));
+    let change = formations::put(&controller.store, change, app, release, &artifacts, &new)?;
     let machine = Deployer::new(order);
     if let Some(phase) = machine.phase(&before, &Effect::SetFormations { old, new }) {
         deployment.progress.begin(&phase, os::clock::wall().unix_millis());
@@ -308,7 +308,7 @@ fn plan(
         strategy,
         status: DeploymentStatus::Pending,
         processes: Counts::new(),
-        tags: crate::flynn::tags(release),
+        tags: crate::flynn::tags(app, release),
         old_processes: Counts::new(),
         deploy_batch_size: batch_size(app, &rollout),
         deploy_timeout,

@@ -22,7 +22,7 @@ fn expand(
     release: &Release,
     formation: &Formation,
 ) -> Result<Value, ApiError> {
-    let mut told = flynn::formation(formation, release);
+    let mut told = flynn::formation(app, formation, release);
     told["app"] = json!(app);
     told["release"] = flynn::release(release, door);
     told["artifacts"] = controller.artifacts(release)?.iter().map(flynn::artifact).collect();

@@ -55,16 +55,19 @@ pub(crate) fn artifact(artifact: &Artifact) -> Value {
     told
 }
 
-/// A formation as it is told: the tags of its process types are its release's.
-pub(crate) fn formation(formation: &Formation, release: &Release) -> Value {
+/// A formation as it is told: one that an older version wrote has its tags in its release.
+pub(crate) fn formation(app: &App, formation: &Formation, release: &Release) -> Value {
     let mut told = json!(formation);
-    told["tags"] = json!(tags(release));
+    if formation.created_at.is_none() {
+        told["tags"] = json!(tags(app, release));
+        told["created_at"] = json!(formation.updated_at);
+    }
     told
 }
 
 /// The tags that hosts must have for the process types of a release.
-pub(crate) fn tags(release: &Release) -> BTreeMap<ProcessType, Map> {
-    let all = release.processes.iter().map(|(one, spec)| (one.clone(), spec.tags.clone()));
+pub(crate) fn tags(app: &App, release: &Release) -> BTreeMap<ProcessType, Map> {
+    let all = release.processes.keys().map(|one| (one.clone(), app.tags_for(release, one)));
     all.filter(|(_, tags)| !tags.is_empty()).collect()
 }
 
@@ -94,16 +97,6 @@ pub(crate) fn app_deleted(
     });
     told["error"] = "".into();
     told
-}
-
-/// Tags that a formation is to have must be those that its release gives it.
-pub(crate) fn check_tags(app: &App, release: &Release, wanted: &BTreeMap<ProcessType, Map>) -> Result<(), ApiError> {
-    let of_release = tags(release);
-    let other = wanted.iter().find(|(one, tags)| of_release.get(*one).unwrap_or(&Map::new()) != *tags);
-    let Some((process_type, tags)) = other else { return Ok(()) };
-    let pairs: Vec<String> = tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    let there = format!("`slipway place {process_type} {} --app {}`", pairs.join(" "), app.name);
-    Err(not_supported("choosing hosts while scaling", &format!("{there} does it, for all counts")))
 }
 
 /// What there is in place of a backup of everything.

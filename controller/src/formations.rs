@@ -7,7 +7,7 @@ use api::controller::{Deleted, NewFormation, NewScale, ScaleRequest, ScaleState}
 use api::discovery::WANTED;
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, FORMATIONS, QUEUED_SCALES, QueuedScale, SCALES};
 use api::serve::{Call, Exchange};
-use api::store::Txn;
+use api::store::{StoreClient, Txn};
 use api::table::Row;
 use controller_core::validate;
 use types::app::{App, Artifact, Formation, Map, Release};
@@ -15,6 +15,7 @@ use types::rollout::WhenBusy;
 use types::{ApiError, Code, Fault, ProcessType};
 
 use crate::deployments::{COMMAND_TYPE, line, nothing_to_run};
+use crate::limits::TAGS_BYTES_MAX;
 use crate::persist::{By, Change, json, now_text};
 use crate::releases::none_yet;
 use crate::state::{Controller, deployment_under_way};
@@ -24,37 +25,48 @@ use crate::{flynn, services, sleep, system, template};
 pub(crate) type Counts = BTreeMap<ProcessType, u32>;
 
 /// Ask for these counts of a release, in the objects and in the cell alike.
-pub(crate) fn put(txn: Txn, app: &App, release: &Release, artifacts: &[Artifact], counts: &Counts) -> Txn {
+pub(crate) fn put(
+    store: &StoreClient,
+    change: Change,
+    app: &App,
+    release: &Release,
+    artifacts: &[Artifact],
+    counts: &Counts,
+) -> Result<Change, ApiError> {
     let id = [app.id.as_str(), release.id.as_str()];
+    let before = FORMATIONS.get(store, &id)?.and_then(|row| row.value.created_at.or(row.value.updated_at));
     let formation = Formation {
         app: app.id.clone(),
         release: release.id.clone(),
         processes: counts.clone(),
+        tags: flynn::tags(app, release),
+        created_at: before.or_else(|| Some(now_text())),
         updated_at: Some(now_text()),
     };
-    let txn = FORMATIONS.put_in(txn, &id, &formation);
+    let change = change.with(|txn| FORMATIONS.put_in(txn, &id, &formation));
     let spec = template::formation(app, release, artifacts, counts);
     let wants = spec.processes.values().filter(|want| want.count > 0);
     let services = wants.filter_map(|want| want.template.spec.service.as_ref().map(|service| service.name.clone()));
     // What sleeps is to have instances as soon as somebody asks: routers let requests for it wait.
     let asleep = app.wake.keys().filter_map(|kind| sleep::service_of(app, release, kind));
-    WANTED.put_in(cell::FORMATIONS.put_in(txn, &id, &spec), &id, &services.chain(asleep).collect())
+    let wanted = services.chain(asleep).collect();
+    Ok(change.with(|txn| WANTED.put_in(cell::FORMATIONS.put_in(txn, &id, &spec), &id, &wanted)))
 }
 
 /// Let what sleeps go on sleeping in another release.
 pub(crate) fn carry_over(
     controller: &Controller,
-    txn: Txn,
+    change: Change,
     app: &App,
     old: Option<&str>,
     release: &Release,
-) -> Result<Txn, ApiError> {
+) -> Result<Change, ApiError> {
     if app.wake.is_empty() {
-        return Ok(txn);
+        return Ok(change);
     }
-    let txn = old.into_iter().fold(txn, |txn, old| remove(txn, app, old));
+    let change = change.with(|txn| old.into_iter().fold(txn, |txn, old| remove(txn, app, old)));
     let counts = app.wake.keys().filter(|kind| release.processes.contains_key(*kind)).map(|kind| (kind.clone(), 0));
-    Ok(put(txn, app, release, &controller.artifacts(release)?, &counts.collect()))
+    put(&controller.store, change, app, release, &controller.artifacts(release)?, &counts.collect())
 }
 
 /// Ask for nothing of a release.
@@ -74,7 +86,7 @@ pub(crate) fn one(controller: &Controller, call: &Call, exchange: &mut Exchange<
     let app = controller.app(call.param(0))?.value;
     let release = controller.release_of(&app, call.param(1))?.value;
     match controller.formation(&app, &release)? {
-        Some(row) => exchange.json(200, &flynn::formation(&row.value, &release)),
+        Some(row) => exchange.json(200, &flynn::formation(&app, &row.value, &release)),
         None => {
             none_yet(exchange);
             Ok(())
@@ -82,23 +94,40 @@ pub(crate) fn one(controller: &Controller, call: &Call, exchange: &mut Exchange<
     }
 }
 
-/// Which hosts a process type may run on is its release's to say.
-fn check_tags(controller: &Controller, call: &Call, tags: &BTreeMap<ProcessType, Map>) -> Result<(), ApiError> {
-    if tags.is_empty() {
-        return Ok(());
+/// Keep with the app the tags that are asked for, so that later releases have them too. Those that the release has anyway stay its
+/// own: clients send back what they have read.
+fn remember_tags(app: &mut App, release: &Release, wanted: &BTreeMap<ProcessType, Map>) -> Result<(), ApiError> {
+    for (kind, tags) in wanted {
+        let field = format!("tags.{kind}");
+        validate::tags(&field, tags)?;
+        app.tags.remove(kind);
+        let (mut tags, of_release) = (tags.clone(), app.tags_for(release, kind));
+        tags.retain(|name, value| of_release.get(name) != Some(value));
+        if tags.is_empty() {
+            continue;
+        }
+        if !release.processes.contains_key(kind) {
+            return Err(ApiError::invalid(&field, &format!("is no process type of release v{}", release.version)));
+        }
+        if app.is_system() {
+            let why = format!("{} is moved by a deployment only, which can go back: use `slipway place`", app.name);
+            return Err(Fault::PartOfPlatform.error(why).hint("`slipway help place` has examples"));
+        }
+        app.tags.insert(kind.clone(), tags);
     }
-    let app = controller.app(call.param(0))?.value;
-    flynn::check_tags(&app, &controller.release_of(&app, call.param(1))?.value, tags)
+    match json(&app.tags).len() <= TAGS_BYTES_MAX {
+        true => Ok(()),
+        false => Err(ApiError::invalid("tags", &format!("must be at most {TAGS_BYTES_MAX} bytes for one app"))),
+    }
 }
 
 /// `PUT formations`: all counts.
 pub(crate) fn set(controller: &Controller, call: &Call, new: &NewFormation) -> Result<Formation, ApiError> {
-    check_tags(controller, call, &new.tags)?;
     change(controller, call.into(), call.param(0), call.param(1), None, |old| {
         // All of them are said anew.
         let none = old.keys().map(|kind| (kind.clone(), 0));
         let new_processes = none.chain(new.processes.clone()).collect();
-        (new.processes.clone(), NewScale { new_processes, ..NewScale::default() })
+        (new.processes.clone(), NewScale { new_processes, new_tags: new.tags.clone(), ..NewScale::default() })
     })?;
     let app = controller.app(call.param(0))?.value;
     let release = controller.release_of(&app, call.param(1))?.value;
@@ -108,7 +137,6 @@ pub(crate) fn set(controller: &Controller, call: &Call, new: &NewFormation) -> R
 
 /// `PUT scale`: the counts that are named.
 pub(crate) fn scale(controller: &Controller, call: &Call, new: &NewScale) -> Result<ScaleRequest, ApiError> {
-    check_tags(controller, call, &new.new_tags)?;
     match new.when_busy {
         WhenBusy::Refuse => {}
         WhenBusy::Queue => {
@@ -146,13 +174,16 @@ fn queue(controller: &Controller, call: &Call, new: &NewScale) -> Result<Option<
             let before = row.value.asked;
             asked.new_processes = before.new_processes.into_iter().chain(asked.new_processes).collect();
             asked.wake = before.wake.into_iter().chain(asked.wake).collect();
+            asked.new_tags = before.new_tags.into_iter().chain(asked.new_tags).collect();
         }
+        let mut after = app.clone();
+        remember_tags(&mut after, &release, &asked.new_tags)?;
         let now = Some(now_text());
         let request = ScaleRequest {
             id,
             app: app.id.clone(),
-            old_tags: flynn::tags(&release),
-            new_tags: flynn::tags(&release),
+            old_tags: flynn::tags(&app, &release),
+            new_tags: flynn::tags(&after, &release),
             release: release.id,
             state: ScaleState::Pending,
             old_processes: Counts::new(),
@@ -229,10 +260,11 @@ fn change(
         let old = controller.formation(&app, &release)?.map(|row| row.value.processes).unwrap_or_default();
         let (new, said) = wanted(&old);
         check(controller, &app, &release, &old, &new)?;
-        let before = app.wake.clone();
+        let before = app.clone();
+        remember_tags(&mut app, &release, &said.new_tags)?;
         sleep::remember(&mut app, &release, &old, &said)?;
         let now = Some(now_text());
-        let unchanged = nonzero(&old) == nonzero(&new);
+        let unchanged = nonzero(&old) == nonzero(&new) && before.tags == app.tags;
         let request = ScaleRequest {
             id: id.clone(),
             app: app.id.clone(),
@@ -240,8 +272,8 @@ fn change(
             state: if unchanged { ScaleState::Complete } else { ScaleState::Pending },
             old_processes: old,
             new_processes: new,
-            old_tags: flynn::tags(&release),
-            new_tags: flynn::tags(&release),
+            old_tags: flynn::tags(&before, &release),
+            new_tags: flynn::tags(&app, &release),
             created_at: now.clone(),
             updated_at: now,
         };
@@ -254,7 +286,7 @@ fn change(
             change = change.with(|txn| txn.if_unchanged(&key, row.revision).delete(&key));
         }
         let remembers = |txn| APPS.put_in(txn, &[app.id.as_str()], &app);
-        Ok((if app.wake == before { change } else { change.with(remembers) }, request))
+        Ok((if app == before { change } else { change.with(remembers) }, request))
     })?;
     Ok(request)
 }
@@ -286,8 +318,8 @@ fn build(controller: &Controller, app: &App, release: &Release, request: &ScaleR
     let artifacts = controller.artifacts(release)?;
     // A release of a time before names were claimed.
     let change = services::claim(&controller.store, Change::new(), app, services::of_release(app, release))?;
-    let mut change = change.with(|txn| put(txn, app, release, &artifacts, &request.new_processes));
-    change = cancel(controller, change, &key)?;
+    let mut change = put(&controller.store, change, app, release, &artifacts, &request.new_processes)?;
+    change = SCALES.get(&controller.store, &key)?.into_iter().fold(change, tell_cancelled);
     change = match request.state {
         ScaleState::Pending => change.with(|txn| SCALES.put_in(txn, &key, request)),
         ScaleState::Complete | ScaleState::Cancelled => change.with(|txn| txn.delete(&SCALES.key(&key))),
@@ -295,15 +327,15 @@ fn build(controller: &Controller, app: &App, release: &Release, request: &ScaleR
     Ok(change.tell(Some(&app.id), "scale_request", &request.id, json(request)))
 }
 
-/// Give up the changes of counts that wait for their jobs: those of an app, or of one of its releases.
+/// Give up the changes of counts of an app that wait for their jobs.
 pub(crate) fn cancel(controller: &Controller, change: Change, of: &[&str]) -> Result<Change, ApiError> {
     let rows = SCALES.list(&controller.store, of)?.0.into_iter();
-    Ok(rows.fold(change, |change, row| {
-        let cancelled = ScaleRequest { state: ScaleState::Cancelled, updated_at: Some(now_text()), ..row.value };
-        let id: Vec<&str> = row.id.split('/').collect();
-        let change = change.with(|txn| txn.delete(&SCALES.key(&id)));
-        change.tell(Some(&cancelled.app), "scale_request_cancelation", &cancelled.id, json(&cancelled))
-    }))
+    Ok(rows.fold(change, |change, row| tell_cancelled(change.with(|txn| txn.delete(&SCALES.key(&[&row.id]))), row)))
+}
+
+fn tell_cancelled(change: Change, row: Row<ScaleRequest>) -> Change {
+    let cancelled = ScaleRequest { state: ScaleState::Cancelled, updated_at: Some(now_text()), ..row.value };
+    change.tell(Some(&cancelled.app), "scale_request_cancelation", &cancelled.id, json(&cancelled))
 }
 
 /// Whether an app may have these counts at all.
@@ -354,7 +386,9 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
         let old = controller.formation(&app, &release)?.map(|row| row.value.processes).unwrap_or_default();
         refuse_end_of_critical(&app, &old, &Counts::new())?;
         let change = Change::new().with(|txn| remove(txn, &app, release.id.as_str()));
-        let change = cancel(controller, change, &[app.id.as_str(), release.id.as_str()])?;
+        let key = [app.id.as_str(), release.id.as_str()];
+        let change = change.with(|txn| txn.delete(&SCALES.key(&key)));
+        let change = SCALES.get(&controller.store, &key)?.into_iter().fold(change, tell_cancelled);
         let now = Some(now_text());
         let request = ScaleRequest {
             id: id.clone(),
@@ -363,8 +397,8 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
             state: ScaleState::Complete,
             new_processes: old.keys().map(|kind| (kind.clone(), 0)).collect(),
             old_processes: old,
-            old_tags: flynn::tags(&release),
-            new_tags: flynn::tags(&release),
+            old_tags: flynn::tags(&app, &release),
+            new_tags: flynn::tags(&app, &release),
             created_at: now.clone(),
             updated_at: now,
         };

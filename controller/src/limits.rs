@@ -102,6 +102,9 @@ pub(crate) const SNAPSHOTS_MAX: usize = 100;
 /// Other apps that one may connect to: each costs an entry in the packet filter for every pair of jobs.
 pub(crate) const LINKS_MAX: usize = 64;
 
+/// All tags that an app was scaled with: its record is read with every request.
+pub(crate) const TAGS_BYTES_MAX: usize = 8 * 1024;
+
 /// Tasks of one app: all of them are written anew with each release.
 pub(crate) const TASKS_MAX: usize = 50;
 

@@ -152,21 +152,22 @@ fn install(store: &StoreClient, wanted: &SystemApp) -> Result<(Change, Formation
     app.updated_at = Some(now_text());
     let change = services::claim(store, Change::new(), &app, services::of_release(&app, &release))?;
     let change = releases::add(change, &release).with(|txn| ARTIFACTS.put_in(txn, &[artifact.id.as_str()], &artifact));
-    Ok(match known {
-        Some(known) if !AT_ONCE.contains(&app.name.as_str()) => roll(change, &app, &release, known),
-        known => swap(change, app, &release, &[artifact], wanted, known),
-    })
+    match known {
+        Some(known) if !AT_ONCE.contains(&app.name.as_str()) => roll(store, change, &app, &release, known),
+        known => swap(store, change, app, &release, &[artifact], wanted, known),
+    }
 }
 
 /// Have the app move to a release at once; the scheduler replaces its jobs.
 fn swap(
+    store: &StoreClient,
     mut change: Change,
     mut app: App,
     release: &Release,
     artifacts: &[Artifact],
     wanted: &SystemApp,
     known: Option<Known>,
-) -> (Change, FormationSpec) {
+) -> Result<(Change, FormationSpec), ApiError> {
     let counts = known.as_ref().map_or_else(|| wanted.counts.clone(), |known| known.counts.clone());
     if let Some(known) = known {
         change = change.with(|txn| formations::remove(txn, &app, known.release.id.as_str()));
@@ -179,17 +180,23 @@ fn swap(
     let change = change
         .with(|txn| APPS.put_in(txn, &[app.id.as_str()], &app))
         .with(|txn| APP_NAMES.put_in(txn, &[app.name.as_str()], &app.id))
-        .with(|txn| formations::put(txn, &app, release, artifacts, &counts))
         .tell(Some(&app.id), "app", app.id.as_str(), json(&app));
-    (change, template::formation(&app, release, artifacts, &counts))
+    let change = formations::put(store, change, &app, release, artifacts, &counts)?;
+    Ok((change, template::formation(&app, release, artifacts, &counts)))
 }
 
 /// Begin the deployment of a release, in place of one that is under way.
-fn roll(mut change: Change, app: &App, release: &Release, known: Known) -> (Change, FormationSpec) {
+fn roll(
+    store: &StoreClient,
+    mut change: Change,
+    app: &App,
+    release: &Release,
+    known: Known,
+) -> Result<(Change, FormationSpec), ApiError> {
     let Known { release: old, artifacts, counts, under_way } = known;
     if let Some((deployment, _)) = under_way {
-        change = cut_short(change, app, release, deployment)
-            .with(|txn| formations::put(txn, app, &old, &artifacts, &counts));
+        change = cut_short(change, app, release, deployment);
+        change = formations::put(store, change, app, &old, &artifacts, &counts)?;
     }
     let deployment = Deployment {
         id: DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id"),
@@ -199,7 +206,7 @@ fn roll(mut change: Change, app: &App, release: &Release, known: Known) -> (Chan
         strategy: app.strategy,
         status: DeploymentStatus::Pending,
         processes: deployments::target(Some(&old), &counts, release),
-        tags: crate::flynn::tags(release),
+        tags: crate::flynn::tags(app, release),
         old_processes: counts.clone(),
         deploy_batch_size: 1,
         deploy_timeout: app.deploy_timeout,
@@ -213,7 +220,7 @@ fn roll(mut change: Change, app: &App, release: &Release, known: Known) -> (Chan
     let change = change
         .with(|txn| APPS.put_in(txn, &[app.id.as_str()], app))
         .with(|txn| ACTIVE_DEPLOYMENTS.put_in(txn, &[app.id.as_str()], &deployment.id));
-    (deployments::tell(change, &deployment), template::formation(app, &old, &artifacts, &counts))
+    Ok((deployments::tell(change, &deployment), template::formation(app, &old, &artifacts, &counts)))
 }
 
 /// What operators have set since the platform made a release itself is so in the next one, too.
@@ -277,6 +284,7 @@ fn new_app(wanted: &SystemApp) -> App {
         deploy_timeout: 120,
         wake: std::collections::BTreeMap::new(),
         autoscale: std::collections::BTreeMap::new(),
+        tags: std::collections::BTreeMap::new(),
         rollout: Rollout::default(),
         keep: types::keep::Keep::default(),
         replaced_volumes: std::collections::BTreeMap::new(),

@@ -89,7 +89,7 @@ fn template(
         (args, true) if args.is_empty() => vec![BINARY.into(), "start".into(), process_type.to_string()],
         (args, true) => args.clone(),
     };
-    JobTemplate { spec: job, omni: spec.omni, tags: spec.tags.clone() }
+    JobTemplate { spec: job, omni: spec.omni, tags: app.tags_for(release, process_type) }
 }
 
 /// A job that runs once, with the environment of the release and, if named, of a process type.

@@ -163,7 +163,7 @@ pub(crate) fn decommission(controller: &Controller, call: &Call) -> Result<AppVo
         for row in FORMATIONS.list(store, &[app.id.as_str()])?.0 {
             let release = controller.release(row.value.release.as_str())?.value;
             let artifacts = controller.artifacts(&release)?;
-            change = change.with(|txn| formations::put(txn, &app, &release, &artifacts, &row.value.processes));
+            change = formations::put(&controller.store, change, &app, &release, &artifacts, &row.value.processes)?;
         }
         Ok((change.tell(Some(&app.id), "volume", &volume.id, json(&volume)), ()))
     })?;

@@ -332,6 +332,7 @@ impl Target<'_> {
         let new = NewScale {
             new_processes: none.chain(counts).chain(awake).collect(),
             wake: asleep().map(|(kind, wake)| (kind.clone(), wake.idle_s)).collect(),
+            new_tags: old.tags.clone().into_iter().filter(|(kind, _)| known(kind)).collect(),
             ..NewScale::default()
         };
         if !new.new_processes.is_empty() {

@@ -198,11 +198,7 @@ pub fn process(field: &str, spec: &ProcessSpec) -> Result<(), Invalid> {
             return Err(Invalid::new(format!("{field}.volumes[{at}].name"), rule));
         }
     }
-    let fits = |(name, value): (&String, &String)| !name.is_empty() && name.len() <= 63 && value.len() <= 255;
-    if spec.tags.len() > TAGS_MAX || !spec.tags.iter().all(fits) {
-        let rule = format!("must be at most {TAGS_MAX}, with names of 1 to 63 bytes and values of at most 255");
-        return Err(Invalid::new(format!("{field}.tags"), rule));
-    }
+    tags(&format!("{field}.tags"), &spec.tags)?;
     for capability in &spec.linux_capabilities {
         let known = capability.strip_prefix("CAP_").is_some_and(|rest| {
             !rest.is_empty() && rest.len() < 40 && rest.bytes().all(|b| b.is_ascii_uppercase() || b == b'_')
@@ -441,6 +437,19 @@ pub fn deploy_timeout(seconds: u32) -> Result<(), Invalid> {
         return Ok(());
     }
     Err(Invalid::new("deploy_timeout", "must be from 1 to 86400 seconds"))
+}
+
+/// The tags that hosts of one process type must have.
+///
+/// # Errors
+/// When there are too many, or one is too long.
+pub fn tags(field: &str, tags: &Map) -> Result<(), Invalid> {
+    let fits = |(name, value): (&String, &String)| !name.is_empty() && name.len() <= 63 && value.len() <= 255;
+    if tags.len() > TAGS_MAX || !tags.iter().all(fits) {
+        let rule = format!("must be at most {TAGS_MAX}, with names of 1 to 63 bytes and values of at most 255");
+        return Err(Invalid::new(field, rule));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

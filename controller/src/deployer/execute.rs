@@ -155,7 +155,7 @@ impl Act<'_> {
             is_first.set(false);
             for (side, counts) in [(subject.old.as_ref(), counts.0), (Some(&subject.new), counts.1)] {
                 let (Some((release, artifacts)), Some(counts)) = (side, counts) else { continue };
-                change = change.with(|txn| formations::put(txn, &subject.app, release, artifacts, counts));
+                change = formations::put(&self.controller.store, change, &subject.app, release, artifacts, counts)?;
             }
             Ok(change)
         })?;
@@ -197,7 +197,7 @@ impl Act<'_> {
             let request = OneOff {
                 id: OneOff::request_id(&job),
                 spec: template::command(app, release, artifacts, &process_type),
-                tags: release.processes.get(&process_type).map(|spec| spec.tags.clone()).unwrap_or_default(),
+                tags: app.tags_for(release, &process_type),
                 wait_ms: u64::try_from(COMMAND_PLACEMENT_WAIT.as_millis()).unwrap_or(u64::MAX),
                 stop: None,
                 state: OneOffState::Pending,
@@ -271,7 +271,7 @@ impl Act<'_> {
             let old = after.old_release.as_ref().filter(|old| **old != release.id).map(ReleaseId::as_str);
             let sleeps = !app.wake.is_empty() && after.processes.values().all(|count| *count == 0);
             if sleeps {
-                change.txn = formations::carry_over(self.controller, change.txn, &app, old, release)?;
+                change = formations::carry_over(self.controller, change, &app, old, release)?;
             } else if let Some(old) = old {
                 change = change.with(|txn| formations::remove(txn, &app, old));
             }

@@ -339,6 +339,15 @@ impl Mirror {
         if self.formation(&request.app, &request.release).is_none() || !self.caught_up(row.revision) {
             return false;
         }
+        let is_to_move = |claim: &Claim| {
+            let mut tags = request.new_tags.get(&claim.spec.process_type).into_iter().flatten();
+            let lacks_one = |host: &Row<Host>| tags.any(|(name, value)| host.value.tags.get(name) != Some(value));
+            let host = self.hosts.get(claim.host.as_str()).filter(|host| self.presence.contains_key(&host.id));
+            claim.stop.is_none() && host.is_some_and(lacks_one)
+        };
+        if self.claims_of(&request.app, &request.release).any(|(_, row)| is_to_move(&row.value)) {
+            return false;
+        }
         let side = self.side(routers, &request.app, &request.release);
         side.wanted.keys().chain(side.jobs.keys()).all(|one| {
             let (seen, wanted) = (side.seen(one), side.expected(one));

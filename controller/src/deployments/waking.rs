@@ -33,7 +33,7 @@ pub(crate) fn wake(controller: &Controller, app: &App, kind: &ProcessType, count
         let artifacts = controller.artifacts(&old)?;
         // Written again so that the deployer looks at its record anew.
         let change = Change::new().with(|txn| ACTIVE_DEPLOYMENTS.put_in(txn, &[app.id.as_str()], &deployment.id));
-        let change = change.with(|txn| formations::put(txn, app, &old, &artifacts, &counts));
+        let change = formations::put(&controller.store, change, app, &old, &artifacts, &counts)?;
         Ok((tell(change, &deployment), true))
     })?;
     Ok(is_under_way)

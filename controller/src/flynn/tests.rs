@@ -69,16 +69,6 @@ fn change_is_described_by_what_it_changes() {
 }
 
 #[test]
-fn tags_of_a_scale_must_be_those_of_the_release() {
-    let app: App = serde_json::from_value(json!({ "id": "a1", "name": "blog" })).unwrap();
-    let tags = |value: &str| [("db".parse().unwrap(), [("disk".to_owned(), value.to_owned())].into())].into();
-    check_tags(&app, &release(), &tags("ssd")).unwrap();
-    check_tags(&app, &release(), &BTreeMap::new()).unwrap();
-    let refused = check_tags(&app, &release(), &tags("hdd")).unwrap_err();
-    assert!(refused.message.contains("`slipway place db disk=hdd --app blog`"), "{refused}");
-}
-
-#[test]
 fn launcher_of_flynn_is_left_out_for_pushed_code() {
     let args = [LAUNCHER, "rake"].map(str::to_owned);
     let mut of_git = release();

@@ -191,6 +191,7 @@ fn blog() -> types::app::App {
         deploy_timeout: 1,
         wake: std::collections::BTreeMap::new(),
         autoscale: std::collections::BTreeMap::new(),
+        tags: std::collections::BTreeMap::new(),
         rollout: types::rollout::Rollout::default(),
         keep: types::keep::Keep::default(),
         replaced_volumes: std::collections::BTreeMap::new(),

@@ -149,6 +149,7 @@ mod tests {
             deploy_timeout: 120,
             wake: alloc::collections::BTreeMap::new(),
             autoscale: alloc::collections::BTreeMap::new(),
+            tags: alloc::collections::BTreeMap::new(),
             rollout: crate::rollout::Rollout::default(),
             keep: crate::keep::Keep::default(),
             replaced_volumes: alloc::collections::BTreeMap::new(),

@@ -47,6 +47,9 @@ pub struct App {
     /// Process types whose count follows their load.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub autoscale: BTreeMap<ProcessType, Autoscale>,
+    /// Tags that hosts of a process type must have, as set by scaling. They apply on top of those of every release.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<ProcessType, Map>,
     /// How careful deployments are beside that.
     #[serde(default, skip_serializing_if = "Rollout::is_default")]
     pub rollout: Rollout,
@@ -73,6 +76,13 @@ impl App {
     #[must_use]
     pub fn is_system(&self) -> bool {
         self.meta.get(META_SYSTEM_APP).is_some_and(|value| value == "true")
+    }
+
+    /// All tags that hosts must have to run a process type of a release.
+    #[must_use]
+    pub fn tags_for(&self, release: &Release, process_type: &ProcessType) -> Map {
+        let of_release = release.processes.get(process_type).map(|spec| &spec.tags);
+        of_release.into_iter().chain(self.tags.get(process_type)).flat_map(Map::clone).collect()
     }
 
     /// The volume that jobs get which ask for `name`: another one, if that was taken out of use.
@@ -455,6 +465,12 @@ pub struct Formation {
     /// Counts.
     #[serde(default)]
     pub processes: BTreeMap<ProcessType, u32>,
+    /// The tags that hosts of a process type must have.
+    #[serde(default)]
+    pub tags: BTreeMap<ProcessType, Map>,
+    /// RFC 3339.
+    #[serde(default)]
+    pub created_at: Option<String>,
     /// RFC 3339.
     #[serde(default)]
     pub updated_at: Option<String>,
@@ -479,7 +495,7 @@ pub struct Deployment {
     /// The counts to reach.
     #[serde(default)]
     pub processes: BTreeMap<ProcessType, u32>,
-    /// The tags that hosts of a process type must have: the new release's.
+    /// The tags that hosts of a process type must have in the new release.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<ProcessType, Map>,
     /// The old release's counts before it: what going back restores.

@@ -216,7 +216,7 @@ pub struct NewFormation {
     /// Counts; what is not named is not to run.
     #[serde(deserialize_with = "or_null")]
     pub processes: BTreeMap<ProcessType, u32>,
-    /// Tags of hosts, which are the release's: others are refused.
+    /// Tags that hosts must have beside the release's, for the process types that are named. They stay over deployments.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_null")]
     pub tags: BTreeMap<ProcessType, Map>,
 }
@@ -232,7 +232,7 @@ pub struct NewScale {
     /// sleep. A process type that is scaled and not named here stays as it is.
     #[serde(deserialize_with = "or_null", skip_serializing_if = "BTreeMap::is_empty")]
     pub wake: BTreeMap<ProcessType, u32>,
-    /// Tags of hosts, which are the release's: others are refused.
+    /// Tags that hosts must have beside the release's, for the process types that are named. They stay over deployments.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_null")]
     pub new_tags: BTreeMap<ProcessType, Map>,
     /// Whether it may wait for the end of a deployment that is under way. It cannot take the place of one.
@@ -328,10 +328,10 @@ pub struct ScaleRequest {
     pub old_processes: BTreeMap<ProcessType, u32>,
     /// The counts to reach.
     pub new_processes: BTreeMap<ProcessType, u32>,
-    /// The tags that hosts of a process type must have: the release's.
+    /// The tags that hosts of a process type had to have before.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub old_tags: BTreeMap<ProcessType, Map>,
-    /// The same: a change of counts changes none. Other tags are another release.
+    /// Those that they must have now.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub new_tags: BTreeMap<ProcessType, Map>,
     /// RFC 3339.

@@ -22,7 +22,7 @@ pub struct ExpandedFormation {
     /// Counts.
     #[serde(default)]
     pub processes: BTreeMap<ProcessType, u32>,
-    /// The tags that hosts of a process type must have: the release's.
+    /// The tags that hosts of a process type must have.
     #[serde(default)]
     pub tags: BTreeMap<ProcessType, Map>,
     /// RFC 3339.
