@@ -233,6 +233,13 @@ pub(crate) fn run(args: Vec<OsString>) -> Result<ExitCode> {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version are results; mistakes are not.
+            if let Some(text) = error.to_string().strip_prefix("error: ") {
+                let (what, advice) = text.split_once("\n\n").unwrap_or((text, ""));
+                let words = |part: &str, gap| {
+                    part.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join(gap)
+                };
+                return Err(crate::failure::invalid(words(what, " ")).hint(words(advice, "\n")).into());
+            }
             error.print()?;
             return Ok(if error.use_stderr() { Exit::Usage.into() } else { Exit::Success.into() });
         }

@@ -9,6 +9,8 @@ use router::Proxies;
 use serde::{Deserialize, Serialize};
 use types::HostId;
 
+use crate::failure::invalid;
+
 /// Where the file is when nothing else is said.
 const CONFIG_PATH: &str = "/etc/slipway/host.json";
 
@@ -160,14 +162,17 @@ impl Raw {
             file: file.to_path_buf(),
         };
         if config.http_port == config.ssh_port {
-            bail!("http_port and ssh_port are both {}; they must differ", config.http_port);
+            bail!(invalid(format!("http_port and ssh_port are both {}; they must differ", config.http_port)));
         }
         check_domain(&config.domain)?;
         proxies(&config.trusted_proxies)?;
         check_instance(&config.instance)?;
         // A unix socket's path has 108 bytes at most, and the longest of ours is 40 below the run directory.
         if config.run_dir.as_os_str().len() > 60 {
-            bail!("run_dir {} is too long for socket paths; use at most 60 bytes", config.run_dir.display());
+            bail!(invalid(format!(
+                "run_dir {} is too long for socket paths; use at most 60 bytes",
+                config.run_dir.display()
+            )));
         }
         Ok(config)
     }
@@ -210,7 +215,9 @@ impl Subnet {
         });
         match parsed {
             Some(subnet) if (16..=28).contains(&subnet.prefix) => Ok(subnet),
-            _ => bail!("subnet {text:?} is not valid: write it as 100.100.0.0/24, with a prefix of 16 to 28"),
+            _ => bail!(invalid(format!(
+                "subnet {text:?} is not valid: write it as 100.100.0.0/24, with a prefix of 16 to 28"
+            ))),
         }
     }
 }
@@ -219,14 +226,16 @@ impl Subnet {
 pub(crate) fn proxies(ranges: &[String]) -> Result<Proxies> {
     let mut proxies = Proxies::default();
     match ranges.iter().find(|range| !proxies.add(range)) {
-        Some(bad) => bail!("trusted proxy {bad:?} is not valid: write an address, or a range as 10.0.0.0/8"),
+        Some(bad) => {
+            bail!(invalid(format!("trusted proxy {bad:?} is not valid: write an address, or a range as 10.0.0.0/8")))
+        }
         None => Ok(proxies),
     }
 }
 
 fn absolute(name: &str, path: PathBuf) -> Result<PathBuf> {
     if !path.is_absolute() {
-        bail!("{name} {} is not absolute", path.display());
+        bail!(invalid(format!("{name} {} is not absolute", path.display())));
     }
     Ok(path)
 }
@@ -238,7 +247,7 @@ fn check_domain(domain: &str) -> Result<()> {
             && label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
     };
     if domain.len() > 200 || !domain.split('.').all(label) {
-        bail!("domain {domain:?} is not valid: use lower-case letters, digits, dashes and dots");
+        bail!(invalid(format!("domain {domain:?} is not valid: use lower-case letters, digits, dashes and dots")));
     }
     Ok(())
 }
@@ -246,9 +255,9 @@ fn check_domain(domain: &str) -> Result<()> {
 fn check_instance(name: &str) -> Result<()> {
     let fits = !name.is_empty() && name.len() <= 10;
     if !fits || !name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit()) {
-        bail!(
+        bail!(invalid(format!(
             "instance {name:?} is not valid: use 1 to 10 lower-case letters and digits, it becomes part of link names"
-        );
+        )));
     }
     Ok(())
 }

@@ -14,10 +14,10 @@ const NO_LEADER: &str = "etcdserver: no leader";
 /// See the module.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
-    /// What failed, with everything that led to it; its code in the first line, if it has one.
+    /// What failed, with everything that led to it; its code in the first line.
     pub text: String,
     /// What to do.
-    pub hint: Option<String>,
+    pub hint: String,
     /// How the command ends.
     pub exit: Exit,
 }
@@ -25,14 +25,19 @@ pub(crate) struct Failure {
 /// Read it off an error and its causes.
 pub(crate) fn of(error: &anyhow::Error) -> Failure {
     let text = format!("{error:#}");
-    let Some(known) = known(error, &text) else { return Failure { text, hint: None, exit: Exit::Failure } };
+    let known = known(error, &text).unwrap_or_else(|| Fault::CommandFailed.error(&text));
     let exit = match known.code {
         Code::NotFound => Exit::NotFound,
         Code::Unavailable | Code::StoreUnavailable => Exit::Unavailable,
         Code::Validation => Exit::Usage,
         _ => Exit::Failure,
     };
-    Failure { text: known.fault().stamp(&text), hint: Some(known.advice().to_owned()), exit }
+    Failure { text: known.fault().stamp(&text), hint: known.advice().to_owned(), exit }
+}
+
+/// An argument or a setting is wrong.
+pub(crate) fn invalid(text: impl Into<String>) -> ApiError {
+    Fault::Validation.error(text)
 }
 
 /// The failure as the catalogue knows it, if it does.
@@ -72,6 +77,9 @@ fn known(error: &anyhow::Error, text: &str) -> Option<ApiError> {
     if error.is::<config::NoCluster>() {
         return Some(Fault::NoCluster.error(text));
     }
+    if error.is::<types::id::IdError>() || error.is::<api::remote::RemoteError>() {
+        return Some(Fault::Validation.error(text));
+    }
     // What came from a job's host as text names its code itself.
     Fault::stamped(text).map(|fault| fault.error(text))
 }
@@ -96,9 +104,9 @@ mod tests {
         for (error, text) in [(bare, ""), (call, "deploy v2: ")] {
             let failure = of(&error);
             assert_eq!(failure.text, format!("{text}another one is under way (deployment_under_way)"));
-            assert!(failure.hint.is_some_and(|hint| hint.contains("slipway deployments")));
+            assert!(failure.hint.contains("slipway deployments"));
         }
-        assert_eq!(of(&anyhow::anyhow!("no code in it")).hint, None);
+        assert_eq!(of(&anyhow::anyhow!("no code in it")).text, "no code in it (command_failed)");
     }
 
     #[test]

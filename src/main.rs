@@ -43,7 +43,7 @@ fn main() -> ExitCode {
 /// Print the failure once, with everything that led to it and what to do.
 fn report(error: &anyhow::Error) -> Exit {
     let failure = failure::of(error);
-    term::fail(&failure.text, failure.hint.as_deref());
+    term::fail(&failure.text, Some(&failure.hint));
     failure.exit
 }
 

@@ -1,12 +1,13 @@
 //! `autoscale`: counts that follow their load.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use api::controller as endpoints;
 use clap::{ArgGroup, Args, Subcommand};
 use types::ProcessType;
 use types::app::{App, Autoscale as Rule, ScaleTarget};
 
 use super::Context;
+use crate::failure::invalid;
 use crate::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -54,7 +55,7 @@ pub(super) fn autoscale(context: &Context, args: Autoscale) -> Result<()> {
         Verb::List => {}
         Verb::Set { kind, min, max, requests, cpu } => {
             let target = requests.map(ScaleTarget::Requests).or(cpu.map(ScaleTarget::CpuPercent));
-            let target = target.context("--requests or --cpu says what each job is to do")?;
+            let target = target.ok_or_else(|| invalid("--requests or --cpu says what each job is to do"))?;
             let rule = Rule { min, max, target };
             app = controller.call(&endpoints::AUTOSCALE_SET, &[&id, kind.as_str()], &rule)?;
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use api::Client;
 use api::controller::{self as endpoints, AbortDeployment, HowToDeploy, NewApp};
 use api::following::{Following, News};
@@ -13,6 +13,7 @@ use types::{ApiError, Fault, ReleaseId};
 
 use super::Context;
 use super::explain::advise;
+use crate::failure::invalid;
 use crate::term::{self, Format};
 
 /// What a canary is when nobody says more.
@@ -330,23 +331,23 @@ fn set(context: &Context, controller: &Client, mut app: App, pairs: &[String]) -
 fn apply(new: &mut NewApp, rollout: &mut RolloutChange, pair: &str) -> Result<()> {
     let (name, value) = crate::cli::context::pair(pair)?;
     let value = (value != "off").then_some(value);
-    let or_zero = |value: Option<&str>| value.map_or(Ok(0), time).map_err(anyhow::Error::msg);
+    let or_zero = |value: Option<&str>| value.map_or(Ok(0), time).map_err(invalid);
     match (name, value) {
         // The rest of a canary is all at once unless something else is said.
         ("strategy", Some("canary")) => rollout.canary = Some(CANARY.into()),
         ("strategy", value) => {
-            new.strategy = Some(strategy(value.unwrap_or("all-at-once")).map_err(anyhow::Error::msg)?);
+            new.strategy = Some(strategy(value.unwrap_or("all-at-once")).map_err(invalid)?);
         }
-        ("timeout", value) => new.deploy_timeout = Some(value.map_or(Ok(120), time).map_err(anyhow::Error::msg)?),
+        ("timeout", value) => new.deploy_timeout = Some(value.map_or(Ok(120), time).map_err(invalid)?),
         ("batch", value) => {
-            let wrong = || format!("{} is no number of jobs", value.unwrap_or_default());
-            rollout.batch_size = Some(value.map_or(Ok(0), str::parse).with_context(wrong)?);
+            let wrong = || invalid(format!("{} is no number of jobs", value.unwrap_or_default()));
+            rollout.batch_size = Some(value.map_or(Ok(0), str::parse).map_err(|_| wrong())?);
         }
         ("settle", value) => rollout.settle_s = Some(or_zero(value)?),
         ("limit", value) => rollout.limit_s = Some(or_zero(value)?),
         ("canary", value) => {
             let steps = value.into_iter().flat_map(|text| text.split(','));
-            rollout.canary = Some(steps.map(str::parse).collect::<Result<_, _>>().map_err(anyhow::Error::msg)?);
+            rollout.canary = Some(steps.map(str::parse).collect::<Result<_, _>>().map_err(invalid)?);
         }
         (other, _) => {
             bail!(Fault::Validation.error(format!(

@@ -16,6 +16,7 @@ use types::{Fault, JobId, ServiceName};
 
 use super::Context;
 use crate::Exit;
+use crate::failure::invalid;
 use crate::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -272,7 +273,7 @@ fn data(
 ) -> Result<()> {
     let (mut record, mut at) = backend.service(service)?;
     if let Some(json) = json {
-        record.data = serde_json::from_str(&json).with_context(|| format!("{json} is no JSON"))?;
+        record.data = serde_json::from_str(&json).map_err(|error| invalid(format!("{json} is no JSON: {error}")))?;
         at = backend.set_service(service, &record, index.unwrap_or(at))?;
     }
     if context.format == Format::Json {

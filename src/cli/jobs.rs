@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use api::Client;
 use api::controller::{self as endpoints, Job, NewPlan, NewScale};
 use clap::Args;
@@ -15,6 +15,7 @@ use types::{Fault, ProcessType, ReleaseId};
 use super::context::named;
 use super::explain::advise;
 use super::{Context, deployments, limit, plan};
+use crate::failure::invalid;
 use crate::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -124,8 +125,8 @@ pub(super) fn scale(context: &Context, args: &Scale) -> Result<()> {
     }
     let mut wanted = BTreeMap::new();
     for pair in &args.counts {
-        let (kind, count) = pair.split_once('=').with_context(|| format!("{pair:?} is not TYPE=COUNT"))?;
-        let count: u32 = count.parse().with_context(|| format!("{count:?} is not a number of jobs"))?;
+        let (kind, count) = pair.split_once('=').ok_or_else(|| invalid(format!("{pair:?} is not TYPE=COUNT")))?;
+        let count: u32 = count.parse().map_err(|_| invalid(format!("{count:?} is not a number of jobs")))?;
         let kind: ProcessType = kind.parse()?;
         if release.processes.is_empty() {
             return Err(Fault::NothingToRun.error(format!("{} has nothing to run yet", app.name)).into());

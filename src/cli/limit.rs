@@ -1,6 +1,6 @@
 //! `limit`: what the jobs of a process type may use. A change is a new release, and is deployed.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -10,6 +10,7 @@ use types::{Fault, ProcessType};
 
 use super::deployments::Turn;
 use super::{Context, release};
+use crate::failure::invalid;
 use crate::term::{self, Format};
 
 mod stopping;
@@ -110,20 +111,20 @@ pub(super) fn sizes() -> PossibleValuesParser {
 /// Read a limit as people type it.
 pub(super) fn apply(limits: &mut Resources, pair: &str) -> Result<()> {
     let (name, value) = crate::cli::context::pair(pair)?;
-    let wrong = || format!("{value:?} is no value for {name}");
+    let wrong = || invalid(format!("{value:?} is no value for {name}"));
     let value = (value != "default").then_some(value);
     match name {
         "size" => {
             let known =
-                value.map(|value| SIZES.iter().find(|(name, ..)| *name == value).with_context(wrong)).transpose()?;
+                value.map(|value| SIZES.iter().find(|(name, ..)| *name == value).ok_or_else(wrong)).transpose()?;
             limits.memory_bytes = known.map(|(_, bytes, _)| *bytes);
             limits.cpu_milli = known.map(|(.., milli)| *milli);
         }
-        "memory" => limits.memory_bytes = value.map(|text| bytes(text).with_context(wrong)).transpose()?,
-        "cpu" => limits.cpu_milli = value.map(|text| milli(text).with_context(wrong)).transpose()?,
-        "processes" => limits.pids = value.map(|text| text.parse().with_context(wrong)).transpose()?,
-        "files" => limits.open_files = value.map(|text| text.parse().with_context(wrong)).transpose()?,
-        "disk" => limits.scratch_bytes = value.map(|text| bytes(text).with_context(wrong)).transpose()?,
+        "memory" => limits.memory_bytes = value.map(|text| bytes(text).ok_or_else(wrong)).transpose()?,
+        "cpu" => limits.cpu_milli = value.map(|text| milli(text).ok_or_else(wrong)).transpose()?,
+        "processes" => limits.pids = value.map(|text| text.parse().map_err(|_| wrong())).transpose()?,
+        "files" => limits.open_files = value.map(|text| text.parse().map_err(|_| wrong())).transpose()?,
+        "disk" => limits.scratch_bytes = value.map(|text| bytes(text).ok_or_else(wrong)).transpose()?,
         other => bail!(
             Fault::Validation
                 .error(format!("there is no limit {other:?}: memory, cpu, size, processes, files and disk are"))

@@ -1,6 +1,6 @@
 //! `releases show`, `delete` and `keep`: single releases, and how many of them there are.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use api::Client;
 use api::controller::{self as endpoints, NewApp};
 use types::app::{App, Artifact, ArtifactKind, Release};
@@ -8,6 +8,7 @@ use types::keep::{ClusterKeep, Keep, Kept};
 use types::{ApiError, Fault};
 
 use super::Context;
+use crate::failure::invalid;
 use crate::term::{self, Format};
 
 /// The release that somebody means by its number or id. Its variables have no values.
@@ -75,7 +76,7 @@ fn apply(keep: &mut ClusterKeep, pair: &str) -> Result<()> {
     let number = match value {
         "default" => 0,
         "0" => return Err(ApiError::invalid(name, "must be at least 1, or default").into()),
-        _ => value.parse().with_context(|| format!("{value:?} is no number"))?,
+        _ => value.parse().map_err(|_| invalid(format!("{value:?} is no number")))?,
     };
     let place = match name {
         "releases" => &mut keep.apps.releases,

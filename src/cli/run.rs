@@ -159,7 +159,7 @@ fn attach(stream: UnixStream, early: Vec<u8>, tty: bool) -> Result<u32> {
     send_signals(sender, stream.try_clone().context("share the connection")?, tty)?;
     let mut input = std::io::Cursor::new(early).chain(stream);
     loop {
-        match read_frame(&mut input).context("read from the job")? {
+        match read_frame(&mut input).map_err(|error| Fault::Unavailable.error(format!("read from the job: {error}")))? {
             Some(Frame::Bytes(Stream::Stdout, bytes)) => term::out_bytes(&bytes),
             Some(Frame::Bytes(Stream::Stderr | Stream::Init, bytes)) => {
                 // Standard error of the job is standard error here.

@@ -16,6 +16,7 @@ use types::{ApiError, AppId, Fault, ProcessType, SnapshotName, VolumeName};
 
 use super::deployments::Turn;
 use super::{Context, release};
+use crate::failure::invalid;
 use crate::term::{self, Format};
 
 /// How long a volume's host may say nothing: all that others have written must reach the disk before a copy begins.
@@ -133,13 +134,15 @@ pub(super) fn full(app: &AppId, name: &str) -> Result<VolumeName> {
 
 /// `NAME:/PATH` as people type it.
 pub(super) fn mount(app: &AppId, typed: &str) -> Result<VolumeMount> {
-    let (name, path) = typed.split_once(':').with_context(|| format!("{typed:?} is not NAME:PATH"))?;
+    let (name, path) = typed.split_once(':').ok_or_else(|| invalid(format!("{typed:?} is not NAME:PATH")))?;
     Ok(VolumeMount { volume: full(app, name)?, path: path.to_owned(), each_host: false })
 }
 
 /// `VOLUME@SNAPSHOT` as people type it.
-fn split(typed: &str) -> Result<(&str, &str)> {
-    typed.split_once('@').with_context(|| format!("{typed:?} is not VOLUME@SNAPSHOT; `slipway volume` lists snapshots"))
+fn split(typed: &str) -> Result<(&str, &str), ApiError> {
+    typed
+        .split_once('@')
+        .ok_or_else(|| invalid(format!("{typed:?} is not VOLUME@SNAPSHOT; `slipway volume` lists snapshots")))
 }
 
 fn list(context: &Context, controller: &Client, app: &App) -> Result<()> {

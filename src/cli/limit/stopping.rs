@@ -1,10 +1,11 @@
 //! How the jobs of a process type are stopped, as people type it.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use types::Fault;
 use types::app::Stopping;
 
 use crate::cli::images;
+use crate::failure::invalid;
 
 const NAMES: [&str; 3] = ["drain", "signal", "grace"];
 
@@ -16,13 +17,15 @@ pub(super) fn is_meant(pair: &str) -> bool {
 pub(super) fn apply(stopping: &mut Stopping, pair: &str) -> Result<()> {
     let (name, value) = crate::cli::context::pair(pair)?;
     let value = (value != "default").then_some(value);
-    let span = |text| millis(text).with_context(|| format!("{text:?} is no time for {name}; use 500ms, 20s, 5m or 1h"));
+    let span =
+        |text| millis(text).ok_or_else(|| invalid(format!("{text:?} is no time for {name}; use 500ms, 20s, 5m or 1h")));
     match name {
         "drain" => stopping.drain_ms = value.map(span).transpose()?,
         "grace" => stopping.grace_ms = value.map(span).transpose()?,
         "signal" => {
-            let known =
-                |text| images::signal(text).with_context(|| format!("{text:?} is no signal; use TERM, INT or QUIT"));
+            let known = |text| {
+                images::signal(text).ok_or_else(|| invalid(format!("{text:?} is no signal; use TERM, INT or QUIT")))
+            };
             stopping.signal = value.map(known).transpose()?;
         }
         other => bail!(

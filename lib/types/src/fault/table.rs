@@ -622,6 +622,10 @@ faults! {
         Internal = "internal_error", Internal,
             "This is a fault of ours, or of the machine.",
             ["`slipway host log` has the rest; please report it"];
+        /// The command could not do something on this machine.
+        CommandFailed = "command_failed", Internal,
+            "A file, a folder, a program or the terminal could not be used. The message names it and the reason.",
+            ["check what the message names, then run the command again"];
         /// A newer version said something that this one does not know.
         Unknown = "unknown_error", Unknown,
             "Hosts and commands of two versions speak to one another, as during an upgrade.",

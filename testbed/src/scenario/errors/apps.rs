@@ -77,6 +77,7 @@ pub(super) const PROVOKED: &[Fault] = &[
     Fault::NotFound,
     Fault::ObjectExists,
     Fault::Validation,
+    Fault::CommandFailed,
     Fault::TooLarge,
     Fault::Internal,
 ];
@@ -174,7 +175,24 @@ fn names(cluster: &Cluster, app: &App<'_>, report: &mut Report) {
     for (fault, what, args) in here {
         report.by(fault, what, &app.slipway_here(args));
     }
+    report.by(Fault::CommandFailed, "a file that is not there", &cluster.slipway(&["key", "add", "/no/such.pub"]));
+    for line in MISTYPED {
+        report.by(Fault::Validation, line, &app.slipway_here(&line.split(' ').collect::<Vec<_>>()));
+    }
 }
+
+/// Wrong arguments, one for each way in which they are read.
+const MISTYPED: [&str; 9] = [
+    "scale web=x",
+    "scale web",
+    "scale w/b=1",
+    "scale --nothing",
+    "scael",
+    "run",
+    "run --limit memory=much true",
+    "run --volume nowhere true",
+    "deployments set batch=x",
+];
 
 /// How commands end.
 fn ends(app: &App<'_>, report: &mut Report) {
