@@ -1,8 +1,6 @@
 //! The host API.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::net::Shutdown as Side;
 use std::os::unix::net::UnixStream;
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -195,7 +193,7 @@ fn attach(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Result<(),
     let wish = Request::Attach(AttachWish { stdin: takes_input && !call.flag("watch"), stdout: true, stderr: true });
     let (client, early) = exchange.upgrade(PROTOCOL)?;
     match reach(agent, &job.claim.job, &wish, &client) {
-        Ok(shim) => splice(client, &early, shim),
+        Ok(shim) => splice(&client, &early, &shim),
         Err(why) => {
             // The connection has changed its protocol: that is how it is told now.
             let _ = write_frame(&mut &client, &Frame::Error(why));
@@ -252,7 +250,7 @@ fn exec(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), A
     let shim = call::frames(agent.shared.tools.dir(&job.claim.job).path(), &wish);
     let shim = shim.map_err(|error| not_running(&job, &error))?;
     let (client, early) = exchange.upgrade(PROTOCOL)?;
-    splice(client, &early, shim);
+    splice(&client, &early, &shim);
     Ok(())
 }
 
@@ -269,23 +267,8 @@ fn refuse_paused(agent: &Agent, job: &JobView) -> Result<(), ApiError> {
 }
 
 /// Carry frames both ways until the shim has said everything, or the client is gone.
-fn splice(client: UnixStream, early: &[u8], shim: UnixStream) {
-    let carried = || -> io::Result<()> {
-        let (from_client, mut to_shim) = (client.try_clone()?, shim.try_clone()?);
-        io::Write::write_all(&mut to_shim, early)?;
-        let upstream = os::thread::spawn("attach-in", move || {
-            let _ = api::attach::carry(&from_client, &to_shim);
-            // The shim sees that its client is gone.
-            let _ = to_shim.shutdown(Side::Both);
-        })?;
-        let copied = io::copy(&mut &shim, &mut &client);
-        // Ends the other direction, too.
-        let _ = client.shutdown(Side::Both);
-        let _ = shim.shutdown(Side::Both);
-        let _ = upstream.join();
-        copied.map(drop)
-    };
-    if let Err(error) = carried() {
+fn splice(client: &UnixStream, early: &[u8], shim: &UnixStream) {
+    if let Err(error) = api::attach::splice(client, early, shim) {
         ::log::debug!(error:% = error; "attached client left");
     }
 }

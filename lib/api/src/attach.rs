@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 0            attached
-//! 1            waiting for the job to start
+//! 1            waiting for the job to start, or to read its input
 //! 2 len text   it failed
 //! 3 s len ...  bytes of stream s (0 in, 1 out, 2 err, 3 init); len 0 is the end of that stream
 //! 4 n          signal n for the job
@@ -12,8 +12,10 @@
 //! Numbers are big-endian: lengths, signals and statuses of 32 bits, rows and columns of 16.
 
 use std::io::{self, ErrorKind, Read, Write};
+use std::net::Shutdown as Side;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -31,7 +33,45 @@ const HANGUP_LOOK: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// When one of them fails.
-pub fn carry(mut from: &UnixStream, mut to: &UnixStream) -> io::Result<()> {
+pub fn carry(from: &UnixStream, to: &UnixStream) -> io::Result<()> {
+    carry_probing(from, to, || Ok(()))
+}
+
+/// Carry frames both ways until the job has said everything, or the client is gone.
+///
+/// Over TCP the end of a connection waits behind the input that the job does not read. So the client is sent [`Frame::Waiting`] for as
+/// long as input is held up: a live one ignores it, and the machine of a dead one answers with a reset.
+///
+/// # Errors
+/// When one of them fails.
+pub fn splice(client: &UnixStream, early: &[u8], job: &UnixStream) -> io::Result<()> {
+    let (from_client, mut to_job) = (client.try_clone()?, job.try_clone()?);
+    to_job.write_all(early)?;
+    let turn = Arc::new(Mutex::new(()));
+    let turn_of_probe = Arc::clone(&turn);
+    let input = os::thread::spawn("attach-in", move || {
+        let _ = carry_probing(&from_client, &to_job, || {
+            // Output that is on its way does as well as a probe, and input must never wait for it.
+            let Ok(_turn) = turn_of_probe.try_lock() else { return Ok(()) };
+            let has_room = events(&from_client, PollFlags::POLLOUT)?.contains(PollFlags::POLLOUT);
+            if has_room { write_frame(&mut &from_client, &Frame::Waiting) } else { Ok(()) }
+        });
+        // The job sees that its client is gone.
+        let _ = to_job.shutdown(Side::Both);
+    })?;
+    let mut from_job = io::BufReader::new(job);
+    let copied = std::iter::from_fn(|| read_frame(&mut from_job).transpose()).try_for_each(|frame| {
+        let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+        write_frame(&mut &*client, &frame?)
+    });
+    // Ends the other direction, too.
+    let _ = client.shutdown(Side::Both);
+    let _ = job.shutdown(Side::Both);
+    let _ = input.join();
+    copied
+}
+
+fn carry_probing(mut from: &UnixStream, mut to: &UnixStream, probe: impl Fn() -> io::Result<()>) -> io::Result<()> {
     to.set_write_timeout(Some(HANGUP_LOOK))?;
     let mut bytes = vec![0; 64 << 10];
     loop {
@@ -46,9 +86,10 @@ pub fn carry(mut from: &UnixStream, mut to: &UnixStream) -> io::Result<()> {
             match to.write(left) {
                 Ok(taken) => left = &left[taken..],
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                    if has_hung_up(from)? {
+                    if events(from, PollFlags::empty())?.contains(PollFlags::POLLHUP) {
                         return Ok(());
                     }
+                    probe()?;
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
@@ -57,10 +98,10 @@ pub fn carry(mut from: &UnixStream, mut to: &UnixStream) -> io::Result<()> {
     }
 }
 
-fn has_hung_up(stream: &UnixStream) -> io::Result<bool> {
-    let mut fds = [PollFd::new(stream.as_fd(), PollFlags::empty())];
+fn events(stream: &UnixStream, wanted: PollFlags) -> io::Result<PollFlags> {
+    let mut fds = [PollFd::new(stream.as_fd(), wanted)];
     poll(&mut fds, PollTimeout::ZERO)?;
-    Ok(fds[0].revents().is_some_and(|events| events.contains(PollFlags::POLLHUP)))
+    Ok(fds[0].revents().unwrap_or(PollFlags::empty()))
 }
 
 /// A standard stream of a job.
@@ -81,7 +122,7 @@ pub enum Stream {
 pub enum Frame {
     /// The client is attached.
     Attached,
-    /// The job has not started yet.
+    /// The job has not started yet, or does not read its input.
     Waiting,
     /// It failed, and why.
     Error(String),

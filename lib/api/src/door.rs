@@ -229,6 +229,7 @@ impl Write for Hasty<'_> {
 fn let_in(stream: TcpStream, config: &ServerConfig, porter: &dyn Porter, guest: Guest) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_nodelay(true)?;
+    remote::keep_alive(&stream)?;
     let hasty = Hasty { stream: &stream, end: os::clock::now().after(HANDSHAKE_TIMEOUT) };
     let (session, wanted) = greet(hasty, config, porter)?;
     let caller = Caller::with(session.peer_certificates());
@@ -440,6 +441,31 @@ mod tests {
         speaking.join().unwrap().unwrap();
         drop(caller);
         let _ = echo.join().unwrap();
+        shutdown.ask();
+    }
+
+    #[test]
+    fn caller_that_dies_is_noticed_although_its_job_reads_nothing() {
+        let (dir, shutdown) = (testkit::TempDir::new("dies"), Shutdown::new());
+        let (files, socket) = (files(dir.path()), dir.path().join("inside"));
+        let inside = UnixListener::bind(&socket).unwrap();
+        let outside = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = outside.local_addr().unwrap().to_string();
+        open(outside, &files.server_for_all().unwrap(), &shutdown, Arc::new(One(socket))).unwrap();
+        let mut session = Connector::anonymous(&files.certificate).unwrap().to("known").connect(&address).unwrap();
+        let mut stream = TcpStream::connect(address).unwrap();
+        session.complete_io(&mut stream).unwrap();
+        drop(inside.accept().unwrap());
+        let (client, (job, _deaf)) = (inside.accept().unwrap().0, UnixStream::pair().unwrap());
+        let host = os::thread::spawn("host", move || crate::attach::splice(&client, &[], &job)).unwrap();
+        stream.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
+        while session.writer().write(&[7; 16_384]).and_then(|_| session.write_tls(&mut stream)).is_ok() {}
+        // With anything unread the kernel would reset the connection by itself.
+        stream.set_nonblocking(true).unwrap();
+        let _ = stream.read_to_end(&mut Vec::new());
+        assert!(!host.is_finished(), "a client that waits is not cut off");
+        drop(stream);
+        testkit::wait_until("the host notices", Duration::from_secs(10), || host.is_finished().then_some(()));
         shutdown.ask();
     }
 

@@ -226,10 +226,15 @@ pub(crate) fn join(near: &UnixStream, far: &UnixStream) -> io::Result<()> {
 
 /// A host that lost its power closes nothing.
 fn notice_silence(stream: &TcpStream) -> nix::Result<()> {
+    keep_alive(stream)?;
+    setsockopt(stream, sockopt::TcpUserTimeout, &(SILENT_SECONDS * 2_000))
+}
+
+/// Have the kernel try a connection on which nothing comes, and end it when the peer does not answer.
+pub(crate) fn keep_alive(stream: &TcpStream) -> nix::Result<()> {
     setsockopt(stream, sockopt::KeepAlive, &true)?;
     setsockopt(stream, sockopt::TcpKeepIdle, &SILENT_SECONDS)?;
-    setsockopt(stream, sockopt::TcpKeepInterval, &SILENT_SECONDS)?;
-    setsockopt(stream, sockopt::TcpUserTimeout, &(SILENT_SECONDS * 2_000))
+    setsockopt(stream, sockopt::TcpKeepInterval, &SILENT_SECONDS)
 }
 
 /// The addresses of a list. Each may repeat the scheme, as in other programs' lists of endpoints.
