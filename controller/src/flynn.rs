@@ -143,8 +143,29 @@ pub(crate) fn explain(app: &str) -> String {
     }
 }
 
+/// Put the older fields of a release that Flynn still takes into today's form, and check it.
+pub(crate) fn accept_release(body: &mut Value) -> Result<(), ApiError> {
+    let is_unset = |list: &Value| list.is_null() || *list == json!([]);
+    if body["artifact"].as_str().is_some_and(|id| !id.is_empty()) && is_unset(&body["artifacts"]) {
+        body["artifacts"] = json!([body["artifact"]]);
+    }
+    let processes = body.get_mut("processes").and_then(Value::as_object_mut);
+    for (_, spec) in processes.into_iter().flatten() {
+        if !is_unset(&spec["entrypoint"]) {
+            spec["args"] = spec["entrypoint"].take();
+        }
+        if let Some(more) = spec["cmd"].as_array() {
+            spec["args"] = spec["args"].as_array().into_iter().flatten().chain(more).cloned().collect();
+        }
+        if spec["data"] == true && is_unset(&spec["volumes"]) {
+            spec["volumes"] = json!([{ "path": "/data" }]);
+        }
+    }
+    check_processes(body)
+}
+
 /// What a process type of Flynn's can have and ours not: refused where it is asked for, since jobs would run otherwise than was meant.
-pub(crate) fn check_processes(body: &Value) -> Result<(), ApiError> {
+fn check_processes(body: &Value) -> Result<(), ApiError> {
     const NOT_HERE: [&str; 5] = ["mounts", "profiles", "allowed_devices", "writeable_cgroups", "host_pid_namespace"];
     let is_set = |value: &Value| !matches!(value, Value::Null | Value::Bool(false)) && value != &json!([]);
     for (kind, spec) in body["processes"].as_object().into_iter().flatten() {

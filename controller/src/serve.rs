@@ -84,7 +84,7 @@ fn with_releases(service: Service<Controller>, door: Door) -> Service<Controller
             one(exchange, &releases::choose(c, call, &body)?)
         })
         .raw(&endpoints::RELEASE_CREATE, move |c, call, exchange| {
-            let body = exchange.json_body_if(flynn::check_processes)?;
+            let body = exchange.json_body_if(flynn::accept_release)?;
             one(exchange, &releases::create(c, call, &body)?)
         })
         .raw(&endpoints::RELEASE, move |c, call, exchange| one(exchange, &releases::one(c, call)?))

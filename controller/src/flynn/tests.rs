@@ -76,3 +76,16 @@ fn launcher_of_flynn_is_left_out_for_pushed_code() {
     of_git.meta.insert("git".into(), "true".into());
     assert_eq!(command(&of_git, &args), ["rake"]);
 }
+
+#[test]
+fn older_fields_of_a_release_are_translated() {
+    let mut body =
+        json!({ "artifact": "a1", "processes": { "db": { "entrypoint": ["db"], "cmd": ["-v"], "data": true } } });
+    accept_release(&mut body).unwrap();
+    let new: api::controller::NewRelease = serde_json::from_value(body).unwrap();
+    let spec = new.processes.values().next().unwrap();
+    assert_eq!([&new.artifacts[0], &spec.args.join(" "), &spec.volumes[0].path], ["a1", "db -v", "/data"]);
+    for mut odd in [json!(null), json!([1]), json!({ "processes": 1 }), json!({ "processes": { "db": 1 } })] {
+        accept_release(&mut odd).unwrap();
+    }
+}

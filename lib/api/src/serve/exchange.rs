@@ -98,17 +98,18 @@ impl<'a> Exchange<'a> {
         })
     }
 
-    /// The body as JSON, after `check` has seen all that was sent.
+    /// The body as JSON, after `check` has seen all that was sent, and perhaps rewritten it.
     ///
     /// # Errors
     /// Those of the check, and of [`Exchange::json_body`].
     pub fn json_body_if<Q: DeserializeOwned>(
         &mut self,
-        check: impl Fn(&serde_json::Value) -> Result<(), ApiError>,
+        check: impl Fn(&mut serde_json::Value) -> Result<(), ApiError>,
     ) -> Result<Q, ApiError> {
         let body = read_bounded(&mut self.body(), BODY_BYTES_MAX)?;
-        check(&read(&body)?)?;
-        read(&body)
+        let mut value = read(&body)?;
+        check(&mut value)?;
+        read(value.to_string().as_bytes())
     }
 
     /// Reply with JSON.
