@@ -470,6 +470,23 @@ mod tests {
     }
 
     #[test]
+    fn caller_is_not_cut_off_while_its_job_reads_nothing() {
+        let (dir, shutdown) = (testkit::TempDir::new("busy"), Shutdown::new());
+        let (mut caller, client) = connected(dir.path(), &shutdown);
+        let (job, deaf) = UnixStream::pair().unwrap();
+        let host = os::thread::spawn("host", move || crate::attach::splice(&client, &[], &job)).unwrap();
+        let mut speaker = caller.try_clone().unwrap();
+        let speaking = os::thread::spawn("speaker", move || while speaker.write_all(&[7; 4096]).is_ok() {}).unwrap();
+        // Two probes a second: these take longer than a silent peer is waited for.
+        caller.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        caller.read_exact(&mut [0; 24]).unwrap();
+        drop(deaf);
+        let _ = host.join().unwrap();
+        speaking.join().unwrap();
+        shutdown.ask();
+    }
+
+    #[test]
     fn last_words_arrive_although_nobody_listened_to_the_caller() {
         let (dir, shutdown) = (testkit::TempDir::new("last"), Shutdown::new());
         let (mut caller, mut inside) = connected(dir.path(), &shutdown);

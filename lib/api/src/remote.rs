@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::socket::{setsockopt, sockopt};
+use nix::sys::socket::{getsockopt, setsockopt, sockopt};
+use stdx::Instant;
 
 use self::login::Login;
 pub use self::login::LoginError;
@@ -254,6 +255,7 @@ pub(crate) fn pump(stream: &TcpStream, session: &mut rustls::Connection, plain: 
     plain.set_nonblocking(true)?;
     let (mut wire, mut inside) = (stream, plain);
     let (mut bytes, mut heard) = (vec![0; 16 * 1024], Heard::default());
+    let mut patience = Patience { stream, limit_ms: getsockopt(stream, sockopt::TcpUserTimeout)?, until: None };
     loop {
         // First what is there already: the handshake may have read more than was its own.
         while heard.is_passed_on(&mut inside) {
@@ -273,12 +275,15 @@ pub(crate) fn pump(stream: &TcpStream, session: &mut rustls::Connection, plain: 
         // More is taken from a side only when the other has had all of what came before: so much is kept, and no more.
         let (to_wire, to_inside) = (session.wants_write(), !heard.unsaid.is_empty());
         let [from_wire, from_inside] =
-            ready([(stream.as_fd(), !to_inside, to_wire), (plain.as_fd(), !to_wire, to_inside)])?;
+            ready([(stream.as_fd(), !to_inside, to_wire), (plain.as_fd(), !to_wire, to_inside)], patience.left()?)?;
         if from_wire {
             match session.read_tls(&mut wire) {
                 Ok(0) => return Ok(()),
                 Ok(_) => {
                     session.process_new_packets().map_err(io::Error::other)?;
+                    if !heard.is_deaf {
+                        patience.renew()?;
+                    }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
@@ -291,6 +296,38 @@ pub(crate) fn pump(stream: &TcpStream, session: &mut rustls::Connection, plain: 
                 Ok(got) => session.writer().write_all(&bytes[..got])?,
             }
         }
+    }
+}
+
+/// The time limit of [`notice_silence`] also ends a connection whose peer is alive but reads nothing, as a busy job does. So it is
+/// lifted for as long as the peer keeps speaking.
+struct Patience<'a> {
+    stream: &'a TcpStream,
+    /// 0 where there is no limit.
+    limit_ms: u32,
+    /// When the limit applies again.
+    until: Option<Instant>,
+}
+
+impl Patience<'_> {
+    fn renew(&mut self) -> nix::Result<()> {
+        // Back in force after half of its time, the limit ends a silent connection no later than before.
+        let until = os::clock::now().after(Duration::from_millis(u64::from(self.limit_ms / 2)));
+        if self.limit_ms > 0 && self.until.replace(until).is_none() {
+            setsockopt(self.stream, sockopt::TcpUserTimeout, &0)?;
+        }
+        Ok(())
+    }
+
+    /// Restore the limit if that is due; gives how long to wait before asking again.
+    fn left(&mut self) -> nix::Result<PollTimeout> {
+        let Some(until) = self.until else { return Ok(PollTimeout::NONE) };
+        let left = until.since(os::clock::now());
+        if left.as_millis() > 0 {
+            return Ok(PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX));
+        }
+        self.until = None;
+        setsockopt(self.stream, sockopt::TcpUserTimeout, &self.limit_ms).map(|()| PollTimeout::NONE)
     }
 }
 
@@ -319,7 +356,7 @@ impl Heard {
 }
 
 /// Wait until one of two ends can be read or written, as far as that is wanted; which of them there is something to read from.
-fn ready(ends: [(BorrowedFd<'_>, bool, bool); 2]) -> io::Result<[bool; 2]> {
+fn ready(ends: [(BorrowedFd<'_>, bool, bool); 2], wait: PollTimeout) -> io::Result<[bool; 2]> {
     let flags = |read: bool, write: bool| {
         let (read, write) = (read.then_some(PollFlags::POLLIN), write.then_some(PollFlags::POLLOUT));
         read.unwrap_or(PollFlags::empty()) | write.unwrap_or(PollFlags::empty())
@@ -328,7 +365,7 @@ fn ready(ends: [(BorrowedFd<'_>, bool, bool); 2]) -> io::Result<[bool; 2]> {
     let wanted = ends.iter().enumerate().filter(|(_, (_, read, write))| *read || *write);
     let (places, mut fds): (Vec<usize>, Vec<PollFd<'_>>) =
         wanted.map(|(at, (fd, read, write))| (at, PollFd::new(*fd, flags(*read, *write)))).unzip();
-    match poll(&mut fds, PollTimeout::NONE) {
+    match poll(&mut fds, wait) {
         Err(Errno::EINTR) => return Ok([false; 2]),
         polled => drop(polled?),
     }
