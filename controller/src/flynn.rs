@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::controller::{Deleted, Job, WrittenJob};
+use api::controller::{Deleted, Job, NewJob, WrittenJob};
 use api::serve::{Call, Exchange};
 use os::clock::WallTime;
 use serde_json::{Value, json};
@@ -56,16 +56,19 @@ pub(crate) fn artifact(artifact: &Artifact) -> Value {
     told
 }
 
-/// A formation as it is told: the tags of its process types are its release's.
-pub(crate) fn formation(formation: &Formation, release: &Release) -> Value {
+/// A formation as it is told: one that an older version wrote has its tags in its release.
+pub(crate) fn formation(app: &App, formation: &Formation, release: &Release) -> Value {
     let mut told = json!(formation);
-    told["tags"] = json!(tags(release));
+    if formation.created_at.is_none() {
+        told["tags"] = json!(tags(app, release));
+        told["created_at"] = json!(formation.updated_at);
+    }
     told
 }
 
 /// The tags that hosts must have for the process types of a release.
-pub(crate) fn tags(release: &Release) -> BTreeMap<ProcessType, Map> {
-    let all = release.processes.iter().map(|(one, spec)| (one.clone(), spec.tags.clone()));
+pub(crate) fn tags(app: &App, release: &Release) -> BTreeMap<ProcessType, Map> {
+    let all = release.processes.keys().map(|one| (one.clone(), app.tags_for(release, one)));
     all.filter(|(_, tags)| !tags.is_empty()).collect()
 }
 
@@ -95,16 +98,6 @@ pub(crate) fn app_deleted(
     });
     told["error"] = "".into();
     told
-}
-
-/// Tags that a formation is to have must be those that its release gives it.
-pub(crate) fn check_tags(app: &App, release: &Release, wanted: &BTreeMap<ProcessType, Map>) -> Result<(), ApiError> {
-    let of_release = tags(release);
-    let other = wanted.iter().find(|(one, tags)| of_release.get(*one).unwrap_or(&Map::new()) != *tags);
-    let Some((process_type, tags)) = other else { return Ok(()) };
-    let pairs: Vec<String> = tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    let there = format!("`slipway place {process_type} {} --app {}`", pairs.join(" "), app.name);
-    Err(not_supported("choosing hosts while scaling", &format!("{there} does it, for all counts")))
 }
 
 /// `flynn cluster backup` does not ask for `GET /backup`: it dumps the database of Flynn's controller by a job of its own.
@@ -150,8 +143,29 @@ pub(crate) fn explain(app: &str) -> String {
     }
 }
 
+/// Put the older fields of a release that Flynn still takes into today's form, and check it.
+pub(crate) fn accept_release(body: &mut Value) -> Result<(), ApiError> {
+    let is_unset = |list: &Value| list.is_null() || *list == json!([]);
+    if body["artifact"].as_str().is_some_and(|id| !id.is_empty()) && is_unset(&body["artifacts"]) {
+        body["artifacts"] = json!([body["artifact"]]);
+    }
+    let processes = body.get_mut("processes").and_then(Value::as_object_mut);
+    for (_, spec) in processes.into_iter().flatten() {
+        if !is_unset(&spec["entrypoint"]) {
+            spec["args"] = spec["entrypoint"].take();
+        }
+        if let Some(more) = spec["cmd"].as_array() {
+            spec["args"] = spec["args"].as_array().into_iter().flatten().chain(more).cloned().collect();
+        }
+        if spec["data"] == true && is_unset(&spec["volumes"]) {
+            spec["volumes"] = json!([{ "path": "/data" }]);
+        }
+    }
+    check_processes(body)
+}
+
 /// What a process type of Flynn's can have and ours not: refused where it is asked for, since jobs would run otherwise than was meant.
-pub(crate) fn check_processes(body: &Value) -> Result<(), ApiError> {
+fn check_processes(body: &Value) -> Result<(), ApiError> {
     const NOT_HERE: [&str; 5] = ["mounts", "profiles", "allowed_devices", "writeable_cgroups", "host_pid_namespace"];
     let is_set = |value: &Value| !matches!(value, Value::Null | Value::Bool(false)) && value != &json!([]);
     for (kind, spec) in body["processes"].as_object().into_iter().flatten() {
@@ -224,6 +238,17 @@ pub(crate) fn command<'a>(release: &Release, args: &'a [String]) -> &'a [String]
         [first, rest @ ..] if first == LAUNCHER && release.meta.get("git").is_some_and(|git| git == "true") => rest,
         _ => args,
     }
+}
+
+/// Whether a job on a release gets its environment. Flynn's command line leaves out what is false, but always sends `release_env` or
+/// `disable_log`: one that is true makes the missing one false. A request with neither keeps the meaning that it had before.
+pub(crate) fn wants_release_env(new: &NewJob) -> bool {
+    new.release_env.unwrap_or(new.disable_log != Some(true))
+}
+
+/// Whether the output of a job is to be logged, if the request says so: see [`wants_release_env`].
+pub(crate) fn wants_log(new: &NewJob) -> Option<bool> {
+    new.disable_log.map(|disabled| !disabled).or(new.release_env.filter(|wanted| *wanted))
 }
 
 /// What a release without a description is called: by what it changes.

@@ -36,9 +36,11 @@ pub(crate) const GARBAGE_EVERY: Duration = Duration::from_secs(600);
 /// A slug that nothing refers to is kept this long, so that no push that is under way loses it.
 pub(crate) const GARBAGE_GRACE: Duration = Duration::from_secs(24 * 3600);
 
-/// What layers may take that one principal pushed and no artifact names yet: the largest images fit, before they are made of
-/// their layers.
-pub(crate) const PUSHED_BYTES_MAX: u64 = 16 << 30;
+/// What one app may take of the blob store: its kept builds and a day of replaced ones fit, even when they are large.
+pub(crate) const PUSHED_BYTES_MAX: u64 = 64 << 30;
+
+/// Layers that count against one app, however small they are: each is a row in the store.
+pub(crate) const PUSHED_LAYERS_MAX: usize = 2_000;
 
 /// How much of a layer is written down ahead of its bytes.
 pub(crate) const PUSHED_STEP_BYTES: u64 = 16 << 20;
@@ -106,6 +108,9 @@ pub(crate) const SNAPSHOTS_MAX: usize = 100;
 /// Other apps that one may connect to: each costs an entry in the packet filter for every pair of jobs.
 pub(crate) const LINKS_MAX: usize = 64;
 
+/// All tags that an app was scaled with: its record is read with every request.
+pub(crate) const TAGS_BYTES_MAX: usize = 8 * 1024;
+
 /// Tasks of one app: all of them are written anew with each release.
 pub(crate) const TASKS_MAX: usize = 50;
 
@@ -156,6 +161,9 @@ pub(crate) const GRPC_SCALE_WAIT: Duration = Duration::from_secs(30);
 
 /// Tokens of a cluster: each call that shows one costs a look at the store, and nobody oversees more.
 pub(crate) const TOKENS_MAX: usize = 1_000;
+
+/// SSH keys for the apps of one app-admin: enough for a large team, too few to fill the store.
+pub(crate) const KEYS_MAX: usize = 500;
 
 /// Longest name of a token.
 pub(crate) const TOKEN_NAME_CHARS_MAX: usize = 60;

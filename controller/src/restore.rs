@@ -326,7 +326,7 @@ impl Target<'_> {
                 return whole(change);
             }
             let artifacts = controller.artifacts(&release)?;
-            whole(change.with(|txn| formations::put(txn, &app, &release, &artifacts, &formation.processes)))
+            whole(formations::put(&self.controller.store, change, &app, &release, &artifacts, &formation.processes)?)
         })
     }
 

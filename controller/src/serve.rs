@@ -40,7 +40,7 @@ pub(crate) fn service(controller: Arc<Controller>, door: Door) -> Service<Contro
         .lines(&endpoints::LOG, |c, call, (), out| logs::get(c, call, out))
         .raw(&endpoints::EVENTS, events::get)
         .on(&endpoints::EVENT, |c, call, ()| events::one(c, call))
-        .on(&endpoints::KEYS, |c, _, ()| keys::list(c))
+        .on(&endpoints::KEYS, |c, call, ()| keys::list(c, call))
         .on(&endpoints::KEY_CREATE, |c, call, body| keys::create(c, call, &body))
         .on(&endpoints::KEY, |c, call, ()| keys::one(c, call))
         .on(&endpoints::KEY_DELETE, |c, call, ()| keys::delete(c, call))
@@ -89,7 +89,7 @@ fn with_releases(service: Service<Controller>, door: Door) -> Service<Controller
             one(exchange, &releases::choose(c, call, &body)?)
         })
         .raw(&endpoints::RELEASE_CREATE, move |c, call, exchange| {
-            let body = exchange.json_body_if(flynn::check_processes)?;
+            let body = exchange.json_body_if(flynn::accept_release)?;
             one(exchange, &releases::create(c, call, &body)?)
         })
         .raw(&endpoints::RELEASE, move |c, call, exchange| one(exchange, &releases::one(c, call)?))
@@ -167,7 +167,7 @@ fn with_objects(service: Service<Controller>, door: Door) -> Service<Controller>
         .raw(&endpoints::ARTIFACT, |c, call, exchange| exchange.json(200, &flynn::artifact(&artifacts::one(c, call)?)))
         .on(&endpoints::IMAGES, |c, call, ()| images::list(c, call))
         .on(&endpoints::IMAGE_DELETE, |c, call, ()| images::delete(c, call))
-        .on(&endpoints::IMAGE_LAYERS, |c, call, body| images::announce(c, call, &body))
+        .on(&endpoints::IMAGE_LAYERS, |c, call, body| pushed::announce(c, call, &body))
         .on(&endpoints::FORMATIONS, |c, call, ()| formations::list(c, call))
         .raw(&endpoints::FORMATION, move |c, call, exchange| match call.flag("expand") {
             true => expanded::one(c, call, exchange, door),

@@ -89,7 +89,7 @@ fn template(
         (args, true) if args.is_empty() => vec![BINARY.into(), "start".into(), process_type.to_string()],
         (args, true) => args.clone(),
     };
-    JobTemplate { spec: job, omni: spec.omni, tags: spec.tags.clone() }
+    JobTemplate { spec: job, omni: spec.omni, tags: app.tags_for(release, process_type) }
 }
 
 /// A job that runs once, with the environment of the release and, if named, of a process type.
@@ -161,6 +161,7 @@ pub(crate) fn on_artifacts(app: &App, artifacts: &[Artifact], new: &NewJob, proc
         published: Vec::new(),
         capabilities: Vec::new(),
         stdio: Stdio::Log,
+        logs_output: None,
         stop_signal: image.and_then(|image| image.stop_signal),
         grace_ms: GRACE_MS,
         drain_ms: DRAIN_MS,
@@ -245,6 +246,7 @@ fn base(
         published: Vec::new(),
         capabilities: spec.map(|spec| spec.linux_capabilities.clone()).unwrap_or_default(),
         stdio: Stdio::Log,
+        logs_output: None,
         stop_signal: stopping.signal.or_else(|| image.and_then(|image| image.stop_signal)),
         grace_ms: stopping.grace_ms.unwrap_or(GRACE_MS),
         drain_ms: stopping.drain_ms.unwrap_or(DRAIN_MS),

@@ -51,7 +51,7 @@ pub(super) struct Contents {
 impl Contents {
     /// The layers that come after it.
     pub(super) fn layers(&self) -> BTreeSet<Digest> {
-        self.artifacts.iter().flat_map(own_layers).cloned().collect()
+        self.artifacts.iter().flat_map(Artifact::own_layers).cloned().collect()
     }
 
     /// The variables of the release, and those of its process types.

@@ -51,6 +51,9 @@ pub(super) struct Run {
     /// With the variables, limits and files of this process type
     #[arg(short = 't', long = "type", value_name = "TYPE", conflicts_with = "image")]
     process_type: Option<ProcessType>,
+    /// Write its output to the app's log as well
+    #[arg(long)]
+    enable_log: bool,
     /// Use no terminal even if there is one
     #[arg(long)]
     no_tty: bool,
@@ -83,6 +86,7 @@ pub(super) fn run(context: &Context, args: &Run) -> Result<ExitCode> {
         tty,
         tty_columns: columns,
         tty_lines: rows,
+        disable_log: args.enable_log.then_some(false),
         ..NewJob::default()
     };
     let size = args.size.iter().map(|size| format!("size={size}"));
@@ -155,7 +159,7 @@ fn attach(stream: UnixStream, early: Vec<u8>, tty: bool) -> Result<u32> {
     send_signals(sender, stream.try_clone().context("share the connection")?, tty)?;
     let mut input = std::io::Cursor::new(early).chain(stream);
     loop {
-        match read_frame(&mut input).context("read from the job")? {
+        match read_frame(&mut input).map_err(|error| Fault::Unavailable.error(format!("read from the job: {error}")))? {
             Some(Frame::Bytes(Stream::Stdout, bytes)) => term::out_bytes(&bytes),
             Some(Frame::Bytes(Stream::Stderr | Stream::Init, bytes)) => {
                 // Standard error of the job is standard error here.

@@ -69,20 +69,23 @@ fn change_is_described_by_what_it_changes() {
 }
 
 #[test]
-fn tags_of_a_scale_must_be_those_of_the_release() {
-    let app: App = serde_json::from_value(json!({ "id": "a1", "name": "blog" })).unwrap();
-    let tags = |value: &str| [("db".parse().unwrap(), [("disk".to_owned(), value.to_owned())].into())].into();
-    check_tags(&app, &release(), &tags("ssd")).unwrap();
-    check_tags(&app, &release(), &BTreeMap::new()).unwrap();
-    let refused = check_tags(&app, &release(), &tags("hdd")).unwrap_err();
-    assert!(refused.message.contains("`slipway place db disk=hdd --app blog`"), "{refused}");
-}
-
-#[test]
 fn launcher_of_flynn_is_left_out_for_pushed_code() {
     let args = [LAUNCHER, "rake"].map(str::to_owned);
     let mut of_git = release();
     assert_eq!(command(&of_git, &args), args);
     of_git.meta.insert("git".into(), "true".into());
     assert_eq!(command(&of_git, &args), ["rake"]);
+}
+
+#[test]
+fn older_fields_of_a_release_are_translated() {
+    let mut body =
+        json!({ "artifact": "a1", "processes": { "db": { "entrypoint": ["db"], "cmd": ["-v"], "data": true } } });
+    accept_release(&mut body).unwrap();
+    let new: api::controller::NewRelease = serde_json::from_value(body).unwrap();
+    let spec = new.processes.values().next().unwrap();
+    assert_eq!([&new.artifacts[0], &spec.args.join(" "), &spec.volumes[0].path], ["a1", "db -v", "/data"]);
+    for mut odd in [json!(null), json!([1]), json!({ "processes": 1 }), json!({ "processes": { "db": 1 } })] {
+        accept_release(&mut odd).unwrap();
+    }
 }

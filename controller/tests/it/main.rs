@@ -11,6 +11,7 @@ mod grpc;
 mod host;
 mod images;
 mod jobs;
+mod layers;
 mod openapi;
 mod pushes;
 mod resources;

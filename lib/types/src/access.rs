@@ -20,7 +20,7 @@ pub enum Role {
     AppDeploy,
     /// All of an app: its routes, what it is linked to, its volumes, who may use it, and its end.
     AppAdmin,
-    /// All of the cluster: hosts, keys, the platform's own apps.
+    /// All of the cluster: hosts, the platform's own apps.
     ClusterAdmin,
 }
 
@@ -149,6 +149,7 @@ mod tests {
             deploy_timeout: 120,
             wake: alloc::collections::BTreeMap::new(),
             autoscale: alloc::collections::BTreeMap::new(),
+            tags: alloc::collections::BTreeMap::new(),
             rollout: crate::rollout::Rollout::default(),
             keep: crate::keep::Keep::default(),
             replaced_volumes: alloc::collections::BTreeMap::new(),

@@ -45,6 +45,9 @@ pub struct App {
     /// Process types whose count follows their load.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub autoscale: BTreeMap<ProcessType, Autoscale>,
+    /// Tags that hosts of a process type must have, as set by scaling. They apply on top of those of every release.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<ProcessType, Map>,
     /// How careful deployments are beside that.
     #[serde(default, skip_serializing_if = "Rollout::is_default")]
     pub rollout: Rollout,
@@ -71,6 +74,13 @@ impl App {
     #[must_use]
     pub fn is_system(&self) -> bool {
         self.meta.get(META_SYSTEM_APP).is_some_and(|value| value == "true")
+    }
+
+    /// All tags that hosts must have to run a process type of a release.
+    #[must_use]
+    pub fn tags_for(&self, release: &Release, process_type: &ProcessType) -> Map {
+        let of_release = release.processes.get(process_type).map(|spec| &spec.tags);
+        of_release.into_iter().chain(self.tags.get(process_type)).flat_map(Map::clone).collect()
     }
 
     /// The volume that jobs get which ask for `name`: another one, if that was taken out of use.
@@ -135,6 +145,24 @@ pub struct Artifact {
     /// RFC 3339.
     #[serde(default)]
     pub created_at: Option<String>,
+}
+
+impl Artifact {
+    /// The layers that it keeps in the blob store. Any below them are stack layers, which hosts make.
+    #[must_use]
+    pub fn own_layers(&self) -> &[Digest] {
+        match self.kind {
+            ArtifactKind::Image => &self.layers,
+            ArtifactKind::Slug => self.layers.last().map(core::slice::from_ref).unwrap_or_default(),
+            ArtifactKind::Stack | ArtifactKind::System => &[],
+        }
+    }
+
+    /// The layers below its own.
+    #[must_use]
+    pub fn stack_layers(&self) -> &[Digest] {
+        &self.layers[..self.layers.len() - self.own_layers().len()]
+    }
 }
 
 /// What an artifact is.
@@ -435,6 +463,12 @@ pub struct Formation {
     /// Counts.
     #[serde(default)]
     pub processes: BTreeMap<ProcessType, u32>,
+    /// The tags that hosts of a process type must have.
+    #[serde(default)]
+    pub tags: BTreeMap<ProcessType, Map>,
+    /// RFC 3339.
+    #[serde(default)]
+    pub created_at: Option<String>,
     /// RFC 3339.
     #[serde(default)]
     pub updated_at: Option<String>,
@@ -459,7 +493,7 @@ pub struct Deployment {
     /// The counts to reach.
     #[serde(default)]
     pub processes: BTreeMap<ProcessType, u32>,
-    /// The tags that hosts of a process type must have: the new release's.
+    /// The tags that hosts of a process type must have in the new release.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<ProcessType, Map>,
     /// The old release's counts before it: what going back restores.

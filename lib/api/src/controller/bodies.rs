@@ -161,6 +161,12 @@ pub struct NewArtifact {
 pub struct NewLayers {
     /// Their digests.
     pub layers: Vec<Digest>,
+    /// For a single layer: the app whose share of the blob store it counts against, by name or id.
+    #[serde(default, skip_serializing_if = "String::is_empty", deserialize_with = "or_null")]
+    pub app: String,
+    /// The size of that layer in bytes.
+    #[serde(default, deserialize_with = "or_null")]
+    pub size: u64,
 }
 
 /// An image that the cluster has.
@@ -210,7 +216,7 @@ pub struct NewFormation {
     /// Counts; what is not named is not to run.
     #[serde(deserialize_with = "or_null")]
     pub processes: BTreeMap<ProcessType, u32>,
-    /// Tags of hosts, which are the release's: others are refused.
+    /// Tags that hosts must have beside the release's, for the process types that are named. They stay over deployments.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_null")]
     pub tags: BTreeMap<ProcessType, Map>,
 }
@@ -226,7 +232,7 @@ pub struct NewScale {
     /// sleep. A process type that is scaled and not named here stays as it is.
     #[serde(deserialize_with = "or_null", skip_serializing_if = "BTreeMap::is_empty")]
     pub wake: BTreeMap<ProcessType, u32>,
-    /// Tags of hosts, which are the release's: others are refused.
+    /// Tags that hosts must have beside the release's, for the process types that are named. They stay over deployments.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_null")]
     pub new_tags: BTreeMap<ProcessType, Map>,
     /// Whether it may wait for the end of a deployment that is under way. It cannot take the place of one.
@@ -322,10 +328,10 @@ pub struct ScaleRequest {
     pub old_processes: BTreeMap<ProcessType, u32>,
     /// The counts to reach.
     pub new_processes: BTreeMap<ProcessType, u32>,
-    /// The tags that hosts of a process type must have: the release's.
+    /// The tags that hosts of a process type had to have before.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub old_tags: BTreeMap<ProcessType, Map>,
-    /// The same: a change of counts changes none. Other tags are another release.
+    /// Those that they must have now.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub new_tags: BTreeMap<ProcessType, Map>,
     /// RFC 3339.
@@ -400,6 +406,9 @@ pub struct Job {
     /// What who asked for it wrote on it.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub meta: Map,
+    /// RFC 3339: when it is due to start again, while it waits after a crash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_at: Option<String>,
     /// RFC 3339: when it was committed or asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_at: Option<String>,
@@ -436,6 +445,15 @@ pub struct NewJob {
     /// Environment on top of the release's.
     #[serde(deserialize_with = "or_null")]
     pub env: Map,
+    /// Whether it gets the release's environment. When absent it does, unless `disable_log` is true or it runs on `artifacts`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release_env: Option<bool>,
+    /// Whether its output stays out of the app's log. When absent, that of an attached job does, unless `release_env` is true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disable_log: Option<bool>,
+    /// Flynn's temporary volume at `/data`: refused.
+    #[serde(rename = "data", skip_serializing_if = "std::ops::Not::not", deserialize_with = "or_null")]
+    pub temporary_volume: bool,
     /// Run with this process type's environment, volumes and limits.
     #[serde(deserialize_with = "or_null")]
     pub process_type: String,
