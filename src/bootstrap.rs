@@ -129,7 +129,7 @@ fn wanted(config: &Config, name: &'static str, git_layers: &[Digest]) -> Result<
     match name {
         "controller" => {
             env.insert("SLIPWAY_DOMAIN".to_owned(), config.domain.clone());
-            env.extend(ports(config));
+            env.extend(ports(config).into_iter().chain(https_port(config)));
             process.stopping.grace_ms = Some(controller::GRACE_MS);
         }
         "blobs" => {
@@ -139,6 +139,7 @@ fn wanted(config: &Config, name: &'static str, git_layers: &[Digest]) -> Result<
         }
         "router" => {
             env.insert("SLIPWAY_HTTP_PORT".to_owned(), config.http_port.to_string());
+            env.extend(https_port(config));
             if !config.trusted_proxies.is_empty() {
                 env.insert("SLIPWAY_TRUSTED_PROXIES".to_owned(), config.trusted_proxies.join(","));
             }
@@ -189,6 +190,11 @@ fn port(number: u16) -> Port {
 fn ports(config: &Config) -> [(String, String); 2] {
     let ports = [("SLIPWAY_HTTP_PORT", config.http_port), ("SLIPWAY_SSH_PORT", config.ssh_port)];
     ports.map(|(name, port)| (name.to_owned(), port.to_string()))
+}
+
+/// It is no port of the router's process type: a router that cannot have it is still placed, and still well.
+fn https_port(config: &Config) -> Option<(String, String)> {
+    config.https_port.map(|port| ("SLIPWAY_HTTPS_PORT".to_owned(), port.to_string()))
 }
 
 /// Time between two checks of a git receiver that is up.

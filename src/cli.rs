@@ -41,6 +41,7 @@ mod key;
 mod limit;
 mod link;
 mod log;
+mod maintenance;
 mod man;
 mod meta;
 mod nearest;
@@ -166,9 +167,11 @@ enum Command {
     Restart(release::Restart),
     /// List deployments, look at one, pause or abort it, and choose how they are done
     Deployments(deployments::Deployments),
-    /// List, add or remove routes
+    /// List, add, change or remove routes
     #[command(name = "route")]
     Routes(route::Routes),
+    /// Have routers answer with 503 in place of the app, or say whether they do
+    Maintenance(maintenance::Maintenance),
     /// Print or change the domain that all apps answer below
     Domain(domain::Domain),
     /// Which other apps this app's jobs may connect to
@@ -295,6 +298,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Restart(args) => release::restart(context, &args),
         Command::Deployments(args) => deployments::deployments(context, args),
         Command::Routes(args) => route::routes(context, args),
+        Command::Maintenance(args) => maintenance::maintenance(context, &args),
         Command::Domain(args) => domain::domain(context, args),
         Command::Links(args) => link::links(context, args),
         Command::Resource(args) => resource::resource(context, args),

@@ -15,6 +15,9 @@ const CONFIG_PATH: &str = "/etc/slipway/host.json";
 /// Where hosts usually come in.
 pub(crate) const PORT: u16 = 7400;
 
+/// Where routers of a new cluster speak HTTPS.
+pub(crate) const HTTPS_PORT: u16 = 443;
+
 /// The file as it is written: everything optional, so that later versions can add to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -37,6 +40,9 @@ pub(crate) struct Raw {
     /// The router's port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http_port: Option<u16>,
+    /// The router's port for HTTPS. Without it, or with 0, there is none: a proxy in front may have 443.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub https_port: Option<u16>,
     /// The git receiver's port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssh_port: Option<u16>,
@@ -83,6 +89,7 @@ pub(crate) struct Config {
     pub data_dir: PathBuf,
     pub run_dir: PathBuf,
     pub http_port: u16,
+    pub https_port: Option<u16>,
     pub ssh_port: u16,
     pub trusted_proxies: Vec<String>,
     pub subnet: Subnet,
@@ -150,6 +157,7 @@ impl Raw {
             data_dir: absolute("data_dir", raw.data_dir.unwrap_or_default())?,
             run_dir: absolute("run_dir", raw.run_dir.unwrap_or_default())?,
             http_port: raw.http_port.unwrap_or_default(),
+            https_port: raw.https_port.filter(|port| *port != 0),
             ssh_port: raw.ssh_port.unwrap_or_default(),
             trusted_proxies: raw.trusted_proxies,
             subnet: Subnet::parse(&raw.subnet.unwrap_or_default())?,
@@ -161,6 +169,9 @@ impl Raw {
         };
         if config.http_port == config.ssh_port {
             bail!("http_port and ssh_port are both {}; they must differ", config.http_port);
+        }
+        if let Some(port) = config.https_port.filter(|port| [config.http_port, config.ssh_port].contains(port)) {
+            bail!("https_port is {port}; it must differ from http_port and ssh_port");
         }
         check_domain(&config.domain)?;
         proxies(&config.trusted_proxies)?;

@@ -80,6 +80,9 @@ pub(crate) struct Controller {
     /// Where routers listen
     #[arg(long, env = "SLIPWAY_HTTP_PORT", default_value_t = 0, value_name = "PORT")]
     http_port: u16,
+    /// The port for HTTPS
+    #[arg(long, env = "SLIPWAY_HTTPS_PORT", value_name = "PORT")]
+    https_port: Option<u16>,
     /// Where the git receiver listens
     #[arg(long, env = "SLIPWAY_SSH_PORT", default_value_t = 0, value_name = "PORT")]
     ssh_port: u16,
@@ -102,6 +105,9 @@ pub(crate) struct Router {
     /// Where it listens
     #[arg(long, env = "SLIPWAY_HTTP_PORT", value_name = "PORT", default_value_t = 80)]
     http_port: u16,
+    /// The port for HTTPS
+    #[arg(long, env = "SLIPWAY_HTTPS_PORT", value_name = "PORT")]
+    https_port: Option<u16>,
     /// Proxies that are believed in what they say of their clients
     #[arg(long, env = "SLIPWAY_TRUSTED_PROXIES", value_delimiter = ',', value_name = "ADDRESSES")]
     trusted_proxies: Vec<String>,
@@ -170,6 +176,7 @@ pub(crate) fn run(command: Command, _context: &Context) -> Result<ExitCode> {
                 job: args.role.job,
                 domain: args.domain,
                 http_port: args.http_port,
+                https_port: args.https_port,
                 ssh_port: args.ssh_port,
             };
             controller::run(options, &shutdown).context("controller")?;
@@ -203,6 +210,7 @@ fn router(args: Router) -> Result<()> {
     let any = std::net::SocketAddr::from((std::net::Ipv4Addr::UNSPECIFIED, args.http_port));
     let options = router::Options {
         listen: vec![any],
+        listen_tls: args.https_port.map(|port| (any.ip(), port).into()),
         run_dir: args.run_dir,
         job: args.job.context("SLIPWAY_JOB is not set: the router runs as a job, or with --config")?,
         workers: 0,

@@ -121,6 +121,11 @@ fn has_role(by: &Principal, role: Role) -> Result<(), ApiError> {
     if role <= by.grant.role { Ok(()) } else { Err(too_little(by, role, "this")) }
 }
 
+/// Refuse `what` to all but those who administer the cluster.
+pub(crate) fn need_cluster_admin(by: &Principal, what: &str) -> Result<(), ApiError> {
+    if by.grant.role == Role::ClusterAdmin { Ok(()) } else { Err(too_little(by, Role::ClusterAdmin, what)) }
+}
+
 fn too_little(by: &Principal, role: Role, what: &str) -> ApiError {
     Fault::RoleTooSmall.error(format!("{what} needs the role {role}, and {} has {}", by.name, by.grant.role))
 }

@@ -29,8 +29,8 @@ use crate::{deployments, flynn, garbage, resources, routes, services, sinks};
 /// Rows removed in one transaction; the store takes 128 operations.
 const ROWS_PER_TXN: usize = 60;
 
-/// Routes removed in one transaction: two rows and an event each.
-const ROUTES_PER_TXN: usize = 30;
+/// Routes removed in one transaction: three rows and an event each.
+const ROUTES_PER_TXN: usize = 24;
 
 /// Made names are tried this often before the rest of the name is made unique.
 const NAME_TRIES: usize = 8;

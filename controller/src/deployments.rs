@@ -294,6 +294,7 @@ fn plan(
     asked: &Asked<'_>,
 ) -> Result<Deployment, ApiError> {
     crate::secrets::check(controller, release)?;
+    crate::routes::ports::check_release(controller, release)?;
     let how = asked.how;
     let strategy = how.strategy.unwrap_or(app.strategy);
     let rollout = how.rollout.as_ref().map_or_else(|| app.rollout.clone(), |change| change.over(&app.rollout));

@@ -1,6 +1,8 @@
 //! The cluster's domain: below it each app has its first route. Hosts are given one when they are made; it can be changed, and what was
 //! routed before stays so.
 
+use std::collections::BTreeMap;
+
 use api::controller::{DomainMigration, TlsCertificate};
 use api::objects::{
     AUTHORITY_SETTING, DOMAIN_SETTING, PIN_SETTING, ROUTE_NAMES, ROUTES, SETTINGS, Setting, chosen_domain,
@@ -8,6 +10,7 @@ use api::objects::{
 use api::serve::Call;
 use controller_core::validate;
 use types::ApiError;
+use types::route::Policy;
 
 use crate::persist::{Change, json, now_text};
 use crate::routes;
@@ -88,19 +91,24 @@ fn some_routes(controller: &Controller, migration: &DomainMigration) -> Result<(
     let mut rows = ROUTES.list(&controller.store, &[])?.0;
     // Those of a path need that of their domain.
     rows.sort_by(|a, b| (&a.value.domain, &a.value.path).cmp(&(&b.value.domain, &b.value.path)));
-    for route in rows.into_iter().map(|row| row.value) {
+    let mut owners = BTreeMap::new();
+    for route in rows.iter().map(|row| &row.value) {
+        owners.entry(&route.domain).or_insert(&route.parent_ref);
+    }
+    for route in rows.iter().map(|row| &row.value) {
         let Some(name) = route.domain.strip_suffix(&below) else { continue };
-        let domain = format!("{name}.{}", migration.domain);
-        if ROUTE_NAMES.get(&controller.store, &[&routes::name_key(&domain, &route.path)])?.is_some() {
+        let twin = routes::twin(route, format!("{name}.{}", migration.domain));
+        let is_anothers = owners.get(&twin.domain).is_some_and(|owner| Some(owner) != owners.get(&route.domain));
+        if is_anothers || ROUTE_NAMES.get(&controller.store, &[&routes::name_key(&twin)])?.is_some() {
             continue;
         }
-        let Some(app) = routes::owner(controller, &route) else { continue };
+        let Some(app) = routes::owner(controller, route) else { continue };
         if left == 0 {
             return Ok((change, true));
         }
-        left -= 1;
-        let twin = routes::new_route(&app, route.service.clone(), domain, route.path.clone());
-        change = routes::add(change, &app, &twin);
+        // A policy can be large: a transaction has one at most.
+        left = if route.policy == Policy::default() { left - 1 } else { 0 };
+        change = routes::put(change, &app, &twin);
     }
     Ok((change, false))
 }

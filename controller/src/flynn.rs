@@ -89,7 +89,7 @@ pub(crate) fn app_deleted(
     let mut told = json!(deleted);
     told["app_deletion"] = json!({
         "app": deleted.id,
-        "deleted_routes": routes,
+        "deleted_routes": routes.iter().map(crate::routes::without_policy).collect::<Vec<_>>(),
         "deleted_releases": ids(releases.iter().map(ReleaseId::as_str).collect()),
         "deleted_resources": ids(resources.iter().map(ResourceId::as_str).collect()),
     });

@@ -147,3 +147,15 @@ pub(crate) const AUDIT_MAX: usize = 20_000;
 
 /// Entries of the audit log that are older than this go, too.
 pub(crate) const AUDIT_AGE: Duration = Duration::from_secs(400 * 24 * 3_600);
+
+/// Ports that are given out to routes for TCP. They are Flynn's, so that firewalls need no change.
+pub(crate) const TCP_PORTS: std::ops::RangeInclusive<u16> = 3000..=3500;
+
+/// Routes for TCP that an app's own administrators may give it: one tenant must not take all ports.
+pub(crate) const TCP_ROUTES_MAX: usize = 20;
+
+/// Other services that share a route: each is claimed in the route's transaction.
+pub(crate) const WEIGHTS_MAX: usize = 10;
+
+/// A policy as JSON, where one byte of a page can become six: it must fit a transaction together with its event.
+pub(crate) const POLICY_BYTES_MAX: usize = 128 * 1024;

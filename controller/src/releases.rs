@@ -19,7 +19,7 @@ use crate::deployments::Asked;
 use crate::deployments::line::{self, Line};
 use crate::persist::{Change, json, now_text};
 use crate::state::{Controller, deployment_under_way, find_app_by_id, id_taken, new_id};
-use crate::{access, deployments, flynn, formations, garbage, images, secrets, services, template};
+use crate::{access, deployments, flynn, formations, garbage, images, routes, secrets, services, template};
 
 /// `v3` as 3.
 pub(crate) fn version(text: &str) -> Option<u64> {
@@ -102,6 +102,7 @@ pub(crate) fn draft(controller: &Controller, call: &Call, new: &NewRelease, id: 
     validate::release(&release)?;
     images::check_release(&release, &artifacts)?;
     check_services(&app, &release)?;
+    routes::ports::check_release(controller, &release)?;
     check_size(controller, &app, &release)?;
     if let Some(first) = line.first().filter(|_| new.deploy && new.how.when_busy == WhenBusy::Refuse) {
         return Err(deployment_under_way(&app, first));

@@ -1,18 +1,25 @@
-//! Routes: one owner per domain and path.
+//! Routes: one owner per domain and path, or per port.
 
+use api::certificates::CERTIFICATES;
 use api::controller::{Deleted, NewRoute};
+use api::endpoint::percent_encode;
 use api::objects::{ROUTE_NAMES, ROUTES};
 use api::serve::Call;
 use api::store::StoreClient;
 use controller_core::validate;
+use types::access::Role;
 use types::app::App;
-use types::route::Route;
+use types::route::{ANY_HOST, Policy, Route, RouteKind};
 use types::{ApiError, Code, Fault, RouteId, ServiceName};
 
+use crate::limits::{POLICY_BYTES_MAX, WEIGHTS_MAX};
 use crate::persist::{Change, json, now_text};
 use crate::state::Controller;
 use crate::template::service_name;
 use crate::{access, flynn, services};
+
+mod certificates;
+pub(crate) mod ports;
 
 /// What the reference to the app that owns a route begins with.
 const PARENT: &str = "controller/apps/";
@@ -25,7 +32,7 @@ pub(crate) fn of_app(store: &StoreClient, app: &App) -> Result<Vec<Route>, ApiEr
     let parent = parent_of(app);
     let (rows, _) = ROUTES.list(store, &[])?;
     let mut routes: Vec<Route> = rows.into_iter().map(|row| row.value).filter(|r| r.parent_ref == parent).collect();
-    routes.sort_by(|a, b| (&a.domain, &a.path).cmp(&(&b.domain, &b.path)));
+    sort(&mut routes);
     Ok(routes)
 }
 
@@ -36,45 +43,73 @@ pub(crate) fn all(controller: &Controller, call: &Call) -> Result<Vec<Route>, Ap
         let parents: Vec<String> = apps.iter().map(|app| format!("{PARENT}{app}")).collect();
         routes.retain(|route| parents.contains(&route.parent_ref));
     }
-    routes.sort_by(|a, b| (&a.domain, &a.path).cmp(&(&b.domain, &b.path)));
-    Ok(routes)
+    sort(&mut routes);
+    certificates::show_all(&controller.store, routes)
+}
+
+/// Those of HTTP first: clients take the first route for the app's address.
+fn sort(routes: &mut [Route]) {
+    routes.sort_by(|a, b| (a.port, &a.domain, &a.path).cmp(&(b.port, &b.domain, &b.path)));
 }
 
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Route>, ApiError> {
-    of_app(&controller.store, &controller.app(call.param(0))?.value)
+    let routes = of_app(&controller.store, &controller.app(call.param(0))?.value)?;
+    routes.into_iter().map(|route| certificates::show(&controller.store, route)).collect()
 }
 
-pub(crate) fn name_key(domain: &str, path: &str) -> String {
-    api::endpoint::percent_encode(&format!("{domain}{path}"))
+pub(crate) fn name_key(route: &Route) -> String {
+    percent_encode(&route.to_string())
+}
+
+/// The routes whose names begin so.
+fn named(store: &StoreClient, prefix: &str) -> Result<Vec<Route>, ApiError> {
+    let mut routes = Vec::new();
+    for record in store.list(&ROUTE_NAMES.key(&[&percent_encode(prefix)]))?.records {
+        routes.extend(ROUTES.get(store, &[ROUTE_NAMES.decode(&record)?.value.as_str()])?.map(|row| row.value));
+    }
+    Ok(routes)
+}
+
+fn of_domain(store: &StoreClient, domain: &str) -> Result<Vec<Route>, ApiError> {
+    named(store, &format!("{domain}/"))
 }
 
 /// Add `NAME.DOMAIN` to the change that makes an app. A domain that somebody else routes already is theirs.
 pub(crate) fn add_default(controller: &Controller, change: Change, app: &App) -> Result<Change, ApiError> {
     let domain = format!("{}.{}", app.name, controller.domain()?);
-    if ROUTE_NAMES.get(&controller.store, &[&name_key(&domain, "/")])?.is_some() {
+    if !of_domain(&controller.store, &domain)?.is_empty() {
         log::warn!(app:% = app.name, domain:% = domain; "default route is taken; the app gets none");
         return Ok(change);
     }
     let Some(service) = service_name(app, "web") else { return Ok(change) };
-    Ok(add(change, app, &new_route(app, service, domain, String::from("/"))))
+    Ok(put(change, app, &new_route(app, service, &domain)))
 }
 
-pub(crate) fn new_route(app: &App, service: ServiceName, domain: String, path: String) -> Route {
+fn new_id() -> RouteId {
+    RouteId::parse(&os::entropy::uuid()).expect("a UUID is an id")
+}
+
+fn new_route(app: &App, service: ServiceName, domain: &str) -> Route {
     let now = Some(now_text());
-    let id = RouteId::parse(&os::entropy::uuid()).expect("a UUID is an id");
     Route {
         parent_ref: parent_of(app),
-        path,
         created_at: now.clone(),
         updated_at: now,
-        ..Route::http(id, service, &domain)
+        ..Route::http(new_id(), service, domain)
     }
 }
 
-pub(crate) fn add(change: Change, app: &App, route: &Route) -> Change {
+/// A new route with the same settings for another domain.
+pub(crate) fn twin(route: &Route, domain: String) -> Route {
+    let now = Some(now_text());
+    Route { id: new_id(), domain, created_at: now.clone(), updated_at: now, ..route.clone() }
+}
+
+/// Write a route as a part of a change.
+pub(crate) fn put(change: Change, app: &App, route: &Route) -> Change {
     change
-        .with(|txn| ROUTES.put_in(txn, &[route.id.as_str()], route))
-        .with(|txn| ROUTE_NAMES.put_in(txn, &[&name_key(&route.domain, &route.path)], &route.id))
+        .with(|txn| ROUTES.put_in(txn, &[route.id.as_str()], &Route { certificate: None, ..route.clone() }))
+        .with(|txn| ROUTE_NAMES.put_in(txn, &[&name_key(route)], &route.id))
         .tell(Some(&app.id), "route", route.id.as_str(), json(route))
 }
 
@@ -84,73 +119,124 @@ pub(crate) fn owner(controller: &Controller, route: &Route) -> Option<App> {
     controller.app(app).ok().map(|row| row.value)
 }
 
+/// A route as it is told of when it is gone: many of them must fit into one transaction.
+pub(crate) fn without_policy(route: &Route) -> Route {
+    Route { policy: Policy::default(), ..route.clone() }
+}
+
 /// Remove a route as a part of a change.
 pub(crate) fn remove(change: Change, app: &App, route: &Route) -> Change {
     change
         .with(|txn| txn.delete(&ROUTES.key(&[route.id.as_str()])))
-        .with(|txn| txn.delete(&ROUTE_NAMES.key(&[&name_key(&route.domain, &route.path)])))
-        .tell(Some(&app.id), "route_deletion", route.id.as_str(), json(route))
+        .with(|txn| txn.delete(&ROUTE_NAMES.key(&[&name_key(route)])))
+        .with(|txn| if route.owns_domain() { txn.delete(&CERTIFICATES.key(&[&route.domain])) } else { txn })
+        .tell(Some(&app.id), "route_deletion", route.id.as_str(), json(&without_policy(route)))
 }
 
-/// Refuse what the router cannot do, so that nobody relies on it.
-fn check_wishes(app: &str, new: &NewRoute) -> Result<(), ApiError> {
-    let more = &new.more;
-    let wishes = [
-        (
-            new.kind == "tcp",
-            "a route for tcp",
-            format!("`slipway port set TYPE PORT --host-port PORT --app {app}` leads a port of hosts to a job"),
-        ),
-        (more.sticky, "a sticky route", "each request goes to the job that has least to do".to_owned()),
-        (more.leader, "a route to the leader", "jobs find it by name: leader.SERVICE.internal".to_owned()),
-        (more.disable_keep_alives, "a route without keep-alive", "clients may close their connections".to_owned()),
-        (!more.tls_cert.is_empty(), "a route's own certificate", "apps answer to HTTP".to_owned()),
-    ];
-    if let Some((_, what, instead)) = wishes.iter().find(|(is_wished, ..)| *is_wished) {
-        return Err(flynn::not_supported(what, instead));
-    }
-    if matches!(new.kind.as_str(), "" | "http") { Ok(()) } else { Err(ApiError::invalid("type", "must be http")) }
-}
-
-fn service_of(app: &App, text: &str) -> Result<ServiceName, ApiError> {
-    let default = || service_name(app, "web").ok_or_else(|| ApiError::invalid("service", "is needed"));
+fn service_of(app: &App, field: &str, text: &str) -> Result<ServiceName, ApiError> {
     if text.is_empty() {
-        return default();
+        return service_name(app, "web").ok_or_else(|| ApiError::invalid(field, "is needed"));
     }
-    let service = ServiceName::parse(text).map_err(|error| ApiError::invalid("service", &error.to_string()))?;
+    let service = ServiceName::parse(text).map_err(|error| ApiError::invalid(field, &error.to_string()))?;
     if !services::may_claim(app, &service) {
-        let error = ApiError::invalid("service", &format!("{text} is none of app {}: they begin with {0}-", app.name));
+        let error = ApiError::invalid(field, &format!("{text} is none of app {}: they begin with {0}-", app.name));
         return Err(error.hint("add the route to the app that offers the service"));
     }
     Ok(service)
 }
 
+/// The route for all hosts gets the mistyped requests of every app, and its certificate is shown for them.
+fn check_any_host(call: &Call, route: &Route) -> Result<(), ApiError> {
+    if route.domain == ANY_HOST { access::need_cluster_admin(call.by(), "the route for all hosts") } else { Ok(()) }
+}
+
+/// Give a route all that can be changed of it, and write it.
+fn settle(controller: &Controller, app: &App, route: Route, new: &NewRoute) -> Result<(Change, Route), ApiError> {
+    let route = Route {
+        service: service_of(app, "service", &new.service)?,
+        sticky: new.sticky,
+        leader: new.leader,
+        disable_keep_alives: new.disable_keep_alives,
+        drain_backends: new.drain_backends.unwrap_or(route.drain_backends),
+        policy: new.policy.clone().unwrap_or(route.policy),
+        ..route
+    };
+    let of_http = [
+        ("domain", !new.domain.is_empty()),
+        ("path", !matches!(new.path.as_str(), "" | "/")),
+        ("sticky", new.sticky),
+        ("disable_keep_alives", new.disable_keep_alives),
+    ];
+    if let Some((field, _)) = of_http.iter().find(|(_, is_set)| *is_set && route.kind == RouteKind::Tcp) {
+        return Err(ApiError::invalid(field, "is for routes of HTTP"));
+    }
+    let is_usual = [0, controller.http_port].contains(&new.port) || controller.https_port == Some(new.port);
+    if route.kind == RouteKind::Http && !is_usual {
+        return Err(flynn::not_supported("a route for HTTP on another port", "a route for TCP has a port of its own"));
+    }
+    route.policy.check(route.kind)?;
+    if route.policy.weights.len() > WEIGHTS_MAX {
+        return Err(ApiError::invalid("policy.weights", &format!("may name {WEIGHTS_MAX} services")));
+    }
+    if json(&route.policy).len() > POLICY_BYTES_MAX {
+        return Err(ApiError::invalid("policy", &format!("may have {POLICY_BYTES_MAX} bytes as JSON")));
+    }
+    let mut names = vec![route.service.clone()];
+    for name in route.policy.weights.keys() {
+        names.push(service_of(app, "policy.weights", name.as_str())?);
+    }
+    let change = services::claim(&controller.store, Change::new(), app, names)?;
+    let (change, route) = certificates::settle(controller, change, route, new)?;
+    Ok((put(change, app, &route), route))
+}
+
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
-    check_wishes(call.param(0), new)?;
-    let (domain, path) = (validate::domain(&new.domain)?, validate::path(&new.path)?);
     let (route, _) = controller.writer.commit(call, || {
         let app = controller.app(call.param(0))?.value;
-        if let Some(taken) = ROUTE_NAMES.get(&controller.store, &[&name_key(&domain, &path)])? {
-            return Err(duplicate(controller, &domain, &path, &taken.value)?);
+        let mut route = new_route(&app, service_of(&app, "service", &new.service)?, "");
+        route.drain_backends = new.created_at.is_none();
+        match new.kind.as_str() {
+            "" | "http" => {
+                route.domain = if new.domain == ANY_HOST { new.domain.clone() } else { validate::domain(&new.domain)? };
+                route.path = validate::path(&new.path)?;
+                check_any_host(call, &route)?;
+                check_domain(controller, call, &app, &route)?;
+            }
+            "tcp" => (route.kind, route.port) = (RouteKind::Tcp, ports::choose(controller, call, &app, new.port)?),
+            _ => return Err(ApiError::invalid("type", "must be http or tcp")),
         }
-        if path != "/" && ROUTE_NAMES.get(&controller.store, &[&name_key(&domain, "/")])?.is_none() {
-            let error = ApiError::invalid("path", &format!("{path} needs a route for {domain} itself"));
-            return Err(error.hint(format!("slipway route add {domain} --app {}", app.name)));
-        }
-        let service = service_of(&app, &new.service)?;
-        let change = services::claim(&controller.store, Change::new(), &app, [service.clone()])?;
-        let route = new_route(&app, service, domain.clone(), path.clone());
-        Ok((add(change, &app, &route), route))
+        settle(controller, &app, route, new)
     })?;
-    log::info!(domain:% = route.domain, path:% = route.path, service:% = route.service; "route added");
+    log::info!(route:% = route, service:% = route.service; "route added");
     Ok(route)
 }
 
-fn duplicate(controller: &Controller, domain: &str, path: &str, id: &RouteId) -> Result<ApiError, ApiError> {
-    let route = ROUTES.get(&controller.store, &[id.as_str()])?;
-    let owner = route.and_then(|row| owner(controller, &row.value));
-    let owner = owner.map(|app| format!(" by app {}", app.name)).unwrap_or_default();
-    Ok(Fault::RouteTaken.error(format!("Duplicate route: {domain}{path} is used{owner}")))
+/// Apps that share a domain share its cookies and its certificate: only who administers both may bring them together.
+fn check_domain(controller: &Controller, call: &Call, app: &App, route: &Route) -> Result<(), ApiError> {
+    let Route { domain, path, .. } = route;
+    let mut others = of_domain(&controller.store, domain)?;
+    if let Some(taken) = others.iter().find(|other| other.path == *path) {
+        return Err(duplicate(controller, taken));
+    }
+    // A path joins the domain's own route; that one joins the paths that an app left behind when it was deleted.
+    if !route.owns_domain() {
+        others.retain(Route::owns_domain);
+        if others.is_empty() {
+            let error = ApiError::invalid("path", &format!("{path} needs a route for {domain} itself"));
+            return Err(error.hint(format!("slipway route add {domain} --app {}", app.name)));
+        }
+    }
+    let may = |other: &Route| owner(controller, other).is_some_and(|app| call.by().grant.allows(Role::AppAdmin, &app));
+    if others.iter().all(may) {
+        return Ok(());
+    }
+    let error = Fault::RouteTaken.error(format!("{domain} is used by another app"));
+    Err(error.hint("somebody who administers both apps can add this route"))
+}
+
+fn duplicate(controller: &Controller, route: &Route) -> ApiError {
+    let owner = owner(controller, route).map(|app| format!(" by app {}", app.name)).unwrap_or_default();
+    Fault::RouteTaken.error(format!("Duplicate route: {route} is used{owner}"))
 }
 
 fn find(controller: &Controller, call: &Call) -> Result<(App, Route), ApiError> {
@@ -166,22 +252,24 @@ fn find(controller: &Controller, call: &Call) -> Result<(App, Route), ApiError> 
 }
 
 pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Route, ApiError> {
-    Ok(find(controller, call)?.1)
+    certificates::show(&controller.store, find(controller, call)?.1)
 }
 
 pub(crate) fn update(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
-    check_wishes(call.param(0), new)?;
     let (route, _) = controller.writer.commit(call, || {
-        let (app, mut route) = find(controller, call)?;
+        let (app, route) = find(controller, call)?;
+        check_any_host(call, &route)?;
         let other = |text: &str, now: &str| !text.is_empty() && text != now;
-        if other(&new.domain, &route.domain) || other(&new.path, &route.path) {
-            return Err(ApiError::invalid("domain", "and path cannot be changed: add another route"));
+        let fixed = [
+            ("type", other(&new.kind, route.kind.as_str())),
+            ("domain", other(&new.domain, &route.domain)),
+            ("path", other(&new.path, &route.path)),
+            ("port", route.kind == RouteKind::Tcp && ![0, route.port].contains(&new.port)),
+        ];
+        if let Some((field, _)) = fixed.iter().find(|(_, differs)| *differs) {
+            return Err(ApiError::invalid(field, "cannot be changed: add another route"));
         }
-        route.service = service_of(&app, &new.service)?;
-        route.updated_at = Some(now_text());
-        let change = services::claim(&controller.store, Change::new(), &app, [route.service.clone()])?;
-        let change = change.with(|txn| ROUTES.put_in(txn, &[route.id.as_str()], &route));
-        Ok((change.tell(Some(&app.id), "route", route.id.as_str(), json(&route)), route))
+        settle(controller, &app, Route { updated_at: Some(now_text()), ..route }, new)
     })?;
     Ok(route)
 }
@@ -189,13 +277,10 @@ pub(crate) fn update(controller: &Controller, call: &Call, new: &NewRoute) -> Re
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
     let (id, _) = controller.writer.commit(call, || {
         let (app, route) = find(controller, call)?;
-        if route.path == "/" {
-            let (rows, _) = ROUTES.list(&controller.store, &[])?;
-            let below = rows.iter().any(|row| row.value.domain == route.domain && row.value.path != "/");
-            if below {
-                let error = ApiError::new(Code::Conflict, format!("route {} has routes below it", route.domain));
-                return Err(error.hint("remove the path routes of the domain first"));
-            }
+        check_any_host(call, &route)?;
+        if route.owns_domain() && of_domain(&controller.store, &route.domain)?.len() > 1 {
+            let error = ApiError::new(Code::Conflict, format!("route {} has routes below it", route.domain));
+            return Err(error.hint("remove the path routes of the domain first"));
         }
         Ok((remove(Change::new(), &app, &route), route.id))
     })?;

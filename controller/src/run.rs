@@ -26,6 +26,8 @@ pub struct Options {
     pub domain: String,
     /// The port of the routers, for those who ask where apps answer.
     pub http_port: u16,
+    /// Their port for HTTPS.
+    pub https_port: Option<u16>,
     /// The port for pushes by SSH.
     pub ssh_port: u16,
 }
@@ -74,6 +76,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
         run_dir: options.run_dir,
         first_domain: domain,
         http_port: options.http_port,
+        https_port: options.https_port,
         ssh_port: options.ssh_port,
         used: Mutex::default(),
         refused_at: Mutex::default(),

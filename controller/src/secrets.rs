@@ -125,7 +125,7 @@ pub(crate) fn seal_job(controller: &Controller, app: &App, spec: &mut JobSpec, e
 }
 
 /// Seal texts where they stand.
-fn seal_texts<'a>(
+pub(crate) fn seal_texts<'a>(
     controller: &Controller,
     owner: &str,
     texts: impl Iterator<Item = &'a mut String>,

@@ -219,6 +219,7 @@ fn status(controller: &Controller) -> Result<Status, ApiError> {
             version: controller.version.clone(),
             domain: controller.domain()?,
             http_port: controller.http_port,
+            https_port: controller.https_port,
             ssh_port: controller.ssh_port,
             leader,
         },

@@ -33,6 +33,7 @@ pub(crate) struct Controller {
     /// The domain that the host was made with.
     pub(crate) first_domain: String,
     pub(crate) http_port: u16,
+    pub(crate) https_port: Option<u16>,
     pub(crate) ssh_port: u16,
     pub(crate) job: JobId,
     pub(crate) version: String,

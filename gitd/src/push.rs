@@ -357,7 +357,7 @@ fn tell_urls(
     if let Some(kind) = idle {
         screen.detail(&format!("not running: slipway scale {kind}=1 --app {}", session.app.name));
     }
-    for route in routes.iter().filter(|_| serves) {
+    for route in routes.iter().filter(|route| serves && route.kind == types::route::RouteKind::Http) {
         let path = if route.path == "/" { "" } else { route.path.as_str() };
         screen.detail(&format!("http://{}{port}{path}", route.domain));
     }

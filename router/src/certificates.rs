@@ -7,10 +7,15 @@ use api::tls::TlsError;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
+mod follow;
+
+pub(crate) use follow::start;
+
 /// Certificates with the names that they are for.
 #[derive(Clone, Debug, Default)]
 pub struct Certificates {
-    by_name: BTreeMap<String, Arc<CertifiedKey>>,
+    /// A name without one is kept from the wildcard above it.
+    by_name: BTreeMap<String, Option<Arc<CertifiedKey>>>,
     /// Whoever names no host, or one that nobody has, is shown the first.
     first: Option<Arc<CertifiedKey>>,
 }
@@ -21,10 +26,19 @@ impl Certificates {
     /// # Errors
     /// When they cannot be read, do not fit, or the certificate is for no host.
     pub fn add(&mut self, certificate: &[u8], key: &[u8]) -> Result<(), TlsError> {
-        let (key, names) = api::tls::certified(certificate, key)?;
+        self.add_stapled(certificate, key, None)
+    }
+
+    /// The same, with an OCSP response in DER for the clients that ask for one.
+    ///
+    /// # Errors
+    /// See [`Certificates::add`].
+    pub fn add_stapled(&mut self, certificate: &[u8], key: &[u8], ocsp: Option<Vec<u8>>) -> Result<(), TlsError> {
+        let (mut key, names) = api::tls::certified(certificate, key)?;
+        Arc::make_mut(&mut key).ocsp = ocsp.filter(|response| !response.is_empty());
         self.first.get_or_insert_with(|| Arc::clone(&key));
         for name in names {
-            self.by_name.entry(name).or_insert_with(|| Arc::clone(&key));
+            self.by_name.entry(name).or_insert_with(|| Some(Arc::clone(&key)));
         }
         Ok(())
     }
@@ -32,11 +46,13 @@ impl Certificates {
     /// The certificate for a host: its own, or one for all hosts beside it.
     fn find(&self, host: &str) -> Option<&Arc<CertifiedKey>> {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
-        self.by_name.get(&host).or_else(|| {
-            let (_, parent) = host.split_once('.')?;
-            self.by_name.get(&format!("*.{parent}"))
-        })
+        self.by_name.get(&host).or_else(|| self.by_name.get(&wildcard(&host)?))?.as_ref()
     }
+}
+
+/// The wildcard whose certificate covers a host.
+fn wildcard(host: &str) -> Option<String> {
+    host.split_once('.').map(|(_, parent)| format!("*.{parent}"))
 }
 
 /// Those in use, for all workers. It is read once for each handshake that resumes nothing.

@@ -66,6 +66,8 @@ pub use metrics::BackendView;
 pub struct Options {
     /// Where clients connect.
     pub listen: Vec<SocketAddr>,
+    /// Where they connect with TLS. A router that cannot have this port runs without it.
+    pub listen_tls: Option<SocketAddr>,
     /// Where the platform's sockets are; the API's socket goes there.
     pub run_dir: PathBuf,
     /// Which job this is: the name it reports under.
@@ -106,19 +108,14 @@ pub enum RunError {
 /// # Errors
 /// When it cannot start. A store that is not there is waited for.
 pub fn run(options: &Options, shutdown: &Shutdown) -> Result<(), RunError> {
-    let engine = Engine::start(&EngineOptions {
-        listen: options.listen.iter().map(|addr| Listen { addr: *addr, proto: Proto::Http }).collect(),
-        workers: options.workers,
-        settings: options.settings.clone(),
-        access_log: options.access_log,
-        memory_bytes: options.memory_bytes,
-    })?;
-    let engine = std::sync::Arc::new(engine);
+    let engine = std::sync::Arc::new(start_engine(options)?);
+    let socket = api::paths::service_socket(&options.run_dir, api::router::SERVICE, &options.job);
+    let listening = serve::service(&engine).listen(&socket, shutdown)?;
+    // Before clients are let in: none is to see another certificate because a router was replaced.
+    certificates::start(&engine, &options.run_dir, shutdown)?;
     // Instances wait for this router as long as it has requests: it goes on reporting until it has none.
     let finished = Shutdown::new();
     let sync = sync::start(&engine, options, &finished)?;
-    let socket = api::paths::service_socket(&options.run_dir, api::router::SERVICE, &options.job);
-    let listening = serve::service(&engine).listen(&socket, shutdown)?;
     log::info!(listen:? = engine.addrs(), workers = engine.workers(); "router started");
     shutdown.wait();
     log::info!("router finishing what is in flight");
@@ -127,4 +124,24 @@ pub fn run(options: &Options, shutdown: &Shutdown) -> Result<(), RunError> {
     sync.finish();
     listening.finish();
     Ok(())
+}
+
+fn start_engine(options: &Options) -> Result<Engine, EngineError> {
+    let start = |tls: Option<SocketAddr>| {
+        let plain = options.listen.iter().map(|addr| Listen { addr: *addr, proto: Proto::Http });
+        Engine::start(&EngineOptions {
+            listen: plain.chain(tls.map(|addr| Listen { addr, proto: Proto::Https })).collect(),
+            workers: options.workers,
+            settings: options.settings.clone(),
+            access_log: options.access_log,
+            memory_bytes: options.memory_bytes,
+        })
+    };
+    match start(options.listen_tls) {
+        Err(EngineError::Listen { addr, source }) if Some(addr) == options.listen_tls => {
+            log::error!(addr:% = addr, error:% = source; "no HTTPS until this port is free and the router is restarted");
+            start(None)
+        }
+        started => started,
+    }
 }

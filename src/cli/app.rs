@@ -8,7 +8,7 @@ use api::controller::{self as endpoints, NewApp};
 use clap::Args;
 use types::Fault;
 use types::app::{App, META_SYSTEM_APP};
-use types::route::Route;
+use types::route::{Route, RouteKind};
 
 use super::Context;
 use super::context::{Front, REMOTE, no_app};
@@ -220,7 +220,12 @@ pub(super) fn show(context: &Context) -> Result<()> {
 /// The URL that a route answers at.
 pub(super) fn route_url(front: &Front, route: &Route) -> String {
     let path = if route.path == "/" { "" } else { route.path.as_str() };
-    format!("{}{path}", front.url(&route.domain))
+    match (route.kind, front.https_port.filter(|_| route.certificate.is_some() || route.policy.https_only)) {
+        (RouteKind::Tcp, _) => route.to_string(),
+        (RouteKind::Http, None) => format!("{}{path}", front.url(&route.domain)),
+        (RouteKind::Http, Some(crate::config::HTTPS_PORT)) => format!("https://{}{path}", route.domain),
+        (RouteKind::Http, Some(port)) => format!("https://{}:{port}{path}", route.domain),
+    }
 }
 
 fn is_system(app: &App) -> bool {

@@ -26,6 +26,7 @@ pub(super) const CONTROLLER_PATIENCE: Duration = Duration::from_secs(10);
 pub(super) struct Front {
     pub(super) domain: String,
     pub(super) http_port: u16,
+    pub(super) https_port: Option<u16>,
     pub(super) ssh_port: u16,
 }
 
@@ -89,10 +90,20 @@ impl Context {
             // It may have been changed since this host was made.
             let told = self.controller().ok().and_then(|it| it.call(&endpoints::DOMAIN, &[], &()).ok());
             let domain = told.map_or(config.domain, |told| told.domain);
-            return Ok(Front { http_port: config.http_port, ssh_port: config.ssh_port, domain });
+            return Ok(Front {
+                http_port: config.http_port,
+                https_port: config.https_port,
+                ssh_port: config.ssh_port,
+                domain,
+            });
         };
         let status = cluster.controller().call(&endpoints::STATUS, &[], &())?.data;
-        Ok(Front { http_port: status.http_port, ssh_port: status.ssh_port, domain: status.domain })
+        Ok(Front {
+            http_port: status.http_port,
+            https_port: status.https_port,
+            ssh_port: status.ssh_port,
+            domain: status.domain,
+        })
     }
 
     /// The controller.

@@ -17,7 +17,7 @@ use api::{CallError, Client};
 use clap::Args;
 use types::app::{App, Artifact, ArtifactKind, Map, Release};
 use types::rollout::RolloutChange;
-use types::route::Route;
+use types::route::{Policy, Route};
 use types::secret::HIDDEN;
 use types::stack::META_LAYERS;
 use types::{ApiError, AppName, Code, Digest, Fault, ProcessType, ServiceName};
@@ -379,16 +379,34 @@ impl Target<'_> {
     fn routes(&self, app: &App) {
         let old = &self.contents.app.name;
         for route in &self.contents.routes {
-            let Some(domain) = moved(route, (old, &self.contents.domain), &self.front.domain) else { continue };
-            let service = match renamed(&route.service, old, self.name) {
-                Ok(service) => service.to_string(),
-                // The usual one.
-                Err(_) => String::new(),
+            let rename = |service| renamed(service, old, self.name).ok();
+            let weights = route.policy.weights.iter().filter_map(|(service, part)| Some((rename(service)?, *part)));
+            let domain = moved(route, (old, &self.contents.domain), &self.front.domain);
+            let new = NewRoute {
+                domain: domain.clone().unwrap_or_default(),
+                // Else the usual one.
+                service: rename(&route.service).map(String::from).unwrap_or_default(),
+                policy: Some(Policy { weights: weights.collect(), ..route.policy.clone() }),
+                ..NewRoute::from(route)
             };
-            let new = NewRoute { domain: domain.clone(), path: route.path.clone(), service, ..NewRoute::default() };
-            let made = self.controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &new);
-            self.told("route", &format!("{domain}{}", route.path), made);
+            let made = match domain {
+                Some(_) => self.controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &new).map(drop),
+                None => self.default_route(app, &new),
+            };
+            let name = Route { domain: domain.unwrap_or_else(|| route.domain.clone()), ..route.clone() }.to_string();
+            self.told("route", &name, made);
+            if route.certificate.as_ref().is_some_and(|certificate| !certificate.automatic) {
+                term::note(&format!("route {name} needs its certificate again: keys are not exported"));
+            }
         }
+    }
+
+    /// Give its settings to the route that came with the app.
+    fn default_route(&self, app: &App, new: &NewRoute) -> Result<(), CallError> {
+        let routes = self.controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?;
+        let name = format!("{}.{}/", app.name, self.front.domain);
+        let own = routes.iter().find(|route| route.to_string() == name);
+        own.map_or(Ok(()), |route| super::route::update(self.controller, app, route, new).map(drop))
     }
 
     /// What fails of the rest is for somebody to see to, and keeps nothing else from being done.

@@ -9,7 +9,7 @@ use nix::sys::statfs::statfs;
 use types::Fault;
 
 use super::Context;
-use crate::config::{self, Raw};
+use crate::config::{self, HTTPS_PORT, Raw};
 use crate::term::{self, Format};
 use crate::{datadir, role};
 
@@ -24,6 +24,9 @@ pub(super) struct Init {
     /// The router's port
     #[arg(long, value_name = "PORT")]
     http_port: Option<u16>,
+    /// The router's port for HTTPS, 0 for none; a new cluster has 443 if that is free
+    #[arg(long, value_name = "PORT")]
+    https_port: Option<u16>,
     /// The git receiver's port
     #[arg(long, value_name = "PORT")]
     ssh_port: Option<u16>,
@@ -60,13 +63,14 @@ pub(super) fn init(context: &Context, args: &Init) -> Result<()> {
     let file = context.config_file();
     let there = config::read(&file)?;
     let fresh = there.cluster.is_none();
-    let raw = Raw {
+    let mut raw = Raw {
         cluster: there.cluster,
         host: choose("host", args.host.clone(), there.host, fresh)?,
         domain: choose("domain", args.domain.clone(), there.domain, fresh)?,
         data_dir: choose("data-dir", args.data_dir.clone(), there.data_dir, fresh)?,
         run_dir: args.run_dir.clone().or(there.run_dir),
         http_port: args.http_port.or(there.http_port),
+        https_port: args.https_port.or(there.https_port),
         ssh_port: args.ssh_port.or(there.ssh_port),
         trusted_proxies: match args.trusted_proxies.is_empty() {
             true => there.trusted_proxies,
@@ -79,6 +83,9 @@ pub(super) fn init(context: &Context, args: &Init) -> Result<()> {
         store: choose("store", args.store.clone(), there.store, fresh)?,
     }
     .complete();
+    if fresh && raw.https_port.is_none() && ![raw.http_port, raw.ssh_port].contains(&Some(HTTPS_PORT)) {
+        raw.https_port = containerd_lite::ports::holder(HTTPS_PORT).is_none().then_some(HTTPS_PORT);
+    }
     let checked = raw.clone().check(&file)?;
     super::host::check_ports(&checked)?;
     datadir::claim(&checked)?;
@@ -90,6 +97,9 @@ pub(super) fn init(context: &Context, args: &Init) -> Result<()> {
     let what = if fresh { "Made" } else { "Kept" };
     term::out(&format!("{what} cluster {} with host {}", checked.cluster, checked.host));
     term::out(&format!("Apps answer at {}", checked.url(&format!("NAME.{}", checked.domain))));
+    if fresh && raw.https_port.is_none() {
+        term::note("port 443 is taken, so there is no HTTPS; `slipway init --https-port PORT` chooses another");
+    }
     term::note("next: slipway host start");
     Ok(())
 }

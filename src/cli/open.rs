@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use anyhow::Result;
 use api::controller as endpoints;
 use types::Fault;
+use types::route::RouteKind;
 
 use super::Context;
 use super::app::route_url;
@@ -20,7 +21,8 @@ pub(super) fn open(context: &Context) -> Result<()> {
     let app = context.app(&controller)?;
     let routes = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?;
     // A name with a star is the name of no page.
-    let Some(route) = routes.iter().find(|route| !route.domain.starts_with('*')) else {
+    let Some(route) = routes.iter().find(|route| route.kind == RouteKind::Http && !route.domain.starts_with('*'))
+    else {
         let error = Fault::RouteNotFound.error(format!("{} has no route that could be opened", app.name));
         return Err(error.hint("`slipway route add DOMAIN` adds one").into());
     };

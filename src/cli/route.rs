@@ -1,16 +1,22 @@
-//! `routes`: which host names and paths lead to an app.
+//! `route`: which host names, paths and ports lead to an app, and how.
+
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use api::Client;
-use api::controller::{self as endpoints, NewRoute};
+use api::controller::{self as endpoints, NewCertificate, NewRoute};
+use api::ring::Confidential;
+use api::{CallError, Client};
 use clap::{Args, Subcommand};
 use types::app::App;
-use types::route::Route;
+use types::route::{Route, RouteKind};
+use types::{ApiError, Fault};
 
 use super::Context;
 use super::app::route_url;
-use super::context::named;
+use super::context::{Front, named};
 use crate::term::{self, Format};
+
+mod policy;
 
 #[derive(Debug, Args)]
 pub(super) struct Routes {
@@ -22,63 +28,119 @@ pub(super) struct Routes {
 enum Verb {
     /// List the app's routes
     List,
-    /// Lead DOMAIN[/PATH] to the app
+    /// Lead a host name, a path or a port to the app
     Add {
-        /// A host name, `*.NAME` for all below it, with a path prefix if wanted
-        domain: String,
-        /// Another service than APP-web
-        #[arg(short, long)]
-        service: Option<String>,
-    },
-    /// Lead a route to another service of the app
-    Update {
-        /// Its id, or its DOMAIN[/PATH]
+        /// `DOMAIN[/PATH]`, `*.NAME` for all below it, `*` for all other hosts, `tcp` for a free port, or `tcp:PORT`
         route: String,
-        /// The service; APP-web if none is given
-        #[arg(short, long)]
-        service: Option<String>,
+        #[command(flatten)]
+        settings: Settings,
+    },
+    /// Print the settings of a route
+    Show {
+        /// Its id, `DOMAIN[/PATH]` or `tcp:PORT`
+        route: String,
+    },
+    /// Change a route; what is not named stays
+    Update {
+        /// Its id, `DOMAIN[/PATH]` or `tcp:PORT`
+        route: String,
+        #[command(flatten)]
+        settings: Settings,
+        /// Remove the certificate that was uploaded
+        #[arg(long, conflicts_with = "tls_cert")]
+        no_certificate: bool,
     },
     /// Remove a route
     Remove {
-        /// Its id, or its DOMAIN[/PATH]
+        /// Its id, `DOMAIN[/PATH]` or `tcp:PORT`
         route: String,
     },
+}
+
+#[derive(Debug, Args)]
+struct Settings {
+    /// Limits, timeouts, headers and pages: docs/routes.md. The value `default` takes one back
+    #[arg(value_name = "KEY=VALUE")]
+    policy: Vec<String>,
+    /// Another service than APP-web
+    #[arg(short, long)]
+    service: Option<String>,
+    /// The domain's certificate and its chain, in PEM
+    #[arg(short = 'c', long, value_name = "FILE")]
+    tls_cert: Option<PathBuf>,
+    /// Its private key in PEM, unless that is in the same file
+    #[arg(short = 'k', long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
+    /// Keep each client with one job, by a cookie
+    #[arg(long)]
+    sticky: bool,
+    /// Choose a job for each request
+    #[arg(long, conflicts_with = "sticky")]
+    no_sticky: bool,
+    /// Send everything to the job that leads the service
+    #[arg(long)]
+    leader: bool,
+    /// Use all jobs of the service
+    #[arg(long, conflicts_with = "leader")]
+    no_leader: bool,
+    /// Open a new connection to the job for each request
+    #[arg(long)]
+    disable_keep_alives: bool,
+    /// Reuse connections to jobs
+    #[arg(long, conflicts_with = "disable_keep_alives")]
+    enable_keep_alives: bool,
+    /// Stop jobs without waiting for their requests and connections
+    #[arg(long)]
+    no_drain_backends: bool,
+    /// Wait for them
+    #[arg(long, conflicts_with = "no_drain_backends")]
+    drain_backends: bool,
+}
+
+impl Settings {
+    fn apply(self, old: NewRoute) -> Result<NewRoute> {
+        let certificate = match &self.tls_cert {
+            Some(chain) => Some(NewCertificate {
+                cert: Confidential(read(chain)?),
+                key: Confidential(read(self.tls_key.as_ref().unwrap_or(chain))?),
+            }),
+            None => None,
+        };
+        Ok(NewRoute {
+            service: self.service.unwrap_or(old.service),
+            sticky: self.sticky || (old.sticky && !self.no_sticky),
+            leader: self.leader || (old.leader && !self.no_leader),
+            disable_keep_alives: self.disable_keep_alives || (old.disable_keep_alives && !self.enable_keep_alives),
+            drain_backends: (self.drain_backends || self.no_drain_backends).then_some(self.drain_backends),
+            policy: match self.policy.is_empty() {
+                true => None,
+                false => Some(policy::apply(&old.policy.unwrap_or_default(), &self.policy)?),
+            },
+            certificate,
+            ..old
+        })
+    }
+}
+
+/// A file that was named on the command line.
+pub(super) fn read(path: &Path) -> Result<String, ApiError> {
+    std::fs::read_to_string(path).map_err(|error| Fault::Validation.error(format!("read {}: {error}", path.display())))
 }
 
 pub(super) fn routes(context: &Context, args: Routes) -> Result<()> {
     let front = context.front()?;
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    match args.verb.unwrap_or(Verb::List) {
-        Verb::List => {
-            let routes = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?;
-            if context.format == Format::Json {
-                return term::json(&routes);
-            }
-            let rows: Vec<Vec<String>> = routes
-                .iter()
-                .map(|route| vec![route_url(&front, route), route.service.to_string(), route.id.to_string()])
-                .collect();
-            term::table(&["ROUTE", "SERVICE", "ID"], &rows);
+    let (done, route) = match args.verb.unwrap_or(Verb::List) {
+        Verb::List => return list(context, &front, &controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?),
+        Verb::Show { route } => return show(context, &front, &find(&controller, &app, &route)?),
+        Verb::Add { route, settings } => {
+            ("Added", controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &settings.apply(parse(&route)?)?)?)
         }
-        Verb::Add { domain, service } => {
-            let (domain, path) = split(&domain);
-            let request = NewRoute { domain, path, service: service.unwrap_or_default(), ..NewRoute::default() };
-            let route = controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &request)?;
-            if context.format == Format::Json {
-                return term::json(&route);
-            }
-            term::out(&format!("Added {} -> {}", route_url(&front, &route), route.service));
-        }
-        Verb::Update { route: typed, service } => {
-            let route = find(&controller, &app, &typed)?;
-            let request = NewRoute { service: service.unwrap_or_default(), ..NewRoute::default() };
-            let id = [app.id.as_str(), route.kind.as_str(), route.id.as_str()];
-            let route = controller.call(&endpoints::ROUTE_UPDATE, &id, &request)?;
-            if context.format == Format::Json {
-                return term::json(&route);
-            }
-            term::out(&format!("Changed {} -> {}", route_url(&front, &route), route.service));
+        Verb::Update { route, settings, no_certificate } => {
+            let route = find(&controller, &app, &route)?;
+            let new = settings.apply(NewRoute { remove_certificate: no_certificate, ..NewRoute::from(&route) })?;
+            ("Changed", update(&controller, &app, &route, &new)?)
         }
         Verb::Remove { route: typed } => {
             let route = find(&controller, &app, &typed)?;
@@ -86,25 +148,78 @@ pub(super) fn routes(context: &Context, args: Routes) -> Result<()> {
                 .call(&endpoints::ROUTE_DELETE, &[app.id.as_str(), route.kind.as_str(), route.id.as_str()], &())
                 .map_err(|error| named(error, "route", &typed))?;
             term::out(&format!("Removed {}", route_url(&front, &route)));
+            return Ok(());
         }
+    };
+    if route.certificate.is_some() && front.https_port.is_none() {
+        term::note("the routers of this cluster have no port for HTTPS: see `slipway init --https-port`");
     }
+    if context.format == Format::Json {
+        return term::json(&route);
+    }
+    term::out(&format!("{done} {} -> {}", route_url(&front, &route), route.service));
     Ok(())
 }
 
-/// The route that was typed as its id or its `DOMAIN/PATH`.
-fn find(controller: &Client, app: &App, typed: &str) -> Result<Route> {
-    let routes = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?;
-    let (domain, path) = split(typed);
-    let path = if path.is_empty() { "/".to_owned() } else { path };
-    let is_meant = |route: &Route| route.id.as_str() == typed || (route.domain == domain && route.path == path);
-    Ok(routes.into_iter().find(is_meant).ok_or_else(|| types::ApiError::not_found("route", typed))?)
+pub(super) fn update(controller: &Client, app: &App, route: &Route, new: &NewRoute) -> Result<Route, CallError> {
+    controller.call(&endpoints::ROUTE_UPDATE, &[app.id.as_str(), route.kind.as_str(), route.id.as_str()], new)
 }
 
-/// `DOMAIN/PATH` as its two parts; the path is empty when there is none.
-fn split(text: &str) -> (String, String) {
-    let text = text.trim_start_matches("http://");
-    match text.split_once('/') {
-        Some((domain, path)) => (domain.to_owned(), format!("/{path}")),
-        None => (text.to_owned(), String::new()),
+fn list(context: &Context, front: &Front, routes: &[Route]) -> Result<()> {
+    if context.format == Format::Json {
+        return term::json(&routes);
     }
+    let row = |route: &Route| vec![route_url(front, route), route.service.to_string(), route.id.to_string()];
+    term::table(&["ROUTE", "SERVICE", "ID"], &routes.iter().map(row).collect::<Vec<_>>());
+    Ok(())
+}
+
+fn show(context: &Context, front: &Front, route: &Route) -> Result<()> {
+    if context.format == Format::Json {
+        return term::json(route);
+    }
+    let mut rows = vec![
+        ("route", route_url(front, route)),
+        ("id", route.id.to_string()),
+        ("service", route.service.to_string()),
+        ("leader", on_or_off(route.leader)),
+        ("drain-backends", on_or_off(route.drain_backends)),
+    ];
+    if route.kind == RouteKind::Http {
+        rows.extend([("sticky", on_or_off(route.sticky)), ("keep-alives", on_or_off(!route.disable_keep_alives))]);
+    }
+    if let Some(certificate) = &route.certificate {
+        let source = if certificate.automatic { "automatic" } else { "uploaded" };
+        rows.push(("certificate", format!("{source}, expires {}", certificate.expires_at)));
+    }
+    let rows = rows.into_iter().map(|(name, value)| vec![name.to_owned(), value]).chain(policy::rows(&route.policy));
+    term::table(&["SETTING", "VALUE"], &rows.collect::<Vec<_>>());
+    Ok(())
+}
+
+pub(super) fn on_or_off(is_on: bool) -> String {
+    if is_on { "on" } else { "off" }.to_owned()
+}
+
+/// The route that was typed as its id or its name.
+fn find(controller: &Client, app: &App, typed: &str) -> Result<Route> {
+    let routes = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?;
+    let meant = parse(typed)?;
+    let is_meant = |route: &Route| {
+        let same_path = route.path.trim_end_matches('/') == meant.path.trim_end_matches('/');
+        route.id.as_str() == typed
+            || (route.domain.eq_ignore_ascii_case(&meant.domain) && same_path && route.port == meant.port)
+    };
+    Ok(routes.into_iter().find(is_meant).ok_or_else(|| ApiError::not_found("route", typed))?)
+}
+
+/// `DOMAIN[/PATH]`, `tcp` or `tcp:PORT`.
+fn parse(text: &str) -> Result<NewRoute, ApiError> {
+    if let Some(port) = text.strip_prefix("tcp:").or((text == "tcp").then_some("0")) {
+        let port = port.parse().map_err(|_| ApiError::invalid("port", "must be a number up to 65535"))?;
+        return Ok(NewRoute { kind: "tcp".to_owned(), port, ..NewRoute::default() });
+    }
+    let text = text.trim_start_matches("http://").trim_start_matches("https://");
+    let (domain, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+    Ok(NewRoute { domain: domain.to_owned(), path: path.to_owned(), ..NewRoute::default() })
 }

@@ -20,6 +20,7 @@ fn config_bad_value_is_named() {
         (Raw { data_dir: Some("x".into()), ..Raw::default() }, "data_dir"),
         (Raw { subnet: Some("10.0.0.0".into()), ..Raw::default() }, "subnet"),
         (Raw { trusted_proxies: vec!["10.0.0.0/8".into(), "lb".into()], ..Raw::default() }, "proxy \"lb\""),
+        (Raw { https_port: Some(80), ..Raw::default() }, "https_port"),
         (Raw { http_port: Some(2222), ..Raw::default() }, "ssh_port"),
         (Raw { instance: Some("much-too-long".into()), ..Raw::default() }, "instance"),
         (Raw { run_dir: Some(format!("/{}", "r".repeat(80)).into()), ..Raw::default() }, "run_dir"),

@@ -123,7 +123,7 @@ pub(crate) fn network(config: &Config, neighbours: Vec<Neighbour>) -> Result<Net
         subnet: subnet.parse().map_err(|error| anyhow::anyhow!("subnet {subnet}: {error}"))?,
         uplink: None,
         dns_port: 53,
-        host_ports: vec![config.http_port],
+        host_ports: std::iter::once(config.http_port).chain(config.https_port).collect(),
         overlay: config.port.map(|port| Overlay { port, neighbours }),
         reach: links::load(config)?,
     };

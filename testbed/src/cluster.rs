@@ -21,6 +21,8 @@ use crate::shell::{self, Output};
 /// The router's port and the receiver's, inside the cluster's own network.
 pub const HTTP_PORT: u16 = 80;
 /// See [`HTTP_PORT`].
+pub const HTTPS_PORT: u16 = 443;
+/// See [`HTTP_PORT`].
 pub const SSH_PORT: u16 = 2222;
 
 static SERIAL: AtomicU8 = AtomicU8::new(0);

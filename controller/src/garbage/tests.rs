@@ -46,6 +46,7 @@ impl Fixture {
             run_dir: dir.path().into(),
             first_domain: "example.org".into(),
             http_port: 80,
+            https_port: Some(8443),
             ssh_port: 2222,
             used: std::sync::Mutex::default(),
             refused_at: std::sync::Mutex::default(),

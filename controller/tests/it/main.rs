@@ -16,6 +16,7 @@ mod restarts;
 mod rights;
 mod ring;
 mod rollouts;
+mod routes;
 mod scaling;
 mod secrets;
 mod shelf;

@@ -78,6 +78,7 @@ fn serve_for_the_kill_test() {
         job: job.parse().unwrap(),
         domain: "example.org".into(),
         http_port: 80,
+        https_port: Some(8443),
         ssh_port: 2222,
     };
     controller::run(options, &Shutdown::new()).unwrap();

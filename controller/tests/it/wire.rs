@@ -8,7 +8,8 @@
 //! 200 application/json               what is answered, as far as that client reads it
 //! ```
 //! Beside requests there are `push APP TYPE..` (a release from elsewhere, deployed), `provider` (a service that makes databases), `blobs`
-//! (a blob store), and `until TYPE [WORD]`, which reads the latest stream of events up to one of that type whose state or status is the word.
+//! (a blob store), `certificate NAME HOST` (makes `<NAME.pem>` and `<NAME.key>`),
+//! and `until TYPE [WORD]`, which reads the latest stream of events up to one of that type whose state or status is the word.
 //! After a request that upgrades, lines with `> ` are standard input, and what comes back is told as frames.
 
 use std::collections::BTreeMap;
@@ -38,7 +39,7 @@ const FIELDS: &str = "id name meta strategy release deploy_timeout created_at up
     old_release new_release status deploy_batch_size finished_at deployment job_state error url provider external_id apps config \
     object_type object_id data app_deletion deleted_routes deleted_resources deleted_releases release_deletion remaining_apps \
     deleted_files kind host_managed domain certificate tls_cert sticky leader parent_ref msg job_id process_type source stream timestamp code message \
-    detail retry";
+    detail retry cert key tls_key drain_backends disable_keep_alives";
 
 /// Fields whose value is a map with keys of the user's.
 const MAPS: [&str; 8] = ["env", "meta", "processes", "new_processes", "old_processes", "tags", "resources", "hashes"];
@@ -137,6 +138,14 @@ impl Talk {
             }
             "provider" => {
                 databases(self.world.dir.path(), &self.shutdown);
+                String::new()
+            }
+            "certificate" => {
+                let (chain, key) = crate::routes::certificate(words[2], os::clock::wall());
+                self.names.insert(chain.trim().to_owned(), format!("<{}.pem, trimmed>", words[1]));
+                for (text, kind) in [(chain, "pem"), (key, "key")] {
+                    self.names.insert(text.replace('\n', "\\n"), format!("<{}.{kind}>", words[1]));
+                }
                 String::new()
             }
             "until" => self.until(words[1], words.get(2).copied()),
@@ -286,6 +295,7 @@ fn kind_of(fields: &Map<String, Value>) -> Option<&'static str> {
         ("external_id", "resource"),
         ("url", "provider"),
         ("domain", "route"),
+        ("cert", "certificate"),
         ("uri", "artifact"),
         ("app_id", "release"),
         ("strategy", "app"),

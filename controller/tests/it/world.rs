@@ -94,6 +94,7 @@ impl World {
             job: job.parse().unwrap(),
             domain: "example.org".into(),
             http_port: 80,
+            https_port: Some(8443),
             ssh_port: 2222,
         };
         let shutdown = Shutdown::new();

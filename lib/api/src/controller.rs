@@ -20,6 +20,7 @@ mod bodies;
 mod changes;
 mod flynns;
 mod resources;
+mod routes;
 mod running;
 mod sinks;
 mod storage;
@@ -27,13 +28,14 @@ mod told;
 
 pub use bodies::{
     AbortDeployment, AuditEntry, Deleted, HowToDeploy, Job, KeptImage, LogMessage, LogStream, MadeToken, MetaUpdate,
-    NewApp, NewArtifact, NewDeployment, NewFormation, NewJob, NewLayers, NewRelease, NewRoute, NewScale, NewSshKey,
-    NewTask, NewToken, ReleaseChoice, RouteWishes, ScaleRequest, ScaleState, Status, StatusDetail, Task, Whoami,
+    NewApp, NewArtifact, NewDeployment, NewFormation, NewJob, NewLayers, NewRelease, NewScale, NewSshKey, NewTask,
+    NewToken, ReleaseChoice, ScaleRequest, ScaleState, Status, StatusDetail, Task, Whoami,
 };
 
 pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
 pub use flynns::{Collected, DomainMigration, ExpandedFormation, TlsCertificate, WrittenJob, WrittenVolume};
 pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
+pub use routes::{NewCertificate, NewRoute};
 pub use running::{Decision, JobUsage, Usage};
 pub use sinks::{KnownSink, NewSink, SinkState};
 pub use storage::{NewAppVolume, Storage};
@@ -197,7 +199,7 @@ endpoints! {
     ROUTE_CREATE: post "/apps/:app/routes", Needs::App(Role::AppAdmin), NewRoute => Route;
     /// One route.
     ROUTE: get "/apps/:app/routes/:type/:route", Needs::App(Role::AppRead), () => Route;
-    /// Change a route's service.
+    /// Change a route. Its policy and its certificate stay unless others are given.
     ROUTE_UPDATE: put "/apps/:app/routes/:type/:route", Needs::App(Role::AppAdmin), NewRoute => Route;
     /// Remove a route.
     ROUTE_DELETE: delete "/apps/:app/routes/:type/:route", Needs::App(Role::AppAdmin), () => Deleted;

@@ -11,6 +11,7 @@
 pub mod attach;
 pub mod blobs;
 pub mod cell;
+pub mod certificates;
 pub mod client;
 pub mod controller;
 pub mod discovery;

@@ -38,7 +38,7 @@ pub const QUEUED_DEPLOYMENTS: Table<DeploymentId> = Table::new("objects/queued-d
 pub const QUEUED_SCALES: Table<QueuedScale> = Table::new("objects/queued-scales/");
 /// Routes, by id. Routers follow this table.
 pub const ROUTES: Table<Route> = Table::new("routes/");
-/// Which route serves a domain and path, by `DOMAIN/PATH` percent-encoded.
+/// Which route serves a domain and path, by `DOMAIN/PATH` or `tcp:PORT`, percent-encoded.
 pub const ROUTE_NAMES: Table<types::RouteId> = Table::new("objects/route-names/");
 /// Which app offers a service, by the service's name: the first to claim it, until that app is deleted.
 pub const SERVICES: Table<AppId> = Table::new("objects/services/");

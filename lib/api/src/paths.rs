@@ -25,6 +25,12 @@ pub fn ring_socket(run_dir: &Path) -> PathBuf {
     run_dir.join("ring.sock")
 }
 
+/// Where the key ring opens the keys of routes' certificates and nothing else, for routers.
+#[must_use]
+pub fn route_keys_socket(run_dir: &Path) -> PathBuf {
+    run_dir.join("route-keys.sock")
+}
+
 /// The API of discovery, on every host.
 #[must_use]
 pub fn discovery_socket(run_dir: &Path) -> PathBuf {

@@ -17,10 +17,15 @@ pub const RING_ID: &str = "own";
 /// What a host of the cluster asks for at another one's [`door`](crate::door) to have [`KEYS`].
 pub const KEYS_TARGET: &str = "keys";
 
+/// For whom the keys of routes' certificates are sealed. No id looks like this. The controller may seal for it, but not open.
+pub const ROUTERS: &str = "the routers";
+
 /// Seal values. They are given back in the order in which they came.
 pub const SEAL: Endpoint<NewSeals, Vec<String>> = Endpoint::post("/ring/seal");
 /// Open values. What does not open is none.
 pub const OPEN: Endpoint<Sealed, Vec<Option<Confidential>>> = Endpoint::post("/ring/open");
+/// Open keys of certificates, which are sealed for [`ROUTERS`]. What does not open is none.
+pub const OPEN_ROUTE_KEYS: Endpoint<Vec<String>, Vec<Option<Confidential>>> = Endpoint::post("/ring/route-keys");
 /// How the ring is.
 pub const STATUS: Endpoint<(), RingStatus> = Endpoint::get("/ring");
 /// Have a new key seal, and everything sealed anew with it. While that goes on it changes nothing to ask again.

@@ -79,7 +79,7 @@ pub enum TlsError {
 }
 
 #[expect(deprecated, reason = "the other provider needs a C compiler and cmake on every machine that builds")]
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

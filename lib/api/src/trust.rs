@@ -118,6 +118,9 @@ pub struct JoinReply {
     pub members: Vec<String>,
     /// Proxies that routers believe.
     pub trusted_proxies: Vec<String>,
+    /// Where routers speak HTTPS.
+    #[serde(default)]
+    pub https_port: Option<u16>,
     /// The hosts of the cluster, each with the public half of its key.
     pub hosts: std::collections::BTreeMap<HostId, String>,
     /// The cluster's [keys](crate::ring).

@@ -122,6 +122,18 @@ impl Secret {
     pub fn public(&self) -> String {
         HEXLOWER.encode(self.0.public_key_raw())
     }
+
+    /// A certificate in PEM for these names that nobody but this key vouches for.
+    ///
+    /// # Errors
+    /// If a name is none.
+    pub fn self_signed(&self, names: &[&str], now: WallTime, lasts: Duration) -> Result<String, TrustError> {
+        let names: Vec<String> = names.iter().map(ToString::to_string).collect();
+        let mut params = CertificateParams::new(names).map_err(failed("name the holder"))?;
+        params.distinguished_name = named("self-signed", "router");
+        (params.not_before, params.not_after) = period(now, lasts);
+        Ok(params.self_signed(&self.0).map_err(failed("sign with the key"))?.pem())
+    }
 }
 
 /// A point on P-256, not compressed.

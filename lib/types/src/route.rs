@@ -3,6 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 
 use schemars::JsonSchema;
@@ -10,6 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::app::Map;
 use crate::{ApiError, RouteId, ServiceName};
+
+/// The domain of the route for all hosts that have no other.
+pub const ANY_HOST: &str = "*";
 
 /// Headers that a route may set, each way, and their bytes together: a head must still fit its limit.
 const HEADERS_MAX: usize = 12;
@@ -67,6 +71,12 @@ pub struct Route {
     /// Whether each request gets a new connection to its instance.
     #[serde(default, skip_serializing_if = "is_usual")]
     pub disable_keep_alives: bool,
+    /// Whether an instance that is stopped first finishes its requests. It does if any route to its service says so.
+    #[serde(default = "yes")]
+    pub drain_backends: bool,
+    /// The certificate of its domain. Only in the controller's replies: the store keeps certificates apart from routes.
+    #[serde(default, skip_serializing_if = "is_usual")]
+    pub certificate: Option<Certificate>,
     /// Limits, waits, headers and pages.
     #[serde(default, skip_serializing_if = "is_usual")]
     pub policy: Policy,
@@ -93,6 +103,8 @@ impl Route {
             leader: false,
             sticky: false,
             disable_keep_alives: false,
+            drain_backends: true,
+            certificate: None,
             policy: Policy::default(),
             created_at: None,
             updated_at: None,
@@ -104,6 +116,12 @@ impl Route {
     pub fn tcp(id: RouteId, service: ServiceName, port: u16) -> Route {
         Route { kind: RouteKind::Tcp, port, ..Route::http(id, service, "") }
     }
+
+    /// Whether it is the route for all paths of its domain, which owns the domain and its certificate.
+    #[must_use]
+    pub fn owns_domain(&self) -> bool {
+        self.kind == RouteKind::Http && self.path == "/"
+    }
 }
 
 /// As people name it: `example.com/api/`, `tcp:3000`.
@@ -114,6 +132,24 @@ impl fmt::Display for Route {
             RouteKind::Tcp => write!(f, "tcp:{}", self.port),
         }
     }
+}
+
+/// The public part of a route's certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Certificate {
+    /// The same for the same chain.
+    pub id: String,
+    /// The route that has it.
+    pub routes: Vec<RouteId>,
+    /// The chain, in PEM.
+    pub cert: String,
+    /// Whether the platform ordered it and renews it.
+    #[serde(default, skip_serializing_if = "is_usual")]
+    pub automatic: bool,
+    /// When it expires, in RFC 3339.
+    pub expires_at: String,
+    /// When the route got it, in RFC 3339.
+    pub created_at: String,
 }
 
 /// What a route carries.
@@ -286,6 +322,10 @@ fn bytes(map: &Map) -> usize {
 
 fn is_usual<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+fn yes() -> bool {
+    true
 }
 
 fn root() -> String {

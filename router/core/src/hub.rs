@@ -187,6 +187,10 @@ impl Hub {
         match change {
             Change::Route(route) => self.table.put(route),
             Change::RouteGone(id) => self.table.remove(&id),
+            // Nobody waits for the requests of one that is gone.
+            Change::Instance(instance, _) if instance.drains.is_some() && !self.table.drains(&instance.service) => {
+                due.retired.extend(self.balance.remove(&instance.service, &instance.id));
+            }
             Change::Instance(instance, revision) => {
                 let state = instance.drains.map_or(BackendState::Up, |_| BackendState::Draining(revision));
                 let retired = self.balance.put(&instance, state);

@@ -9,9 +9,9 @@ use alloc::vec::Vec;
 use core::cell::RefCell;
 
 use hashbrown::HashTable;
-use types::RouteId;
 use types::route::{Route, RouteKind};
 use types::traffic::Tally;
+use types::{RouteId, ServiceName};
 
 use crate::Guard;
 
@@ -110,6 +110,13 @@ impl Table {
 
     fn at(&self, key: &str) -> Option<&[Rc<Entry>]> {
         self.places.find(hash(key), |(other, _)| other == key).map(|(_, entries)| entries.as_slice())
+    }
+
+    /// Whether instances of a service finish their requests before they stop: unless it has routes and all of them say no.
+    pub(crate) fn drains(&self, service: &ServiceName) -> bool {
+        let leads_there = |route: &&Route| route.service == *service || route.policy.weights.contains_key(service);
+        let mut routes = self.iter().map(Entry::route).filter(leads_there).peekable();
+        routes.peek().is_none() || routes.any(|route| route.drain_backends)
     }
 
     /// Every route, by id.

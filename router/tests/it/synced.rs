@@ -85,8 +85,11 @@ fn role_follows_the_store_reports_back_and_outlives_it() {
     let at = register(&store, &old, InstanceState::Up);
 
     let job = JobId::parse("h1-11111111").unwrap();
+    // Another program has the port for HTTPS, which keeps nothing else from working.
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let options = Options {
         listen: vec![SocketAddr::from(([127, 0, 0, 1], 0))],
+        listen_tls: Some(taken.local_addr().unwrap()),
         run_dir: dir.path().to_path_buf(),
         job: job.clone(),
         workers: 2,

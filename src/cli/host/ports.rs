@@ -6,6 +6,7 @@ use types::Fault;
 
 use super::ask_status;
 use crate::config::Config;
+use crate::term;
 
 /// Refuse ports that somebody else listens on. A host that runs, or whose jobs do, holds them itself.
 pub(in crate::cli) fn check_ports(config: &Config) -> Result<()> {
@@ -13,6 +14,11 @@ pub(in crate::cli) fn check_ports(config: &Config) -> Result<()> {
         return Ok(());
     }
     refuse_taken(&[(config.http_port, "--http-port"), (config.ssh_port, "--ssh-port")], config)?;
+    if let Some(port) = config.https_port
+        && let Some(holder) = ports::holder(port).filter(|holder| !is_ours(holder, config))
+    {
+        term::note(&format!("port {port} is taken by {holder}: this host's router will have no HTTPS"));
+    }
     check_door(config)
 }
 

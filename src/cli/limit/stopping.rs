@@ -33,7 +33,7 @@ pub(super) fn apply(stopping: &mut Stopping, pair: &str) -> Result<()> {
     Ok(())
 }
 
-const UNITS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
+const UNITS: [(&str, u64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
 /// A time with its unit; a number alone is seconds.
 pub(in crate::cli) fn millis(text: &str) -> Option<u64> {

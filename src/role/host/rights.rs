@@ -17,14 +17,18 @@ const STORE: [(&str, Rights); 3] = [
         "controller",
         Rights {
             sees: &["discovery/"],
-            changes: &["objects/", "routes/", "cell/", "discovery/wanted/", "discovery/shares/"],
+            changes: &["objects/", "routes/", "certificates/", "cell/", "discovery/wanted/", "discovery/shares/"],
             leases: 1,
         },
     ),
     ("scheduler", Rights { sees: &[], changes: &["cell/"], leases: 2 }),
     (
         "router",
-        Rights { sees: &["routes/", "discovery/"], changes: &["discovery/observers/", "discovery/loads/"], leases: 3 },
+        Rights {
+            sees: &["routes/", "certificates/", "discovery/"],
+            changes: &["discovery/observers/", "discovery/loads/"],
+            leases: 3,
+        },
     ),
 ];
 
@@ -61,6 +65,11 @@ pub(super) fn of_hosts(config: &Config) -> Visitors {
 /// Who may seal and open the config variables of apps.
 pub(super) fn of_ring(config: &Config) -> Visitors {
     visitors(config, &["controller"])
+}
+
+/// Who may open the keys of routes' certificates.
+pub(super) fn of_route_keys(config: &Config) -> Visitors {
+    visitors(config, &["router"])
 }
 
 /// Who may have the keys themselves: other hosts, which come through the door of this one.

@@ -1,5 +1,5 @@
 //! This host's part in the cluster's key ring: it has the keys in a file for root alone, gives them to other hosts of the cluster
-//! and to nobody else, and seals and opens for the controller.
+//! and to nobody else, seals and opens for the controller, and opens the keys of certificates for routers.
 //!
 //! In the store there are only the ids of the keys. A new key travels from host to host, never sealed with an old one: whoever
 //! has stolen that would have the new one, too.
@@ -14,8 +14,8 @@ use api::cell::PRESENCE;
 use api::objects::{SEALS_SETTING, SETTINGS};
 use api::remote::Remote;
 use api::ring::{
-    Confidential, KEYS, KEYS_TARGET, KeyRecord, NewSeals, OPEN, RING, RING_ID, ROTATE, RingKey, RingRecord, RingStatus,
-    SEAL, STATUS, Sealed,
+    Confidential, KEYS, KEYS_TARGET, KeyRecord, NewSeals, OPEN, OPEN_ROUTE_KEYS, RING, RING_ID, ROTATE, ROUTERS,
+    RingKey, RingRecord, RingStatus, SEAL, STATUS,
 };
 use api::serve::Listening;
 use api::store::{Repeat, StoreClient, Txn};
@@ -162,15 +162,18 @@ pub(super) fn start(
     });
     let service = Service::new(Arc::clone(&keeper))
         .on(&SEAL, |keeper, _, new| keeper.seal(&new))
-        .on(&OPEN, |keeper, _, sealed| keeper.open(&sealed))
+        .on(&OPEN, |keeper, _, sealed| keeper.open(owner(&sealed.owner)?, &sealed.values))
         .on(&STATUS, |keeper, _, ()| keeper.status())
         .on(&ROTATE, |keeper, _, ()| keeper.rotate());
     let sealing = service.listen_to(rights::of_ring(config), &paths::ring_socket(&config.run_dir), shutdown)?;
     let service = Service::new(Arc::clone(&keeper)).on(&KEYS, |keeper, _, ()| Ok(Confidential(keeper.ring()?.text())));
     let giving = service.listen_to(rights::of_keys(config), &keys_socket(&config.run_dir), shutdown)?;
+    let service = Service::new(Arc::clone(&keeper)).on(&OPEN_ROUTE_KEYS, |keeper, _, keys| keeper.open(ROUTERS, &keys));
+    let opening =
+        service.listen_to(rights::of_route_keys(config), &paths::route_keys_socket(&config.run_dir), shutdown)?;
     let (agent, until) = (agent.clone(), shutdown.clone());
     os::thread::spawn("ring", move || keeper.follow(&agent, &until))?;
-    Ok(vec![sealing, giving])
+    Ok(vec![sealing, giving, opening])
 }
 
 fn internal(error: &anyhow::Error) -> ApiError {
@@ -209,7 +212,7 @@ impl Keeper {
                 return Err(error.hint("try again in a moment; `slipway host log` shows what it waits for"));
             }
         };
-        let (ring, owner) = (self.ring()?, owner(&new.owner)?);
+        let (ring, owner) = (self.ring()?, if new.owner == ROUTERS { ROUTERS } else { owner(&new.owner)? });
         let seal = |new: &api::ring::NewSeal| {
             let same = |before: &&String| {
                 types::secret::key_of(before) == Some(&key) && ring.open(owner, before).as_ref() == Ok(&new.value.0)
@@ -222,9 +225,9 @@ impl Keeper {
         new.values.iter().map(seal).collect()
     }
 
-    fn open(&self, sealed: &Sealed) -> Result<Vec<Option<Confidential>>, ApiError> {
-        let (ring, owner) = (self.ring()?, owner(&sealed.owner)?);
-        Ok(sealed.values.iter().map(|text| ring.open(owner, text).ok().map(Confidential)).collect())
+    fn open(&self, owner: &str, texts: &[String]) -> Result<Vec<Option<Confidential>>, ApiError> {
+        let ring = self.ring()?;
+        Ok(texts.iter().map(|text| ring.open(owner, text).ok().map(Confidential)).collect())
     }
 
     fn record(&self) -> Result<(RingRecord, u64), ApiError> {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::deploys::release_app;
-use crate::cluster::{HTTP_PORT, Held};
+use crate::cluster::{HTTP_PORT, HTTPS_PORT, Held};
 use crate::{Cluster, Hosts, say};
 
 /// Connects to each port of each address and prints those that answer. Refusals are rationed by the kernel, so silence is one, too.
@@ -71,6 +71,7 @@ pub fn run(hosts: &Hosts, (first, last): (u16, u16)) -> usize {
         let subnet = resolver_of(host);
         let end = subnet.strip_suffix(".1").map(|base| format!("{base}.0")).unwrap();
         addresses.extend([host.net.address().to_string(), subnet.clone(), end]);
+        allowed.insert(format!("{}:{HTTPS_PORT}", host.net.address()), "the router");
         allowed.insert(format!("{}:{HTTP_PORT}", host.net.address()), "the router");
     }
     for app in ["scanner", "victim"] {
@@ -98,6 +99,7 @@ pub fn run(hosts: &Hosts, (first, last): (u16, u16)) -> usize {
     // It may run on any host, and has DNS and the router there.
     let resolver = said.lines().find_map(|line| line.strip_prefix("resolver ")).unwrap();
     allowed.insert(format!("{resolver}:53"), "DNS");
+    allowed.insert(format!("{resolver}:{HTTPS_PORT}"), "the router");
     allowed.insert(format!("{resolver}:{HTTP_PORT}"), "the router");
     let open: Vec<&String> = inside.iter().filter(|one| !allowed.contains_key(*one)).collect();
     assert!(open.is_empty(), "a job reaches what it is not to reach: {open:?}");

@@ -18,6 +18,7 @@ mod providers;
 mod pushes;
 mod rights;
 mod rollouts;
+mod routes;
 mod secrets;
 mod services;
 mod sinks;

@@ -1,5 +1,6 @@
 //! What a job of the platform may ask of its host: what its role needs.
 
+use api::ring::ROUTERS;
 use testbed::Cluster;
 
 use crate::shared;
@@ -22,21 +23,21 @@ exec curl --silent --unix-socket "$socket" "http://host$path" "$@""#;
     cluster.inside("sh", &words).ok()
 }
 
+fn pid(cluster: &Cluster, role: &str) -> String {
+    let jobs = cluster.json(&["host", "ps"]);
+    jobs.as_array().unwrap().iter().find(|job| job["spec"]["app_name"] == role).unwrap()["status"]["pid"].to_string()
+}
+
 #[test]
 fn cluster_role_may_ask_for_what_it_needs_alone() {
     let cluster = shared();
-    let jobs = cluster.json(&["host", "ps"]);
-    let pid = |app: &str| {
-        let job = jobs.as_array().unwrap().iter().find(|job| job["spec"]["app_name"] == app).unwrap();
-        job["status"]["pid"].to_string()
-    };
     let range = |prefix: &str| {
         let end = format!("{}0", prefix.trim_end_matches('/'));
         let text = |text: &str| data_encoding::BASE64.encode(text.as_bytes());
         format!(r#"{{"key":"{}","range_end":"{}","keys_only":true}}"#, text(prefix), text(&end))
     };
     let store = |job: Option<&str>, prefix: &str| ask(&cluster, job, "store.sock", "/v3/kv/range", &range(prefix));
-    let (router, controller) = (pid("router"), pid("controller"));
+    let (router, controller) = (pid(&cluster, "router"), pid(&cluster, "controller"));
     for (job, prefix) in [(None, "trust/"), (Some(&router), "discovery/instances/"), (Some(&controller), "objects/")] {
         let said = store(job.map(String::as_str), prefix);
         assert!(said.contains("header") && !said.contains("denied"), "{prefix}: {said}");
@@ -62,4 +63,17 @@ fn cluster_role_may_ask_for_what_it_needs_alone() {
     let host = |job: Option<&str>| ask(&cluster, job, "host.sock", "/host/status", "");
     assert!(host(None).contains("jobs_up") && host(Some(&controller)).contains("jobs_up"));
     assert!(host(Some(&router)).contains("forbidden"), "{}", host(Some(&router)));
+}
+
+#[test]
+fn cluster_router_opens_keys_of_certificates_and_nothing_else() {
+    let cluster = shared();
+    let (router, controller) = (pid(&cluster, "router"), pid(&cluster, "controller"));
+    let ring = |path, body: String| ask(&cluster, Some(&controller), "ring.sock", path, &body);
+    let seal = |owner| ring("/ring/seal", format!(r#"{{"owner":"{owner}","values":[{{"value":"secret"}}]}}"#));
+    let open = |job: &str, sealed: &str| ask(&cluster, Some(job), "route-keys.sock", "/ring/route-keys", sealed);
+    let key = seal(ROUTERS);
+    assert_eq!([open(&router, &key), open(&router, &seal("an-app"))], [r#"["secret"]"#, "[null]"]);
+    assert!(open(&controller, &key).contains("forbidden"));
+    assert!(ring("/ring/open", format!(r#"{{"owner":"{ROUTERS}","values":{key}}}"#)).contains("validation"));
 }

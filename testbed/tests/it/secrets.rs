@@ -112,6 +112,9 @@ fn cluster_has_no_secret_in_plain_on_any_disk() {
     old.value.env.insert("PASSWORD".to_owned(), "an-older-password".to_owned());
     RELEASES.put(&store, &[&old.id], &old.value, None).unwrap();
 
+    let [chain, key] = crate::routes::certificate(&cluster, &["vault.example.org"]);
+    let _ = app.slipway_here(&["route", "add", "vault.example.org", "-c", &chain, "-k", &key]).ok();
+
     let before = std::fs::read_to_string(ring(&cluster)).unwrap();
     let jobs = cluster.json(&["ps", "--app", "vault"]);
     let rotated = cluster.slipway(&["secrets", "rotate"]).ok();
@@ -126,6 +129,8 @@ fn cluster_has_no_secret_in_plain_on_any_disk() {
     assert_eq!((keys["keys"].as_array().unwrap().len(), &keys["plain"]), (1, &0.into()), "{keys}");
     let sealed = releases().into_iter().find(|row| row.id == old.id).unwrap();
     assert!(types::secret::is_sealed(&sealed.value.env["PASSWORD"]), "{:?}", sealed.value.env);
+    let certificate = api::certificates::CERTIFICATES.get(&store, &["vault.example.org"]).unwrap().unwrap();
+    assert_eq!(types::secret::key_of(&certificate.value.key.0), keys["keys"][0]["id"].as_str());
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
 }
 

@@ -479,45 +479,6 @@ pub struct NewJob {
     pub mounts_from: String,
 }
 
-/// A new route, or a route's new service.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct NewRoute {
-    /// `http`, also when empty.
-    #[serde(rename = "type", deserialize_with = "or_null")]
-    pub kind: String,
-    /// Where to; `APP-web` when empty.
-    #[serde(deserialize_with = "or_null")]
-    pub service: String,
-    /// The host name, or `*.NAME`.
-    #[serde(deserialize_with = "or_null")]
-    pub domain: String,
-    /// The path prefix; `/` when empty.
-    #[serde(deserialize_with = "or_null")]
-    pub path: String,
-    /// What Flynn's routes can have and ours not: refused, as far as it is asked for.
-    #[serde(flatten)]
-    pub more: RouteWishes,
-}
-
-/// What Flynn's routes can have and ours not.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct RouteWishes {
-    /// All requests of one client to the same job.
-    #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "or_null")]
-    pub sticky: bool,
-    /// All requests to the job that leads.
-    #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "or_null")]
-    pub leader: bool,
-    /// One request for each connection.
-    #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "or_null")]
-    pub disable_keep_alives: bool,
-    /// A certificate of its own, in PEM.
-    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_null")]
-    pub tls_cert: String,
-}
-
 /// A public SSH key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -646,6 +607,9 @@ pub struct StatusDetail {
     /// The port of the routers; 0 when it is not told.
     #[serde(default)]
     pub http_port: u16,
+    /// Their port for HTTPS, if they have one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub https_port: Option<u16>,
     /// The port for pushes by SSH; 0 when it is not told.
     #[serde(default)]
     pub ssh_port: u16,

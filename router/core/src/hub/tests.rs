@@ -76,6 +76,22 @@ fn progress_holds_back_until_the_draining_backend_is_idle() {
 }
 
 #[test]
+fn backend_is_not_waited_for_if_none_of_its_routes_drains() {
+    for (wishes, drained) in [([false, false], 8), ([false, true], 7)] {
+        let (mut hub, mut due) = (hub(), Due::default());
+        for (id, drain_backends) in ["r1", "r2"].into_iter().zip(wishes) {
+            hub.apply(Change::route(Route { id: RouteId::parse(id).unwrap(), drain_backends, ..route() }), &mut due);
+        }
+        hub.apply(Change::Instance(instance("old", 1, false), 5), &mut due);
+        hub.open(Instant::START, ask(&route(), &[])).unwrap();
+        hub.apply(Change::Instance(instance("old", 1, true), 8), &mut due);
+        hub.apply(Change::Seen(8), &mut due);
+        assert_eq!(hub.progress(), Progress { seen: 8, drained });
+        assert_eq!(hub.open(Instant::START, ask(&route(), &[])), Err(Unroutable::NoBackend));
+    }
+}
+
+#[test]
 fn seen_never_goes_back() {
     let mut hub = hub();
     hub.apply(Change::Seen(9), &mut Due::default());

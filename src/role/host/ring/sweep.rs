@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use api::cell::{CLAIMS, FORMATIONS, ONEOFFS, TASKS};
+use api::certificates::CERTIFICATES;
 use api::objects::{APPS, RELEASES, RESOURCES, SINKS};
+use api::ring::ROUTERS;
 use api::store::{Repeat, StoreClient, Txn};
 use api::table::Table;
 use api::trust::{AUTHORITY, OUTSIDE};
@@ -81,6 +83,7 @@ pub(super) fn sweep(store: &StoreClient, ring: &Ring, seals: &str, act: Act) -> 
         let owner = sink.id.to_string();
         sink.config.secrets().into_iter().for_each(|text| sweep.text(&owner, text));
     })?;
+    sweep.rows(&CERTIFICATES, |sweep, certificate| sweep.text(ROUTERS, &mut certificate.key.0))?;
     sweep.rows(&AUTHORITY, |sweep, authority| sweep.text(CLUSTER, &mut authority.key))?;
     sweep.rows(&OUTSIDE, |sweep, outside| sweep.text(CLUSTER, &mut outside.key))?;
     Ok(sweep.found)

@@ -1,0 +1,161 @@
+//! Routes for TCP, policies, certificates, and what tenants may not do to one another with them.
+
+use std::time::Duration;
+
+use api::certificates::CERTIFICATES;
+use api::controller::{self as endpoints, DomainMigration, NewRelease};
+use api::{CallError, Client, Endpoint};
+use os::clock::WallTime;
+use serde_json::{Value, json};
+use types::access::Role;
+use types::route::{Policy, Route};
+use types::{Code, Fault};
+
+use crate::rights::{outside, token};
+use crate::world::{World, refusal};
+
+fn add(client: &Client, app: &str, body: Value) -> Result<Route, CallError> {
+    client.call(&Endpoint::post("/apps/:app/routes"), &[app], &body)
+}
+
+fn put(client: &Client, route: &Route, body: Value) -> Result<Route, CallError> {
+    let id = [route.kind.as_str(), route.id.as_str()];
+    client.call(&Endpoint::put("/apps/blog/routes/:type/:route"), &id, &body)
+}
+
+/// Two apps, and who administers `blog` alone.
+fn tenants() -> (World, Client) {
+    let world = World::new();
+    world.app("blog");
+    world.app("shop");
+    let tenant = outside(world.dir.path(), &token(&world, "tenant", Role::AppAdmin, &["blog"]));
+    (world, tenant)
+}
+
+/// A certificate and its key, valid for an hour from then.
+pub(crate) fn certificate(name: &str, from: WallTime) -> (String, String) {
+    let key = trust::Secret::new().unwrap();
+    (key.self_signed(&[name], from, Duration::from_secs(3_600)).unwrap(), key.pem())
+}
+
+#[test]
+fn port_of_a_tcp_route_is_nobody_elses() {
+    let (world, tenant) = tenants();
+    let publish = |port| {
+        let mut like = world.release("shop", &["web"], &[]);
+        like.processes.values_mut().for_each(|spec| spec.ports[0].host_port = Some(port));
+        let artifacts = like.artifacts.iter().map(ToString::to_string).collect();
+        let new = NewRelease { app_id: "shop".into(), artifacts, processes: like.processes, ..NewRelease::default() };
+        world.client.call(&endpoints::RELEASE_CREATE, &[], &new)
+    };
+    world.ended(&world.deploy("shop", &publish(3001).unwrap()).unwrap());
+    let later = publish(3002).unwrap();
+    let tcp = |client: &Client, port: u16| add(client, "blog", json!({"type": "tcp", "port": port}));
+    let first = tcp(&tenant, 0).unwrap();
+    assert_eq!([first.port, tcp(&tenant, 0).unwrap().port, tcp(&tenant, 3500).unwrap().port], [3000, 3002, 3500]);
+    for port in [80, 443, 2222, 8443, 7401, 3000, 3001] {
+        assert_eq!(refusal(tcp(&world.client, port)).code, Code::Conflict, "{port}");
+    }
+    assert_eq!(refusal(publish(3000)).code, Code::Conflict);
+    assert_eq!(refusal(world.deploy("shop", &later)).code, Code::Conflict);
+    assert_eq!(refusal(tcp(&tenant, 5432)).code, Code::Forbidden);
+    tcp(&world.client, 5432).unwrap();
+    for body in [json!({"port": 3009}), json!({"sticky": true}), json!({"policy": {"compress": true}})] {
+        assert_eq!(refusal(put(&tenant, &first, body)).code, Code::Validation);
+    }
+    tenant.call(&endpoints::ROUTE_DELETE, &["blog", "tcp", first.id.as_str()], &()).unwrap();
+    assert_eq!(tcp(&tenant, 0).unwrap().port, 3000);
+    assert_eq!(std::iter::from_fn(|| tcp(&tenant, 0).ok()).count(), 16, "twenty for one app");
+}
+
+#[test]
+fn tenant_gets_no_requests_of_another() {
+    let (world, tenant) = tenants();
+    let taken = |body| assert_eq!(refusal(add(&tenant, "blog", body)).code, Fault::RouteTaken.entry().kind);
+    taken(json!({"domain": "shop.example.org", "path": "/login"}));
+    assert_eq!(refusal(add(&tenant, "blog", json!({"domain": "*"}))).code, Code::Forbidden);
+    let any = add(&world.client, "blog", json!({"domain": "*"})).unwrap();
+    assert_eq!(refusal(put(&tenant, &any, json!({}))).code, Code::Forbidden);
+
+    // Nor by a path that waits for the next owner of its domain, ...
+    world.app("gone");
+    add(&world.client, "shop", json!({"domain": "gone.example.org", "path": "/login"})).unwrap();
+    world.client.call(&endpoints::APP_DELETE, &["gone"], &()).unwrap();
+    taken(json!({"domain": "gone.example.org"}));
+
+    // ... or for the next domain of the cluster.
+    add(&world.client, "shop", json!({"domain": "blog.example.net"})).unwrap();
+    add(&tenant, "blog", json!({"domain": "blog.example.org", "path": "/login"})).unwrap();
+    add(&tenant, "blog", json!({"domain": "www.example.org", "sticky": true, "policy": {"rate": 5}})).unwrap();
+    let new = DomainMigration { domain: "example.net".into(), ..DomainMigration::default() };
+    world.client.call(&endpoints::DOMAIN_SET, &[], &new).unwrap();
+    let routes = tenant.call(&endpoints::ROUTES, &["blog"], &()).unwrap();
+    let twins = routes.iter().filter(|route| route.domain.ends_with(".net"));
+    let twins: Vec<_> = twins.map(|route| (route.domain.as_str(), route.sticky, route.policy.rate)).collect();
+    assert_eq!(twins, [("www.example.net", true, Some(5))]);
+}
+
+#[test]
+fn policy_is_checked_and_kept_by_those_who_know_none() {
+    let (world, tenant) = tenants();
+    world.app("blog-x");
+    add(&world.client, "blog-x", json!({"domain": "x.org"})).unwrap();
+    let policy = json!({"rate": 5, "weights": {"blog-next": 10}});
+    let route = add(&tenant, "blog", json!({"domain": "a.org", "policy": policy})).unwrap();
+    assert!(route.drain_backends);
+    for (policy, said) in [
+        (json!({"rat": 5}), "no setting rat"),
+        (json!({"rate": 0}), "policy.rate"),
+        (json!({"weights": {"shop-web": 10}}), "policy.weights"),
+        (json!({"weights": {"blog-x-web": 10}}), "belongs to app blog-x"),
+        (json!({"pages": {"503": "\u{1}".repeat(60_000)}}), "as JSON"),
+    ] {
+        let error = refusal(put(&tenant, &route, json!({"policy": policy})));
+        assert!(error.message.contains(said), "{error}");
+    }
+    assert_eq!(json!(put(&tenant, &route, json!({"sticky": true})).unwrap().policy), policy);
+    assert_eq!(put(&tenant, &route, json!({"policy": {}})).unwrap().policy, Policy::default());
+}
+
+#[test]
+fn certificate_is_checked_and_its_key_is_seen_nowhere() {
+    let (world, tenant) = tenants();
+    let (chain, key) = certificate("*.a.org", os::clock::wall());
+    let both = format!("{key}{chain}");
+    let body = json!({"domain": "www.a.org", "certificate": {"cert": both, "key": both}});
+    let route = add(&tenant, "blog", body).unwrap();
+    assert_eq!(route.certificate.as_ref().unwrap().cert, chain.trim());
+    let kept = || CERTIFICATES.get(&world.store, &["www.a.org"]).unwrap().map(|row| row.value);
+    assert_eq!(crate::ring::ring(world.dir.path()).open(api::ring::ROUTERS, &kept().unwrap().key.0).unwrap(), both);
+    let secret = key.lines().nth(1).unwrap();
+    for record in ["objects/", "routes/", "certificates/"].iter().flat_map(|all| world.store.list(all).unwrap().records)
+    {
+        assert!(!String::from_utf8_lossy(&record.value).contains(secret), "{}", record.key);
+    }
+
+    let (old, old_key) = certificate("*.a.org", WallTime::from_unix_millis(1 << 40));
+    for (domain, path, chain, key, said) in [
+        ("a.org", "", &chain, &key, "does not cover"),
+        ("x.y.a.org", "", &chain, &key, "does not cover"),
+        ("x.a.org", "", &chain, &old_key, "does not fit"),
+        ("x.a.org", "", &old, &old_key, "valid only"),
+        ("x.a.org", "", &key, &chain, "in PEM"),
+        ("x.a.org", "", &chain, &String::new(), "in PEM"),
+        ("x.a.org", "", &chain.repeat(100), &key, "bytes"),
+        ("www.a.org", "/x", &chain, &key, "whole domain"),
+    ] {
+        let body = json!({"domain": domain, "path": path, "tls_cert": chain, "tls_key": key});
+        let error = refusal(add(&tenant, "blog", body));
+        assert!(error.message.contains(said) && !error.message.contains(secret), "{error}");
+    }
+
+    for unchanged in [json!({}), json!(route)] {
+        assert_eq!(put(&tenant, &route, unchanged).unwrap().certificate, route.certificate);
+    }
+    assert_eq!(tenant.call(&endpoints::ALL_ROUTES, &[], &()).unwrap()[1].certificate, route.certificate);
+    put(&tenant, &route, json!({"remove_certificate": true})).unwrap();
+    assert_eq!(kept(), None);
+    put(&tenant, &route, json!({"tls_cert": chain, "tls_key": key})).unwrap();
+    world.client.call(&endpoints::APP_DELETE, &["blog"], &()).unwrap();
+    assert_eq!(kept(), None);
+}

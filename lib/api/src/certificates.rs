@@ -1,0 +1,151 @@
+//! The certificates of routes: where they are kept, and what is checked before one is.
+
+use data_encoding::BASE64;
+use os::clock::WallTime;
+use serde::{Deserialize, Serialize};
+use types::route::ANY_HOST;
+
+use crate::ring::Confidential;
+use crate::table::Table;
+use crate::tls::{self, TlsError};
+
+/// Certificates, by the domain of their route. Routers follow this table.
+pub const CERTIFICATES: Table<CertificateRecord> = Table::new("certificates/");
+
+/// A chain or a key in PEM: every router has all of them in memory, and each handshake sends a chain.
+const PEM_BYTES_MAX: usize = 32 * 1024;
+
+/// The issuer's clock may be ahead of ours by so much.
+const SKEW_MS: u64 = 5 * 60 * 1000;
+
+/// A certificate as it is kept. Times are milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateRecord {
+    /// Certificates in PEM, and nothing else.
+    pub chain: String,
+    /// The private key in PEM, sealed for [`ROUTERS`](crate::ring::ROUTERS).
+    pub key: Confidential,
+    /// When it becomes valid.
+    pub begins_ms: u64,
+    /// When it expires.
+    pub expires_ms: u64,
+    /// When it was stored.
+    pub created_ms: u64,
+    /// The ACME directory that it was ordered from; none if it was uploaded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<String>,
+}
+
+/// Why a certificate is of no use for a domain. None quotes its input, which holds a key.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    /// It is too large.
+    #[error("may have {PEM_BYTES_MAX} bytes, and so may its key")]
+    Size,
+    /// It cannot be read.
+    #[error("must be X.509 in PEM, with an unencrypted key in PEM: RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")]
+    Form,
+    /// The key is another's.
+    #[error("does not fit its key: the domain's own certificate must be the first of the chain")]
+    Key,
+    /// It is for other names.
+    #[error("does not cover {domain}: its subject alternative names are [{names}]")]
+    Names {
+        /// What it should cover.
+        domain: String,
+        /// What it does.
+        names: String,
+    },
+    /// It is not valid now.
+    #[error("is valid only from {0} to {1}")]
+    Period(WallTime, WallTime),
+}
+
+impl CertificateRecord {
+    /// Check a chain and its key for a domain. The caller seals the key of the result.
+    ///
+    /// # Errors
+    /// See [`CertificateError`].
+    pub fn check(domain: &str, chain: &str, key: &str, now: WallTime) -> Result<CertificateRecord, CertificateError> {
+        if chain.len().max(key.len()) > PEM_BYTES_MAX {
+            return Err(CertificateError::Size);
+        }
+        let (certified, names) = tls::certified(chain.as_bytes(), key.as_bytes()).map_err(|error| match error {
+            TlsError::Unfit(rustls::Error::InconsistentKeys(_)) => CertificateError::Key,
+            _ => CertificateError::Form,
+        })?;
+        let wildcard = domain.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+        if domain != ANY_HOST && !names.iter().any(|name| name == domain || Some(name) == wildcard.as_ref()) {
+            let names = os::text::printable(&names.join(", "), 200);
+            return Err(CertificateError::Names { domain: domain.to_owned(), names });
+        }
+        let (begins, expires) = certified.cert.first().and_then(|own| period(own)).ok_or(CertificateError::Form)?;
+        let [begins_ms, expires_ms, created_ms] = [begins, expires, now].map(WallTime::unix_millis);
+        if !(begins_ms.saturating_sub(SKEW_MS)..expires_ms).contains(&created_ms) {
+            return Err(CertificateError::Period(begins, expires));
+        }
+        // Written anew, because one file often holds chain and key, and the chain is shown to everybody.
+        let chain = certified.cert.iter().map(|der| pem(der)).collect::<Vec<_>>().join("\n");
+        let key = Confidential(key.to_owned());
+        Ok(CertificateRecord { chain, key, begins_ms, expires_ms, created_ms, directory: None })
+    }
+}
+
+fn pem(der: &[u8]) -> String {
+    let lines: Vec<String> = der.chunks(48).map(|line| BASE64.encode(line)).collect();
+    format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----", lines.join("\n"))
+}
+
+/// The validity of a certificate of version 3 (RFC 5280, 4.1).
+fn period(mut der: &[u8]) -> Option<(WallTime, WallTime)> {
+    let mut fields = element(&mut element(&mut der)?)?;
+    // After version, serial number, algorithm and issuer.
+    let mut validity = std::iter::from_fn(|| element(&mut fields)).nth(4)?;
+    Some((time(element(&mut validity)?)?, time(element(&mut validity)?)?))
+}
+
+/// Take one element of DER off the input; gives its content.
+fn element<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, rest) = match *input {
+        [_, short @ 0..=0x7f, rest @ ..] | [_, 0x81, short, rest @ ..] => (usize::from(*short), rest),
+        [_, 0x82, high, low, rest @ ..] => (usize::from(u16::from_be_bytes([*high, *low])), rest),
+        _ => return None,
+    };
+    let (content, rest) = rest.split_at_checked(length)?;
+    *input = rest;
+    Some(content)
+}
+
+/// `YYMMDDHHMMSSZ`, or the same with the century.
+fn time(text: &[u8]) -> Option<WallTime> {
+    let digits = str::from_utf8(text).ok().filter(|text| text.is_ascii())?.strip_suffix('Z')?;
+    let century = match digits.len() {
+        14 => "",
+        12 if digits < "50" => "20",
+        12 => "19",
+        _ => return None,
+    };
+    let all = format!("{century}{digits}");
+    let two = |at: usize| &all[at..at + 2];
+    WallTime::parse(&format!("{}-{}-{}T{}:{}:{}Z", &all[..4], two(4), two(6), two(8), two(10), two(12)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn period_is_read_in_both_forms_and_damage_is_survived() {
+        let mut params = rcgen::CertificateParams::default();
+        (params.not_before, params.not_after) = (rcgen::date_time_ymd(1999, 2, 3), rcgen::date_time_ymd(2051, 4, 5));
+        let der = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der().to_vec();
+        let (begins, expires) = period(&der).unwrap();
+        assert_eq!(format!("{begins} {expires}"), "1999-02-03T00:00:00.000Z 2051-04-05T00:00:00.000Z");
+        for at in 0..der.len() {
+            assert!(period(&der[..at]).is_none());
+            for byte in [0, 0x7f, 0x81, 0x82, 0xff] {
+                let _ = period(&[&der[..at], &[byte], &der[at + 1..]].concat());
+            }
+        }
+    }
+}

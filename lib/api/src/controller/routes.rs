@@ -1,0 +1,104 @@
+//! What is sent to add or change a route.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
+use types::route::{Policy, Route};
+
+use super::or_null;
+use crate::ring::Confidential;
+
+/// A new route, or what a route is to become.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct NewRoute {
+    /// `http`, also when empty, or `tcp`.
+    #[serde(rename = "type", deserialize_with = "or_null")]
+    pub kind: String,
+    /// Where to; `APP-web` when empty.
+    #[serde(deserialize_with = "or_null")]
+    pub service: String,
+    /// The host name, `*.NAME`, or `*`.
+    #[serde(deserialize_with = "or_null")]
+    pub domain: String,
+    /// The path prefix; `/` when empty.
+    #[serde(deserialize_with = "or_null")]
+    pub path: String,
+    /// For TCP, where routers listen; a free port when 0.
+    #[serde(deserialize_with = "or_null")]
+    pub port: u16,
+    /// All requests of one client go to the same job.
+    #[serde(deserialize_with = "or_null")]
+    pub sticky: bool,
+    /// Everything goes to the job that leads.
+    #[serde(deserialize_with = "or_null")]
+    pub leader: bool,
+    /// One request for each connection to a job.
+    #[serde(deserialize_with = "or_null")]
+    pub disable_keep_alives: bool,
+    /// Whether jobs finish their requests before they are stopped. When absent: unchanged, and true for a new route.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drain_backends: Option<bool>,
+    /// The whole policy; unchanged when absent.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "known_fields")]
+    pub policy: Option<Policy>,
+    /// A certificate for the domain; unchanged when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<NewCertificate>,
+    /// The older name of `certificate.cert`.
+    #[serde(deserialize_with = "or_null")]
+    pub tls_cert: Confidential,
+    /// The older name of `certificate.key`.
+    #[serde(deserialize_with = "or_null")]
+    pub tls_key: Confidential,
+    /// Remove the certificate that was uploaded.
+    #[serde(deserialize_with = "or_null")]
+    pub remove_certificate: bool,
+    /// Flynn's clients always send this, and leave `drain_backends` out to say no. Its value is ignored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created_at: Option<String>,
+}
+
+/// A certificate with its key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct NewCertificate {
+    /// The chain in PEM, the domain's own certificate first. Anything else in it, such as the key, is dropped.
+    #[serde(deserialize_with = "or_null")]
+    pub cert: Confidential,
+    /// The private key in PEM. It is never shown again.
+    #[serde(deserialize_with = "or_null")]
+    pub key: Confidential,
+}
+
+/// What makes the same route again, without its certificate.
+impl From<&Route> for NewRoute {
+    fn from(route: &Route) -> NewRoute {
+        NewRoute {
+            kind: route.kind.as_str().to_owned(),
+            service: route.service.to_string(),
+            domain: route.domain.clone(),
+            path: route.path.clone(),
+            port: route.port,
+            sticky: route.sticky,
+            leader: route.leader,
+            disable_keep_alives: route.disable_keep_alives,
+            drain_backends: Some(route.drain_backends),
+            policy: Some(route.policy.clone()),
+            ..NewRoute::default()
+        }
+    }
+}
+
+/// A mistyped limit must not pass for one that is in force.
+fn known_fields<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Policy>, D::Error> {
+    let mut unknown = None;
+    let policy = serde_ignored::deserialize(input, |path| {
+        if let serde_ignored::Path::Map { key, .. } = path {
+            unknown.get_or_insert(key);
+        }
+    })?;
+    match unknown {
+        Some(name) => Err(serde::de::Error::custom(format!("there is no setting {}", os::text::printable(&name, 80)))),
+        None => Ok(policy),
+    }
+}

@@ -1,0 +1,196 @@
+//! The store's certificates to the workers.
+//!
+//! Tenants upload certificates with any names in them. So the route decides where one is shown, never the certificate.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::Duration;
+
+use api::certificates::{CERTIFICATES, CertificateRecord};
+use api::objects::ROUTES;
+use api::ring::OPEN_ROUTE_KEYS;
+use api::store::StoreClient;
+use api::table::{Row, RowChange, TableEvent};
+use api::{Client, paths};
+use os::signal::Shutdown;
+use os::text::chain;
+use rustls::sign::CertifiedKey;
+use types::route::{ANY_HOST, Route};
+
+use super::{Certificates, wildcard};
+use crate::{Engine, RunError};
+
+/// Events that wait, and that are taken together.
+const NEWS_MAX: usize = 64;
+
+/// Keys that are opened with one request: so many of the largest fit its body.
+const KEYS_MAX: usize = 64;
+
+/// Keys that the host did not open are asked for again after so long.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// The self-signed certificate outlasts its router.
+const FALLBACK_LASTS: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+enum News {
+    Routes(TableEvent<Route>),
+    Certificates(TableEvent<CertificateRecord>),
+}
+
+/// What is known of the tables; none of one that has not been listed yet.
+#[derive(Default)]
+struct Known {
+    /// Domain and owner, by the id of the route.
+    domains: Option<BTreeMap<String, (String, String)>>,
+    /// Certificates whose keys are still to be opened, by domain.
+    sealed: Option<BTreeMap<String, CertificateRecord>>,
+    /// By domain. One stays until its successor is open.
+    open: BTreeMap<String, Arc<CertifiedKey>>,
+}
+
+/// Follow the store until `shutdown`. Returns when the engine has the certificates that there are, or at the shutdown.
+pub(crate) fn start(engine: &Arc<Engine>, run_dir: &Path, shutdown: &Shutdown) -> Result<(), RunError> {
+    let store = StoreClient::new(&paths::store_socket(run_dir));
+    let (tell, news) = sync_channel(NEWS_MAX);
+    forward(ROUTES.watch(&store, &[], shutdown).map(News::Routes), tell.clone())?;
+    forward(CERTIFICATES.watch(&store, &[], shutdown).map(News::Certificates), tell)?;
+    let (ready, is_ready) = sync_channel(1);
+    let (engine, ring) = (Arc::clone(engine), Client::socket(&paths::route_keys_socket(run_dir)));
+    spawn(move || follow(&engine, &ring, &news, &ready))?;
+    // Nobody says so when the shutdown came first.
+    let _ = is_ready.recv();
+    Ok(())
+}
+
+fn spawn(body: impl FnOnce() + Send + 'static) -> Result<(), RunError> {
+    let what = "certificates";
+    os::thread::spawn(what, body).map(drop).map_err(|source| RunError::Thread { what, source })
+}
+
+fn forward(mut events: impl Iterator<Item = News> + Send + 'static, tell: SyncSender<News>) -> Result<(), RunError> {
+    spawn(move || while events.next().is_some_and(|event| tell.send(event).is_ok()) {})
+}
+
+fn follow(engine: &Engine, ring: &Client, news: &Receiver<News>, ready: &SyncSender<()>) {
+    let (mut known, fallback) = (Known::default(), fallback());
+    loop {
+        let is_behind = known.sealed.as_ref().is_some_and(|sealed| !sealed.is_empty());
+        let first = match news.recv_timeout(if is_behind { RETRY } else { Duration::MAX }) {
+            Err(RecvTimeoutError::Disconnected) => return,
+            first => first.ok(),
+        };
+        for event in first.into_iter().chain(news.try_iter().take(NEWS_MAX)) {
+            match event {
+                News::Routes(event) => known.hear_routes(event),
+                News::Certificates(event) => known.hear_certificates(event),
+            }
+        }
+        known.open_keys(ring);
+        if known.domains.is_some() && known.sealed.is_some() {
+            let mut certificates = known.certificates();
+            certificates.first = certificates.first.or_else(|| fallback.clone());
+            engine.certify(certificates);
+            let _ = ready.try_send(());
+        }
+    }
+}
+
+/// For hosts without a certificate: a warning in a browser says more than a handshake that breaks off.
+fn fallback() -> Option<Arc<CertifiedKey>> {
+    let key = trust::Secret::new().ok()?;
+    let certificate = key.self_signed(&["no-certificate.invalid"], os::clock::wall(), FALLBACK_LASTS).ok()?;
+    Some(api::tls::certified(certificate.as_bytes(), key.pem().as_bytes()).ok()?.0)
+}
+
+impl Known {
+    fn hear_routes(&mut self, event: TableEvent<Route>) {
+        let domains = self.domains.get_or_insert_default();
+        let entry =
+            |row: Row<Route>| row.value.owns_domain().then_some((row.id, (row.value.domain, row.value.parent_ref)));
+        match event {
+            TableEvent::Reset { rows, .. } => *domains = rows.into_values().filter_map(entry).collect(),
+            TableEvent::Changes { changes, .. } => changes.into_iter().for_each(|change| match change {
+                RowChange::Put(row) => domains.extend(entry(row)),
+                RowChange::Deleted { id, .. } => drop(domains.remove(&id)),
+            }),
+        }
+    }
+
+    fn hear_certificates(&mut self, event: TableEvent<CertificateRecord>) {
+        let sealed = self.sealed.get_or_insert_default();
+        match event {
+            TableEvent::Reset { rows, .. } => {
+                self.open.retain(|domain, _| rows.contains_key(domain));
+                *sealed = rows.into_values().map(|row| (row.id, row.value)).collect();
+            }
+            TableEvent::Changes { changes, .. } => changes.into_iter().for_each(|change| match change {
+                RowChange::Put(row) => drop(sealed.insert(row.id, row.value)),
+                RowChange::Deleted { id, .. } => drop((sealed.remove(&id), self.open.remove(&id))),
+            }),
+        }
+    }
+
+    fn open_keys(&mut self, ring: &Client) {
+        let Some(sealed) = &mut self.sealed else { return };
+        for domains in sealed.keys().cloned().collect::<Vec<_>>().chunks(KEYS_MAX) {
+            let keys = domains.iter().map(|domain| sealed[domain].key.0.clone()).collect();
+            let keys = match ring.call(&OPEN_ROUTE_KEYS, &[], &keys) {
+                Ok(keys) => keys,
+                Err(error) => {
+                    log::warn!(error:% = chain(&error); "keys of certificates not opened; trying again");
+                    return;
+                }
+            };
+            for (domain, key) in domains.iter().zip(keys) {
+                // The host lacks a key of the ring: it says so itself, and may get it yet.
+                let Some((key, record)) = key.and_then(|key| Some((key, sealed.remove(domain)?))) else { continue };
+                match api::tls::certified(record.chain.as_bytes(), key.0.as_bytes()) {
+                    Ok((certified, _)) => drop(self.open.insert(domain.clone(), certified)),
+                    Err(error) => log::error!(domain:% = domain, error:% = error; "certificate left out"),
+                }
+            }
+        }
+    }
+
+    /// Each domain has its own certificate, or that of the wildcard above it if the same app has both routes.
+    fn certificates(&self) -> Certificates {
+        let owners: BTreeMap<&String, &String> =
+            self.domains.iter().flatten().map(|(_, (domain, owner))| (domain, owner)).collect();
+        let shown = owners.iter().map(|(domain, owner)| {
+            let above = || self.open.get(&wildcard(domain).filter(|above| owners.get(above) == Some(owner))?);
+            ((*domain).clone(), self.open.get(*domain).or_else(above).cloned())
+        });
+        Certificates { by_name: shown.collect(), first: self.open.get(ANY_HOST).cloned() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificate_is_shown_for_no_host_of_another_app() {
+        let routes = [("*.x.org", "a"), ("own.x.org", "a"), ("other.x.org", "b"), ("exact.x.org", "b")];
+        let known = Known {
+            domains: Some(routes.map(|(domain, owner)| (domain.into(), (domain.into(), owner.into()))).into()),
+            open: ["*.x.org", "exact.x.org", "gone.org"].map(|domain| (domain.into(), fallback().unwrap())).into(),
+            ..Known::default()
+        };
+        let certificates = known.certificates();
+        assert!(certificates.first.is_none());
+        for (host, whose) in [
+            ("any.x.org", Some("*.x.org")),
+            ("OWN.x.org.", Some("*.x.org")),
+            ("exact.x.org", Some("exact.x.org")),
+            ("other.x.org", None),
+            ("gone.org", None),
+            // The name that all of them carry.
+            ("no-certificate.invalid", None),
+        ] {
+            let wanted = whose.map(|domain| &known.open[domain].cert);
+            assert_eq!(certificates.find(host).map(|key| &key.cert), wanted, "{host}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Routes from the command line to the client: certificates, sticky clients, TCP, maintenance.
+
+use std::collections::BTreeSet;
+
+use testbed::{App, Cluster};
+
+use crate::{ANSWER, shared};
+
+/// Answers with the name of its job.
+const SERVER: &str = "web: echo job $SLIPWAY_JOB > /tmp/index.html; exec python3 -m http.server -d /tmp $PORT\n";
+
+/// Make a certificate for these hosts; gives its file and that of its key.
+pub(crate) fn certificate(cluster: &Cluster, hosts: &[&str]) -> [String; 2] {
+    let [chain, key] = ["pem", "key"].map(|kind| cluster.path(&format!("{}.{kind}", hosts[0])).display().to_string());
+    let names = format!("subjectAltName=DNS:{}", hosts.join(",DNS:"));
+    let new = "req -x509 -newkey rsa:2048 -nodes -subj /CN=test".split(' ');
+    let args: Vec<&str> = new.chain(["-addext", &names, "-out", &chain, "-keyout", &key]).collect();
+    let _ = cluster.inside("openssl", &args).ok();
+    [chain, key]
+}
+
+/// Ask this host until what curl says has `wanted` in it.
+fn curl(cluster: &Cluster, args: &[&str], wanted: &str) -> String {
+    let args = [&["-sS", "-m", "10", "--noproxy", "*", "--connect-to", "::127.0.0.1:"], args].concat();
+    let ask = || {
+        let output = cluster.inside("curl", &args);
+        if output.code == 0 { output.ok() } else { output.failed() }
+    };
+    let said = os::clock::wait_for(ANSWER, || Some(ask()).filter(|said| said.contains(wanted)));
+    said.unwrap_or_else(|| panic!("{wanted:?} is not in {}", ask()))
+}
+
+#[test]
+fn cluster_serves_https_sticky_clients_and_tcp() {
+    let cluster = shared();
+    let app = App::from_files(&cluster, "routed", &[("requirements.txt", ""), ("Procfile", SERVER)]);
+    let _ = app.push().ok();
+    let slipway = |line: &str| app.slipway_here(&line.split(' ').collect::<Vec<_>>()).ok();
+    slipway("scale web=2");
+    let (url, other) = ("https://own.example.org", "https://routed.slipway.localhost");
+    let [chain, key] = certificate(&cluster, &["own.example.org", "routed.slipway.localhost"]);
+    assert!(slipway(&format!("route add own.example.org -c {chain} -k {key} --sticky")).contains(url));
+    let jar = cluster.path("cookies").display().to_string();
+    let ask = || curl(&cluster, &["--cacert", &chain, "-b", &jar, "-c", &jar, url], "job ");
+    let jobs = || (0..25).map(|_| ask()).collect::<BTreeSet<_>>().len();
+    assert_eq!(jobs(), 1);
+    curl(&cluster, &["--cacert", &chain, other], "(60)");
+    curl(&cluster, &["--insecure", other], "job ");
+
+    // The same files, with another certificate in them.
+    certificate(&cluster, &["own.example.org"]);
+    slipway(&format!("route update own.example.org -c {chain} -k {key} --no-sticky pages.maintenance=later"));
+    assert_eq!(jobs(), 2);
+    let shown = slipway("route show own.example.org");
+    assert!(shown.contains("uploaded, expires") && shown.contains("pages.maintenance"), "{shown}");
+    slipway("maintenance on");
+    curl(&cluster, &["--cacert", &chain, "-H", "Accept: text/html", url], "later");
+    slipway("maintenance off");
+    ask();
+
+    assert!(slipway("route add tcp").contains("tcp:3000"));
+    curl(&cluster, &["http://any:3000"], "job ");
+    slipway("route remove tcp:3000");
+    curl(&cluster, &["http://any:3000"], "(7)");
+    slipway("delete --yes");
+}
