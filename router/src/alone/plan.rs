@@ -64,6 +64,8 @@ struct Way {
 struct Pair {
     certificate: PathBuf,
     key: PathBuf,
+    /// An OCSP response in DER, which somebody else keeps fresh.
+    ocsp: Option<PathBuf>,
 }
 
 fn invalid(field: impl Into<String>, why: impl Into<String>) -> AloneError {
@@ -136,14 +138,15 @@ impl Plan {
         for pair in &self.certificates {
             let path = folder.join(&pair.certificate);
             let (certificate, key) = (read(&path)?, read(&folder.join(&pair.key))?);
-            all.add(&certificate, &key).map_err(|source| AloneError::Certificate { path, source })?;
+            let ocsp = pair.ocsp.as_ref().map(|file| read(&folder.join(file))).transpose()?;
+            all.add_stapled(&certificate, &key, ocsp).map_err(|source| AloneError::Certificate { path, source })?;
         }
         Ok(all)
     }
 
     /// The other files that it is made of.
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        self.certificates.iter().flat_map(|pair| [&pair.certificate, &pair.key])
+        self.certificates.iter().flat_map(|pair| [&pair.certificate, &pair.key].into_iter().chain(&pair.ocsp))
     }
 }
 

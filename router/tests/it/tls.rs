@@ -86,6 +86,24 @@ fn fuzz_tls_records_mean_the_same_however_they_are_cut() {
 }
 
 #[test]
+fn ocsp_response_is_stapled_and_follows_its_file() {
+    let dir = TempDir::new("router-ocsp");
+    certificate(dir.path(), "own", &["one.example"]);
+    // The shortest responses that there are: a status and nothing else.
+    let staple = |status: u8| std::fs::write(dir.path().join("own.ocsp"), [0x30, 3, 0x0a, 1, status]).unwrap();
+    staple(3);
+    let pair = json!({ "certificate": "own.pem", "key": "own.key", "ocsp": "own.ocsp" });
+    alone::write(dir.path(), &json!({ "certificates": [pair] }));
+    let router = Alone::start(dir.path());
+    let mut openssl = std::process::Command::new("openssl");
+    openssl.args(["s_client", "-status", "-connect", &router.addrs[1].to_string()]);
+    let mut sees = |status| String::from_utf8_lossy(&openssl.output().unwrap().stdout).contains(status);
+    assert!(sees("trylater"));
+    staple(6);
+    wait("the new response is stapled", || sees("unauthorized"));
+}
+
+#[test]
 fn router_alone_speaks_tls_and_follows_its_file() {
     let dir = TempDir::new("router-tls");
     let (one, two) = (Toy::start("one"), Toy::start("two"));
