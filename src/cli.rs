@@ -11,6 +11,7 @@ use clap::{FromArgMatches, Parser, Subcommand};
 use crate::term::{self, Format};
 use crate::{Exit, role};
 
+mod acme;
 mod app;
 mod archive;
 mod autoscale;
@@ -172,6 +173,8 @@ enum Command {
     Routes(route::Routes),
     /// Have routers answer with 503 in place of the app, or say whether they do
     Maintenance(maintenance::Maintenance),
+    /// Get certificates for all routes from Let's Encrypt or another ACME server
+    Acme(acme::Acme),
     /// Print or change the domain that all apps answer below
     Domain(domain::Domain),
     /// Which other apps this app's jobs may connect to
@@ -299,6 +302,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Deployments(args) => deployments::deployments(context, args),
         Command::Routes(args) => route::routes(context, args),
         Command::Maintenance(args) => maintenance::maintenance(context, &args),
+        Command::Acme(args) => acme::acme(context, args),
         Command::Domain(args) => domain::domain(context, args),
         Command::Links(args) => link::links(context, args),
         Command::Resource(args) => resource::resource(context, args),

@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod acme;
 mod apps;
 mod artifacts;
 mod attach;

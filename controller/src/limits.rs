@@ -159,3 +159,9 @@ pub(crate) const WEIGHTS_MAX: usize = 10;
 
 /// A policy as JSON, where one byte of a page can become six: it must fit a transaction together with its event.
 pub(crate) const POLICY_BYTES_MAX: usize = 128 * 1024;
+
+/// A URL or an email address among the settings of ACME; mail knows no longer one.
+pub(crate) const ACME_TEXT_BYTES_MAX: usize = 254;
+
+/// The authorities of an ACME server: a few, not the bundle of a system.
+pub(crate) const ACME_AUTHORITIES_BYTES_MAX: usize = 32 * 1024;

@@ -14,9 +14,9 @@ use types::{ApiError, Code};
 use crate::flynn::{BACKUP_INSTEAD, Door};
 use crate::state::Controller;
 use crate::{
-    apps, artifacts, attach, audit, autoscale, deployer, deployments, domain, events, expanded, flynn, formations,
-    garbage, history, hosts, images, jobs, keep, keys, links, logs, moving, plans, pushed, releases, resources, routes,
-    secrets, sinks, storage, tasks, tokens, usage, volumes, why,
+    acme, apps, artifacts, attach, audit, autoscale, deployer, deployments, domain, events, expanded, flynn,
+    formations, garbage, history, hosts, images, jobs, keep, keys, links, logs, moving, plans, pushed, releases,
+    resources, routes, secrets, sinks, storage, tasks, tokens, usage, volumes, why,
 };
 
 /// The controller behind its endpoints.
@@ -190,6 +190,9 @@ fn with_objects(service: Service<Controller>, door: Door) -> Service<Controller>
         .on(&endpoints::ROUTE, |c, call, ()| routes::one(c, call))
         .on(&endpoints::ROUTE_UPDATE, |c, call, body| routes::update(c, call, &body))
         .on(&endpoints::ROUTE_DELETE, |c, call, ()| routes::delete(c, call))
+        .on(&endpoints::ACME, |c, call, ()| acme::status(c, call))
+        .on(&endpoints::ACME_SET, |c, call, body| acme::enable(c, call, &body))
+        .on(&endpoints::ACME_DELETE, |c, call, ()| acme::disable(c, call))
 }
 
 /// The authority's certificate, which is no secret.

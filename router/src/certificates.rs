@@ -11,6 +11,9 @@ mod follow;
 
 pub(crate) use follow::start;
 
+/// The protocol in which an ACME server asks for the proof of tls-alpn-01 (RFC 8737).
+const ACME_TLS: &[u8] = b"acme-tls/1";
+
 /// Certificates with the names that they are for.
 #[derive(Clone, Debug, Default)]
 pub struct Certificates {
@@ -18,6 +21,8 @@ pub struct Certificates {
     by_name: BTreeMap<String, Option<Arc<CertifiedKey>>>,
     /// Whoever names no host, or one that nobody has, is shown the first.
     first: Option<Arc<CertifiedKey>>,
+    /// For those who speak [`ACME_TLS`], by host.
+    proofs: BTreeMap<String, Arc<CertifiedKey>>,
 }
 
 impl Certificates {
@@ -70,6 +75,9 @@ impl Shelf {
 impl ResolvesServerCert for Shelf {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let now = Arc::clone(&self.now.read().unwrap_or_else(PoisonError::into_inner));
+        if hello.alpn().is_some_and(|protocols| protocols.eq([ACME_TLS])) {
+            return now.proofs.get(hello.server_name()?).cloned();
+        }
         hello.server_name().and_then(|name| now.find(name)).or(now.first.as_ref()).cloned()
     }
 }

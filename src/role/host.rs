@@ -21,6 +21,7 @@ use crate::config::Config;
 use crate::{Exit, bootstrap, datadir};
 
 mod admission;
+mod certificates;
 mod links;
 pub(crate) mod members;
 mod pushes;
@@ -78,6 +79,7 @@ pub(crate) fn run(config: &Config) -> Result<ExitCode> {
         pushes::relay(config, &view, &shutdown).context("take pushes for other hosts")?;
     }
     sinks::follow(config, &store, &shutdown).context("send logs elsewhere")?;
+    certificates::order(config, &store, &shutdown).context("order certificates")?;
     resolver(&network, view, &shutdown).context("start the resolver")?;
     let discovering =
         discovery::serve(&paths::discovery_socket(&config.run_dir), rights::of_discovery(config), &store, &shutdown);

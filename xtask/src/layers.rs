@@ -24,6 +24,7 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("scheduler", 5),
     ("controller", 5),
     ("router", 5),
+    ("acme", 5),
     ("gitd", 5),
     ("blobs", 5),
     ("buildpack-runner", 5),

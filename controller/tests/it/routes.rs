@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::acme::{ORDERS, Order};
 use api::certificates::CERTIFICATES;
 use api::controller::{self as endpoints, DomainMigration, NewRelease};
 use api::{CallError, Client, Endpoint};
@@ -158,4 +159,27 @@ fn certificate_is_checked_and_its_key_is_seen_nowhere() {
     put(&tenant, &route, json!({"tls_cert": chain, "tls_key": key})).unwrap();
     world.client.call(&endpoints::APP_DELETE, &["blog"], &()).unwrap();
     assert_eq!(kept(), None);
+}
+
+#[test]
+fn acme_is_off_until_it_is_set_and_tenants_see_their_own_failures() {
+    let (world, tenant) = tenants();
+    let status = || tenant.call(&endpoints::ACME, &[], &()).unwrap();
+    assert_eq!(status().settings, None);
+    let set = |body: &Value| world.client.call(&Endpoint::<_, Value>::put("/acme"), &[], body);
+    let good = json!({"directory": "https://ca.invalid/dir", "email": "a@b.org", "agree_terms": true});
+    let bad = json!({"directory": "http://ca.invalid/dir", "email": "a b", "agree_terms": false, "authorities": "x"});
+    for (field, value) in bad.as_object().unwrap() {
+        let mut body = good.clone();
+        body[field] = value.clone();
+        assert!(refusal(set(&body)).message.starts_with(field), "{field}");
+    }
+    set(&good).unwrap();
+    for domain in ["blog.example.org", "shop.example.org"] {
+        ORDERS.put(&world.store, &[domain], &Order { failures: 1, ..Order::default() }, None).unwrap();
+    }
+    assert_eq!(status().failures.iter().map(|one| &one.domain).collect::<Vec<_>>(), ["blog.example.org"]);
+    assert_eq!(status().settings.unwrap().email, "");
+    world.client.call(&endpoints::ACME_DELETE, &[], &()).unwrap();
+    assert_eq!(status().settings, None);
 }

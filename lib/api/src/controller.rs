@@ -11,6 +11,7 @@ use types::keep::{ClusterKeep, Kept};
 use types::provider::{Provider, Resource};
 use types::route::Route;
 
+use crate::acme::{AcmeSettings, AcmeStatus};
 use crate::endpoint::{Endpoint, Lines, Needs, Raw, Upgrade, endpoints};
 use crate::host::{Exec, NewSnapshot, StackProgress, VolumeProgress};
 use crate::overview::ClusterStatus;
@@ -203,6 +204,12 @@ endpoints! {
     ROUTE_UPDATE: put "/apps/:app/routes/:type/:route", Needs::App(Role::AppAdmin), NewRoute => Route;
     /// Remove a route.
     ROUTE_DELETE: delete "/apps/:app/routes/:type/:route", Needs::App(Role::AppAdmin), () => Deleted;
+    /// Whether certificates are ordered automatically, and for which domains that failed.
+    ACME: get "/acme", Needs::Some(Role::AppRead), () => AcmeStatus;
+    /// Order certificates for all routes that have none, and renew them. Failed orders are tried again at once.
+    ACME_SET: put "/acme", Needs::Cluster, AcmeSettings => AcmeStatus;
+    /// Order no more. The certificates that there are stay.
+    ACME_DELETE: delete "/acme", Needs::Cluster, () => AcmeStatus;
 
     /// An app's log. Queries `follow`, `lines`, `process_type`, `job_id`, `stream_types` = `stdout,stderr,init`.
     LOG: get "/apps/:app/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types"], Needs::App(Role::AppRead), () => Lines<LogMessage>;

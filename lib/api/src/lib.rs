@@ -8,6 +8,7 @@
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
+pub mod acme;
 pub mod attach;
 pub mod blobs;
 pub mod cell;

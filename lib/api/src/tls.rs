@@ -120,6 +120,17 @@ pub fn certified(certificate: &[u8], key: &[u8]) -> Result<(Arc<CertifiedKey>, V
     Ok((Arc::new(certified), names))
 }
 
+/// The same for the certificate of an ACME challenge, which no verifier accepts and so none checks against its key.
+///
+/// # Errors
+/// When they cannot be read.
+pub fn unverifiable(certificate: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, TlsError> {
+    let certificate = CertificateDer::from_pem_slice(certificate).map_err(TlsError::Pem)?;
+    let key = PrivateKeyDer::from_pem_slice(key).map_err(TlsError::Pem)?;
+    let key = provider().key_provider.load_private_key(key).map_err(TlsError::Unfit)?;
+    Ok(Arc::new(CertifiedKey::new(vec![certificate], key)))
+}
+
 /// For those who answer to many names, and to everybody: `keys` has the certificate for each.
 ///
 /// # Errors
@@ -352,16 +363,25 @@ impl Connector {
     ///
     /// # Errors
     /// When the file is not there.
-    ///
-    /// # Panics
-    /// Never: the provider knows the usual versions.
     pub fn public(authorities: &Path) -> Result<Connector, TlsError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates(authorities)?);
+        Ok(Connector::believing(roots))
+    }
+
+    /// The same for the authorities in a text; none if it has none.
+    #[must_use]
+    pub fn public_from_pem(authorities: &str) -> Option<Connector> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(authorities.as_bytes()).map_while(Result::ok));
+        (!roots.is_empty()).then(|| Connector::believing(roots))
+    }
+
+    fn believing(roots: RootCertStore) -> Connector {
         let builder = ClientConfig::builder_with_details(provider(), Arc::new(Clock));
         let builder = builder.with_safe_default_protocol_versions().expect("the provider knows them");
         let config = builder.with_root_certificates(Arc::new(roots)).with_no_client_auth();
-        Ok(Connector { config: Arc::new(config), name: None })
+        Connector { config: Arc::new(config), name: None }
     }
 
     /// One without a certificate, for a server whose own certificate or that of its authority, which it shows as well, `is_right`:

@@ -40,7 +40,7 @@ pub enum TrustError {
     },
 }
 
-fn failed(what: &'static str) -> impl Fn(rcgen::Error) -> TrustError {
+pub(crate) fn failed(what: &'static str) -> impl Fn(rcgen::Error) -> TrustError {
     move |source| TrustError::Certificate { what, source }
 }
 
@@ -86,7 +86,7 @@ impl Subject {
 }
 
 /// A private key. It stays where it was made.
-pub struct Secret(KeyPair);
+pub struct Secret(pub(crate) KeyPair);
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -15,10 +15,12 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod acme;
 mod authority;
 mod keyring;
 mod token;
 
+pub use acme::dns_proof;
 pub use authority::{Authority, Secret, Subject, TrustError, der_of, digest_of, pin_of};
 pub use keyring::{Key, Ring, RingError, SealError};
 pub use token::{Token, TokenError};

@@ -1,4 +1,4 @@
-//! The store's certificates to the workers.
+//! The store's certificates to the workers, and the answers to the challenges of ACME.
 //!
 //! Tenants upload certificates with any names in them. So the route decides where one is shown, never the certificate.
 
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
+use api::acme::{CHALLENGES, Challenge, ChallengeKind};
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::objects::ROUTES;
 use api::ring::OPEN_ROUTE_KEYS;
@@ -20,7 +21,7 @@ use rustls::sign::CertifiedKey;
 use types::route::{ANY_HOST, Route};
 
 use super::{Certificates, wildcard};
-use crate::{Engine, RunError};
+use crate::{Change, Engine, RunError};
 
 /// Events that wait, and that are taken together.
 const NEWS_MAX: usize = 64;
@@ -37,6 +38,7 @@ const FALLBACK_LASTS: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 enum News {
     Routes(TableEvent<Route>),
     Certificates(TableEvent<CertificateRecord>),
+    Challenges(TableEvent<Challenge>),
 }
 
 /// What is known of the tables; none of one that has not been listed yet.
@@ -48,6 +50,8 @@ struct Known {
     sealed: Option<BTreeMap<String, CertificateRecord>>,
     /// By domain. One stays until its successor is open.
     open: BTreeMap<String, Arc<CertifiedKey>>,
+    /// By domain.
+    challenges: BTreeMap<String, Row<Challenge>>,
 }
 
 /// Follow the store until `shutdown`. Returns when the engine has the certificates that there are, or at the shutdown.
@@ -55,6 +59,7 @@ pub(crate) fn start(engine: &Arc<Engine>, run_dir: &Path, shutdown: &Shutdown) -
     let store = StoreClient::new(&paths::store_socket(run_dir));
     let (tell, news) = sync_channel(NEWS_MAX);
     forward(ROUTES.watch(&store, &[], shutdown).map(News::Routes), tell.clone())?;
+    forward(CHALLENGES.watch(&store, &[], shutdown).map(News::Challenges), tell.clone())?;
     forward(CERTIFICATES.watch(&store, &[], shutdown).map(News::Certificates), tell)?;
     let (ready, is_ready) = sync_channel(1);
     let (engine, ring) = (Arc::clone(engine), Client::socket(&paths::route_keys_socket(run_dir)));
@@ -85,6 +90,12 @@ fn follow(engine: &Engine, ring: &Client, news: &Receiver<News>, ready: &SyncSen
             match event {
                 News::Routes(event) => known.hear_routes(event),
                 News::Certificates(event) => known.hear_certificates(event),
+                News::Challenges(event) => {
+                    event.apply(&mut known.challenges);
+                    let asked = known.challenges(ChallengeKind::Http).map(|row| row.value.clone());
+                    engine
+                        .apply(vec![Change::Challenges(asked.map(|one| (one.token, one.key_authorization)).collect())]);
+                }
             }
         }
         known.open_keys(ring);
@@ -104,7 +115,18 @@ fn fallback() -> Option<Arc<CertifiedKey>> {
     Some(api::tls::certified(certificate.as_bytes(), key.pem().as_bytes()).ok()?.0)
 }
 
+/// The answer to tls-alpn-01, with its host. Any key will do, so each router makes its own.
+fn proof(challenge: &Row<Challenge>) -> Option<(String, Arc<CertifiedKey>)> {
+    let key = trust::Secret::new().ok()?;
+    let certificate = key.alpn_proof(&challenge.id, &challenge.value.key_authorization).ok()?;
+    Some((challenge.id.clone(), api::tls::unverifiable(certificate.as_bytes(), key.pem().as_bytes()).ok()?))
+}
+
 impl Known {
+    fn challenges(&self, kind: ChallengeKind) -> impl Iterator<Item = &Row<Challenge>> {
+        self.challenges.values().filter(move |row| row.value.kind == kind)
+    }
+
     fn hear_routes(&mut self, event: TableEvent<Route>) {
         let domains = self.domains.get_or_insert_default();
         let entry =
@@ -162,7 +184,11 @@ impl Known {
             let above = || self.open.get(&wildcard(domain).filter(|above| owners.get(above) == Some(owner))?);
             ((*domain).clone(), self.open.get(*domain).or_else(above).cloned())
         });
-        Certificates { by_name: shown.collect(), first: self.open.get(ANY_HOST).cloned() }
+        Certificates {
+            by_name: shown.collect(),
+            first: self.open.get(ANY_HOST).cloned(),
+            proofs: self.challenges(ChallengeKind::TlsAlpn).filter_map(proof).collect(),
+        }
     }
 }
 

@@ -16,8 +16,16 @@ const STORE: [(&str, Rights); 3] = [
     (
         "controller",
         Rights {
-            sees: &["discovery/"],
-            changes: &["objects/", "routes/", "certificates/", "cell/", "discovery/wanted/", "discovery/shares/"],
+            sees: &["discovery/", "acme/orders/"],
+            changes: &[
+                "objects/",
+                "routes/",
+                "certificates/",
+                "acme/settings/",
+                "cell/",
+                "discovery/wanted/",
+                "discovery/shares/",
+            ],
             leases: 1,
         },
     ),
@@ -25,7 +33,7 @@ const STORE: [(&str, Rights); 3] = [
     (
         "router",
         Rights {
-            sees: &["routes/", "certificates/", "discovery/"],
+            sees: &["routes/", "certificates/", "acme/challenges/", "discovery/"],
             changes: &["discovery/observers/", "discovery/loads/"],
             leases: 3,
         },

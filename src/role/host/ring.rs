@@ -93,10 +93,15 @@ pub(super) fn ensure(config: &Config) -> Result<()> {
 
 /// Seal a key of the cluster itself, if this host has one to do that with.
 pub(super) fn seal(config: &Config, store: &StoreClient, text: &str) -> Result<String> {
+    seal_for(config, store, CLUSTER, text)
+}
+
+/// The same for any owner.
+pub(super) fn seal_for(config: &Config, store: &StoreClient, owner: &str, text: &str) -> Result<String> {
     let own = ring(&ring_file(&config.data_dir))?;
     let sealing = RING.get(store, &[RING_ID])?.map(|row| row.value.seals).filter(|key| !key.is_empty());
     match sealing.or_else(|| own.keys().last().map(|key| key.id().to_owned())) {
-        Some(key) => Ok(own.seal(&key, CLUSTER, text)?),
+        Some(key) => Ok(own.seal(&key, owner, text)?),
         None => Ok(text.to_owned()),
     }
 }

@@ -162,6 +162,7 @@ fn documents(cluster: &Cluster, app: &App<'_>) -> BTreeMap<String, Output> {
         "secrets keys",
         "deployments",
         "route",
+        "acme",
         "link",
         "key",
         "host status",

@@ -13,7 +13,7 @@ const SERVER: &str = "web: echo job $SLIPWAY_JOB > /tmp/index.html; exec python3
 pub(crate) fn certificate(cluster: &Cluster, hosts: &[&str]) -> [String; 2] {
     let [chain, key] = ["pem", "key"].map(|kind| cluster.path(&format!("{}.{kind}", hosts[0])).display().to_string());
     let names = format!("subjectAltName=DNS:{}", hosts.join(",DNS:"));
-    let new = "req -x509 -newkey rsa:2048 -nodes -subj /CN=test".split(' ');
+    let new = "req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext basicConstraints=CA:FALSE".split(' ');
     let args: Vec<&str> = new.chain(["-addext", &names, "-out", &chain, "-keyout", &key]).collect();
     let _ = cluster.inside("openssl", &args).ok();
     [chain, key]
@@ -62,5 +62,26 @@ fn cluster_serves_https_sticky_clients_and_tcp() {
     curl(&cluster, &["http://any:3000"], "job ");
     slipway("route remove tcp:3000");
     curl(&cluster, &["http://any:3000"], "(7)");
+    orders_certificates(&cluster);
+    assert!(slipway("route show own.example.org").contains("uploaded"));
     slipway("delete --yes");
+}
+
+/// From Pebble, on ports of the cluster's own network.
+fn orders_certificates(cluster: &Cluster) {
+    let [chain, key] = certificate(cluster, &["localhost"]);
+    let [config, root] = ["pebble.json", "root.pem"].map(|name| cluster.path(name).display().to_string());
+    let settings = serde_json::json!({"pebble": {"certificate": chain, "privateKey": key, "httpPort": 80,
+        "listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000"}});
+    std::fs::write(&config, settings.to_string()).unwrap();
+    let _names = cluster.hold(&["pebble-challtestsrv", "-dns01=127.0.0.1:8053", "-defaultIPv6="]);
+    let _server =
+        cluster.hold(&["env", "PEBBLE_VA_NOSLEEP=1", "pebble", "-config", &config, "-dnsserver=127.0.0.1:8053"]);
+    std::fs::write(&root, curl(cluster, &["--cacert", &chain, "https://localhost:15000/roots/0"], "BEGIN")).unwrap();
+    let slipway = |line: &str| cluster.slipway(&line.split(' ').collect::<Vec<_>>()).ok();
+    slipway(&format!("acme on --agree-terms --directory https://localhost:14000/dir --ca {chain}"));
+    slipway("route add auto.example.org https_only=on --app routed");
+    curl(cluster, &["--cacert", &root, "https://auto.example.org"], "job ");
+    assert!(slipway("route show auto.example.org --app routed").contains("automatic"));
+    slipway("acme off");
 }

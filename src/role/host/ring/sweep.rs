@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
+use api::acme::{ACCOUNTS, ORDERS, OWNER};
 use api::cell::{CLAIMS, FORMATIONS, ONEOFFS, TASKS};
 use api::certificates::CERTIFICATES;
 use api::objects::{APPS, RELEASES, RESOURCES, SINKS};
@@ -84,6 +85,8 @@ pub(super) fn sweep(store: &StoreClient, ring: &Ring, seals: &str, act: Act) -> 
         sink.config.secrets().into_iter().for_each(|text| sweep.text(&owner, text));
     })?;
     sweep.rows(&CERTIFICATES, |sweep, certificate| sweep.text(ROUTERS, &mut certificate.key.0))?;
+    sweep.rows(&ACCOUNTS, |sweep, account| sweep.text(OWNER, &mut account.key.0))?;
+    sweep.rows(&ORDERS, |sweep, order| order.open.iter_mut().for_each(|open| sweep.text(OWNER, &mut open.key.0)))?;
     sweep.rows(&AUTHORITY, |sweep, authority| sweep.text(CLUSTER, &mut authority.key))?;
     sweep.rows(&OUTSIDE, |sweep, outside| sweep.text(CLUSTER, &mut outside.key))?;
     Ok(sweep.found)

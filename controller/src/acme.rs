@@ -1,0 +1,68 @@
+//! The switch for automatic certificates. The daemon of one host orders them.
+
+use std::collections::BTreeMap;
+
+use api::acme::{AcmeFailure, AcmeSettings, AcmeStatus, ORDERS, OWN, SETTINGS, split_url};
+use api::serve::Call;
+use api::tls::Connector;
+use os::clock::WallTime;
+use types::access::Role;
+use types::route::Route;
+use types::{ApiError, Fault};
+
+use crate::limits::{ACME_AUTHORITIES_BYTES_MAX, ACME_TEXT_BYTES_MAX};
+use crate::persist::Change;
+use crate::routes;
+use crate::state::Controller;
+
+pub(crate) fn status(controller: &Controller, call: &Call) -> Result<AcmeStatus, ApiError> {
+    let Some(mut settings) = SETTINGS.get(&controller.store, &[OWN])? else {
+        return Ok(AcmeStatus { settings: None, failures: Vec::new() });
+    };
+    if call.by().grant.role != Role::ClusterAdmin {
+        settings.value.email.clear();
+    }
+    let orders = ORDERS.list(&controller.store, &[])?.0.into_iter().map(|row| (row.id, row.value));
+    let mut failed: BTreeMap<_, _> = orders.filter(|(_, order)| order.failures > 0).collect();
+    let failure = |route: Route| {
+        let is_ordered = route.owns_domain() && route.certificate.is_none_or(|certificate| certificate.automatic);
+        let order = failed.remove(&route.domain).filter(|_| is_ordered)?;
+        let next_ms = if order.settings == settings.revision { order.next_ms } else { order.ended_ms };
+        let retry_at = WallTime::from_unix_millis(next_ms.max(order.retry_after_ms)).to_string();
+        Some(AcmeFailure { domain: route.domain, error: order.error, retry_at })
+    };
+    let failures = routes::all(controller, call)?.into_iter().filter_map(failure).collect();
+    Ok(AcmeStatus { settings: Some(settings.value), failures })
+}
+
+pub(crate) fn enable(controller: &Controller, call: &Call, new: &AcmeSettings) -> Result<AcmeStatus, ApiError> {
+    let AcmeSettings { directory, email, authorities, .. } = new;
+    if directory.len() > ACME_TEXT_BYTES_MAX || split_url(directory).is_none() {
+        return Err(ApiError::invalid("directory", "must be a URL like https://HOST/directory"));
+    }
+    let is_address = email.contains('@') && email.bytes().all(|byte| byte.is_ascii_graphic());
+    if email.len() > ACME_TEXT_BYTES_MAX || !(email.is_empty() || is_address) {
+        return Err(ApiError::invalid("email", "must be one address, or empty"));
+    }
+    // They are shown to everybody who may read an app.
+    let is_public = || !authorities.contains("PRIVATE KEY") && Connector::public_from_pem(authorities).is_some();
+    if authorities.len() > ACME_AUTHORITIES_BYTES_MAX || !(authorities.is_empty() || is_public()) {
+        let rule = format!("must be certificates in PEM and no key, of {ACME_AUTHORITIES_BYTES_MAX} bytes at most");
+        return Err(ApiError::invalid("authorities", &rule));
+    }
+    if !new.agree_terms {
+        let error = ApiError::invalid("agree_terms", "must be true");
+        return Err(error.hint(format!("read the terms of service that {directory} links to, then pass --agree-terms")));
+    }
+    if controller.https_port.is_none() {
+        let error = Fault::Validation.error("the routers of this cluster have no port for HTTPS");
+        return Err(error.hint("on each host: `slipway init --https-port 443`, then `slipway host restart`"));
+    }
+    controller.writer.commit(call, || Ok((Change::new().with(|txn| SETTINGS.put_in(txn, &[OWN], new)), ())))?;
+    status(controller, call)
+}
+
+pub(crate) fn disable(controller: &Controller, call: &Call) -> Result<AcmeStatus, ApiError> {
+    controller.writer.commit(call, || Ok((Change::new().with(|txn| txn.delete(&SETTINGS.key(&[OWN]))), ())))?;
+    status(controller, call)
+}

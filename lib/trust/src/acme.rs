@@ -1,0 +1,66 @@
+//! What a key does in ACME (RFC 8555): it signs requests, asks for a certificate, and proves the control of a name.
+
+use data_encoding::BASE64URL_NOPAD;
+use rcgen::{CertificateParams, CustomExtension, DistinguishedName};
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
+
+use crate::authority::failed;
+use crate::{Secret, TrustError, digest_of};
+
+impl Secret {
+    /// The public half as a JSON Web Key, in the one form that has a thumbprint (RFC 7638).
+    #[must_use]
+    pub fn jwk(&self) -> String {
+        let point = &self.0.public_key_raw()[1..];
+        let (x, y) = point.split_at(point.len() / 2);
+        let [x, y] = [x, y].map(|half| BASE64URL_NOPAD.encode(half));
+        format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#)
+    }
+
+    /// The answer of this account to a token (RFC 8555, 8.1).
+    #[must_use]
+    pub fn key_authorization(&self, token: &str) -> String {
+        format!("{token}.{}", BASE64URL_NOPAD.encode(&digest_of(self.jwk().as_bytes())))
+    }
+
+    /// A JSON Web Signature of the algorithm ES256, flattened (RFC 7515, 7.2.2).
+    ///
+    /// # Errors
+    /// If the key is not on P-256, or there is no randomness.
+    pub fn jws(&self, header: &str, payload: &str) -> Result<String, TrustError> {
+        let [header, payload] = [header, payload].map(|text| BASE64URL_NOPAD.encode(text.as_bytes()));
+        let random = SystemRandom::new();
+        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, self.0.serialized_der(), &random).ok();
+        let signature = key.and_then(|key| key.sign(&random, format!("{header}.{payload}").as_bytes()).ok());
+        let signature = signature.ok_or(rcgen::Error::RingUnspecified).map_err(failed("sign with the key"))?;
+        let signature = BASE64URL_NOPAD.encode(signature.as_ref());
+        Ok(format!(r#"{{"protected":"{header}","payload":"{payload}","signature":"{signature}"}}"#))
+    }
+
+    /// A request for a certificate of this key, as DER in base64url.
+    ///
+    /// # Errors
+    /// If the name is none.
+    pub fn signing_request(&self, name: &str) -> Result<String, TrustError> {
+        let mut params = CertificateParams::new([name.to_owned()]).map_err(failed("name the holder"))?;
+        params.distinguished_name = DistinguishedName::new();
+        Ok(BASE64URL_NOPAD.encode(params.serialize_request(&self.0).map_err(failed("sign with the key"))?.der()))
+    }
+
+    /// The certificate in PEM that answers tls-alpn-01 (RFC 8737, 3).
+    ///
+    /// # Errors
+    /// If the name is none.
+    pub fn alpn_proof(&self, name: &str, key_authorization: &str) -> Result<String, TrustError> {
+        let mut params = CertificateParams::new([name.to_owned()]).map_err(failed("name the holder"))?;
+        params.custom_extensions = vec![CustomExtension::new_acme_identifier(&digest_of(key_authorization.as_bytes()))];
+        Ok(params.self_signed(&self.0).map_err(failed("sign with the key"))?.pem())
+    }
+}
+
+/// The text of the record that answers dns-01 (RFC 8555, 8.4).
+#[must_use]
+pub fn dns_proof(key_authorization: &str) -> String {
+    BASE64URL_NOPAD.encode(&digest_of(key_authorization.as_bytes()))
+}

@@ -1,0 +1,3 @@
+//! Decisions, without clock, store or network.
+
+pub(crate) mod plan;

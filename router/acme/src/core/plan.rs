@@ -1,0 +1,138 @@
+//! Which domain is ordered next, and what follows from an attempt. Times are milliseconds since 1970.
+
+use std::collections::BTreeMap;
+
+use api::acme::{AcmeSettings, ChallengeKind, Order};
+use api::certificates::CertificateRecord;
+
+use crate::limits::{APP_ORDERS_MAX, BACKOFF_MS, BACKOFF_MS_MAX, HOUR_MS, MINUTE_MS, RETRY_AFTER_MS_MAX};
+
+/// What the store has.
+#[derive(Debug, Default)]
+pub(crate) struct Seen {
+    pub(crate) settings: AcmeSettings,
+    /// That of the settings.
+    pub(crate) revision: u64,
+    /// The server is left alone until then.
+    pub(crate) retry_after_ms: u64,
+    /// The domains of routes, with their owners.
+    pub(crate) domains: BTreeMap<String, String>,
+    pub(crate) certificates: BTreeMap<String, CertificateRecord>,
+    pub(crate) orders: BTreeMap<String, Order>,
+}
+
+/// What is to be done.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Plan<'a> {
+    /// Domains whose latest attempt no longer matters.
+    pub(crate) forget: Vec<&'a str>,
+    /// The domain to order now.
+    pub(crate) order: Option<&'a str>,
+    /// When to plan again, if nothing changes before.
+    pub(crate) next_ms: u64,
+}
+
+/// An attempt that gave no certificate.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) cause: Cause,
+    pub(crate) why: String,
+    /// How long the server asked to wait.
+    pub(crate) retry_after_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// This order will never succeed.
+    Refused,
+    /// It may yet.
+    Unfinished,
+    /// A rate limit, of this domain or of the account: servers do not say which.
+    Limited,
+    /// No order can succeed now.
+    Unavailable,
+    /// The server does not know the account.
+    NoAccount,
+}
+
+pub(crate) fn plan(seen: &Seen, now_ms: u64) -> Plan<'_> {
+    let mut recent: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for order in seen.orders.values().filter(|order| order.settings == seen.revision) {
+        recent.entry(&order.owner).or_default().push(order.ended_ms + HOUR_MS);
+    }
+    recent.values_mut().for_each(|ends| ends.sort_unstable());
+    let due = seen.domains.iter().filter_map(|(domain, owner)| {
+        let (order, is_new) = (seen.order(domain), !seen.certificates.contains_key(domain));
+        let share =
+            recent.get(owner.as_str()).filter(|_| is_new).and_then(|ends| ends.iter().nth_back(APP_ORDERS_MAX - 1));
+        let waits = [seen.wanted_ms(domain)?, order.next_ms, order.retry_after_ms, seen.retry_after_ms, now_ms];
+        // Of those that are due: renewals, then what has failed least.
+        Some((waits.into_iter().chain(share.copied()).max()?, is_new, order.failures, domain.as_str()))
+    });
+    let first = due.min();
+    // A route that is removed and added again does not escape its wait.
+    let is_over = |(domain, order): &(&String, &Order)| {
+        let is_wanted = seen.domains.contains_key(*domain) && seen.wanted_ms(domain).is_some_and(|at| at <= now_ms);
+        !is_wanted && now_ms >= order.next_ms.max(order.retry_after_ms).max(order.ended_ms + HOUR_MS)
+    };
+    Plan {
+        forget: seen.orders.iter().filter(is_over).map(|(domain, _)| domain.as_str()).collect(),
+        order: first.filter(|(at, ..)| *at == now_ms).map(|(.., domain)| domain),
+        next_ms: first.map_or(u64::MAX, |(at, ..)| at).min(now_ms + HOUR_MS),
+    }
+}
+
+impl Seen {
+    /// From when on a domain needs a new certificate; none if it is not ours to get.
+    fn wanted_ms(&self, domain: &str) -> Option<u64> {
+        let (_, top) = domain.trim_start_matches("*.").rsplit_once('.')?;
+        let is_name = top != "localhost" && top.parse::<u8>().is_err() && !domain.contains('_');
+        if !is_name || (domain.starts_with('*') && self.settings.challenge != ChallengeKind::Dns) {
+            return None;
+        }
+        let Some(has) = self.certificates.get(domain) else { return Some(0) };
+        let last_third = has.expires_ms - has.expires_ms.saturating_sub(has.begins_ms) / 3;
+        // That of another server is replaced at once: people try a staging server first.
+        Some(if *has.directory.as_ref()? == self.settings.directory { last_third } else { 0 })
+    }
+
+    /// What the next attempt for a domain begins with.
+    pub(crate) fn order(&self, domain: &str) -> Order {
+        let directory = self.settings.directory.clone();
+        let last = self.orders.get(domain).filter(|last| last.directory == directory).cloned().unwrap_or_default();
+        let (failures, next_ms) = if last.settings == self.revision { (last.failures, last.next_ms) } else { (0, 0) };
+        let owner = self.domains.get(domain).cloned().unwrap_or_default();
+        Order { owner, directory, settings: self.revision, failures, next_ms, ..last }
+    }
+}
+
+/// The record of an attempt that gave a certificate. It has a wait, too: that certificate may be due at once.
+pub(crate) fn succeeded(order: Order, now_ms: u64) -> Order {
+    Order { open: None, failures: 0, error: String::new(), ended_ms: now_ms, next_ms: now_ms + BACKOFF_MS, ..order }
+}
+
+/// The record of one that failed, and until when all other domains wait.
+pub(crate) fn failed(order: Order, failure: Failure, now_ms: u64) -> (Order, u64) {
+    let asked = failure.retry_after_ms.min(RETRY_AFTER_MS_MAX);
+    let (open, pause) = match failure.cause {
+        Cause::Refused | Cause::NoAccount => (None, 0),
+        Cause::Unfinished => (order.open, 0),
+        // One tenant's domain at its weekly limit must not hold up the renewals of all others.
+        Cause::Limited => (order.open, MINUTE_MS),
+        Cause::Unavailable => (order.open, asked),
+    };
+    let backoff = BACKOFF_MS.saturating_mul(2_u64.saturating_pow(order.failures)).min(BACKOFF_MS_MAX);
+    let order = Order {
+        open,
+        failures: order.failures.saturating_add(1),
+        error: failure.why,
+        ended_ms: now_ms,
+        next_ms: now_ms + backoff,
+        retry_after_ms: now_ms + asked,
+        ..order
+    };
+    (order, now_ms + pause)
+}
+
+#[cfg(test)]
+mod tests;

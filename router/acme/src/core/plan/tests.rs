@@ -1,0 +1,78 @@
+use super::*;
+
+const NOW: u64 = 1_000 * HOUR_MS;
+
+fn routes(domains: &[&str]) -> Seen {
+    Seen { domains: domains.iter().map(|domain| ((*domain).into(), "app".into())).collect(), ..Seen::default() }
+}
+
+/// Let the next order fail, when it is due; gives that time.
+fn fail(seen: &mut Seen, mut now: u64, cause: Cause, retry_after_ms: u64) -> u64 {
+    while plan(seen, now).order.is_none() {
+        now = plan(seen, now).next_ms;
+    }
+    let domain = plan(seen, now).order.unwrap().to_owned();
+    let (order, pause) = failed(seen.order(&domain), Failure { cause, why: String::new(), retry_after_ms }, now);
+    seen.orders.insert(domain, order);
+    seen.retry_after_ms = pause;
+    now
+}
+
+#[test]
+fn only_names_that_can_be_proved_and_have_no_upload_are_ordered() {
+    let mut seen = routes(&["*", "*.a.org", "*.org", "a.localhost", "10.0.0.1", "a_b.org", "bare", "own.org"]);
+    seen.certificates.insert("own.org".into(), CertificateRecord::default());
+    assert_eq!(plan(&seen, NOW).order, None);
+    seen.settings.challenge = ChallengeKind::Dns;
+    assert_eq!(plan(&seen, NOW).order, Some("*.a.org"));
+}
+
+#[test]
+fn certificate_is_renewed_in_its_last_third_before_new_ones_are_ordered() {
+    let mut seen = routes(&["a.org", "b.org"]);
+    let has = CertificateRecord {
+        begins_ms: NOW,
+        expires_ms: NOW + 90,
+        directory: Some(String::new()),
+        ..Default::default()
+    };
+    seen.certificates.insert("b.org".into(), has);
+    assert_eq!([59, 60].map(|age| plan(&seen, NOW + age).order), [Some("a.org"), Some("b.org")]);
+    seen.settings.directory = "another".into();
+    assert_eq!(plan(&seen, NOW).order, Some("b.org"));
+}
+
+#[test]
+fn failures_wait_longer_each_time_until_the_settings_are_new() {
+    let (mut seen, mut now) = (routes(&["a.org"]), NOW);
+    for minutes in [0, 5, 10, 20, 40, 80, 160, 320, 640, 1280].into_iter().chain([1440; 70]) {
+        let next = fail(&mut seen, now, Cause::Refused, 0);
+        assert_eq!(next - now, minutes * MINUTE_MS);
+        now = next;
+    }
+    seen.revision += 1;
+    assert_eq!(plan(&seen, now).order, Some("a.org"));
+    seen.domains.clear();
+    assert_eq!([now, now + BACKOFF_MS_MAX].map(|at| plan(&seen, at).forget.len()), [0, 1]);
+}
+
+#[test]
+fn retry_after_outlasts_new_settings_and_holds_others_only_if_the_server_is_away() {
+    for (cause, others_wait) in [(Cause::Limited, MINUTE_MS), (Cause::Unavailable, 9 * HOUR_MS)] {
+        let mut seen = routes(&["b.org"]);
+        fail(&mut seen, NOW, cause, 9 * HOUR_MS);
+        seen.revision += 1;
+        assert_eq!(plan(&seen, NOW + 9 * HOUR_MS - 1).order, None);
+        seen.domains.insert("a.org".into(), "other".into());
+        assert_eq!(fail(&mut seen, NOW, cause, 0), NOW + others_wait);
+    }
+}
+
+#[test]
+fn app_with_many_names_leaves_orders_for_others() {
+    let mut seen = Seen { domains: (0..99).map(|n| (format!("n{n}.org"), "app".into())).collect(), ..Seen::default() };
+    (0..APP_ORDERS_MAX).for_each(|_| assert_eq!(fail(&mut seen, NOW, Cause::Refused, 0), NOW));
+    assert_eq!(plan(&seen, NOW), Plan { forget: Vec::new(), order: None, next_ms: NOW + HOUR_MS });
+    seen.domains.insert("z.org".into(), "other".into());
+    assert_eq!(plan(&seen, NOW).order, Some("z.org"));
+}

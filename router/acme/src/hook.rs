@@ -1,0 +1,36 @@
+//! The operator's program for dns-01: `HOOK add|remove NAME VALUE`.
+
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+
+use crate::Error;
+use crate::core::plan::Cause;
+use crate::leader::Leader;
+use crate::limits::HOOK_WAIT;
+
+/// Run it to its end. Its output is not a part of the failure, which tenants read: it may hold the keys of a provider.
+pub(crate) fn run(leader: &Leader<'_>, verb: &str, domain: &str, key_authorization: &str) -> Result<(), Error> {
+    let (hook, host) = (&leader.options.dns_hook, &leader.options.host);
+    let failed = |why: String| Error::new(Cause::Unfinished, format!("{} on host {host}: {why}", hook.display()));
+    let name = format!("_acme-challenge.{}", domain.trim_start_matches("*."));
+    let mut command = Command::new(hook);
+    command.args([verb, &name, &trust::dns_proof(key_authorization)]).stdin(Stdio::null()).process_group(0);
+    let mut child = command.spawn().map_err(|error| failed(error.to_string()))?;
+    let ended = os::clock::wait_for(HOOK_WAIT, || match child.try_wait() {
+        Ok(None) if !leader.shutdown.asked() => None,
+        ended => Some(ended.ok().flatten()),
+    });
+    match ended.flatten() {
+        Some(status) if status.success() => Ok(()),
+        Some(status) => Err(failed(status.to_string())),
+        None => {
+            // It may have ended by itself just now.
+            let _ = killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL);
+            let _ = child.wait();
+            Err(if leader.shutdown.asked() { Error::Interrupted } else { failed("it took too long".to_owned()) })
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! One host orders at a time: the one whose lease holds the leader's row.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use api::acme::{ACCOUNTS, LEADER, ORDERS, OWN, SETTINGS};
+use api::certificates::CERTIFICATES;
+use api::endpoint::percent_encode;
+use api::objects::ROUTES;
+use api::store::{LeaseId, LeaseKeeper, Repeat, Txn};
+use api::table::Row;
+use os::signal::Shutdown;
+use os::text::chain;
+use types::route::Route;
+
+use crate::core::plan::{Cause, Seen, plan};
+use crate::limits::{LEASE_TTL, LOOK, PLAN_GAP};
+use crate::{Error, Options, order};
+
+/// This host while it leads.
+pub(crate) struct Leader<'a> {
+    pub(crate) options: &'a Options,
+    pub(crate) shutdown: &'a Shutdown,
+    pub(crate) lease: LeaseId,
+    /// The revision at which it took the row.
+    since: u64,
+}
+
+/// Order certificates until `shutdown`, whenever that is turned on and no other host does.
+pub fn run(options: &Options, shutdown: &Shutdown) {
+    loop {
+        let term = Shutdown::new();
+        if let Err(error) = lead(options, shutdown, &term) {
+            log::debug!(error:% = chain(&error); "this host orders no certificates for now");
+        }
+        term.ask();
+        if shutdown.wait_for(LOOK) {
+            return;
+        }
+    }
+}
+
+/// The lease and the watches end with `term`.
+fn lead(options: &Options, shutdown: &Shutdown, term: &Shutdown) -> Result<(), Error> {
+    let (store, key) = (&options.store, LEADER.key(&[OWN]));
+    if SETTINGS.get(store, &[OWN])?.is_none() || store.get(&key)?.is_some() {
+        return Ok(());
+    }
+    let lease = LeaseKeeper::start(store, LEASE_TTL, term, |_| Ok(()))?.id();
+    let txn = Txn::new().if_absent(&key).put_leased(&key, LEADER.encode(&options.host), Some(lease));
+    let taken = store.txn(txn, Repeat::Harmless)?;
+    if !taken.succeeded {
+        return Ok(());
+    }
+    log::info!("this host orders the cluster's certificates");
+    let has_news = Arc::new(AtomicBool::new(false));
+    for prefix in [ROUTES.prefix(), CERTIFICATES.prefix(), SETTINGS.prefix(), LEADER.prefix()] {
+        let (watch, has_news) = (store.watch(prefix, term), Arc::clone(&has_news));
+        os::thread::spawn("acme-watch", move || watch.for_each(|_| has_news.store(true, Ordering::Release)))
+            .map_err(|error| Error::new(Cause::Unfinished, format!("start a thread: {error}")))?;
+    }
+    let (leader, mut next_ms) = (Leader { options, shutdown, lease, since: taken.revision }, 0);
+    loop {
+        if has_news.swap(false, Ordering::AcqRel) || os::clock::wall().unix_millis() >= next_ms {
+            next_ms = leader.round()?;
+        }
+        leader.pause(PLAN_GAP)?;
+    }
+}
+
+fn by_id<T>(rows: Vec<Row<T>>) -> BTreeMap<String, T> {
+    rows.into_iter().map(|row| (row.id, row.value)).collect()
+}
+
+impl Leader<'_> {
+    /// Do what is due; gives when something is again.
+    fn round(&self) -> Result<u64, Error> {
+        let store = &self.options.store;
+        LEADER.get(store, &[OWN])?.filter(|row| row.created == self.since).ok_or(Error::Interrupted)?;
+        let settings = SETTINGS.get(store, &[OWN])?.ok_or(Error::Interrupted)?;
+        let account = ACCOUNTS.get(store, &[&percent_encode(&settings.value.directory)])?;
+        let account = account.map(|row| row.value).unwrap_or_default();
+        let routes: Vec<Route> = by_id(ROUTES.list(store, &[])?.0).into_values().filter(Route::owns_domain).collect();
+        let seen = Seen {
+            settings: settings.value,
+            revision: settings.revision,
+            retry_after_ms: account.retry_after_ms,
+            domains: routes.iter().map(|route| (route.domain.clone(), route.parent_ref.clone())).collect(),
+            certificates: by_id(CERTIFICATES.list(store, &[])?.0),
+            orders: by_id(ORDERS.list(store, &[])?.0),
+        };
+        let plan = plan(&seen, os::clock::wall().unix_millis());
+        for domain in plan.forget {
+            self.write(Txn::new().delete(&ORDERS.key(&[domain])))?;
+        }
+        if let Some(route) = routes.iter().find(|route| plan.order == Some(&route.domain)) {
+            let order = seen.order(&route.domain);
+            order::Attempt { leader: self, settings: &seen.settings, route, account, order }.run()?;
+        }
+        Ok(plan.next_ms)
+    }
+
+    /// Write, if this host still leads and the transaction's own conditions hold.
+    pub(crate) fn write(&self, txn: Txn) -> Result<(), Error> {
+        let outcome = self.options.store.txn(txn.if_created(&LEADER.key(&[OWN]), self.since), Repeat::Harmless)?;
+        if outcome.succeeded { Ok(()) } else { Err(Error::Interrupted) }
+    }
+
+    pub(crate) fn pause(&self, wait: Duration) -> Result<(), Error> {
+        if self.shutdown.wait_for(wait) { Err(Error::Interrupted) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,217 @@
+//! One attempt to get a certificate (RFC 8555, 7.4). Each step follows from what the server says, so any host can go on with it.
+
+use std::time::Duration;
+
+use api::acme::{
+    ACCOUNTS, Account, AcmeSettings, CHALLENGES, Challenge, ChallengeKind, ORDERS, OWNER, OpenOrder, Order,
+};
+use api::certificates::{CERTIFICATES, CertificateRecord};
+use api::endpoint::percent_encode;
+use api::objects::ROUTES;
+use api::ring::{Confidential, ROUTERS};
+use api::store::Txn;
+use api::tls::Connector;
+use serde::Deserialize;
+use serde_json::json;
+use trust::Secret;
+use types::route::Route;
+
+use crate::client::{Problem, Server};
+use crate::core::plan::{self, Cause, Failure};
+use crate::leader::Leader;
+use crate::limits::{ERROR_CHARS_MAX, POLL_GAP, POLL_MAX, SPREAD, TOKEN_BYTES_MAX};
+use crate::{Error, hook};
+
+/// An order, an authorization or a challenge, as the server tells it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Resource {
+    status: String,
+    error: Option<Problem>,
+    authorizations: Vec<String>,
+    finalize: String,
+    certificate: String,
+    challenges: Vec<Resource>,
+    #[serde(rename = "type")]
+    kind: String,
+    url: String,
+    token: String,
+}
+
+impl Resource {
+    fn valid(self) -> Result<Resource, Error> {
+        if self.status == "valid" {
+            return Ok(self);
+        }
+        let problem = self.error.or_else(|| self.challenges.into_iter().find_map(|challenge| challenge.error));
+        let why = problem.map_or_else(|| format!("the order is {}", self.status), |problem| problem.detail);
+        Err(Error::new(Cause::Refused, why))
+    }
+}
+
+pub(crate) struct Attempt<'a> {
+    pub(crate) leader: &'a Leader<'a>,
+    pub(crate) settings: &'a AcmeSettings,
+    pub(crate) route: &'a Route,
+    pub(crate) account: Account,
+    pub(crate) order: Order,
+}
+
+impl Attempt<'_> {
+    /// Try, and write down what came of it.
+    pub(crate) fn run(mut self) -> Result<(), Error> {
+        let (outcome, domain) = (self.obtain(), &self.route.domain);
+        let now_ms = os::clock::wall().unix_millis();
+        match outcome {
+            Ok(certificate) => {
+                log::info!(domain:% = domain; "certificate obtained");
+                self.order = plan::succeeded(self.order, now_ms);
+                self.save(self.install(&certificate)?)
+            }
+            Err(Error::Failed(mut failure)) => {
+                failure.why = os::text::printable(&failure.why, ERROR_CHARS_MAX);
+                log::warn!(domain:% = domain, error:% = failure.why; "no certificate; trying again later");
+                self.account.url.take_if(|_| failure.cause == Cause::NoAccount);
+                (self.order, self.account.retry_after_ms) = plan::failed(self.order, failure, now_ms);
+                self.save(Txn::new())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// What stores a certificate, unless its route has gone or got an uploaded one meanwhile.
+    fn install(&self, certificate: &CertificateRecord) -> Result<Txn, Error> {
+        let (store, id) = (&self.leader.options.store, [self.route.domain.as_str()]);
+        let (there, route) = (CERTIFICATES.get(store, &id)?, ROUTES.key(&[self.route.id.as_str()]));
+        if there.as_ref().is_some_and(|row| row.value.directory.is_none()) || store.get(&route)?.is_none() {
+            return Ok(Txn::new());
+        }
+        let txn =
+            Txn::new().if_present(&route).if_unchanged(&CERTIFICATES.key(&id), there.map_or(0, |row| row.revision));
+        Ok(CERTIFICATES.put_in(txn, &id, certificate))
+    }
+
+    fn save(&self, txn: Txn) -> Result<(), Error> {
+        let txn = ACCOUNTS.put_in(txn, &[&percent_encode(&self.settings.directory)], &self.account);
+        self.leader.write(ORDERS.put_in(txn, &[&self.route.domain], &self.order))
+    }
+
+    fn seal(&self, owner: &str, key: &Secret) -> Result<Confidential, Error> {
+        let sealed = self.leader.options.seals.seal(owner, &key.pem());
+        sealed.map(Confidential).ok_or_else(|| Error::new(Cause::Unavailable, "the host has no key that seals"))
+    }
+
+    fn open(&self, sealed: &Confidential) -> Option<Secret> {
+        Secret::from_pem(&self.leader.options.seals.open(OWNER, &sealed.0)?).ok()
+    }
+
+    fn log_in(&mut self) -> Result<Server, Error> {
+        let key = match self.open(&self.account.key) {
+            Some(key) => key,
+            // Also when the ring has lost its key: an account costs nothing.
+            None => {
+                let key = Secret::new()?;
+                self.account = Account { key: self.seal(OWNER, &key)?, ..Account::default() };
+                self.save(Txn::new())?;
+                key
+            }
+        };
+        let of_host = || self.leader.options.bundles.iter().find_map(|bundle| Connector::public(bundle).ok());
+        let connector = Connector::public_from_pem(&self.settings.authorities).or_else(of_host).ok_or_else(|| {
+            Error::new(Cause::Unavailable, "the host has no certificate authorities: install ca-certificates")
+        })?;
+        let mut server = Server::open(&self.settings.directory, connector, key, self.account.url.clone())?;
+        if self.account.url.is_none() || self.account.email != self.settings.email {
+            server.register(&self.settings.email)?;
+            (self.account.url, self.account.email) = (server.account.clone(), self.settings.email.clone());
+        }
+        Ok(server)
+    }
+
+    fn obtain(&mut self) -> Result<CertificateRecord, Error> {
+        let (mut server, domain) = (self.log_in()?, &self.route.domain);
+        let (url, key) = match self.order.open.as_ref().and_then(|open| Some((open.url.clone(), self.open(&open.key)?)))
+        {
+            Some(open) => open,
+            None => {
+                let (url, key) = (server.new_order(domain)?, Secret::new()?);
+                self.order.open = Some(OpenOrder { url: url.clone(), key: self.seal(OWNER, &key)? });
+                self.save(Txn::new())?;
+                (url, key)
+            }
+        };
+        let mut order: Resource = server.post(&url, None)?.json()?;
+        // One name has one authorization.
+        if let ("pending", [authorization]) = (order.status.as_str(), &order.authorizations[..]) {
+            self.authorize(&mut server, authorization)?;
+            order = self.poll(&mut server, &url, &["pending"])?;
+        }
+        if order.status == "ready" {
+            server.post(&order.finalize, Some(json!({ "csr": key.signing_request(domain)? })))?;
+        }
+        let order = self.poll(&mut server, &url, &["ready", "processing"])?.valid()?;
+        let chain = server.post(&order.certificate, None)?.body;
+        let checked = CertificateRecord::check(domain, &String::from_utf8_lossy(&chain), &key.pem(), os::clock::wall())
+            .map_err(|error| Error::new(Cause::Refused, format!("the issued certificate {error}")))?;
+        Ok(CertificateRecord {
+            key: self.seal(ROUTERS, &key)?,
+            directory: Some(self.settings.directory.clone()),
+            ..checked
+        })
+    }
+
+    fn authorize(&self, server: &mut Server, url: &str) -> Result<(), Error> {
+        let (kind, domain) = (self.settings.challenge, &self.route.domain);
+        let authorization: Resource = server.post(url, None)?.json()?;
+        if authorization.status != "pending" {
+            return authorization.valid().map(drop);
+        }
+        let offered = authorization.challenges.iter().find(|one| one.kind == kind.as_str() && is_token(&one.token));
+        let offered =
+            offered.ok_or_else(|| Error::new(Cause::Refused, format!("the server offers no {}", kind.as_str())))?;
+        let proof = server.key.key_authorization(&offered.token);
+        let mut validate = |()| {
+            if offered.status == "pending" {
+                server.post(&offered.url, Some(json!({})))?;
+            }
+            self.poll(server, url, &["pending"])?.valid().map(drop)
+        };
+        if kind == ChallengeKind::Dns {
+            let outcome = hook::run(self.leader, "add", domain, &proof).and_then(&mut validate);
+            if let Err(error) = hook::run(self.leader, "remove", domain, &proof) {
+                log::warn!(domain:% = domain, error:% = error; "the record of a challenge may be left in DNS");
+            }
+            return outcome;
+        }
+        let challenge = Challenge { kind, token: offered.token.clone(), key_authorization: proof };
+        let key = CHALLENGES.key(&[domain]);
+        self.leader.write(Txn::new().put_leased(&key, CHALLENGES.encode(&challenge), Some(self.leader.lease)))?;
+        let outcome = self.leader.pause(SPREAD).and_then(validate);
+        self.leader.write(Txn::new().delete(&key)).and(outcome)
+    }
+
+    /// Read a resource until its status is none of these.
+    fn poll(&self, server: &mut Server, url: &str, busy: &[&str]) -> Result<Resource, Error> {
+        let begun = os::clock::now();
+        loop {
+            let answer = server.post(url, None)?;
+            let resource: Resource = answer.json()?;
+            if !busy.contains(&resource.status.as_str()) {
+                return Ok(resource);
+            }
+            let (spent, retry_after_ms) = (os::clock::now().since(begun), answer.retry_after_ms);
+            let wait = Duration::from_millis(retry_after_ms).max(POLL_GAP).max(spent / 4);
+            if spent.saturating_add(wait) > POLL_MAX {
+                let why = format!("the order is still {}", resource.status);
+                return Err(Error::Failed(Failure { cause: Cause::Unfinished, why, retry_after_ms }));
+            }
+            self.leader.pause(wait)?;
+        }
+    }
+}
+
+/// Routers send it to everybody, so it must be nothing but base64url (RFC 8555, 8.3).
+fn is_token(text: &str) -> bool {
+    (1..=TOKEN_BYTES_MAX).contains(&text.len())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}

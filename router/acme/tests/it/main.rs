@@ -1,0 +1,70 @@
+//! Orders at Pebble, the test server of Let's Encrypt, with a real store and a real router on loopback.
+#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+
+mod world;
+
+use api::acme::{ACCOUNTS, CHALLENGES, ChallengeKind, LEADER, ORDERS, OWN, SETTINGS};
+use api::certificates::{CERTIFICATES, CertificateRecord};
+use testkit::wait_until;
+use types::secret::is_sealed;
+use world::{LIMIT, World};
+
+#[test]
+fn three_hosts_make_one_order_and_renew_it() {
+    let mut world = World::start();
+    world.route("a.example.org");
+    world.turn_on(ChallengeKind::Http);
+    for host in ["h1", "h2", "h3"] {
+        world.host(host);
+    }
+    world.wait_trusted("a.example.org");
+    assert_eq!(world.orders(), 1);
+    let kept = || CERTIFICATES.get(&world.store, &["a.example.org"]).unwrap().unwrap().value;
+    let first = kept();
+    assert!(is_sealed(&first.key.0) && is_sealed(&ACCOUNTS.list(&world.store, &[]).unwrap().0[0].value.key.0));
+    assert!(CHALLENGES.list(&world.store, &[]).unwrap().0.is_empty());
+
+    // As it is when most of its time has passed.
+    ORDERS.delete(&world.store, &["a.example.org"]).unwrap();
+    let aged = CertificateRecord { begins_ms: 0, expires_ms: first.created_ms, ..first.clone() };
+    CERTIFICATES.put(&world.store, &["a.example.org"], &aged, None).unwrap();
+    wait_until("it is renewed", LIMIT, || (kept().chain != first.chain).then_some(()));
+    assert_eq!(world.orders(), 2);
+
+    SETTINGS.delete(&world.store, &[OWN]).unwrap();
+    wait_until("nobody leads", LIMIT, || LEADER.get(&world.store, &[OWN]).unwrap().is_none().then_some(()));
+    world.wait_trusted("a.example.org");
+}
+
+#[test]
+fn name_that_leads_elsewhere_waits_and_the_next_is_proved_by_tls() {
+    let mut world = World::start();
+    world.dns("add-a", r#"{"host": "away.example.org.", "addresses": ["127.0.0.2"]}"#);
+    world.route("away.example.org");
+    world.route("b.example.org");
+    world.turn_on(ChallengeKind::TlsAlpn);
+    world.host("h1");
+    world.wait_trusted("b.example.org");
+    let failed = ORDERS.get(&world.store, &["away.example.org"]).unwrap().unwrap().value;
+    assert!(failed.failures == 1 && failed.open.is_none() && failed.error.contains("connect"), "{failed:?}");
+    assert_eq!(world.orders(), 2);
+}
+
+#[test]
+fn order_for_a_wildcard_is_finished_by_the_next_host() {
+    let mut world = World::start();
+    world.route("*.example.org");
+    world.turn_on(ChallengeKind::Dns);
+    world.hook("h1", "touch begun; exec tail -f /dev/null");
+    let set = r#"curl -fsS --noproxy '*' -d "{\"host\": \"$2.\", \"value\": \"$3\"}""#;
+    world.hook("h2", &format!("echo $1 $2 >> calls; [ $1 = remove ] || {set} {}/set-txt", world.dns));
+    let first = world.host("h1");
+    wait_until("the first host runs its hook", LIMIT, || world.dir.path().join("begun").exists().then_some(()));
+    first.ask();
+    wait_until("nobody leads", LIMIT, || LEADER.get(&world.store, &[OWN]).unwrap().is_none().then_some(()));
+    world.host("h2");
+    world.wait_trusted("any.example.org");
+    assert_eq!(world.orders(), 1);
+    let calls = std::fs::read_to_string(world.dir.path().join("calls")).unwrap();
+    assert_eq!(calls, "add _acme-challenge.example.org\nremove _acme-challenge.example.org\n");
+}

@@ -1,0 +1,82 @@
+//! `acme`: automatic certificates.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use api::acme::{AcmeSettings, LETS_ENCRYPT};
+use api::controller as endpoints;
+use clap::{Args, Subcommand};
+use types::Fault;
+
+use super::Context;
+use crate::term::{self, Format};
+
+#[derive(Debug, Args)]
+pub(super) struct Acme {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Print whether it is on, and the orders that failed
+    Status,
+    /// Order and renew a certificate for every domain that has no uploaded one
+    On {
+        /// Agree to the server's terms of service
+        #[arg(long)]
+        agree_terms: bool,
+        /// Whom the server may write to
+        #[arg(long, value_name = "ADDRESS")]
+        email: Option<String>,
+        /// The server
+        #[arg(long, value_name = "URL", default_value = LETS_ENCRYPT)]
+        directory: String,
+        /// How the control of a domain is proved
+        #[arg(long, value_name = "KIND", default_value = "http-01", value_parser = ["http-01", "tls-alpn-01", "dns-01"])]
+        challenge: String,
+        /// The authority of a private server's own certificate, in PEM
+        #[arg(long, value_name = "FILE")]
+        ca: Option<PathBuf>,
+    },
+    /// Try failed orders again now, unless the server has asked for a pause
+    Retry,
+    /// Order and renew no more
+    Off,
+}
+
+pub(super) fn acme(context: &Context, args: Acme) -> Result<()> {
+    let controller = context.controller()?;
+    let status = match args.verb.unwrap_or(Verb::Status) {
+        Verb::Status => controller.call(&endpoints::ACME, &[], &())?,
+        Verb::On { agree_terms, email, directory, challenge, ca } => {
+            let settings = AcmeSettings {
+                directory,
+                agree_terms,
+                email: email.unwrap_or_default(),
+                challenge: serde_json::from_value(challenge.into())?,
+                authorities: ca.as_deref().map(super::route::read).transpose()?.unwrap_or_default(),
+            };
+            controller.call(&endpoints::ACME_SET, &[], &settings)?
+        }
+        Verb::Retry => {
+            let off =
+                || Fault::Validation.error("automatic certificates are off").hint("`slipway acme on` starts them");
+            let settings = controller.call(&endpoints::ACME, &[], &())?.settings.ok_or_else(off)?;
+            controller.call(&endpoints::ACME_SET, &[], &settings)?
+        }
+        Verb::Off => controller.call(&endpoints::ACME_DELETE, &[], &())?,
+    };
+    if context.format == Format::Json {
+        return term::json(&status);
+    }
+    match status.settings {
+        Some(on) => term::out(&format!("Certificates come from {}, by {}", on.directory, on.challenge.as_str())),
+        None => term::out("Automatic certificates are off"),
+    }
+    let rows: Vec<_> = status.failures.into_iter().map(|one| vec![one.domain, one.retry_at, one.error]).collect();
+    if !rows.is_empty() {
+        term::table(&["FAILED", "NEXT ATTEMPT", "WHY"], &rows);
+    }
+    Ok(())
+}
