@@ -5,22 +5,11 @@ use std::io::{self, Read, Write};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use types::Digest;
-use types::app::{Artifact, ArtifactKind};
 
 use crate::limits::DOCUMENT_BYTES_MAX;
 
 /// The folder of the layers.
 pub const LAYERS: &str = "layers/";
-
-/// The layers of an artifact that are its own. Those of the stack are made by each cluster for itself.
-#[must_use]
-pub fn own_layers(artifact: &Artifact) -> &[Digest] {
-    match artifact.kind {
-        ArtifactKind::Image => &artifact.layers,
-        ArtifactKind::Slug => artifact.layers.last().map(std::slice::from_ref).unwrap_or_default(),
-        ArtifactKind::Stack | ArtifactKind::System => &[],
-    }
-}
 
 /// Add a file of `size` bytes.
 ///

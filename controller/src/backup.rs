@@ -7,6 +7,7 @@ use std::io::{self, BufWriter, Write};
 
 use api::blobs::BlobClient;
 use api::cell::{LINKS, TASKS};
+use api::certificates::CERTIFICATES;
 use api::controller::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup};
 use api::objects::{
     ACTIVE_DEPLOYMENTS, APP_DEPLOYMENTS, APP_RELEASES, APPS, ARTIFACTS, BACKUPS, DEPLOYMENTS, FORMATIONS, LATEST,
@@ -21,7 +22,6 @@ use sha2::Sha512;
 use types::app::{App, ArtifactKind, Release};
 use types::{ApiError, AppId, Code, Digest};
 
-use crate::archive::own_layers;
 use crate::persist::{By, Change, json, now_text};
 use crate::state::Controller;
 use crate::{keep, routes, secrets, tasks};
@@ -163,7 +163,7 @@ impl<W: Write> Walk<'_, W> {
         for artifact in oldest_first(self.store, &ARTIFACTS)? {
             let image = || (artifact.kind == ArtifactKind::Image).then(|| format!("image {}", artifact.id));
             let Some(user) = users.remove(&artifact.id).or_else(image) else { continue };
-            layers.extend(own_layers(&artifact).iter().map(|layer| (layer.clone(), user.clone())));
+            layers.extend(artifact.own_layers().iter().map(|layer| (layer.clone(), user.clone())));
             self.add(&BackupObject::Artifact(Box::new(artifact)))?;
         }
         Ok(layers)
@@ -192,7 +192,12 @@ impl<W: Write> Walk<'_, W> {
         let parents: BTreeSet<String> = apps.iter().map(routes::parent_of).collect();
         for route in oldest_first(self.store, &ROUTES)? {
             if parents.contains(&route.parent_ref) {
+                let row = if route.owns_domain() { CERTIFICATES.get(self.store, &[&route.domain])? } else { None };
                 self.add(&BackupObject::Route(Box::new(route)))?;
+                if let Some((domain, mut certificate)) = row.map(|row| (row.id, row.value)) {
+                    secrets::open_texts(self.controller, api::ring::ROUTERS, std::iter::once(&mut certificate.key.0))?;
+                    self.add(&BackupObject::Certificate { domain, certificate })?;
+                }
             }
         }
         for provider in oldest_first(self.store, &PROVIDERS)? {

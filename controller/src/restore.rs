@@ -6,12 +6,13 @@
 use std::collections::BTreeSet;
 
 use api::cell::{LINKS, TASKS};
+use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::controller::{
     BackupFormation, BackupHead, BackupObject, ClusterRestore, DomainMigration, NewArtifact, NewSink, NewTask, Restored,
 };
 use api::objects::{
     APP_NAMES, APPS, ARTIFACTS, DELETING, DEPLOYMENTS, FORMATIONS, KEEP_SETTING, LATEST, PROVIDERS, RELEASES,
-    RESOURCES, RESTORES, ROUTE_NAMES, ROUTES, SETTINGS, SINKS, SSH_KEYS, TOKEN_NAMES, TOKENS, TokenRecord,
+    RESOURCES, RESTORES, ROUTES, SETTINGS, SINKS, SSH_KEYS, TOKEN_NAMES, TOKENS, TokenRecord,
 };
 use api::serve::Call;
 use api::table::Table;
@@ -104,6 +105,7 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
         BackupObject::Deployment(deployment) => target.deployment(deployment),
         BackupObject::Links { app, to } => target.links(app, to),
         BackupObject::Route(route) => target.route(route),
+        BackupObject::Certificate { domain, certificate } => target.certificate(domain, certificate),
         BackupObject::Provider(provider) => target.provider(provider),
         BackupObject::Resource(resource) => target.resource(resource),
         BackupObject::Sink(sink) => target.sink(sink),
@@ -232,18 +234,34 @@ impl Target<'_> {
     }
 
     fn route(&self, route: &Route) -> Result<Restored, ApiError> {
-        let store = &self.controller.store;
-        let route =
-            Route { domain: validate::domain(&route.domain)?, path: validate::path(&route.path)?, ..route.clone() };
         self.if_absent(&ROUTES, &[route.id.as_str()], || {
-            let app = routes::owner(self.controller, &route);
+            let app = routes::owner(self.controller, route);
             let app = app.filter(|app| !app.is_system() && routes::parent_of(app) == route.parent_ref);
             let app = app.ok_or_else(|| no_such_app(&route.parent_ref))?;
-            if ROUTE_NAMES.get(store, &[&routes::name_key(&route.domain, &route.path)])?.is_some() {
-                return left_out(&format!("route {}{}", route.domain, route.path), "it is taken");
+            match routes::establish(self.controller, self.call, &app, route.clone(), &route.into()) {
+                Err(error) if error.fault() == Fault::RouteTaken => left_out(&format!("route {route}"), &error.message),
+                established => whole(established?.0),
             }
-            let service = routes::service_of(&app, route.service.as_str())?;
-            whole(routes::add(services::claim(store, Change::new(), &app, [service])?, &app, &route))
+        })
+    }
+
+    /// It may have expired since the backup was made.
+    fn certificate(&self, domain: &str, kept: &CertificateRecord) -> Result<Restored, ApiError> {
+        let what = format!("the certificate of {domain}");
+        self.if_absent(&CERTIFICATES, &[domain], || {
+            if routes::of_domain(&self.controller.store, domain)?.is_empty() {
+                return left_out(&what, "it has no route");
+            }
+            let mut record = match CertificateRecord::check(domain, &kept.chain, &kept.key.0, os::clock::wall()) {
+                Ok(checked) => CertificateRecord {
+                    created_ms: kept.created_ms.min(checked.created_ms),
+                    directory: kept.directory.clone(),
+                    ..checked
+                },
+                Err(error) => return left_out(&what, &format!("it {error}")),
+            };
+            secrets::seal_texts(self.controller, api::ring::ROUTERS, std::iter::once(&mut record.key.0))?;
+            whole(Change::new().with(|txn| CERTIFICATES.put_in(txn, &[domain], &record)))
         })
     }
 

@@ -14,7 +14,7 @@ use types::{ApiError, Code};
 use crate::flynn::Door;
 use crate::state::Controller;
 use crate::{
-    apps, artifacts, attach, audit, autoscale, backup, deployer, deployments, domain, events, expanded, flynn,
+    acme, apps, artifacts, attach, audit, autoscale, backup, deployer, deployments, domain, events, expanded, flynn,
     formations, garbage, history, hosts, images, jobs, keep, keys, links, logs, moving, plans, pushed, releases,
     resources, restore, routes, secrets, sinks, storage, tasks, tokens, usage, volumes, why,
 };
@@ -193,6 +193,9 @@ fn with_objects(service: Service<Controller>, door: Door) -> Service<Controller>
         .on(&endpoints::ROUTE, |c, call, ()| routes::one(c, call))
         .on(&endpoints::ROUTE_UPDATE, |c, call, body| routes::update(c, call, &body))
         .on(&endpoints::ROUTE_DELETE, |c, call, ()| routes::delete(c, call))
+        .on(&endpoints::ACME, |c, call, ()| acme::status(c, call))
+        .on(&endpoints::ACME_SET, |c, call, body| acme::enable(c, call, &body))
+        .on(&endpoints::ACME_DELETE, |c, call, ()| acme::disable(c, call))
 }
 
 /// The authority's certificate, which is no secret.
@@ -222,6 +225,7 @@ pub(crate) fn status(controller: &Controller) -> Result<Status, ApiError> {
             version: controller.version.clone(),
             domain: controller.domain()?,
             http_port: controller.http_port,
+            https_port: controller.https_port,
             ssh_port: controller.ssh_port,
             leader,
         },

@@ -8,7 +8,7 @@ use std::io::{Read, Write};
 
 use anyhow::{Context as _, Result};
 use api::controller::Task;
-use controller::archive::{LAYERS, append, document, layer_of, own_layers, versioned};
+use controller::archive::{LAYERS, append, document, layer_of, versioned};
 use serde::{Deserialize, Serialize};
 use types::app::{App, Artifact, Release};
 use types::route::Route;

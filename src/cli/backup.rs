@@ -11,7 +11,6 @@ use api::client::Body;
 use api::controller::{self as endpoints, BackupObject};
 use clap::Args;
 use controller::BackupIndex;
-use controller::archive::own_layers;
 use types::secret::HIDDEN;
 use types::{ApiError, AppId, AppName, Fault};
 
@@ -163,7 +162,7 @@ fn restore_into(context: &Context, file: &File, index: &BackupIndex) -> Result<V
     for (number, part) in index.objects.iter().enumerate() {
         let mut object = part.object(file).context("read the backup")?;
         if let BackupObject::Artifact(artifact) = &mut object {
-            for digest in own_layers(artifact) {
+            for digest in artifact.own_layers() {
                 let layer = index.layers.get(digest).context("the file has changed since it was checked")?;
                 import::store(&controller, digest, layer.size, &mut layer.open(file).context("read the backup")?)?;
             }

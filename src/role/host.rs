@@ -21,6 +21,7 @@ use crate::config::Config;
 use crate::{Exit, bootstrap, datadir};
 
 mod admission;
+mod certificates;
 mod links;
 pub(crate) mod members;
 mod pushes;
@@ -78,6 +79,7 @@ pub(crate) fn run(config: &Config) -> Result<ExitCode> {
         pushes::relay(config, &view, &shutdown).context("take pushes for other hosts")?;
     }
     sinks::follow(config, &store, &shutdown).context("send logs elsewhere")?;
+    certificates::order(config, &store, &shutdown).context("order certificates")?;
     resolver(&network, view, &shutdown).context("start the resolver")?;
     let discovering =
         discovery::serve(&paths::discovery_socket(&config.run_dir), rights::of_discovery(config), &store, &shutdown);
@@ -123,7 +125,7 @@ pub(crate) fn network(config: &Config, neighbours: Vec<Neighbour>) -> Result<Net
         subnet: subnet.parse().map_err(|error| anyhow::anyhow!("subnet {subnet}: {error}"))?,
         uplink: None,
         dns_port: 53,
-        host_ports: vec![config.http_port],
+        host_ports: std::iter::once(config.http_port).chain(config.https_port).collect(),
         overlay: config.port.map(|port| Overlay { port, neighbours }),
         reach: links::load(config)?,
     };

@@ -15,7 +15,7 @@ use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 use types::{ApiError, Digest, Fault};
 
-use crate::archive::{self, LAYERS, own_layers};
+use crate::archive::{self, LAYERS};
 use crate::limits::BACKUP_PARTS_MAX;
 
 /// The form of these files.
@@ -190,7 +190,7 @@ fn read(input: &mut dyn Read, see: &mut dyn FnMut(&BackupObject)) -> io::Result<
             let text = archive::document(&mut entry, &object_name(index.objects.len()))?;
             let object = serde_json::from_slice(&text)?;
             if let BackupObject::Artifact(artifact) = &object {
-                missing.extend(own_layers(artifact).iter().cloned());
+                missing.extend(artifact.own_layers().iter().cloned());
             }
             see(&object);
             checksum.update(text);

@@ -51,7 +51,14 @@ fn furnished() -> (Gallery, Release) {
     cluster.create("idle:1", &[cluster.store("an image")], &[]).unwrap();
     ask(world, Method::Put, "/keep", json!({ "releases": 77 }));
     ask(world, Method::Put, "/apps/blog/links", json!(["shop"]));
-    ask(world, Method::Post, "/apps/blog/routes", json!({ "domain": "www.example.com" }));
+    let (cert, key) = crate::routes::certificate("www.example.com", os::clock::wall());
+    ask(
+        world,
+        Method::Post,
+        "/apps/blog/routes",
+        json!({ "domain": "www.example.com", "certificate": { "cert": cert, "key": key } }),
+    );
+    ask(world, Method::Post, "/apps/blog/routes", json!({ "type": "tcp", "port": 3007, "policy": { "rate": 5 } }));
     ask(
         world,
         Method::Put,

@@ -11,6 +11,7 @@ use types::keep::{ClusterKeep, Kept};
 use types::provider::{Provider, Resource};
 use types::route::Route;
 
+use crate::acme::{AcmeSettings, AcmeStatus};
 use crate::endpoint::{Endpoint, Lines, Needs, Raw, Upgrade, endpoints};
 use crate::host::{Exec, NewSnapshot, StackProgress, VolumeProgress};
 use crate::overview::ClusterStatus;
@@ -21,6 +22,7 @@ mod bodies;
 mod changes;
 mod flynns;
 mod resources;
+mod routes;
 mod running;
 mod sinks;
 mod storage;
@@ -29,13 +31,14 @@ mod told;
 pub use backups::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup, ClusterRestore, Restored};
 pub use bodies::{
     AbortDeployment, AuditEntry, Deleted, HowToDeploy, Job, KeptImage, LogMessage, LogStream, MadeToken, MetaUpdate,
-    NewApp, NewArtifact, NewDeployment, NewFormation, NewJob, NewLayers, NewRelease, NewRoute, NewScale, NewSshKey,
-    NewTask, NewToken, ReleaseChoice, RouteWishes, ScaleRequest, ScaleState, Status, StatusDetail, Task, Whoami,
+    NewApp, NewArtifact, NewDeployment, NewFormation, NewJob, NewLayers, NewRelease, NewScale, NewSshKey, NewTask,
+    NewToken, ReleaseChoice, ScaleRequest, ScaleState, Status, StatusDetail, Task, Whoami,
 };
 
 pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
 pub use flynns::{Collected, DomainMigration, ExpandedFormation, TlsCertificate, WrittenJob, WrittenVolume};
 pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
+pub use routes::{NewCertificate, NewRoute};
 pub use running::{Decision, JobUsage, Usage};
 pub use sinks::{KnownSink, NewSink, SinkState};
 pub use storage::{NewAppVolume, Storage};
@@ -199,10 +202,16 @@ endpoints! {
     ROUTE_CREATE: post "/apps/:app/routes", Needs::App(Role::AppAdmin), NewRoute => Route;
     /// One route.
     ROUTE: get "/apps/:app/routes/:type/:route", Needs::App(Role::AppRead), () => Route;
-    /// Change a route's service.
+    /// Change a route. Its policy and its certificate stay unless others are given.
     ROUTE_UPDATE: put "/apps/:app/routes/:type/:route", Needs::App(Role::AppAdmin), NewRoute => Route;
     /// Remove a route.
     ROUTE_DELETE: delete "/apps/:app/routes/:type/:route", Needs::App(Role::AppAdmin), () => Deleted;
+    /// Whether certificates are ordered automatically, and for which domains that failed.
+    ACME: get "/acme", Needs::Some(Role::AppRead), () => AcmeStatus;
+    /// Order certificates for all routes that have none, and renew them. Failed orders are tried again at once.
+    ACME_SET: put "/acme", Needs::Cluster, AcmeSettings => AcmeStatus;
+    /// Order no more. The certificates that there are stay.
+    ACME_DELETE: delete "/acme", Needs::Cluster, () => AcmeStatus;
 
     /// An app's log. Queries `follow`, `lines`, `process_type`, `job_id`, `stream_types` = `stdout,stderr,init`.
     LOG: get "/apps/:app/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types"], Needs::App(Role::AppRead), () => Lines<LogMessage>;

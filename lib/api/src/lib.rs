@@ -8,9 +8,11 @@
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
+pub mod acme;
 pub mod attach;
 pub mod blobs;
 pub mod cell;
+pub mod certificates;
 pub mod client;
 pub mod controller;
 pub mod discovery;

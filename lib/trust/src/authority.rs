@@ -40,7 +40,7 @@ pub enum TrustError {
     },
 }
 
-fn failed(what: &'static str) -> impl Fn(rcgen::Error) -> TrustError {
+pub(crate) fn failed(what: &'static str) -> impl Fn(rcgen::Error) -> TrustError {
     move |source| TrustError::Certificate { what, source }
 }
 
@@ -86,7 +86,7 @@ impl Subject {
 }
 
 /// A private key. It stays where it was made.
-pub struct Secret(KeyPair);
+pub struct Secret(pub(crate) KeyPair);
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -121,6 +121,18 @@ impl Secret {
     #[must_use]
     pub fn public(&self) -> String {
         HEXLOWER.encode(self.0.public_key_raw())
+    }
+
+    /// A certificate in PEM for these names that nobody but this key vouches for.
+    ///
+    /// # Errors
+    /// If a name is none.
+    pub fn self_signed(&self, names: &[&str], now: WallTime, lasts: Duration) -> Result<String, TrustError> {
+        let names: Vec<String> = names.iter().map(ToString::to_string).collect();
+        let mut params = CertificateParams::new(names).map_err(failed("name the holder"))?;
+        params.distinguished_name = named("self-signed", "router");
+        (params.not_before, params.not_after) = period(now, lasts);
+        Ok(params.self_signed(&self.0).map_err(failed("sign with the key"))?.pem())
     }
 }
 

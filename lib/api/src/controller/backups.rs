@@ -90,6 +90,13 @@ pub enum BackupObject {
     },
     /// A route.
     Route(Box<Route>),
+    /// The certificate of a route, with its key.
+    Certificate {
+        /// The route's domain.
+        domain: String,
+        /// The certificate.
+        certificate: crate::certificates::CertificateRecord,
+    },
     /// A provider.
     Provider(Provider),
     /// A resource.
