@@ -187,7 +187,7 @@ pub(crate) fn start(
         if app.release.as_ref() != Some(&release.id) {
             app.release = Some(release.id.clone());
             app.updated_at = Some(now_text());
-            let shown = json(&crate::releases::without_secrets(release));
+            let shown = json(&crate::flynn::app_release(release, deployment.old_release.as_ref()));
             crate::tasks::follow(controller, &app, release)?;
             let old = deployment.old_release.as_ref().map(types::ReleaseId::as_str);
             change = crate::formations::carry_over(controller, change, &app, old, release)?;

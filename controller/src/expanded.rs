@@ -25,7 +25,8 @@ fn expand(
     let mut told = flynn::formation(app, formation, release);
     told["app"] = json!(app);
     told["release"] = flynn::release(release, door);
-    told["artifacts"] = controller.artifacts(release)?.iter().map(flynn::artifact).collect();
+    told["artifacts"] =
+        controller.artifacts(release)?.iter().map(|one| flynn::artifact(&[app.id.clone()].into(), one)).collect();
     told["deleted"] = false.into();
     if let Some(scale) = SCALES.get(&controller.store, &[app.id.as_str(), release.id.as_str()])? {
         told["pending_scale_request"] = json!(scale.value);

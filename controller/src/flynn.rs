@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::controller::{Deleted, Job, NewJob, WrittenJob};
 use api::serve::{Call, Exchange};
+use data_encoding::HEXLOWER;
 use os::clock::WallTime;
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha512_256};
 use types::app::{App, Artifact, ArtifactKind, Formation, Map, Port, ProcessSpec, ProcessVolume, Release};
 use types::job::Resources;
 use types::route::Route;
-use types::{ApiError, Code, ProcessType, ReleaseId, ResourceId, flynn};
+use types::{ApiError, AppId, Code, ProcessType, ReleaseId, ResourceId, flynn};
 
 use crate::jobs;
 use crate::state::Controller;
@@ -44,16 +46,37 @@ pub(crate) fn release(release: &Release, door: Door) -> Value {
     told
 }
 
-/// An artifact as it is told: with a name for people in place of an address.
-pub(crate) fn artifact(artifact: &Artifact) -> Value {
+/// An artifact as it is told to somebody with these apps, or all if there are none: with a name for people in place of an address.
+pub(crate) fn artifact(own: &BTreeSet<AppId>, artifact: &Artifact) -> Value {
     // Whose else it is, is nobody's business who sees one of its apps.
-    let mut told = json!(Artifact { apps: BTreeSet::new(), ..artifact.clone() });
+    let mut told = json!(Artifact {
+        apps: if own.is_empty() { artifact.apps.clone() } else { BTreeSet::new() },
+        ..artifact.clone()
+    });
     told["uri"] = match (&artifact.image, artifact.layers.last()) {
         (Some(image), _) => format!("{}@sha256:{}", image.name, image.digest).into(),
         (None, Some(layer)) if artifact.kind == ArtifactKind::Slug => format!("sha256:{layer}").into(),
         (None, _) => Value::Null,
     };
+    let layers: Vec<Value> =
+        artifact.layers.iter().map(|id| json!({ "id": id, "type": "tar", "hashes": { "sha256": id } })).collect();
+    let mut manifest =
+        json!({ "_type": "application/vnd.flynn.image.manifest.v1+json", "rootfs": [{ "layers": layers }] });
+    if let Some(image) = &artifact.image {
+        let args = [image.entrypoint.as_slice(), &image.command].concat();
+        manifest["entrypoints"] = json!({ "_default": { "env": image.env, "cwd": image.working_dir, "args": args, "uid": image.uid, "gid": image.gid } });
+    }
+    told["hashes"] = json!({ "sha512_256": HEXLOWER.encode(&Sha512_256::digest(manifest.to_string())) });
+    told["manifest"] = manifest;
+    if let Some(app) = artifact.apps.iter().find(|app| own.is_empty() || own.contains(app)) {
+        told["layer_url_template"] = format!("/apps/{app}/layers/{{id}}").into();
+    }
     told
+}
+
+/// What is told when an app has another release. The one before is only named: an event must fit beside the formations in one change.
+pub(crate) fn app_release(release: &Release, before: Option<&ReleaseId>) -> Value {
+    json!({ "release": self::release(&crate::releases::without_secrets(release), Door::Outside), "prev_release": before.map(|id| json!({ "id": id })) })
 }
 
 /// A formation as it is told: one that an older version wrote has its tags in its release.

@@ -141,7 +141,7 @@ pub(crate) fn announce(controller: &Controller, call: &Call, new: &NewLayers) ->
 pub(crate) fn artifact(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let body: serde_json::Value = exchange.json_body()?;
     let new = image(&body)?;
-    exchange.json(200, &flynn::artifact(&artifacts::create(controller, call, &new)?))
+    exchange.json(200, &flynn::artifact(&call.by().grant.apps, &artifacts::create(controller, call, &new)?))
 }
 
 fn image(body: &serde_json::Value) -> Result<NewArtifact, ApiError> {

@@ -306,11 +306,11 @@ pub(crate) fn choose(controller: &Controller, call: &Call, choice: &ReleaseChoic
             let error = ApiError::new(Code::Conflict, format!("app {} has jobs of another release", app.name));
             return Err(error.hint("deploy the release instead: that replaces them"));
         }
-        app.release = Some(release.id.clone());
+        let before = app.release.replace(release.id.clone());
         app.updated_at = Some(now_text());
         let change = Change::new().with(|txn| APPS.put_in(txn, &[app.id.as_str()], &app));
         crate::tasks::follow(controller, &app, &release)?;
-        let shown = json(&without_secrets(&release));
+        let shown = json(&crate::flynn::app_release(&release, before.as_ref()));
         Ok((change.tell(Some(&app.id), "app_release", release.id.as_str(), shown), (app, release)))
     })?;
     secrets::shown(controller, call, &app, release)

@@ -333,7 +333,7 @@ impl Target<'_> {
             formations::check(controller, &app, &release, &Counts::new(), &formation.processes)?;
             if formation.current {
                 app.release = Some(release.id.clone());
-                let told = json(&releases::without_secrets(&release));
+                let told = json(&crate::flynn::app_release(&release, None));
                 change = change.with(|txn| APPS.put_in(txn, &[app.id.as_str()], &app));
                 change = change.tell(Some(&app.id), "app_release", release.id.as_str(), told);
             }

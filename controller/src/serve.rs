@@ -163,8 +163,15 @@ fn with_objects(service: Service<Controller>, door: Door) -> Service<Controller>
         .on(&endpoints::RING, |c, _, ()| Ok(c.ring.call(&ring::STATUS, &[], &())?))
         .on(&endpoints::RING_ROTATE, |c, call, ()| secrets::rotate(c, call))
         .on(&endpoints::ARTIFACT_CREATE, |c, call, body| artifacts::create(c, call, &body))
-        .on(&endpoints::ARTIFACTS, |c, _, ()| artifacts::list(c))
-        .raw(&endpoints::ARTIFACT, |c, call, exchange| exchange.json(200, &flynn::artifact(&artifacts::one(c, call)?)))
+        .raw(&endpoints::ARTIFACTS, |c, call, exchange| {
+            exchange.json(
+                200,
+                &artifacts::list(c)?.iter().map(|one| flynn::artifact(&call.by().grant.apps, one)).collect::<Vec<_>>(),
+            )
+        })
+        .raw(&endpoints::ARTIFACT, |c, call, exchange| {
+            exchange.json(200, &flynn::artifact(&call.by().grant.apps, &artifacts::one(c, call)?))
+        })
         .on(&endpoints::IMAGES, |c, call, ()| images::list(c, call))
         .on(&endpoints::IMAGE_DELETE, |c, call, ()| images::delete(c, call))
         .on(&endpoints::IMAGE_LAYERS, |c, call, body| pushed::announce(c, call, &body))

@@ -275,7 +275,7 @@ impl Act<'_> {
             } else if let Some(old) = old {
                 change = change.with(|txn| formations::remove(txn, &app, old));
             }
-            let shown = json(&crate::releases::without_secrets(release));
+            let shown = json(&crate::flynn::app_release(release, after.old_release.as_ref()));
             Ok(change.tell(Some(&app.id), "app_release", release.id.as_str(), shown))
         })?;
         log::info!(deployment:% = after.id, app:% = after.app; "deployment complete");

@@ -31,7 +31,12 @@ fn events_are_numbered_without_gaps_and_hide_secrets() {
     }
     let kinds: Vec<&str> = events.iter().rev().map(|event| event.object_type.as_str()).collect();
     assert_eq!(&kinds[..4], ["app", "route", "artifact", "release"]);
-    assert!(kinds.contains(&"deployment") && kinds.contains(&"app_release"));
+    assert!(kinds.contains(&"deployment"));
+    let current: serde_json::Value = serde_json::from_str(&list(&world, "object_types=app_release")[0].data).unwrap();
+    assert_eq!(
+        (current["release"]["id"].as_str(), current.get("prev_release")),
+        (Some(release.id.as_str()), Some(&().into()))
+    );
     let first = world.client.call(&endpoints::EVENT, &["1"], &()).unwrap();
     assert_eq!(first, *events.last().unwrap());
     assert_eq!(list(&world, "object_types=app&count=5").len(), 1);

@@ -1,6 +1,7 @@
 //! The one form in which a failure crosses a process.
 
 use alloc::borrow::ToOwned;
+use alloc::boxed::Box;
 use alloc::string::String;
 use core::fmt;
 
@@ -26,6 +27,17 @@ pub struct ApiError {
     /// Whether the same request may succeed later. The name is Flynn's.
     #[serde(default, rename = "retry")]
     pub retryable: bool,
+    /// More of it for programs, when there is more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<Box<ErrorDetail>>,
+}
+
+/// What programs can act on beside the code.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ErrorDetail {
+    /// The field whose value is not allowed.
+    pub field: String,
 }
 
 macro_rules! codes {
@@ -73,7 +85,7 @@ codes! {
     /// A field's value is not allowed.
     Validation = "validation_error", 400;
     /// The body is larger than allowed.
-    TooLarge = "request_body_too_big", 413;
+    TooLarge = "request_body_too_big", 400;
     /// Who asks is not known.
     Unauthorized = "unauthorized", 401;
     /// Who asks may not do this.
@@ -140,7 +152,7 @@ impl ApiError {
     /// A failure that trying again will not cure.
     #[must_use]
     pub fn new(code: Code, message: impl Into<String>) -> ApiError {
-        ApiError { code, fault: None, message: message.into(), hint: None, retryable: false }
+        ApiError { code, fault: None, message: message.into(), hint: None, retryable: false, detail: None }
     }
 
     /// A failure that may pass.
@@ -194,7 +206,10 @@ impl ApiError {
         let mut message = field.to_owned();
         message.push(' ');
         message.push_str(why);
-        ApiError::new(Code::Validation, message)
+        ApiError {
+            detail: Some(Box::new(ErrorDetail { field: field.to_owned() })),
+            ..ApiError::new(Code::Validation, message)
+        }
     }
 }
 

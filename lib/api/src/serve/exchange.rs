@@ -52,8 +52,10 @@ fn read<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, ApiError> {
         let path = error.path().to_string();
         let inner = error.into_inner();
         let code = if inner.is_data() { Code::Validation } else { Code::Syntax };
-        let place = if path == "." || !inner.is_data() { "the body".to_owned() } else { path };
-        ApiError::new(code, format!("{place} is not valid: {inner}"))
+        if path != "." && inner.is_data() {
+            return ApiError::invalid(&path, &format!("is not valid: {inner}"));
+        }
+        ApiError::new(code, format!("the body is not valid: {inner}"))
     })?;
     let after = |error| ApiError::new(Code::Syntax, format!("the body is not valid: {error}"));
     input.end().map_err(after).map(|()| read)

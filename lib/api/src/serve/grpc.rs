@@ -179,12 +179,12 @@ fn status(code: Code) -> u8 {
         (Code::NoSuchEndpoint | Code::MethodNotAllowed | Code::NotSupported, _) => 12, // UNIMPLEMENTED
         (Code::ObjectExists, _) => 6,                                                  // ALREADY_EXISTS
         (Code::PreconditionFailed | Code::DeployFailed, _) => 9,                       // FAILED_PRECONDITION
+        (Code::TooLarge, _) | (_, 413 | 429 | 507) => 8,                               // RESOURCE_EXHAUSTED
         (_, 400) => 3,                                                                 // INVALID_ARGUMENT
         (_, 401) => 16,                                                                // UNAUTHENTICATED
         (_, 403) => 7,                                                                 // PERMISSION_DENIED
         (_, 404) => 5,                                                                 // NOT_FOUND
         (_, 409) => 10,                                                                // ABORTED
-        (_, 413 | 429 | 507) => 8,                                                     // RESOURCE_EXHAUSTED
         (_, 502 | 503) => 14,                                                          // UNAVAILABLE
         (_, 504) => 4,                                                                 // DEADLINE_EXCEEDED
         _ => 13,                                                                       // INTERNAL
