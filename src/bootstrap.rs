@@ -30,7 +30,7 @@ use plan::{Observed, Step};
 pub(crate) const SYSTEM_APPS: [&str; 5] = ["scheduler", "controller", "blobs", "router", "gitd"];
 
 /// Those that each host has for itself, and that are asked by host.
-pub(crate) const BY_HOST: [&str; 1] = ["blobs"];
+pub(crate) const BY_HOST: [&str; 2] = ["blobs", "router"];
 
 /// Whether each host of the cluster runs that app. Whichever host is lost, there is one left that answers for the others'
 /// apps, and one that sees to them.
@@ -140,9 +140,7 @@ fn wanted(config: &Config, name: &'static str, git_layers: &[Digest]) -> Result<
         "router" => {
             env.insert("SLIPWAY_HTTP_PORT".to_owned(), config.http_port.to_string());
             env.extend(https_port(config));
-            if !config.trusted_proxies.is_empty() {
-                env.insert("SLIPWAY_TRUSTED_PROXIES".to_owned(), config.trusted_proxies.join(","));
-            }
+            env.extend(in_front(config));
             process.host_network = true;
             process.linux_capabilities.push("CAP_NET_BIND_SERVICE".to_owned());
             process.ports.push(port(config.http_port));
@@ -195,6 +193,15 @@ fn ports(config: &Config) -> [(String, String); 2] {
 /// It is no port of the router's process type: a router that cannot have it is still placed, and still well.
 fn https_port(config: &Config) -> Option<(String, String)> {
     config.https_port.map(|port| ("SLIPWAY_HTTPS_PORT".to_owned(), port.to_string()))
+}
+
+/// Who stands in front of routers.
+fn in_front(config: &Config) -> impl Iterator<Item = (String, String)> {
+    let lists = [
+        ("SLIPWAY_TRUSTED_PROXIES", &config.trusted_proxies),
+        ("SLIPWAY_PROXY_PROTOCOL_FROM", &config.proxy_protocol_from),
+    ];
+    lists.into_iter().filter(|(_, ranges)| !ranges.is_empty()).map(|(name, ranges)| (name.to_owned(), ranges.join(",")))
 }
 
 /// Time between two checks of a git receiver that is up.

@@ -51,6 +51,9 @@ pub(crate) struct Raw {
     /// Proxies in front of the router, as addresses or ranges: they are believed in what they say of their clients.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub trusted_proxies: Vec<String>,
+    /// Balancers that begin each connection to a router with the PROXY protocol.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub proxy_protocol_from: Vec<String>,
     /// The addresses of this host's jobs, e.g. 100.100.0.0/24.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subnet: Option<String>,
@@ -94,6 +97,7 @@ pub(crate) struct Config {
     pub https_port: Option<u16>,
     pub ssh_port: u16,
     pub trusted_proxies: Vec<String>,
+    pub proxy_protocol_from: Vec<String>,
     pub subnet: Subnet,
     pub instance: String,
     pub address: Option<IpAddr>,
@@ -162,6 +166,7 @@ impl Raw {
             https_port: raw.https_port.filter(|port| *port != 0),
             ssh_port: raw.ssh_port.unwrap_or_default(),
             trusted_proxies: raw.trusted_proxies,
+            proxy_protocol_from: raw.proxy_protocol_from,
             subnet: Subnet::parse(&raw.subnet.unwrap_or_default())?,
             instance: raw.instance.unwrap_or_default(),
             address: raw.address,
@@ -177,6 +182,7 @@ impl Raw {
         }
         check_domain(&config.domain)?;
         proxies(&config.trusted_proxies)?;
+        proxies(&config.proxy_protocol_from)?;
         check_instance(&config.instance)?;
         // A unix socket's path has 108 bytes at most, and the longest of ours is 40 below the run directory.
         if config.run_dir.as_os_str().len() > 60 {

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
 use api::controller::{LogMessage, LogStream};
-use types::{HostId, JobId};
+use types::job::{Isolation, JobSpec};
+use types::{AppId, HostId, JobId};
 
 use crate::core::lines::{self, Source};
 use crate::jobdir::JobDir;
@@ -58,6 +59,23 @@ pub struct Origin {
     pub job: JobId,
     /// Its process type.
     pub process_type: String,
+    /// For a router's log: nothing of it is read but the requests for that app.
+    pub requests_of: Option<AppId>,
+}
+
+impl Origin {
+    /// The job's own log.
+    #[must_use]
+    pub fn of(host: &HostId, job: &JobId, spec: &JobSpec) -> Origin {
+        Origin { host: host.clone(), job: job.clone(), process_type: spec.process_type.to_string(), requests_of: None }
+    }
+
+    /// What that log has of the requests for another app, if the job is a router.
+    #[must_use]
+    pub fn for_requests(self, spec: &JobSpec, app: &AppId) -> Option<Origin> {
+        let is_router = matches!(spec.isolation, Isolation::Platform) && spec.app_name.as_str() == api::router::SERVICE;
+        is_router.then(|| Origin { process_type: "router".to_owned(), requests_of: Some(app.clone()), ..self })
+    }
 }
 
 /// A job's log on its way to a client. What a line was cut into is put together again.
@@ -122,7 +140,14 @@ impl Tail {
                 // Much longer than a record is no line for people: it is shown in pieces.
                 if line.is_whole || part.len() >= LINE_BYTES_MAX {
                     let text = std::mem::take(part);
-                    found.push((line.time_ms, self.message(line.time_ms, line.source, &text)));
+                    let message = match &self.origin.requests_of {
+                        None => Some(self.message(line.time_ms, line.source, &text)),
+                        Some(app) => api::router::request_of(app, &text).map(|text| LogMessage {
+                            source: "slipway".to_owned(),
+                            ..self.message(line.time_ms, Source::Out, text)
+                        }),
+                    };
+                    found.extend(message.map(|message| (line.time_ms, message)));
                 }
             }
             if !found.is_empty() {

@@ -65,6 +65,7 @@ mod system;
 mod tasks;
 mod template;
 mod tokens;
+mod traffic;
 mod usage;
 mod view;
 mod volumes;

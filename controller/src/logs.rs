@@ -151,7 +151,7 @@ fn check_named(controller: &Controller, app: &App, call: &Call) -> Result<(), Ap
 
 /// The queries that a host understands as the controller does.
 fn passed_on(call: &Call) -> Vec<(&'static str, String)> {
-    ["follow", "lines", "process_type", "job_id", "stream_types"]
+    ["follow", "lines", "process_type", "job_id", "stream_types", "requests"]
         .into_iter()
         .filter_map(|name| call.query(name).map(|value| (name, value)))
         // To Flynn's clients, what runs once has no type.

@@ -16,7 +16,7 @@ use crate::state::Controller;
 use crate::{
     acme, apps, artifacts, attach, audit, autoscale, backup, deployer, deployments, domain, events, expanded, flynn,
     formations, garbage, history, hosts, images, jobs, keep, keys, links, logs, moving, plans, pushed, releases,
-    resources, restore, routes, secrets, sinks, storage, tasks, tokens, usage, volumes, why,
+    resources, restore, routes, secrets, sinks, storage, tasks, tokens, traffic, usage, volumes, why,
 };
 
 /// The controller behind its endpoints.
@@ -36,6 +36,8 @@ pub(crate) fn service(controller: Arc<Controller>, door: Door) -> Service<Contro
         .on(&endpoints::JOB_WHY, |c, call, ()| why::why(c, call))
         .on(&endpoints::USAGE, |c, call, ()| usage::of_app(c, call))
         .on(&endpoints::ALL_USAGE, |c, call, ()| usage::of_all(c, call))
+        .on(&endpoints::TRAFFIC, |c, call, ()| traffic::of_app(c, call))
+        .lines(&endpoints::ROUTE_REQUESTS, |c, call, (), out| traffic::requests(c, call, out))
         .on(&endpoints::CLUSTER, |c, _, ()| hosts::status(c))
         .lines(&endpoints::LOG, |c, call, (), out| logs::get(c, call, out))
         .raw(&endpoints::EVENTS, events::get)

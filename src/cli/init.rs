@@ -33,6 +33,9 @@ pub(super) struct Init {
     /// A proxy in front of the router, or a range of them as 10.0.0.0/8: it is believed in what it says of its clients
     #[arg(long = "trusted-proxy", value_name = "ADDRESS")]
     trusted_proxies: Vec<String>,
+    /// A balancer, or a range of them, that begins each connection to the router with the PROXY protocol
+    #[arg(long, value_name = "ADDRESS")]
+    proxy_protocol_from: Vec<String>,
     /// Where state is kept
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -72,10 +75,8 @@ pub(super) fn init(context: &Context, args: &Init) -> Result<()> {
         http_port: args.http_port.or(there.http_port),
         https_port: args.https_port.or(there.https_port),
         ssh_port: args.ssh_port.or(there.ssh_port),
-        trusted_proxies: match args.trusted_proxies.is_empty() {
-            true => there.trusted_proxies,
-            false => args.trusted_proxies.clone(),
-        },
+        trusted_proxies: given_or(&args.trusted_proxies, there.trusted_proxies),
+        proxy_protocol_from: given_or(&args.proxy_protocol_from, there.proxy_protocol_from),
         subnet: choose("subnet", args.subnet.clone(), there.subnet, fresh)?,
         instance: choose("instance", args.instance.clone(), there.instance, fresh)?,
         address: args.address.or(there.address),
@@ -134,4 +135,8 @@ fn check_disk(dir: &std::path::Path) -> Result<()> {
             .into());
     }
     Ok(())
+}
+
+fn given_or(given: &[String], there: Vec<String>) -> Vec<String> {
+    if given.is_empty() { there } else { given.to_vec() }
 }

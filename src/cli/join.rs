@@ -99,6 +99,7 @@ pub(super) fn join(context: &Context, args: Join) -> Result<()> {
     let reply = reply.with_context(|| format!("join the cluster at {place}"))?;
     let raw = Raw { cluster: Some(reply.cluster), domain: Some(reply.domain), subnet: Some(reply.subnet), ..raw };
     let raw = Raw { trusted_proxies: reply.trusted_proxies, https_port: reply.https_port, ..raw };
+    let raw = Raw { proxy_protocol_from: reply.proxy_protocol_from, ..raw };
     let joined = raw.clone().check(&file)?;
     datadir::claim(&joined)?;
     role::host::trust::write(&joined, &key.pem(), &reply.authority, &reply.certificate)?;

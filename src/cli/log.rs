@@ -30,6 +30,9 @@ pub(super) struct Log {
     /// Also what the platform says of the jobs
     #[arg(short, long)]
     init: bool,
+    /// Also a line for each request, from the routers
+    #[arg(long, conflicts_with = "job")]
+    requests: bool,
 }
 
 pub(super) fn log(context: &Context, args: &Log) -> Result<()> {
@@ -39,6 +42,9 @@ pub(super) fn log(context: &Context, args: &Log) -> Result<()> {
     let mut query = vec![("lines", lines.as_str())];
     if args.follow {
         query.push(("follow", "true"));
+    }
+    if args.requests {
+        query.push(("requests", "true"));
     }
     if let Some(kind) = &args.kind {
         query.push(("process_type", kind));

@@ -17,6 +17,7 @@ use super::context::{Front, named};
 use crate::term::{self, Format};
 
 mod policy;
+mod traffic;
 
 #[derive(Debug, Args)]
 pub(super) struct Routes {
@@ -49,6 +50,16 @@ enum Verb {
         /// Remove the certificate that was uploaded
         #[arg(long, conflicts_with = "tls_cert")]
         no_certificate: bool,
+    },
+    /// Requests a second, failures and latency of each route, as they change
+    Top,
+    /// Print each request of a route as it ends
+    Watch {
+        /// Its id, `DOMAIN[/PATH]` or `tcp:PORT`
+        route: String,
+        /// End after so many
+        #[arg(short = 'n', long)]
+        count: Option<usize>,
     },
     /// Remove a route
     Remove {
@@ -134,6 +145,10 @@ pub(super) fn routes(context: &Context, args: Routes) -> Result<()> {
     let (done, route) = match args.verb.unwrap_or(Verb::List) {
         Verb::List => return list(context, &front, &controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?),
         Verb::Show { route } => return show(context, &front, &find(&controller, &app, &route)?),
+        Verb::Top => return traffic::top(context, &controller, &app),
+        Verb::Watch { route, count } => {
+            return traffic::watch(context, controller.clone(), &app, &find(&controller, &app, &route)?, count);
+        }
         Verb::Add { route, settings } => {
             ("Added", controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &settings.apply(parse(&route)?)?)?)
         }

@@ -19,7 +19,7 @@ use crate::role;
 use crate::term::{self, Format};
 
 /// Between two looks: CPU time is told for that span.
-const LOOK: Duration = Duration::from_secs(2);
+pub(super) const LOOK: Duration = Duration::from_secs(2);
 
 /// The span of a single look.
 const LOOK_ONCE: Duration = Duration::from_millis(500);
@@ -28,7 +28,7 @@ const LOOK_ONCE: Duration = Duration::from_millis(500);
 const CONTROLLER_MAX: Duration = Duration::from_secs(8);
 
 /// Home, and nothing below: what a terminal obeys.
-const CLEAR: &str = "\u{1b}[H\u{1b}[J";
+pub(super) const CLEAR: &str = "\u{1b}[H\u{1b}[J";
 
 #[derive(Debug, Args)]
 pub(super) struct Top {

@@ -4,7 +4,23 @@ use super::{Origin, Tail, Wanted, merge};
 use crate::segments::Writer;
 
 fn origin(job: &str) -> Origin {
-    Origin { host: HostId::parse("h").unwrap(), job: JobId::parse(job).unwrap(), process_type: "web".to_owned() }
+    Origin {
+        host: HostId::parse("h").unwrap(),
+        job: JobId::parse(job).unwrap(),
+        process_type: "web".to_owned(),
+        requests_of: None,
+    }
+}
+
+#[test]
+fn app_is_shown_its_own_requests_and_nothing_else_of_a_router() {
+    let (dir, mark) = (testkit::TempDir::new("logs"), api::router::ACCESS_MARK);
+    let lines =
+        format!("1 eF time=T {mark}a1 path=/own\n2 eF time=T {mark}a12 path=/ {mark}a1 x\n3 eF time=T msg=started\n");
+    Writer::open(dir.path()).unwrap().append(lines.as_bytes()).unwrap();
+    let mut tail =
+        Tail::open_at(Origin { requests_of: "a1".parse().ok(), ..origin("h-a") }, dir.path(), Wanted::ALL).unwrap();
+    assert_eq!(tail.last(10).unwrap().into_iter().map(|(_, message)| message.msg).collect::<Vec<_>>(), ["path=/own"]);
 }
 
 #[test]

@@ -42,6 +42,8 @@ struct Choice {
     app: Option<AppId>,
     process_type: Option<String>,
     job: Option<String>,
+    /// Also what routers say of the app's requests.
+    has_requests: bool,
 }
 
 impl Choice {
@@ -61,13 +63,13 @@ impl Choice {
         let of_app = |app: &AppId| spec.app == *app || spec.app_name.as_str() == app.as_str();
         let of_type = |kind: &String| spec.process_type.as_str() == kind;
         let chosen = self.app.as_ref().is_none_or(of_app) && self.process_type.as_ref().is_none_or(of_type);
-        let host = agent.shared.options.host.clone();
-        chosen.then(|| Origin { host, job: id, process_type: spec.process_type.to_string() })
+        let origin = Origin::of(&agent.shared.options.host, &id, &spec);
+        if chosen { Some(origin) } else { origin.for_requests(&spec, self.app.as_ref().filter(|_| self.has_requests)?) }
     }
 }
 
 pub(super) fn of_job(agent: &Agent, call: &Call, out: Out<'_, '_, '_>) -> Result<(), ApiError> {
-    let choice = Choice { app: None, process_type: None, job: Some(call.param(0).to_owned()) };
+    let choice = Choice { app: None, process_type: None, has_requests: false, job: Some(call.param(0).to_owned()) };
     if choice.find(agent, &[]).is_empty() {
         return Err(ApiError::not_found("job", call.param(0)));
     }
@@ -77,7 +79,12 @@ pub(super) fn of_job(agent: &Agent, call: &Call, out: Out<'_, '_, '_>) -> Result
 pub(super) fn of_app(agent: &Agent, call: &Call, out: Out<'_, '_, '_>) -> Result<(), ApiError> {
     let app = AppId::parse(call.param(0)).map_err(|error| ApiError::invalid("app", error.rule))?;
     let text = |name: &str| call.query(name).filter(|value| !value.is_empty()).map(str::to_owned);
-    let choice = Choice { app: Some(app), process_type: text("process_type"), job: text("job_id") };
+    let choice = Choice {
+        app: Some(app),
+        process_type: text("process_type"),
+        job: text("job_id"),
+        has_requests: call.flag("requests"),
+    };
     stream(agent, &choice, &query(call)?, out)
 }
 

@@ -39,7 +39,7 @@ pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
 pub use flynns::{Collected, DomainMigration, ExpandedFormation, TlsCertificate, WrittenJob, WrittenVolume};
 pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
 pub use routes::{NewCertificate, NewRoute};
-pub use running::{Decision, JobUsage, Usage};
+pub use running::{Decision, JobUsage, Traffic, Usage};
 pub use sinks::{KnownSink, NewSink, SinkState};
 pub use storage::{NewAppVolume, Storage};
 pub use told::Event;
@@ -169,6 +169,10 @@ endpoints! {
     USAGE: get "/apps/:app/usage", Needs::App(Role::AppRead), () => Usage;
     /// The same of all apps.
     ALL_USAGE: get "/usage", Needs::Some(Role::AppRead), () => Usage;
+    /// What an app's routes have carried.
+    TRAFFIC: get "/apps/:app/traffic", Needs::App(Role::AppRead), () => Traffic;
+    /// The requests of a route as they end, until one of the routers does.
+    ROUTE_REQUESTS: get "/apps/:app/routes/:type/:route/requests", Needs::App(Role::AppRead), () => Lines<types::traffic::Access>;
 
     /// An app's tasks: what runs at times or in parts, and how far it is.
     TASKS: get "/apps/:app/tasks", Needs::App(Role::AppRead), () => Vec<Task>;
@@ -213,8 +217,8 @@ endpoints! {
     /// Order no more. The certificates that there are stay.
     ACME_DELETE: delete "/acme", Needs::Cluster, () => AcmeStatus;
 
-    /// An app's log. Queries `follow`, `lines`, `process_type`, `job_id`, `stream_types` = `stdout,stderr,init`.
-    LOG: get "/apps/:app/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types"], Needs::App(Role::AppRead), () => Lines<LogMessage>;
+    /// An app's log. Queries `follow`, `lines`, `process_type`, `job_id`, `stream_types` = `stdout,stderr,init`; `requests` adds the routers' lines.
+    LOG: get "/apps/:app/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types" "requests"], Needs::App(Role::AppRead), () => Lines<LogMessage>;
     /// Events. `Accept: application/json` lists (queries `app_id`, `object_types`, `object_id`, `before_id`,
     /// `since_id`, `count`); anything else streams them as they happen (and `past=true` those before), as
     /// server-sent events, or as JSON lines with `Accept: application/x-ndjson`. Resume with `Last-Event-Id` or `since_id`.

@@ -118,6 +118,9 @@ pub struct JoinReply {
     pub members: Vec<String>,
     /// Proxies that routers believe.
     pub trusted_proxies: Vec<String>,
+    /// Balancers that begin each connection to a router with the PROXY protocol.
+    #[serde(default)]
+    pub proxy_protocol_from: Vec<String>,
     /// Where routers speak HTTPS.
     #[serde(default)]
     pub https_port: Option<u16>,

@@ -210,6 +210,7 @@ impl State {
                     subnet: subnet(&self.config.subnet, number),
                     members: self.members()?,
                     trusted_proxies: self.config.trusted_proxies.clone(),
+                    proxy_protocol_from: self.config.proxy_protocol_from.clone(),
                     https_port: self.config.https_port,
                     hosts: self.hosts()?,
                     ring: keys,

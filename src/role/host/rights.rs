@@ -46,7 +46,7 @@ const HOST: [&str; 2] = ["controller", "gitd"];
 /// Which sockets each role sees beside its own.
 pub(super) fn sight(role: &AppName) -> Sight {
     match role.as_str() {
-        "controller" => Sight { services: &["blobs"], offers: &[OUTSIDE], hosts: true },
+        "controller" => Sight { services: &["blobs", "router"], offers: &[OUTSIDE], hosts: true },
         "gitd" => Sight { services: &["controller", "blobs"], offers: &[], hosts: true },
         "blobs" => Sight { services: &[], offers: &[], hosts: true },
         _ => Sight::default(),

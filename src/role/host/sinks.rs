@@ -222,8 +222,7 @@ impl Sender {
                 continue;
             }
             let app = if self.sink.config.use_ids { spec.app.to_string() } else { spec.app_name.to_string() };
-            let origin =
-                Origin { host: self.host.clone(), job: job.clone(), process_type: spec.process_type.to_string() };
+            let origin = Origin::of(&self.host, &job, &spec);
             let place = self.places.get(&job).copied().unwrap_or_default();
             self.sources.insert(job, Source { app, tail: Tail::open_from(origin, &dir, place), is_behind: true });
         }

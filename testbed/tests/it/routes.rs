@@ -58,6 +58,19 @@ fn cluster_serves_https_sticky_clients_and_tcp() {
     slipway("maintenance off");
     ask();
 
+    let top = slipway("route top");
+    let all =
+        top.lines().find(|line| line.starts_with("own.example.org/")).and_then(|line| line.split_whitespace().last());
+    assert!(all.is_some_and(|all| all.parse::<u32>().unwrap() > 50), "{top}");
+    let logged = slipway("log --requests --raw");
+    assert!(logged.contains("host=own.example.org status=503") && !logged.contains("level=info"), "{logged}");
+    let watch =
+        format!("timeout 30 {} route watch own.example.org -n 1 --app routed", testbed::shell::binary().display());
+    let asking = "while kill -0 $! 2>/dev/null; do curl -so /dev/null --noproxy '*' -H Host:own.example.org 127.0.0.1/seen; done";
+    assert!(
+        cluster.inside("sh", &["-c", &format!("{watch} & {asking}")]).ok().contains("GET own.example.org/seen 404")
+    );
+
     assert!(slipway("route add tcp").contains("tcp:3000"));
     curl(&cluster, &["http://any:3000"], "job ");
     slipway("route remove tcp:3000");

@@ -1,8 +1,11 @@
 //! What is told of jobs that run: what they use, and why they are where they are.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use types::{AppId, AppName, HostId, JobId, ProcessType};
+use types::traffic::Tally;
+use types::{AppId, AppName, HostId, JobId, ProcessType, RouteId};
 
 use crate::host::HostJob;
 
@@ -14,6 +17,16 @@ pub struct Usage {
     pub jobs: Vec<JobUsage>,
     /// Hosts that did not answer: their jobs are not in the list.
     pub missing: Vec<HostId>,
+}
+
+/// What the routes of an app have carried since each router began. Two looks tell how busy they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Traffic {
+    /// By the id of the route, of those that have carried something.
+    pub routes: BTreeMap<RouteId, Tally>,
+    /// How many routers have answered.
+    pub routers: u32,
 }
 
 /// What a job uses of what it may use.
