@@ -188,7 +188,7 @@ pub(crate) fn accept_release(body: &mut Value) -> Result<(), ApiError> {
 }
 
 /// What a process type of Flynn's can have and ours not: refused where it is asked for, since jobs would run otherwise than was meant.
-fn check_processes(body: &Value) -> Result<(), ApiError> {
+pub(crate) fn check_processes(body: &Value) -> Result<(), ApiError> {
     const NOT_HERE: [&str; 5] = ["mounts", "profiles", "allowed_devices", "writeable_cgroups", "host_pid_namespace"];
     let is_set = |value: &Value| !matches!(value, Value::Null | Value::Bool(false)) && value != &json!([]);
     for (kind, spec) in body["processes"].as_object().into_iter().flatten() {

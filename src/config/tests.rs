@@ -14,7 +14,7 @@ fn config_empty_file_gets_usual_values() {
 
 #[test]
 fn config_bad_value_is_named() {
-    let cases: [(Raw, &str); 8] = [
+    let cases: [(Raw, &str); 9] = [
         (Raw { host: Some("a-b".into()), ..Raw::default() }, "host id"),
         (Raw { domain: Some("-Bad_".into()), ..Raw::default() }, "domain"),
         (Raw { data_dir: Some("x".into()), ..Raw::default() }, "data_dir"),

@@ -93,7 +93,7 @@ fn ocsp_response_is_stapled_and_follows_its_file() {
     let staple = |status: u8| std::fs::write(dir.path().join("own.ocsp"), [0x30, 3, 0x0a, 1, status]).unwrap();
     staple(3);
     let pair = json!({ "certificate": "own.pem", "key": "own.key", "ocsp": "own.ocsp" });
-    alone::write(dir.path(), &json!({ "certificates": [pair] }));
+    alone::write(dir.path(), &json!({ "routes": [], "certificates": [pair] }));
     let router = Alone::start(dir.path());
     let mut openssl = std::process::Command::new("openssl");
     openssl.args(["s_client", "-status", "-connect", &router.addrs[1].to_string()]);

@@ -53,6 +53,14 @@ fn refused(out: Output, fault: Fault) {
     assert!(said.contains(&format!("({fault})")), "{said}");
 }
 
+/// An app with two jobs, which answers.
+fn shop(host: &Cluster) -> testbed::App<'_> {
+    let app = release_app(host, "shop");
+    let _ = app.slipway_here(&["scale", "web=2"]).ok();
+    let _ = host.wait_answer("shop", ANSWER);
+    app
+}
+
 #[test]
 fn cluster_is_worked_with_from_afar() {
     if !testkit::root::granted("cluster_is_worked_with_from_afar") {
@@ -60,9 +68,7 @@ fn cluster_is_worked_with_from_afar() {
     }
     let mut hosts = Hosts::start(2);
     let host = &hosts.hosts[0];
-    let app = release_app(host, "shop");
-    let _ = app.slipway_here(&["scale", "web=2"]).ok();
-    let _ = host.wait_answer("shop", ANSWER);
+    let app = shop(host);
     let developer = person(host, "developer", &["app-deploy", "--for", "shop"]);
     let reader = person(host, "reader", &["app-read", "--for", "shop"]);
     let operator = person(host, "operator", &["cluster-admin"]);
