@@ -190,7 +190,10 @@ impl<W: Write> Walk<'_, W> {
             }
         }
         let parents: BTreeSet<String> = apps.iter().map(routes::parent_of).collect();
-        for route in oldest_first(self.store, &ROUTES)? {
+        let mut all = oldest_first(self.store, &ROUTES)?;
+        // A path can be older than the route of its domain, which it needs.
+        all.sort_by_key(|route| !route.owns_domain());
+        for route in all {
             if parents.contains(&route.parent_ref) {
                 let row = if route.owns_domain() { CERTIFICATES.get(self.store, &[&route.domain])? } else { None };
                 self.add(&BackupObject::Route(Box::new(route)))?;

@@ -119,6 +119,9 @@ fn often(controller: &Controller) -> Result<(), ApiError> {
 
 fn sweep(controller: &Controller) -> Result<(), ApiError> {
     trim_table(&controller.store, &AUDIT, AUDIT_MAX, AUDIT_AGE, |entry| Some(&entry.at))?;
+    if crate::restore::is_unfinished(controller)? {
+        return Ok(());
+    }
     trim(controller)?;
     mark(controller)?;
     remove_slugs(controller)?;

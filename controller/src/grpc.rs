@@ -60,7 +60,9 @@ impl Methods {
     ) -> Methods {
         let open = Arc::clone(&self.open);
         let service = self.service.rpc(&Endpoint::<Raw, Raw>::post(path).needs(needs), move |controller, call, rpc| {
-            let _place = Place::take(&open, &call.by().name)?;
+            // An app's administrator can make more tokens, and must not gain places by that.
+            let tenant = call.by().grant.apps.first().map_or(call.by().name.as_str(), types::AppId::as_str);
+            let _place = Place::take(&open, tenant)?;
             let request = Q::decode(rpc.message(bytes_max)?.as_slice());
             answer(controller, call, request.map_err(|error| ApiError::new(Code::Syntax, error.to_string()))?, rpc)
         });
@@ -78,7 +80,9 @@ impl<'a> Place<'a> {
     fn take(open: &'a Open, by: &'a str) -> Result<Place<'a>, ApiError> {
         let mut counts = open.lock().unwrap_or_else(PoisonError::into_inner);
         if counts.values().sum::<usize>() >= GRPC_CALLS_MAX || counts.get(by) >= Some(&GRPC_CALLS_EACH_MAX) {
-            let why = format!("too many calls are open: {GRPC_CALLS_EACH_MAX} for a token, {GRPC_CALLS_MAX} in all");
+            let why = format!(
+                "too many calls are open: {GRPC_CALLS_EACH_MAX} for a token or an app, {GRPC_CALLS_MAX} in all"
+            );
             return Err(ApiError::retryable(Code::RateLimited, why).hint("one stream can follow many objects"));
         }
         *counts.entry(by.to_owned()).or_default() += 1;

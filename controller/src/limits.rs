@@ -153,7 +153,7 @@ pub(crate) const GRPC_REPLY_BYTES: usize = 1 << 20;
 /// gRPC calls under way at one socket. Each has a thread, and most connections stay free for the HTTP API.
 pub(crate) const GRPC_CALLS_MAX: usize = 256;
 
-/// ... and of one token, so that it leaves room for others.
+/// ... and of the tokens of one app together, or of another token, so that they leave room for others.
 pub(crate) const GRPC_CALLS_EACH_MAX: usize = 64;
 
 /// How long `CreateScale` waits for the jobs: what Flynn's clients expect.
@@ -203,3 +203,12 @@ pub(crate) const ACME_TEXT_BYTES_MAX: usize = 254;
 
 /// The authorities of an ACME server: a few, not the bundle of a system.
 pub(crate) const ACME_AUTHORITIES_BYTES_MAX: usize = 32 * 1024;
+
+/// Routes that an app's own administrators may give it: every router holds all routes in memory.
+pub(crate) const ROUTES_MAX: usize = 1_000;
+
+/// ... and their policies together, as JSON.
+pub(crate) const POLICIES_BYTES_MAX: usize = 1 << 20;
+
+/// How long garbage is left alone for a restore that has not ended: one that was given up must not fill the disks.
+pub(crate) const RESTORE_MS_MAX: u64 = 24 * 3_600_000;

@@ -22,13 +22,13 @@ use serde::de::DeserializeOwned;
 use types::app::{App, Artifact, Deployment, Release, SshKey};
 use types::keep::ClusterKeep;
 use types::provider::{Provider, Resource};
-use types::route::Route;
+use types::route::{Route, RouteKind};
 use types::secret::HIDDEN;
 use types::sink::Sink;
 use types::{ApiError, AppId, Code, Fault, TaskName};
 
 use crate::formations::Counts;
-use crate::limits::{LINKS_MAX, RESOURCES_MAX, SINKS_MAX, TASKS_MAX, TOKENS_MAX};
+use crate::limits::{LINKS_MAX, RESOURCES_MAX, RESTORE_MS_MAX, SINKS_MAX, TASKS_MAX, TOKENS_MAX};
 use crate::persist::{Change, json, now_text};
 use crate::state::{Controller, find_app_by_id, new_id, no_such_app};
 use crate::{
@@ -49,7 +49,7 @@ pub(crate) fn begin(controller: &Controller, call: &Call, head: &BackupHead) -> 
     };
     let (restore, _) = controller.writer.commit(call, || {
         let Some(app) = APPS.list(&controller.store, &[])?.0.into_iter().find(|row| !row.value.is_system()) else {
-            let restore = ClusterRestore { backup: backup.clone(), completed_at: None };
+            let restore = ClusterRestore { backup: backup.clone(), started_at: now_text(), completed_at: None };
             return Ok((record(&restore), restore));
         };
         let begun = RESTORES.get(&controller.store, &[LATEST])?.filter(|row| row.value.backup.id == backup.id);
@@ -70,6 +70,13 @@ pub(crate) fn end(controller: &Controller, call: &Call) -> Result<ClusterRestore
         Ok((record(&restore), restore))
     })?;
     Ok(restore)
+}
+
+/// Whether objects may still be on their way. Until a formation has come, nothing says that its release is needed.
+pub(crate) fn is_unfinished(controller: &Controller) -> Result<bool, ApiError> {
+    let open = RESTORES.get(&controller.store, &[LATEST])?.filter(|row| row.value.completed_at.is_none());
+    let started = open.and_then(|row| os::clock::WallTime::parse(&row.value.started_at));
+    Ok(started.is_some_and(|at| os::clock::wall().unix_millis() < at.unix_millis() + RESTORE_MS_MAX))
 }
 
 fn record(restore: &ClusterRestore) -> Change {
@@ -238,6 +245,11 @@ impl Target<'_> {
             let app = routes::owner(self.controller, route);
             let app = app.filter(|app| !app.is_system() && routes::parent_of(app) == route.parent_ref);
             let app = app.ok_or_else(|| no_such_app(&route.parent_ref))?;
+            // The app that had the domain itself was deleted.
+            let is_path = route.kind == RouteKind::Http && !route.owns_domain();
+            if is_path && routes::of_domain(&self.controller.store, &route.domain)?.is_empty() {
+                return left_out(&format!("route {route}"), "its domain has no route");
+            }
             match routes::establish(self.controller, self.call, &app, route.clone(), &route.into()) {
                 Err(error) if error.fault() == Fault::RouteTaken => left_out(&format!("route {route}"), &error.message),
                 established => whole(established?.0),
@@ -251,6 +263,9 @@ impl Target<'_> {
         self.if_absent(&CERTIFICATES, &[domain], || {
             if routes::of_domain(&self.controller.store, domain)?.is_empty() {
                 return left_out(&what, "it has no route");
+            }
+            if kept.key.0 == HIDDEN {
+                return left_out(&what, "the key that sealed it was lost");
             }
             let mut record = match CertificateRecord::check(domain, &kept.chain, &kept.key.0, os::clock::wall()) {
                 Ok(checked) => CertificateRecord {

@@ -12,7 +12,7 @@ use types::app::App;
 use types::route::{ANY_HOST, Policy, Route, RouteKind};
 use types::{ApiError, Code, Fault, RouteId, ServiceName};
 
-use crate::limits::{POLICY_BYTES_MAX, WEIGHTS_MAX};
+use crate::limits::{POLICIES_BYTES_MAX, POLICY_BYTES_MAX, ROUTES_MAX, WEIGHTS_MAX};
 use crate::persist::{Change, json, now_text};
 use crate::state::Controller;
 use crate::template::service_name;
@@ -107,10 +107,13 @@ pub(crate) fn twin(route: &Route, domain: String) -> Route {
 
 /// Write a route as a part of a change.
 pub(crate) fn put(change: Change, app: &App, route: &Route) -> Change {
+    // Thousands of events are kept in memory, and error pages are large.
+    let mut told = route.clone();
+    told.policy.pages.clear();
     change
         .with(|txn| ROUTES.put_in(txn, &[route.id.as_str()], &Route { certificate: None, ..route.clone() }))
         .with(|txn| ROUTE_NAMES.put_in(txn, &[&name_key(route)], &route.id))
-        .tell(Some(&app.id), "route", route.id.as_str(), json(route))
+        .tell(Some(&app.id), "route", route.id.as_str(), json(&told))
 }
 
 /// The app that a route belongs to.
@@ -150,8 +153,33 @@ fn check_any_host(call: &Call, route: &Route) -> Result<(), ApiError> {
     if route.domain == ANY_HOST { access::need_cluster_admin(call.by(), "the route for all hosts") } else { Ok(()) }
 }
 
+/// Routers and the store are shared by all tenants.
+fn check_quota(controller: &Controller, call: &Call, app: &App, route: &Route) -> Result<(), ApiError> {
+    if call.by().grant.role == Role::ClusterAdmin {
+        return Ok(());
+    }
+    let all = of_app(&controller.store, app)?;
+    if all.len() >= ROUTES_MAX && all.iter().all(|other| other.id != route.id) {
+        return access::need_cluster_admin(call.by(), &format!("more than {ROUTES_MAX} routes of one app"));
+    }
+    let after = all.iter().filter(|other| other.id != route.id).chain([route]);
+    if after.map(|one| json(&one.policy).len()).sum::<usize>() > POLICIES_BYTES_MAX {
+        return access::need_cluster_admin(
+            call.by(),
+            &format!("more than {POLICIES_BYTES_MAX} bytes of policies of one app"),
+        );
+    }
+    Ok(())
+}
+
 /// Give a route all that can be changed of it, and write it.
-fn settle(controller: &Controller, app: &App, route: Route, new: &NewRoute) -> Result<(Change, Route), ApiError> {
+fn settle(
+    controller: &Controller,
+    call: &Call,
+    app: &App,
+    route: Route,
+    new: &NewRoute,
+) -> Result<(Change, Route), ApiError> {
     let route = Route {
         service: service_of(app, "service", &new.service)?,
         sticky: new.sticky,
@@ -181,6 +209,7 @@ fn settle(controller: &Controller, app: &App, route: Route, new: &NewRoute) -> R
     if json(&route.policy).len() > POLICY_BYTES_MAX {
         return Err(ApiError::invalid("policy", &format!("may have {POLICY_BYTES_MAX} bytes as JSON")));
     }
+    check_quota(controller, call, app, &route)?;
     let mut names = vec![route.service.clone()];
     for name in route.policy.weights.keys() {
         names.push(service_of(app, "policy.weights", name.as_str())?);
@@ -208,7 +237,7 @@ pub(crate) fn establish(
         "tcp" => (route.kind, route.port) = (RouteKind::Tcp, ports::choose(controller, call, app, new.port)?),
         _ => return Err(ApiError::invalid("type", "must be http or tcp")),
     }
-    settle(controller, app, route, new)
+    settle(controller, call, app, route, new)
 }
 
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
@@ -230,7 +259,13 @@ fn check_domain(controller: &Controller, call: &Call, app: &App, route: &Route) 
         return Err(duplicate(controller, taken));
     }
     // A path joins the domain's own route; that one joins the paths that an app left behind when it was deleted.
-    if !route.owns_domain() {
+    if route.owns_domain() {
+        let own = controller.domain()?;
+        if domain.strip_prefix("*.").is_some_and(|below| is_shared(below, &own)) {
+            access::need_cluster_admin(call.by(), &format!("the wildcard {domain}"))?;
+        }
+        others.extend(wildcard_above(&controller.store, domain, &own)?);
+    } else {
         others.retain(Route::owns_domain);
         if others.is_empty() {
             let error = ApiError::invalid("path", &format!("{path} needs a route for {domain} itself"));
@@ -243,6 +278,24 @@ fn check_domain(controller: &Controller, call: &Call, app: &App, route: &Route) 
     }
     let error = Fault::RouteTaken.error(format!("{domain} is used by another app"));
     Err(error.hint("somebody who administers both apps can add this route"))
+}
+
+/// Whether all tenants have names below a domain: it is a top-level one, or the cluster's `own` or above it.
+fn is_shared(domain: &str, own: &str) -> bool {
+    !domain.contains('.') || format!(".{own}").ends_with(&format!(".{domain}"))
+}
+
+/// The routes that a new route for a domain would take requests from.
+fn wildcard_above(store: &StoreClient, domain: &str, own: &str) -> Result<Vec<Route>, ApiError> {
+    let mut name = domain.trim_start_matches("*.");
+    while let Some((_, above)) = name.split_once('.').filter(|(_, above)| !is_shared(above, own)) {
+        let routes = of_domain(store, &format!("*.{above}"))?;
+        if !routes.is_empty() {
+            return Ok(routes);
+        }
+        name = above;
+    }
+    Ok(Vec::new())
 }
 
 fn duplicate(controller: &Controller, route: &Route) -> ApiError {
@@ -280,7 +333,7 @@ pub(crate) fn update(controller: &Controller, call: &Call, new: &NewRoute) -> Re
         if let Some((field, _)) = fixed.iter().find(|(_, differs)| *differs) {
             return Err(ApiError::invalid(field, "cannot be changed: add another route"));
         }
-        settle(controller, &app, Route { updated_at: Some(now_text()), ..route }, new)
+        settle(controller, call, &app, Route { updated_at: Some(now_text()), ..route }, new)
     })?;
     Ok(route)
 }

@@ -148,6 +148,10 @@ pub(super) fn restore(context: &Context, args: &Restore) -> Result<()> {
     if context.format == Format::Json { summary.json(&index, &warnings) } else { Ok(()) }
 }
 
+fn is_unknown_layer(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(api::CallError::Refused(refusal)) if !refusal.retryable && refusal.code.status() < 500)
+}
+
 /// Gives the warnings.
 fn restore_into(context: &Context, file: &File, index: &BackupIndex) -> Result<Vec<String>> {
     let start = os::clock::now();
@@ -166,7 +170,16 @@ fn restore_into(context: &Context, file: &File, index: &BackupIndex) -> Result<V
                 let layer = index.layers.get(digest).context("the file has changed since it was checked")?;
                 import::store(&controller, digest, layer.size, &mut layer.open(file).context("read the backup")?)?;
             }
-            artifact.layers = import::layers_here(&controller, artifact)?;
+            match import::layers_here(&controller, artifact) {
+                Ok(layers) => artifact.layers = layers,
+                // Its app's deployers may have written any names, and must not keep all other apps from being restored.
+                Err(error) if is_unknown_layer(&error) => {
+                    let warning = format!("artifact {} may not start here: {error:#}", artifact.id);
+                    term::note(&warning);
+                    warnings.push(warning);
+                }
+                Err(error) => return Err(error),
+            }
         }
         let restored = repeating.call(&endpoints::RESTORE_OBJECT, &id, &object).map_err(|error| {
             let error = ApiError::from(error);

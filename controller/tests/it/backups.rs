@@ -228,7 +228,8 @@ fn lost_key_is_told_at_the_restore_and_lost_layer_fails_the_backup() {
     let ((old, _), new) = (furnished(), Gallery::new());
     std::fs::write(old.world.dir.path().join("ring"), crate::ring::ring(new.world.dir.path()).text()).unwrap();
     let warnings = Backup::read(download(&old.world)).restore(&new);
-    assert!(warnings.len() == 3 && warnings[1].contains("blog was not started"), "{warnings:?}");
+    assert!(warnings.len() == 4 && warnings[2].contains("blog was not started"), "{warnings:?}");
+    assert!(warnings[0].contains("certificate") && warnings[0].contains("was lost"), "{warnings:?}");
     assert_eq!(get(&new.world, "/apps/blog/formations"), json!([]));
 
     old.blobs.delete(&old.store("first slug"), None).unwrap();

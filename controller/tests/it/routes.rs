@@ -183,3 +183,30 @@ fn acme_is_off_until_it_is_set_and_tenants_see_their_own_failures() {
     world.client.call(&endpoints::ACME_DELETE, &[], &()).unwrap();
     assert_eq!(status().settings, None);
 }
+
+#[test]
+fn tenant_takes_no_requests_from_the_wildcard_of_another() {
+    let (world, tenant) = tenants();
+    let route = |client, app, domain| add(client, app, json!({ "domain": domain }));
+    for shared in ["*.org", "*.example.org"] {
+        assert!(route(&tenant, "blog", shared).is_err(), "{shared}");
+    }
+    route(&world.client, "shop", "*.example.org").unwrap();
+    route(&tenant, "blog", "news.example.org").unwrap();
+    route(&world.client, "shop", "*.shop.net").unwrap();
+    for below in ["pay.shop.net", "a.b.shop.net", "*.eu.shop.net"] {
+        assert_eq!(refusal(route(&tenant, "blog", below)).fault(), Fault::RouteTaken, "{below}");
+    }
+    route(&world.client, "blog", "*.eu.shop.net").unwrap();
+    route(&tenant, "blog", "www.eu.shop.net").unwrap();
+}
+
+#[test]
+fn policies_of_a_tenant_are_bounded_together() {
+    let (world, tenant) = tenants();
+    let large =
+        |n: usize| json!({ "domain": format!("{n}.a.org"), "policy": { "pages": { "503": "\u{1}".repeat(16_000) } } });
+    assert_eq!((0..20).take_while(|n| add(&tenant, "blog", large(*n)).is_ok()).count(), 10);
+    assert_eq!(refusal(add(&tenant, "blog", large(10))).code, Code::Forbidden);
+    add(&world.client, "blog", large(10)).unwrap();
+}

@@ -17,7 +17,7 @@ pub const RING_ID: &str = "own";
 /// What a host of the cluster asks for at another one's [`door`](crate::door) to have [`KEYS`].
 pub const KEYS_TARGET: &str = "keys";
 
-/// For whom the keys of routes' certificates are sealed. No id looks like this. The controller may seal for it, but not open.
+/// For whom the keys of routes' certificates are sealed. No id looks like this. The controller opens them for backups only.
 pub const ROUTERS: &str = "the routers";
 
 /// Seal values. They are given back in the order in which they came.

@@ -185,11 +185,11 @@ fn internal(error: &anyhow::Error) -> ApiError {
     ApiError::new(Code::Internal, format!("{error:#}"))
 }
 
-/// The controller asks for apps and resources. What is sealed for the cluster itself has an owner that no id can be.
+/// The controller asks for apps, resources and routers. What is sealed for the cluster itself has an owner that no id can be.
 fn owner(text: &str) -> Result<&str, ApiError> {
     match types::AppId::parse(text) {
-        Ok(_) => Ok(text),
-        Err(error) => Err(ApiError::invalid("owner", error.rule)),
+        Err(error) if text != ROUTERS => Err(ApiError::invalid("owner", error.rule)),
+        _ => Ok(text),
     }
 }
 
@@ -217,7 +217,7 @@ impl Keeper {
                 return Err(error.hint("try again in a moment; `slipway host log` shows what it waits for"));
             }
         };
-        let (ring, owner) = (self.ring()?, if new.owner == ROUTERS { ROUTERS } else { owner(&new.owner)? });
+        let (ring, owner) = (self.ring()?, owner(&new.owner)?);
         let seal = |new: &api::ring::NewSeal| {
             let same = |before: &&String| {
                 types::secret::key_of(before) == Some(&key) && ring.open(owner, before).as_ref() == Ok(&new.value.0)

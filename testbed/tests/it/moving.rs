@@ -98,6 +98,8 @@ fn cluster_app_is_moved_to_another_cluster_over_the_network() {
     let out = afar(&old, &["export", "--app", "nomad", "--with-secrets", "-f", file.to_str().unwrap()]);
     assert_eq!(out.code, 0, "{out}");
     let kept = std::fs::read(&file).unwrap();
+    let [chain, key] = crate::routes::certificate(&old, &["nomad.example"]);
+    let _ = old.slipway(&["route", "add", "nomad.example", "--app", "nomad", "-c", &chain, "-k", &key]).ok();
     let backup = back_up(&old);
     old.purge();
     drop(old);
@@ -112,6 +114,7 @@ fn cluster_app_is_moved_to_another_cluster_over_the_network() {
     std::fs::write(&tar, backup).unwrap();
     let out = afar(&new, &restore);
     assert!(out.code == 0 && out.stderr.contains("token mover was not restored"), "{out}");
+    assert!(new.json(&["route", "--app", "nomad"]).to_string().contains("BEGIN CERTIFICATE"), "{out}");
     assert!(new.slipway(&restore).stderr.contains("nothing was changed"));
     let out = new.slipway(&["--cluster", "there", "import", "-f", file.to_str().unwrap(), "--name", "settler"]);
     assert_eq!(out.code, 0, "{out}");

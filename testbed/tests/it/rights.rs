@@ -75,5 +75,5 @@ fn cluster_router_opens_keys_of_certificates_and_nothing_else() {
     let key = seal(ROUTERS);
     assert_eq!([open(&router, &key), open(&router, &seal("an-app"))], [r#"["secret"]"#, "[null]"]);
     assert!(open(&controller, &key).contains("forbidden"));
-    assert!(ring("/ring/open", format!(r#"{{"owner":"{ROUTERS}","values":{key}}}"#)).contains("validation"));
+    assert!(ring("/ring/open", format!(r#"{{"owner":"the cluster","values":{key}}}"#)).contains("validation"));
 }

@@ -138,6 +138,8 @@ pub struct BackupFormation {
 pub struct ClusterRestore {
     /// Which backup.
     pub backup: BackupHead,
+    /// RFC 3339.
+    pub started_at: String,
     /// RFC 3339; absent while it still takes objects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<String>,
