@@ -11,6 +11,7 @@ use api::store::{StoreClient, Txn};
 use api::table::Row;
 use controller_core::validate;
 use types::app::{App, Artifact, Formation, Map, Release};
+use types::cell::FormationSpec;
 use types::rollout::WhenBusy;
 use types::{ApiError, Code, Fault, ProcessType};
 
@@ -33,6 +34,18 @@ pub(crate) fn put(
     artifacts: &[Artifact],
     counts: &Counts,
 ) -> Result<Change, ApiError> {
+    put_spec(store, change, app, release, counts, &template::formation(app, release, artifacts, counts))
+}
+
+/// The same, with what the cell is asked for given.
+pub(crate) fn put_spec(
+    store: &StoreClient,
+    change: Change,
+    app: &App,
+    release: &Release,
+    counts: &Counts,
+    spec: &FormationSpec,
+) -> Result<Change, ApiError> {
     let id = [app.id.as_str(), release.id.as_str()];
     let before = FORMATIONS.get(store, &id)?.and_then(|row| row.value.created_at.or(row.value.updated_at));
     let formation = Formation {
@@ -44,13 +57,12 @@ pub(crate) fn put(
         updated_at: Some(now_text()),
     };
     let change = change.with(|txn| FORMATIONS.put_in(txn, &id, &formation));
-    let spec = template::formation(app, release, artifacts, counts);
     let wants = spec.processes.values().filter(|want| want.count > 0);
     let services = wants.filter_map(|want| want.template.spec.service.as_ref().map(|service| service.name.clone()));
     // What sleeps is to have instances as soon as somebody asks: routers let requests for it wait.
     let asleep = app.wake.keys().filter_map(|kind| sleep::service_of(app, release, kind));
     let wanted = services.chain(asleep).collect();
-    Ok(change.with(|txn| WANTED.put_in(cell::FORMATIONS.put_in(txn, &id, &spec), &id, &wanted)))
+    Ok(change.with(|txn| WANTED.put_in(cell::FORMATIONS.put_in(txn, &id, spec), &id, &wanted)))
 }
 
 /// Let what sleeps go on sleeping in another release.

@@ -41,6 +41,7 @@ mod images;
 mod jobs;
 mod keep;
 mod keys;
+mod leaders;
 mod limits;
 mod links;
 mod logs;

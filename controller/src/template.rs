@@ -53,7 +53,7 @@ pub fn formation(
     let wants = counts.iter().filter_map(|(process_type, count)| {
         let spec = release.processes.get(process_type)?;
         let template = template(app, release, artifacts, process_type, spec);
-        Some((process_type.clone(), ProcessWant { count: *count, template }))
+        Some((process_type.clone(), ProcessWant { count: *count, template, spared: None }))
     });
     FormationSpec {
         app: app.id.clone(),

@@ -47,7 +47,7 @@ pub(super) struct Turn {
 /// How this one deployment differs from what the app has set.
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct Care {
-    /// How jobs are replaced: all-at-once, one-by-one, one-down-one-up or in-batches
+    /// How jobs are replaced: all-at-once, one-by-one, one-down-one-up, in-batches or leader-last
     #[arg(long, value_parser = strategy)]
     strategy: Option<Strategy>,
     /// Jobs at a time, for in-batches
@@ -63,7 +63,7 @@ pub(super) struct Care {
 
 fn strategy(text: &str) -> Result<Strategy, String> {
     let parsed = serde_json::from_value(text.into());
-    parsed.map_err(|_| "use all-at-once, one-by-one, one-down-one-up or in-batches".to_owned())
+    parsed.map_err(|_| "use all-at-once, one-by-one, one-down-one-up, in-batches or leader-last".to_owned())
 }
 
 fn time(text: &str) -> Result<u32, String> {

@@ -96,6 +96,7 @@ fn steps(plan: &Plan, from: &str) {
         Strategy::OneByOne => "one by one",
         Strategy::OneDownOneUp => "one down, one up",
         Strategy::InBatches => "in batches",
+        Strategy::LeaderLast => "one down, one up, the leader last",
     };
     term::out(&format!("jobs are replaced {how}, each step when the one before is up:"));
     term::table(&["", from, &format!("v{}", plan.changes.to)], &rows);

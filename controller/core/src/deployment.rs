@@ -1,4 +1,4 @@
-//! A deployment as one level-triggered machine over four strategies, each of which may begin with a canary.
+//! A deployment as one level-triggered machine over all strategies; those with overlap may begin with a canary.
 
 pub mod all_at_once;
 pub mod canary;
@@ -63,7 +63,7 @@ impl Order {
         match self.strategy {
             Strategy::AllAtOnce => all_at_once::pace(),
             Strategy::OneByOne => one_by_one::pace(),
-            Strategy::OneDownOneUp => one_down_one_up::pace(),
+            Strategy::OneDownOneUp | Strategy::LeaderLast => one_down_one_up::pace(),
             Strategy::InBatches => in_batches::pace(self.batch),
         }
     }

@@ -7,7 +7,7 @@ use api::discovery::SHARES;
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, DEPLOYMENTS, RELEASES};
 use api::table::Row;
 use controller_core::deployment::Counts;
-use types::app::{App, Artifact, Deployment, DeploymentStatus, Release, Share};
+use types::app::{App, Artifact, Deployment, DeploymentStatus, Release, Share, Strategy};
 use types::cell::{OneOff, OneOffState};
 use types::host::StopOrder;
 use types::rollout::{CommandState, ReleaseCommand};
@@ -155,7 +155,12 @@ impl Act<'_> {
             is_first.set(false);
             for (side, counts) in [(subject.old.as_ref(), counts.0), (Some(&subject.new), counts.1)] {
                 let (Some((release, artifacts)), Some(counts)) = (side, counts) else { continue };
-                change = formations::put(&self.controller.store, change, &subject.app, release, artifacts, counts)?;
+                let mut spec = crate::template::formation(&subject.app, release, artifacts, counts);
+                if after.strategy == Strategy::LeaderLast {
+                    // At every step: the lead may have moved since the last one.
+                    crate::leaders::spare(&self.controller.store, &mut spec)?;
+                }
+                change = formations::put_spec(&self.controller.store, change, &subject.app, release, counts, &spec)?;
             }
             Ok(change)
         })?;

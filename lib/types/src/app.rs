@@ -118,6 +118,8 @@ pub enum Strategy {
     OneDownOneUp,
     /// As one by one, several at a time.
     InBatches,
+    /// One down, one up, and the job that leads its service last: for what replicates, so that it fails over once.
+    LeaderLast,
 }
 
 /// Immutable content: the layers of a root file system.

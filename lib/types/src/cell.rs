@@ -32,6 +32,9 @@ pub struct ProcessWant {
     pub count: u32,
     /// What each of them is.
     pub template: JobTemplate,
+    /// When there are too many, this one is stopped after all others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spared: Option<JobId>,
 }
 
 /// What every job of a process type has in common.

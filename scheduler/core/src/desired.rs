@@ -52,6 +52,8 @@ pub struct Want {
     pub spread: Spread,
     /// What each of them is.
     pub template: Template,
+    /// The last to be stopped when there are too many.
+    pub spared: Option<JobId>,
 }
 
 /// How a count is meant.
@@ -94,7 +96,7 @@ impl Desired {
             let spread = if want.template.omni { Spread::EachHost } else { Spread::Total };
             let is_door = want.template.is_door();
             let template = Template { spec: Arc::new(want.template.spec), tags: Arc::new(want.template.tags), is_door };
-            (process_type, Want { count: want.count, spread, template })
+            (process_type, Want { count: want.count, spread, template, spared: want.spared })
         });
         let formation = Formation { revision, app_name: spec.app_name, processes: processes.collect() };
         self.apps.entry(spec.app).or_default().insert(spec.release, formation);

@@ -154,7 +154,7 @@ fn total(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64,
     let have = members.standing.len();
     let count = want.count as usize;
     if have >= count {
-        surplus(draft, &members.standing, count);
+        surplus(draft, &members.standing, want);
         for claim in &members.lost {
             if let Some(steps) = end_lost(draft, claim) {
                 draft.propose(steps);
@@ -284,7 +284,7 @@ fn each_host(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
     for ix in cell.zones().values().flatten().copied() {
         let host = cell.host(ix);
         let here = by_host.remove(&ix).unwrap_or_default();
-        surplus(draft, &here, want.count as usize);
+        surplus(draft, &here, want);
         let open = match host.standing(draft.now) {
             Standing::Open => true,
             Standing::Draining => want.template.is_door,
@@ -322,9 +322,9 @@ fn place(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64,
     Step { action: Action::Place { source, spec, host, job }, why }
 }
 
-/// Stop what is too much: first what is not up, then on the host that has the most, then the newest.
-fn surplus(draft: &mut Draft<'_>, standing: &[&ClaimEntry], count: usize) {
-    let have = standing.len();
+/// Stop what is too much: first what is not up, then on the host that has the most, then the newest; what is spared, last.
+fn surplus(draft: &mut Draft<'_>, standing: &[&ClaimEntry], want: &Want) {
+    let (have, count) = (standing.len(), want.count as usize);
     if have <= count {
         return;
     }
@@ -338,7 +338,13 @@ fn surplus(draft: &mut Draft<'_>, standing: &[&ClaimEntry], count: usize) {
     let mut order: Vec<&ClaimEntry> = standing.to_vec();
     order.sort_by(|a, b| {
         let rank = |claim: &ClaimEntry| {
-            (claim.phase == Phase::Up, core::cmp::Reverse(share(claim)), core::cmp::Reverse(claim.created_ms))
+            let is_spared = want.spared.as_ref() == Some(&claim.job);
+            (
+                is_spared,
+                claim.phase == Phase::Up,
+                core::cmp::Reverse(share(claim)),
+                core::cmp::Reverse(claim.created_ms),
+            )
         };
         rank(a).cmp(&rank(b)).then_with(|| a.job.cmp(&b.job))
     });

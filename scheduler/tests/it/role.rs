@@ -84,7 +84,7 @@ impl Cell {
             app: app.parse().unwrap(),
             app_name: app.parse().unwrap(),
             release: "r1".parse().unwrap(),
-            processes: [("web".parse().unwrap(), ProcessWant { count, template })].into(),
+            processes: [("web".parse().unwrap(), ProcessWant { count, template, spared: None })].into(),
         };
         FORMATIONS.put(&self.client, &[app, "r1"], &formation, None).unwrap();
     }

@@ -39,10 +39,11 @@ const DEATH_WITHIN_MS: u64 = 1_600;
 const SERVER: &str = "#!/bin/sh\n[ -z \"$BREAK\" ] || exit 1\nexec python3 -m http.server \"$PORT\"\n";
 
 /// A strategy with the fewest jobs that it may leave and the most that it may ask for.
-const WAYS: [(&str, Strategy, u32, u32); 5] = [
+const WAYS: [(&str, Strategy, u32, u32); 6] = [
     ("all-at-once", Strategy::AllAtOnce, WANTED, 2 * WANTED),
     ("one-by-one", Strategy::OneByOne, WANTED, WANTED + 1),
     ("one-down-one-up", Strategy::OneDownOneUp, WANTED - 1, WANTED),
+    ("leader-last", Strategy::LeaderLast, WANTED - 1, WANTED),
     ("in-batches of 2", Strategy::InBatches, WANTED, WANTED + 2),
     ("canary", Strategy::AllAtOnce, WANTED, 2 * WANTED),
 ];

@@ -229,3 +229,32 @@ fn services_on_a_network_segment_are_seen_by_avahi_and_seen_of_it() {
     assert!(said.contains("10.9.0.1;8080;\"rack=r7\""), "{said}");
     assert!(said.contains("shop other 10.9.0.2:9090 up"), "{said}");
 }
+
+#[test]
+fn cluster_leader_of_a_service_is_replaced_last() {
+    let cluster = crate::shared();
+    let app = testbed::App::from_files(&cluster, "herd", &[("index.html", "x\n")]);
+    assert_eq!(app.push().code, 0);
+    let _ = app.slipway_here(&["scale", "web=2"]).ok();
+    let jobs = || {
+        let service: api::discovery::ServiceStatus =
+            serde_json::from_value(cluster.json(&["discover", "show", "herd-web"])).unwrap();
+        service.instances.into_iter().map(|instance| instance.job.to_string()).collect::<Vec<_>>()
+    };
+    let followers = jobs();
+    let _ = app.slipway_here(&["scale", "web=3"]).ok();
+    // The newest, which every other strategy stops first.
+    let leader = jobs().into_iter().find(|job| !followers.contains(job)).unwrap();
+    let _ = cluster.slipway(&["discover", "leader", "herd-web", &leader]).ok();
+    let _ = app.slipway_here(&["deployments", "set", "strategy=leader-last"]).ok();
+    let _ = app.slipway_here(&["env", "set", "ROUND=2"]).ok();
+    let all = cluster.json(&["ps", "--all", "--app", "herd"]);
+    let ended = |id: &str| {
+        let job = all.as_array().unwrap().iter().find(|job| job["id"] == id).unwrap();
+        assert_eq!(job["state"], "down", "{all}");
+        job["updated_at"].as_str().unwrap()
+    };
+    assert!(followers.len() == 2 && followers.iter().all(|job| ended(job) < ended(&leader)), "{all}");
+    let _ = cluster.slipway(&["discover", "leader", "herd-web", "-"]).ok();
+    let _ = app.slipway_here(&["delete", "--yes"]).ok();
+}

@@ -30,8 +30,8 @@ pub fn rollout(rollout: &Rollout, strategy: Strategy) -> Result<(), Invalid> {
     if !rollout.canary.is_sorted_by(|one, next| one.percent < next.percent) {
         return wrong("must grow from step to step, as 10%:60s,50%:60s");
     }
-    if !rollout.canary.is_empty() && strategy == Strategy::OneDownOneUp {
-        return wrong("needs the old and the new jobs side by side, which one-down-one-up forbids");
+    if !rollout.canary.is_empty() && matches!(strategy, Strategy::OneDownOneUp | Strategy::LeaderLast) {
+        return wrong("needs the old and the new jobs side by side, which one-down-one-up and leader-last forbid");
     }
     Ok(())
 }

@@ -245,6 +245,7 @@ fn orders() -> Vec<(&'static str, Order)> {
     vec![
         ("one-by-one", order(Strategy::OneByOne, 1)),
         ("one-down-one-up", order(Strategy::OneDownOneUp, 1)),
+        ("leader-last", order(Strategy::LeaderLast, 1)),
         ("in-batches", order(Strategy::InBatches, 2)),
         ("canary", Order { canary: canary.into(), ..all.clone() }),
         ("canary, in batches", Order { canary: canary.into(), ..order(Strategy::InBatches, 2) }),

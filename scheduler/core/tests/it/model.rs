@@ -269,7 +269,7 @@ pub(crate) fn view() -> View {
 }
 
 pub(crate) fn want(count: u32, spec: JobSpec) -> ProcessWant {
-    ProcessWant { count, template: JobTemplate { spec, omni: false, tags: BTreeMap::new() } }
+    ProcessWant { count, spared: None, template: JobTemplate { spec, omni: false, tags: BTreeMap::new() } }
 }
 
 pub(crate) fn status(job: &JobId, state: JobState, started_ms: u64, ended_ms: u64) -> JobStatus {
