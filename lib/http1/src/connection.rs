@@ -57,7 +57,7 @@ fn upgrade_of(headers: &Headers) -> Option<&[u8]> {
 /// # Errors
 /// [`Error::Expectation`] for any other expectation.
 pub fn expects_continue(head: &RequestHead) -> Result<bool, Error> {
-    let mut values = head.headers.get_all("expect");
+    let mut values = head.headers.tokens("expect");
     match (values.next(), values.next()) {
         (None, _) => Ok(false),
         // An HTTP/1.0 client cannot take the interim response, so its expectation is ignored.
@@ -73,10 +73,10 @@ pub fn is_hop_by_hop(name: &str) -> bool {
     HOP_BY_HOP.iter().any(|hop| hop.eq_ignore_ascii_case(name))
 }
 
-/// Remove the hop-by-hop fields and those that Connection names.
+/// Remove the hop-by-hop fields and those that Connection names; whether it names any.
 ///
 /// Host and Content-Length stay even if named: taking them away would change the message itself.
-pub fn strip_hop_by_hop(headers: &mut Headers) {
+pub fn strip_hop_by_hop(headers: &mut Headers) -> bool {
     let is_free = |option: &&str| {
         !is_hop_by_hop(option)
             && !["host", "content-length", "close"].iter().any(|kept| kept.eq_ignore_ascii_case(option))
@@ -85,4 +85,5 @@ pub fn strip_hop_by_hop(headers: &mut Headers) {
     let options = headers.tokens("connection").filter_map(|option| str::from_utf8(option).ok());
     let named: BTreeSet<String> = options.filter(is_free).map(str::to_ascii_lowercase).collect();
     headers.retain(|name, _| !is_hop_by_hop(name) && (named.is_empty() || !named.contains(&name.to_ascii_lowercase())));
+    !named.is_empty()
 }

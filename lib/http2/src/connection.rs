@@ -91,6 +91,8 @@ pub struct Connection {
     streams: BTreeMap<StreamId, Box<Stream>>,
     /// The highest id in use so far.
     last: u32,
+    /// The last stream that a goodbye has named: a later one may not name more (RFC 9113 6.8).
+    announced: u32,
     resets: VecDeque<StreamId>,
     news: VecDeque<News>,
     /// Streams that wait for room on the connection, in the order in which they get it.
@@ -142,6 +144,7 @@ impl Connection {
             sent_bytes: 0,
             streams: BTreeMap::new(),
             last: 0,
+            announced: NUMBER_MAX,
             resets: VecDeque::new(),
             news: VecDeque::new(),
             queued: VecDeque::new(),
@@ -288,7 +291,7 @@ impl Connection {
                 frame::encode(frame::PING, 0, StreamId::CONNECTION, b"goodbye.", &mut self.output);
             }
             Phase::Warned => {
-                self.phase = Phase::Closing;
+                (self.phase, self.announced) = (Phase::Closing, self.last);
                 frame::encode_goaway(self.last_of_peer(), why, &mut self.output);
             }
             Phase::Closing | Phase::Failed => {}
@@ -332,7 +335,7 @@ impl Connection {
     }
 
     fn last_of_peer(&self) -> u32 {
-        if self.role == Role::Server { self.last } else { 0 }
+        if self.role == Role::Server { self.last.min(self.announced) } else { 0 }
     }
 
     fn tell(&mut self, id: StreamId) {
@@ -342,6 +345,12 @@ impl Connection {
     }
 
     fn reset(&mut self, id: StreamId, code: Code) {
+        // Without our head the server knows no such stream (RFC 9113 6.4).
+        if self.role == Role::Client
+            && self.streams.get(&id).is_some_and(|stream| matches!(stream.outbound, crate::stream::Outbound::Head(..)))
+        {
+            return self.break_off(id);
+        }
         frame::encode(frame::RST_STREAM, 0, id, &(code as u32).to_be_bytes(), &mut self.output);
         if self.resets.len() == RESETS_KEPT {
             self.resets.pop_front();

@@ -152,7 +152,8 @@ fn unpadded(flags: u8, payload: &[u8]) -> Result<&[u8], Error> {
     if flags & PADDED == 0 {
         return Ok(payload);
     }
-    let inner = payload.split_first().and_then(|(pad, rest)| rest.get(..rest.len().checked_sub(usize::from(*pad))?));
+    let (pad, rest) = payload.split_first().ok_or(Code::FrameSize.because("no length of the padding"))?;
+    let inner = rest.len().checked_sub(usize::from(*pad)).map(|end| &rest[..end]);
     inner.ok_or(Code::Protocol.because("more padding than payload"))
 }
 

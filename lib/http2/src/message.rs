@@ -67,6 +67,7 @@ impl Fields {
             ":path" => &mut self.path,
             ":protocol" => &mut self.protocol,
             ":status" => &mut self.status,
+            "cookie" if value.trim_ascii() != value => return None,
             "cookie" => {
                 let cookies = self.cookies.get_or_insert_default();
                 if !cookies.is_empty() && !value.is_empty() {

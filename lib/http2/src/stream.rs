@@ -57,6 +57,7 @@ impl Inbound {
     pub(crate) fn add(&mut self, content: &[u8], then: Then, trailers: Option<&Headers>) -> bool {
         match &mut self.framing {
             None => return false,
+            Some(Framing::Tunnel) if trailers.is_some() => return false,
             Some(Framing::Length(left)) => match left.checked_sub(content.len() as u64) {
                 Some(rest) if rest == 0 || then == Then::More => *left = rest,
                 _ => return false,

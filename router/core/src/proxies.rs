@@ -61,7 +61,8 @@ impl Told {
     pub(crate) fn by(headers: &Headers) -> Told {
         let text = |name| headers.get_str(name).map(str::trim).filter(|text| !text.is_empty());
         let mut client = String::new();
-        for line in headers.get_all("x-forwarded-for").filter_map(|line| core::str::from_utf8(line).ok()) {
+        // A client must not be able to spoil the line that the proxy has added its address to.
+        for line in headers.get_all("x-forwarded-for").map(String::from_utf8_lossy) {
             if !client.is_empty() {
                 client.push_str(", ");
             }

@@ -308,6 +308,9 @@ impl Session {
             }
             Err(error) => {
                 self.requests += 1;
+                let record = self.new_record(None);
+                self.record.insert(record).method =
+                    self.down.input.filled().starts_with(b"HEAD ").then_some(Method::Head);
                 self.answer(now, Fault::Bad(error), effects);
                 true
             }
@@ -448,7 +451,13 @@ impl Session {
     }
 
     fn filled(&mut self, now: Instant, side: Side, n: usize) {
-        self.activity = now;
+        // What a client sends after its request is no progress: it could hold a backend for ever with a byte now and then.
+        let is_ahead = side == Side::Down
+            && self.phase == Phase::Exchange
+            && self.exchange.as_ref().is_some_and(|exchange| exchange.request.is_read());
+        if !is_ahead {
+            self.activity = now;
+        }
         // A head gets the room that it needs by `grow`, also when no large buffer is left.
         let has_head = side == Side::Down || self.exchange.as_ref().is_some_and(|exchange| exchange.response.is_some());
         let is_content = self.phase == Phase::Tunnel || (self.phase == Phase::Exchange && has_head);

@@ -93,13 +93,20 @@ impl Table {
             return None;
         }
         let wildcards = host.match_indices('.').map(|(at, _)| &host[at..]);
-        core::iter::once(&*host).chain(wildcards).chain([""]).find_map(|key| match self.at(key)? {
-            [only] if only.prefix().is_empty() => Some(only),
-            entries => {
-                let path = normal(path);
-                entries.iter().find(|entry| covers(entry.prefix(), &path))
+        for entries in core::iter::once(&*host).chain(wildcards).chain([""]).filter_map(|key| self.at(key)) {
+            if let [only] = entries
+                && only.prefix().is_empty()
+            {
+                return Some(only);
             }
-        })
+            let path = normal(path)?;
+            let found =
+                entries.iter().find(|entry| normal(entry.prefix()).is_some_and(|prefix| covers(&prefix, &path)));
+            if found.is_some() {
+                return found;
+            }
+        }
+        None
     }
 
     /// The route for connections to a port.
@@ -142,15 +149,15 @@ fn hash(key: &str) -> u64 {
 }
 
 /// Whether `prefix` is `path` or ends where a segment of it ends.
-fn covers(prefix: &str, path: &[u8]) -> bool {
-    path.strip_prefix(prefix.as_bytes()).is_some_and(|rest| matches!(rest, [] | [b'/', ..]) || prefix.is_empty())
+fn covers(prefix: &[u8], path: &[u8]) -> bool {
+    path.strip_prefix(prefix).is_some_and(|rest| matches!(rest, [] | [b'/', ..]) || prefix.is_empty())
 }
 
 /// The path as servers understand it (RFC 3986 6.2.2), so that no other spelling leads past the limits of its route. It is sent on
-/// as it came.
-fn normal(path: &str) -> Cow<'_, [u8]> {
+/// as it came. None if it has `..`: servers disagree on where that leads.
+fn normal(path: &str) -> Option<Cow<'_, [u8]>> {
     if !["%", "//", "/."].iter().any(|odd| path.contains(odd)) {
-        return Cow::Borrowed(path.as_bytes());
+        return Some(Cow::Borrowed(path.as_bytes()));
     }
     let (mut decoded, mut rest) = (Vec::with_capacity(path.len()), path.as_bytes());
     while let Some(&byte) = rest.split_off_first() {
@@ -162,11 +169,11 @@ fn normal(path: &str) -> Cow<'_, [u8]> {
     for segment in decoded.split(|byte| *byte == b'/') {
         match segment {
             b"" | b"." => {}
-            b".." => normal.truncate(normal.iter().rposition(|byte| *byte == b'/').unwrap_or(0)),
+            b".." => return None,
             _ => normal.extend(b"/".iter().chain(segment)),
         }
     }
-    Cow::Owned(normal)
+    Some(Cow::Owned(normal))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::io;
 
 use mio::Interest;
 use mio::net::TcpStream;
+use nix::errno::Errno;
 use nix::sys::socket::{setsockopt, sockopt};
 use router_core::{BackendId, Choice, Connection, Event, Outcome, Reuse, Speech, Unroutable};
 use stdx::Instant;
@@ -77,6 +78,14 @@ impl Worker {
             self.events.push_back(Event::Opened(Connection::Reused));
         } else if let Err(error) = self.connect(index, choice, speech) {
             log::debug!(backend:% = choice.addr, error:% = error; "backend not reached");
+            // Our own shortage must not have a healthy backend ejected.
+            let is_ours = matches!(
+                error.raw_os_error().map(Errno::from_raw),
+                Some(Errno::EMFILE | Errno::ENFILE | Errno::ENOBUFS | Errno::ENOMEM | Errno::EADDRNOTAVAIL)
+            );
+            if let Some(backend) = self.downs[index].placed.take_if(|_| is_ours) {
+                self.hub.close(self.now, backend, Outcome::Done);
+            }
             self.abandon(index);
             self.events.push_back(Event::Refused);
         }

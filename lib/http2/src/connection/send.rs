@@ -14,6 +14,8 @@ use crate::{Code, hpack};
 /// A head that a proxy has accepted, with what it adds.
 const OWN: Limits = Limits {
     head_bytes_max: 2 * Limits::STANDARD.head_bytes_max,
+    header_line_bytes_max: 2 * Limits::STANDARD.head_bytes_max,
+    trailer_bytes_max: 2 * Limits::STANDARD.trailer_bytes_max,
     headers_max: Limits::HEADERS_CEILING,
     ..Limits::STANDARD
 };

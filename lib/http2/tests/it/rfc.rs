@@ -1,4 +1,4 @@
-//! What RFC 9113, RFC 7541 and RFC 8441 demand of a server and of an intermediary, by section.
+//! What RFC 9113, RFC 7541 and RFC 8441 demand of a server, of a client and of an intermediary, by section.
 
 use http2::limits::STREAMS_MAX;
 use http2::{Code, Connection, PREFACE};
@@ -24,6 +24,14 @@ fn rfc9113_4_and_5_frames_and_states() {
     let unended = || frame(1, 1, 1, &block(GET));
     let crowd: Vec<_> = (0..).take(STREAMS_MAX + 1).map(|n| whole(2 * n + 1, GET)).collect();
     check(&[
+        ("4.2 a large head", &[frame(1, 5, 1, &vec![0; 16_385])], "goaway size"),
+        ("4.2 a short goodbye", &[frame(7, 0, 0, &[0; 7])], "goaway size"),
+        ("4.2 no pad length", &[begun(1, POST), frame(0, 8, 1, &[])], "goaway size"),
+        (
+            "4.3 refused heads are decoded",
+            &[frame(1, 5, 1, b"\x40\x01a\x01b"), frame(1, 5, 3, &[block(GET), vec![0xbe]].concat())],
+            "reset protocol",
+        ),
         ("4.1 unknown kinds", &[frame(99, 0, 0, b"x")], ""),
         ("4.1 unknown flags, the reserved bit", &[frame(6, 0x16, 1 << 31, &[0; 8])], "ping"),
         ("4.2 the largest frame", &[begun(1, POST), frame(0, 0, 1, &[0; 16_384])], ""),
@@ -54,6 +62,9 @@ fn rfc9113_6_kinds_of_frames() {
     let all: Vec<_> = (0..).take(STREAMS_MAX).map(|n| upload(2 * n + 1)).collect();
     let more: Vec<_> = (0..200).map(|n| [upload(2 * n + 1), cancel(2 * n + 1)].concat()).collect();
     check(&[
+        ("6.9 late windows", &[whole(1, GET), window(1, 1), cancel(1), window(1, 1)], ""),
+        ("6.10 a rest needs a stream", &[frame(9, 4, 0, &[])], "goaway protocol"),
+        ("7 unknown codes", &[whole(1, GET), frame(3, 0, 1, &[0, 0, 0, 99])], ""),
         ("6.1 content needs a stream", &[frame(0, 0, 0, b"x")], "goaway protocol"),
         ("6.1 padding", &[begun(1, POST), frame(0, 8, 1, &[2, 0])], "goaway protocol"),
         ("6.2 heads need a stream", &[whole(0, GET)], "goaway protocol"),
@@ -125,6 +136,10 @@ fn rfc9113_8_malformed_requests_reach_nobody() {
         ("8.2.1 space around a value", with("a x ")),
         ("8.2.1 a line in the path", GET.replace('/', "/ HTTP/1.1\r\nx:")),
         ("8.2.1 a target in the method", GET.replace("GET", "GET /admin")),
+        ("8.2.1 space around a crumb", with("cookie a=1 |cookie b=2")),
+        ("8.2.1 a name beyond ASCII", with("\u{e9} x")),
+        ("8.2.2 keep-alive", with("keep-alive 1")),
+        ("8.2.2 proxy-connection", with("proxy-connection a")),
         ("8.2.2 connection", with("connection close")),
         ("8.2.2 a transfer coding", with("transfer-encoding chunked")),
         ("8.2.2 upgrade", with("upgrade h2c")),
@@ -138,6 +153,7 @@ fn rfc9113_8_malformed_requests_reach_nobody() {
         ("8.3.1 no path", GET.replace(":path /|", "")),
         ("8.3.1 an empty path", GET.replace('/', "")),
         ("8.3.1 a URL as the path", GET.replace('/', "http://a/")),
+        ("8.3.1 * for GET", GET.replace('/', "*")),
         ("8.3.1 no host", GET.replace("|:authority a", "")),
         ("8.3.1 two hosts", with("host b")),
         ("8.3.1 a user", format!("{GET}@b")),
@@ -146,6 +162,7 @@ fn rfc9113_8_malformed_requests_reach_nobody() {
     ];
     let sized = || begun(1, &format!("{POST}|content-length 2"));
     let others = [
+        ("8.5 no head in a tunnel", [begun(1, SOCKET), whole(1, "a b")].concat()),
         ("8.1 a second head", [begun(1, POST), begun(1, "a b")].concat()),
         ("8.1 a path in trailers", [begun(1, POST), whole(1, ":path /")].concat()),
         ("8.1.1 more than announced", [sized(), frame(0, 0, 1, b"abc")].concat()),
@@ -224,4 +241,57 @@ fn rfc7541_malformed_blocks_end_the_connection() {
     for (rule, block) in blocks {
         assert_eq!(Peer::new().send(&frame(1, 5, 1, block)), "goaway compression", "{rule}");
     }
+}
+
+#[test]
+fn rfc9113_6_8_last_stream_never_grows() {
+    let mut peer = Peer::new();
+    peer.send(&whole(1, GET));
+    (0..2).for_each(|_| peer.server.go_away());
+    peer.send(&whole(3, GET));
+    peer.server.receive(peer.now, &frame(0, 0, 0, b"x")).unwrap_err();
+    assert_eq!(peer.server.pending()[3..13], [7, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
+}
+
+/// A client that has been greeted, and a stream on which nothing was sent.
+fn client() -> (Connection, http2::StreamId) {
+    let mut client = Connection::client();
+    client.receive(Instant::START, &frame(4, 0, 0, &[])).unwrap();
+    client.wrote(client.pending().len());
+    let id = client.open().unwrap();
+    (client, id)
+}
+
+#[test]
+fn rfc9113_client_takes_only_well_formed_responses() {
+    let cases = [
+        ("8.1 an answer", whole(1, ":status 204"), true),
+        ("8.1 is kept after a reset", [whole(1, ":status 204"), frame(3, 0, 1, &[0; 4])].concat(), true),
+        ("6.5.2 no push is offered", setting(2, 1), false),
+        ("6.6 nor promised", frame(5, 4, 1, &[0, 0, 0, 2]), false),
+        ("6.8 a stream that was not served", frame(7, 0, 0, &[0; 8]), false),
+        ("8.1 an interim response ends nothing", whole(1, ":status 103"), false),
+        ("8.1.1 a length without content", whole(1, ":status 200|content-length 1"), false),
+        ("8.3.2 no status", whole(1, "a b"), false),
+        ("8.3.2 two", whole(1, ":status 200|:status 200"), false),
+    ];
+    for (rule, bytes, is_taken) in cases {
+        let (mut client, id) = client();
+        client.write(id, b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+        let _ = client.receive(Instant::START, &bytes);
+        assert_eq!(client.read(id, &mut [0; 256]).is_ok(), is_taken, "{rule}");
+    }
+}
+
+#[test]
+fn rfc9113_6_4_client_resets_no_idle_stream() {
+    let (mut client, id) = client();
+    assert!(client.write(id, b"\0\r\n\r\n").is_err() && client.pending().is_empty());
+}
+
+#[test]
+fn longest_line_that_a_proxy_accepts_is_sent_on() {
+    let (mut client, id) = client();
+    let value = "x".repeat(http1::Limits::STANDARD.header_line_bytes_max);
+    client.write(id, format!("GET / HTTP/1.1\r\nHost: a\r\nA: {value}\r\n\r\n").as_bytes()).unwrap();
 }

@@ -51,6 +51,8 @@ pub(super) struct Exchange {
     pub(super) reset: bool,
     interim: u8,
     backend_keeps: bool,
+    /// Those of the response.
+    drops_trailers: bool,
 }
 
 impl Exchange {
@@ -85,6 +87,7 @@ impl Exchange {
             reset: false,
             interim: 0,
             backend_keeps: false,
+            drops_trailers: false,
         }
     }
 
@@ -184,8 +187,12 @@ impl Session {
         if !exchange.request_stopped && self.upstream == Upstream::Open {
             // Some servers take trailers for headers.
             let imposed = || exchange.entry.iter().flat_map(|entry| entry.route().policy.request_headers.keys());
-            let passes =
-                |name: &str| rewrite::is_clients(name) && !imposed().any(|own| rewrite::equal_folded(name, own));
+            let passes = |name: &str| {
+                !exchange.wants.drops_trailers
+                    && rewrite::is_clients(name)
+                    && !rewrite::is_of_proxies(name)
+                    && !imposed().any(|own| rewrite::equal_folded(name, own))
+            };
             let broken = exchange.request.pump(&mut self.down, &mut self.up, passes).err().map(Fault::Bad);
             if let Some(fault) = broken.or_else(|| exchange.is_too_large().then_some(Fault::TooLarge)) {
                 if exchange.response.is_none() {
@@ -255,6 +262,7 @@ impl Session {
         };
         exchange.backend_keeps = body != BodyLength::UntilClose && http1::keep_alive(head.version, &head.headers);
         exchange.backend_keeps &= exchange.allowed() == Connection::Reused;
+        exchange.drops_trailers = rewrite::strip(&mut head);
         rewrite::date(&mut head.headers, &self.settings, now);
         exchange.dress(&mut head.headers);
         exchange.stick(&mut head.headers);
@@ -274,7 +282,7 @@ impl Session {
     fn move_response(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
         let Some(exchange) = self.exchange.as_deref_mut() else { return false };
         let Some(flow) = exchange.response.as_mut() else { return false };
-        if flow.pump(&mut self.up, &mut self.down, |_| true).is_err() {
+        if flow.pump(&mut self.up, &mut self.down, |_| !exchange.drops_trailers).is_err() {
             self.abort(now, 502, "backend_invalid", effects);
             return true;
         }
@@ -343,7 +351,7 @@ impl Session {
             deadline =
                 deadline.min(self.since.after(wait + Duration::from_secs(exchange.request.bytes / UPLOAD_RATE_MIN)));
         }
-        self.eof_at.map_or(deadline, |at| deadline.min(at.after(settings.half_close_wait)))
+        self.eof_at.map_or(deadline, |at| deadline.min(at.max(self.activity).after(settings.half_close_wait)))
     }
 
     pub(super) fn exchange_timeout(&mut self, now: Instant, effects: &mut Vec<Effect>) {

@@ -166,6 +166,10 @@ fn mark(headers: &Headers) -> Option<u64> {
 
 /// Count this hop; whether the request may go further (RFC 9110 7.6.2).
 fn take_hop(headers: &mut Headers) -> bool {
-    let Some(hops) = headers.get_str("max-forwards").and_then(|text| text.parse::<u64>().ok()) else { return true };
+    let hops = match headers.get_str("max-forwards").map(str::parse::<u64>) {
+        Some(Ok(hops)) => hops,
+        Some(Err(error)) if *error.kind() == core::num::IntErrorKind::PosOverflow => u64::MAX,
+        _ => return true,
+    };
     hops > 0 && headers.set("Max-Forwards", format!("{}", hops - 1)).is_ok()
 }

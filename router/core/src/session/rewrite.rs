@@ -42,6 +42,8 @@ pub(super) struct Wants {
     pub(super) is_proxied: bool,
     /// Who that proxy says it is.
     pub(super) client: Option<IpAddr>,
+    /// Connection names fields, which may be among them (RFC 9110 7.6.1).
+    pub(super) drops_trailers: bool,
 }
 
 /// Add a field of our own.
@@ -74,9 +76,9 @@ pub(super) fn request(
         }
     };
     let (headers, ip) = (&mut head.headers, Text::address(peer.ends.client.ip()));
-    http1::strip_hop_by_hop(headers);
+    let drops_trailers = http1::strip_hop_by_hop(headers);
     let had_length = headers.remove("content-length") > 0;
-    headers.retain(|name, _| is_clients(name));
+    headers.retain(|name, _| is_clients(name) && (is_proxied || !is_of_proxies(name)));
     // The parser has seen to it that a Host which is there is the only one, and says what the target says.
     if !headers.contains("host") {
         let host =
@@ -106,7 +108,7 @@ pub(super) fn request(
         add(headers, "Upgrade", upgrade);
     }
     let client = told.client.and_then(|forwarded| settings.proxies.client(&forwarded));
-    Wants { keep_alive, upgrade, is_secure, is_proxied, client }
+    Wants { keep_alive, upgrade, is_secure, is_proxied, client, drops_trailers }
 }
 
 /// Whether a client may say a field of that name.
@@ -114,6 +116,23 @@ pub(super) fn is_clients(name: &str) -> bool {
     let same = |ours: &&str| equal_folded(name, ours);
     let misspelt = name.contains('_') && (FRAMING.iter().any(same) || http1::HOP_BY_HOP.iter().any(same));
     !OURS.iter().any(same) && !misspelt
+}
+
+/// Frameworks believe many more of these than we set: `-Ssl`, `-Scheme`, `-Prefix`.
+pub(super) fn is_of_proxies(name: &str) -> bool {
+    const PREFIX: &str = "x-forwarded-";
+    name.get(..PREFIX.len()).is_some_and(|start| equal_folded(start, PREFIX))
+}
+
+/// Remove what concerns the backend's connection alone, before anything of ours is added. Whether trailers may be such.
+pub(super) fn strip(head: &mut ResponseHead) -> bool {
+    let demanded = if head.status == 426 { head.headers.get("upgrade").map(<[u8]>::to_vec) } else { None };
+    let names_more = http1::strip_hop_by_hop(&mut head.headers);
+    if let Some(protocols) = demanded {
+        add(&mut head.headers, "Connection", "Upgrade");
+        add(&mut head.headers, "Upgrade", protocols);
+    }
+    names_more
 }
 
 /// Say when a response was made, if it does not (RFC 9110 6.6.1).
@@ -149,10 +168,9 @@ pub(super) struct Sending {
     pub(super) keeps: bool,
 }
 
-/// Make the head one that is sent to the client. `keeps` says whether the connection would otherwise be kept.
+/// Make a stripped head one that is sent to the client. `keeps` says whether the connection would otherwise be kept.
 pub(super) fn response(head: &mut ResponseHead, body: BodyLength, client: Version, keeps: bool) -> Sending {
     let announced = head.headers.get_str("content-length").filter(|_| body == BodyLength::None).map(String::from);
-    http1::strip_hop_by_hop(&mut head.headers);
     head.headers.remove("content-length");
     head.version = Version::Http11;
     let mut add = |name, value: &str| add(&mut head.headers, name, value);
