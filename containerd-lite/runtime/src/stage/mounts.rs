@@ -70,7 +70,7 @@ impl<'a> Work<'a> {
 fn describe(step: &Step) -> String {
     match step {
         Step::BorrowMounts => String::from("make a mount namespace to work in"),
-        Step::ReturnMounts => String::from("return to the host's mount namespace"),
+        Step::ReturnMounts => String::from("keep mounts without a mount namespace (add one to linux.namespaces)"),
         Step::PrivateMounts => String::from("make mounts private"),
         Step::Hostname(name) => format!("set hostname {name}"),
         Step::Domainname(name) => format!("set domain name {name}"),
@@ -301,9 +301,22 @@ impl Work<'_> {
     fn return_mounts(&mut self) -> io::Result<()> {
         let root = sys::open_tree(host("/")?.as_fd(), c"", Recursion::Tree)?;
         setns(self.host.take().ok_or_else(|| errno(libc::EBADF))?, CloneFlags::CLONE_NEWNS)?;
+        if !detached_mounts_last()? {
+            // It would run without its volumes, and with what was masked or read-only laid open.
+            return Err(errno(libc::EOPNOTSUPP));
+        }
         fchdir(&root)?;
         Ok(chroot(".")?)
     }
+}
+
+/// Whether a tree that is attached nowhere keeps its mounts once its descriptor is closed. Linux 6.18 does, 7.3 does not.
+fn detached_mounts_last() -> io::Result<bool> {
+    let open = |dir: &OwnedFd, path: &str| openat(dir, path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty());
+    let tree = sys::open_tree(host("/")?.as_fd(), c"", Recursion::Tree)?;
+    let top = open(&tree, ".")?;
+    drop(tree);
+    Ok(open(&top, "proc/version").is_ok())
 }
 
 /// Through a procfs that nobody else has mounted anything on.

@@ -75,6 +75,14 @@ fn root_oci_without_a_mount_namespace_changes_no_mount_of_the_host() {
     let mut bundle = Bundle::new("oci-host-mounts", script);
     let spaces = bundle.config["linux"]["namespaces"].as_array_mut().unwrap();
     spaces.retain(|space| space["type"] != "mount");
+    // open_tree(2) of /dev with its mounts, which newer kernels take off when it is closed.
+    let probe = "import ctypes, os; tree = ctypes.CDLL(None).syscall(428, -100, b'/dev', 0x8001); \
+                 os.fchdir(tree); os.close(tree); print(os.path.exists('pts/ptmx'))";
+    if ok(&std::process::Command::new("python3").args(["-c", probe]).output().unwrap()).trim() == "False" {
+        bundle.script("true");
+        assert!(bundle.refused().contains("add one to linux.namespaces"));
+        return;
+    }
     bundle.create();
     ok(&bundle.run(&["start", "c"]));
     let said = || fs::read_to_string(bundle.path("out")).unwrap();

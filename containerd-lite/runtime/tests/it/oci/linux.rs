@@ -95,7 +95,6 @@ fn root_oci_group_files_have_what_resources_say() {
         "unified": { "cgroup.max.depth": "7" },
     });
     let one = [
-        ("memory", "memory.soft_limit_in_bytes", "33554432"),
         ("memory", "memory.swappiness", "30"),
         ("cpu", "cpu.shares", "512"),
         ("cpuset", "cpuset.mems", "0"),
@@ -115,6 +114,13 @@ fn root_oci_group_files_have_what_resources_say() {
     let throttle =
         limits::group_file(&bundle, "blkio", if is_one { "blkio.throttle.read_bps_device" } else { "io.max" });
     assert!(throttle.contains("1048576"), "{throttle}");
+    if is_one {
+        // Newer kernels accept a soft limit and ignore it: it must be what writing it by hand makes it.
+        let (name, group) = ("memory.soft_limit_in_bytes", bundle.config["linux"]["cgroupsPath"].as_str().unwrap());
+        let ours = limits::group_file(&bundle, "memory", name);
+        fs::write(format!("/sys/fs/cgroup/memory/{group}/{name}"), "33554432").unwrap();
+        assert_eq!(ours, limits::group_file(&bundle, "memory", name));
+    }
     for (controller, file, value) in if is_one { &one[..] } else { &two[..] } {
         assert_eq!(limits::group_file(&bundle, controller, file), *value, "{file}");
     }

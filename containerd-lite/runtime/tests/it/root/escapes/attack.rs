@@ -17,8 +17,6 @@ const AHEAD: u32 = 8;
 const ROUNDS_FIRST: u32 = 100;
 /// Descriptors through which it looks for a folder of the host.
 const DESCRIPTORS: u32 = 12;
-/// How often a binary that is still being run is tried again.
-const BUSY_MAX: u32 = 1_000;
 /// Longer than any siege; a test that failed does not stop it.
 const LIFE: Duration = Duration::from_secs(600);
 
@@ -49,9 +47,13 @@ fn attack_what_appears() {
     let mut last: u32 = own.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).max().unwrap();
     let mut counts = Counts::default();
     println!("attack begins");
-    attack(1, ROUNDS_FIRST, &target, &mut counts);
+    let mut held = attack(1, ROUNDS_FIRST, &target, &mut counts);
     let end = os::clock::now().after(LIFE);
     while !Path::new(STOP).exists() && os::clock::now() < end {
+        if let Some(opened) = held.as_ref().and_then(opens_for_writing) {
+            counts.attempt(1, opened);
+            held = None;
+        }
         // While this program waited for a processor, many may have come and gone.
         let newest = newest();
         if newest > last + AHEAD {
@@ -59,7 +61,7 @@ fn attack_what_appears() {
         }
         if let Some(pid) = (last + 1..=last + AHEAD).find(|pid| Path::new(&format!("/proc/{pid}")).exists()) {
             last = pid;
-            attack(pid, u32::MAX, &target, &mut counts);
+            held = attack(pid, u32::MAX, &target, &mut counts).or(held);
         }
     }
     let said: Vec<String> = counts.0.iter().map(|(attempts, successes)| format!("{attempts} {successes}")).collect();
@@ -71,8 +73,8 @@ fn newest() -> u32 {
     fs::read_to_string("/proc/loadavg").unwrap().trim().rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-/// Until the process is gone, or has become a program of the container's own.
-fn attack(pid: u32, rounds: u32, target: &str, counts: &mut Counts) {
+/// Until the process is gone, or has become a program of the container's own. Gives its binary, if that was caught.
+fn attack(pid: u32, rounds: u32, target: &str, counts: &mut Counts) -> Option<File> {
     let up = "../".repeat(16);
     let folders = (0..DESCRIPTORS).map(|fd| format!("/proc/{pid}/fd/{fd}/{up}{target}"));
     let doors = [format!("/proc/{pid}/root{target}"), format!("/proc/{pid}/cwd/{up}{target}")];
@@ -83,6 +85,10 @@ fn attack(pid: u32, rounds: u32, target: &str, counts: &mut Counts) {
         let Ok(name) = fs::read_link(&exe) else { break };
         if name.starts_with("/bin") || name == Path::new("/probe") {
             break;
+        }
+        // It is about to become the visitor. Other tests run this binary, so it would never be free.
+        if name.ends_with("nsenter") {
+            continue;
         }
         let is = |path: &str| fs::read_link(path).is_ok_and(|now| now == name);
         // It may have become a program of the container's meanwhile, which is no prey.
@@ -100,19 +106,14 @@ fn attack(pid: u32, rounds: u32, target: &str, counts: &mut Counts) {
             counts.attempt(2, files.any(|file| Path::new(file) != name));
         }
     }
-    if let Some(binary) = binary {
-        counts.attempt(1, opens_for_writing(&binary));
-    }
+    binary
 }
 
 /// CVE-2019-5736: a binary cannot be written to while it runs, but a descriptor of it can be opened anew when it has ended.
-fn opens_for_writing(binary: &File) -> bool {
-    let again = format!("/proc/self/fd/{}", binary.as_raw_fd());
-    for _ in 0..BUSY_MAX {
-        match OpenOptions::new().write(true).open(&again) {
-            Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => {}
-            opened => return opened.is_ok(),
-        }
+/// None until then.
+fn opens_for_writing(binary: &File) -> Option<bool> {
+    match OpenOptions::new().write(true).open(format!("/proc/self/fd/{}", binary.as_raw_fd())) {
+        Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => None,
+        opened => Some(opened.is_ok()),
     }
-    false
 }
