@@ -131,8 +131,11 @@ fn cluster_system_apps_are_apps_like_others() {
         let before = cluster.json(&["ps", "--app", name])[0]["id"].clone();
         let _ = cluster.slipway(&["restart", "--app", name]).ok();
         let _ = cluster.slipway(&["rollback", "--app", name]).ok();
-        let jobs = cluster.json(&["ps", "--app", name]);
-        assert!(jobs.as_array().unwrap().iter().all(|job| job["id"] != before), "{jobs}");
+        // A deployment is over while its old jobs may still be stopping.
+        let jobs = || cluster.json(&["ps", "--app", name]);
+        let gone =
+            os::clock::wait_for(ANSWER, || jobs().as_array()?.iter().all(|job| job["id"] != before).then_some(()));
+        assert!(gone.is_some(), "{}", jobs());
     }
     let refused = cluster.slipway(&["scale", "--app", "scheduler", "app=0"]).failed();
     assert!(refused.contains("scheduler"), "{refused}");

@@ -237,9 +237,9 @@ fn cluster_leader_of_a_service_is_replaced_last() {
     assert_eq!(app.push().code, 0);
     let _ = app.slipway_here(&["scale", "web=2"]).ok();
     let jobs = || {
-        let service: api::discovery::ServiceStatus =
+        let instances: Vec<api::discovery::Instance> =
             serde_json::from_value(cluster.json(&["discover", "show", "herd-web"])).unwrap();
-        service.instances.into_iter().map(|instance| instance.job.to_string()).collect::<Vec<_>>()
+        instances.into_iter().map(|instance| instance.job.to_string()).collect::<Vec<_>>()
     };
     let followers = jobs();
     let _ = app.slipway_here(&["scale", "web=3"]).ok();

@@ -43,7 +43,8 @@ fn cluster_push_succeeds_while_the_controller_is_killed() {
     let (out, kills) = std::thread::scope(|scope| {
         let killer = scope.spawn(|| {
             let mut kills = 0;
-            while !pushed.load(Ordering::SeqCst) {
+            // After more, the waits between restarts add up to longer than a push waits for the controller.
+            while kills < 6 && !pushed.load(Ordering::SeqCst) {
                 let jobs = cluster.json(&["host", "ps"]);
                 let of_controller = |job: &&serde_json::Value| job["spec"]["app_name"] == "controller";
                 let pid =
