@@ -56,7 +56,7 @@ pub(super) const ALL: &[(&str, &str)] = &[
     ("slipway run --size large -- node migrate.js", "a command that needs more"),
     ("slipway run -e DEBUG=1 -t worker -- node repair.js", "with a variable more, and all that workers have"),
     ("slipway run -d -- node report.js", "one that nobody waits for"),
-    ("slipway exec web -- ps aux", "look into a job that runs"),
+    ("slipway exec web -- ls -al", "look into a job that runs"),
     ("slipway exec web.1a2b3c4d -- sh", "a shell in a certain one"),
     ("slipway cp web:/app/log/error.log .", "a file out of a job"),
     ("slipway cp data.json web:/tmp/", "one into it"),
