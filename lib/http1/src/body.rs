@@ -2,6 +2,7 @@
 
 mod chunked;
 
+use alloc::boxed::Box;
 use core::ops::Range;
 
 use self::chunked::Chunked;
@@ -28,9 +29,10 @@ pub struct BodyReader {
 #[derive(Debug)]
 enum State {
     Length(u64),
-    Chunked(Chunked),
+    /// Boxed, as are the trailers: most messages have neither, and a proxy keeps two readers for each request.
+    Chunked(Box<Chunked>),
     UntilClose,
-    Done(Option<Headers>),
+    Done(Option<Box<Headers>>),
 }
 
 impl BodyReader {
@@ -40,7 +42,7 @@ impl BodyReader {
         let state = match length {
             BodyLength::None | BodyLength::Length(0) => State::Done(None),
             BodyLength::Length(bytes) => State::Length(bytes),
-            BodyLength::Chunked => State::Chunked(Chunked::new(limits)),
+            BodyLength::Chunked => State::Chunked(Box::new(Chunked::new(limits))),
             BodyLength::UntilClose => State::UntilClose,
         };
         BodyReader { state }
@@ -82,7 +84,7 @@ impl BodyReader {
             State::Chunked(chunked) => {
                 let step = chunked.read(buffer)?;
                 if step.done {
-                    self.state = State::Done(chunked.take_trailers());
+                    self.state = State::Done(chunked.take_trailers().map(Box::new));
                 }
                 Ok(step)
             }
@@ -116,9 +118,9 @@ impl BodyReader {
 
     /// The trailer fields of a chunked body that is done, if it had any.
     #[must_use]
-    pub const fn trailers(&self) -> Option<&Headers> {
+    pub fn trailers(&self) -> Option<&Headers> {
         match &self.state {
-            State::Done(trailers) => trailers.as_ref(),
+            State::Done(trailers) => trailers.as_deref(),
             _ => None,
         }
     }

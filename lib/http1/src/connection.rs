@@ -77,6 +77,9 @@ pub fn is_hop_by_hop(name: &str) -> bool {
 ///
 /// Host and Content-Length stay even if named: taking them away would change the message itself.
 pub fn strip_hop_by_hop(headers: &mut Headers) -> bool {
+    if !HOP_BY_HOP.iter().any(|name| headers.contains(name)) {
+        return false;
+    }
     let is_free = |option: &&str| {
         !is_hop_by_hop(option)
             && !["host", "content-length", "close"].iter().any(|kept| kept.eq_ignore_ascii_case(option))

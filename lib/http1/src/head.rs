@@ -207,7 +207,7 @@ impl HeadParser {
         while self.at < window.len() {
             let after_cr = self.at > self.line && window[self.at - 1] == b'\r';
             if !after_cr {
-                self.at += ordinary_blocks(&window[self.at..]);
+                self.at += ordinary_bytes(&window[self.at..]);
             }
             let Some(&byte) = window.get(self.at) else { break };
             self.at += 1;
@@ -265,11 +265,19 @@ impl HeadParser {
     }
 }
 
-/// How many bytes at the front need no look one by one. In blocks without a branch inside, which the compiler turns
-/// into vector instructions: most bytes of a head are ordinary.
-fn ordinary_blocks(bytes: &[u8]) -> usize {
-    let blocks = bytes.chunks_exact(16);
-    blocks.take_while(|block| block.iter().fold(true, |all, &byte| all & is_value_byte(byte))).count() * 16
+/// How many bytes at the front are surely no control bytes, found eight at a time: most bytes of a head are ordinary.
+fn ordinary_bytes(bytes: &[u8]) -> usize {
+    const EACH: u64 = u64::from_le_bytes([1; 8]);
+    // Sets the high bit of the first byte that is below the bound, and of none before it.
+    let below = |word: u64, bound: u64| word.wrapping_sub(EACH * bound) & !word & (EACH * 0x80);
+    let mut count = 0;
+    for word in bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes) {
+        match below(word, 0x20) | below(word ^ (EACH * 0x7f), 1) {
+            0 => count += 8,
+            found => return count + found.trailing_zeros() as usize / 8,
+        }
+    }
+    count
 }
 
 fn check_request_version(line: &[u8]) -> Result<(), Error> {
@@ -331,7 +339,7 @@ fn copy_headers(raw: &[httparse::Header<'_>], bytes: usize, limits: &Limits) -> 
     // Room for what a proxy adds, so that it need not grow.
     let mut headers = Headers::with_room(raw.len() + 8, bytes + 256);
     for header in raw {
-        headers.append(header.name, header.value)?;
+        headers.push_checked(header.name, header.value);
     }
     Ok(headers)
 }

@@ -13,6 +13,8 @@ pub struct Headers {
     names: String,
     text: Vec<u8>,
     fields: Vec<Field>,
+    /// The [`mark`] of each name that was ever added: most names that a proxy looks for are not there.
+    marks: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -27,7 +29,7 @@ impl Headers {
     /// No fields.
     #[must_use]
     pub const fn new() -> Headers {
-        Headers { names: String::new(), text: Vec::new(), fields: Vec::new() }
+        Headers { names: String::new(), text: Vec::new(), fields: Vec::new(), marks: 0 }
     }
 
     /// Add a field after the others.
@@ -62,8 +64,13 @@ impl Headers {
     }
 
     /// Remove every field of that name; how many there were.
+    #[inline]
     pub fn remove(&mut self, name: &str) -> usize {
-        self.retain(|field, _| !field.eq_ignore_ascii_case(name))
+        let before = self.fields.len();
+        if self.marks & mark(name) != 0 {
+            self.fields.retain(|field| !field.is_named(name, &self.names));
+        }
+        before - self.fields.len()
     }
 
     /// Keep the fields for which `keep(name, value)` holds; how many were removed.
@@ -76,34 +83,37 @@ impl Headers {
 
     /// The value of the first field of that name.
     #[must_use]
+    #[inline]
     pub fn get(&self, name: &str) -> Option<&[u8]> {
         self.get_all(name).next()
     }
 
     /// The value of the first field of that name, if it is UTF-8.
     #[must_use]
+    #[inline]
     pub fn get_str(&self, name: &str) -> Option<&str> {
         self.get(name).and_then(|value| core::str::from_utf8(value).ok())
     }
 
     /// The values of all fields of that name, in order.
+    #[inline]
     pub fn get_all<'a, 'n>(&'a self, name: &'n str) -> impl Iterator<Item = &'a [u8]> + use<'a, 'n> {
-        self.fields
-            .iter()
-            .filter(move |field| field.name_len == name.len() && field.name(&self.names).eq_ignore_ascii_case(name))
-            .map(|field| field.value(&self.text))
+        let fields = if self.marks & mark(name) == 0 { &[] } else { self.fields.as_slice() };
+        fields.iter().filter(move |field| field.is_named(name, &self.names)).map(|field| field.value(&self.text))
     }
 
     /// Whether a field of that name exists.
     #[must_use]
+    #[inline]
     pub fn contains(&self, name: &str) -> bool {
         self.get(name).is_some()
     }
 
     /// Whether a comma-separated field of that name lists `token`, in any case.
     #[must_use]
+    #[inline]
     pub fn lists(&self, name: &str, token: &str) -> bool {
-        self.tokens(name).any(|item| item.eq_ignore_ascii_case(token.as_bytes()))
+        self.contains(name) && self.tokens(name).any(|item| item.eq_ignore_ascii_case(token.as_bytes()))
     }
 
     /// The elements of all comma-separated fields of that name, without the whitespace around them.
@@ -134,12 +144,16 @@ impl Headers {
             names: String::with_capacity(fields * 16),
             text: Vec::with_capacity(bytes),
             fields: Vec::with_capacity(fields),
+            marks: 0,
         }
     }
 
     /// Add a field that a parser has checked.
+    #[inline]
     pub(crate) fn push_checked(&mut self, name: &str, value: &[u8]) {
+        debug_assert!(is_token(name.as_bytes()) && is_value(value), "{name:?} was not checked");
         let (name_start, start) = (self.names.len(), self.text.len());
+        self.marks |= mark(name);
         self.names.push_str(name);
         self.text.extend_from_slice(value);
         self.fields.push(Field { name_start, start, name_len: name.len(), value_len: value.len() });
@@ -152,7 +166,18 @@ impl Headers {
     }
 }
 
+/// One bit for a name, in whatever case.
+#[inline]
+fn mark(name: &str) -> u64 {
+    1 << ((name.len() + usize::from(name.bytes().next().unwrap_or(0) | 0x20)) % 64)
+}
+
 impl Field {
+    #[inline]
+    fn is_named(&self, name: &str, names: &str) -> bool {
+        self.name_len == name.len() && self.name(names).eq_ignore_ascii_case(name)
+    }
+
     #[inline]
     fn name<'a>(&self, names: &'a str) -> &'a str {
         &names[self.name_start..self.name_start + self.name_len]
@@ -199,6 +224,7 @@ static TOKEN_BYTES: [bool; 256] = {
     table
 };
 
+#[inline]
 pub(crate) fn is_token(bytes: &[u8]) -> bool {
     !bytes.is_empty() && bytes.iter().all(|&b| TOKEN_BYTES[usize::from(b)])
 }

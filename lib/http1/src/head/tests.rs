@@ -33,3 +33,12 @@ fn parser_is_ready_for_the_next_head() {
     };
     assert_eq!(head.target.path(), "/2");
 }
+
+#[test]
+fn scan_stops_at_every_control_byte_in_every_place() {
+    for (byte, at) in (0..=u8::MAX).flat_map(|byte| (0..16).map(move |at| (byte, at))) {
+        let mut bytes = *b" ~\x80\xff!a ~\x80\xff!a ~\x80\xff";
+        bytes[at] = byte;
+        assert_eq!(super::ordinary_bytes(&bytes), if byte.is_ascii_control() { at } else { 16 }, "{byte} at {at}");
+    }
+}
