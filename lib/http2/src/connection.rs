@@ -256,6 +256,19 @@ impl Connection {
         })
     }
 
+    /// Tell the peer that a stream is no longer needed. It must still be closed.
+    pub fn cancel(&mut self, id: StreamId) {
+        if self.streams.get(&id).is_some_and(|stream| !stream.is_reset) {
+            self.reset(id, Code::Cancel);
+        }
+    }
+
+    /// Whether the peer has said so of a stream that is broken.
+    #[must_use]
+    pub fn is_cancelled(&self, id: StreamId) -> bool {
+        self.streams.get(&id).is_some_and(|stream| stream.is_cancelled)
+    }
+
     /// Forget a stream. The peer is told if one of its two messages is not whole.
     pub fn close(&mut self, id: StreamId) {
         let Some(stream) = self.streams.remove(&id) else { return };

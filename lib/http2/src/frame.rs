@@ -86,7 +86,8 @@ pub(crate) enum Frame<'a> {
         piece: &'a [u8],
         block: Then,
     },
-    Reset,
+    /// With its code.
+    Reset(u32),
     Settings(&'a [u8]),
     Ping(&'a [u8]),
     Pong,
@@ -135,7 +136,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<(StreamId, Frame<'_>), Error> {
             return Err(Code::Protocol.because("a stream that depends on itself"));
         }
         (PRIORITY, 5) => Frame::Ignored,
-        (RST_STREAM, 4) => Frame::Reset,
+        (RST_STREAM, 4) => Frame::Reset(number(payload)),
         (SETTINGS, 0) if flags & ACK != 0 => Frame::Ignored,
         (SETTINGS, len) if flags & ACK == 0 && len % 6 == 0 => Frame::Settings(payload),
         (PING, 8) if flags & ACK == 0 => Frame::Ping(payload),

@@ -126,6 +126,8 @@ pub(crate) struct Stream {
     /// A tunnel was asked for and agreed to.
     pub(crate) is_tunnel: bool,
     pub(crate) is_reset: bool,
+    /// By the peer, with `CANCEL`.
+    pub(crate) is_cancelled: bool,
     /// It is among the news.
     pub(crate) is_told: bool,
     /// It is among those that wait for room on the connection.
@@ -144,6 +146,7 @@ impl Stream {
             credit: credit.into(),
             is_tunnel: false,
             is_reset: false,
+            is_cancelled: false,
             is_told: false,
             is_queued: false,
         }

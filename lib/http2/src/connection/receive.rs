@@ -78,7 +78,7 @@ impl Connection {
             (_, Frame::Ignored) => self.budget.spend(1),
             _ if is_idle => Err(Code::Protocol.because("a frame on a stream that was not begun")),
             (_, Frame::Content { content, counted, then }) => self.content(id, content, counted, then),
-            (_, Frame::Reset) => self.peer_reset(id),
+            (_, Frame::Reset(code)) => self.peer_reset(id, code),
             (_, Frame::WindowUpdate(bytes)) => self.window_update(id, bytes),
             (_, Frame::Ping(payload)) => {
                 frame::encode(frame::PING, frame::ACK, id, payload, &mut self.output);
@@ -153,7 +153,7 @@ impl Connection {
         if id == StreamId::CONNECTION { Err(error) } else { self.refuse(id, error.code) }
     }
 
-    fn peer_reset(&mut self, id: StreamId) -> Result<(), Error> {
+    fn peer_reset(&mut self, id: StreamId, code: u32) -> Result<(), Error> {
         match self.streams.get_mut(&id) {
             None => self.budget.spend(1),
             // A server that has answered needs no more of the request, and its answer counts (8.1).
@@ -164,6 +164,7 @@ impl Connection {
             }
             Some(stream) => {
                 let is_free = !stream.is_reset && self.now.since(stream.begun) >= YOUNG;
+                stream.is_cancelled = code == Code::Cancel as u32;
                 self.break_off(id);
                 self.budget.spend(if is_free { 0 } else { RESET_COST })
             }

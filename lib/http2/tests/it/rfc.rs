@@ -272,6 +272,10 @@ fn rfc9113_client_takes_only_well_formed_responses() {
         ("6.8 a stream that was not served", frame(7, 0, 0, &[0; 8]), false),
         ("8.1 an interim response ends nothing", whole(1, ":status 103"), false),
         ("8.1.1 a length without content", whole(1, ":status 200|content-length 1"), false),
+        ("8.2.1 a line in a value", whole(1, ":status 204|a b\r\nc:d"), false),
+        ("8.2.2 an option of a connection", whole(1, ":status 204|connection close"), false),
+        ("8.3 a field of requests", whole(1, ":status 204|:path /"), false),
+        ("8.6 no upgrade", begun(1, ":status 101"), false),
         ("8.3.2 no status", whole(1, "a b"), false),
         ("8.3.2 two", whole(1, ":status 200|:status 200"), false),
     ];
@@ -294,4 +298,32 @@ fn longest_line_that_a_proxy_accepts_is_sent_on() {
     let (mut client, id) = client();
     let value = "x".repeat(http1::Limits::STANDARD.header_line_bytes_max);
     client.write(id, format!("GET / HTTP/1.1\r\nHost: a\r\nA: {value}\r\n\r\n").as_bytes()).unwrap();
+}
+
+#[test]
+fn rfc9113_what_is_sent_keeps_the_rules() {
+    let (mut client, id) = client();
+    client.receive(Instant::START, &[frame(6, 0, 0, b"8 octets"), setting(1, 0), setting(3, 1)].concat()).unwrap();
+    assert!(client.pending().starts_with(&frame(6, 1, 0, b"8 octets")), "6.7 a ping's own payload");
+    assert!(!client.can_open(), "5.1.2 no more streams than the peer allows");
+    client.wrote(client.pending().len());
+    let long = "x".repeat(20_000);
+    client
+        .write(
+            id,
+            format!("GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nKeep-Alive: 1\r\nX-Long: {long}\r\n\r\n")
+                .as_bytes(),
+        )
+        .unwrap();
+    let sent = client.pending();
+    assert_eq!(sent[9], 0x20, "4.3.1 a smaller table is confirmed first");
+    assert_eq!(
+        (&sent[..5], &sent[9 + 16_384 + 3..][..2]),
+        (&[0, 0x40, 0, 1, 1][..], &[9, 4][..]),
+        "4.2, 6.10 a long head in pieces"
+    );
+    assert!(sent.windows(3).any(|three| three == b"\x01\x01a"), "8.3.1 the host as :authority");
+    let mut peer = Peer::new();
+    assert_eq!(peer.send(sent), "", "8.2 no capitals, 8.2.2 no options of a connection: either would be refused");
+    assert!(peer.text(0).contains(&format!("|x-long: {long}|")));
 }
