@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::acme::{AcmeFailure, AcmeSettings, AcmeStatus, ORDERS, OWN, SETTINGS, split_url};
+use api::acme::{AcmeFailure, AcmeSettings, AcmeStatus, Binding, ORDERS, OWN, OWNER, SETTINGS, split_url};
 use api::serve::Call;
 use api::tls::Connector;
 use os::clock::WallTime;
@@ -13,6 +13,7 @@ use types::{ApiError, Fault};
 use crate::limits::{ACME_AUTHORITIES_BYTES_MAX, ACME_TEXT_BYTES_MAX};
 use crate::persist::Change;
 use crate::routes;
+use crate::secrets::seal_texts;
 use crate::state::Controller;
 
 pub(crate) fn status(controller: &Controller, call: &Call) -> Result<AcmeStatus, ApiError> {
@@ -21,7 +22,9 @@ pub(crate) fn status(controller: &Controller, call: &Call) -> Result<AcmeStatus,
     };
     if call.by().grant.role != Role::ClusterAdmin {
         settings.value.email.clear();
+        settings.value.binding = None;
     }
+    settings.value.binding.iter_mut().for_each(|binding| binding.key.0.clear());
     let orders = ORDERS.list(&controller.store, &[])?.0.into_iter().map(|row| (row.id, row.value));
     let mut failed: BTreeMap<_, _> = orders.filter(|(_, order)| order.failures > 0).collect();
     let failure = |route: Route| {
@@ -58,8 +61,24 @@ pub(crate) fn enable(controller: &Controller, call: &Call, new: &AcmeSettings) -
         let error = Fault::Validation.error("the routers of this cluster have no port for HTTPS");
         return Err(error.hint("on each host: `slipway init --https-port 443`, then `slipway host restart`"));
     }
-    controller.writer.commit(call, || Ok((Change::new().with(|txn| SETTINGS.put_in(txn, &[OWN], new)), ())))?;
+    let binding = new.binding.clone().map(|binding| sealed(controller, binding)).transpose()?;
+    let new = AcmeSettings { binding, ..new.clone() };
+    controller.writer.commit(call, || Ok((Change::new().with(|txn| SETTINGS.put_in(txn, &[OWN], &new)), ())))?;
     status(controller, call)
+}
+
+fn sealed(controller: &Controller, mut binding: Binding) -> Result<Binding, ApiError> {
+    let kept = SETTINGS.get(&controller.store, &[OWN])?.and_then(|row| row.value.binding);
+    if let Some(kept) = kept.filter(|kept| kept.id == binding.id && binding.key.0.is_empty()) {
+        return Ok(kept);
+    }
+    let key = data_encoding::BASE64URL_NOPAD.decode(binding.key.0.trim_end_matches('=').as_bytes()).unwrap_or_default();
+    if ![binding.id.len(), key.len()].iter().all(|bytes| (1..=ACME_TEXT_BYTES_MAX).contains(bytes)) {
+        let rule = format!("must have an id, and a key in base64url, of {ACME_TEXT_BYTES_MAX} bytes each at most");
+        return Err(ApiError::invalid("binding", &rule));
+    }
+    seal_texts(controller, OWNER, std::iter::once(&mut binding.key.0))?;
+    Ok(binding)
 }
 
 pub(crate) fn disable(controller: &Controller, call: &Call) -> Result<AcmeStatus, ApiError> {

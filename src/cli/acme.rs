@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use api::acme::{AcmeSettings, LETS_ENCRYPT};
+use api::acme::{AcmeSettings, Binding, LETS_ENCRYPT};
 use api::controller as endpoints;
+use api::ring::Confidential;
 use clap::{Args, Subcommand};
 use types::Fault;
 
@@ -38,6 +39,12 @@ enum Verb {
         /// The authority of a private server's own certificate, in PEM
         #[arg(long, value_name = "FILE")]
         ca: Option<PathBuf>,
+        /// The key id of an external account binding, for a server that demands one
+        #[arg(long, value_name = "ID", requires = "eab_key")]
+        eab_id: Option<String>,
+        /// A file with its key, in base64url
+        #[arg(long, value_name = "FILE", requires = "eab_id")]
+        eab_key: Option<PathBuf>,
     },
     /// Try failed orders again now, unless the server has asked for a pause
     Retry,
@@ -49,10 +56,12 @@ pub(super) fn acme(context: &Context, args: Acme) -> Result<()> {
     let controller = context.controller()?;
     let status = match args.verb.unwrap_or(Verb::Status) {
         Verb::Status => controller.call(&endpoints::ACME, &[], &())?,
-        Verb::On { agree_terms, email, directory, challenge, ca } => {
+        Verb::On { agree_terms, email, directory, challenge, ca, eab_id, eab_key } => {
+            let key = eab_key.as_deref().map(super::route::read).transpose()?;
             let settings = AcmeSettings {
                 directory,
                 agree_terms,
+                binding: eab_id.zip(key).map(|(id, key)| Binding { id, key: Confidential(key.trim().to_owned()) }),
                 email: email.unwrap_or_default(),
                 challenge: serde_json::from_value(challenge.into())?,
                 authorities: ca.as_deref().map(super::route::read).transpose()?.unwrap_or_default(),

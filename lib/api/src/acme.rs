@@ -22,7 +22,7 @@ pub const ORDERS: Table<Order> = Table::new("acme/orders/");
 /// What routers are to answer now, by domain, under the leader's lease. Routers follow this table.
 pub const CHALLENGES: Table<Challenge> = Table::new("acme/challenges/");
 
-/// For whom the keys of accounts and of open orders are sealed. No role can open them.
+/// For whom the keys of accounts, of bindings and of open orders are sealed. No role can open them.
 pub const OWNER: &str = "the client of ACME";
 
 /// The directory of Let's Encrypt.
@@ -42,6 +42,19 @@ pub struct AcmeSettings {
     pub challenge: ChallengeKind,
     /// The authorities that vouch for the server itself, in PEM; those of the host when empty.
     pub authorities: String,
+    /// For a server that knows its customers beforehand.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub binding: Option<Binding>,
+}
+
+/// An external account binding (RFC 8555, 7.3.4), as the server's operator hands it out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Binding {
+    /// The id of the key.
+    pub id: String,
+    /// The key, in base64url. It is kept sealed and shown empty; set empty with the same id, it stays.
+    pub key: Confidential,
 }
 
 /// How the control of a domain is proved.
@@ -132,7 +145,7 @@ pub struct Challenge {
 /// Whether certificates are ordered, and which could not be had.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AcmeStatus {
-    /// None while it is off. Only a cluster-admin sees the email address.
+    /// None while it is off. Only a cluster-admin sees the email address and the binding.
     pub settings: Option<AcmeSettings>,
     /// Of the routes that the caller may see.
     pub failures: Vec<AcmeFailure>,

@@ -2,11 +2,19 @@
 
 use data_encoding::BASE64URL_NOPAD;
 use rcgen::{CertificateParams, CustomExtension, DistinguishedName};
+use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 
 use crate::authority::failed;
 use crate::{Secret, TrustError, digest_of};
+
+/// A JSON Web Signature, flattened (RFC 7515, 7.2.2).
+fn flattened<S: AsRef<[u8]>>(header: &str, payload: &str, sign: impl FnOnce(&[u8]) -> Option<S>) -> Option<String> {
+    let [header, payload] = [header, payload].map(|part| BASE64URL_NOPAD.encode(part.as_bytes()));
+    let signature = BASE64URL_NOPAD.encode(sign(format!("{header}.{payload}").as_bytes())?.as_ref());
+    Some(format!(r#"{{"protected":"{header}","payload":"{payload}","signature":"{signature}"}}"#))
+}
 
 impl Secret {
     /// The public half as a JSON Web Key, in the one form that has a thumbprint (RFC 7638).
@@ -24,18 +32,23 @@ impl Secret {
         format!("{token}.{}", BASE64URL_NOPAD.encode(&digest_of(self.jwk().as_bytes())))
     }
 
-    /// A JSON Web Signature of the algorithm ES256, flattened (RFC 7515, 7.2.2).
+    /// A JSON Web Signature of the algorithm ES256.
     ///
     /// # Errors
     /// If the key is not on P-256, or there is no randomness.
     pub fn jws(&self, header: &str, payload: &str) -> Result<String, TrustError> {
-        let [header, payload] = [header, payload].map(|text| BASE64URL_NOPAD.encode(text.as_bytes()));
         let random = SystemRandom::new();
         let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, self.0.serialized_der(), &random).ok();
-        let signature = key.and_then(|key| key.sign(&random, format!("{header}.{payload}").as_bytes()).ok());
-        let signature = signature.ok_or(rcgen::Error::RingUnspecified).map_err(failed("sign with the key"))?;
-        let signature = BASE64URL_NOPAD.encode(signature.as_ref());
-        Ok(format!(r#"{{"protected":"{header}","payload":"{payload}","signature":"{signature}"}}"#))
+        let signed = flattened(header, payload, |input| key?.sign(&random, input).ok());
+        signed.ok_or(rcgen::Error::RingUnspecified).map_err(failed("sign with the key"))
+    }
+
+    /// This key, signed with one in base64url that a server has handed out (RFC 8555, 7.3.4). None if that is not base64url.
+    #[must_use]
+    pub fn bound(&self, header: &str, with: &str) -> Option<String> {
+        let key =
+            hmac::Key::new(hmac::HMAC_SHA256, &BASE64URL_NOPAD.decode(with.trim_end_matches('=').as_bytes()).ok()?);
+        flattened(header, &self.jwk(), |input| Some(hmac::sign(&key, input)))
     }
 
     /// A request for a certificate of this key, as DER in base64url.

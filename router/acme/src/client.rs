@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use api::Client;
-use api::acme::split_url;
+use api::acme::{Binding, split_url};
 use api::client::Body;
 use api::remote::Remote;
 use api::tls::Connector;
@@ -69,12 +69,18 @@ impl Server {
     }
 
     /// Make the account, or change its address.
-    pub(crate) fn register(&mut self, email: &str) -> Result<(), Error> {
+    pub(crate) fn register(&mut self, email: &str, binding: Option<Binding>) -> Result<(), Error> {
         let contact = if email.is_empty() { json!([]) } else { json!([format!("mailto:{email}")]) };
         if let Some(url) = self.account.clone() {
             return self.post(&url, Some(json!({ "contact": contact }))).map(drop);
         }
-        let new = json!({ "contact": contact, "termsOfServiceAgreed": true });
+        let mut new = json!({ "contact": contact, "termsOfServiceAgreed": true });
+        if let Some(Binding { id, key }) = binding {
+            let header = json!({ "alg": "HS256", "kid": id, "url": self.directory.new_account });
+            let bound = self.key.bound(&header.to_string(), &key.0).and_then(|signed| signed.parse().ok());
+            new["externalAccountBinding"] =
+                bound.ok_or_else(|| Error::new(Cause::Refused, "the key of the binding is not base64url"))?;
+        }
         self.account = Some(self.post(&self.directory.new_account.clone(), Some(new))?.location()?);
         Ok(())
     }
@@ -82,12 +88,27 @@ impl Server {
     /// Gives the URL of the order.
     pub(crate) fn new_order(&mut self, domain: &str) -> Result<String, Error> {
         let new = json!({ "identifiers": [{ "type": "dns", "value": domain }] });
-        self.post(&self.directory.new_order.clone(), Some(new))?.location()
+        match self.post(&self.directory.new_order.clone(), Some(new)) {
+            Err(Error::Failed(failure)) if failure.cause == Cause::Refused && self.is_shut_out() => {
+                Err(Error::Failed(Failure { cause: Cause::NoAccount, ..failure }))
+            }
+            answer => answer?.location(),
+        }
+    }
+
+    /// Whether the account was deactivated, so that it cannot even read itself (RFC 8555, 7.3.6).
+    fn is_shut_out(&mut self) -> bool {
+        self.account
+            .clone()
+            .is_some_and(|url| self.signed(&url, "{}").is_ok_and(|answer| matches!(answer.status, 401 | 403)))
     }
 
     /// A signed request. Without a payload it reads.
     pub(crate) fn post(&mut self, url: &str, payload: Option<Value>) -> Result<Answer, Error> {
-        let payload = payload.map(|payload| payload.to_string()).unwrap_or_default();
+        self.signed(url, &payload.map(|payload| payload.to_string()).unwrap_or_default())?.accepted()
+    }
+
+    fn signed(&mut self, url: &str, payload: &str) -> Result<Answer, Error> {
         for _ in 0..NONCE_TRIES_MAX {
             if self.nonce.is_none() {
                 self.send(&Method::Get, &self.directory.new_nonce.clone(), Body::None)?.accepted()?;
@@ -98,10 +119,10 @@ impl Server {
                 Some(account) => header["kid"] = json!(account),
                 None => header["jwk"] = self.key.jwk().parse().expect("a JSON Web Key is JSON"),
             }
-            let signed = self.key.jws(&header.to_string(), &payload)?;
+            let signed = self.key.jws(&header.to_string(), payload)?;
             let answer = self.send(&Method::Post, url, Body::Bytes(signed.as_bytes()))?;
             if !answer.json::<Problem>().is_ok_and(|problem| problem.kind.ends_with(":badNonce")) {
-                return answer.accepted();
+                return Ok(answer);
             }
         }
         Err(unavailable("the server refuses its own nonces"))

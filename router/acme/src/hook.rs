@@ -9,28 +9,33 @@ use nix::unistd::Pid;
 use crate::Error;
 use crate::core::plan::Cause;
 use crate::leader::Leader;
-use crate::limits::HOOK_WAIT;
+use crate::limits::{HOOK_GRACE, HOOK_WAIT};
 
 /// Run it to its end. Its output is not a part of the failure, which tenants read: it may hold the keys of a provider.
 pub(crate) fn run(leader: &Leader<'_>, verb: &str, domain: &str, key_authorization: &str) -> Result<(), Error> {
     let (hook, host) = (&leader.options.dns_hook, &leader.options.host);
-    let failed = |why: String| Error::new(Cause::Unfinished, format!("{} on host {host}: {why}", hook.display()));
+    let failed = |cause, why: String| Error::new(cause, format!("{} on host {host}: {why}", hook.display()));
     let name = format!("_acme-challenge.{}", domain.trim_start_matches("*."));
     let mut command = Command::new(hook);
     command.args([verb, &name, &trust::dns_proof(key_authorization)]).stdin(Stdio::null()).process_group(0);
-    let mut child = command.spawn().map_err(|error| failed(error.to_string()))?;
+    let mut child = command.spawn().map_err(|error| failed(Cause::Unavailable, error.to_string()))?;
+    let grace = os::clock::now().after(HOOK_GRACE);
     let ended = os::clock::wait_for(HOOK_WAIT, || match child.try_wait() {
-        Ok(None) if !leader.shutdown.asked() => None,
+        Ok(None) if !leader.shutdown.asked() || os::clock::now() < grace => None,
         ended => Some(ended.ok().flatten()),
     });
     match ended.flatten() {
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(failed(status.to_string())),
+        Some(status) => Err(failed(Cause::Unfinished, status.to_string())),
         None => {
             // It may have ended by itself just now.
             let _ = killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL);
             let _ = child.wait();
-            Err(if leader.shutdown.asked() { Error::Interrupted } else { failed("it took too long".to_owned()) })
+            Err(if leader.shutdown.asked() {
+                Error::Interrupted
+            } else {
+                failed(Cause::Unfinished, "it took too long".to_owned())
+            })
         }
     }
 }

@@ -32,11 +32,11 @@ pub(crate) struct Leader<'a> {
 pub fn run(options: &Options, shutdown: &Shutdown) {
     loop {
         let term = Shutdown::new();
-        if let Err(error) = lead(options, shutdown, &term) {
-            log::debug!(error:% = chain(&error); "this host orders no certificates for now");
-        }
+        let ended = lead(options, shutdown, &term)
+            .inspect_err(|error| log::debug!(error:% = chain(error); "this host stops ordering certificates"));
         term.ask();
-        if shutdown.wait_for(LOOK) {
+        // After a failure the others have the first turn.
+        if shutdown.wait_for(if matches!(ended, Err(Error::Failed(_))) { LEASE_TTL + 2 * LOOK } else { LOOK }) {
             return;
         }
     }

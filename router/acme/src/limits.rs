@@ -50,5 +50,8 @@ pub(crate) const TOKEN_BYTES_MAX: usize = 256;
 /// The hook waits until all name servers have its record, which takes some providers minutes.
 pub(crate) const HOOK_WAIT: Duration = Duration::from_secs(600);
 
+/// What it has at a shutdown, to take its record away.
+pub(crate) const HOOK_GRACE: Duration = Duration::from_secs(2);
+
 /// What is kept of the server's words.
 pub(crate) const ERROR_CHARS_MAX: usize = 400;

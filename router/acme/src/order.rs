@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::acme::{
-    ACCOUNTS, Account, AcmeSettings, CHALLENGES, Challenge, ChallengeKind, ORDERS, OWNER, OpenOrder, Order,
+    ACCOUNTS, Account, AcmeSettings, Binding, CHALLENGES, Challenge, ChallengeKind, ORDERS, OWNER, OpenOrder, Order,
 };
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::endpoint::percent_encode;
@@ -71,9 +71,14 @@ impl Attempt<'_> {
             Err(Error::Failed(mut failure)) => {
                 failure.why = os::text::printable(&failure.why, ERROR_CHARS_MAX);
                 log::warn!(domain:% = domain, error:% = failure.why; "no certificate; trying again later");
-                self.account.url.take_if(|_| failure.cause == Cause::NoAccount);
+                let cause = failure.cause;
+                if cause == Cause::NoAccount {
+                    self.account = Account::default();
+                }
                 (self.order, self.account.retry_after_ms) = plan::failed(self.order, failure, now_ms);
-                self.save(Txn::new())
+                self.save(Txn::new())?;
+                // It may be this host that lacks a way out, authorities or the hook.
+                if cause == Cause::Unavailable { Err(Error::new(cause, self.order.error)) } else { Ok(()) }
             }
             Err(error) => Err(error),
         }
@@ -122,7 +127,25 @@ impl Attempt<'_> {
         })?;
         let mut server = Server::open(&self.settings.directory, connector, key, self.account.url.clone())?;
         if self.account.url.is_none() || self.account.email != self.settings.email {
-            server.register(&self.settings.email)?;
+            let mut binding = self.settings.binding.clone();
+            if let Some(Binding { key, .. }) = &mut binding {
+                let lost = || {
+                    Error::new(
+                        Cause::Unavailable,
+                        "the key of the binding does not open: give it to `slipway acme on` again",
+                    )
+                };
+                key.0 = self.leader.options.seals.open(OWNER, &key.0).ok_or_else(lost)?;
+            }
+            if let Err(error) = server.register(&self.settings.email, binding) {
+                // An address that the server dislikes is no reason to let certificates expire.
+                return if server.account.is_some() {
+                    log::warn!(error:% = error; "email address of the account not changed");
+                    Ok(server)
+                } else {
+                    Err(error)
+                };
+            }
             (self.account.url, self.account.email) = (server.account.clone(), self.settings.email.clone());
         }
         Ok(server)

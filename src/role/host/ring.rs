@@ -217,7 +217,8 @@ impl Keeper {
                 return Err(error.hint("try again in a moment; `slipway host log` shows what it waits for"));
             }
         };
-        let (ring, owner) = (self.ring()?, owner(&new.owner)?);
+        // The key of a binding comes by the controller, which can never open it again.
+        let (ring, owner) = (self.ring()?, if new.owner == api::acme::OWNER { &new.owner } else { owner(&new.owner)? });
         let seal = |new: &api::ring::NewSeal| {
             let same = |before: &&String| {
                 types::secret::key_of(before) == Some(&key) && ring.open(owner, before).as_ref() == Ok(&new.value.0)

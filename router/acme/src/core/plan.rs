@@ -51,7 +51,7 @@ pub(crate) enum Cause {
     Limited,
     /// No order can succeed now.
     Unavailable,
-    /// The server does not know the account.
+    /// The server does not know the account, or has deactivated it.
     NoAccount,
 }
 
@@ -65,7 +65,8 @@ pub(crate) fn plan(seen: &Seen, now_ms: u64) -> Plan<'_> {
         let (order, is_new) = (seen.order(domain), !seen.certificates.contains_key(domain));
         let share =
             recent.get(owner.as_str()).filter(|_| is_new).and_then(|ends| ends.iter().nth_back(APP_ORDERS_MAX - 1));
-        let waits = [seen.wanted_ms(domain)?, order.next_ms, order.retry_after_ms, seen.retry_after_ms, now_ms];
+        let waits =
+            [seen.wanted_ms(domain)?, seen.again_ms(domain, &order), order.retry_after_ms, seen.retry_after_ms, now_ms];
         // Of those that are due: renewals, then what has failed least.
         Some((waits.into_iter().chain(share.copied()).max()?, is_new, order.failures, domain.as_str()))
     });
@@ -90,10 +91,29 @@ impl Seen {
         if !is_name || (domain.starts_with('*') && self.settings.challenge != ChallengeKind::Dns) {
             return None;
         }
-        let Some(has) = self.certificates.get(domain) else { return Some(0) };
+        let Some(has) = self.certificates.get(domain) else { return Some(self.covered_ms(domain).unwrap_or(0)) };
         let last_third = has.expires_ms - has.expires_ms.saturating_sub(has.begins_ms) / 3;
         // That of another server is replaced at once: people try a staging server first.
         Some(if *has.directory.as_ref()? == self.settings.directory { last_third } else { 0 })
+    }
+
+    /// Until when its app's wildcard serves it: authorities certify only so many names of one domain in a week.
+    fn covered_ms(&self, domain: &str) -> Option<u64> {
+        let above = format!("*.{}", domain.split_once('.')?.1);
+        let has = self.certificates.get(&above).filter(|_| self.domains.get(&above) == self.domains.get(domain))?;
+        // A wildcard that is looked after is renewed before that.
+        Some(has.expires_ms - has.expires_ms.saturating_sub(has.begins_ms) / 6)
+    }
+
+    /// When our own back-off allows another attempt.
+    fn again_ms(&self, domain: &str, last: &Order) -> u64 {
+        match self.certificates.get(domain).map(|has| has.expires_ms.saturating_sub(last.ended_ms)) {
+            // Several more are made before a certificate expires.
+            Some(left @ 1..) => last.next_ms.min(last.ended_ms + (left / 4).max(BACKOFF_MS)),
+            // It got one and has lost it with its route: again and again, that would use up what all apps share.
+            None if last.failures == 0 && last.next_ms > 0 => last.ended_ms + HOUR_MS,
+            _ => last.next_ms,
+        }
     }
 
     /// What the next attempt for a domain begins with.

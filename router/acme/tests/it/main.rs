@@ -55,16 +55,39 @@ fn order_for_a_wildcard_is_finished_by_the_next_host() {
     let mut world = World::start();
     world.route("*.example.org");
     world.turn_on(ChallengeKind::Dns);
-    world.hook("h1", "touch begun; exec tail -f /dev/null");
+    world.hook("h1", "touch $1; [ $1 = remove ] || exec tail -f /dev/null");
     let set = r#"curl -fsS --noproxy '*' -d "{\"host\": \"$2.\", \"value\": \"$3\"}""#;
     world.hook("h2", &format!("echo $1 $2 >> calls; [ $1 = remove ] || {set} {}/set-txt", world.dns));
+    // One without a hook gives way by itself.
+    let unfit = world.host("h0");
+    wait_until("it fails", LIMIT, || {
+        ORDERS.get(&world.store, &["*.example.org"]).unwrap().filter(|row| row.value.failures > 0)
+    });
+    wait_until("it gives way", LIMIT, || LEADER.get(&world.store, &[OWN]).unwrap().is_none().then_some(()));
+    unfit.ask();
+    world.turn_on(ChallengeKind::Dns);
     let first = world.host("h1");
-    wait_until("the first host runs its hook", LIMIT, || world.dir.path().join("begun").exists().then_some(()));
+    wait_until("the first host runs its hook", LIMIT, || world.dir.path().join("add").exists().then_some(()));
     first.ask();
     wait_until("nobody leads", LIMIT, || LEADER.get(&world.store, &[OWN]).unwrap().is_none().then_some(()));
+    assert!(world.dir.path().join("remove").exists(), "its record is taken away");
     world.host("h2");
     world.wait_trusted("any.example.org");
     assert_eq!(world.orders(), 1);
     let calls = std::fs::read_to_string(world.dir.path().join("calls")).unwrap();
     assert_eq!(calls, "add _acme-challenge.example.org\nremove _acme-challenge.example.org\n");
+}
+
+#[test]
+fn account_that_was_deactivated_is_replaced() {
+    let mut world = World::start();
+    world.route("a.example.org");
+    world.turn_on(ChallengeKind::Http);
+    world.host("h1");
+    world.wait_trusted("a.example.org");
+    world.deactivate();
+    world.route("b.example.org");
+    wait_until("it fails", LIMIT, || ORDERS.get(&world.store, &["b.example.org"]).unwrap());
+    world.turn_on(ChallengeKind::Http);
+    world.wait_trusted("b.example.org");
 }

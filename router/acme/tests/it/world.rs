@@ -151,6 +151,31 @@ impl World {
         self.curl(&["--cacert", "root.pem", "--resolve", &format!("{place}:127.0.0.1"), &format!("https://{place}/")]);
     }
 
+    /// Close the account, as its holder can (RFC 8555, 7.3.6).
+    pub(crate) fn deactivate(&self) {
+        let account = api::acme::ACCOUNTS.list(&self.store, &[]).unwrap().0.remove(0).value;
+        let key = Secret::from_pem(&self.keys.open(api::acme::OWNER, &account.key.0).unwrap()).unwrap();
+        let (url, mut nonce) = (account.url.unwrap(), String::new());
+        // The refusal of a nonce brings the next one.
+        testkit::wait_until("the account is closed", LIMIT, || {
+            let header = json!({"alg": "ES256", "kid": url, "url": url, "nonce": nonce});
+            let signed = key.jws(&header.to_string(), r#"{"status": "deactivated"}"#).unwrap();
+            self.curl(&[
+                "--cacert",
+                "own.pem",
+                "-io",
+                "answer",
+                "-HContent-Type: application/jose+json",
+                "-d",
+                &signed,
+                &url,
+            ]);
+            let answer = fs::read_to_string(self.dir.path().join("answer")).unwrap();
+            nonce = answer.lines().find_map(|line| line.strip_prefix("replay-nonce: ")).unwrap().to_owned();
+            answer.contains("deactivated").then_some(())
+        });
+    }
+
     /// How many Pebble has taken.
     pub(crate) fn orders(&self) -> usize {
         fs::read_to_string(self.dir.path().join("pebble.log")).unwrap().matches("Added order").count()
@@ -167,6 +192,7 @@ impl World {
             agree_terms: true,
             email: "ops@example.org".into(),
             challenge,
+            binding: None,
             authorities: fs::read_to_string(self.dir.path().join("own.pem")).unwrap(),
         };
         SETTINGS.put(&self.store, &[OWN], &settings, None).unwrap();

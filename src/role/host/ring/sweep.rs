@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use api::acme::{ACCOUNTS, ORDERS, OWNER};
+use api::acme::{ACCOUNTS, ORDERS, OWNER, SETTINGS};
 use api::cell::{CLAIMS, FORMATIONS, ONEOFFS, TASKS};
 use api::certificates::CERTIFICATES;
 use api::objects::{APPS, RELEASES, RESOURCES, SINKS};
@@ -85,6 +85,9 @@ pub(super) fn sweep(store: &StoreClient, ring: &Ring, seals: &str, act: Act) -> 
         sink.config.secrets().into_iter().for_each(|text| sweep.text(&owner, text));
     })?;
     sweep.rows(&CERTIFICATES, |sweep, certificate| sweep.text(ROUTERS, &mut certificate.key.0))?;
+    sweep.rows(&SETTINGS, |sweep, settings| {
+        settings.binding.iter_mut().for_each(|binding| sweep.text(OWNER, &mut binding.key.0))
+    })?;
     sweep.rows(&ACCOUNTS, |sweep, account| sweep.text(OWNER, &mut account.key.0))?;
     sweep.rows(&ORDERS, |sweep, order| order.open.iter_mut().for_each(|open| sweep.text(OWNER, &mut open.key.0)))?;
     sweep.rows(&AUTHORITY, |sweep, authority| sweep.text(CLUSTER, &mut authority.key))?;

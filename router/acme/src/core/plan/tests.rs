@@ -76,3 +76,32 @@ fn app_with_many_names_leaves_orders_for_others() {
     seen.domains.insert("z.org".into(), "other".into());
     assert_eq!(plan(&seen, NOW).order, Some("z.org"));
 }
+
+fn for_a_day() -> CertificateRecord {
+    CertificateRecord {
+        begins_ms: NOW,
+        expires_ms: NOW + 24 * HOUR_MS,
+        directory: Some(String::new()),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn renewal_that_fails_is_tried_up_to_the_expiry() {
+    let mut seen = routes(&["a.org"]);
+    seen.certificates.insert("a.org".into(), for_a_day());
+    let attempts = std::iter::successors(Some(NOW), |now| Some(fail(&mut seen, *now, Cause::Refused, 0)));
+    let last = attempts.take_while(|at| *at < for_a_day().expires_ms).last().unwrap();
+    assert!(for_a_day().expires_ms - last <= BACKOFF_MS);
+}
+
+#[test]
+fn name_is_not_ordered_below_its_own_wildcard_nor_again_and_again() {
+    let mut seen = routes(&["*.a.org", "www.a.org"]);
+    seen.certificates.insert("*.a.org".into(), for_a_day());
+    assert_eq!([19, 20].map(|hours| plan(&seen, NOW + hours * HOUR_MS).order), [None, Some("www.a.org")]);
+    seen.domains.insert("www.a.org".into(), "other".into());
+    assert_eq!(plan(&seen, NOW).order, Some("www.a.org"));
+    seen.orders.insert("www.a.org".into(), succeeded(seen.order("www.a.org"), NOW));
+    assert_eq!([59, 60].map(|minutes| plan(&seen, NOW + minutes * MINUTE_MS).order), [None, Some("www.a.org")]);
+}
