@@ -140,12 +140,6 @@ impl Engine {
         let mut tls = api::tls::for_names(certificates.clone())?;
         tls.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
         let (wake_news, news) = sync_channel(1);
-        let secure = options.listen.iter().zip(ports.addrs()).find(|(listen, _)| listen.proto == Proto::Https);
-        let settings = Settings {
-            https_port: secure.map_or(options.settings.https_port, |(_, addr)| addr.port()),
-            unix_millis_at_start: os::clock::wall().unix_millis().saturating_sub(os::clock::now().millis()),
-            ..options.settings.clone()
-        };
         let room = Room::share(options.memory_bytes, files, count);
         let (writers, log) =
             access::start(options.access_log, count).map_err(|source| EngineError::Thread { source })?;
@@ -159,7 +153,7 @@ impl Engine {
                 poll,
                 inbox: messages,
                 shown: Arc::clone(&shown),
-                settings: settings.clone(),
+                settings: options.settings.clone(),
                 tls: Arc::new(tls.clone()),
                 access,
                 room,
@@ -331,10 +325,13 @@ impl Engine {
         self.ask(Message::Survey).into_iter().reduce(Survey::with).unwrap_or_default()
     }
 
-    /// Show somebody the requests of a route; whether there is such a one.
-    pub(crate) fn tap(&self, tap: &Tap) -> bool {
+    /// Show somebody the requests of a route.
+    pub(crate) fn tap(&self, tap: &Tap) {
         self.tell(|| Message::Tap(tap.clone()));
-        self.told().mirror.routes().any(|route| route.id == tap.route)
+    }
+
+    pub(crate) fn route(&self, id: &str) -> Option<Route> {
+        self.told().mirror.routes().find(|route| route.id.as_str() == id).cloned()
     }
 
     /// What each service has had to do, summed over the workers. None when one has not answered: what it did until now would count as

@@ -52,7 +52,10 @@ pub(crate) const HANDOVER_WAIT: Duration = Duration::from_secs(5);
 pub(crate) const TAPS_MAX: usize = 64;
 pub(crate) const TAPPED_MAX: usize = 256;
 
-/// An address that has more than one of so many connections loses its own first, when room is needed.
+/// ... and those who watch the routes of one app, which must leave places for others.
+pub(crate) const APP_TAPS_MAX: usize = 8;
+
+/// An address that has more than one of so many parts of the room loses its own connections first, when room is needed.
 pub(crate) const GREEDY_SHARE: usize = 8;
 
 /// Idle connections kept per backend and worker.
@@ -62,14 +65,15 @@ pub(crate) const IDLE_PER_BACKEND_MAX: usize = 1024;
 /// Node.js 5 s): then the backend never closes one just when a request is sent on it.
 pub(crate) const IDLE_UPSTREAM: Duration = Duration::from_millis(1500);
 
-/// One idle for longer than this is looked at before it is used.
-pub(crate) const IDLE_UNCHECKED: Duration = Duration::from_millis(5);
-
 /// Connections accepted before the others get their turn.
 pub(crate) const ACCEPT_BATCH: usize = 64;
 
 /// Read-and-write rounds of one session before the others get their turn.
 pub(crate) const ROUNDS_MAX: usize = 16;
+
+/// How often the wall clock is read, and by how much it must have been set for that to be no rounding.
+pub(crate) const CLOCK_GAP: Duration = Duration::from_secs(1);
+pub(crate) const CLOCK_STEP_MS: u64 = 3;
 
 /// Kernel events taken at once.
 pub(crate) const EVENTS_MAX: usize = 512;

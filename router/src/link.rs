@@ -8,6 +8,7 @@ use std::io::{self, IoSlice, Read as _, Write as _};
 use std::net::Shutdown;
 use std::sync::Arc;
 
+use nix::sys::socket::{setsockopt, sockopt};
 use router_core::{BufferPool, Speech};
 use rustls::ServerConfig;
 use stdx::Instant;
@@ -94,6 +95,24 @@ impl Link {
             Layer::Tls(tls) => tls.end(&mut self.socket),
             Layer::None | Layer::H2c(_) => self.socket.stream.shutdown(Shutdown::Write),
         };
+    }
+
+    /// Close it. In TLS that is announced, as far as the kernel has room (RFC 8446 6.1).
+    pub(crate) fn close(mut self) {
+        if let Layer::Tls(tls) = &mut self.layer {
+            let _ = tls.say_goodbye(&mut self.socket);
+        }
+    }
+
+    /// Have its closing tell the peer that something is missing. Nothing is to be written after this.
+    pub(crate) fn reset(&mut self) {
+        self.layer = Layer::None;
+        let _ = setsockopt(&self.socket.stream, sockopt::Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 });
+    }
+
+    /// Whether a read has failed because the backend called the request off.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        matches!(&self.layer, Layer::H2c(h2c) if h2c.is_cancelled())
     }
 
     /// Whether a backend's connection can carry a request, now that it has none. One that says anything unasked cannot.

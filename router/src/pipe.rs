@@ -31,24 +31,25 @@ impl Pipe {
 /// Those of one worker. A session has one only while it holds something.
 #[derive(Default)]
 pub(crate) struct Pipes {
-    free: Vec<Pipe>,
+    #[expect(clippy::vec_box, reason = "sessions keep a place for two, also when idle")]
+    free: Vec<Box<Pipe>>,
     lent: usize,
 }
 
 impl Pipes {
     /// None when all are in use: content is copied then.
-    pub(crate) fn take(&mut self) -> Option<Pipe> {
+    pub(crate) fn take(&mut self) -> Option<Box<Pipe>> {
         let new = || {
             let (out, into) = nix::unistd::pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK).ok()?;
             // One of the usual size works, too.
             let _ = fcntl(&into, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES.try_into().ok()?));
-            Some(Pipe { out, into, held: 0 })
+            Some(Box::new(Pipe { out, into, held: 0 }))
         };
         self.free.pop().or_else(|| if self.lent < PIPES_MAX { new() } else { None }).inspect(|_| self.lent += 1)
     }
 
     /// What one still holds must reach nobody else, and goes with it.
-    pub(crate) fn give(&mut self, pipe: Pipe) {
+    pub(crate) fn give(&mut self, pipe: Box<Pipe>) {
         self.lent -= 1;
         if pipe.held == 0 {
             self.free.push(pipe);

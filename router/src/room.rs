@@ -85,22 +85,30 @@ impl Cost {
     }
 }
 
-/// Who must go: those of an address that has far more than its part, and then those that lose least. A part of all, so that looking at
-/// all is paid for by several.
-pub(crate) fn victims<K: Copy + Ord>(
-    all: &[(K, IpAddr, (Standing, Instant))],
-    now: Instant,
-    pressure: Pressure,
-) -> Vec<K> {
-    let mut counts: BTreeMap<u128, usize> = BTreeMap::new();
-    all.iter().for_each(|(_, client, _)| *counts.entry(subscriber(*client)).or_default() += 1);
-    let is_modest = |client: IpAddr| counts[&subscriber(client)] * GREEDY_SHARE <= all.len();
-    let stale = all.iter().filter(|(.., (standing, since))| {
-        *standing <= Standing::Idle || pressure == Pressure::Over || now.since(*since) >= SHED_PATIENCE
+/// A connection or a stream that could be closed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Occupant<K> {
+    pub(crate) key: K,
+    /// None for a trusted proxy, which stands for many.
+    pub(crate) client: Option<IpAddr>,
+    pub(crate) cost: usize,
+    pub(crate) standing: (Standing, Instant),
+}
+
+/// Who must go: those of an address that has far more than its part, however lively, and then those that lose least. A part of all, so
+/// that looking at all is paid for by several.
+pub(crate) fn victims<K: Copy + Ord>(all: &[Occupant<K>], now: Instant, pressure: Pressure) -> Vec<K> {
+    let mut costs: BTreeMap<Option<u128>, usize> = BTreeMap::new();
+    all.iter().for_each(|one| *costs.entry(one.client.map(subscriber)).or_default() += one.cost);
+    let part = costs.values().sum::<usize>() / GREEDY_SHARE;
+    let is_modest = |one: &Occupant<K>| one.client.is_none() || costs[&one.client.map(subscriber)] <= part;
+    let mut ranked: Vec<_> = all.iter().map(|one| (is_modest(one), one.standing, one.key)).collect();
+    ranked.retain(|(is_modest, (standing, since), _)| {
+        !is_modest || *standing <= Standing::Idle || pressure == Pressure::Over || now.since(*since) >= SHED_PATIENCE
     });
-    let mut stale: Vec<_> = stale.map(|(key, client, standing)| (is_modest(*client), *standing, *key)).collect();
-    stale.sort_unstable();
-    stale.into_iter().take(all.len() / SHED_SHARE + 1).map(|(.., key)| key).collect()
+    ranked.sort_unstable();
+    let alike = ranked.iter().take_while(|(is_modest, ..)| *is_modest == ranked[0].0);
+    alike.take(all.len() / SHED_SHARE + 1).map(|(.., key)| *key).collect()
 }
 
 #[cfg(test)]

@@ -1,20 +1,20 @@
 //! The router's API, on a unix socket.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use api::endpoint::{Endpoint, Raw};
 use api::router::{REQUESTS, TRAFFIC};
-use api::serve::{Call, LineWriter, Service};
+use api::serve::{LineWriter, Service};
 use serde::Serialize;
 use types::route::Route;
 use types::traffic::Access;
-use types::{ApiError, Code, RouteId};
+use types::{ApiError, Code};
 
 use crate::access::Tap;
-use crate::limits::{TAPPED_MAX, TAPS_MAX};
+use crate::limits::{APP_TAPS_MAX, TAPPED_MAX, TAPS_MAX};
 use crate::{BackendView, Engine};
 
 /// How often it is looked whether somebody who is shown nothing is still there.
@@ -42,17 +42,16 @@ struct Status {
 }
 
 pub(crate) fn service(engine: &Arc<Engine>) -> Service<Engine> {
-    let watchers = Arc::new(());
+    let watchers = Mutex::default();
     Service::new(Arc::clone(engine))
         .on(&TRAFFIC, |engine, _, (): ()| {
             Ok(engine.survey().routes.into_iter().map(|(id, (_, tally))| (id, tally)).collect())
         })
         .lines(&REQUESTS, move |engine, call, (): (), out| {
-            let place = Arc::downgrade(&watchers);
-            if place.weak_count() > TAPS_MAX {
-                return Err(ApiError::new(Code::RateLimited, format!("{TAPS_MAX} others are watching requests")));
-            }
-            requests(engine, call, out)
+            let route = engine.route(call.param(0)).ok_or_else(|| ApiError::not_found("route", call.param(0)))?;
+            let (watcher, (to, tapped)) = (admit(&watchers, route.parent_ref)?, sync_channel(TAPPED_MAX));
+            engine.tap(&Tap { route: route.id, to, watcher: Arc::downgrade(&watcher) });
+            pass_on(&tapped, out)
         })
         .on(&ROUTES, |engine, _, (): ()| Ok(engine.routes()))
         .on(&BACKENDS, |engine, _, (): ()| Ok(engine.backends()))
@@ -75,13 +74,19 @@ pub(crate) fn service(engine: &Arc<Engine>) -> Service<Engine> {
         })
 }
 
-fn requests(engine: &Engine, call: &Call, out: &mut LineWriter<'_, '_, Access>) -> Result<(), ApiError> {
-    let ((to, tapped), watcher) = (sync_channel(TAPPED_MAX), Arc::new(()));
-    if !RouteId::parse(call.param(0))
-        .is_ok_and(|route| engine.tap(&Tap { route, to, watcher: Arc::downgrade(&watcher) }))
-    {
-        return Err(ApiError::not_found("route", call.param(0)));
+/// A place among the watchers, for as long as it is kept.
+fn admit(watchers: &Mutex<Vec<(String, Weak<()>)>>, app: String) -> Result<Arc<()>, ApiError> {
+    let (mut all, place) = (watchers.lock().unwrap_or_else(PoisonError::into_inner), Arc::new(()));
+    all.retain(|(_, place)| place.strong_count() > 0);
+    if all.len() >= TAPS_MAX || all.iter().filter(|(other, _)| *other == app).count() >= APP_TAPS_MAX {
+        let why = format!("{APP_TAPS_MAX} may watch the requests of an app at a time, and {TAPS_MAX} those of all");
+        return Err(ApiError::new(Code::RateLimited, why));
     }
+    all.push((app, Arc::downgrade(&place)));
+    Ok(place)
+}
+
+fn pass_on(tapped: &Receiver<Access>, out: &mut LineWriter<'_, '_, Access>) -> Result<(), ApiError> {
     while !out.client_gone() {
         out.begin();
         match tapped.recv_timeout(LOOK) {

@@ -15,8 +15,8 @@ pub(crate) struct Timers {
     slots: Vec<Vec<usize>>,
     /// A bit for each slot that is not empty.
     taken: [u64; SLOTS / 64],
-    /// By key: its tick, and where it is in that slot.
-    armed: Vec<Option<(u64, usize)>>,
+    /// By key: its slot, and where it is in that.
+    armed: Vec<Option<(u16, u32)>>,
     /// All before this tick have fired.
     tick: u64,
 }
@@ -37,21 +37,25 @@ impl Timers {
         if self.armed.len() <= key {
             self.armed.resize(key + 1, None);
         }
-        if self.armed[key].is_none_or(|(armed, _)| tick < armed) {
+        let ahead = |other: usize| (other + SLOTS - slot(self.tick)) % SLOTS;
+        if self.armed[key].is_none_or(|(armed, _)| ahead(slot(tick)) < ahead(armed.into())) {
             self.cancel(key);
             let slot = slot(tick);
-            self.armed[key] = Some((tick, self.slots[slot].len()));
+            self.armed[key] = Some((
+                slot.try_into().expect("there are few slots"),
+                self.slots[slot].len().try_into().expect("keys are small"),
+            ));
             self.slots[slot].push(key);
             self.taken[slot / 64] |= 1 << (slot % 64);
         }
     }
 
     pub(crate) fn cancel(&mut self, key: usize) {
-        let Some((tick, place)) = self.armed.get_mut(key).and_then(Option::take) else { return };
-        let slot = slot(tick);
+        let Some(at) = self.armed.get_mut(key).and_then(Option::take) else { return };
+        let (slot, place) = (usize::from(at.0), at.1 as usize);
         self.slots[slot].swap_remove(place);
         if let Some(moved) = self.slots[slot].get(place) {
-            self.armed[*moved] = Some((tick, place));
+            self.armed[*moved] = Some(at);
         } else if place == 0 {
             self.slots[slot] = Vec::new();
             self.taken[slot / 64] &= !(1 << (slot % 64));

@@ -25,7 +25,7 @@ use self::doors::Doors;
 use self::trunks::Multiplexed;
 use self::upstream::{Idle, Upstream};
 use crate::access::{Tap, Writer};
-use crate::limits::{BUFFERS_KEPT, EVENTS_MAX};
+use crate::limits::{BUFFERS_KEPT, CLOCK_GAP, CLOCK_STEP_MS, EVENTS_MAX};
 use crate::link::Link;
 use crate::listener::Door;
 use crate::metrics::{Counts, Survey};
@@ -148,12 +148,14 @@ struct Down {
     /// The backend its request is placed at.
     placed: Option<BackendId>,
     /// What waits in the kernel for each side.
-    pipes: [Option<Pipe>; 2],
+    pipes: [Option<Box<Pipe>>; 2],
     /// Whether it is among those that have not had their turn to the end.
     is_due: bool,
     /// What it costs, as counted in the worker's sum.
     cost: usize,
 }
+
+const _: () = assert!(size_of::<Down>() <= 496, "an idle connection costs this, and is to cost no more than in nginx");
 
 struct Worker {
     registry: Registry,
@@ -185,6 +187,8 @@ struct Worker {
     /// When it is worth looking again for connections that can be closed.
     shed_after: Instant,
     finish_by: Option<Instant>,
+    /// When the wall clock is read again.
+    clock_due: Instant,
 }
 
 /// Run the loop until it is told to finish and nothing is left.
@@ -217,6 +221,7 @@ pub(crate) fn run(parts: Parts) -> io::Result<()> {
         cost: 0,
         shed_after: Instant::START,
         finish_by: None,
+        clock_due: Instant::START,
     };
     let mut events = Events::with_capacity(EVENTS_MAX);
     loop {
@@ -226,10 +231,14 @@ pub(crate) fn run(parts: Parts) -> io::Result<()> {
             Err(error) => return Err(error),
         }
         worker.now = os::clock::now();
+        worker.read_clock();
+        // All first: no request is to get a pooled connection whose end is further down the list.
+        events.iter().for_each(|event| worker.note(event));
         inbox.try_iter().try_for_each(|message| worker.obey(message))?;
-        events.iter().for_each(|event| worker.take(event));
+        events.iter().for_each(|event| worker.take(Source::of(event.token())));
         worker.turn();
         if worker.finish_by.is_some_and(|by| worker.counts.open == 0 || worker.now >= by) {
+            worker.tell_all(&Event::Shed);
             worker.access.finish();
             // What this one has taken in holds nobody up any more.
             worker.shown.seen.store(u64::MAX, Ordering::Release);
@@ -249,17 +258,28 @@ impl Worker {
         next.into_iter().flatten().min().map(|at| at.since(self.now))
     }
 
-    fn take(&mut self, event: &mio::event::Event) {
-        match Source::of(event.token()) {
-            Source::Door(index) => self.doors.knock(index),
-            Source::Client(Client::Down(index)) => {
-                if let Some(Down { line: Line::Link(link), .. }) = self.downs.get_mut(index) {
-                    link.socket.note(event);
-                    self.drive(index);
-                }
+    fn note(&mut self, event: &mio::event::Event) {
+        let link = match Source::of(event.token()) {
+            Source::Client(Client::Down(index))
+                if let Some(Down { line: Line::Link(link), .. }) = self.downs.get_mut(index) =>
+            {
+                link
             }
-            Source::Client(Client::Trunk(key)) => self.trunk_event(key, event),
-            Source::Up(key) => self.upstream_event(key, event),
+            Source::Client(Client::Trunk(key)) if let Some(multiplexed) = self.trunks.get_mut(key) => {
+                &mut multiplexed.link
+            }
+            Source::Up(key) if let Some(up) = self.ups.get_mut(key) => &mut up.link,
+            _ => return,
+        };
+        link.socket.note(event);
+    }
+
+    fn take(&mut self, source: Source) {
+        match source {
+            Source::Door(index) => self.doors.knock(index),
+            Source::Client(Client::Down(index)) => self.drive(index),
+            Source::Client(Client::Trunk(key)) => self.wake_trunk(key),
+            Source::Up(key) => self.upstream_event(key),
             Source::Inbox => {}
         }
         self.make_room();
@@ -280,8 +300,7 @@ impl Worker {
             Message::Finish(wait) => {
                 self.set_doors(Vec::new())?;
                 let by = *self.finish_by.insert(self.now.after(wait));
-                let all: Vec<usize> = self.downs.iter().map(|(index, _)| index).collect();
-                self.tell(&all, &Event::Shutdown { by });
+                self.tell_all(&Event::Shutdown { by });
                 self.due.extend(self.trunks.iter().map(|(key, _)| Client::Trunk(key)));
             }
         }
@@ -306,6 +325,27 @@ impl Worker {
             self.feed(*index, event.clone());
             self.drive(*index);
         }
+    }
+
+    fn tell_all(&mut self, event: &Event) {
+        let all: Vec<usize> = self.downs.iter().map(|(index, _)| index).collect();
+        self.tell(&all, event);
+    }
+
+    /// A host's clock is often set only after its router has started.
+    fn read_clock(&mut self) {
+        if self.now >= self.clock_due {
+            self.clock_due = self.now.after(CLOCK_GAP);
+            let at_start = os::clock::wall().unix_millis().saturating_sub(self.now.millis());
+            if at_start.abs_diff(self.settings.unix_millis_at_start) >= CLOCK_STEP_MS {
+                self.change_settings(|settings| settings.unix_millis_at_start = at_start);
+            }
+        }
+    }
+
+    fn change_settings(&mut self, change: impl FnOnce(&mut Settings)) {
+        change(Arc::make_mut(&mut self.settings));
+        self.downs.iter_mut().for_each(|(_, down)| down.session.adopt(Arc::clone(&self.settings)));
     }
 
     /// What is due at the end of every round.

@@ -3,15 +3,16 @@
 //! Who waits pays for what it has sent, not for the room it was read into: the start of a head is copied into
 //! memory of its own size, and the buffer goes back.
 
+use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use crate::limits::{BUFFER_BYTES, LARGE_BUFFER_BYTES, LARGE_BUFFERS_MAX};
+use crate::limits::{BUFFER_BYTES, COPY_BYTES_MAX, LARGE_BUFFER_BYTES, LARGE_BUFFERS_MAX};
 
 /// Bytes that were read and not yet used. Holds no memory until it is given some.
 #[derive(Debug, Default)]
 pub struct Buffer {
-    bytes: Vec<u8>,
+    bytes: Box<[u8]>,
     start: usize,
     end: usize,
     /// What it may hold beyond the usual, for a large head.
@@ -46,7 +47,7 @@ impl Buffer {
     /// Bytes of memory it has now.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
-        self.bytes.capacity()
+        self.bytes.len()
     }
 
     /// Room to read into; takes memory from the pool if it has none, or too little.
@@ -99,7 +100,7 @@ impl Buffer {
     /// Give back what is not needed while nothing moves.
     pub fn release(&mut self, pool: &mut BufferPool) {
         if self.len() <= self.bytes.len() / 4 && !self.bytes.is_empty() {
-            let kept = self.filled().to_vec();
+            let kept = self.filled().into();
             self.replace(kept, pool);
         }
         if self.is_empty() {
@@ -112,7 +113,7 @@ impl Buffer {
     }
 
     /// Go on in `bytes`, which begin with what is filled.
-    fn replace(&mut self, bytes: Vec<u8>, pool: &mut BufferPool) {
+    fn replace(&mut self, bytes: Box<[u8]>, pool: &mut BufferPool) {
         (self.start, self.end) = (0, self.len());
         pool.give(core::mem::replace(&mut self.bytes, bytes));
     }
@@ -121,8 +122,9 @@ impl Buffer {
 /// Buffers that nobody uses now, at most a fixed number.
 #[derive(Debug)]
 pub struct BufferPool {
-    free: Vec<Vec<u8>>,
-    free_large: Vec<Vec<u8>>,
+    free: Vec<Box<[u8]>>,
+    free_large: Vec<Box<[u8]>>,
+    outputs: Vec<Vec<u8>>,
     /// Large ones that somebody has.
     large: usize,
     kept_max: usize,
@@ -132,10 +134,20 @@ impl BufferPool {
     /// Keeps at most `kept_max` unused buffers.
     #[must_use]
     pub fn new(kept_max: usize) -> BufferPool {
-        BufferPool { free: Vec::new(), free_large: Vec::new(), large: 0, kept_max }
+        BufferPool { free: Vec::new(), free_large: Vec::new(), outputs: Vec::new(), large: 0, kept_max }
     }
 
-    fn take(&mut self, bytes: usize) -> Vec<u8> {
+    pub(crate) fn take_output(&mut self) -> Vec<u8> {
+        self.outputs.pop().unwrap_or_default()
+    }
+
+    pub(crate) fn give_output(&mut self, emptied: Vec<u8>) {
+        if emptied.capacity() <= 2 * COPY_BYTES_MAX && self.outputs.len() < self.kept_max {
+            self.outputs.push(emptied);
+        }
+    }
+
+    fn take(&mut self, bytes: usize) -> Box<[u8]> {
         let kept = match bytes {
             BUFFER_BYTES => self.free.pop(),
             LARGE_BUFFER_BYTES => {
@@ -144,10 +156,10 @@ impl BufferPool {
             }
             _ => None,
         };
-        kept.unwrap_or_else(|| vec![0; bytes])
+        kept.unwrap_or_else(|| vec![0; bytes].into())
     }
 
-    fn give(&mut self, bytes: Vec<u8>) {
+    fn give(&mut self, bytes: Box<[u8]>) {
         match bytes.len() {
             BUFFER_BYTES if self.free.len() < self.kept_max => self.free.push(bytes),
             LARGE_BUFFER_BYTES => {

@@ -3,6 +3,7 @@
 use core::time::Duration;
 
 use http1::Limits;
+use stdx::Instant;
 
 use crate::Proxies;
 
@@ -52,9 +53,14 @@ pub const HOST_BYTES_MAX: usize = 253;
 /// Less is copied sooner than it goes through a pipe.
 pub const SPLICE_BYTES_MIN: usize = BUFFER_BYTES;
 
-/// Bytes in a second that an upload of known length must average once its first wait is over: far below any real line, and far
+/// Bytes in a second that a client must send or take on average, once its first wait is over: far below any real line, and far
 /// above the one byte now and then with which anybody could keep all of an app's workers.
-pub const UPLOAD_RATE_MIN: u64 = 100;
+pub const RATE_MIN: u64 = 100;
+
+/// Up to when a client that is waited for counts as moving, after so many more bytes.
+pub(crate) fn earned(until: Instant, bytes: u64, now: Instant) -> Instant {
+    until.after(Duration::from_millis(bytes * 1000 / RATE_MIN)).min(now)
+}
 
 /// What a balancer may say before a connection's first byte. Those of clouds add some hundred bytes of their own.
 pub const PREAMBLE_BYTES_MAX: usize = 2048;

@@ -1,6 +1,7 @@
 //! One downstream connection, and the exchange that is under way on it.
 
 mod answer;
+mod end;
 mod exchange;
 mod frames;
 mod gzip;
@@ -28,8 +29,7 @@ pub use self::record::Record;
 use self::tunnel::Tunnel;
 use self::wire::Wire;
 pub use self::words::{Carrier, Connection, Effect, Event, Peer, Proto, Reuse, Side};
-use crate::guard::Health;
-use crate::limits::{LINGER_BYTES_MAX, SPLICE_BYTES_MIN};
+use crate::limits::{SPLICE_BYTES_MIN, earned};
 use crate::{Buffer, BufferPool, Ends, Settings};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ struct Ending {
     by: Instant,
 }
 
-/// The machine of one downstream connection.
+/// The machine of one downstream connection. Most connections are idle, so what only the others need is boxed.
 #[derive(Debug)]
 pub struct Session {
     settings: Arc<Settings>,
@@ -88,21 +88,20 @@ pub struct Session {
     upstream: Upstream,
     down: Wire,
     up: Wire,
-    parser: HeadParser,
+    /// Only while a head comes in pieces.
+    parser: Option<Box<HeadParser>>,
     exchange: Option<Box<Exchange>>,
     record: Option<Box<Record>>,
     /// When the phase began.
     since: Instant,
     /// When a byte last moved.
     activity: Instant,
-    /// When the client closed its sending side.
-    eof_at: Option<Instant>,
-    /// Exchanges begun.
-    requests: u64,
+    /// Whether it has carried a request.
+    was_used: bool,
     /// Whether the connection outlives the answer being sent.
     keeps: bool,
     /// Whether the router is ending.
-    last: Option<Ending>,
+    last: Option<Box<Ending>>,
     /// Whether there is no room for it.
     turned_away: bool,
     lingered: u64,
@@ -121,13 +120,12 @@ impl Session {
             upstream: Upstream::None,
             down: Wire::default(),
             up: Wire::default(),
-            parser: HeadParser::new(),
+            parser: None,
             exchange: None,
             record: None,
             since: now,
             activity: now,
-            eof_at: None,
-            requests: 0,
+            was_used: false,
             keeps: false,
             last: None,
             turned_away: false,
@@ -138,7 +136,16 @@ impl Session {
 
     /// Room for bytes from that side. Empty when [`Session::wants_read`] says no.
     pub fn space(&mut self, side: Side, pool: &mut BufferPool) -> &mut [u8] {
-        if self.wants_read(side) { self.wire(side).input.space(pool) } else { &mut [] }
+        if !self.wants_read(side) {
+            return &mut [];
+        }
+        if self.phase != Phase::Tunnel {
+            self.wire(side.other()).prepare(pool);
+        }
+        let most = self.readable(side);
+        let space = self.wire(side).input.space(pool);
+        let len = space.len().min(most);
+        &mut space[..len]
     }
 
     /// Whether bytes from that side are wanted now.
@@ -171,18 +178,20 @@ impl Session {
 
     /// Give buffers back that hold nothing.
     pub fn release(&mut self, pool: &mut BufferPool) {
-        self.down.input.release(pool);
-        self.up.input.release(pool);
-        if self.phase == Phase::Idle {
-            self.down.shrink();
-            self.up.shrink();
-        }
+        self.down.release(pool);
+        self.up.release(pool);
     }
 
     /// Give all buffers back: the session is over.
     pub fn recycle(&mut self, pool: &mut BufferPool) {
         self.down.input.recycle(pool);
         self.up.input.recycle(pool);
+        self.release(pool);
+    }
+
+    /// Go by these from now on.
+    pub fn adopt(&mut self, settings: Arc<Settings>) {
+        self.settings = settings;
     }
 
     /// Who its client is.
@@ -281,7 +290,7 @@ impl Session {
     }
 
     fn read_head(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
-        let is_preface = self.requests == 0 && self.unread().iter().zip(http2::PREFACE).all(|(a, b)| a == b);
+        let is_preface = !self.was_used && self.unread().iter().zip(http2::PREFACE).all(|(a, b)| a == b);
         // In TLS it is the handshake that says so (RFC 9113 3.3).
         if is_preface && self.peer.proto == Proto::Http && !self.down.eof {
             if self.unread().len() >= http2::PREFACE.len() {
@@ -290,8 +299,10 @@ impl Session {
             }
             return false;
         }
-        match self.parser.request(self.down.input.filled(), &self.settings.http) {
+        let mut parser = self.parser.take().map_or(HeadParser::new(), |begun| *begun);
+        match parser.request(self.down.input.filled(), &self.settings.http) {
             Ok(Parsed::Incomplete) => {
+                self.parser = Some(Box::new(parser));
                 if self.down.input.is_full() {
                     self.down.input.grow(self.settings.http.head_bytes_max);
                 }
@@ -302,12 +313,12 @@ impl Session {
             }
             Ok(Parsed::Complete { head, consumed }) => {
                 self.down.input.consume(consumed);
-                self.requests += 1;
+                self.was_used = true;
                 self.begin(now, head, effects);
                 true
             }
             Err(error) => {
-                self.requests += 1;
+                self.was_used = true;
                 let record = self.new_record(None);
                 self.record.insert(record).method =
                     self.down.input.filled().starts_with(b"HEAD ").then_some(Method::Head);
@@ -335,8 +346,11 @@ impl Session {
         let Some(record) = &mut self.record else { return };
         let wants = rewrite::request(&mut head, body, &record.request_id, &self.peer, &self.settings, now);
         record.client = wants.client.unwrap_or(record.client);
+        // RFC 9110 7.4.
+        let is_misdirected =
+            !wants.is_secure && head.target.as_str().get(..6).is_some_and(|start| start.eq_ignore_ascii_case("https:"));
         self.exchange = Some(Box::new(Exchange::new(head, version, body, wants, &self.settings.http, now)));
-        effects.push(Effect::Route);
+        if is_misdirected { self.answer(now, Fault::Misdirected, effects) } else { effects.push(Effect::Route) }
     }
 
     /// A connection to the port of a TCP route is a request for a tunnel that goes without saying.
@@ -372,90 +386,13 @@ impl Session {
         })
     }
 
-    /// The exchange is over and the client has all of it.
-    fn finish(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        self.write_record(now, effects);
-        let is_said = self.exchange.take().is_some_and(|exchange| exchange.is_last && exchange.request.is_read());
-        let unread = self.up.input.len();
-        self.up.input.consume(unread);
-        self.up.eof = false;
-        if self.keeps && !self.down.eof {
-            self.enter(now, Phase::Idle);
-        } else if is_said && self.down.input.is_empty() && self.peer.proto == Proto::Http {
-            // The client has said that it sends no more, so no late byte will have the answer reset.
-            self.close(effects);
-        } else {
-            self.linger(now, effects);
-        }
-    }
-
-    fn write_record(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        self.note_health(now, Health::Failing);
-        let Some(mut record) = self.record.take() else { return };
-        if let Some(exchange) = &self.exchange {
-            record.service = now.since(exchange.started);
-            record.bytes_in += exchange.request.bytes;
-            if let Some(entry) = exchange.entry.as_ref().filter(|_| exchange.has_entered) {
-                entry.guard.leave();
-            }
-        } else {
-            record.service = now.since(self.since);
-        }
-        effects.push(Effect::Record(record));
-    }
-
-    /// Stop sending, and let the client read what was sent before the connection goes.
-    fn linger(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        effects.push(Effect::ShutdownWrite(Side::Down));
-        self.enter(now, Phase::Lingering);
-    }
-
-    fn linger_step(&mut self, effects: &mut Vec<Effect>) -> bool {
-        let read = self.down.input.len();
-        self.down.input.consume(read);
-        self.lingered += read as u64;
-        if self.down.eof || self.lingered > LINGER_BYTES_MAX {
-            self.close(effects);
-        }
-        false
-    }
-
-    /// The client is gone, or nothing sensible can be sent to it any more.
-    fn abort(&mut self, now: Instant, status: u16, code: &'static str, effects: &mut Vec<Effect>) {
-        self.let_go(now, Reuse::Close, effects);
-        if let Some(record) = &mut self.record {
-            record.code = Some(code);
-            if record.status == 0 {
-                record.status = status;
-            }
-        }
-        self.write_record(now, effects);
-        self.close(effects);
-    }
-
-    /// Part with the backend, if there is one.
-    fn let_go(&mut self, now: Instant, reuse: Reuse, effects: &mut Vec<Effect>) {
-        match core::mem::replace(&mut self.upstream, Upstream::None) {
-            Upstream::None => return,
-            // The client left; the backend is not to blame, so it is not an abandoned attempt.
-            Upstream::Opening | Upstream::Queued => effects.push(Effect::Release(Reuse::Close)),
-            Upstream::Open => effects.push(Effect::Release(reuse)),
-        }
-        self.activity = now;
-        self.up.discard_output(&mut self.down.input);
-    }
-
-    fn close(&mut self, effects: &mut Vec<Effect>) {
-        self.phase = Phase::Closed;
-        effects.push(Effect::Close);
-    }
-
     fn filled(&mut self, now: Instant, side: Side, n: usize) {
         // What a client sends after its request is no progress: it could hold a backend for ever with a byte now and then.
         let is_ahead = side == Side::Down
             && self.phase == Phase::Exchange
             && self.exchange.as_ref().is_some_and(|exchange| exchange.request.is_read());
-        if !is_ahead {
+        // Nor is it progress that more piles up for a client that does not read.
+        if !is_ahead && self.down.is_flushed() {
             self.activity = now;
         }
         // A head gets the room that it needs by `grow`, also when no large buffer is left.
@@ -475,7 +412,7 @@ impl Session {
     fn eof(&mut self, now: Instant, side: Side) {
         self.wire(side).eof = true;
         if side == Side::Down {
-            self.eof_at = Some(now);
+            self.activity = now;
         }
     }
 
@@ -547,16 +484,20 @@ impl Machine for Session {
             }
             Event::Filled { side, n } => self.filled(now, side, n),
             Event::Wrote { side, n } => {
-                self.activity = now;
                 self.count_tunnel(side, n);
                 let (wire, other): (&mut Wire, &mut Buffer) = match side {
                     Side::Down => (&mut self.down, &mut self.up.input),
                     Side::Up => (&mut self.up, &mut self.down.input),
                 };
                 wire.wrote(n, other);
+                self.activity = if self.down.is_flushed() { now } else { earned(self.activity, n as u64, now) };
             }
             Event::Eof(side) => self.eof(now, side),
             Event::Failed(side) => self.failed(now, side, effects),
+            Event::Cancelled => {
+                effects.push(Effect::Reset(Side::Down));
+                self.abort(now, 499, "cancelled", effects);
+            }
             Event::Unwritable(Side::Down) => self.failed(now, Side::Down, effects),
             Event::Unwritable(Side::Up) => self.stop_request(),
             Event::Chosen(choice) => self.chosen(choice),
@@ -573,7 +514,7 @@ impl Machine for Session {
             Event::Moved(at) => self.activity = self.activity.max(at),
             Event::Tick => self.tick(now, effects),
             Event::Shutdown { by } => {
-                self.last = Some(Ending { since: now, by });
+                self.last = Some(Box::new(Ending { since: now, by }));
                 self.plan_leave(now);
             }
             Event::TurnAway => self.turned_away = true,
@@ -587,7 +528,7 @@ impl Machine for Session {
         let settings = &self.settings;
         Some(match self.phase {
             Phase::Idle if self.last.is_some() => self.activity.after(settings.last_idle_wait),
-            Phase::Idle if self.requests == 0 => self.activity.after(settings.head_wait),
+            Phase::Idle if !self.was_used => self.activity.after(settings.head_wait),
             Phase::Idle => self.activity.after(settings.idle_wait),
             Phase::Head => self.since.after(settings.head_wait),
             Phase::Opening => self.since.after(self.wait(|policy| policy.connect_timeout_ms, settings.connect_wait)),

@@ -156,7 +156,7 @@ fn covers(prefix: &[u8], path: &[u8]) -> bool {
 /// The path as servers understand it (RFC 3986 6.2.2), so that no other spelling leads past the limits of its route. It is sent on
 /// as it came. None if it has `..`: servers disagree on where that leads.
 fn normal(path: &str) -> Option<Cow<'_, [u8]>> {
-    if !["%", "//", "/."].iter().any(|odd| path.contains(odd)) {
+    if !["%", "//", "/.", ";", "\\"].iter().any(|odd| path.contains(odd)) {
         return Some(Cow::Borrowed(path.as_bytes()));
     }
     let (mut decoded, mut rest) = (Vec::with_capacity(path.len()), path.as_bytes());
@@ -166,7 +166,10 @@ fn normal(path: &str) -> Option<Cow<'_, [u8]>> {
         decoded.push(escaped.inspect(|_| rest = &rest[2..]).unwrap_or(byte));
     }
     let mut normal = Vec::with_capacity(decoded.len());
-    for segment in decoded.split(|byte| *byte == b'/') {
+    // To parsers of WHATWG's URLs a backslash is a slash; to servlet containers a name ends at a semicolon.
+    for segment in
+        decoded.split(|byte| b"/\\".contains(byte)).filter_map(|part| part.split(|byte| *byte == b';').next())
+    {
         match segment {
             b"" | b"." => {}
             b".." => return None,

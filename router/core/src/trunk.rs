@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 
 use stdx::Instant;
 
-use crate::limits::LINGER_BYTES_MAX;
+use crate::limits::{LINGER_BYTES_MAX, earned};
 use crate::{Settings, Standing};
 
 /// What the shell must do with the connection now.
@@ -37,6 +37,8 @@ pub struct Trunk {
     lingered: u64,
     /// Content sent so far, and when that last grew.
     sent: (u64, Instant),
+    /// Up to when that was fast enough.
+    moved: Instant,
 }
 
 impl Trunk {
@@ -54,6 +56,7 @@ impl Trunk {
             lingering: None,
             lingered: 0,
             sent: (0, Instant::START),
+            moved: Instant::START,
         }
     }
 
@@ -72,7 +75,7 @@ impl Trunk {
     /// When the others last moved, for a stream that only waits for its turn among them.
     #[must_use]
     pub fn moved_before(&self, id: http2::StreamId) -> Option<Instant> {
-        self.connection.awaits_turn(id).then_some(self.sent.1)
+        self.connection.awaits_turn(id).then_some(self.moved)
     }
 
     /// A stream has begun.
@@ -123,6 +126,10 @@ impl Trunk {
             };
         }
         if self.connection.sent_bytes() > self.sent.0 {
+            let more = self.connection.sent_bytes() - self.sent.0;
+            // Times in which there was little to send are no debt.
+            let floor = Instant::START.after(now.since(Instant::START).saturating_sub(self.settings.write_wait));
+            self.moved = earned(self.moved.max(floor), more, now);
             self.sent = (self.connection.sent_bytes(), now);
         }
         self.idle = (self.connection.streams() == 0).then(|| self.idle.unwrap_or(now));

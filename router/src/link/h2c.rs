@@ -26,6 +26,10 @@ impl H2c {
         self.connection.held_bytes()
     }
 
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.stream.is_some_and(|id| self.connection.is_cancelled(id))
+    }
+
     pub(super) fn read(&mut self, socket: &mut Socket, now: Instant, space: &mut [u8]) -> io::Result<usize> {
         let id = self.stream()?;
         match read_stream(&mut self.connection, id, space) {

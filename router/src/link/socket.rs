@@ -1,10 +1,11 @@
 //! A socket that remembers what the kernel last said of it, so that no call is made in vain.
+//!
+//! Bytes move by plain system calls: those of the C library make each a point of cancellation, with two atomic operations.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::os::fd::AsRawFd as _;
 
 use mio::net::TcpStream;
-use nix::sys::socket::{MsgFlags, send};
+use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, send, sendmsg};
 
 pub(crate) struct Socket {
     pub(crate) stream: TcpStream,
@@ -12,11 +13,13 @@ pub(crate) struct Socket {
     is_writable: bool,
     /// The peer has closed: a short read does not mean that there is no more.
     pub(crate) is_closed: bool,
+    /// The kernel waits for more before it sends the last bytes.
+    holds_back: bool,
 }
 
 impl Socket {
     pub(crate) fn new(stream: TcpStream) -> Socket {
-        Socket { stream, is_readable: false, is_writable: true, is_closed: false }
+        Socket { stream, is_readable: false, is_writable: true, is_closed: false, holds_back: false }
     }
 
     /// Only a hint, as it may be of an earlier socket with the same token: the next call says what is so.
@@ -47,31 +50,45 @@ impl Socket {
         }
         let result = call(&self.stream);
         self.is_writable = matches!(result, Ok(n) if n >= all);
+        self.holds_back &= result.is_err();
         result
     }
 
-    /// Write what the end of the connection follows at once: both leave in one packet.
-    pub(crate) fn write_last(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let flags = MsgFlags::MSG_NOSIGNAL | MsgFlags::from_bits_retain(nix::libc::MSG_MORE);
-        self.give(bytes.len(), |stream| Ok(send(stream.as_raw_fd(), bytes, flags)?))
+    /// Write what more bytes or the end of the connection are about to follow, so that they share a packet.
+    pub(crate) fn write_more(&mut self, parts: [&[u8]; 2]) -> io::Result<usize> {
+        self.send_all(&parts.map(IoSlice::new), SendFlags::MORE).inspect(|_| self.holds_back = true)
+    }
+
+    fn send_all(&mut self, parts: &[IoSlice<'_>], flags: SendFlags) -> io::Result<usize> {
+        let all = parts.iter().map(|part| part.len()).sum();
+        self.give(all, |stream| {
+            Ok(sendmsg(stream, parts, &mut SendAncillaryBuffer::default(), flags | SendFlags::NOSIGNAL)?)
+        })
+    }
+
+    /// Send what was held back, if nothing has followed it after all (tcp(7), `TCP_NODELAY`).
+    pub(crate) fn push(&mut self) {
+        if std::mem::take(&mut self.holds_back) {
+            let _ = self.stream.set_nodelay(true);
+        }
     }
 }
 
 impl Read for Socket {
     fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
-        self.take(space.len(), |mut stream| stream.read(space))
+        self.take(space.len(), |stream| Ok(recv(stream, space, RecvFlags::empty())?.0))
     }
 }
 
 impl Write for Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.give(bytes.len(), |mut stream| stream.write(bytes))
+        self.give(bytes.len(), |stream| Ok(send(stream, bytes, SendFlags::NOSIGNAL)?))
     }
 
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         match parts {
             [only] => self.write(only),
-            _ => self.give(parts.iter().map(|part| part.len()).sum(), |mut stream| stream.write_vectored(parts)),
+            _ => self.send_all(parts, SendFlags::empty()),
         }
     }
 

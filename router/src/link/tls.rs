@@ -92,8 +92,12 @@ impl Tls {
     }
 
     pub(super) fn end(&mut self, socket: &mut Socket) -> io::Result<()> {
-        self.session.send_close_notify();
         self.ends = true;
+        self.say_goodbye(socket)
+    }
+
+    pub(super) fn say_goodbye(&mut self, socket: &mut Socket) -> io::Result<()> {
+        self.session.send_close_notify();
         self.flush(socket)
     }
 

@@ -27,10 +27,10 @@ fn victims_are_those_that_lose_least() {
         (5, (Standing::Asking, at(10))),
     ];
     let order = |pressure| {
-        let mut left = all.map(|(key, standing)| (key, IpAddr::from([10, 0, 0, 1]), standing)).to_vec();
+        let mut left = all.map(|(key, standing)| Occupant { key, client: None, cost: 1, standing }).to_vec();
         let mut order = Vec::new();
         while let [first, ..] = victims(&left, now, pressure)[..] {
-            left.retain(|(index, ..)| *index != first);
+            left.retain(|one| one.key != first);
             order.push(first);
         }
         order
@@ -41,9 +41,10 @@ fn victims_are_those_that_lose_least() {
 }
 
 #[test]
-fn victims_are_first_of_the_address_that_has_most() {
-    let mut all: Vec<_> =
-        (1..20).map(|key| (key, IpAddr::from([10, 0, 0, 1]), (Standing::Tunnel, Instant::START))).collect();
-    all.push((0, IpAddr::from([10, 0, 0, 2]), (Standing::Idle, Instant::START)));
-    assert_eq!(victims(&all, Instant::from_millis(60_000), Pressure::Full), [1]);
+fn victims_are_first_of_the_address_that_costs_most_however_lively_it_is() {
+    let now = Instant::from_millis(60_000);
+    let one = |key: u8, cost, standing| Occupant { key, client: Some(IpAddr::from([10, 0, 0, key])), cost, standing };
+    let mut all: Vec<_> = (0..99).map(|key| one(key, 1, (Standing::Idle, Instant::START))).collect();
+    all.push(one(99, 50, (Standing::Served, now)));
+    assert_eq!(victims(&all, now, Pressure::Full), [99]);
 }

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::sync::Arc;
 
 use mio::Interest;
 use mio::net::TcpStream;
 use mio::unix::SourceFd;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use router_core::limits::PREAMBLE_BYTES_MAX;
 use router_core::session::{Carrier, Proto};
 use router_core::{Ends, Event, Peer, Preamble, Side, preamble};
@@ -42,6 +43,10 @@ impl Doors {
 
 impl Worker {
     pub(super) fn set_doors(&mut self, mut new: Vec<Door>) -> io::Result<()> {
+        let secure = new.iter().find(|door| door.listen.proto == Proto::Https).map(|door| door.listen.addr.port());
+        if let Some(port) = secure.filter(|port| *port != self.settings.https_port) {
+            self.change_settings(|settings| settings.https_port = port);
+        }
         let mut gone = Vec::new();
         for (index, door) in &self.doors.all {
             match new.iter().position(|other| Arc::ptr_eq(&other.socket, &door.socket)) {
@@ -76,8 +81,12 @@ impl Worker {
 
     /// Let so many in at most; whether more may be waiting.
     fn accept(&mut self, index: usize, most: usize) -> bool {
-        for _ in 0..most {
+        for nth in 0..most {
             let Some(door) = self.doors.all.get(index) else { return false };
+            // An accept that finds nobody has made a socket and destroyed it again; asking costs a fraction of that.
+            if nth > 0 && poll(&mut [PollFd::new(door.socket.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(0) {
+                return false;
+            }
             let listen = door.listen;
             match door.socket.accept().and_then(|(stream, client)| self.let_in(stream, client, listen)) {
                 Ok(()) => {}

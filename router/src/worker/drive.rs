@@ -55,8 +55,9 @@ impl Worker {
         }
         down.session.release(&mut self.buffers);
         self.timers.arm(Client::Down(index).key(), down.session.deadline());
-        if let Line::Stream(key, _) = down.line {
-            self.wake_trunk(key);
+        match down.line {
+            Line::Stream(key, _) => self.wake_trunk(key),
+            Line::Link(ref mut link) => link.socket.push(),
         }
         self.count(index);
     }
@@ -103,6 +104,7 @@ impl Worker {
                     self.multiplex(index, &first);
                     return false;
                 }
+                (End::Link(link), Err(_)) if link.is_cancelled() => Ok(Event::Cancelled),
                 _ => read.map(|n| Event::Filled { side, n }),
             }
         };
@@ -118,15 +120,16 @@ impl Worker {
         if let Some(done) = pipe.take_if(|_| session.piped(side) == 0) {
             self.pipes.give(done);
         }
-        let [Some(mut to), _] = End::pair(side, line, up.and_then(|key| self.ups.get_mut(key)), &mut self.trunks)
+        let [Some(mut to), from] = End::pair(side, line, up.and_then(|key| self.ups.get_mut(key)), &mut self.trunks)
         else {
             return false;
         };
+        let is_followed = side == Side::Down && matches!(from, Some(End::Link(link)) if link.socket.is_readable);
         let result = match (to.bare(), pipe, session.pending(side)) {
             (Some(socket), Some(pipe), _) => pipe.drain(socket),
             (Some(_), None, [[], []]) => return false,
-            (Some(socket), None, [last, []]) if side == Side::Down && session.ends_with_pending() => {
-                socket.write_last(last)
+            (Some(socket), None, parts) if is_followed || (side == Side::Down && session.ends_with_pending()) => {
+                socket.write_more(parts)
             }
             (.., parts) => match to {
                 End::Link(link) => link.write(self.now, parts),
@@ -181,6 +184,13 @@ impl Worker {
                     [None, _] => {}
                 }
             }
+            Effect::Reset(side) => {
+                match End::pair(side, line, up.and_then(|key| self.ups.get_mut(key)), &mut self.trunks) {
+                    [Some(End::Link(link)), _] => link.reset(),
+                    [Some(End::Stream(connection, id)), _] => connection.cancel(id),
+                    [None, _] => {}
+                }
+            }
             Effect::Record(record) => {
                 self.hub.unqueue(self.now, index);
                 record.count(&mut self.counts.all);
@@ -189,7 +199,10 @@ impl Worker {
             }
             Effect::Close => match self.remove_down(index) {
                 Some(Line::Stream(key, id)) => self.close_stream(key, id),
-                Some(Line::Link(_)) => self.counts.open -= 1,
+                Some(Line::Link(link)) => {
+                    link.close();
+                    self.counts.open -= 1;
+                }
                 None => {}
             },
         }

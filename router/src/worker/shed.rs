@@ -1,10 +1,10 @@
 //! Keeping the connections within the worker's room.
 
-use router_core::{Event, Side};
+use router_core::{Event, Peer, Side};
 
 use super::{Client, Down, Line, Worker};
 use crate::limits::SHED_PAUSE;
-use crate::room::{Cost, Flow, Pressure, Upstream, victims};
+use crate::room::{Cost, Flow, Occupant, Pressure, Upstream, victims};
 
 impl Worker {
     /// Count what a session costs, now that nothing moves on it.
@@ -33,14 +33,18 @@ impl Worker {
         }
         let mut pressure = self.pressure();
         while pressure > Pressure::None && self.now >= self.shed_after {
-            let downs = self
-                .downs
+            let occupant = |key, peer: Peer, cost, standing| {
+                let client = Some(peer.ends.client.ip()).filter(|ip| !self.settings.proxies.contains(*ip));
+                Occupant { key, client, cost, standing }
+            };
+            let downs = self.downs.iter().map(|(index, Down { session, cost, .. })| {
+                occupant(Client::Down(index), session.peer(), *cost, session.standing())
+            });
+            let trunks = self
+                .trunks
                 .iter()
-                .map(|(index, down)| (Client::Down(index), down.session.peer(), down.session.standing()));
-            let trunks =
-                self.trunks.iter().filter_map(|(key, one)| Some((Client::Trunk(key), one.peer, one.trunk.standing()?)));
-            let all: Vec<_> =
-                downs.chain(trunks).map(|(client, peer, standing)| (client, peer.ends.client.ip(), standing)).collect();
+                .filter_map(|(key, one)| Some(occupant(Client::Trunk(key), one.peer, one.cost, one.trunk.standing()?)));
+            let all: Vec<_> = downs.chain(trunks).collect();
             let victims = victims(&all, self.now, pressure);
             if victims.is_empty() {
                 self.shed_after = self.now.after(SHED_PAUSE);

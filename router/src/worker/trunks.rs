@@ -17,13 +17,13 @@ use crate::room::{Cost, Flow, Upstream};
 
 /// A trunk with what it runs on.
 pub(super) struct Multiplexed {
-    link: Link,
+    pub(super) link: Link,
     pub(super) trunk: Trunk,
     pub(super) peer: Peer,
     sessions: BTreeMap<StreamId, usize>,
     /// It is looked at before the round ends: what all its streams have to say then leaves in one write.
     is_due: bool,
-    cost: usize,
+    pub(super) cost: usize,
 }
 
 impl Worker {
@@ -45,13 +45,6 @@ impl Worker {
         let key =
             self.trunks.insert(Multiplexed { link, trunk, peer, sessions: BTreeMap::new(), is_due: false, cost: 0 });
         self.wake_trunk(key);
-    }
-
-    pub(super) fn trunk_event(&mut self, key: usize, event: &mio::event::Event) {
-        if let Some(multiplexed) = self.trunks.get_mut(key) {
-            multiplexed.link.socket.note(event);
-            self.wake_trunk(key);
-        }
     }
 
     pub(super) fn wake_trunk(&mut self, key: usize) {
@@ -140,6 +133,7 @@ impl Worker {
     pub(super) fn close_trunk(&mut self, key: usize) {
         let Some(multiplexed) = self.trunks.try_remove(key) else { return };
         self.timers.cancel(Client::Trunk(key).key());
+        multiplexed.link.close();
         self.cost -= multiplexed.cost;
         self.counts.open -= 1;
         multiplexed.sessions.into_values().for_each(|index| self.feed(index, Event::Failed(Side::Down)));

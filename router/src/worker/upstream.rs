@@ -11,9 +11,7 @@ use router_core::{BackendId, Choice, Connection, Event, Outcome, Reuse, Speech, 
 use stdx::Instant;
 
 use super::{Source, Worker};
-use crate::limits::{
-    IDLE_PER_BACKEND_MAX, IDLE_UNCHECKED, IDLE_UPSTREAM, UPSTREAM_KEEPALIVE_SECONDS, UPSTREAM_KEEPALIVE_TRIES,
-};
+use crate::limits::{IDLE_PER_BACKEND_MAX, IDLE_UPSTREAM, UPSTREAM_KEEPALIVE_SECONDS, UPSTREAM_KEEPALIVE_TRIES};
 use crate::link::{Care, Link, Socket};
 
 /// Connections that can stand in for one another.
@@ -111,9 +109,8 @@ impl Worker {
         Ok(())
     }
 
-    pub(super) fn upstream_event(&mut self, key: usize, event: &mio::event::Event) {
+    pub(super) fn upstream_event(&mut self, key: usize) {
         let Some(up) = self.ups.get_mut(key) else { return };
-        up.link.socket.note(event);
         match up.use_ {
             Use::Session(index) => self.drive(index),
             Use::Connecting(index) => self.connecting(index, key),
@@ -174,9 +171,7 @@ impl Worker {
 
     fn take_idle(&mut self, pool: Pool, care: Care) -> Option<usize> {
         while let Some(key) = self.idle.pools.get_mut(&pool)?.pop() {
-            let up = &mut self.ups[key];
-            let is_fresh = matches!(up.use_, Use::Idle(since) if self.now.since(since) < IDLE_UNCHECKED);
-            if up.link.is_sound(self.now, if is_fresh { care } else { Care::Great }) {
+            if self.ups[key].link.is_sound(self.now, care) {
                 return Some(key);
             }
             self.ups.remove(key);

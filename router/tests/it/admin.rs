@@ -31,6 +31,8 @@ fn requests_are_counted_and_shown_by_route() {
         ("/echo", "127.0.0.1", Some(toy.addr.to_string()))
     );
     assert!(router.admin.lines(&REQUESTS, &["none"], &[], &()).unwrap_err().is_not_found());
+    let more: Vec<_> = (0..20).map_while(|_| router.admin.lines(&REQUESTS, &[id.as_str()], &[], &()).ok()).collect();
+    assert_eq!(more.len(), 7, "one app does not take all places");
 }
 
 #[test]
@@ -78,4 +80,15 @@ fn successor_takes_the_listeners_and_no_request_fails() {
         }
         is_over.store(true, Ordering::Relaxed);
     });
+}
+
+#[test]
+fn redirect_follows_the_port_for_https_also_on_a_kept_connection() {
+    let (mut plan, (_held, addr)) = (plan(json!({ "policy": { "https_only": true } }), &[]), reserve());
+    let (dir, router) = Alone::with(&plan);
+    let mut kept = router.client();
+    kept.get("/").unwrap();
+    plan["listen"] = json!([{ "address": addr, "tls": true }]);
+    router.reload(dir.path(), &plan).unwrap();
+    wait("the new port is named", || kept.ask("GET /", "", "").contains(&format!(":{}/|", addr.port())));
 }

@@ -1,13 +1,14 @@
-//! Other people's implementations on both sides of the router: Python's `h2`, `hpack` and `h11`, gRPC's own library, curl.
+//! Other people's implementations on both sides of the router: Python's `h2`, `hpack` and `h11`, llhttp, gunicorn, gRPC's own library, curl.
 
-use std::net::SocketAddr;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::alone::{Alone, plan, reserve};
-use crate::tcp::noise;
+use crate::tcp::{accept, noise};
 use crate::toy::{Toy, wait};
 
 /// A program that ends with this.
@@ -47,7 +48,7 @@ fn fuzz_h2_of_another_implementation_is_served() {
 
 #[test]
 fn grpc_passes_in_all_its_forms() {
-    python("with_grpc.py", json!({ "policy": { "h2c": true } }), reserve().1);
+    python("with_grpc.py", json!({ "policy": { "h2c": true, "breaker": 5 } }), reserve().1);
 }
 
 #[test]
@@ -78,4 +79,23 @@ fn content_outlives_every_change_of_protocol() {
     let mut client = outer.client();
     assert!((0..20).all(|_| client.ask("GET /head", "", "").contains("Via: 2 slipway")));
     assert!(!outer.metrics().contains("upstream_reused_total 0\n"));
+}
+
+#[test]
+fn request_that_its_backend_cancels_is_cancelled_and_counts_against_nobody() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (_dir, router) =
+        Alone::with(&plan(json!({ "policy": { "h2c": true, "breaker": 1 } }), &[server.local_addr().unwrap()]));
+    let (mut line, mut client, mut space) = (router.client(), http2::Connection::client(), [0; 4096]);
+    for _ in 0..2 {
+        let id = client.open().unwrap();
+        client.write(id, b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
+        client.wrote(line.stream().write(client.pending()).unwrap());
+        let mut served = accept(&server);
+        served.write_all(b"\0\0\0\x04\0\0\0\0\0\0\0\x04\x03\0\0\0\0\x01\0\0\0\x08").expect("settings, and CANCEL");
+        while !client.is_cancelled(id) {
+            let n @ 1.. = line.stream().read(&mut space).unwrap() else { panic!("closed") };
+            client.receive(stdx::Instant::START, &space[..n]).unwrap();
+        }
+    }
 }

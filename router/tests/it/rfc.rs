@@ -1,19 +1,21 @@
 //! What RFC 9110 and RFC 9112 demand of a gateway, by section, through real sockets. `|` is the end of a line; an expectation is a
 //! list of parts that must be there, or with `!` must not. The corners of the syntax are in `lib/http1/tests/it/rfc.rs`, and RFC 9113 in
-//! `lib/http2/tests/it/rfc.rs`.
+//! `lib/http2/tests/it/rfc.rs`; what they demand of TLS is in `tls.rs`.
 
-use std::io::Write as _;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::Ordering;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::alone::{Alone, plan};
-use crate::toy::Toy;
+use crate::tcp::accept;
+use crate::toy::{Client, Toy};
 
 /// Everything that comes back, up to the end of the connection.
 fn exchange(router: &Alone, request: &str) -> String {
     let mut client = router.client();
-    client.stream().write_all(request.replace('|', "\r\n").as_bytes()).unwrap();
+    send(client.stream(), request);
     std::io::read_to_string(client.stream()).unwrap().replace("\r\n", "|")
 }
 
@@ -31,7 +33,7 @@ const FORWARDED: &[(&str, &str, &str, &[&str])] = &[
     ("9110 5.5 without space around values", "GET /head HTTP/1.1", "A:  1 \t|", &["A: 1|"]),
     ("9110 5.6.1.2 empty items of lists", "GET /head HTTP/1.1", "Connection: ,,X-Hop,|X-Hop: 1|", &["!X-Hop"]),
     ("9110 5.6.1.2 also of expectations", "PUT /head HTTP/1.1", "Expect: ,100-continue|", &["200 OK"]),
-    ("9110 7.4 https without TLS: served, for a proxy in front may have ended it", "GET https://h/head HTTP/1.1", "", &["X-Forwarded-Proto: http|"]),
+    ("9110 7.4 https without TLS", "GET https://h/head HTTP/1.1", "", &["421 Misdirected", "!X-Toy"]),
     ("9110 7.6.1 options of the connection stay", "GET /head HTTP/1.1", "Keep-Alive: 5|TE: gzip|Proxy-Connection: a|", &["!Keep-Alive", "!TE:", "!Proxy-"]),
     ("9110 7.6.1 ours cannot be named away", "GET /head HTTP/1.1", "Connection: X-Forwarded-For, Host|", &["X-Forwarded-For: 127", "Host: h|"]),
     ("9110 7.6.2 hops are counted", "OPTIONS /head HTTP/1.1", "Max-Forwards: 2|", &["Max-Forwards: 1|"]),
@@ -50,6 +52,9 @@ const FORWARDED: &[(&str, &str, &str, &[&str])] = &[
     ("9110 10.1.1 not from HTTP/1.0", "PUT /head HTTP/1.0", "Expect: 100-continue|", &["!ontinue"]),
     ("9110 11.6.2, 13.2.1 credentials and conditions", "GET /head HTTP/1.1", "Authorization: A b|If-Match: \"c\"|", &["Authorization: A b|If-Match: \"c\"|"]),
     ("7239 8.1 clients do not speak for proxies", "GET /head HTTP/1.1", "X-Forwarded-Ssl: forged|X_Forwarded_Prefix: forged|", &["X-Toy", "!forged"]),
+    ("7239 8.1 nor for this one", "GET /head HTTP/1.1", "Forwarded: for=forged|X-Request-Start: forged|", &["X-Toy", "!forged"]),
+    ("9110 17.10 0.CL: framing in another spelling", "POST /head HTTP/1.1", "Content_Length: 5|Transfer_Encoding: chunked|", &["X-Toy", "!_"]),
+    ("9112 3.2.4 a URL without a path", "OPTIONS http://h HTTP/1.1", "", &["OPTIONS * HTTP/1.1|Host: h|"]),
     ("9112 2.2 octets", "GET /head HTTP/1.1", "A: a\u{2028}b|", &["A: a\u{2028}b|"]),
     ("9112 2.3 our own version", "GET /head HTTP/1.0", "", &["GET /head HTTP/1.1|", "!HTTP/1.0"]),
     ("9112 3.2.1, 3.2.2 a whole URL", "GET http://h/head HTTP/1.1", "", &["GET /head HTTP/1.1|Host: h|"]),
@@ -119,18 +124,19 @@ const ANSWERED: &[(&str, &str, &str, &[&str])] = &[
     ("9112 5.2 a fold", "1.1", "204 |A: b| c||", &["502 Bad"]),
     ("9112 6.1 no coding to HTTP/1.0", "1.0", "200 OK|Transfer-Encoding: chunked||1|a|0||", &["||a", "!chunked"]),
     ("9112 6.1 nor in a 204", "1.1", "204 |Transfer-Encoding: chunked||", &["204", "!chunked"]),
-    ("9112 6.3 a 304 has no content", "1.1", "304 |Content-Length: 4||more", &["304", "!more"]),
+    ("9112 6.3, 9110 8.6 a 304 has a length and no content", "1.1", "304 |Content-Length: 4||more", &["304", "Content-Length: 4|", "!more"]),
     ("9112 6.3 a length and a coding", "1.1", "200 OK|Content-Length: 5|Transfer-Encoding: chunked||0||", &["502 Bad"]),
     ("9112 6.3 a length that is none", "1.1", "200 OK|Content-Length: 1, 2||a", &["502 Bad"]),
     ("9112 6.3 content up to the end", "1.1", "200 OK||a", &["||1|a|0||"]),
     ("9112 6.3, 9.2 nothing after a response", "1.1", "204 ||HTTP/1.1 200 Extra||", &["!Extra"]),
+    ("9112 6.3 less than announced", "1.1", "200 OK|Content-Length: 2||a", &["Content-Length: 2|", "||a"]),
     ("9112 8 what is cut off is not made whole", "1.1", "200 OK|Transfer-Encoding: chunked||1|a|", &["!|0||"]),
 ];
 
 #[test]
 fn rfc_requests_and_responses_are_passed_on_as_demanded() {
     let toy = Toy::start("toy");
-    let (_dir, router) = Alone::with(&plan(serde_json::json!({ "disable_keep_alives": true }), &[toy.addr]));
+    let (_dir, router) = Alone::with(&plan(json!({ "disable_keep_alives": true }), &[toy.addr]));
     for (rule, line, fields, expected) in FORWARDED {
         check(rule, &exchange(&router, &format!("{line}|Host: h|{fields}Connection: close||")), expected);
     }
@@ -166,4 +172,99 @@ fn rfc_what_is_refused_ends_its_connection_and_nothing_behind_it_is_served() {
         );
     }
     assert_eq!(toy.served.load(Ordering::Relaxed), 0);
+}
+
+/// A router with that route, a client that has sent `request`, and the backend's end of it after the head.
+fn by_hand(route: Value, request: &str) -> (impl Sized + use<>, Client, TcpStream) {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (dir, router) = Alone::with(&plan(route, &[server.local_addr().unwrap()]));
+    let mut client = router.client();
+    send(client.stream(), request);
+    let mut served = accept(&server);
+    head(&mut served);
+    ((router, dir, server), client, served)
+}
+
+fn send(line: &mut TcpStream, text: &str) {
+    line.write_all(text.replace('|', "\r\n").as_bytes()).unwrap();
+}
+
+fn head(line: &mut TcpStream) -> String {
+    let mut text = String::new();
+    while !text.ends_with("\r\n\r\n") {
+        assert_eq!(line.take(1).read_to_string(&mut text).unwrap(), 1, "it ends after {text:?}");
+    }
+    text.replace("\r\n", "|")
+}
+
+#[test]
+fn rfc9110_7_8_and_8_6_continue_comes_before_an_upgrade_which_has_no_length() {
+    let upgrade = "Connection: upgrade|Upgrade: toy|";
+    let (_router, mut client, mut served) =
+        by_hand(Value::Null, &format!("GET / HTTP/1.1|Host: h|Expect: 100-continue|{upgrade}|"));
+    send(&mut served, &format!("HTTP/1.1 100 ||HTTP/1.1 101 |{upgrade}Content-Length: 0||"));
+    check("first", &head(client.stream()), &["100"]);
+    check("second", &head(client.stream()), &["101", "!Content-Length"]);
+}
+
+#[test]
+fn rfc9110_9_2_2_request_that_is_not_idempotent_is_never_sent_twice() {
+    let (_router, mut client, mut served) = by_hand(Value::Null, "GET / HTTP/1.1|Host: h||POST / HTTP/1.1|Host: h||");
+    send(&mut served, "HTTP/1.1 204 ||");
+    check("on a pooled connection", &head(&mut served), &["POST"]);
+    drop(served);
+    check("it has failed", &[(); 2].map(|()| head(client.stream()))[1], &["502", "backend_closed"]);
+}
+
+#[test]
+fn rfc9110_compression_keeps_heads_true() {
+    let whole = "200 OK|Content-Type: text/plain|";
+    for (rule, method, fields, answer, expected) in [
+        ("9.3.2, 8.6 HEAD as GET", "HEAD", "", whole, ["gzip|", "W/", "!2000"]),
+        (
+            "15.4.5 a 304 as its 200",
+            "GET",
+            "If-None-Match: W/\"x\"|",
+            "304 |",
+            ["Vary: Accept-Encoding", "W/", "!2000"],
+        ),
+        (
+            "15.4.5 also if that was plain",
+            "GET",
+            "If-None-Match: \"x\"|",
+            "304 |",
+            ["Vary: Accept-Encoding", "!W/", "!gzip"],
+        ),
+        ("7.7 no-transform", "GET", "", &format!("{whole}Cache-Control: no-transform|"), ["!gzip", "!W/", "2000"]),
+    ] {
+        let request = format!("{method} / HTTP/1.1|Host: h|Accept-Encoding: gzip|{fields}|");
+        let (_router, mut client, mut served) = by_hand(json!({ "policy": { "compress": true } }), &request);
+        send(&mut served, &format!("HTTP/1.1 {answer}ETag: \"x\"|Content-Length: 2000||"));
+        check(rule, &head(client.stream()), &expected);
+    }
+}
+
+#[test]
+fn rfc9112_6_3_and_9_3_request_that_is_not_whole_ends_its_connections() {
+    let request = "POST / HTTP/1.1|Host: h|Content-Length: 2||a";
+    let (_router, client, served) = by_hand(Value::Null, request);
+    drop(client);
+    assert_eq!(std::io::read_to_string(served).unwrap(), "a");
+    let (_router, mut client, mut served) = by_hand(Value::Null, request);
+    send(&mut served, "HTTP/1.1 204 ||");
+    check("answered early", &std::io::read_to_string(client.stream()).unwrap(), &["204", "Connection: close"]);
+}
+
+#[test]
+fn rfc9112_8_content_without_framing_that_is_cut_off_does_not_pass_for_whole() {
+    let (_router, mut client, mut served) = by_hand(Value::Null, "GET / HTTP/1.0|Host: h||");
+    send(&mut served, "HTTP/1.1 200 OK|Transfer-Encoding: chunked||1|a|");
+    drop(served);
+    assert_eq!(std::io::read_to_string(client.stream()).unwrap_err().kind(), ErrorKind::ConnectionReset);
+}
+
+#[test]
+fn rfc9110_4_2_2_no_redirect_is_made_without_a_host() {
+    let (_dir, router) = Alone::with(&plan(json!({ "policy": { "https_only": true } }), &[]));
+    check("refused", &exchange(&router, "GET / HTTP/1.0||"), &["400 Bad", "!Location"]);
 }

@@ -25,6 +25,28 @@ fn connect(addr: SocketAddr) -> TcpStream {
     stream
 }
 
+pub(crate) fn accept(server: &TcpListener) -> TcpStream {
+    server.set_nonblocking(true).unwrap();
+    let (served, _) = testkit::wait_until("a connection", Duration::from_secs(20), || server.accept().ok());
+    served.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    served
+}
+
+#[test]
+fn tcp_connection_that_breaks_on_one_side_breaks_on_the_other() {
+    let (server, (_held, addr)) = (TcpListener::bind("127.0.0.1:0").unwrap(), reserve());
+    let (_dir, _router) = Alone::with(&plan(json!({ "port": addr.port() }), &[server.local_addr().unwrap()]));
+    for turn in 0..2 {
+        let mut ends = [connect(addr), accept(&server)];
+        ends.rotate_left(turn);
+        let [breaking, mut other] = ends;
+        // A socket that is closed with something unread sends a reset.
+        other.write_all(b"x").and_then(|()| breaking.peek(&mut [0])).unwrap();
+        drop(breaking);
+        assert_eq!(other.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+    }
+}
+
 #[test]
 fn tcp_route_carries_both_ways_and_each_way_ends_by_itself() {
     let (server, (_held, addr), (_dead, nobody)) = (TcpListener::bind("127.0.0.1:0").unwrap(), reserve(), reserve());
@@ -116,9 +138,7 @@ fn proxy_protocol_is_spoken_as_haproxy_speaks_it() {
         for said in ["PROXY TCP4 192.0.2.9 192.0.2.1 5000 80", "PROXY TCP6 2001:db8::9 2001:db8::1 65535 443"] {
             let mut client = Client::new(front);
             write!(client.stream(), "{said}\r\nGET / HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
-            server.set_nonblocking(true).unwrap();
-            let (served, _) = testkit::wait_until("the request", Duration::from_secs(20), || server.accept().ok());
-            assert_eq!(BufReader::new(served).lines().next().unwrap().unwrap(), said);
+            assert_eq!(BufReader::new(accept(&server)).lines().next().unwrap().unwrap(), said);
         }
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use router::{AccessLog, Engine, EngineOptions, Listen, Proto, Settings};
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::{Value, json};
@@ -131,6 +132,10 @@ fn router_alone_speaks_tls_and_follows_its_file() {
         assert!(get(&mut line, "one.example", "/large").unwrap().len() > 3_000_000);
     }
     assert!(get(&mut line, "one.example", "/headers").unwrap().contains("\"X-Forwarded-Proto\": \"https\""));
+    assert!(
+        get(&mut line, "a.wild.example", "/").unwrap().ends_with("two"),
+        "the host counts, not the name in the handshake"
+    );
     let mut wild = connect(tls, "any.wild.example", &trust_first);
     assert!(get(&mut wild, "any.wild.example", "/").unwrap().ends_with("two"));
     let mut stranger = connect(tls, "two.example", &trusting(&[&second]));
@@ -148,4 +153,74 @@ fn router_alone_speaks_tls_and_follows_its_file() {
     std::fs::write(dir.path().join("router.json"), "{").unwrap();
     std::fs::write(dir.path().join("second.key"), "no key").unwrap();
     assert!(get(&mut connect(tls, "two.example", &trust_second), "two.example", "/").unwrap().ends_with("two"));
+}
+
+#[test]
+fn rfc9113_3_3_no_http2_without_alpn_and_rfc9112_9_8_no_close_without_an_alert() {
+    let (toy, dir) = (Toy::start("toy"), TempDir::new("router-tls"));
+    let trust = trusting(&[&certificate(dir.path(), "toy", &["toy.example"])]);
+    alone::write(dir.path(), &alone::plan(Value::Null, &[toy.addr]));
+    let router = Alone::start(dir.path());
+    let (mut line, mut with_h2) = (connect(router.addrs[1], "toy.example", &trust), (*trust).clone());
+    line.write_all(http2::PREFACE).unwrap();
+    assert!(std::io::read_to_string(line).unwrap().starts_with("HTTP/1.1 505"));
+    with_h2.alpn_protocols = vec![http2::ALPN.into()];
+    for (config, said) in [(trust, b"GET".as_slice()), (Arc::new(with_h2), http2::PREFACE)] {
+        let mut line = connect(router.addrs[1], "toy.example", &config);
+        line.write_all(said).and_then(|()| line.sock.shutdown(std::net::Shutdown::Write)).unwrap();
+        line.read_to_end(&mut Vec::new()).expect("an end without an alert is an error to rustls");
+    }
+}
+
+#[test]
+fn rfc9113_9_2_tls_is_modern_and_has_the_suite_that_all_must_have() {
+    let dir = TempDir::new("router-tls");
+    let run = |line: &str| {
+        let output = std::process::Command::new("sh").args(["-c", line]).current_dir(dir.path()).output().unwrap();
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+    run(
+        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=h -addext subjectAltName=DNS:h -out toy.pem -keyout toy.key",
+    );
+    alone::write(dir.path(), &json!({ "routes": [] }));
+    let router = Alone::start(dir.path());
+    for (rule, typed, flags, expected) in [
+        ("9.2 nothing before 1.2", "", "-tls1_1 -cipher ALL@SECLEVEL=0", "SSL alert number"),
+        ("9.2.1 no compression", "", "-tls1_2 -comp", "Compression: NONE"),
+        ("9.2.1 no renegotiation", "R", "-tls1_2", ":no renegotiation:"),
+        (
+            "9.2.2 the suite for all",
+            "",
+            "-tls1_2 -cipher ECDHE-RSA-AES128-GCM-SHA256 -groups P-256",
+            "ALPN protocol: h2",
+        ),
+        (
+            "9.2.2 none of the weak ones",
+            "",
+            "-tls1_2 -cipher AES128-GCM-SHA256:ECDHE-RSA-AES128-SHA",
+            "SSL alert number",
+        ),
+    ] {
+        let said =
+            run(&format!("echo {typed} | timeout 20 openssl s_client -alpn h2 {flags} -connect {}", router.addrs[1]));
+        assert!(said.contains(expected), "{rule}: {said}");
+    }
+}
+
+#[test]
+fn handshake_that_drips_is_cut_off() {
+    let engine = Engine::start(&EngineOptions {
+        listen: vec![Listen { addr: ([127, 0, 0, 1], 0).into(), proto: Proto::Https }],
+        workers: 1,
+        settings: Settings { head_wait: Duration::from_millis(300), linger_wait: Duration::ZERO, ..Settings::STANDARD },
+        access_log: AccessLog::Off,
+        memory_bytes: None,
+    })
+    .unwrap();
+    engine.open();
+    let mut line = TcpStream::connect(engine.addrs()[0]).unwrap();
+    // The start of a record of 16 KiB.
+    line.write_all(b"\x16\x03\x01\x40\x00").unwrap();
+    wait("it is closed", || line.write_all(&[1]).is_err());
+    engine.finish(Duration::ZERO);
 }

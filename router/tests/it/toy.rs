@@ -155,7 +155,7 @@ fn serve(mut stream: TcpStream, name: &str, served: &AtomicU64) -> Option<()> {
                 continue;
             }
             "/hang" => return more(&mut stream, &mut buffer),
-            "/head" => {
+            "/head" | "*" => {
                 let mut text = Vec::new();
                 http1::encode_request(&head, &mut text);
                 text

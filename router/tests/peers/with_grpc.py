@@ -30,6 +30,7 @@ def refuse(_, context):
 
 methods = {
     "Once": grpc.unary_unary_rpc_method_handler(once),
+    "Cancel": grpc.unary_unary_rpc_method_handler(lambda _, context: context.cancel() or b""),
     "Talk": grpc.stream_stream_rpc_method_handler(talk),
     "Refuse": grpc.stream_unary_rpc_method_handler(refuse),
 }
@@ -58,5 +59,9 @@ for channel in grpc.insecure_channel(f"127.0.0.1:{PLAIN}", options), grpc.secure
             heard.cancel()
         said.put(None)
         assert ended.acquire(timeout=30) and (end == "cancel" or list(heard) == [])
+    # Calls that the server gives up open no circuit.
+    for _ in range(10):
+        assert channel.unary_unary("/toy/Cancel").future(b"", timeout=60).code() == grpc.StatusCode.CANCELLED
+    assert call(b"x", timeout=60) == b"x"
     channel.close()
 server.stop(0).wait()

@@ -1,6 +1,8 @@
 """Mutated requests through the router. Whatever it lets through, h11 must read the same before it and behind it, and so must the
-lenient parser of Python's own library behind it."""
+lenient parser of Python's own library, that of Node.js (llhttp) and that of gunicorn behind it, unless they refuse it."""
 
+import collections
+import contextlib
 import http.client
 import io
 import os
@@ -8,8 +10,12 @@ import random
 import socket
 import sys
 import threading
+import types
 
+import gunicorn.config
+import gunicorn.http
 import h11
+import httptools
 
 PLAIN, _, BACKEND, _ = sys.argv[1:]
 HIDDEN = b"GET /hidden HTTP/1.1\r\nHost: h\r\n\r\n"
@@ -19,7 +25,8 @@ CORPUS = [
     b"GET /c?d HTTP/1.1\r\nHost: h\r\nConnection: keep-alive, x\r\nX: y\r\n\r\n",
 ]
 WORDS = [bytes([byte]) for byte in b"\r\n\0 \t\x0b:;,0-+_\x85"] + [b"\r\n", b"0\r\n\r\n", b"Content-Length: 3\r\n", b"Transfer-Encoding: chunked\r\n"]
-heard, faults = [], []
+heard, faults, agreed = [], [], collections.Counter()
+UNICORN = gunicorn.config.Config()
 
 
 def requests(read):
@@ -43,14 +50,31 @@ def requests(read):
                 parser.receive_data(rest)
 
 
+def by_llhttp(text):
+    parts, contents = [], []
+    calls = types.SimpleNamespace(on_body=parts.append, on_message_complete=lambda: contents.append(b"".join(parts)))
+    httptools.HttpRequestParser(calls).feed_data(text)
+    return contents
+
+
+def by_gunicorn(text):
+    return [request.body.read() for request in gunicorn.http.RequestParser(UNICORN, [text], ("127.0.0.1", 1))]
+
+
 def serve(line):
+    parts = []
     try:
-        for head, content in requests(line.recv):
+        for head, content in requests(lambda most: parts.append(line.recv(most)) or parts[-1]):
+            for parse in by_llhttp, by_gunicorn:
+                with contextlib.suppress(httptools.HttpParserError, gunicorn.http.errors.ParseException):
+                    assert parse(b"".join(parts)) == [content], (parse, parts)
+                    agreed[parse] += 1
+            parts.clear()
             lenient = http.client.parse_headers(io.BytesIO(b"".join(b"%s: %s\r\n" % field for field in head.headers)))
             assert [name.encode() for name in lenient] == [name for name, _ in head.headers], head
             heard.append((head.method, head.target, content))
             line.sendall(b"HTTP/1.1 204 \r\n\r\n")
-    except (h11.RemoteProtocolError, AssertionError) as fault:
+    except (h11.RemoteProtocolError, gunicorn.http.errors.NoMoreData, AssertionError) as fault:
         faults.append(fault)
     line.close()
 
@@ -82,3 +106,4 @@ for seed in range(seeds):
     assert not faults and heard == meant[: len(heard)], (seed, text, heard, meant, faults)
     passed += len(heard)
 assert passed > seeds / 4, f"only {passed} requests came through: nothing was compared"
+assert min(agreed[by_llhttp], agreed[by_gunicorn]) > passed * 0.8, (passed, agreed)

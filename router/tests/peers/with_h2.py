@@ -90,6 +90,11 @@ def web_socket_is_a_stream(client):
     assert client.answer(stream) == frame * 2
 
 
+def tunnel_is_no_way_to_h2c(client):
+    stream = client.ask("CONNECT", "/head", (":protocol", "h2c"), end=False)
+    assert b"h2c" not in client.answer(stream) and client.fields[stream][b":status"] == b"502"
+
+
 def fields_are_read_as_they_were_written(client):
     known = []
     for seed in range(int(os.environ["SEEDS"])):
@@ -114,5 +119,6 @@ for port in PLAIN, SECURE:
     trailers_pass_through_small_windows(Client(port))
     answer_that_is_cut_off_is_reset(Client(port))
     web_socket_is_a_stream(Client(port))
+    tunnel_is_no_way_to_h2c(Client(port))
     rapid_reset_is_sent_away(Client(port))
 fields_are_read_as_they_were_written(Client(PLAIN))

@@ -21,6 +21,8 @@ pub(super) enum Fault {
     Bad(Error),
     /// The method is not for a gateway.
     Method,
+    /// It asks for an `https` URL without TLS.
+    Misdirected,
     /// The head or the body did not come in time.
     RequestTimeout,
     /// No route.
@@ -54,6 +56,7 @@ impl Fault {
         match self {
             Fault::Bad(error) => error.status(),
             Fault::Method => 405,
+            Fault::Misdirected => 421,
             Fault::RequestTimeout => 408,
             Fault::NoRoute => 404,
             Fault::NoBackend | Fault::Starting | Fault::Crowded | Fault::Overloaded => 503,
@@ -68,7 +71,7 @@ impl Fault {
     /// Stable, for programs and for searching a log.
     pub(super) fn code(self) -> &'static str {
         match self {
-            Fault::Bad(_) => "bad_request",
+            Fault::Bad(_) | Fault::Misdirected => "bad_request",
             Fault::Method => "method_not_allowed",
             Fault::RequestTimeout => "request_timeout",
             Fault::NoRoute => "no_such_app",
@@ -91,6 +94,7 @@ impl Fault {
     fn what(self, host: &str) -> String {
         match self {
             Fault::Bad(error) => format!("the request was refused: {error}"),
+            Fault::Misdirected => "an https URL was asked for without TLS".into(),
             Fault::Method => "CONNECT and TRACE are not served here".into(),
             Fault::RequestTimeout => "the request did not arrive in time".into(),
             Fault::NoRoute if host.is_empty() => "the request names no host".into(),
@@ -113,10 +117,10 @@ impl Fault {
 
     fn hint(self) -> &'static str {
         match self {
-            Fault::Bad(_) => "correct the request and send it again",
+            Fault::Bad(_) | Fault::Misdirected => "correct the request and send it again",
             Fault::Method => "use another method",
             Fault::RequestTimeout => "try again on a faster connection",
-            Fault::NoRoute => "check the name, or add it with `slipway routes add HOST` in the app's folder",
+            Fault::NoRoute => "check the name, or add it with `slipway route add HOST` in the app's folder",
             Fault::NoBackend => "see `slipway ps`; start one with `slipway scale web=1`",
             Fault::Starting => "try again in a few seconds; if it stays so, see `slipway ps` and `slipway log`",
             Fault::Maintenance => "try again later",

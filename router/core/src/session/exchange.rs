@@ -5,16 +5,16 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use http1::{BodyLength, HeadParser, Limits, Parsed, RequestHead, ResponseHead, Version};
+use http1::{BodyLength, HeadParser, Limits, Method, Parsed, RequestHead, ResponseHead, Version};
 use stdx::Instant;
 
 use super::answer::Fault;
 use super::gzip::Gzip;
 use super::rewrite::{self, Wants};
 use super::wire::{Coding, Flow};
-use super::{Connection, Effect, Phase, Proto, Reuse, Session, Upstream};
+use super::{Connection, Effect, Phase, Proto, Reuse, Session, Speech, Upstream};
 use crate::guard::Health;
-use crate::limits::{INTERIM_MAX, UPLOAD_RATE_MIN};
+use crate::limits::{INTERIM_MAX, RATE_MIN};
 use crate::{BackendId, Choice, Entry, preamble};
 
 /// One request and its response.
@@ -41,6 +41,7 @@ pub(super) struct Exchange {
     pub(super) choice: Option<Choice>,
     connection: Connection,
     pub(super) request: Flow,
+    has_content: bool,
     /// The backend takes no more of the request.
     pub(super) request_stopped: bool,
     parser: HeadParser,
@@ -80,6 +81,7 @@ impl Exchange {
             choice: None,
             connection: Connection::Fresh,
             request: Flow::new(body, coding, limits),
+            has_content: body != BodyLength::None,
             request_stopped: false,
             parser: HeadParser::new(),
             response: None,
@@ -262,6 +264,10 @@ impl Session {
         };
         exchange.backend_keeps = body != BodyLength::UntilClose && http1::keep_alive(head.version, &head.headers);
         exchange.backend_keeps &= exchange.allowed() == Connection::Reused;
+        // Servers leave content unread that they do not expect or need, and would take it for the start of the next client's request.
+        let may_be_unread =
+            head.status >= 300 || matches!(exchange.head.method, Method::Get | Method::Head | Method::Options);
+        exchange.backend_keeps &= !(may_be_unread && exchange.has_content);
         exchange.drops_trailers = rewrite::strip(&mut head);
         rewrite::date(&mut head.headers, &self.settings, now);
         exchange.dress(&mut head.headers);
@@ -347,17 +353,19 @@ impl Session {
             None => self.wait(|policy| policy.idle_timeout_ms, settings.body_wait),
         };
         let mut deadline = self.activity.after(wait);
-        if exchange.response.is_none() && exchange.request.plain_bytes_left() > 0 && self.up.is_flushed() {
-            deadline =
-                deadline.min(self.since.after(wait + Duration::from_secs(exchange.request.bytes / UPLOAD_RATE_MIN)));
+        // Streams of gRPC say little for hours.
+        let is_upload =
+            exchange.request.plain_bytes_left() > 0 || !(exchange.request.is_read() || self.speech() == Speech::H2c);
+        if exchange.response.is_none() && is_upload && self.up.is_flushed() {
+            deadline = deadline.min(self.since.after(wait + Duration::from_secs(exchange.request.bytes / RATE_MIN)));
         }
-        self.eof_at.map_or(deadline, |at| deadline.min(at.max(self.activity).after(settings.half_close_wait)))
+        if self.down.eof { deadline.min(self.activity.after(settings.half_close_wait)) } else { deadline }
     }
 
     pub(super) fn exchange_timeout(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let Some(exchange) = &self.exchange else { return };
         let backend_is_late = exchange.request_stopped || exchange.request.is_moved() || !self.up.is_flushed();
-        if self.eof_at.is_some() || !self.down.is_flushed() {
+        if self.down.eof || !self.down.is_flushed() || (exchange.response.is_some() && !backend_is_late) {
             self.abort(now, 499, if self.down.eof { "client_closed" } else { "client_stalled" }, effects);
         } else if exchange.response.is_some() {
             self.abort(now, 504, "backend_timeout", effects);

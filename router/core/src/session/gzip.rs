@@ -29,25 +29,38 @@ impl Gzip {
         body: BodyLength,
     ) -> Option<Box<Gzip>> {
         let headers = &mut head.headers;
-        let is_fit = entry.route().policy.compress
-            && head.status == 200
-            && headers.get_str("content-type").is_some_and(is_text)
-            && !["content-encoding", "content-digest"].iter().any(|name| headers.contains(name))
-            // RFC 9110 7.7.
-            && !headers.lists("cache-control", "no-transform")
-            && !matches!(body, BodyLength::None | BodyLength::Length(..COMPRESSED_BYTES_MIN));
+        // RFC 9110 7.7.
+        if !entry.route().policy.compress || headers.lists("cache-control", "no-transform") {
+            return None;
+        }
+        // A 304 says what the 200 has said (RFC 9110 15.4.5), and has no type to go by.
+        let is_fit = head.status == 304
+            || head.status == 200
+                && headers.get_str("content-type").is_some_and(is_text)
+                && !["content-encoding", "content-digest"].iter().any(|name| headers.contains(name))
+                && !matches!(headers.get_str("content-length").map(str::parse), Some(Ok(..COMPRESSED_BYTES_MIN)));
         if is_fit && !headers.lists("vary", "accept-encoding") {
             add(headers, "Vary", "Accept-Encoding");
         }
-        if !is_fit || !accepts(asked) || Rc::weak_count(&entry.compressors) >= COMPRESSORS_MAX {
+        if !is_fit
+            || !accepts(asked)
+            || (body != BodyLength::None && Rc::weak_count(&entry.compressors) >= COMPRESSORS_MAX)
+        {
             return None;
         }
-        add(headers, "Content-Encoding", "gzip");
-        headers.remove("accept-ranges");
+        headers.remove("content-length");
         // These are other bytes than those that the tag stands for.
-        if let Some(weak) = headers.get("etag").filter(|tag| tag.starts_with(b"\"")).map(|tag| [b"W/", tag].concat()) {
+        let weak = headers.get_str("etag").filter(|tag| tag.starts_with('"')).map(|tag| ["W/", tag].concat());
+        if let Some(weak) = weak.filter(|weak| head.status == 200 || asked.lists("if-none-match", weak)) {
             headers.remove("etag");
             add(headers, "ETag", weak);
+        }
+        if head.status == 200 {
+            add(headers, "Content-Encoding", "gzip");
+            headers.remove("accept-ranges");
+        }
+        if body == BodyLength::None {
+            return None;
         }
         let state = Compress::new_gzip(Compression::new(2), 15);
         Some(Box::new(Gzip { state, holds: false, _counted: Rc::downgrade(&entry.compressors) }))

@@ -53,7 +53,7 @@ impl Session {
         let started = self.exchange.as_ref().map_or(self.since, |exchange| exchange.started);
         let until = started.after(self.settings.held_wait);
         // Where a whole host is stopped, there will be no backend any more.
-        self.last.map_or(until, |last| until.min(last.since.after(self.settings.last_idle_wait)))
+        self.last.as_ref().map_or(until, |last| until.min(last.since.after(self.settings.last_idle_wait)))
     }
 
     pub(super) fn held_deadline(&self) -> Instant {

@@ -69,6 +69,9 @@ impl Session {
         (exchange.entry, record.entry) = (Some(Rc::clone(&entry)), Some(Rc::clone(&entry)));
         let policy = &entry.route().policy;
         if policy.https_only && !exchange.wants.is_secure {
+            if record.host.is_empty() {
+                return self.answer(now, Fault::Bad(http1::Error::HostMissing), effects);
+            }
             // A proxy in front has ports of its own.
             let port = Some(self.settings.https_port).filter(|port| *port != 443 && !exchange.wants.is_proxied);
             let port = port.map_or(String::new(), |port| format!(":{port}"));

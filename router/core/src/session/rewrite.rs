@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use core::net::IpAddr;
 
-use http1::{BodyLength, Headers, RequestHead, ResponseHead, Version};
+use http1::{BodyLength, Headers, Method, RequestHead, ResponseHead, Target, Version};
 use stdx::{Instant, Rng};
 
 use super::text::Text;
@@ -84,6 +84,10 @@ pub(super) fn request(
         let host =
             head.target.authority().map(|at| at.port.map_or(at.host.into(), |port| format!("{}:{port}", at.host)));
         add(headers, "Host", host.unwrap_or_default());
+    }
+    // A URL without a path asks about the server itself (RFC 9112 3.2.4).
+    if head.method == Method::Options && head.target.path_and_query() == "/" && !head.target.as_str().ends_with('/') {
+        head.target = Target::parse(&head.method, "*").expect("OPTIONS may have it");
     }
     match body {
         BodyLength::Length(bytes) => add(headers, "Content-Length", Text::new("").number(bytes)),

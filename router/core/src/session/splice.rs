@@ -1,7 +1,7 @@
 //! Content that nobody needs to see may go from one connection to the other through a pipe of the kernel.
 
-use super::{Phase, Session, Side, Upstream};
-use crate::limits::SPLICE_BYTES_MIN;
+use super::{Phase, Proto, Session, Side, Upstream};
+use crate::limits::{COPY_BYTES_MAX, SPLICE_BYTES_MIN};
 
 impl Session {
     /// How many bytes from that side may be put into a pipe now, in place of being read.
@@ -23,6 +23,12 @@ impl Session {
             _ => 0,
         };
         if left >= SPLICE_BYTES_MIN as u64 { left } else { 0 }
+    }
+
+    /// How many are worth reading at once. A large response is likely followed by another, and what is read with its head is copied.
+    pub(super) fn readable(&self, side: Side) -> usize {
+        let awaits_head = side == Side::Up && self.phase == Phase::Exchange && self.is_unanswered();
+        if awaits_head && self.up.is_bulk && self.peer.proto == Proto::Http { COPY_BYTES_MAX } else { usize::MAX }
     }
 
     /// How many bytes in the pipe to that side are still to be written. What a pipe holds beyond that is for nobody.

@@ -144,7 +144,7 @@ impl Session {
 
     /// Its backend ends at `by`, or this router does.
     pub(super) fn plan_leave(&mut self, now: Instant) {
-        let router = self.last.map(|last| last.by.min(last.since.after(TUNNELS_FINISH)));
+        let router = self.last.as_ref().map(|last| last.by.min(last.since.after(TUNNELS_FINISH)));
         let backend = self.exchange.as_ref().and_then(|exchange| exchange.leaves);
         let (Some(by), Some(tunnel)) = (router.into_iter().chain(backend).min(), &mut self.tunnel) else { return };
         if !tunnel.is_leaving {
@@ -190,6 +190,7 @@ impl Session {
         }
         // What a backend said before it broke off is delivered: it is often the reason.
         if up_done && (down_done || is_reset || is_deaf) {
+            effects.extend((is_reset && tunnel.is_opaque()).then_some(Effect::Reset(Side::Down)));
             self.end_tunnel(now, effects);
         }
         false

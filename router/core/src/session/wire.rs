@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use http1::{BodyLength, BodyReader, Error, Limits};
 
 use super::gzip::Gzip;
-use crate::Buffer;
 use crate::limits::{COPY_BYTES_MAX, OUTPUT_BYTES_MAX};
+use crate::{Buffer, BufferPool};
 
 /// One connection's buffers.
 #[derive(Debug, Default)]
@@ -45,6 +45,8 @@ pub(super) struct Flow {
     pub(super) gzip: Option<Box<Gzip>>,
     /// Whether the last chunk was written, where there is one.
     ended: bool,
+    /// Whether its receiver knows its end by nothing but the end of the connection.
+    pub(super) is_unframed: bool,
     /// Bytes of content moved.
     pub(super) bytes: u64,
 }
@@ -101,10 +103,18 @@ impl Wire {
         self.passed
     }
 
-    /// Give the memory of the output back, if it grew.
-    pub(super) fn shrink(&mut self) {
-        if self.output.is_empty() {
-            self.output = Vec::new();
+    /// Have room for output that was in use a moment ago, and so is in the processor's cache.
+    pub(super) fn prepare(&mut self, pool: &mut BufferPool) {
+        if self.output.capacity() == 0 {
+            self.output = pool.take_output();
+        }
+    }
+
+    /// Give back what is not needed while nothing moves.
+    pub(super) fn release(&mut self, pool: &mut BufferPool) {
+        self.input.release(pool);
+        if self.output.is_empty() && self.output.capacity() > 0 {
+            pool.give_output(core::mem::take(&mut self.output));
         }
     }
 
@@ -153,7 +163,8 @@ impl Flow {
     pub(super) fn new(length: BodyLength, coding: Coding, limits: &Limits) -> Flow {
         let reader = BodyReader::new(length, limits);
         let ended = length == BodyLength::None;
-        Flow { reader, coding, gzip: None, ended, bytes: 0 }
+        let is_unframed = coding == Coding::Plain && reader.bytes_left().is_none();
+        Flow { reader, coding, gzip: None, ended, is_unframed, bytes: 0 }
     }
 
     /// Content so far, and what is announced of the rest.

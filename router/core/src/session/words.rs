@@ -124,6 +124,8 @@ pub enum Event {
     Eof(Side),
     /// That connection broke.
     Failed(Side),
+    /// The backend has called the request off, as servers of gRPC do at the deadline that a client has set.
+    Cancelled,
     /// That peer takes no more; what it has sent may still be read.
     Unwritable(Side),
     /// A backend was found; a connection to it is being made.
@@ -177,6 +179,8 @@ pub enum Effect {
     Release(Reuse),
     /// Send no more to that side.
     ShutdownWrite(Side),
+    /// That side is about to be closed, and must not take that for a proper end. What it has not taken yet is dropped.
+    Reset(Side),
     /// An exchange is over.
     Record(Box<Record>),
     /// Close the downstream connection. The session is over.

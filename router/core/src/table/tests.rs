@@ -81,9 +81,11 @@ fn find_keeps_ports_and_hosts_apart_and_ends_with_the_catch_all() {
 #[test]
 fn find_knows_a_path_in_every_spelling() {
     let table = table(&[("r1", "h", "/", "root"), ("r2", "h", "/login/", "login"), ("r3", "h", "/a%20b/", "login")]);
-    for path in ["//login", "/%6cogin", "/./login", "/a%20b/c", "/login%2f"] {
+    for path in ["//login", "/%6cogin", "/./login", "/a%20b/c", "/login%2f", "/login;x", "/login\\a"] {
         check(&table, "h", path, Some("login"));
     }
-    ["/a/../login", "/%2e%2E/login", "/login/x%2f..%2f.."].iter().for_each(|path| check(&table, "h", path, None));
+    ["/a/../login", "/a/..;/login", "/a\\..\\login", "/%2e%2E/login", "/login/x%2f..%2f.."]
+        .iter()
+        .for_each(|path| check(&table, "h", path, None));
     ["/login%", "/%+login", "/.login"].iter().for_each(|path| check(&table, "h", path, Some("root")));
 }

@@ -11,7 +11,7 @@ use router_core::{
     Session, Settings, Side, Unroutable,
 };
 use stdx::{Instant, Machine, Rng};
-use types::route::Route;
+use types::route::{Policy, Route};
 use types::{RouteId, ServiceName};
 
 pub(crate) fn backends(count: u16) -> Vec<Choice> {
@@ -24,9 +24,13 @@ pub(crate) fn backends(count: u16) -> Vec<Choice> {
 
 /// One with a route for every host.
 pub(crate) fn hub() -> Hub {
+    hub_with(Policy::default())
+}
+
+fn hub_with(policy: Policy) -> Hub {
     let mut hub = Hub::new(Rng::new(0), Duration::ZERO);
     let route = Route::http(RouteId::parse("all").unwrap(), ServiceName::parse("web").unwrap(), "*");
-    hub.apply(Change::route(route), &mut Due::default());
+    hub.apply(Change::route(Route { policy, ..route }), &mut Due::default());
     hub
 }
 
@@ -82,6 +86,7 @@ impl Rig {
                 self.client_stalls = false;
                 self.flush();
             }
+            ("client", "takes a byte") => self.event(Event::Wrote { side: Side::Down, n: 1 }),
             ("client", text) => self.send(Side::Down, &unescape(text)),
             ("backend", "eof") => self.event(Event::Eof(Side::Up)),
             ("backend", "reset") => self.event(Event::Failed(Side::Up)),
@@ -99,6 +104,14 @@ impl Rig {
             ("choose", _) => self.choose(),
             ("routes", "none") => self.hub = Hub::new(Rng::new(0), Duration::ZERO),
             ("routes", "all") => self.hub = hub(),
+            ("routes", "hasty") => {
+                self.hub = hub_with(Policy {
+                    attempts: Some(2),
+                    connect_timeout_ms: Some(1_000),
+                    idle_timeout_ms: Some(3_000),
+                    ..Policy::default()
+                })
+            }
             ("no-backend", _) => self.event(Event::Unroutable(Unroutable::NoBackend)),
             ("app-starting", _) => self.event(Event::Unroutable(Unroutable::Starting)),
             ("queued", _) => self.event(Event::Queued),

@@ -347,7 +347,7 @@ impl World {
                     self.part();
                 }
                 Effect::Record(_) => self.records += 1,
-                Effect::ShutdownWrite(_) => {}
+                Effect::ShutdownWrite(_) | Effect::Reset(_) => {}
                 Effect::Close => (self.closed, self.opening) = (true, None),
             }
         }

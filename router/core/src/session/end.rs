@@ -1,0 +1,100 @@
+//! How an exchange ends, and how its connection does.
+
+use alloc::vec::Vec;
+
+use stdx::Instant;
+
+use super::{Effect, Phase, Proto, Reuse, Session, Side, Upstream};
+use crate::guard::Health;
+use crate::limits::LINGER_BYTES_MAX;
+
+impl Session {
+    /// The exchange is over and the client has all of it.
+    pub(super) fn finish(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.write_record(now, effects);
+        let is_said = self.exchange.take().is_some_and(|exchange| exchange.is_last && exchange.request.is_read());
+        let unread = self.up.input.len();
+        self.up.input.consume(unread);
+        self.up.eof = false;
+        if self.keeps && !self.down.eof {
+            self.enter(now, Phase::Idle);
+        } else if is_said && self.down.input.is_empty() && self.peer.proto == Proto::Http {
+            // The client has said that it sends no more, so no late byte will have the answer reset.
+            self.close(effects);
+        } else {
+            self.linger(now, effects);
+        }
+    }
+
+    pub(super) fn write_record(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.note_health(now, Health::Failing);
+        let Some(mut record) = self.record.take() else { return };
+        if let Some(exchange) = &self.exchange {
+            record.service = now.since(exchange.started);
+            record.bytes_in += exchange.request.bytes;
+            if let Some(entry) = exchange.entry.as_ref().filter(|_| exchange.has_entered) {
+                entry.guard.leave();
+            }
+        } else {
+            record.service = now.since(self.since);
+        }
+        effects.push(Effect::Record(record));
+    }
+
+    /// Stop sending, and let the client read what was sent before the connection goes.
+    pub(super) fn linger(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        effects.push(Effect::ShutdownWrite(Side::Down));
+        self.enter(now, Phase::Lingering);
+    }
+
+    pub(super) fn linger_step(&mut self, effects: &mut Vec<Effect>) -> bool {
+        let read = self.down.input.len();
+        self.down.input.consume(read);
+        self.lingered += read as u64;
+        if self.down.eof || self.lingered > LINGER_BYTES_MAX {
+            self.close(effects);
+        }
+        false
+    }
+
+    /// The client is gone, or nothing sensible can be sent to it any more.
+    pub(super) fn abort(&mut self, now: Instant, status: u16, code: &'static str, effects: &mut Vec<Effect>) {
+        // Where only the end of the connection ends the content, a part would pass for the whole (RFC 9112 6.3).
+        if self.tunnel.as_ref().is_some_and(|tunnel| tunnel.is_opaque()) {
+            effects.extend([Side::Down, Side::Up].map(Effect::Reset));
+        } else if self
+            .exchange
+            .as_ref()
+            .and_then(|exchange| exchange.response.as_ref())
+            .is_some_and(|flow| flow.is_unframed)
+        {
+            effects.push(Effect::Reset(Side::Down));
+        }
+        self.let_go(now, Reuse::Close, effects);
+        if let Some(record) = &mut self.record {
+            record.code = Some(code);
+            if record.status == 0 {
+                record.status = status;
+            }
+        }
+        self.write_record(now, effects);
+        self.close(effects);
+    }
+
+    /// Part with the backend, if there is one.
+    pub(super) fn let_go(&mut self, now: Instant, reuse: Reuse, effects: &mut Vec<Effect>) {
+        match core::mem::replace(&mut self.upstream, Upstream::None) {
+            Upstream::None => return,
+            // The client left; the backend is not to blame, so it is not an abandoned attempt.
+            Upstream::Opening | Upstream::Queued => effects.push(Effect::Release(Reuse::Close)),
+            Upstream::Open => effects.push(Effect::Release(reuse)),
+        }
+        self.activity = now;
+        self.up.discard_output(&mut self.down.input);
+    }
+
+    pub(super) fn close(&mut self, effects: &mut Vec<Effect>) {
+        self.phase = Phase::Closed;
+        effects.push(Effect::Close);
+    }
+}
