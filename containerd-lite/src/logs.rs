@@ -142,10 +142,12 @@ impl Tail {
                     let text = std::mem::take(part);
                     let message = match &self.origin.requests_of {
                         None => Some(self.message(line.time_ms, line.source, &text)),
-                        Some(app) => api::router::request_of(app, &text).map(|text| LogMessage {
-                            source: "slipway".to_owned(),
-                            ..self.message(line.time_ms, Source::Out, text)
-                        }),
+                        Some(app) => api::router::request_in(&text)
+                            .filter(|(of, _)| *of == app.as_str().as_bytes())
+                            .map(|(_, text)| LogMessage {
+                                source: "slipway".to_owned(),
+                                ..self.message(line.time_ms, Source::Out, text)
+                            }),
                     };
                     found.extend(message.map(|message| (line.time_ms, message)));
                 }

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 
 use api::router::ACCESS_MARK;
 use router_core::{Hub, Record};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use stdx::{Instant, Rng};
 use types::RouteId;
 use types::traffic::Access;
@@ -108,10 +108,12 @@ impl Writer {
         if !is_logged {
             return;
         }
-        let app = route.and_then(|route| route.parent_ref.rsplit_once('/')).map_or("-", |(_, app)| app);
-        let written = match self.form {
-            AccessLog::Json => serde_json::to_writer(&mut self.batch, &access).map_err(io::Error::from),
-            AccessLog::Logfmt | AccessLog::Off => logfmt(&mut self.batch, app, &access),
+        let is_json = self.form == AccessLog::Json || route.is_some_and(|route| route.policy.log_json);
+        let app = route.and_then(|route| route.parent_ref.rsplit_once('/')).map(|(_, app)| app);
+        let written = if is_json {
+            json(&mut self.batch, app, &access)
+        } else {
+            logfmt(&mut self.batch, app.unwrap_or("-"), &access)
         };
         written.expect("memory takes every write");
         self.batch.push(b'\n');
@@ -176,6 +178,18 @@ fn describe(time: &str, record: &Record, hub: &Hub) -> Access {
 /// So that no client fills the log.
 fn cut(text: &str) -> String {
     text.get(..LOG_VALUE_BYTES_MAX).map_or_else(|| text.to_owned(), |start| format!("{start}..."))
+}
+
+/// The app comes first, where [`api::router::request_in`] looks for it.
+fn json(line: &mut Vec<u8>, app: Option<&str>, access: &Access) -> io::Result<()> {
+    #[derive(Serialize)]
+    struct Line<'a> {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        app: Option<&'a str>,
+        #[serde(flatten)]
+        access: &'a Access,
+    }
+    Ok(serde_json::to_writer(line, &Line { app, access })?)
 }
 
 fn logfmt(line: &mut Vec<u8>, app: &str, access: &Access) -> io::Result<()> {

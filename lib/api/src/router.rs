@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use types::RouteId;
 use types::traffic::{Access, Tally};
-use types::{AppId, RouteId};
 
 use crate::endpoint::{Endpoint, Lines};
 
@@ -18,9 +18,13 @@ pub const REQUESTS: Endpoint<(), Lines<Access>> = Endpoint::get("/routes/:id/req
 /// What stands in a line of the access log after its time, and before the id of the app whose route it is of.
 pub const ACCESS_MARK: &str = "level=info target=router::access msg=request app=";
 
-/// What a line of a router's log says of a request, if that was for this app.
+/// The app whose route a line of a router's log is of, and what it says of the request: fields of logfmt, or an object of JSON.
 #[must_use]
-pub fn request_of<'a>(app: &AppId, line: &'a [u8]) -> Option<&'a [u8]> {
+pub fn request_in(line: &[u8]) -> Option<(&[u8], &[u8])> {
+    if let Some(rest) = line.strip_prefix(br#"{"app":""#) {
+        return Some((rest.split(|byte| *byte == b'"').next()?, line));
+    }
     let after_time = line.strip_prefix(b"time=")?.splitn(2, |byte| *byte == b' ').nth(1)?;
-    after_time.strip_prefix(ACCESS_MARK.as_bytes())?.strip_prefix(app.as_str().as_bytes())?.strip_prefix(b" ")
+    let mut parts = after_time.strip_prefix(ACCESS_MARK.as_bytes())?.splitn(2, |byte| *byte == b' ');
+    parts.next().zip(parts.next())
 }

@@ -238,6 +238,9 @@ pub struct Policy {
     /// The percentage of requests that is logged; all if absent. Failures always are.
     #[serde(skip_serializing_if = "is_usual")]
     pub log_percent: Option<u8>,
+    /// Whether requests are logged as JSON, and not as logfmt.
+    #[serde(skip_serializing_if = "is_usual")]
+    pub log_json: bool,
 }
 
 impl Policy {

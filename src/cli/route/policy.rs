@@ -22,7 +22,7 @@ enum Unit {
 }
 
 /// What is typed, its field, and how its value is written. A key that ends with a dot is followed by a name.
-const KEYS: [(&str, &str, Unit); 20] = [
+const KEYS: [(&str, &str, Unit); 21] = [
     ("https_only", "https_only", Unit::Switch),
     ("hsts", "hsts_s", Unit::Seconds),
     ("h2c", "h2c", Unit::Switch),
@@ -43,6 +43,7 @@ const KEYS: [(&str, &str, Unit); 20] = [
     ("maintenance", "maintenance", Unit::Switch),
     ("pages.", "pages", Unit::Text),
     ("log", "log_percent", Unit::Percent),
+    ("log_json", "log_json", Unit::Switch),
 ];
 
 /// What is shown of a page or a header.
@@ -132,7 +133,7 @@ mod tests {
     fn every_setting_is_shown_as_it_was_typed_and_can_be_taken_back() {
         let typed = "https_only=on hsts=365d h2c=on proxy_protocol=2 weights.blog-next=10% body=10M rate=5 burst=9 \
             concurrency=7 attempts=2 breaker=3 connect_timeout=500ms response_timeout=20s idle_timeout=5m \
-            request_headers.X-A=b=c response_headers.Server= compress=on maintenance=on pages.503=sorry log=1%";
+            request_headers.X-A=b=c response_headers.Server= compress=on maintenance=on pages.503=sorry log=1% log_json=on";
         let typed: Vec<String> = typed.split(' ').map(str::to_owned).collect();
         let policy = apply(&Policy::default(), &typed).unwrap();
         assert_eq!((policy.hsts_s, policy.body_bytes), (Some(31_536_000), Some(10 << 20)));

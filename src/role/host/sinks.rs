@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::controller::{LogMessage, LogStream, SinkState};
-use api::objects::{SINK_STATES, SINKS};
+use api::objects::{APPS, SINK_STATES, SINKS};
 use api::store::StoreClient;
 use api::table::{Row, TableEvent};
 use containerd_lite::jobdir::{self, JobDir};
@@ -21,6 +21,7 @@ use containerd_lite::segments::{Place, Reader};
 use os::file::Durability;
 use os::signal::Shutdown;
 use stdx::Instant;
+use types::job::JobSpec;
 use types::sink::Sink;
 use types::{HostId, JobId, SinkId};
 
@@ -217,15 +218,22 @@ impl Sender {
             let dir = JobDir::of(&self.jobs, &job);
             // One that is just being made has no claim yet.
             let Ok(Some(claim)) = dir.claim() else { continue };
-            let spec = claim.spec;
-            if self.sink.app.as_ref().is_some_and(|app| *app != spec.app) {
-                continue;
-            }
-            let app = if self.sink.config.use_ids { spec.app.to_string() } else { spec.app_name.to_string() };
-            let origin = Origin::of(&self.host, &job, &spec);
+            let Some((app, origin)) = self.origin(&job, &claim.spec) else { continue };
             let place = self.places.get(&job).copied().unwrap_or_default();
             self.sources.insert(job, Source { app, tail: Tail::open_from(origin, &dir, place), is_behind: true });
         }
+    }
+
+    /// What the sink gets of a job's log, and as whose. That of one app gets the app's requests from the routers' logs.
+    fn origin(&self, job: &JobId, spec: &JobSpec) -> Option<(String, Origin)> {
+        let origin = Origin::of(&self.host, job, spec);
+        let (origin, id, name) = match &self.sink.app {
+            Some(app) if *app != spec.app => {
+                (origin.for_requests(spec, app)?, app, APPS.get(&self.store, &[app.as_str()]).ok()??.value.name)
+            }
+            _ => (origin, &spec.app, spec.app_name.clone()),
+        };
+        Some((if self.sink.config.use_ids { id.to_string() } else { name.to_string() }, origin))
     }
 
     /// Send what is new of each job; whether there was anything.
@@ -243,6 +251,8 @@ impl Sender {
             let lost = source.tail.take_lost();
             if lines.is_empty() && lost == 0 {
                 source.is_behind = false;
+                // It may have read past the requests of other apps.
+                self.places.extend(source.tail.place().map(|place| (job.clone(), place)));
                 continue;
             }
             found = true;

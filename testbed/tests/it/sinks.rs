@@ -86,6 +86,14 @@ fn cluster_logs_are_sent_elsewhere_and_wait_for_who_is_away() {
         let text = taken(&cluster, "syslog-taken");
         text.lines().any(|line| line.starts_with("<14>1 ") && line.contains(" - - key number ")).then_some(())
     });
+    let _ = app.slipway_here(&["route", "update", "talker.slipway.localhost", "log_json=on"]).ok();
+    wait_until("a request to arrive, as JSON", LIMIT, || {
+        for host in ["Host:stranger.example", "Host:talker.slipway.localhost"] {
+            let _ = cluster.inside("curl", &["-s", "--noproxy", "*", "-H", host, "127.0.0.1/seen"]).ok();
+        }
+        taken(&cluster, "http-taken").contains(r#"\"path\":\"/seen\""#).then_some(())
+    });
+    assert!(!taken(&cluster, "http-taken").contains("stranger"));
     drop(requests);
     let state = wait_until("trouble to be told", LIMIT, || {
         let list = cluster.slipway(&["sink"]).ok();
