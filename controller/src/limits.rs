@@ -210,5 +210,11 @@ pub(crate) const ROUTES_MAX: usize = 1_000;
 /// ... and their policies together, as JSON.
 pub(crate) const POLICIES_BYTES_MAX: usize = 1 << 20;
 
+/// ... and those among them with a rate, whose counts take 32 KiB each.
+pub(crate) const RATES_MAX: usize = 64;
+
+/// ... and their uploaded certificates with keys and staples: some hundred usual ones.
+pub(crate) const CERTIFICATES_BYTES_MAX: usize = 2 << 20;
+
 /// How long garbage is left alone for a restore that has not ended: one that was given up must not fill the disks.
 pub(crate) const RESTORE_MS_MAX: u64 = 24 * 3_600_000;

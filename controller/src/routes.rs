@@ -12,13 +12,14 @@ use types::app::App;
 use types::route::{ANY_HOST, Policy, Route, RouteKind};
 use types::{ApiError, Code, Fault, RouteId, ServiceName};
 
-use crate::limits::{POLICIES_BYTES_MAX, POLICY_BYTES_MAX, ROUTES_MAX, WEIGHTS_MAX};
+use crate::limits::{CERTIFICATES_BYTES_MAX, POLICIES_BYTES_MAX, POLICY_BYTES_MAX, RATES_MAX, ROUTES_MAX, WEIGHTS_MAX};
 use crate::persist::{Change, json, now_text};
 use crate::state::Controller;
 use crate::template::service_name;
 use crate::{access, flynn, services};
 
 mod certificates;
+mod names;
 pub(crate) mod ports;
 
 /// What the reference to the app that owns a route begins with.
@@ -154,7 +155,7 @@ fn check_any_host(call: &Call, route: &Route) -> Result<(), ApiError> {
 }
 
 /// Routers and the store are shared by all tenants.
-fn check_quota(controller: &Controller, call: &Call, app: &App, route: &Route) -> Result<(), ApiError> {
+fn check_quota(controller: &Controller, call: &Call, app: &App, route: &Route, new: &NewRoute) -> Result<(), ApiError> {
     if call.by().grant.role == Role::ClusterAdmin {
         return Ok(());
     }
@@ -163,10 +164,24 @@ fn check_quota(controller: &Controller, call: &Call, app: &App, route: &Route) -
         return access::need_cluster_admin(call.by(), &format!("more than {ROUTES_MAX} routes of one app"));
     }
     let after = all.iter().filter(|other| other.id != route.id).chain([route]);
-    if after.map(|one| json(&one.policy).len()).sum::<usize>() > POLICIES_BYTES_MAX {
+    if after.clone().map(|one| json(&one.policy).len()).sum::<usize>() > POLICIES_BYTES_MAX {
         return access::need_cluster_admin(
             call.by(),
             &format!("more than {POLICIES_BYTES_MAX} bytes of policies of one app"),
+        );
+    }
+    let adds_rate =
+        route.policy.rate.is_some() && !all.iter().any(|old| old.id == route.id && old.policy.rate.is_some());
+    if adds_rate && after.filter(|one| one.policy.rate.is_some()).count() > RATES_MAX {
+        return access::need_cluster_admin(call.by(), &format!("more than {RATES_MAX} routes of one app with a rate"));
+    }
+    let others = all.iter().filter(|other| other.id != route.id);
+    if let given @ 1.. = certificates::given_bytes(new)
+        && given + certificates::uploaded_bytes(&controller.store, others)? > CERTIFICATES_BYTES_MAX
+    {
+        return access::need_cluster_admin(
+            call.by(),
+            &format!("more than {CERTIFICATES_BYTES_MAX} bytes of certificates of one app"),
         );
     }
     Ok(())
@@ -209,7 +224,7 @@ fn settle(
     if json(&route.policy).len() > POLICY_BYTES_MAX {
         return Err(ApiError::invalid("policy", &format!("may have {POLICY_BYTES_MAX} bytes as JSON")));
     }
-    check_quota(controller, call, app, &route)?;
+    check_quota(controller, call, app, &route, new)?;
     let mut names = vec![route.service.clone()];
     for name in route.policy.weights.keys() {
         names.push(service_of(app, "policy.weights", name.as_str())?);
@@ -232,7 +247,7 @@ pub(crate) fn establish(
             route.domain = if new.domain == ANY_HOST { new.domain.clone() } else { validate::domain(&new.domain)? };
             route.path = validate::path(&new.path)?;
             check_any_host(call, &route)?;
-            check_domain(controller, call, app, &route)?;
+            names::check(controller, call, app, &route)?;
         }
         "tcp" => (route.kind, route.port) = (RouteKind::Tcp, ports::choose(controller, call, app, new.port)?),
         _ => return Err(ApiError::invalid("type", "must be http or tcp")),
@@ -251,55 +266,9 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRoute) -> Re
     Ok(route)
 }
 
-/// Apps that share a domain share its cookies and its certificate: only who administers both may bring them together.
-fn check_domain(controller: &Controller, call: &Call, app: &App, route: &Route) -> Result<(), ApiError> {
-    let Route { domain, path, .. } = route;
-    let mut others = of_domain(&controller.store, domain)?;
-    if let Some(taken) = others.iter().find(|other| other.path == *path) {
-        return Err(duplicate(controller, taken));
-    }
-    // A path joins the domain's own route; that one joins the paths that an app left behind when it was deleted.
-    if route.owns_domain() {
-        let own = controller.domain()?;
-        if domain.strip_prefix("*.").is_some_and(|below| is_shared(below, &own)) {
-            access::need_cluster_admin(call.by(), &format!("the wildcard {domain}"))?;
-        }
-        others.extend(wildcard_above(&controller.store, domain, &own)?);
-    } else {
-        others.retain(Route::owns_domain);
-        if others.is_empty() {
-            let error = ApiError::invalid("path", &format!("{path} needs a route for {domain} itself"));
-            return Err(error.hint(format!("slipway route add {domain} --app {}", app.name)));
-        }
-    }
-    let may = |other: &Route| owner(controller, other).is_some_and(|app| call.by().grant.allows(Role::AppAdmin, &app));
-    if others.iter().all(may) {
-        return Ok(());
-    }
-    let error = Fault::RouteTaken.error(format!("{domain} is used by another app"));
-    Err(error.hint("somebody who administers both apps can add this route"))
-}
-
-/// Whether all tenants have names below a domain: it is a top-level one, or the cluster's `own` or above it.
-fn is_shared(domain: &str, own: &str) -> bool {
-    !domain.contains('.') || format!(".{own}").ends_with(&format!(".{domain}"))
-}
-
-/// The routes that a new route for a domain would take requests from.
-fn wildcard_above(store: &StoreClient, domain: &str, own: &str) -> Result<Vec<Route>, ApiError> {
-    let mut name = domain.trim_start_matches("*.");
-    while let Some((_, above)) = name.split_once('.').filter(|(_, above)| !is_shared(above, own)) {
-        let routes = of_domain(store, &format!("*.{above}"))?;
-        if !routes.is_empty() {
-            return Ok(routes);
-        }
-        name = above;
-    }
-    Ok(Vec::new())
-}
-
-fn duplicate(controller: &Controller, route: &Route) -> ApiError {
-    let owner = owner(controller, route).map(|app| format!(" by app {}", app.name)).unwrap_or_default();
+fn duplicate(controller: &Controller, call: &Call, route: &Route) -> ApiError {
+    let owner = owner(controller, route).filter(|app| call.by().grant.allows(Role::AppRead, app));
+    let owner = owner.map(|app| format!(" by app {}", app.name)).unwrap_or_default();
     Fault::RouteTaken.error(format!("Duplicate route: {route} is used{owner}"))
 }
 

@@ -82,6 +82,9 @@ struct Settings {
     /// Its private key in PEM, unless that is in the same file
     #[arg(short = 'k', long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
+    /// An OCSP response in DER to staple to it; an empty file for none
+    #[arg(long, value_name = "FILE")]
+    ocsp: Option<PathBuf>,
     /// Keep each client with one job, by a cookie
     #[arg(long)]
     sticky: bool,
@@ -128,6 +131,7 @@ impl Settings {
                 false => Some(policy::apply(&old.policy.unwrap_or_default(), &self.policy)?),
             },
             certificate,
+            ocsp: self.ocsp.as_deref().map(read_bytes).transpose()?.map(|der| data_encoding::BASE64.encode(&der)),
             ..old
         })
     }
@@ -135,7 +139,11 @@ impl Settings {
 
 /// A file that was named on the command line.
 pub(super) fn read(path: &Path) -> Result<String, ApiError> {
-    std::fs::read_to_string(path).map_err(|error| Fault::Validation.error(format!("read {}: {error}", path.display())))
+    String::from_utf8(read_bytes(path)?).map_err(|_| Fault::Validation.error(format!("{} is not text", path.display())))
+}
+
+fn read_bytes(path: &Path) -> Result<Vec<u8>, ApiError> {
+    std::fs::read(path).map_err(|error| Fault::Validation.error(format!("read {}: {error}", path.display())))
 }
 
 pub(super) fn routes(context: &Context, args: Routes) -> Result<()> {
@@ -206,6 +214,7 @@ fn show(context: &Context, front: &Front, route: &Route) -> Result<()> {
     if let Some(certificate) = &route.certificate {
         let source = if certificate.automatic { "automatic" } else { "uploaded" };
         rows.push(("certificate", format!("{source}, expires {}", certificate.expires_at)));
+        rows.push(("ocsp", on_or_off(certificate.stapled)));
     }
     let rows = rows.into_iter().map(|(name, value)| vec![name.to_owned(), value]).chain(policy::rows(&route.policy));
     term::table(&["SETTING", "VALUE"], &rows.collect::<Vec<_>>());

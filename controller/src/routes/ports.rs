@@ -34,7 +34,7 @@ pub(super) fn choose(controller: &Controller, call: &Call, app: &App, asked: u16
         need_cluster_admin(call.by(), &format!("a port outside {range}"))?;
     }
     match (route_at(asked), used.get(&asked)) {
-        (Some(route), _) => Err(duplicate(controller, route)),
+        (Some(route), _) => Err(duplicate(controller, call, route)),
         (None, Some(how)) => {
             Err(Fault::RouteTaken.error(format!("port {asked} is {how}")).hint("leave the port out to get a free one"))
         }

@@ -210,3 +210,34 @@ fn policies_of_a_tenant_are_bounded_together() {
     assert_eq!(refusal(add(&tenant, "blog", large(10))).code, Code::Forbidden);
     add(&world.client, "blog", large(10)).unwrap();
 }
+
+#[test]
+fn tenant_can_neither_fence_another_in_nor_sit_below_its_name() {
+    let (world, tenant) = tenants();
+    add(&world.client, "shop", json!({"domain": "www.shop.net"})).unwrap();
+    for domain in ["*.shop.net", "*.www.shop.net", "login.shop.example.org", "www.shop.net", "*.co.uk"] {
+        let error = refusal(add(&tenant, "blog", json!({"domain": domain})));
+        assert!(
+            [Code::Conflict, Code::Forbidden].contains(&error.code) && !error.message.contains("app shop"),
+            "{error}"
+        );
+    }
+    for domain in ["*.hop.net", "login.blog.example.org", "*.blog.co.uk"] {
+        add(&tenant, "blog", json!({"domain": domain})).unwrap();
+    }
+}
+
+#[test]
+fn tenant_cannot_fill_the_routers_with_rates_or_certificates() {
+    let (_world, tenant) = tenants();
+    let (chain, key) = certificate("*.a.org", os::clock::wall());
+    let padded = json!({"tls_cert": chain.repeat(50), "tls_key": key + &"\n".repeat(32_000)});
+    for (name, mut body, allowed) in [("rate", json!({"policy": {"rate": 1}}), 64..65), ("key", padded, 20..40)] {
+        let mut refused = (0..70).filter_map(|nth| {
+            body["domain"] = json!(format!("{name}{nth}.a.org"));
+            Some((nth, add(&tenant, "blog", body.clone()).err()?.to_string()))
+        });
+        let (nth, why) = refused.next().unwrap();
+        assert!(allowed.contains(&nth) && why.contains("of one app"), "{nth}: {why}");
+    }
+}

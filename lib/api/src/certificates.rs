@@ -2,6 +2,8 @@
 
 use data_encoding::BASE64;
 use os::clock::WallTime;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use types::route::ANY_HOST;
 
@@ -34,6 +36,9 @@ pub struct CertificateRecord {
     /// The ACME directory that it was ordered from; none if it was uploaded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<String>,
+    /// The OCSP response that is stapled to it, as DER in base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ocsp: Option<String>,
 }
 
 /// Why a certificate is of no use for a domain. None quotes its input, which holds a key.
@@ -87,7 +92,19 @@ impl CertificateRecord {
         // Written anew, because one file often holds chain and key, and the chain is shown to everybody.
         let chain = certified.cert.iter().map(|der| pem(der)).collect::<Vec<_>>().join("\n");
         let key = Confidential(key.to_owned());
-        Ok(CertificateRecord { chain, key, begins_ms, expires_ms, created_ms, directory: None })
+        Ok(CertificateRecord { chain, key, begins_ms, expires_ms, created_ms, directory: None, ocsp: None })
+    }
+
+    /// Its OCSP response in DER, if it has a successful one that names its serial number (RFC 6960, 4.2.1). Signature and age are for
+    /// clients to judge.
+    #[must_use]
+    pub fn staple(&self) -> Option<Vec<u8>> {
+        let der = BASE64.decode(self.ocsp.as_ref().filter(|text| text.len() <= PEM_BYTES_MAX)?.as_bytes()).ok()?;
+        let own = CertificateDer::from_pem_slice(self.chain.as_bytes()).ok()?;
+        let serial = field(&own, 1).filter(|serial| !serial.is_empty())?;
+        let mut response = element(&mut der.as_slice())?;
+        let is_fit = element(&mut response)? == [0] && response.windows(serial.len()).any(|part| part == serial);
+        is_fit.then_some(der)
     }
 }
 
@@ -96,11 +113,14 @@ fn pem(der: &[u8]) -> String {
     format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----", lines.join("\n"))
 }
 
-/// The validity of a certificate of version 3 (RFC 5280, 4.1).
-fn period(mut der: &[u8]) -> Option<(WallTime, WallTime)> {
+/// A field of a certificate of version 3 (RFC 5280, 4.1): version, serial number, algorithm, issuer, validity.
+fn field(mut der: &[u8], nth: usize) -> Option<&[u8]> {
     let mut fields = element(&mut element(&mut der)?)?;
-    // After version, serial number, algorithm and issuer.
-    let mut validity = std::iter::from_fn(|| element(&mut fields)).nth(4)?;
+    std::iter::from_fn(|| element(&mut fields)).nth(nth)
+}
+
+fn period(der: &[u8]) -> Option<(WallTime, WallTime)> {
+    let mut validity = field(der, 4)?;
     Some((time(element(&mut validity)?)?, time(element(&mut validity)?)?))
 }
 

@@ -146,6 +146,9 @@ pub struct Certificate {
     /// Whether the platform ordered it and renews it.
     #[serde(default, skip_serializing_if = "is_usual")]
     pub automatic: bool,
+    /// Whether an OCSP response is stapled to it.
+    #[serde(default, skip_serializing_if = "is_usual")]
+    pub stapled: bool,
     /// When it expires, in RFC 3339.
     pub expires_at: String,
     /// When the route got it, in RFC 3339.

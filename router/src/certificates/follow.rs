@@ -169,7 +169,10 @@ impl Known {
                 // The host lacks a key of the ring: it says so itself, and may get it yet.
                 let Some((key, record)) = key.and_then(|key| Some((key, sealed.remove(domain)?))) else { continue };
                 match api::tls::certified(record.chain.as_bytes(), key.0.as_bytes()) {
-                    Ok((certified, _)) => drop(self.open.insert(domain.clone(), certified)),
+                    Ok((mut certified, _)) => {
+                        Arc::make_mut(&mut certified).ocsp = record.staple();
+                        self.open.insert(domain.clone(), certified);
+                    }
                     Err(error) => log::error!(domain:% = domain, error:% = error; "certificate left out"),
                 }
             }

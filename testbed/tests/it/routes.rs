@@ -47,10 +47,15 @@ fn cluster_serves_https_sticky_clients_and_tcp() {
     curl(&cluster, &["--cacert", &chain, other], "(60)");
     curl(&cluster, &["--insecure", other], "job ");
 
+    staples(&cluster, &chain, &key);
+
     // The same files, with another certificate in them.
     certificate(&cluster, &["own.example.org"]);
     slipway(&format!("route update own.example.org -c {chain} -k {key} --no-sticky pages.maintenance=later"));
     assert_eq!(jobs(), 2);
+    curl(&cluster, &["--cacert", &chain, "--cert-status", url], "No OCSP response");
+    let stale = ["route", "update", "own.example.org", "--ocsp", &format!("{chain}.ocsp")];
+    assert!(app.slipway_here(&stale).failed().contains("for this certificate"));
     let shown = slipway("route show own.example.org");
     assert!(shown.contains("uploaded, expires") && shown.contains("pages.maintenance"), "{shown}");
     slipway("maintenance on");
@@ -80,11 +85,30 @@ fn cluster_serves_https_sticky_clients_and_tcp() {
     slipway("delete --yes");
 }
 
+/// The certificate is its own authority, and says of itself that it does not know.
+fn staples(cluster: &Cluster, chain: &str, key: &str) {
+    let respond = format!(
+        "openssl ocsp -index /dev/null -CA {chain} -rsigner {chain} -rkey {key} -issuer {chain} -cert {chain} -noverify -respout {chain}.ocsp"
+    );
+    let _ = cluster.inside("sh", &["-c", &respond]).ok();
+    let _ = cluster
+        .slipway(&["route", "update", "own.example.org", "--ocsp", &format!("{chain}.ocsp"), "--app", "routed"])
+        .ok();
+    let ask = ["-c", "openssl s_client -status -servername own.example.org -connect 127.0.0.1:443 </dev/null"];
+    testkit::wait_until("the staple", ANSWER, || {
+        cluster.inside("sh", &ask).ok().contains("Cert Status: unknown").then_some(())
+    });
+}
+
 /// From Pebble, on ports of the cluster's own network.
 fn orders_certificates(cluster: &Cluster) {
     let [chain, key] = certificate(cluster, &["localhost"]);
-    let [config, root] = ["pebble.json", "root.pem"].map(|name| cluster.path(name).display().to_string());
+    let [config, root, binding] =
+        ["pebble.json", "root.pem", "binding"].map(|name| cluster.path(name).display().to_string());
+    let secret = "abcd".repeat(12);
+    std::fs::write(&binding, &secret).unwrap();
     let settings = serde_json::json!({"pebble": {"certificate": chain, "privateKey": key, "httpPort": 80,
+        "externalAccountBindingRequired": true, "externalAccountMACKeys": {"customer": secret},
         "listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000"}});
     std::fs::write(&config, settings.to_string()).unwrap();
     let _names = cluster.hold(&["pebble-challtestsrv", "-dns01=127.0.0.1:8053", "-defaultIPv6="]);
@@ -92,7 +116,13 @@ fn orders_certificates(cluster: &Cluster) {
         cluster.hold(&["env", "PEBBLE_VA_NOSLEEP=1", "pebble", "-config", &config, "-dnsserver=127.0.0.1:8053"]);
     std::fs::write(&root, curl(cluster, &["--cacert", &chain, "https://localhost:15000/roots/0"], "BEGIN")).unwrap();
     let slipway = |line: &str| cluster.slipway(&line.split(' ').collect::<Vec<_>>()).ok();
-    slipway(&format!("acme on --agree-terms --directory https://localhost:14000/dir --ca {chain}"));
+    slipway(&format!(
+        "acme on --agree-terms --directory https://localhost:14000/dir --ca {chain} --eab-id customer --eab-key {binding}"
+    ));
+    assert_eq!(
+        cluster.json(&["acme", "retry"])["settings"]["binding"],
+        serde_json::json!({"id": "customer", "key": ""})
+    );
     slipway("route add auto.example.org https_only=on --app routed");
     curl(cluster, &["--cacert", &root, "https://auto.example.org"], "job ");
     assert!(slipway("route show auto.example.org --app routed").contains("automatic"));

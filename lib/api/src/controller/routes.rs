@@ -50,6 +50,10 @@ pub struct NewRoute {
     /// The older name of `certificate.key`.
     #[serde(deserialize_with = "or_null")]
     pub tls_key: Confidential,
+    /// An OCSP response to staple to the uploaded certificate, as DER in base64; empty for none. When absent it is unchanged, but a new
+    /// certificate has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ocsp: Option<String>,
     /// Remove the certificate that was uploaded.
     #[serde(deserialize_with = "or_null")]
     pub remove_certificate: bool,
