@@ -22,7 +22,7 @@ cargo xtask bench NAME
                   and 100 containers at once
   router [--rounds N] [--row PART]
                   our router, HAProxy and nginx (from Debian), one worker each
-  router idle|churn|slow|large|upgrades|soak [--millions N]
+  router idle|churn|slow|floods|large|upgrades|soak [--millions N]
                   memory of idle connections; 10,000 routes that change; slow clients; 2 GiB each way;
                   50 upgrades under load; 50 million requests
   store [puts|reads|watch|failover|million|idle|all] [--rounds N] [--seconds N] [--only ours|etcd] [--spread] [--keys N]

@@ -1,6 +1,7 @@
 //! The router beside HAProxy and nginx from Debian: each has one worker on one core, and takes its turn with the same clients and the
 //! same backend, which share another core.
 
+mod floods;
 mod load;
 mod proxies;
 mod splice;
@@ -15,8 +16,8 @@ use self::load::{Bench, Outcome, Row, Way};
 use self::proxies::{Proxy, Who};
 use crate::quantile;
 
-/// One round of one row with one proxy.
-const ROUND: Duration = Duration::from_secs(2);
+/// What one proxy has in one round of a row. Short, so that all meet the machine in the same mood.
+const TURN: Duration = Duration::from_millis(500);
 
 /// What is measured, by its name.
 #[rustfmt::skip]
@@ -46,10 +47,11 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
     let _ = os::file::allow_open();
     load::pin(1)?;
     match args.first().copied().filter(|arg| !arg.starts_with("--")) {
-        None => compare(given("--row").unwrap_or(""), number("--rounds", 5)?),
+        None => compare(given("--row").unwrap_or(""), number("--rounds", 15)?),
         Some("idle") => strains::idle(),
         Some("churn") => strains::churn(),
         Some("slow") => strains::slow(),
+        Some("floods") => floods::run(),
         Some("large") => strains::large(),
         Some("soak") => strains::soak(number("--millions", 50)?),
         Some("upgrades") => strains::upgrades(),
@@ -66,30 +68,32 @@ fn compare(only: &str, rounds: usize) -> Result<()> {
         for who in Who::PROXIES.into_iter().chain((row.way == Way::Tcp).then_some(Who::Splice)) {
             all.push((Proxy::start(who, bench.port())?, Vec::new()));
         }
-        for _ in 0..rounds {
-            for (proxy, outcomes) in &mut all {
-                outcomes.push(bench.run(&[*row], proxy, ROUND)?);
+        for round in 0..rounds {
+            for turn in 0..all.len() {
+                // Nobody is always the first.
+                let nth = (round + turn) % all.len();
+                let (proxy, figures) = &mut all[nth];
+                let Outcome { cpu_micros, rate, p50_ms, p99_ms, .. } = bench.run(&[*row], proxy, TURN)?;
+                figures.push([cpu_micros / 100.0, rate, p50_ms, p99_ms]);
             }
         }
         println!("{}", row.name);
-        let ours = medians(&all[0].1);
-        for (proxy, outcomes) in &all {
-            let [cpu, rate, p50, p99] = medians(outcomes);
-            let ratios = format!(
-                "CPU {:.2}, req/s {:.2}, p50 {:.2}, p99 {:.2}",
-                cpu / ours[0],
-                ours[1] / rate,
-                p50 / ours[2],
-                p99 / ours[3]
-            );
-            let ratios = if proxy.who == Who::Slipway { "" } else { &ratios };
-            println!("  {:<28} {:>12.4} {rate:>9.0} {p50:>9.2} {p99:>9.2}  {ratios}", proxy.who.name(), cpu / 100.0);
+        for (proxy, figures) in &all {
+            let [cpu, rate, p50, p99] = medians(figures);
+            let against = if proxy.who == Who::Slipway { String::new() } else { ratios(&all[0].1, figures) };
+            println!("  {:<28} {cpu:>12.4} {rate:>9.0} {p50:>9.2} {p99:>9.2}  {against}", proxy.who.name());
         }
     }
     Ok(())
 }
 
-fn medians(outcomes: &[Outcome]) -> [f64; 4] {
-    let figures = |one: &Outcome| [one.cpu_micros, one.rate, one.p50_ms, one.p99_ms];
-    std::array::from_fn(|nth| quantile(&outcomes.iter().map(|one| figures(one)[nth]).collect::<Vec<_>>(), 0.5))
+/// Taken within each round: the machine's speed changes by more from one minute to the next than the programs differ.
+fn ratios(ours: &[[f64; 4]], theirs: &[[f64; 4]]) -> String {
+    let each = ours.iter().zip(theirs).map(|(ours, theirs)| std::array::from_fn(|nth| theirs[nth] / ours[nth]));
+    let [cpu, rate, p50, p99] = medians(&each.collect::<Vec<_>>());
+    format!("CPU {cpu:.2}, req/s {:.2}, p50 {p50:.2}, p99 {p99:.2}", rate.recip())
+}
+
+fn medians(rounds: &[[f64; 4]]) -> [f64; 4] {
+    std::array::from_fn(|nth| quantile(&rounds.iter().map(|round| round[nth]).collect::<Vec<_>>(), 0.5))
 }

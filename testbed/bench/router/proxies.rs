@@ -155,13 +155,16 @@ fn launch(args: &[String]) -> Result<Running> {
     child.map(Running).with_context(|| format!("start {}", args.join(" ")))
 }
 
-/// A certificate of ECDSA P-256, and clients that trust it: they resume nothing, and leave every proxy the same cipher.
+/// A certificate of ECDSA P-256, and clients that trust it: they resume nothing, and leave every proxy the cipher and the key
+/// exchange of browsers.
 fn certify(dir: &TempDir) -> Result<Arc<ClientConfig>> {
-    let (made, mut roots) = (rcgen::generate_simple_self_signed(["r0.example".to_owned()])?, RootCertStore::empty());
-    fs::write(dir.path().join("both.pem"), made.cert.pem() + &made.signing_key.serialize_pem())?;
-    roots.add(made.cert.der().clone())?;
+    let (key, mut roots) = (rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?, RootCertStore::empty());
+    let made = rcgen::CertificateParams::new(["r0.example".to_owned()])?.self_signed(&key)?;
+    fs::write(dir.path().join("both.pem"), made.pem() + &key.serialize_pem())?;
+    roots.add(made.der().clone())?;
     #[expect(deprecated, reason = "the provider that the platform has")]
     let mut provider = rustls::crypto::ring::default_provider();
+    provider.kx_groups.retain(|group| group.name() == rustls::NamedGroup::X25519);
     provider.cipher_suites.retain(|suite| suite.suite() == rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
     let config =
         ClientConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(&[&rustls::version::TLS13])?;

@@ -8,10 +8,12 @@ use anyhow::{Result, ensure};
 use api::Endpoint;
 use serde_json::{Value, json};
 
-use super::ROUND;
 use super::load::{Bench, Outcome, Row, Way};
 use super::proxies::{Proxy, Who};
 use crate::quantile;
+
+/// One measurement among several.
+const ROUND: Duration = Duration::from_secs(2);
 
 /// A little of everything; connections come and go.
 const MIXED: [Row; 6] = [
@@ -23,13 +25,13 @@ const MIXED: [Row; 6] = [
     Row { connections: 2, way: Way::Https, ..Row::SOCKET },
 ];
 
-fn ours(change: impl FnOnce(&mut Value)) -> Result<(Bench, Proxy)> {
+pub(super) fn ours(change: impl FnOnce(&mut Value)) -> Result<(Bench, Proxy)> {
     let bench = Bench::new()?;
     Proxy::start_with(Who::Slipway, bench.port(), change).map(|proxy| (bench, proxy))
 }
 
 /// Load it while something is done `count` times, each after `gap`, and for `after` beyond that.
-fn during<T: Send>(
+pub(super) fn during<T: Send>(
     (bench, proxy, rows): (&mut Bench, &Proxy, &[Row]),
     (count, gap, after): (u32, Duration, Duration),
     mut act: impl FnMut(u32) -> Result<T> + Send,
@@ -118,15 +120,21 @@ pub(crate) fn churn() -> Result<()> {
 
 pub(crate) fn slow() -> Result<()> {
     // The router has as many files as this program, and both need some for the good clients.
-    let count = usize::try_from(os::file::allow_open().saturating_sub(500))?.min(20_000);
+    let count = usize::try_from(os::file::allow_open().saturating_sub(600))?.min(20_000);
     let ((mut bench, proxy), mut p99) = (ours(|_| {})?, [Vec::new(), Vec::new()]);
     let mut kept = usize::MAX;
     for _ in 0..5 {
         p99[0].push(bench.run(&[Row::KEPT], &proxy, ROUND * 2)?.p99_ms);
         let begin = |nth: usize| {
-            let kinds = [(Way::Http, b"GET / HTTP/1.1\r\nA: ".as_slice()), (Way::Https, b"\x16\x03\x01\x02\x00\x01")];
-            let mut line = TcpStream::connect(proxy.addr(kinds[nth % 2].0))?;
-            line.write_all(kinds[nth % 2].1).map(|()| line)
+            // Those that reach the backend take two files each, so they are few.
+            let (way, start): (_, &[u8]) = match nth % 500 {
+                0 => (Way::Http, b"POST /1 HTTP/1.1\r\nHost: r0.example\r\nContent-Length: 99\r\n\r\n"),
+                1 => (Way::Http, b"GET /99999999 HTTP/1.1\r\nHost: r0.example\r\n\r\n"),
+                _ if nth.is_multiple_of(2) => (Way::Http, b"GET / HTTP/1.1\r\nA: "),
+                _ => (Way::Https, b"\x16\x03\x01\x02\x00\x01"),
+            };
+            let mut line = TcpStream::connect(proxy.addr(way))?;
+            line.write_all(start).map(|()| line)
         };
         let slow = (0..count).map(begin).collect::<Result<Vec<_>, _>>()?;
         let drip = |nth: u32| {
@@ -136,7 +144,9 @@ pub(crate) fn slow() -> Result<()> {
         kept = kept.min(proxy.files());
     }
     let [without, with] = p99.map(|rounds| quantile(&rounds, 0.5));
-    println!("{count} connections that add a byte to a head or a handshake every 4 s (the router had {kept} files)");
+    println!(
+        "{count} connections that add a byte to a head, a handshake or an upload every 4 s, or read nothing (the router had {kept} files)"
+    );
     println!("p99 of 64 good clients: {without:.2} ms without them, {with:.2} ms with them ({:.2} x)", with / without);
     Ok(())
 }
