@@ -23,8 +23,7 @@ pub(crate) enum Command {
     /// The schedulers
     #[command(hide = true)]
     Scheduler(JobArgs),
-    /// The router
-    #[command(hide = true)]
+    /// Run the router alone, as a reverse proxy
     Router(Router),
     /// The blob store
     #[command(hide = true)]
@@ -91,31 +90,31 @@ pub(crate) struct Controller {
 #[derive(Debug, Args)]
 pub(crate) struct Router {
     /// Route as this file says, without a platform: docs/router.md
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", required_unless_present = "job")]
     config: Option<PathBuf>,
     /// The job that this is
-    #[arg(long, env = "SLIPWAY_JOB", value_name = "ID", required_unless_present = "config")]
+    #[arg(long, hide = true, env = "SLIPWAY_JOB", value_name = "ID")]
     job: Option<JobId>,
     /// Where the platform's sockets are
-    #[arg(long, env = "SLIPWAY_RUN_DIR", default_value = api::paths::RUN_DIR, value_name = "DIR")]
+    #[arg(long, hide = true, env = "SLIPWAY_RUN_DIR", default_value = api::paths::RUN_DIR, value_name = "DIR")]
     run_dir: PathBuf,
     /// What is logged: error, warn, info or debug
     #[arg(long, env = "SLIPWAY_LOG", default_value = "info", value_name = "LEVEL")]
     log: log::LevelFilter,
     /// Where it listens
-    #[arg(long, env = "SLIPWAY_HTTP_PORT", value_name = "PORT", default_value_t = 80)]
+    #[arg(long, hide = true, env = "SLIPWAY_HTTP_PORT", value_name = "PORT", default_value_t = 80)]
     http_port: u16,
     /// The port for HTTPS
-    #[arg(long, env = "SLIPWAY_HTTPS_PORT", value_name = "PORT")]
+    #[arg(long, hide = true, env = "SLIPWAY_HTTPS_PORT", value_name = "PORT")]
     https_port: Option<u16>,
     /// Proxies that are believed in what they say of their clients
-    #[arg(long, env = "SLIPWAY_TRUSTED_PROXIES", value_delimiter = ',', value_name = "ADDRESSES")]
+    #[arg(long, hide = true, env = "SLIPWAY_TRUSTED_PROXIES", value_delimiter = ',', value_name = "ADDRESSES")]
     trusted_proxies: Vec<String>,
     /// Balancers that begin each connection with the PROXY protocol
-    #[arg(long, env = "SLIPWAY_PROXY_PROTOCOL_FROM", value_delimiter = ',', value_name = "ADDRESSES")]
+    #[arg(long, hide = true, env = "SLIPWAY_PROXY_PROTOCOL_FROM", value_delimiter = ',', value_name = "ADDRESSES")]
     proxy_protocol_from: Vec<String>,
     /// Memory that it may use; how many connections it keeps follows from it
-    #[arg(long, env = "SLIPWAY_MEMORY_BYTES", value_name = "BYTES")]
+    #[arg(long, hide = true, env = "SLIPWAY_MEMORY_BYTES", value_name = "BYTES")]
     memory_bytes: Option<u64>,
 }
 

@@ -187,6 +187,7 @@ pub(super) const ALL: &[(&str, &str)] = &[
     ("slipway discover leader blog-web", "who leads"),
     ("slipway discover data blog-web '{\"version\": 2}'", "keep something with a service"),
     ("slipway discover render haproxy.tmpl --out /etc/haproxy.cfg --reload 'systemctl reload haproxy'", "a file that follows them"),
+    ("slipway router --config router.json", "listeners, certificates, routes and servers from a file"),
     ("slipway store --name n1 --data-dir /var/lib/store --listen-client http://127.0.0.1:2379 --insecure", "a member alone"),
     ("slipway store status", "who leads, who is behind"),
     ("slipway store members", "all members"),
