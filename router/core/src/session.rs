@@ -317,6 +317,12 @@ impl Session {
                 self.begin(now, head, effects);
                 true
             }
+            // Neither a path nor a version: whatever it speaks, it could read no answer (RFC 9113 3.4).
+            Err(error @ http1::Error::RequestLine) if !self.was_used && !self.unread().contains(&b'/') => {
+                self.record = Some(self.new_record(None));
+                self.abort(now, error.status(), Fault::Bad(error).code(), effects);
+                true
+            }
             Err(error) => {
                 self.was_used = true;
                 let record = self.new_record(None);

@@ -171,6 +171,7 @@ fn rfc_what_is_refused_ends_its_connection_and_nothing_behind_it_is_served() {
             &[&status, "Connection: close", "Date: "],
         );
     }
+    assert_eq!(exchange(&router, "NO PREFACE||"), "", "9113 3.4 what is no HTTP at all");
     assert_eq!(toy.served.load(Ordering::Relaxed), 0);
 }
 
