@@ -204,6 +204,8 @@ pub(crate) fn run(command: Command, _context: &Context) -> Result<ExitCode> {
 fn router(args: Router) -> Result<()> {
     let shutdown = log_and_listen(args.log)?;
     if let Some(file) = args.config {
+        // Other proxies reload on it. This one needs no telling, and must not die of the habit.
+        signal_hook::flag::register(signal_hook::consts::SIGHUP, std::sync::Arc::default())?;
         return Ok(router::run_alone(&file, ROUTER_DRAIN, &shutdown)?);
     }
     let any = std::net::SocketAddr::from((std::net::Ipv4Addr::UNSPECIFIED, args.http_port));

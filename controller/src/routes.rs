@@ -143,7 +143,10 @@ fn service_of(app: &App, field: &str, text: &str) -> Result<ServiceName, ApiErro
     }
     let service = ServiceName::parse(text).map_err(|error| ApiError::invalid(field, &error.to_string()))?;
     if !services::may_claim(app, &service) {
-        let error = ApiError::invalid(field, &format!("{text} is none of app {}: they begin with {0}-", app.name));
+        let error = ApiError::invalid(
+            field,
+            &format!("{text} is no service of app {}, whose services are named like {0}-web", app.name),
+        );
         return Err(error.hint("add the route to the app that offers the service"));
     }
     Ok(service)

@@ -3,6 +3,7 @@
 mod handover;
 mod plan;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,7 +15,7 @@ use os::signal::Shutdown;
 use types::{ApiError, Code, ServiceName};
 
 use self::plan::Plan;
-use crate::{Change, Engine, EngineError, serve};
+use crate::{Change, Engine, EngineError, listener, serve};
 
 /// How often the file is looked at.
 const LOOK: Duration = Duration::from_millis(500);
@@ -93,7 +94,19 @@ impl Loaded {
         self.seen = self.looks();
         let plan = Plan::read(&self.file)?;
         let (routes, certificates) = (plan.routes()?, plan.certificates(self.folder())?);
-        engine.listen(&plan.options()?.listen)?;
+        let listen = plan.options()?.listen;
+        // At the start a port that is taken is waited for. A change must not give up one that works for it.
+        let had: BTreeSet<u16> = engine.routes().iter().map(|route| route.port).chain([0]).collect();
+        for route in routes.iter().filter(|route| engine.is_open() && !had.contains(&route.port)) {
+            let addr = listener::route_addr(listen.first(), route.port);
+            listener::bound(addr).map_err(|source| EngineError::Listen { addr, source })?;
+        }
+        engine.listen(&listen)?;
+        if plan.fixed() != self.plan.fixed() {
+            log::warn!(
+                "only listen, certificates, routes and services change while it runs; start a successor for the rest"
+            );
+        }
         engine.certify(certificates);
         log::info!(listen:? = engine.addrs(), routes = routes.len(), services = plan.services.len(); "file taken in");
         // New servers, then the routes, and only then the old servers go: no request finds a route without one.

@@ -54,14 +54,14 @@ impl Ports {
         Ok(())
     }
 
-    /// Have these for TCP routes, on the address of the first listener, as far as they can be had. Whether that changed anything.
+    /// Have these for TCP routes, as far as they can be had. Whether that changed anything.
     pub(crate) fn route(&mut self, wanted: &BTreeSet<u16>) -> bool {
-        let ip = self.told.first().map_or(Ipv4Addr::UNSPECIFIED.into(), |(listen, _)| listen.addr.ip());
+        let first = self.told.first().map(|(listen, _)| *listen);
         let (known, mut routed) = (std::mem::take(&mut self.missing), Vec::new());
         for number in wanted.iter().copied() {
             // The kernel would let it share the port, and with it other people's requests.
             let is_ours = self.addrs().iter().any(|addr| addr.port() == number);
-            let listen = Listen { addr: SocketAddr::new(ip, number), proto: Proto::Tcp };
+            let listen = Listen { addr: route_addr(first.as_ref(), number), proto: Proto::Tcp };
             match if is_ours { Err(io::ErrorKind::AddrInUse.into()) } else { self.port(listen) } {
                 Ok(port) => routed.push(port),
                 Err(error) if self.missing.insert(number) && !known.contains(&number) => {
@@ -115,6 +115,11 @@ impl Ports {
                 .collect(),
         ))
     }
+}
+
+/// TCP routes listen on the address of the first listener.
+pub(crate) fn route_addr(first: Option<&Listen>, port: u16) -> SocketAddr {
+    SocketAddr::new(first.map_or(Ipv4Addr::UNSPECIFIED.into(), |listen| listen.addr.ip()), port)
 }
 
 /// Have `addr` beside others that do so with the same option.

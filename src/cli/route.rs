@@ -158,7 +158,17 @@ pub(super) fn routes(context: &Context, args: Routes) -> Result<()> {
             return traffic::watch(context, controller.clone(), &app, &find(&controller, &app, &route)?, count);
         }
         Verb::Add { route, settings } => {
-            ("Added", controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &settings.apply(parse(&route)?)?)?)
+            let route =
+                controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &settings.apply(parse(&route)?)?)?;
+            if route.path != "/"
+                && !route.policy.https_only
+                && find(&controller, &app, &route.domain).is_ok_and(|whole| whole.policy.https_only)
+            {
+                term::note(&format!(
+                    "unlike its domain, this path is served without TLS too: `slipway route update {route} https_only=on` ends that"
+                ));
+            }
+            ("Added", route)
         }
         Verb::Update { route, settings, no_certificate } => {
             let route = find(&controller, &app, &route)?;
@@ -192,7 +202,10 @@ fn list(context: &Context, front: &Front, routes: &[Route]) -> Result<()> {
     if context.format == Format::Json {
         return term::json(&routes);
     }
-    let row = |route: &Route| vec![route_url(front, route), route.service.to_string(), route.id.to_string()];
+    let row = |route: &Route| {
+        let closed = if route.policy.maintenance { " (maintenance)" } else { "" };
+        vec![route_url(front, route), format!("{}{closed}", route.service), route.id.to_string()]
+    };
     term::table(&["ROUTE", "SERVICE", "ID"], &routes.iter().map(row).collect::<Vec<_>>());
     Ok(())
 }

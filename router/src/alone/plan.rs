@@ -84,6 +84,18 @@ impl Plan {
             .map_err(|source| AloneError::Form { path: file.to_path_buf(), source })
     }
 
+    /// What counts only at the start.
+    pub(super) fn fixed(&self) -> impl PartialEq {
+        (
+            &self.trusted_proxies,
+            &self.proxy_protocol_from,
+            self.workers,
+            self.memory_bytes,
+            self.access_log,
+            &self.admin,
+        )
+    }
+
     pub(super) fn options(&self) -> Result<EngineOptions, AloneError> {
         let ranges = |field: &str, texts: &[String]| {
             let mut ranges = Proxies::NONE;

@@ -42,6 +42,9 @@ fn listeners_change_with_the_file_or_nothing_does() {
     let (dir, router) = Alone::with(&plan);
     let refusal = router.reload(dir.path(), &json!({ "listen": [{ "address": toy.addr }], "routes": [] })).unwrap_err();
     assert!(refusal.to_string().contains("Address already in use"), "{refusal}");
+    router
+        .reload(dir.path(), &crate::alone::plan(json!({ "port": toy.addr.port() }), &[]))
+        .expect_err("nor for a TCP route");
     let mut kept = router.client();
     assert_eq!(kept.get("/").unwrap().1, b"toy");
     plan["listen"] = json!([{ "address": addr }]);

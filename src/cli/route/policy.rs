@@ -95,6 +95,9 @@ pub(super) fn apply(policy: &Policy, pairs: &[String]) -> Result<Policy, ApiErro
         // Names of headers have no case.
         fields.retain(|other, _| !other.eq_ignore_ascii_case(name));
         if text != "default" {
+            if key == "pages." && Fault::parse(name).is_none() && !matches!(name.parse(), Ok(400..600)) {
+                return Err(wrong(whole, "a page is for a status like 503, or a code like maintenance"));
+            }
             fields.insert(name.to_owned(), unit.parse(text).map_err(|error| wrong(whole, &error.message))?);
         }
         *place = fields.into();
@@ -140,9 +143,17 @@ mod tests {
         assert_eq!(rows(&policy).iter().map(|row| row.join("=")).collect::<Vec<_>>(), typed);
         let back: Vec<String> = rows(&policy).iter().map(|row| format!("{}=default", row[0].to_lowercase())).collect();
         assert_eq!(apply(&policy, &back).unwrap(), Policy::default());
-        for bad in
-            ["rate", "rat=1", "rate=-1", "rate.x=1", "attempts=300", "h2c=maybe", "pages=x", "pages.503=@/no/file"]
-        {
+        for bad in [
+            "rate",
+            "rat=1",
+            "rate=-1",
+            "rate.x=1",
+            "attempts=300",
+            "h2c=maybe",
+            "pages=x",
+            "pages.maintenence=x",
+            "pages.503=@/no/file",
+        ] {
             assert!(apply(&policy, &[bad.to_owned()]).is_err(), "{bad}");
         }
     }
