@@ -94,6 +94,8 @@ pub struct Account {
     pub url: Option<String>,
     /// The address that the server was told.
     pub email: String,
+    /// The id of the binding that it was made with.
+    pub binding: Option<String>,
     /// The server asked to be left alone until then.
     pub retry_after_ms: u64,
 }

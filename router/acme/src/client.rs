@@ -98,9 +98,7 @@ impl Server {
 
     /// Whether the account was deactivated, so that it cannot even read itself (RFC 8555, 7.3.6).
     fn is_shut_out(&mut self) -> bool {
-        self.account
-            .clone()
-            .is_some_and(|url| self.signed(&url, "{}").is_ok_and(|answer| matches!(answer.status, 401 | 403)))
+        self.account.clone().is_some_and(|url| self.signed(&url, "{}").is_ok_and(|answer| answer.is("unauthorized")))
     }
 
     /// A signed request. Without a payload it reads.
@@ -121,7 +119,7 @@ impl Server {
             }
             let signed = self.key.jws(&header.to_string(), payload)?;
             let answer = self.send(&Method::Post, url, Body::Bytes(signed.as_bytes()))?;
-            if !answer.json::<Problem>().is_ok_and(|problem| problem.kind.ends_with(":badNonce")) {
+            if !answer.is("badNonce") {
                 return Ok(answer);
             }
         }
@@ -155,6 +153,10 @@ impl Server {
 impl Answer {
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body).map_err(|error| unavailable(format!("the answer is not ACME: {error}")))
+    }
+
+    fn is(&self, kind: &str) -> bool {
+        self.json::<Problem>().is_ok_and(|problem| problem.kind.rsplit(':').next() == Some(kind))
     }
 
     fn location(self) -> Result<String, Error> {

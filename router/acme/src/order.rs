@@ -111,12 +111,14 @@ impl Attempt<'_> {
     }
 
     fn log_in(&mut self) -> Result<Server, Error> {
-        let key = match self.open(&self.account.key) {
+        // An account is bound once, so another binding needs another account.
+        let binding = self.settings.binding.as_ref().map(|binding| binding.id.clone());
+        let key = match self.open(&self.account.key).filter(|_| binding.is_none() || binding == self.account.binding) {
             Some(key) => key,
             // Also when the ring has lost its key: an account costs nothing.
             None => {
                 let key = Secret::new()?;
-                self.account = Account { key: self.seal(OWNER, &key)?, ..Account::default() };
+                self.account = Account { key: self.seal(OWNER, &key)?, binding, ..Account::default() };
                 self.save(Txn::new())?;
                 key
             }

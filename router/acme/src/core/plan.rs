@@ -102,7 +102,8 @@ impl Seen {
         let above = format!("*.{}", domain.split_once('.')?.1);
         let has = self.certificates.get(&above).filter(|_| self.domains.get(&above) == self.domains.get(domain))?;
         // A wildcard that is looked after is renewed before that.
-        Some(has.expires_ms - has.expires_ms.saturating_sub(has.begins_ms) / 6)
+        let last_sixth = has.expires_ms - has.expires_ms.saturating_sub(has.begins_ms) / 6;
+        has.directory.as_ref().is_none_or(|from| *from == self.settings.directory).then_some(last_sixth)
     }
 
     /// When our own back-off allows another attempt.

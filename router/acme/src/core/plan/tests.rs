@@ -100,6 +100,9 @@ fn name_is_not_ordered_below_its_own_wildcard_nor_again_and_again() {
     let mut seen = routes(&["*.a.org", "www.a.org"]);
     seen.certificates.insert("*.a.org".into(), for_a_day());
     assert_eq!([19, 20].map(|hours| plan(&seen, NOW + hours * HOUR_MS).order), [None, Some("www.a.org")]);
+    seen.settings.directory = "after staging".into();
+    assert_eq!(plan(&seen, NOW).order, Some("www.a.org"));
+    seen.settings.directory.clear();
     seen.domains.insert("www.a.org".into(), "other".into());
     assert_eq!(plan(&seen, NOW).order, Some("www.a.org"));
     seen.orders.insert("www.a.org".into(), succeeded(seen.order("www.a.org"), NOW));
