@@ -42,7 +42,11 @@ pub(super) fn check(controller: &Controller, call: &Call, app: &App, route: &Rou
         }
         // Below an app's name in the cluster's domain no DNS of its owner stands in the way of a stranger.
         if let Some((_, name)) = domain.strip_suffix(&format!(".{own}")).and_then(|start| start.rsplit_once('.')) {
-            others.extend(of_domain(&controller.store, &format!("{name}.{own}"))?);
+            let above = of_domain(&controller.store, &format!("{name}.{own}"))?;
+            if above.is_empty() {
+                access::need_cluster_admin(call.by(), &format!("a name below {name}.{own}, which has no route,"))?;
+            }
+            others.extend(above);
         }
         others.extend(wildcard_above(&controller.store, domain, &own)?);
     } else {
@@ -53,10 +57,8 @@ pub(super) fn check(controller: &Controller, call: &Call, app: &App, route: &Rou
         }
     }
     let may = |other: &Route| owner(controller, other).is_some_and(|app| call.by().grant.allows(Role::AppAdmin, &app));
-    if others.iter().all(may) {
-        return Ok(());
-    }
-    let error = Fault::RouteTaken.error(format!("{domain} is used by another app"));
+    let Some(other) = others.iter().find(|other| !may(other)) else { return Ok(()) };
+    let error = Fault::RouteTaken.error(format!("{} is used by another app", other.domain));
     Err(error.hint("somebody who administers both apps can add this route"))
 }
 

@@ -215,7 +215,9 @@ fn policies_of_a_tenant_are_bounded_together() {
 fn tenant_can_neither_fence_another_in_nor_sit_below_its_name() {
     let (world, tenant) = tenants();
     add(&world.client, "shop", json!({"domain": "www.shop.net"})).unwrap();
-    for domain in ["*.shop.net", "*.www.shop.net", "login.shop.example.org", "www.shop.net", "*.co.uk"] {
+    for domain in
+        ["*.shop.net", "*.www.shop.net", "login.shop.example.org", "www.shop.net", "*.co.uk", "*.later.example.org"]
+    {
         let error = refusal(add(&tenant, "blog", json!({"domain": domain})));
         assert!(
             [Code::Conflict, Code::Forbidden].contains(&error.code) && !error.message.contains("app shop"),
