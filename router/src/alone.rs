@@ -76,6 +76,8 @@ struct Loaded {
     file: PathBuf,
     plan: Plan,
     revision: u64,
+    /// The files that it named when it could last be read, whether or not it was taken in.
+    named: Vec<PathBuf>,
     /// How it and the files that it names were, before they were read last.
     seen: Vec<Option<Written>>,
 }
@@ -86,13 +88,16 @@ impl Loaded {
     }
 
     fn looks(&self) -> Vec<Option<Written>> {
-        self.plan.files().map(|name| written(&self.folder().join(name))).chain([written(&self.file)]).collect()
+        self.named.iter().map(|name| written(&self.folder().join(name))).chain([written(&self.file)]).collect()
     }
 
     /// All that can fail comes first: then all stays as it was.
     fn reload(&mut self, engine: &Engine) -> Result<(), AloneError> {
         self.seen = self.looks();
         let plan = Plan::read(&self.file)?;
+        self.named = plan.files().cloned().collect();
+        let own = self.seen.pop();
+        self.seen = self.looks().into_iter().take(self.named.len()).chain(own).collect();
         let (routes, certificates) = (plan.routes()?, plan.certificates(self.folder())?);
         let listen = plan.options()?.listen;
         // At the start a port that is taken is waited for. A change must not give up one that works for it.
@@ -156,7 +161,8 @@ fn admin(engine: &Arc<Engine>, loaded: &Arc<Mutex<Loaded>>) -> Service<Engine> {
 /// # Errors
 /// See [`AloneError`]. A change that cannot be used is logged, and the last one that could be goes on.
 pub fn run_alone(file: &Path, drain_wait: Duration, shutdown: &Shutdown) -> Result<(), AloneError> {
-    let mut loaded = Loaded { file: file.to_path_buf(), plan: Plan::read(file)?, revision: 0, seen: Vec::new() };
+    let mut loaded =
+        Loaded { file: file.to_path_buf(), plan: Plan::read(file)?, revision: 0, named: Vec::new(), seen: Vec::new() };
     let (options, socket) = (loaded.plan.options()?, loaded.plan.admin.as_ref().map(|name| loaded.folder().join(name)));
     let (predecessor, inherited) =
         socket.as_deref().map_or(Ok(None), handover::ask).map_err(AloneError::Handover)?.unzip();

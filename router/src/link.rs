@@ -106,6 +106,7 @@ impl Link {
 
     /// Have its closing tell the peer that something is missing. Nothing is to be written after this.
     pub(crate) fn reset(&mut self) {
+        self.socket.push();
         self.layer = Layer::None;
         let _ = setsockopt(&self.socket.stream, sockopt::Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 });
     }

@@ -92,7 +92,8 @@ pub(crate) struct Occupant<K> {
     /// None for a trusted proxy, which stands for many.
     pub(crate) client: Option<IpAddr>,
     pub(crate) cost: usize,
-    pub(crate) standing: (Standing, Instant),
+    /// None for a trunk that goes by its streams.
+    pub(crate) standing: Option<(Standing, Instant)>,
 }
 
 /// Who must go: those of an address that has far more than its part, however lively, and then those that lose least. A part of all, so
@@ -102,7 +103,7 @@ pub(crate) fn victims<K: Copy + Ord>(all: &[Occupant<K>], now: Instant, pressure
     all.iter().for_each(|one| *costs.entry(one.client.map(subscriber)).or_default() += one.cost);
     let part = costs.values().sum::<usize>() / GREEDY_SHARE;
     let is_modest = |one: &Occupant<K>| one.client.is_none() || costs[&one.client.map(subscriber)] <= part;
-    let mut ranked: Vec<_> = all.iter().map(|one| (is_modest(one), one.standing, one.key)).collect();
+    let mut ranked: Vec<_> = all.iter().filter_map(|one| Some((is_modest(one), one.standing?, one.key))).collect();
     ranked.retain(|(is_modest, (standing, since), _)| {
         !is_modest || *standing <= Standing::Idle || pressure == Pressure::Over || now.since(*since) >= SHED_PATIENCE
     });

@@ -500,6 +500,8 @@ impl Machine for Session {
             }
             Event::Eof(side) => self.eof(now, side),
             Event::Failed(side) => self.failed(now, side, effects),
+            // HTTP/1.1 has no word for it.
+            Event::Cancelled if self.peer.carrier == Carrier::Connection => self.failed(now, Side::Up, effects),
             Event::Cancelled => {
                 effects.push(Effect::Reset(Side::Down));
                 self.abort(now, 499, "cancelled", effects);

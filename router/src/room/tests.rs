@@ -27,7 +27,8 @@ fn victims_are_those_that_lose_least() {
         (5, (Standing::Asking, at(10))),
     ];
     let order = |pressure| {
-        let mut left = all.map(|(key, standing)| Occupant { key, client: None, cost: 1, standing }).to_vec();
+        let mut left =
+            all.map(|(key, standing)| Occupant { key, client: None, cost: 1, standing: Some(standing) }).to_vec();
         let mut order = Vec::new();
         while let [first, ..] = victims(&left, now, pressure)[..] {
             left.retain(|one| one.key != first);
@@ -44,7 +45,7 @@ fn victims_are_those_that_lose_least() {
 fn victims_are_first_of_the_address_that_costs_most_however_lively_it_is() {
     let now = Instant::from_millis(60_000);
     let one = |key: u8, cost, standing| Occupant { key, client: Some(IpAddr::from([10, 0, 0, key])), cost, standing };
-    let mut all: Vec<_> = (0..99).map(|key| one(key, 1, (Standing::Idle, Instant::START))).collect();
-    all.push(one(99, 50, (Standing::Served, now)));
+    let mut all: Vec<_> = (0..99).map(|key| one(key, 1, Some((Standing::Idle, Instant::START)))).collect();
+    all.extend([one(99, 50, None), one(99, 1, Some((Standing::Served, now)))]);
     assert_eq!(victims(&all, now, Pressure::Full), [99]);
 }

@@ -38,12 +38,12 @@ impl Worker {
                 Occupant { key, client, cost, standing }
             };
             let downs = self.downs.iter().map(|(index, Down { session, cost, .. })| {
-                occupant(Client::Down(index), session.peer(), *cost, session.standing())
+                occupant(Client::Down(index), session.peer(), *cost, Some(session.standing()))
             });
             let trunks = self
                 .trunks
                 .iter()
-                .filter_map(|(key, one)| Some(occupant(Client::Trunk(key), one.peer, one.cost, one.trunk.standing()?)));
+                .map(|(key, one)| occupant(Client::Trunk(key), one.peer, one.cost, one.trunk.standing()));
             let all: Vec<_> = downs.chain(trunks).collect();
             let victims = victims(&all, self.now, pressure);
             if victims.is_empty() {

@@ -95,3 +95,12 @@ fn redirect_follows_the_port_for_https_also_on_a_kept_connection() {
     router.reload(dir.path(), &plan).unwrap();
     wait("the new port is named", || kept.ask("GET /", "", "").contains(&format!(":{}/|", addr.port())));
 }
+
+#[test]
+fn file_is_taken_in_when_a_certificate_that_it_names_comes_later() {
+    let (dir, router) = Alone::with(&plan(Value::Null, &[]));
+    let later = json!({ "routes": [], "certificates": [{ "certificate": "late.pem", "key": "late.key" }] });
+    router.reload(dir.path(), &later).unwrap_err();
+    crate::tls::certificate(dir.path(), "late", &["h"]);
+    wait("it is taken in", || router.get("/routes") == json!([]));
+}

@@ -226,16 +226,10 @@ fn rfc9110_compression_keeps_heads_true() {
             "15.4.5 a 304 as its 200",
             "GET",
             "If-None-Match: W/\"x\"|",
-            "304 |",
+            "304 |Vary: Cookie|",
             ["Vary: Accept-Encoding", "W/", "!2000"],
         ),
-        (
-            "15.4.5 also if that was plain",
-            "GET",
-            "If-None-Match: \"x\"|",
-            "304 |",
-            ["Vary: Accept-Encoding", "!W/", "!gzip"],
-        ),
+        ("15.4.5 also if that was plain", "GET", "If-None-Match: \"x\"|", "304 |", ["!Vary", "!W/", "!gzip"]),
         ("7.7 no-transform", "GET", "", &format!("{whole}Cache-Control: no-transform|"), ["!gzip", "!W/", "2000"]),
     ] {
         let request = format!("{method} / HTTP/1.1|Host: h|Accept-Encoding: gzip|{fields}|");

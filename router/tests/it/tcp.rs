@@ -36,13 +36,15 @@ pub(crate) fn accept(server: &TcpListener) -> TcpStream {
 fn tcp_connection_that_breaks_on_one_side_breaks_on_the_other() {
     let (server, (_held, addr)) = (TcpListener::bind("127.0.0.1:0").unwrap(), reserve());
     let (_dir, _router) = Alone::with(&plan(json!({ "port": addr.port() }), &[server.local_addr().unwrap()]));
-    for turn in 0..2 {
+    for turn in [0, 1].repeat(50) {
         let mut ends = [connect(addr), accept(&server)];
         ends.rotate_left(turn);
-        let [breaking, mut other] = ends;
+        let [mut breaking, mut other] = ends;
         // A socket that is closed with something unread sends a reset.
         other.write_all(b"x").and_then(|()| breaking.peek(&mut [0])).unwrap();
+        breaking.write_all(b"why").unwrap();
         drop(breaking);
+        other.read_exact(&mut [0; 3]).expect("its last words arrive");
         assert_eq!(other.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::ConnectionReset);
     }
 }

@@ -181,6 +181,8 @@ impl Session {
         self.up.discard_output(&mut self.down.input);
         if let Some(exchange) = &mut self.exchange {
             exchange.request_stopped = true;
+            // The kernel tells of a reset once, and the next read would look like a proper end.
+            exchange.reset |= self.phase == Phase::Tunnel && !self.up.eof;
         }
     }
 
@@ -242,7 +244,7 @@ impl Session {
     }
 
     fn take_response_head(&mut self, now: Instant, mut head: ResponseHead, effects: &mut Vec<Effect>) {
-        let keeps = self.may_keep();
+        let (keeps, speech) = (self.may_keep(), self.speech());
         let Some(exchange) = self.exchange.as_deref_mut() else { return };
         if head.is_interim() {
             exchange.interim += 1;
@@ -267,7 +269,7 @@ impl Session {
         // Servers leave content unread that they do not expect or need, and would take it for the start of the next client's request.
         let may_be_unread =
             head.status >= 300 || matches!(exchange.head.method, Method::Get | Method::Head | Method::Options);
-        exchange.backend_keeps &= !(may_be_unread && exchange.has_content);
+        exchange.backend_keeps &= !(may_be_unread && exchange.has_content && speech == Speech::Plain);
         exchange.drops_trailers = rewrite::strip(&mut head);
         rewrite::date(&mut head.headers, &self.settings, now);
         exchange.dress(&mut head.headers);

@@ -39,7 +39,8 @@ impl Gzip {
                 && headers.get_str("content-type").is_some_and(is_text)
                 && !["content-encoding", "content-digest"].iter().any(|name| headers.contains(name))
                 && !matches!(headers.get_str("content-length").map(str::parse), Some(Ok(..COMPRESSED_BYTES_MIN)));
-        if is_fit && !headers.lists("vary", "accept-encoding") {
+        // That of a 304 replaces what a cache has stored, which may name more.
+        if is_fit && (head.status == 200 || headers.contains("vary")) && !headers.lists("vary", "accept-encoding") {
             add(headers, "Vary", "Accept-Encoding");
         }
         if !is_fit

@@ -188,7 +188,7 @@ impl Session {
                 effects.push(Effect::ShutdownWrite(side));
             }
         }
-        // What a backend said before it broke off is delivered: it is often the reason.
+        // What a backend said before it broke off is written first: it is often the reason.
         if up_done && (down_done || is_reset || is_deaf) {
             effects.extend((is_reset && tunnel.is_opaque()).then_some(Effect::Reset(Side::Down)));
             self.end_tunnel(now, effects);
