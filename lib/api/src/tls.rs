@@ -80,10 +80,7 @@ pub enum TlsError {
 
 #[expect(deprecated, reason = "the other provider needs a C compiler and cmake on every machine that builds")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    let mut provider = rustls::crypto::ring::default_provider();
-    // A client offers the first, and P-384 makes a handshake several times as dear.
-    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
-    Arc::new(provider)
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// The clock that all of this program goes by.
