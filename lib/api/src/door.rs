@@ -388,7 +388,7 @@ mod tests {
             stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
             session.write_tls(&mut stream).unwrap();
             while session.is_handshaking() {
-                session.read_tls(&mut stream).unwrap();
+                assert!(session.read_tls(&mut stream).unwrap() > 0, "closed within the handshake");
                 session.process_new_packets()?;
             }
             Ok::<_, rustls::Error>((session, stream))

@@ -136,7 +136,10 @@ pub fn unverifiable(certificate: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>,
 /// # Errors
 /// When there is no randomness.
 pub fn for_names(keys: Arc<dyn ResolvesServerCert>) -> Result<ServerConfig, TlsError> {
-    let config = ServerConfig::builder_with_details(provider(), Arc::new(Clock))
+    // Browsers send a key share for X25519 alone. To prefer another group costs each of them a round trip.
+    let mut provider = Arc::unwrap_or_clone(provider());
+    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    let config = ServerConfig::builder_with_details(Arc::new(provider), Arc::new(Clock))
         .with_safe_default_protocol_versions()
         .map_err(TlsError::Unfit)?;
     let mut config = config.with_no_client_auth().with_cert_resolver(keys);

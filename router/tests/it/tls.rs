@@ -87,6 +87,18 @@ fn fuzz_tls_records_mean_the_same_however_they_are_cut() {
 }
 
 #[test]
+fn browser_is_not_asked_for_a_second_hello() {
+    let dir = TempDir::new("router-tls");
+    certificate(dir.path(), "toy", &["toy.example"]);
+    alone::write(dir.path(), &alone::plan(Value::Null, &[]));
+    let router = Alone::start(dir.path());
+    let mut openssl = std::process::Command::new("openssl");
+    openssl.args(["s_client", "-msg", "-groups", "X25519:P-256:P-384", "-connect", &router.addrs[1].to_string()]);
+    let said = String::from_utf8(openssl.output().unwrap().stdout).unwrap();
+    assert!(said.matches("ClientHello").count() == 1 && said.contains("X25519"), "{said}");
+}
+
+#[test]
 fn ocsp_response_is_stapled_and_follows_its_file() {
     let dir = TempDir::new("router-ocsp");
     certificate(dir.path(), "own", &["one.example"]);
