@@ -8,9 +8,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use api::Client;
 use api::host::{self as host_api, StackProgress};
+use api::objects::{chosen_domain, stack_generation};
 use api::store::StoreClient;
+use api::{Client, receiver};
 use containerd_lite::Agent;
 use controller::SystemApp;
 use os::signal::Shutdown;
@@ -44,14 +45,21 @@ const TROUBLE: &str = "bootstrap";
 /// How long to wait before a failed step is planned again.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Work until every system app is as it is wanted, or the shutdown is asked for.
+/// How often it is looked whether the stack was updated, on which the git receiver stands.
+const STACK_LOOK: Duration = Duration::from_secs(10);
+
+/// Work until every system app is as it is wanted, and again whenever the stack is updated.
 pub(crate) fn run(config: &Config, agent: &Agent, shutdown: &Shutdown) {
     let store = StoreClient::new(&api::paths::store_socket(&config.run_dir));
     let mut observed = Observed::default();
     while !shutdown.asked() {
         let Some(step) = plan::next(&observed) else {
             log::info!("bootstrap complete");
-            return;
+            let is_updated = || stack_generation(&store).is_ok_and(|now| now != observed.generation);
+            while !shutdown.wait_for(STACK_LOOK) && !is_updated() {}
+            observed.git_layers.clear();
+            observed.formations.remove(receiver::SERVICE);
+            continue;
         };
         let start = os::clock::now();
         match execute(config, &store, &step, &mut observed) {
@@ -78,6 +86,10 @@ fn execute(config: &Config, store: &StoreClient, step: &Step, observed: &mut Obs
         Step::Install(name) => {
             let app = wanted(config, name, &observed.git_layers)?;
             let formation = controller::install_system_app(store, &app)?;
+            if *name == receiver::SERVICE {
+                let domain = chosen_domain(store)?.unwrap_or_else(|| config.domain.clone());
+                controller::install_system_route(store, &name.parse()?, &format!("{}.{domain}", receiver::HOST))?;
+            }
             observed.formations.insert(name, formation);
         }
         Step::Place(name) => {
@@ -87,18 +99,23 @@ fn execute(config: &Config, store: &StoreClient, step: &Step, observed: &mut Obs
             scheduler::place(store, &config.host, specs.collect())?;
             observed.placed = true;
         }
-        Step::MakeLayers => observed.git_layers = make_layers(config, &[LayerName::Run, LayerName::Git])?,
+        Step::MakeLayers => {
+            observed.generation = stack_generation(store)?;
+            observed.git_layers = make_layers(config, observed.generation, &[LayerName::Run, LayerName::Git])?;
+        }
     }
     Ok(())
 }
 
 /// Have the host's own API make stack layers; the first time takes a minute or two.
-fn make_layers(config: &Config, layers: &[LayerName]) -> Result<Vec<Digest>> {
+fn make_layers(config: &Config, generation: u64, layers: &[LayerName]) -> Result<Vec<Digest>> {
     let host = Client::socket(&api::paths::host_socket(&config.run_dir)).timeout(Some(Duration::from_secs(1_200)));
     let mut digests = Vec::new();
     for layer in layers {
         let mut ready = None;
-        for progress in host.lines(&host_api::STACK, &[layer.as_str()], &[], &())? {
+        for progress in
+            host.lines(&host_api::STACK, &[layer.as_str()], &[("generation", &generation.to_string())], &())?
+        {
             match progress? {
                 StackProgress::Step(step) => log::info!(layer:% = layer, step:% = step; "stack layer in the making"),
                 StackProgress::Ready(layer) => ready = Some(layer.digest),
@@ -150,13 +167,8 @@ fn wanted(config: &Config, name: &'static str, git_layers: &[Digest]) -> Result<
             env.extend(ports(config));
             env.insert("PATH".to_owned(), "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned());
             process.host_network = true;
-            process.volumes.push(ProcessVolume { path: "/data".to_owned(), name: None, each_host: false });
-            let mut ssh = port(config.ssh_port);
-            if let Some(check) = &mut ssh.check {
-                // Each connection costs sshd a process and two lines of its log.
-                check.interval_ms = GITD_CHECK_MS;
-            }
-            process.ports.push(ssh);
+            process.volumes.push(ProcessVolume { path: "/data".to_owned(), name: None, each_host: true });
+            process.ports.push(port(config.ssh_port));
             // What sshd needs to become another user and to cage its own parts.
             for capability in
                 ["SETUID", "SETGID", "SYS_CHROOT", "CHOWN", "DAC_OVERRIDE", "FOWNER", "KILL", "NET_BIND_SERVICE"]
@@ -203,9 +215,6 @@ fn in_front(config: &Config) -> impl Iterator<Item = (String, String)> {
     ];
     lists.into_iter().filter(|(_, ranges)| !ranges.is_empty()).map(|(name, ranges)| (name.to_owned(), ranges.join(",")))
 }
-
-/// Time between two checks of a git receiver that is up.
-const GITD_CHECK_MS: u64 = 10_000;
 
 /// What a role may use: a leak ends the role, not the host. Placement holds it back from apps, so that all together
 /// have a quarter of the host's memory at most. In steps, so that a new kernel is no new release.

@@ -16,6 +16,8 @@ mod app;
 mod archive;
 mod autoscale;
 mod backup;
+mod build;
+mod builds;
 mod clusters;
 mod complete;
 mod context;
@@ -60,6 +62,7 @@ mod route;
 mod run;
 mod secrets;
 mod sink;
+mod stack;
 mod status;
 mod store;
 mod task;
@@ -106,7 +109,7 @@ enum Command {
     Meta(meta::Meta),
     /// Write an app to a file: its settings, its release, and what that runs
     Export(export::Export),
-    /// Make an app out of such a file, here or in another cluster
+    /// Make an app out of such a file, or out of what Heroku, Dokku or Flynn export
     Import(import::Import),
     /// Open an app in the browser, or print its URL
     Open,
@@ -149,6 +152,12 @@ enum Command {
     Port(port::Ports),
     /// Show or choose the hosts of a process type by their tags; a change makes a new release
     Place(place::Place),
+    /// Build an app on this machine as a push would, without a cluster
+    Build(build::Build),
+    /// List what became of pushes, and show their output again
+    Builds(builds::Builds),
+    /// The packages that apps stand on: bring them up to date, without building anew
+    Stack(stack::Stack),
     /// Run an image as the app's new release
     Deploy(deploy::Deploy),
     /// Get, list and remove images
@@ -274,6 +283,7 @@ pub(crate) fn run(args: Vec<OsString>) -> Result<ExitCode> {
     dispatch(cli.command, &context)
 }
 
+#[expect(clippy::too_many_lines, reason = "a table, with one line for each command")]
 fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
     match command {
         Command::Create(args) => app::create(context, &args),
@@ -306,6 +316,9 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Limit(args) => limit::limit(context, args),
         Command::Port(args) => port::port(context, args),
         Command::Place(args) => place::place(context, &args),
+        Command::Build(args) => build::build(context, &args),
+        Command::Builds(args) => builds::builds(context, args),
+        Command::Stack(args) => stack::stack(context, &args),
         Command::Deploy(args) => deploy::deploy(context, &args),
         Command::Image(args) => images::image(context, args),
         Command::Volume(args) => volume::volume(context, args),

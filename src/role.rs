@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use os::signal::Shutdown;
 use types::JobId;
+use types::stack::BuildLimits;
 
 use crate::cli::Context;
 use crate::{Exit, config};
@@ -28,12 +29,12 @@ pub(crate) enum Command {
     /// The blob store
     #[command(hide = true)]
     Blobs(JobArgs),
-    /// The git receiver, and what sshd and git start of it
+    /// The git receiver, and what sshd starts of it
     #[command(hide = true)]
     Gitd(Gitd),
     /// Build the source on standard input
     #[command(hide = true)]
-    Build,
+    Builder,
     /// The container runtime alone, as other engines drive it: `slipway oci --help`
     #[command(disable_help_flag = true)]
     Oci {
@@ -137,18 +138,29 @@ pub(crate) struct Gitd {
     /// Where the router listens
     #[arg(long, env = "SLIPWAY_HTTP_PORT", default_value_t = 80, value_name = "PORT")]
     http_port: u16,
+    /// What the packs of one app may take together
+    #[arg(long, env = "REPOSITORY_MIB", default_value_t = gitd::REPOSITORY_BYTES_MAX >> 20, value_parser = mebibytes(gitd::REPOSITORY_BYTES_MAX))]
+    repository_mib: u64,
+    /// How long a build may take
+    #[arg(long, env = "BUILD_SECONDS", default_value_t = BuildLimits::default().seconds)]
+    build_seconds: u64,
+    /// What a build may write
+    #[arg(long, env = "BUILD_DISK_MIB", default_value_t = BuildLimits::default().disk_bytes >> 20, value_parser = mebibytes(1 << 40))]
+    build_disk_mib: u64,
+}
+
+fn mebibytes(bytes_max: u64) -> clap::builder::RangedU64ValueParser {
+    (1..=bytes_max >> 20).into()
 }
 
 #[derive(Debug, Subcommand)]
 enum GitdVerb {
     /// Print the line that lets a registered key in; sshd asks
-    AuthorizedKeys { kind: String, blob: String },
+    AuthorizedKeys { fingerprint: String },
     /// Say why no key was taken; sshd's PAM
     Stranger,
     /// Run what the client of a key asked for; sshd's forced command
-    Shell { key: String },
-    /// Deploy what was pushed; git's pre-receive hook
-    Hook,
+    Shell { key: types::KeyId },
 }
 
 /// Stages that the runtime and the supervisor start by themselves: single-threaded, before everything else.
@@ -193,7 +205,7 @@ pub(crate) fn run(command: Command, _context: &Context) -> Result<ExitCode> {
             blobs::run(blobs::Options { dir: args.volume, socket, copies }, &shutdown).context("blobs")?;
         }
         Command::Gitd(args) => return gitd(args),
-        Command::Build => return Ok(build()),
+        Command::Builder => return Ok(build()),
         // Taken by `hidden_stage`, unless flags of ours stood before it.
         Command::Oci { args } => return Ok(runtime::oci::main(args)),
         Command::Start { command, what } => return start(command, what),
@@ -235,8 +247,7 @@ pub(crate) const ROUTER_GRACE_MS: u64 = 125_000;
 
 fn build() -> ExitCode {
     let (stdin, stdout, stderr) = (std::io::stdin(), std::io::stdout(), std::io::stderr());
-    let options = buildpack_runner::Options::of_job();
-    match buildpack_runner::run(&options, &mut stdin.lock(), &mut stdout.lock(), &mut stderr.lock()) {
+    match buildpack_runner::run(&mut stdin.lock(), &mut stdout.lock(), &mut stderr.lock()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(code) => ExitCode::from(code.exit_code()),
     }
@@ -264,15 +275,12 @@ fn log_and_listen(level: log::LevelFilter) -> Result<Shutdown> {
 
 fn gitd(args: Gitd) -> Result<ExitCode> {
     match args.verb {
-        Some(GitdVerb::AuthorizedKeys { kind, blob }) => {
-            Ok(ExitCode::from(gitd::session::authorized_keys(&kind, &blob)))
-        }
+        Some(GitdVerb::AuthorizedKeys { fingerprint }) => Ok(ExitCode::from(gitd::shell::authorized_keys(fingerprint))),
         Some(GitdVerb::Stranger) => {
             gitd::stranger::explain();
             Ok(Exit::Success.into())
         }
-        Some(GitdVerb::Shell { key }) => Ok(ExitCode::from(gitd::session::shell(&key))),
-        Some(GitdVerb::Hook) => Ok(ExitCode::from(gitd::session::hook())),
+        Some(GitdVerb::Shell { key }) => Ok(ExitCode::from(gitd::shell::run(key))),
         None => {
             os::log::init(log::LevelFilter::Info);
             let shutdown = Shutdown::new();
@@ -283,6 +291,12 @@ fn gitd(args: Gitd) -> Result<ExitCode> {
                 job: args.job.context("SLIPWAY_JOB is not set: the git receiver runs as a job")?,
                 ssh_port: args.ssh_port,
                 http_port: args.http_port,
+                repository_bytes: args.repository_mib << 20,
+                build: BuildLimits {
+                    seconds: args.build_seconds,
+                    disk_bytes: args.build_disk_mib << 20,
+                    ..BuildLimits::default()
+                },
             };
             gitd::run(options, &shutdown).context("git receiver")?;
             Ok(Exit::Success.into())

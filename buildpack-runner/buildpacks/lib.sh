@@ -27,6 +27,8 @@ config() {
     shift
     for pattern in "$@"; do
         for file in "$dir"/$pattern; do
+            # What the app needs of these when it runs would break the build.
+            case ${file##*/} in PATH | HOME | LD_PRELOAD | GIT_DIR) continue ;; esac
             [ -f "$file" ] && export "$(basename "$file")=$(cat "$file")"
         done
     done
@@ -44,4 +46,32 @@ keep_tree() {
     cp -a "$1" "$new"
     find "$2" -mindepth 1 -maxdepth 1 ! -name .new -exec rm -rf {} +
     mv "$new" "$2/$3"
+}
+
+# detect APP TITLE FILE...: the app is of this kind if it has one of the files.
+detect() {
+    local mark
+    for mark in "${@:3}"; do
+        [ ! -f "$1/$mark" ] || { echo "$2" && exit 0; }
+    done
+    echo "none of these is there: ${*:3}"
+    exit 1
+}
+
+# What bin/release prints for this command, which may be empty.
+web() {
+    echo '---'
+    [ -z "$1" ] || printf 'default_process_types:\n  web: %s\n' "$1"
+}
+
+# reused FOLDER WHAT: say whether the cache has it.
+reused() {
+    if [ -d "$1" ]; then detail "Cache hit: $2"; else detail "Cache miss: first build"; fi
+}
+
+# Run a tool with its output indented, and fail with it.
+must() {
+    local status=0
+    "$@" 2>&1 | indent || status=$?
+    [ $status = 0 ] || { warn "${1##*/} failed" && exit $status; }
 }

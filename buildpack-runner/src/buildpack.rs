@@ -5,18 +5,19 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
+use sha2::{Digest as _, Sha256};
 use stdx::Instant;
-use types::stack::{APP_DIR, Pack, STACK};
+use types::stack::{APP_DIR, BuildRequest, Pack, STACK};
 
 use crate::child::{self, Bounds, End};
 use crate::core::reference::{self, Reference};
 use crate::core::release::{self, Release};
 use crate::failure::{Failure, FailureCode, at};
-use crate::limits::{ANSWER_BYTES_MAX, BUILDPACK_BYTES_MAX, FETCH_TIME_MAX, OUTPUT_BYTES_MAX};
+use crate::limits::{ANSWER_BYTES_MAX, FETCH_TIME_MAX, OUTPUT_BYTES_MAX};
 use crate::output::Output;
-use crate::{packs, source};
+use crate::{fetch, packs};
 
 /// Sources the exports of the buildpacks before it, then becomes the program.
 const WITH_EXPORTS: &str = r#"
@@ -43,13 +44,14 @@ pub(crate) struct Buildpack {
     text: String,
     /// As it calls itself.
     pub(crate) title: String,
+    /// If it was fetched: the SHA-256 of its URL, which may hold a password, and what was there.
+    pub(crate) pin: Option<(String, String)>,
 }
 
 /// What surrounds every program of a build.
 pub(crate) struct Surroundings<'a> {
     pub(crate) place: &'a Place,
-    pub(crate) source_version: &'a str,
-    pub(crate) request_id: &'a str,
+    pub(crate) request: &'a BuildRequest,
     pub(crate) deadline: Instant,
     /// The `export` files of the buildpacks before.
     pub(crate) exports: Vec<PathBuf>,
@@ -61,8 +63,9 @@ impl Surroundings<'_> {
         let mut command = Command::new("/bin/bash");
         command.args(["-c", WITH_EXPORTS, "slipway", &exports.join("\n")]).arg(dir.join(program)).args(args);
         // The job's own environment is the platform's (certificates, mirrors, proxies), never the app's.
-        command.env("HOME", APP_DIR).env("STACK", STACK).env("LANG", "C.UTF-8").env("TMPDIR", "/tmp");
-        command.env("SOURCE_VERSION", self.source_version).env("REQUEST_ID", self.request_id);
+        let stack = self.request.env.get("BUILDPACK_STACK").map_or(STACK, String::as_str);
+        command.env("HOME", APP_DIR).env("STACK", stack).env("LANG", "C.UTF-8").env("TMPDIR", "/tmp");
+        command.env("SOURCE_VERSION", &self.request.source_version).env("REQUEST_ID", &self.request.build);
         command.env("PATH", crate::run::PATH).current_dir(dir);
         command
     }
@@ -72,13 +75,33 @@ impl Surroundings<'_> {
     }
 
     /// The same with less time.
-    fn briefly(&self) -> Surroundings<'_> {
+    pub(crate) fn briefly(&self) -> Surroundings<'_> {
         let deadline = self.deadline.min(os::clock::now().after(FETCH_TIME_MAX));
         Surroundings { deadline, exports: Vec::new(), ..*self }
     }
 
+    /// Run a line of the app's own as it would run in a job, with its config variables.
+    pub(crate) fn script(&self, name: &str, line: &str, output: &mut Output<'_>) -> Result<(), Failure> {
+        output.step(name, &format!("Running {name}"));
+        let mut command = self.command(&self.place.build, "/bin/bash", &[]);
+        command
+            .args(["-c", crate::launch::SCRIPT, "slipway", "line", line])
+            .envs(&self.request.env)
+            .env("HOME", &self.place.build);
+        let end = child::run(&mut command, self.bounds(OUTPUT_BYTES_MAX), &mut |bytes| output.pass(bytes));
+        output.end_of_child();
+        match end.map_err(at("run a script in", &self.place.build))? {
+            End::Exited(0) => Ok(()),
+            end => Err(Failure::new(
+                FailureCode::CompileFailed,
+                format!("{name} failed ({})", end.told()),
+                "it stands in app.json",
+            )),
+        }
+    }
+
     /// Run a program for its answer.
-    fn ask(&self, command: &mut Command) -> io::Result<(End, String)> {
+    pub(crate) fn ask(&self, command: &mut Command) -> io::Result<(End, String)> {
         let mut answer = Vec::new();
         let end = child::run(command, self.bounds(ANSWER_BYTES_MAX), &mut |bytes| answer.extend_from_slice(bytes))?;
         Ok((end, String::from_utf8_lossy(&answer).into_owned()))
@@ -96,10 +119,11 @@ pub(crate) fn fetch(
     let dir = around.place.packs.join(index.to_string());
     let text = &reference::shown(named);
     let mut buildpack =
-        Buildpack { dir: dir.clone(), first_party: None, text: text.to_owned(), title: text.to_owned() };
+        Buildpack { dir: dir.clone(), first_party: None, text: text.to_owned(), title: text.to_owned(), pin: None };
     match reference {
         Reference::FirstParty(pack) => {
-            packs::unpack(*pack, &dir).map_err(at("write", &dir))?;
+            // One of ours can stand for several of Heroku's.
+            packs::unpack(*pack, &dir).and_then(|()| fs::write(dir.join("named"), named)).map_err(at("write", &dir))?;
             pack.title().clone_into(&mut buildpack.title);
             buildpack.first_party = Some(*pack);
             return Ok(buildpack);
@@ -115,13 +139,11 @@ pub(crate) fn fetch(
             crate::files::copy_tree(&from, &dir).map_err(at("copy", &from))?;
         }
         Reference::Git { url, commit } => {
-            output.arrow(&format!("Fetching buildpack {text}"));
-            let why = |why: String| unavailable(text, &why.replace(url, &reference::shown(url)));
-            clone(url, commit.as_deref(), &dir, &around.briefly()).map_err(why)?;
+            let clone = |pinned: Option<&str>| fetch::clone(url, pinned.or(commit.as_deref()), &dir, around);
+            buildpack.pin = Some(pinned(named, around, output, clone)?);
         }
         Reference::Tarball(url) => {
-            output.arrow(&format!("Fetching buildpack {text}"));
-            download(url, &dir, &around.briefly()).map_err(|why| unavailable(text, &why))?;
+            buildpack.pin = Some(pinned(named, around, output, |pinned| fetch::download(url, pinned, &dir, around))?);
         }
     }
     buildpack.dir = root_of(&dir).ok_or_else(|| unavailable(text, "it holds no bin/compile"))?;
@@ -129,67 +151,27 @@ pub(crate) fn fetch(
     Ok(buildpack)
 }
 
+/// Fetch what a URL was when the app first used it: whoever takes over the address does not take over the app.
+fn pinned(
+    url: &str,
+    around: &Surroundings<'_>,
+    output: &mut Output<'_>,
+    fetch: impl FnOnce(Option<&str>) -> Result<String, String>,
+) -> Result<(String, String), Failure> {
+    const UPDATE: &str = "`git push -o update-buildpacks` takes what is there now";
+    let (text, key) = (reference::shown(url), data_encoding::HEXLOWER.encode(&Sha256::digest(url)));
+    let before = around.request.pins.get(&key).map(String::as_str);
+    output.step("Fetching buildpack", &format!("Fetching buildpack {text}"));
+    let pin = fetch(before).map_err(|why| unavailable(&text, &format!("{why}\n{}", before.map_or("", |_| UPDATE))))?;
+    output.detail(&format!("pinned to {pin:.12}; {UPDATE}"));
+    Ok((key, pin))
+}
+
 fn unavailable(text: &str, why: &str) -> Failure {
     let what = format!("the buildpack {text} cannot be had: {}", why.trim());
     let todo = "check BUILDPACK_URL or .buildpacks, and that this host reaches the address; a buildpack in a folder of \
                 the repository (./buildpack) needs no network";
     Failure::new(FailureCode::BuildpackUnavailable, what, todo)
-}
-
-/// Run a program that brings something from elsewhere; says why it could not.
-fn bring(name: &str, command: &mut Command, around: &Surroundings<'_>) -> Result<(), String> {
-    let (end, said) = around.ask(command).map_err(|error| format!("{name} cannot be run: {error}"))?;
-    match end {
-        End::Exited(0) => Ok(()),
-        End::TooLong => Err(format!("{name}: nothing came within {} minutes", FETCH_TIME_MAX.as_secs() / 60)),
-        _ => Err(format!("{name}: {} ({})", said.trim(), end.told())),
-    }
-}
-
-fn clone(url: &str, commit: Option<&str>, dir: &Path, around: &Surroundings<'_>) -> Result<(), String> {
-    let git = |args: &[&str], path: Option<&Path>| -> Result<(), String> {
-        let mut command = Command::new("git");
-        command.args(args).args(path).env("GIT_TERMINAL_PROMPT", "0").env("HOME", APP_DIR);
-        bring("git", &mut command, around)
-    };
-    let mut latest = vec!["clone", "--quiet", "--recurse-submodules", "--shallow-submodules", "--depth=1"];
-    latest.extend(commit.map(|commit| ["--branch", commit]).into_iter().flatten());
-    latest.extend(["--", url]);
-    match git(&latest, Some(dir)) {
-        // A commit needs the history, and plain web servers have nothing less.
-        Err(why) if commit.is_some() || why.contains("shallow") => {}
-        other => return other,
-    }
-    let _ = crate::files::remove_tree(dir);
-    git(&["clone", "--quiet", "--recurse-submodules", "--", url], Some(dir))?;
-    let dir = dir.display().to_string();
-    match commit {
-        Some(commit) => git(&["-C", &dir, "checkout", "--quiet", "--recurse-submodules", commit], None),
-        None => Ok(()),
-    }
-}
-
-fn download(url: &str, dir: &Path, around: &Surroundings<'_>) -> Result<(), String> {
-    fs::create_dir_all(dir).map_err(|error| error.to_string())?;
-    let file = dir.with_extension("tgz");
-    let mut curl = Command::new("curl");
-    curl.args(["-fsSL", "--retry", "2", "--connect-timeout", "20", "--max-filesize", &BUILDPACK_BYTES_MAX.to_string()]);
-    bring("curl", curl.arg("--output").arg(&file).arg("--").arg(url), around)?;
-    // What is not packed passes unchanged.
-    let mut gzip = Command::new("gzip")
-        .arg("-dcf")
-        .arg(&file)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .map_err(|error| format!("gzip cannot be run: {error}"))?;
-    let unpacked = gzip.stdout.take().map(|mut tar| source::unpack(&mut tar, dir, BUILDPACK_BYTES_MAX));
-    // It may have more to say than was read.
-    let _ = gzip.kill();
-    let _ = gzip.wait();
-    let _ = fs::remove_file(&file);
-    unpacked.transpose().map(drop).map_err(|failure| failure.what)
 }
 
 /// The folder itself, or the only one in it, as packed folders have it.
@@ -256,7 +238,7 @@ impl Buildpack {
             }
             (End::TooLong | End::TooMuch, _) => {
                 let what = format!("{} was stopped in step \"{}\": {}", self.title, output.current(), end.told());
-                let todo = "what it has cached stays for the next push; the operator can raise the limit";
+                let todo = "the operator can raise the limit of time: docs/push.md";
                 return Err(Failure::new(FailureCode::LimitReached, what, todo));
             }
             _ => {

@@ -5,24 +5,41 @@
 //! all buildpacks have succeeded. Both paths are the same in every build, because tools keep them in their entries.
 
 use std::fs;
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use flate2::read::MultiGzDecoder;
+use nix::fcntl::{Flock, FlockArg};
+use types::stack::{BuildLimits, CacheStart};
+
 use crate::failure::{Failure, at};
-use crate::files;
-use crate::limits::CACHE_BYTES_MAX;
+use crate::output::Output;
+use crate::{files, slug};
 
 pub(crate) struct Cache {
     root: PathBuf,
+    /// A build that was cancelled may not have ended yet.
+    _alone: Flock<fs::File>,
 }
 
 impl Cache {
-    /// Open it, with what a crash left behind put right.
-    pub(crate) fn open(root: &Path) -> Result<Cache, Failure> {
-        let cache = Cache { root: root.to_path_buf() };
-        let (good, old, work) = (cache.at("other/good"), cache.at("other/old"), cache.at("other/work"));
-        for folder in [cache.first_party(), cache.at("other")] {
-            fs::create_dir_all(&folder).map_err(at("create", &folder))?;
+    /// Open it, with what a crash left behind put right. A saved one is read from `input`.
+    pub(crate) fn open(root: &Path, start: CacheStart, input: &mut dyn Read) -> Result<Cache, Failure> {
+        let lock = |folder| Flock::lock(folder, FlockArg::LockExclusive).map_err(|(_, error)| error.into());
+        let cache =
+            Cache { root: root.to_path_buf(), _alone: fs::File::open(root).and_then(lock).map_err(at("lock", root))? };
+        if start != CacheStart::Local {
+            cache.empty()?;
         }
+        if let CacheStart::Saved(bytes) = start {
+            let mut saved = input.take(bytes);
+            // Half a cache is worse than none.
+            if tar::Archive::new(MultiGzDecoder::new(&mut saved)).unpack(root).is_err() {
+                cache.empty()?;
+            }
+            io::copy(&mut saved, &mut io::sink()).map_err(at("receive", root))?;
+        }
+        let (good, old, work) = (cache.at("other/good"), cache.at("other/old"), cache.at("other/work"));
         if !good.exists() && old.exists() {
             fs::rename(&old, &good).map_err(at("rename", &old))?;
         }
@@ -51,8 +68,8 @@ impl Cache {
         Ok(work)
     }
 
-    /// All buildpacks have succeeded. Gives the caches that were dropped because they had grown too large.
-    pub(crate) fn keep(&self) -> Result<Vec<&'static str>, Failure> {
+    /// All buildpacks have succeeded.
+    pub(crate) fn keep(&self) -> Result<(), Failure> {
         let (good, old, work) = (self.at("other/good"), self.at("other/old"), self.at("other/work"));
         if work.exists() {
             if good.exists() {
@@ -61,14 +78,35 @@ impl Cache {
             fs::rename(&work, &good).map_err(at("rename", &work))?;
             files::remove_tree(&old).map_err(at("remove", &old))?;
         }
-        let mut dropped = Vec::new();
-        for (name, folder) in [("first-party", self.first_party()), ("other", good)] {
-            if files::measure(&folder).0 > CACHE_BYTES_MAX {
-                files::remove_tree(&folder).map_err(at("remove", &folder))?;
-                dropped.push(name);
-            }
+        Ok(())
+    }
+
+    /// Empty it if it is too large to keep; gives its size.
+    pub(crate) fn trim(&self, limits: BuildLimits, output: &mut Output<'_>) -> Result<u64, Failure> {
+        let (bytes, most) = (files::measure(&self.root), limits.disk_bytes / 4);
+        if bytes <= most {
+            return Ok(bytes);
         }
-        Ok(dropped)
+        output.warn(&format!("the cache had grown beyond {} and was emptied", api::phases::size(most)));
+        self.empty().and(Ok(0))
+    }
+
+    fn empty(&self) -> Result<(), Failure> {
+        let paths = fs::read_dir(&self.root).map_err(at("read", &self.root))?.flatten().map(|entry| entry.path());
+        for path in paths {
+            fs::remove_file(&path).or_else(|_| files::remove_tree(&path)).map_err(at("remove", &path))?;
+        }
+        Ok(())
+    }
+
+    /// Write all of it, for builds on other hosts.
+    pub(crate) fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut entries = Vec::new();
+        files::walk(&self.root, &mut |entry| {
+            entries.push(entry.clone());
+            true
+        })?;
+        slug::write(&self.root, ".", &entries, out)
     }
 
     /// A buildpack has failed.
@@ -80,4 +118,10 @@ impl Cache {
     fn at(&self, name: &str) -> PathBuf {
         self.root.join(name)
     }
+}
+
+/// What tells whether a cache is worth saving again: other dependencies, or a size that differs by about a quarter. Compilers change
+/// a little of theirs in every build. None for one that holds next to nothing.
+pub(crate) fn mark(bytes: u64, dependencies: &str) -> Option<String> {
+    (bytes > 64 << 10).then(|| format!("{dependencies}:{}", u128::from(bytes >> 10).saturating_pow(3).ilog2()))
 }

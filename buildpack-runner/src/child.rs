@@ -32,9 +32,13 @@ impl End {
                 "exit code 126: it is not executable, or its first line names no interpreter".to_owned()
             }
             End::Exited(127) => "exit code 127: a command was not found".to_owned(),
+            // A shell tells so of a child that a signal ended.
+            End::Exited(code @ 129..=159) => format!("exit code {code}: {}", End::Signaled(code - 128).told()),
             End::Exited(code) => format!("exit code {code}"),
             End::Signaled(9) => "killed by SIGKILL: most likely it ran out of memory".to_owned(),
-            End::Signaled(signal) => format!("killed by signal {signal}"),
+            End::Signaled(signal) => {
+                format!("killed by {}", Signal::try_from(signal).map_or("a signal", Signal::as_str))
+            }
             End::TooLong => "it ran longer than a build may".to_owned(),
             End::TooMuch => "it printed more than a build may".to_owned(),
         }

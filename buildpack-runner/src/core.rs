@@ -2,7 +2,6 @@
 
 pub mod ignore;
 pub mod line;
-pub mod phases;
 pub mod procfile;
 pub mod reference;
 pub mod release;

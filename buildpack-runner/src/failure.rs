@@ -60,6 +60,8 @@ codes! {
     DiskFull = 75, "disk-full";
     /// It needs more layers: try again with them.
     WantsLayers = 76, "wants-layers";
+    /// The commit refers to content that is elsewhere and cannot be had.
+    SourceIncomplete = 77, "source-incomplete";
 }
 
 /// Why there is no slug.

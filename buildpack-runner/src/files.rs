@@ -2,10 +2,13 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io;
+use std::io::{self, BufRead};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+
+use sha2::{Digest as _, Sha256};
 
 /// Something in a tree, with its path relative to the top.
 #[derive(Clone, Debug)]
@@ -37,30 +40,39 @@ pub(crate) fn walk(top: &Path, wanted: &mut dyn FnMut(&Entry) -> bool) -> io::Re
     Ok(())
 }
 
-/// Bytes and number of the files below `top`, or of the file that it is; nothing when it is not there.
-pub(crate) fn measure(top: &Path) -> (u64, u64) {
-    if let Ok(meta) = fs::symlink_metadata(top)
-        && meta.is_file()
-    {
-        return (meta.len(), 1);
-    }
-    let (mut bytes, mut files) = (0, 0);
-    // A cache that cannot be read is as good as none.
-    let _ = walk(top, &mut |entry| {
-        if entry.meta.is_file() {
-            bytes += entry.meta.len();
-            files += 1;
+/// What a tree or a file takes of the disk. What goes away meanwhile does not count; what cannot be read may be any size.
+pub(crate) fn measure(top: &Path) -> u64 {
+    let (mut bytes, mut paths) = (0, vec![top.to_path_buf()]);
+    while let Some(path) = paths.pop() {
+        let counted = fs::symlink_metadata(&path).and_then(|meta| {
+            bytes += meta.blocks() * 512;
+            let below = meta.is_dir().then(|| fs::read_dir(&path)).transpose()?;
+            paths.extend(below.into_iter().flatten().flatten().map(|entry| entry.path()));
+            Ok(())
+        });
+        if counted.is_err_and(|error| !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)) {
+            return u64::MAX;
         }
-        true
-    });
-    (bytes, files)
+    }
+    bytes
+}
+
+/// The hexadecimal SHA-256 of a file.
+pub(crate) fn sha256(path: &Path) -> io::Result<String> {
+    let (mut file, mut hash) = (io::BufReader::with_capacity(64 << 10, fs::File::open(path)?), Sha256::new());
+    while let bytes @ [_, ..] = file.fill_buf()? {
+        let count = bytes.len();
+        hash.update(bytes);
+        file.consume(count);
+    }
+    Ok(data_encoding::HEXLOWER.encode(&hash.finalize()))
 }
 
 /// Remove a tree; folders that a tool made read-only (Go's modules) are opened first.
 pub(crate) fn remove_tree(top: &Path) -> io::Result<()> {
     match fs::remove_dir_all(top) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            Command::new("chmod").arg("-R").arg("u+w").arg("--").arg(top).stderr(Stdio::null()).status()?;
+            Command::new("chmod").arg("-R").arg("u+rwX").arg("--").arg(top).stderr(Stdio::null()).status()?;
             fs::remove_dir_all(top)
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -13,7 +13,7 @@ use crate::core::procfile;
 pub(crate) const TYPES_FILE: &str = ".slipway/types";
 
 /// Sources what buildpacks and the app left to be sourced; then becomes the command. `$1` is how to take the rest.
-const SCRIPT: &str = r#"
+pub(crate) const SCRIPT: &str = r#"
 cd "$HOME" || exit 126
 how=$1; shift
 for script in .profile.d/*.sh; do [ -r "$script" ] && . "./$script"; done

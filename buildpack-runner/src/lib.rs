@@ -1,11 +1,11 @@
 //! Builds an app from its source: the classic buildpack API, run inside a build job and nowhere else.
 //!
 //! [`run`] reads one line of JSON ([`types::stack::BuildRequest`]) and a tar of the source, and writes one line of
-//! JSON ([`types::stack::BuildReply`]) and, when it worked, a tar of the slug with everything below `app/`. Everything
+//! JSON ([`types::stack::BuildReply`]) and, when it worked, the slug's layers (see [`api::build`]). Everything
 //! for people goes to the third stream, in the grammar of `git push heroku`. [`launch`] starts a process type of a slug.
 //!
 //! ```text
-//! request, source ─ unpack ─ detect ─ compile ─ release ─ process types ─ slug ─> reply, tar
+//! request, source ─ unpack ─ detect ─ compile ─ release ─ process types ─ slug ─> reply, layers, cache
 //!                              └── for each buildpack, with the exports of those before it ──┘
 //! ```
 //!
@@ -27,7 +27,9 @@ mod cache;
 mod child;
 pub mod core;
 mod failure;
+mod fetch;
 mod files;
+mod gzip;
 mod launch;
 pub mod limits;
 mod output;
@@ -38,4 +40,4 @@ mod source;
 
 pub use failure::FailureCode;
 pub use launch::{LaunchError, Target, launch};
-pub use run::{Options, run};
+pub use run::run;

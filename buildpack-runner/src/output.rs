@@ -5,8 +5,7 @@ use std::io::Write;
 use types::stack::BuildPhase;
 
 use crate::core::line::{self, Line};
-use crate::core::phases::{Phases, duration, summary};
-use crate::failure::Failure;
+use api::phases::Phases;
 
 /// Longest part of a line that is looked at for an arrow.
 const LINE_BYTES_MAX: usize = 400;
@@ -26,12 +25,6 @@ impl<'a> Output<'a> {
     /// `-----> step`, which begins a step of this name.
     pub(crate) fn step(&mut self, name: &str, text: &str) {
         self.phases.enter(os::clock::now(), name);
-        let _ = writeln!(self.out, "-----> {text}");
-        let _ = self.out.flush();
-    }
-
-    /// An arrow in the step that goes on.
-    pub(crate) fn arrow(&mut self, text: &str) {
         let _ = writeln!(self.out, "-----> {text}");
         let _ = self.out.flush();
     }
@@ -81,27 +74,5 @@ impl<'a> Output<'a> {
 
     pub(crate) fn phases(&self) -> (Vec<BuildPhase>, u64) {
         self.phases.clone().end(os::clock::now())
-    }
-
-    /// `=====> Built in 3.2 s` and the steps.
-    pub(crate) fn finish(self, headline: &str) {
-        let (phases, total) = self.phases.end(os::clock::now());
-        let _ = writeln!(self.out, "=====> {headline} in {}", duration(total));
-        for line in summary(&phases, total) {
-            let _ = writeln!(self.out, "       {line}");
-        }
-        let _ = self.out.flush();
-    }
-
-    pub(crate) fn fail(&mut self, failure: &Failure) {
-        let _ = writeln!(self.out, " !");
-        self.warn(&format!("Build failed ({}):", failure.code.as_str()));
-        self.warn(&failure.what);
-        if !failure.todo.is_empty() {
-            let _ = writeln!(self.out, " !");
-            self.warn(&failure.todo);
-        }
-        let _ = writeln!(self.out, " !");
-        let _ = self.out.flush();
     }
 }

@@ -3,84 +3,44 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, Read, Write};
-use std::os::unix::fs::chown;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::unistd::{Gid, Uid, geteuid, setgid, setgroups, setuid};
 use types::ProcessType;
+use types::manifest::{self, Manifest};
 use types::stack::{APP_DIR, APP_UID, BuildPlan, BuildReply, BuildRequest, Built, CACHE_DIR, Origin, Sources, plan};
 
 use crate::buildpack::{self, Buildpack, Place, Surroundings};
-use crate::cache::Cache;
-use crate::core::phases::size;
+use crate::cache::{self, Cache};
 use crate::core::{procfile, reference};
 use crate::failure::{Failure, FailureCode, at};
-use crate::limits::{BUILD_TIME_MAX, BUILDPACKS_MAX, SLUG_BYTES_MAX, SOURCE_BYTES_MAX, TEXT_BYTES_MAX};
+use crate::limits::{BUILDPACKS_MAX, SOURCE_BYTES_MAX, TEXT_BYTES_MAX};
 use crate::output::Output;
 use crate::{files, launch, slug, source};
+use api::phases::size;
 
 /// Where programs are looked for.
 pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// How a build is run. All paths are inside the build job.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The folder of this build; emptied first. Buildpacks remember paths in caches, so it never changes.
-    pub work: PathBuf,
-    /// The volume that outlives the build.
-    pub cache: PathBuf,
-    /// Bytes that the source may have.
-    pub source_bytes_max: u64,
-    /// Bytes that the slug may have.
-    pub slug_bytes_max: u64,
-    /// Time that it may take.
-    pub time_max: Duration,
-}
+/// The folder of a build. Buildpacks remember paths in caches, so it never changes.
+const WORK_DIR: &str = "/build";
 
-impl Options {
-    /// As in a build job of the platform.
-    #[must_use]
-    pub fn of_job() -> Options {
-        Options {
-            work: PathBuf::from("/build"),
-            cache: PathBuf::from(CACHE_DIR),
-            source_bytes_max: SOURCE_BYTES_MAX,
-            slug_bytes_max: SLUG_BYTES_MAX,
-            time_max: BUILD_TIME_MAX,
-        }
-    }
-}
-
-/// Build: request and source from `input`, reply and slug to `reply`, everything for people to `people`.
+/// Build: request and source from `input`, reply and slug to `reply`, progress for people to `people`.
 ///
 /// # Errors
-/// The kind of failure, which is the exit code to end with. It has been told on both outputs.
-pub fn run(
-    options: &Options,
-    input: &mut dyn BufRead,
-    reply: &mut dyn Write,
-    people: &mut dyn Write,
-) -> Result<(), FailureCode> {
-    let mut output = Output::new(people, "Receiving source");
-    match build(options, input, &mut output) {
-        Ok(done) => {
-            let written = line(reply, &BuildReply::Built(done.built))
-                .and_then(|()| done.slug.write(&done.build, reply))
-                .and_then(|()| reply.flush());
-            // Nobody can be told but the log of the job.
-            if let Err(error) = written {
-                let failure = Failure::io("send", Path::new("the slug"), &error);
-                output.fail(&failure);
-                return Err(failure.code);
-            }
-            output.finish("Built");
-            Ok(())
-        }
+/// The kind of failure, which is the exit code to end with. The reply tells it.
+pub fn run(input: &mut dyn BufRead, reply: &mut dyn Write, people: &mut dyn Write) -> Result<(), FailureCode> {
+    let mut output = Output::new(people, "Unpacking source");
+    match build(input, &mut output) {
+        Ok(done) => done.send(reply).map_err(|error| {
+            output.warn(&format!("send the slug and the cache: {error}"));
+            FailureCode::Io
+        }),
         Err(failure) => {
-            output.fail(&failure);
             // The exit code tells it too, if nobody reads this.
-            let _ = line(reply, &BuildReply::Failed(failure.reply())).and_then(|()| reply.flush());
+            let _ = line(reply, &BuildReply::Failed(failure.reply()));
             Err(failure.code)
         }
     }
@@ -89,56 +49,63 @@ pub fn run(
 fn line(out: &mut dyn Write, reply: &BuildReply) -> std::io::Result<()> {
     let mut text = serde_json::to_vec(reply)?;
     text.push(b'\n');
-    out.write_all(&text)
+    out.write_all(&text)?;
+    out.flush()
 }
 
 struct Done {
     built: Built,
-    slug: slug::Slug,
+    /// The entries of each layer that is not stored yet.
+    layers: Vec<Vec<files::Entry>>,
     build: PathBuf,
+    cache: Cache,
 }
 
-fn build(options: &Options, input: &mut dyn BufRead, output: &mut Output<'_>) -> Result<Done, Failure> {
-    let deadline = os::clock::now().after(options.time_max);
-    let place = prepare(options)?;
-    let request = source::request(input)?;
-    let source = source::unpack(input, &place.build, options.source_bytes_max)?;
-    output.arrow(&format!("Received {} in {} files", size(source.bytes), source.names.len()));
-    let plan = choose(&place.build, &source.names, &request)?;
-    // Before minutes of compiling are spent on it.
-    declared(&place.build)?;
-    let ignored = source::ignore(&place.build)?;
-    if ignored > 0 {
-        output.detail(&format!("{ignored} entries left out by .slugignore"));
+impl Done {
+    fn send(self, out: &mut dyn Write) -> std::io::Result<()> {
+        let saves = self.built.cache_mark.is_some();
+        line(out, &BuildReply::Built(self.built))?;
+        self.layers.iter().try_for_each(|entries| slug::write(&self.build, "app", entries, out))?;
+        if saves { self.cache.save(out) } else { Ok(()) }
     }
+}
+
+fn build(input: &mut dyn BufRead, output: &mut Output<'_>) -> Result<Done, Failure> {
+    let place = prepare()?;
+    let request = source::request(input)?;
+    let deadline = os::clock::now().after(Duration::from_secs(request.limits.seconds));
+    let mut around = Surroundings { place: &place, request: &request, deadline, exports: Vec::new() };
+    let cache = Cache::open(CACHE_DIR.as_ref(), request.cache, input)?;
+    // The last build may have been killed for its size.
+    cache.trim(request.limits, output)?;
+    let (plan, manifest, source_bytes) = unpack(input, &around, output)?;
     buildpack::write_env(&place.env, &request.env)?;
 
-    let mut around = Surroundings {
-        place: &place,
-        source_version: &request.source_version,
-        request_id: &request.build,
-        deadline,
-        exports: Vec::new(),
-    };
-    let cache = Cache::open(&options.cache)?;
     let compiled = compile(&plan, &mut around, &cache, output);
-    if compiled.is_err() {
-        cache.discard();
+    if compiled.is_ok() {
+        cache.keep()?
+    } else {
+        cache.discard()
     }
+    let cache_bytes = cache.trim(request.limits, output)?;
     let buildpacks = compiled?;
-    for name in cache.keep()? {
-        output.warn(&format!("the {name} cache had grown too large and was emptied"));
+    if let Some(line) = &manifest.scripts.dokku.predeploy {
+        around.script("predeploy", line, output)?;
     }
 
     let (process_types, default_env) = discover(&place.build, &buildpacks, &around, &request, output)?;
     output.step("Building slug", "Building slug");
     write_types(&place.build, &process_types)?;
-    let slug = slug::gather(&place.build, options.slug_bytes_max)?;
+    let slug = slug::gather(&place.build, request.limits.slug_bytes)?;
     if let Some(first) = slug.skipped.first() {
         let (n, first) = (slug.skipped.len(), first.display());
         output.warn(&format!("{n} entries are neither files, folders nor links and were left out, e.g. {first}"));
     }
-    output.detail(&format!("{} in {} files", size(slug.bytes), slug.files));
+    let (slug_bytes, slug_files) = (slug.bytes, slug.files);
+    output.detail(&format!("{} in {slug_files} files", size(slug_bytes)));
+    let layers = slug.layers(&place.build).map_err(at("read", &place.build))?;
+    let dependencies = if let [(layer, _), _] = layers.as_slice() { layer.content.as_str() } else { "" };
+    let is_new = |mark: &String| request.cache_mark.as_ref().is_some_and(|saved| saved != mark);
     let (phases, total_millis) = output.phases();
     let built = Built {
         process_types,
@@ -147,30 +114,67 @@ fn build(options: &Options, input: &mut dyn BufRead, output: &mut Output<'_>) ->
         layers_run: plan.layers_run,
         phases,
         total_millis,
-        source_bytes: source.bytes,
-        slug_bytes: slug.bytes,
-        slug_files: slug.files,
+        source_bytes,
+        slug_bytes,
+        slug_files,
+        layers: layers.iter().map(|(layer, _)| layer.clone()).collect(),
+        pins: buildpacks.into_iter().filter_map(|buildpack| buildpack.pin).collect(),
+        cache_mark: cache::mark(cache_bytes, dependencies).filter(is_new),
     };
-    Ok(Done { built, slug, build: place.build })
+    let new = layers.into_iter().filter(|(layer, _)| !request.known_layers.contains(&layer.content));
+    Ok(Done { built, layers: new.map(|(_, entries)| entries).collect(), build: place.build, cache })
+}
+
+/// Have the source as buildpacks are to see it; gives what it asks for, and its bytes.
+fn unpack(
+    input: &mut dyn BufRead,
+    around: &Surroundings<'_>,
+    output: &mut Output<'_>,
+) -> Result<(BuildPlan, Manifest, u64), Failure> {
+    let build = &around.place.build;
+    let source = source::unpack(input, build, SOURCE_BYTES_MAX)?;
+    output.detail(&format!("{} in {} files", size(source.bytes), source.names.len()));
+    // Other tools have files of this name, too.
+    let manifest = text(&build.join(manifest::FILE))?.map(|text| api::build::parse_manifest(&text)).transpose();
+    let manifest = manifest
+        .inspect_err(|error| output.warn(&format!("app.json is not used: {error}")))
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    let plan = choose(build, &source.names, around.request, &manifest)?;
+    // Before minutes of compiling are spent on it.
+    declared(build)?;
+    let ignored = source::ignore(build)?;
+    if ignored > 0 {
+        output.detail(&format!("{ignored} entries left out by .slugignore"));
+    }
+    source::check_pointers(build, &source.names)?;
+    source::submodules(around, output)?;
+    Ok((plan, manifest, source.bytes))
 }
 
 /// Make the folders, and become the user that builds.
-fn prepare(options: &Options) -> Result<Place, Failure> {
+fn prepare() -> Result<Place, Failure> {
     // What is secret of an app lies on no disk, where there is a folder in memory.
-    let memory = Path::new("/dev/shm");
-    let env = if memory.is_dir() { memory.join("env") } else { options.work.join("env") };
-    let place = Place { build: options.work.join("source"), env, packs: options.work.join("packs") };
-    fs::create_dir_all(&options.work).map_err(at("create", &options.work))?;
+    let (memory, work) = (Path::new("/dev/shm"), Path::new(WORK_DIR));
+    let env = if memory.is_dir() { memory.join("env") } else { work.join("env") };
+    let place = Place { build: work.join("source"), env, packs: work.join("packs") };
     if geteuid().is_root() {
         let denied = |error: nix::errno::Errno| Failure::io("become", Path::new("the user app"), &error.into());
-        for folder in [&options.work, &options.cache, &PathBuf::from(APP_DIR)] {
+        for folder in [WORK_DIR, CACHE_DIR, APP_DIR].map(Path::new) {
             fs::create_dir_all(folder).map_err(at("create", folder))?;
             chown(folder, Some(APP_UID), Some(APP_UID)).map_err(at("own", folder))?;
+            // An earlier build may have locked itself out.
+            fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).map_err(at("own", folder))?;
         }
         // A user namespace may forbid it, and then there are no groups to lose.
         let _ = setgroups(&[]);
         setgid(Gid::from_raw(APP_UID)).map_err(denied)?;
         setuid(Uid::from_raw(APP_UID)).map_err(denied)?;
+        // The change of user has taken back that this ends with whoever started it.
+        nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).map_err(denied)?;
+        // Buildpacks run as the same user, and must not trace this or write its reply.
+        nix::sys::prctl::set_dumpable(false).map_err(denied)?;
     }
     for folder in [&place.build, &place.env, &place.packs] {
         files::remove_tree(folder).map_err(at("remove", folder))?;
@@ -179,11 +183,12 @@ fn prepare(options: &Options) -> Result<Place, Failure> {
     Ok(place)
 }
 
-fn choose(build: &Path, names: &[String], request: &BuildRequest) -> Result<BuildPlan, Failure> {
+fn choose(build: &Path, names: &[String], request: &BuildRequest, manifest: &Manifest) -> Result<BuildPlan, Failure> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let listed = text(&build.join(".buildpacks"))?;
     let url = request.env.get("BUILDPACK_URL").map(String::as_str);
-    let sources = Sources { names: &names, buildpacks: listed.as_deref(), buildpack_url: url };
+    let sources =
+        Sources { names: &names, buildpacks: listed.as_deref(), buildpack_url: url, manifest: Some(manifest) };
     plan(&sources).map_err(|undetected| {
         Failure::new(FailureCode::NoBuildpack, undetected.to_string(), "add one of these files, commit, and push again")
     })
@@ -206,7 +211,7 @@ fn compile(
     let mut buildpacks = Vec::new();
     for (i, text) in named.iter().enumerate() {
         let reference = reference::parse(text).map_err(|error| {
-            let todo = "name a git or .tgz URL, a folder like ./buildpack, or one of python, go, nodejs, static";
+            let todo = "name a git or .tgz URL, a folder like ./buildpack, or one of ours, like python";
             Failure::new(FailureCode::BuildpackUnavailable, format!("the buildpack {error}"), todo)
         })?;
         let mut buildpack = buildpack::fetch(&reference, text, i, around, output)?;
@@ -239,7 +244,9 @@ fn discover(
 ) -> Result<Discovered, Failure> {
     output.step("Discovering process types", "Discovering process types");
     let declared = declared(build)?;
-    let release = buildpacks.last().map(|last| last.release(around)).unwrap_or_default();
+    let mut releases: Vec<_> = buildpacks.iter().map(|buildpack| buildpack.release(around)).collect();
+    let config_vars = releases.iter().flat_map(|release| release.config_vars.clone()).collect();
+    let release = releases.pop().unwrap_or_default();
     let names = |types: &BTreeMap<String, String>| types.keys().cloned().collect::<Vec<_>>().join(", ");
     match &declared {
         Some(types) if !types.is_empty() => output.detail(&format!("Procfile declares types -> {}", names(types))),
@@ -263,7 +270,7 @@ fn discover(
                     an app that answers no requests needs: slipway env set SLIPWAY_NO_WEB=1";
         return Err(Failure::new(FailureCode::NoWeb, what, todo));
     }
-    Ok((types, release.config_vars))
+    Ok((types, config_vars))
 }
 
 fn write_types(build: &Path, types: &BTreeMap<String, String>) -> Result<(), Failure> {

@@ -1,16 +1,34 @@
-//! The slug: everything that the run job has below `app/`, as a plain tar.
+//! The slug: everything that the run job has below `app/`, in two layers. Dependencies are large and seldom change, so they
+//! are a layer of their own, which is compressed, stored and unpacked only when its content is new.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use types::stack::APP_UID;
+use data_encoding::HEXLOWER;
+use sha2::{Digest as _, Sha256};
+use types::stack::{APP_UID, SlugLayer};
 
-use crate::core::phases::size;
 use crate::failure::{Failure, FailureCode, at};
 use crate::files::{self, Entry};
+use crate::gzip::Gzip;
 use crate::limits::FILES_MAX;
+use api::phases::size;
+
+/// Where buildpacks, ours and others, put what they install.
+const DEPENDENCIES: [&str; 9] = [
+    "node_modules",
+    "vendor",
+    ".slipway/python",
+    ".slipway/node",
+    ".slipway/tool",
+    "target/dependency",
+    ".heroku",
+    ".apt",
+    ".jdk",
+];
 
 pub(crate) struct Slug {
     entries: Vec<Entry>,
@@ -57,38 +75,66 @@ pub(crate) fn gather(build: &Path, bytes_max: u64) -> Result<Slug, Failure> {
 fn largest(build: &Path) -> String {
     let Ok(entries) = fs::read_dir(build) else { return String::new() };
     let mut sizes: Vec<(u64, String)> =
-        entries.flatten().map(|entry| (files::measure(&entry.path()).0, files::lossy(&entry.file_name()))).collect();
+        entries.flatten().map(|entry| (files::measure(&entry.path()), files::lossy(&entry.file_name()))).collect();
     sizes.sort_by(|one, two| two.cmp(one));
     let told: Vec<String> = sizes.iter().take(3).map(|(bytes, name)| format!("{name} ({})", size(*bytes))).collect();
     told.join(", ")
 }
 
 impl Slug {
-    /// Write the tar.
-    pub(crate) fn write(&self, build: &Path, out: &mut dyn Write) -> io::Result<()> {
-        let mut tar = tar::Builder::new(io::BufWriter::with_capacity(256 * 1024, out));
-        let mut top = header(&fs::symlink_metadata(build)?);
-        top.set_entry_type(tar::EntryType::Directory);
-        top.set_mode(0o755);
-        tar.append_data(&mut top, "app/", io::empty())?;
-        for entry in &self.entries {
-            let (from, name) = (build.join(&entry.path), Path::new("app").join(&entry.path));
-            let kind = entry.meta.file_type();
-            let mut header = header(&entry.meta);
-            if kind.is_dir() {
-                header.set_entry_type(tar::EntryType::Directory);
-                tar.append_data(&mut header, name, io::empty())?;
-            } else if kind.is_symlink() {
-                header.set_entry_type(tar::EntryType::Symlink);
-                tar.append_link(&mut header, name, fs::read_link(&from)?)?;
-            } else {
-                header.set_entry_type(tar::EntryType::Regular);
-                header.set_size(entry.meta.len());
-                tar.append_data(&mut header, name, File::open(&from)?)?;
+    /// Its layers, lowest first, each with its entries.
+    pub(crate) fn layers(self, build: &Path) -> io::Result<Vec<(SlugLayer, Vec<Entry>)>> {
+        let is_dependency = |entry: &Entry| DEPENDENCIES.iter().any(|folder| entry.path.starts_with(folder));
+        let (dependencies, app): (Vec<_>, Vec<_>) = self.entries.into_iter().partition(is_dependency);
+        let layers =
+            [("dependencies", dependencies), ("app", app)].into_iter().filter(|(_, entries)| !entries.is_empty());
+        layers
+            .map(|(name, entries)| {
+                Ok((SlugLayer { name: name.to_owned(), content: content(build, &entries)? }, entries))
+            })
+            .collect()
+    }
+}
+
+fn content(top: &Path, entries: &[Entry]) -> io::Result<String> {
+    let mut hash = Sha256::new();
+    for Entry { path, meta } in entries {
+        hash.update([path.as_os_str().as_bytes(), b"\0", &meta.mode().to_be_bytes()].concat());
+        if meta.is_file() {
+            hash.update(files::sha256(&top.join(path))?);
+        } else if meta.is_symlink() {
+            hash.update(Sha256::digest(fs::read_link(top.join(path))?.as_os_str().as_bytes()));
+        }
+    }
+    Ok(HEXLOWER.encode(&hash.finalize()))
+}
+
+/// Write entries of `top` as a compressed tar, in the folder `name`.
+pub(crate) fn write(top: &Path, name: &str, entries: &[Entry], out: &mut dyn Write) -> io::Result<()> {
+    let mut tar = tar::Builder::new(Gzip::new(out));
+    let mut folder = header(&fs::symlink_metadata(top)?);
+    folder.set_entry_type(tar::EntryType::Directory);
+    folder.set_mode(0o755);
+    tar.append_data(&mut folder, name, io::empty())?;
+    for Entry { path, meta } in entries {
+        let (from, name, mut header) = (top.join(path), Path::new(name).join(path), header(meta));
+        if meta.is_dir() {
+            header.set_entry_type(tar::EntryType::Directory);
+            tar.append_data(&mut header, name, io::empty())?;
+        } else if meta.is_symlink() {
+            header.set_entry_type(tar::EntryType::Symlink);
+            tar.append_link(&mut header, name, fs::read_link(&from)?)?;
+        } else if meta.is_file() {
+            header.set_entry_type(tar::EntryType::Regular);
+            header.set_size(meta.len());
+            let mut content = File::open(&from)?.take(meta.len());
+            tar.append_data(&mut header, name, &mut content)?;
+            if content.limit() > 0 {
+                return Err(io::Error::other(format!("{} shrank while it was read", path.display())));
             }
         }
-        tar.into_inner()?.flush()
     }
+    tar.into_inner()?.finish()
 }
 
 fn header(meta: &fs::Metadata) -> tar::Header {

@@ -1,15 +1,19 @@
 //! The source: one line of request, then a tar, unpacked as what it is, the work of strangers.
 
+use std::fs;
 use std::io::{BufRead, Read};
 use std::path::{Component, Path};
 
-use types::stack::BuildRequest;
+use types::stack::{BuildRequest, LayerName};
 
+use crate::buildpack::Surroundings;
 use crate::core::ignore::{Ignore, Kind};
-use crate::core::phases::size;
+use crate::core::reference::shown;
 use crate::failure::{Failure, FailureCode, at};
-use crate::files;
 use crate::limits::{FILES_MAX, REQUEST_BYTES_MAX};
+use crate::output::Output;
+use crate::{fetch, files};
+use api::phases::size;
 
 /// What was unpacked.
 #[derive(Clone, Debug, Default)]
@@ -90,9 +94,60 @@ pub(crate) fn ignore(build: &Path) -> Result<usize, Failure> {
     for (path, kind) in &gone {
         match kind {
             Kind::Folder => files::remove_tree(path),
-            Kind::File => std::fs::remove_file(path),
+            Kind::File => fs::remove_file(path),
         }
         .map_err(at("remove", path))?;
     }
     Ok(gone.len())
+}
+
+/// Fetch the submodules that `.slugignore` has left.
+pub(crate) fn submodules(around: &Surroundings<'_>, output: &mut Output<'_>) -> Result<(), Failure> {
+    let build = &around.place.build;
+    for (path, commit) in around.request.submodules.iter().filter(|(path, _)| build.join(path).is_dir()) {
+        if !Path::new("/usr/bin/git").exists() {
+            return Err(Failure {
+                wants: vec![LayerName::Build],
+                ..Failure::new(FailureCode::WantsLayers, "submodules need git", "")
+            });
+        }
+        output.step("Fetching submodule", &format!("Fetching submodule {path} at {commit:.7}"));
+        submodule(path, commit, around).map_err(|why| {
+            let todo = "give it an https URL in .gitmodules, commit its files, or name it in .slugignore";
+            Failure::new(FailureCode::SourceIncomplete, format!("the submodule {path} cannot be had: {why}"), todo)
+        })?;
+    }
+    Ok(())
+}
+
+fn submodule(path: &str, commit: &str, around: &Surroundings<'_>) -> Result<(), String> {
+    let build = &around.place.build;
+    let list = fetch::git(build, &["config", "--file=.gitmodules", "--null", "--list"], around)?;
+    let mut settings = list.split('\0').filter_map(|setting| setting.split_once('\n'));
+    let name = settings.clone().find_map(|(key, value)| key.strip_suffix(".path").filter(|_| value == path));
+    let url = name.and_then(|name| settings.find(|(key, _)| key.strip_suffix(".url") == Some(name)));
+    let (_, url) = url.ok_or(".gitmodules has no URL for it")?;
+    if !matches!(url.split_once("://"), Some(("https" | "http" | "git", _))) {
+        return Err(format!("{} is neither https, http nor git", shown(url)));
+    }
+    fetch::clone(url, Some(commit), &build.join(path), around)?;
+    files::remove_tree(&build.join(path).join(".git")).map_err(|error| error.to_string())
+}
+
+/// Refuse an app that would run with the pointers of Git LFS in place of its files.
+pub(crate) fn check_pointers(build: &Path, names: &[String]) -> Result<(), Failure> {
+    let says = |name: &str, test: fn(&str) -> bool| {
+        crate::run::text(&build.join(name)).ok().flatten().is_some_and(|text| test(&text))
+    };
+    if !names.iter().any(|name| name.ends_with(".gitattributes") && says(name, |text| text.contains("filter=lfs"))) {
+        return Ok(());
+    }
+    let small = names.iter().filter(|name| fs::symlink_metadata(build.join(name)).is_ok_and(|meta| meta.len() < 1024));
+    let mut pointers =
+        small.filter(|name| says(name, |text| text.starts_with("version https://git-lfs.github.com/spec/v1\n")));
+    let Some(first) = pointers.next() else { return Ok(()) };
+    let what =
+        format!("Git LFS is not served here, and has {} of the app's files, first {first}", 1 + pointers.count());
+    let todo = "take them out of it: git lfs migrate export --include='*'; or name them in .slugignore";
+    Err(Failure::new(FailureCode::SourceIncomplete, what, todo))
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
@@ -42,6 +43,8 @@ pub(crate) struct Watched {
     pub(crate) group: CgroupSpec,
     pub(crate) allowance: Allowance,
     pub(crate) dir: JobDir,
+    /// The cache of a build, which counts as its scratch space.
+    pub(crate) cache: Option<PathBuf>,
     /// None of a job of the platform.
     pub(crate) stake: Option<Stake>,
     pub(crate) since: Since,
@@ -282,12 +285,14 @@ impl Dial {
         (self.is_counting, self.must_count) = (true, false);
         let (job, run, cpu) = (self.watched.job.clone(), self.watched.run, self.cpu);
         let (scratch, orders) = (self.watched.dir.scratch().join("upper"), orders.clone());
-        let group = self.watched.group.clone();
+        let (group, cache) = (self.watched.group.clone(), self.watched.cache.clone());
         slow.push(move || {
             let begun = os::clock::now();
-            let count = tree::size(&scratch).map(|named| {
+            let named = cache.iter().chain([&scratch]).map(|folder| tree::size(folder)).sum::<Result<u64, _>>();
+            let count = named.map(|named| {
                 let pids = Cgroup::open(&group).map(|group| group.pids()).unwrap_or_default();
-                let bytes = named + process::nameless_bytes(&pids, None);
+                let disk = cache.and_then(|cache| cache.metadata().ok()).map(|meta| meta.dev());
+                let bytes = named + process::nameless_bytes(&pids, disk);
                 let at = os::clock::now();
                 Count { bytes, at, took: at.since(begun), cpu, written }
             });

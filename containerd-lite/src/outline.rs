@@ -28,7 +28,7 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 const CPU_PERIOD_US: u64 = 100_000;
 
 /// What on this host a run is given.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Place {
     /// The layers' directories, lowest first.
     pub layers: Vec<PathBuf>,

@@ -9,10 +9,10 @@ use api::attach::{Frame, PROTOCOL, write_frame};
 use api::host::{self as endpoints, BuildSettings, Exec, HostJob, HostStatus, Signal, StackProgress, StopProgress};
 use api::serve::{Call, Exchange, LineWriter, Service};
 use runtime::cgroup::Cgroup;
-use types::job::{DownReason, Isolation, JobSpec, JobState, JobStatus, Lifecycle, Stdio};
+use types::job::{DownReason, Isolation, JobSpec, JobState, JobStatus, LayerForm, Lifecycle, Stdio};
 use types::secret;
 use types::stack::LayerName;
-use types::{ApiError, Code, Fault, JobId};
+use types::{ApiError, Code, Digest, Fault, JobId};
 
 use crate::agent::{Agent, room_warning};
 use crate::core::job::Hold;
@@ -22,7 +22,7 @@ use crate::outline;
 use crate::secrets;
 use crate::shim::call;
 use crate::shim::wire::{AttachWish, ExecWish, Request};
-use crate::stack::{self, clients};
+use crate::stack::{self, StackOptions, clients};
 use crate::supervisor::JobView;
 
 mod log;
@@ -45,6 +45,8 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .lines(&endpoints::APP_LOG, |agent, call, (), out| log::of_app(agent, call, out))
         .lines(&endpoints::STACK, |agent, call, (), out| make_layer(agent, call, out))
         .raw(&endpoints::STACK_FILES, stack_files)
+        .on(&endpoints::STACK_PRUNE, prune_stack)
+        .on(&endpoints::LAYER_FETCH, |agent, call, ()| fetch_layer(agent, call))
         .on(&endpoints::BUILD_SETTINGS, |agent, _, ()| Ok(build_settings(agent)))
         .on(&endpoints::VOLUMES, |agent, call, ()| volumes::list(agent, call))
         .lines(&endpoints::VOLUME_CREATE, volumes::create)
@@ -276,7 +278,8 @@ fn splice(client: &UnixStream, early: &[u8], shim: &UnixStream) {
 fn make_layer(agent: &Agent, call: &Call, out: &mut LineWriter<'_, '_, StackProgress>) -> Result<(), ApiError> {
     let name = LayerName::ALL.into_iter().find(|layer| layer.as_str() == call.param(0));
     let name = name.ok_or_else(|| ApiError::not_found("stack layer", call.param(0)))?;
-    let options = &agent.shared.tools.stack;
+    let generation = call.number("generation")?.unwrap_or(0);
+    let options = &StackOptions { generation, ..agent.shared.tools.stack.clone() };
     disk::check_room(&agent.shared.options.data_dir)?;
     // A client that left must not stop what others wait for: the layer is made to its end.
     let layer = stack::ensure(options, name, &mut |line| drop(out.send(&StackProgress::Step(line.to_owned()))));
@@ -285,7 +288,22 @@ fn make_layer(agent: &Agent, call: &Call, out: &mut LineWriter<'_, '_, StackProg
         name: layer.name,
         digest: layer.digest,
         bytes: layer.manifest.bytes,
+        packages: layer.manifest.packages.into_iter().map(|package| (package.name, package.version)).collect(),
     }))
+}
+
+fn prune_stack(agent: &Agent, call: &Call, mut used: Vec<Digest>) -> Result<(), ApiError> {
+    let generation = call.param(0).parse().map_err(|_| ApiError::invalid("generation", "is not a number"))?;
+    let running = agent.jobs()?.into_iter().filter(|job| !job.status.state.is_down());
+    used.extend(running.flat_map(|job| job.claim.spec.layers.clone()));
+    let pruned = stack::prune(&StackOptions { generation, ..agent.shared.tools.stack.clone() }, &used);
+    pruned.map_err(|error| ApiError::new(Code::LayerFailed, os::text::chain(&error)))
+}
+
+fn fetch_layer(agent: &Agent, call: &Call) -> Result<(), ApiError> {
+    let digest = Digest::parse(call.param(0)).map_err(|error| ApiError::invalid("layer", error.rule))?;
+    agent.shared.tools.layers.ensure(&digest, LayerForm::Plain)?;
+    Ok(())
 }
 
 fn stack_files(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
@@ -302,7 +320,11 @@ fn stack_files(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Resul
 
 fn build_settings(agent: &Agent) -> BuildSettings {
     let options = &agent.shared.options;
-    let chosen = clients::choose(&clients::HostClients::read(options.operator_env.clone(), &options.operator_home));
+    let chosen = clients::choose(&clients::HostClients::read(
+        options.operator_env.clone(),
+        &options.operator_home,
+        &agent.shared.tools.stack,
+    ));
     BuildSettings { env: chosen.env, files: chosen.files }
 }
 

@@ -39,6 +39,8 @@ pub struct StackOptions {
     pub os_release: PathBuf,
     /// Where the sockets of other hosts are, which may have a layer already.
     pub run_dir: Option<PathBuf>,
+    /// Each generation has layers of its own, from lists of packages that were fetched for it.
+    pub generation: u64,
 }
 
 impl StackOptions {
@@ -46,7 +48,7 @@ impl StackOptions {
     #[must_use]
     pub fn of_host(dir: PathBuf) -> StackOptions {
         let (apt_dir, os_release) = (PathBuf::from("/etc/apt"), PathBuf::from("/etc/os-release"));
-        StackOptions { dir, apt_dir, os_release, run_dir: None }
+        StackOptions { dir, apt_dir, os_release, run_dir: None, generation: 0 }
     }
 }
 
@@ -81,4 +83,19 @@ pub fn ensure(
 #[must_use]
 pub fn all(options: &StackOptions) -> Vec<StackLayer> {
     manifest::all(&options.dir)
+}
+
+/// Remove the layers of earlier generations, except those that are `used`.
+///
+/// # Errors
+/// When one cannot be removed.
+pub fn prune(options: &StackOptions, used: &[Digest]) -> Result<(), StackError> {
+    let is_old = |layer: &StackLayer| layer.manifest.generation < options.generation && !used.contains(&layer.digest);
+    let trash = options.dir.join("work-pruned");
+    std::fs::create_dir_all(&trash).map_err(make::at("make", &trash))?;
+    // Renamed first, so that a layer is never there in part.
+    for folder in all(options).iter().filter(|layer| is_old(layer)).filter_map(|layer| layer.dir.parent()) {
+        std::fs::rename(folder, trash.join(os::entropy::uuid())).map_err(make::at("remove", folder))?;
+    }
+    std::fs::remove_dir_all(&trash).map_err(make::at("remove", &trash))
 }

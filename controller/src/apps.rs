@@ -6,8 +6,8 @@ use api::cell::{self, ONEOFFS};
 use api::controller::{Deleted, MetaUpdate, NewApp};
 use api::discovery::SHARES;
 use api::objects::{
-    ACTIVE_DEPLOYMENTS, APP_NAMES, APP_RELEASES, APPS, DELETING, DEPLOYMENTS, FORMATIONS, QUEUED_DEPLOYMENTS,
-    QUEUED_SCALES, RELEASES, SCALES, SERVICES,
+    ACTIVE_DEPLOYMENTS, APP_NAMES, APP_RELEASES, APPS, BUILDS, DELETING, DEPLOYMENTS, FORMATIONS, QUEUED_DEPLOYMENTS,
+    QUEUED_SCALES, RELEASES, REPOSITORIES, SCALES, SERVICES,
 };
 use api::serve::Call;
 use api::store::{Repeat, StoreClient, Txn};
@@ -265,6 +265,8 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
                 .delete_prefix(&SCALES.key(&[id, ""]))
                 .delete_prefix(&QUEUED_DEPLOYMENTS.key(&[id, ""]))
                 .delete(&QUEUED_SCALES.key(&[id]))
+                .delete(&REPOSITORIES.key(&[id]))
+                .delete_prefix(&BUILDS.key(&[id, ""]))
         });
         let change = sinks::leave(controller, change, &app.id)?;
         let news = flynn::app_deleted(&deleted, &routes, &releases, &resources);

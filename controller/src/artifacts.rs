@@ -8,6 +8,7 @@ use api::serve::Call;
 use controller_core::validate;
 use types::access::Role;
 use types::app::{Artifact, ArtifactKind};
+use types::stack::SLUG_LAYERS_MAX;
 use types::{ApiError, AppId, ArtifactId, Code};
 
 use crate::persist::{By, Change, json, now_text};
@@ -58,6 +59,9 @@ pub(crate) fn create_for(
         apps,
         created_at: Some(now_text()),
     };
+    if artifact.kind == ArtifactKind::Slug && artifact.own_layers().len() > SLUG_LAYERS_MAX {
+        return Err(ApiError::invalid("layers", &format!("a slug has at most {SLUG_LAYERS_MAX} of its own")));
+    }
     if ARTIFACTS.get(&controller.store, &[artifact.id.as_str()])?.is_some() {
         images::check_use(controller, call, std::slice::from_ref(&artifact.id))?;
     }

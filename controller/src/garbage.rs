@@ -257,11 +257,6 @@ pub(crate) fn end_removals(controller: &Controller) -> Result<(), ApiError> {
     rows.iter().try_for_each(|row| crate::apps::remove_rest(controller, &row.value))
 }
 
-fn own_layer(artifact: &Artifact) -> Option<&Digest> {
-    // A slug lies on layers of the stack, which others use.
-    (artifact.kind == ArtifactKind::Slug).then(|| artifact.layers.last()).flatten()
-}
-
 /// Remove artifacts that no release has, and remember their slugs as garbage.
 pub(crate) fn mark(controller: &Controller) -> Result<(), ApiError> {
     while mark_some(controller)? {}
@@ -283,34 +278,43 @@ fn mark_some(controller: &Controller) -> Result<bool, ApiError> {
         let stays = |artifact: &Artifact| artifact.kind == ArtifactKind::Image || !old(artifact);
         let (kept, unused): (Vec<_>, Vec<_>) =
             artifacts.iter().partition(|row| used.contains(row.id.as_str()) || stays(&row.value));
-        let needed: BTreeSet<&Digest> = kept.iter().flat_map(|row| &row.value.layers).collect();
+        let mut needed: BTreeSet<&Digest> = kept.iter().flat_map(|row| &row.value.layers).collect();
         let mut change = Change::new();
-        for row in unused.iter().take(KEYS_PER_TXN / 2) {
+        let mut left = unused.iter();
+        while change.txn.len() < KEYS_PER_TXN / 2
+            && let Some(row) = left.next()
+        {
             change = change.with(|txn| txn.delete(&ARTIFACTS.key(&[&row.id])));
-            if let Some(slug) = own_layer(&row.value).filter(|slug| !needed.contains(slug)) {
+            // Slugs share layers, and a transaction writes a key once.
+            for slug in row.value.own_layers().iter().filter(|slug| needed.insert(slug)) {
                 change = change.with(|txn| GARBAGE.put_in(txn, &[slug.as_str()], &now.unix_millis()));
             }
         }
-        Ok((change, unused.len() > KEYS_PER_TXN / 2))
+        Ok((change, left.next().is_some()))
     });
     marked.map(|(more, _)| more)
 }
 
 fn remove_slugs(controller: &Controller) -> Result<(), ApiError> {
-    let blobs = BlobClient::service(&controller.run_dir);
     let grace = u64::try_from(GARBAGE_GRACE.as_millis()).unwrap_or(u64::MAX);
     let limit = os::clock::wall().unix_millis().saturating_sub(grace);
     let old = GARBAGE.list(&controller.store, &[])?.0.into_iter().filter(|row| row.value <= limit);
-    old.into_iter().try_for_each(|row| remove_blob(controller, &blobs, &row, limit))
+    remove_blobs(controller, old, limit)
+}
+
+/// Remove blobs of the list of garbage, except those that repositories and builds hold.
+pub(crate) fn remove_blobs(
+    controller: &Controller,
+    rows: impl IntoIterator<Item = Row<u64>>,
+    limit: u64,
+) -> Result<(), ApiError> {
+    let (blobs, held) = (BlobClient::service(&controller.run_dir), crate::builds::held(&controller.store)?);
+    let mut unheld = rows.into_iter().filter(|row| !Digest::parse(&row.id).is_ok_and(|blob| held.contains(&blob)));
+    unheld.try_for_each(|row| remove_blob(controller, &blobs, &row, limit))
 }
 
 /// Remove a blob of the list of garbage, unless it was stored after `limit`: then it stays on the list for another time.
-pub(crate) fn remove_blob(
-    controller: &Controller,
-    blobs: &BlobClient,
-    row: &Row<u64>,
-    limit: u64,
-) -> Result<(), ApiError> {
+fn remove_blob(controller: &Controller, blobs: &BlobClient, row: &Row<u64>, limit: u64) -> Result<(), ApiError> {
     let Ok(digest) = Digest::parse(&row.id) else { return Ok(()) };
     let is_gone = blobs.delete(&digest, Some(limit))?;
     if is_gone {

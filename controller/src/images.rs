@@ -19,7 +19,7 @@ use types::app::{App, Artifact, ArtifactKind, Image, ImageOrigin, Release};
 use types::job::{JobSpec, LayerForm, Lifecycle};
 use types::{ApiError, AppId, ArtifactId, Code, Digest, Fault};
 
-use crate::garbage::remove_blob;
+use crate::garbage::remove_blobs;
 use crate::limits::{IMAGE_AGE, IMAGE_GRACE, IMAGE_ROOM_PERCENT, IMAGES_MAX};
 use crate::persist::{By, Change, json};
 use crate::state::Controller;
@@ -254,13 +254,9 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, id: &ArtifactId) -> Re
         }
         Ok((change.tell(None, "artifact_deletion", id.as_str(), json(&row.value)), unneeded))
     })?;
-    let blobs = BlobClient::service(&controller.run_dir);
-    for layer in layers {
-        if let Some(row) = GARBAGE.get(&controller.store, &[layer.as_str()])? {
-            remove_blob(controller, &blobs, &row, now)?;
-        }
-    }
-    Ok(())
+    let rows: Result<Vec<_>, _> =
+        layers.iter().map(|layer| GARBAGE.get(&controller.store, &[layer.as_str()])).collect();
+    remove_blobs(controller, rows?.into_iter().flatten(), now)
 }
 
 /// Remove images that nothing needs: the old, those that are too many, and while room is short the oldest.

@@ -218,3 +218,6 @@ pub(crate) const CERTIFICATES_BYTES_MAX: usize = 2 << 20;
 
 /// How long garbage is left alone for a restore that has not ended: one that was given up must not fill the disks.
 pub(crate) const RESTORE_MS_MAX: u64 = 24 * 3_600_000;
+
+/// Builds of one app that are kept, with their logs.
+pub(crate) const BUILDS_MAX: usize = 30;

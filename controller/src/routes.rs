@@ -90,7 +90,7 @@ fn new_id() -> RouteId {
     RouteId::parse(&os::entropy::uuid()).expect("a UUID is an id")
 }
 
-fn new_route(app: &App, service: ServiceName, domain: &str) -> Route {
+pub(crate) fn new_route(app: &App, service: ServiceName, domain: &str) -> Route {
     let now = Some(now_text());
     Route {
         parent_ref: parent_of(app),

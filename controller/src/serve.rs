@@ -14,9 +14,9 @@ use types::{ApiError, Code};
 use crate::flynn::Door;
 use crate::state::Controller;
 use crate::{
-    acme, apps, artifacts, attach, audit, autoscale, backup, deployer, deployments, domain, events, expanded, flynn,
-    formations, garbage, history, hosts, images, jobs, keep, keys, links, logs, moving, plans, pushed, releases,
-    resources, restore, routes, secrets, sinks, storage, tasks, tokens, traffic, usage, volumes, why,
+    acme, apps, artifacts, attach, audit, autoscale, backup, builds, deployer, deployments, domain, events, expanded,
+    flynn, formations, garbage, history, hosts, images, jobs, keep, keys, links, logs, moving, plans, pushed, releases,
+    resources, restore, routes, secrets, sinks, stack, storage, tasks, tokens, traffic, usage, volumes, why,
 };
 
 /// The controller behind its endpoints.
@@ -55,8 +55,21 @@ pub(crate) fn service(controller: Arc<Controller>, door: Door) -> Service<Contro
         .on(&endpoints::OPENAPI, |_, _, ()| {
             Ok(api::openapi::document("Slipway controller", env!("CARGO_PKG_VERSION"), endpoints::TABLE))
         });
-    let service = crate::grpc::with_methods(service);
+    let service = crate::grpc::with_methods(with_builds(service));
     with_flynns(with_storage(with_resources(with_releases(with_objects(service, door), door))), door)
+}
+
+fn with_builds(service: Service<Controller>) -> Service<Controller> {
+    service
+        .on(&endpoints::BUILDS, |c, call, ()| builds::list(c, call))
+        .on(&endpoints::BUILD_SET, builds::set)
+        .raw(&endpoints::BUILD_LOG, builds::log)
+        .on(&endpoints::REPOSITORY, |c, call, ()| builds::repository(c, call))
+        .on(&endpoints::REPOSITORY_SET, builds::set_repository)
+        .on(&endpoints::RECEIVER_START, |c, _, key| builds::receiver_starts(c, &key))
+        .on(&endpoints::STACK, |c, call, ()| stack::show(c, call))
+        .on(&endpoints::STACK_SET, stack::set)
+        .lines(&endpoints::STACK_LAYER, |c, call, (), out| stack::layer(c, call, out))
 }
 
 fn with_storage(service: Service<Controller>) -> Service<Controller> {
@@ -130,7 +143,6 @@ fn with_flynns(service: Service<Controller>, door: Door) -> Service<Controller> 
         .raw(&endpoints::LAYER, pushed::layer)
         .raw(&endpoints::LAYER_CREATE, pushed::store)
         .raw(&endpoints::LAYER_CONTENT, moving::layer)
-        .lines(&endpoints::STACK_LAYER, |c, call, (), out| moving::stack(c, call, out))
         .raw(&endpoints::IMAGE_CREATE, pushed::artifact)
         .raw(&endpoints::GIT, |c, call, exchange| {
             flynn::push_elsewhere(c, call, exchange);

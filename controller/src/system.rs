@@ -11,11 +11,11 @@ use types::app::{
 };
 use types::cell::FormationSpec;
 use types::rollout::{Progress, Rollout};
-use types::{ApiError, AppId, AppName, ArtifactId, DeploymentId, Digest, ProcessType, ReleaseId};
+use types::{ApiError, AppId, AppName, ArtifactId, DeploymentId, Digest, ProcessType, ReleaseId, ServiceName};
 
 use crate::formations::Counts;
 use crate::persist::{By, Change, Writer, json, now_text};
-use crate::{deployments, formations, releases, services, template};
+use crate::{deployments, formations, releases, routes, services, template};
 
 /// The metadata key of an app that must not be scaled to zero.
 pub const META_CRITICAL: &str = "slipway-system-critical";
@@ -83,6 +83,23 @@ pub fn install_system_app(store: &StoreClient, wanted: &SystemApp) -> Result<For
     let writer = Writer::new(store.clone());
     let installed = writer.commit(By::Platform, || install(store, wanted));
     installed.map(|(spec, _)| spec).map_err(|source| InstallError { app: wanted.name.clone(), source })
+}
+
+/// Give a system app that has no route one for `domain`, unless that is taken. Its answers are for one client each.
+///
+/// # Errors
+/// When the app is not there, or the store does not take it.
+pub fn install_system_route(store: &StoreClient, service: &ServiceName, domain: &str) -> Result<(), ApiError> {
+    let installed = Writer::new(store.clone()).commit(By::Platform, || {
+        let app = crate::state::find_app(store, service.as_str())?.value;
+        if !routes::of_app(store, &app)?.is_empty() || !routes::of_domain(store, domain)?.is_empty() {
+            return Ok((Change::new(), ()));
+        }
+        let mut route = routes::new_route(&app, service.clone(), domain);
+        route.policy.response_headers.insert("Cache-Control".to_owned(), "no-store".to_owned());
+        Ok((routes::put(Change::new(), &app, &route), ()))
+    });
+    installed.map(drop)
 }
 
 /// What runs deployments: the others wait for it.

@@ -1,35 +1,30 @@
-//! The build of one push: layers chosen and made, a job that builds, its slug taken.
+//! The build of one push: stack layers chosen and made, a job that builds, its slug and its cache stored.
 
-use std::io::{Read, Write};
+use std::collections::BTreeSet;
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::SyncSender;
 
-use api::attach::{Frame, Stream, write_bytes};
-use api::controller::{self as controller_api, NewArtifact, NewJob};
+use api::Client;
+use api::attach::{Stream, write_bytes};
+use api::controller::{self as endpoints, BuildCache, NewArtifact, NewJob};
 use api::host::{self as host_api, StackProgress};
+use api::phases::size;
 use os::clock;
-use types::app::{ArtifactKind, Release};
+use types::app::{ArtifactKind, Map, Release};
 use types::job::{PlatformAccess, Resources, VolumeMount};
-use types::stack::{self, BuildReply, BuildRequest, Built, LayerName, Sources};
-use types::{ApiError, Code, Digest, Fault, VolumeName};
+use types::manifest::Manifest;
+use types::stack::{
+    self, BuildReply, BuildRequest, Built, CacheStart, LayerName, META_CONTENTS, META_LAYERS, SLUG_LAYERS_MAX, Sources,
+};
+use types::{ApiError, ArtifactId, Code, Digest, VolumeName};
 
-use crate::cancel::Cancel;
-use crate::core::source::Look;
-use crate::limits;
-use crate::output::{Screen, seconds};
-use crate::serve::{PushQuestion, Receiver, Session};
-use crate::spool::Spool;
+use crate::core::receive::PushOption;
+use crate::output::seconds;
+use crate::push::Push;
+use crate::session::Session;
 use crate::terminal::Terminal;
-
-/// What a build made.
-pub(crate) struct Slug {
-    /// What the build says of it.
-    pub(crate) reply: Built,
-    /// The tar.
-    pub(crate) slug: Spool,
-    /// The stack layers below it, lowest first.
-    pub(crate) layers_run: Vec<Digest>,
-}
+use crate::{failed, limits, spool};
 
 /// A build may find out that it lacks a layer, and is then tried again with it, so often.
 const ATTEMPTS_MAX: usize = 3;
@@ -43,252 +38,308 @@ fn build_memory(of_host: u64) -> u64 {
     (of_host / 3).clamp(BUILD_MEMORY_MIN, BUILD_MEMORY_MAX)
 }
 
-pub(crate) fn build(
-    receiver: &Receiver,
-    session: &Session,
-    question: &PushQuestion,
-    current: Option<&Release>,
-    source: &Spool,
-    screen: &Screen,
-    cancel: &Cancel,
-) -> Result<Slug, ApiError> {
-    let env = current.map(|release| release.env.clone()).unwrap_or_default();
-    let look = look(source)?;
-    for warning in look.warnings() {
-        screen.warn(&warning);
-    }
-    let names: Vec<&str> = look.names.iter().map(String::as_str).collect();
-    let sources = Sources {
-        names: &names,
-        buildpacks: look.buildpacks.as_deref(),
-        buildpack_url: env.get("BUILDPACK_URL").map(String::as_str),
-    };
-    let mut plan = stack::plan(&sources).map_err(|undetected| {
-        let error = ApiError::new(Code::NoBuildpack, undetected.to_string());
-        match undetected.hint {
-            Some(hint) => error.hint(hint),
-            None => error,
-        }
-    })?;
-    let request = BuildRequest {
-        app: session.app.name.to_string(),
-        env,
-        source_version: question.commit.clone(),
-        build: os::entropy::uuid(),
-    };
-    for _ in 0..ATTEMPTS_MAX {
-        let layers = ensure_layers(receiver, &plan.layers_build, screen, cancel)?;
-        let mut slug = Spool::new(&receiver.options.spool(), "slug", limits::SLUG_BYTES_MAX)?;
-        match run_job(receiver, session, &request, layers, source, &mut slug, screen, cancel)? {
-            BuildReply::Built(reply) => {
-                let layers_run = ensure_layers(receiver, &reply.layers_run, screen, cancel)?;
-                return Ok(Slug { reply, slug, layers_run });
-            }
-            BuildReply::Failed(failure) if !failure.wants.is_empty() => {
-                let wants: Vec<&str> = failure.wants.iter().map(|layer| layer.as_str()).collect();
-                screen.step(&format!("The build needs {}; trying again with it", wants.join(", ")));
-                plan = plan.with(&failure.wants);
-            }
-            BuildReply::Failed(failure) => {
-                // A build's word for it is the code, with dashes.
-                let fault = Fault::parse(&failure.code.replace('-', "_")).unwrap_or(Fault::BuildFailed);
-                return Err(fault.error(failure.message).also(&nothing_changed(current)));
-            }
-        }
-    }
-    Err(ApiError::new(Code::BuildFailed, "the build asked for more layers again and again"))
-}
-
-pub(crate) fn nothing_changed(current: Option<&Release>) -> String {
-    match current {
-        Some(release) => format!("nothing was deployed; v{} still serves", release.version),
-        None => "nothing was deployed".to_owned(),
-    }
-}
-
-/// What can be said of the source before anything of it runs.
-fn look(source: &Spool) -> Result<Look, ApiError> {
-    let failed = |error: std::io::Error| ApiError::new(Code::Syntax, format!("read the source: {error}"));
-    let mut archive = tar::Archive::new(source.reader()?);
-    let mut look = Look::default();
-    for entry in archive.entries().map_err(failed)? {
-        let mut entry = entry.map_err(failed)?;
-        let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
-        let mut text = Vec::new();
-        let bytes = Look::wants(&name, entry.size());
-        entry.by_ref().take(bytes).read_to_end(&mut text).map_err(failed)?;
-        look.add(name, &text);
-    }
-    Ok(look)
-}
-
-/// Have the host make the layers that are not there, and show what it does when it takes a while.
-fn ensure_layers(
-    receiver: &Receiver,
-    layers: &[LayerName],
-    screen: &Screen,
-    cancel: &Cancel,
-) -> Result<Vec<Digest>, ApiError> {
-    let mut digests = Vec::new();
-    for &layer in layers {
-        let start = clock::now();
-        let host = receiver.host.clone().timeout(Some(limits::LAYER_PAUSE_MAX));
-        let mut told = false;
-        let mut ready = None;
-        // The host may be silent for minutes, and makes the layer for the next push even if this one is cancelled.
-        let make = move |out: &SyncSender<_>| match host.lines(&host_api::STACK, &[layer.as_str()], &[], &()) {
-            Ok(mut lines) => drop(lines.try_for_each(|line| out.send(line))),
-            Err(error) => drop(out.send(Err(error))),
-        };
-        cancel.follow("layer", make, &mut |progress| {
-            match progress? {
-                StackProgress::Step(step) => {
-                    if !std::mem::replace(&mut told, true) {
-                        screen.step(&format!("Making the stack layer {layer} (only the first time)"));
-                    }
-                    screen.detail(&step);
-                }
-                StackProgress::Ready(layer) => ready = Some(layer.digest),
-            }
-            Ok(())
-        })?;
-        if told {
-            screen.detail(&format!("{layer} is ready ({})", seconds(clock::now().since(start))));
-        }
-        let missing = || ApiError::new(Code::LayerFailed, format!("the host did not make the layer {layer}"));
-        digests.push(ready.ok_or_else(missing)?);
-    }
-    Ok(digests)
-}
-
-#[expect(clippy::too_many_arguments, reason = "one build's parts, named once and passed once")]
-fn run_job(
-    receiver: &Receiver,
-    session: &Session,
-    request: &BuildRequest,
-    layers: Vec<Digest>,
-    source: &Spool,
-    slug: &mut Spool,
-    screen: &Screen,
-    cancel: &Cancel,
-) -> Result<BuildReply, ApiError> {
-    let job = new_job(receiver, session, layers)?;
-    let mut terminal = Terminal::attach(receiver, session, job, "build", screen, cancel)?;
-    send(terminal.input()?, request, source)?;
-    let mut reply = ReplyReader { line: Vec::new(), reply: None };
-    let outcome = follow(&mut terminal, &mut reply, slug, screen);
-    cancel.check()?;
-    let status = outcome?;
-    match reply.reply {
-        Some(BuildReply::Built(_)) if status != 0 => Err(build_died(status)),
-        Some(reply) => Ok(reply),
-        None => Err(build_died(status)),
-    }
-}
-
-fn build_died(status: u32) -> ApiError {
-    let why = match status {
-        137 => "it was killed: it needed more than its memory or its time".to_owned(),
-        other => format!("it ended with status {other}"),
-    };
-    ApiError::new(Code::BuildFailed, format!("the build did not finish: {why}"))
-        .hint("push again; `slipway log` shows more")
-}
+/// Its share of the CPU beside jobs that serve, which have 100.
+const BUILD_CPU_WEIGHT: u32 = 10;
 
 /// What a build's job runs.
-pub(crate) fn args() -> [String; 2] {
-    [crate::BINARY.to_owned(), "build".to_owned()]
+pub(crate) const ARGS: [&str; 2] = [crate::BINARY, "builder"];
+
+/// What a release is made of.
+pub(crate) struct Slug {
+    pub(crate) artifacts: Vec<ArtifactId>,
+    pub(crate) process_types: Vec<String>,
+    pub(crate) default_env: Map,
+    pub(crate) pins: Map,
 }
 
-fn new_job(receiver: &Receiver, session: &Session, layers: Vec<Digest>) -> Result<NewJob, ApiError> {
-    let (id, app) = (os::entropy::uuid(), session.app.id.to_string());
-    let artifact =
-        NewArtifact { id, kind: ArtifactKind::Stack, layers, size: 0, meta: Default::default(), image: None, app };
-    let artifact = receiver.controller.call(&controller_api::ARTIFACT_CREATE, &[], &artifact)?;
-    let settings = receiver.host.call(&host_api::BUILD_SETTINGS, &[], &())?;
-    let memory = build_memory(receiver.host.call(&host_api::STATUS, &[], &())?.host.capacity.memory_bytes);
-    let cache =
-        VolumeName::build_cache(&session.app.id).map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
-    Ok(NewJob {
-        args: args().into(),
-        env: settings.env,
-        process_type: "build".to_owned(),
-        artifacts: vec![artifact.id.to_string()],
-        volumes: vec![VolumeMount { volume: cache, path: stack::CACHE_DIR.to_owned(), each_host: true }],
-        files: settings.files,
-        platform: PlatformAccess::Binary,
-        resources: Some(Resources { memory_bytes: Some(memory), ..Resources::default() }),
-        ..NewJob::default()
-    })
-}
-
-/// Send the request and the source as the job's standard input, without waiting for it to be read.
-fn send(mut out: UnixStream, request: &BuildRequest, source: &Spool) -> Result<(), ApiError> {
-    let failed = |error: std::io::Error| ApiError::new(Code::Internal, format!("send the source: {error}"));
-    let mut line = serde_json::to_vec(request).map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
-    line.push(b'\n');
-    let mut source = std::io::Cursor::new(line).chain(source.reader()?);
-    os::thread::spawn("build-source", move || {
-        let mut buffer = vec![0; 256 * 1024];
-        loop {
-            let got = source.read(&mut buffer).unwrap_or(0);
-            // A build that ended early reads no more; its reply says why.
-            if write_bytes(&mut out, Stream::Stdin, &buffer[..got]).is_err() || got == 0 {
-                let _ = out.flush();
-                return;
-            }
-        }
-    })
-    .map(drop)
-    .map_err(failed)
-}
-
-/// Take the build's output apart until it has ended; gives its exit status.
-fn follow(
-    terminal: &mut Terminal<'_>,
-    reply: &mut ReplyReader,
-    slug: &mut Spool,
-    screen: &Screen,
-) -> Result<u32, ApiError> {
-    loop {
-        match terminal.frame()? {
-            // A pusher who is gone is noticed elsewhere.
-            Frame::Bytes(Stream::Stderr, text) => drop(screen.text(&text)),
-            Frame::Bytes(Stream::Stdout, bytes) => {
-                let rest = reply.take(&bytes)?;
-                slug.write(&bytes[rest..])?;
-            }
-            Frame::Exit(status) => return Ok(status),
-            _ => {}
-        }
+impl Slug {
+    pub(crate) fn of(release: &Release, pins: &Map) -> Slug {
+        let process_types = release.processes.keys().map(ToString::to_string).collect();
+        Slug { artifacts: release.artifacts.clone(), process_types, default_env: Map::new(), pins: pins.clone() }
     }
 }
 
-/// Finds the reply's line at the beginning of the build's standard output.
-struct ReplyReader {
-    line: Vec<u8>,
-    reply: Option<BuildReply>,
+/// A build that has given its slug, and has its cache still to give.
+pub(crate) struct Saving<'a> {
+    session: &'a Session<'a>,
+    job: Terminal<'a>,
+    mark: String,
 }
 
-impl ReplyReader {
-    /// Gives where in `bytes` the slug goes on.
-    fn take(&mut self, bytes: &[u8]) -> Result<usize, ApiError> {
-        if self.reply.is_some() {
-            return Ok(0);
-        }
-        let Some(end) = bytes.iter().position(|b| *b == b'\n') else {
-            self.line.extend(bytes);
-            if self.line.len() > limits::REPLY_LINE_BYTES_MAX {
-                return Err(ApiError::new(Code::BuildFailed, "the build's reply is too long"));
-            }
-            return Ok(bytes.len());
+impl Saving<'_> {
+    pub(crate) fn finish(mut self) -> Result<BuildCache, ApiError> {
+        let options = &self.session.receiver.options;
+        let mut file = spool::part(&options.spool(), &mut self.job, options.build.disk_bytes / 3)?;
+        let hosts = [self.job.host.clone()].into();
+        self.job.finish()?;
+        Ok(BuildCache { content: self.session.store(&mut file)?, mark: self.mark, hosts })
+    }
+}
+
+impl<'a> Push<'a> {
+    pub(crate) fn build(
+        &mut self,
+        id: &str,
+        env: &Map,
+        manifest: Option<&Manifest>,
+        generation: u64,
+    ) -> Result<(Slug, Option<Saving<'a>>), ApiError> {
+        let Push { session, screen, .. } = *self;
+        let listed = self.workspace.text(&self.update.new, &self.tree, ".buildpacks")?;
+        let names = std::mem::take(&mut self.tree.names);
+        let names = &Vec::from_iter(names.iter().map(String::as_str));
+        let sources = Sources {
+            names,
+            buildpacks: listed.as_deref(),
+            buildpack_url: env.get("BUILDPACK_URL").map(String::as_str),
+            manifest,
         };
-        self.line.extend(&bytes[..end]);
-        let parsed = serde_json::from_slice(&self.line)
-            .map_err(|error| ApiError::new(Code::BuildFailed, format!("the build's reply cannot be read: {error}")))?;
-        self.reply = Some(parsed);
-        Ok(end + 1)
+        let mut plan =
+            stack::plan(&sources).map_err(|undetected| ApiError::new(Code::NoBuildpack, undetected.to_string()))?;
+        let known = self.known_layers()?;
+        let request = BuildRequest {
+            app: session.app.name.to_string(),
+            env: env.clone(),
+            source_version: self.update.new.clone(),
+            build: id.to_owned(),
+            submodules: self.tree.submodules.clone(),
+            pins: if self.options.contains(&PushOption::UpdateBuildpacks) {
+                Map::new()
+            } else {
+                self.workspace.record.pins.clone()
+            },
+            known_layers: known.iter().map(|(content, _)| content.clone()).collect(),
+            limits: session.receiver.options.build,
+            ..BuildRequest::default()
+        };
+        for _ in 0..ATTEMPTS_MAX {
+            let layers = self.stack_layers(&plan.layers_build, generation)?;
+            self.enter("Starting the build");
+            let mut job = Terminal::attach(session, self.new_job(layers)?, "build", screen)?;
+            self.feed(&job, request.clone())?;
+            match api::build::read_reply(&mut job).map_err(failed("read the build's reply"))? {
+                BuildReply::Built(built) => {
+                    self.phases.enter_after(clock::now(), &built.phases, "Publishing");
+                    let artifacts = vec![self.publish(&mut job, &built, &known, generation)?];
+                    self.workspace.record.cache.iter_mut().for_each(|cache| cache.hosts.extend([job.host.clone()]));
+                    let slug = Slug {
+                        artifacts,
+                        process_types: built.process_types.into_keys().collect(),
+                        pins: built.pins,
+                        default_env: built.default_env,
+                    };
+                    return match built.cache_mark {
+                        Some(mark) => Ok((slug, Some(Saving { session, job, mark }))),
+                        None => job.finish().and(Ok((slug, None))),
+                    };
+                }
+                BuildReply::Failed(failure) => {
+                    // Its last lines may come after its reply; its exit code says nothing new.
+                    let _ = job.finish();
+                    if failure.wants.is_empty() {
+                        return Err(failure.into());
+                    }
+                    let wants: Vec<&str> = failure.wants.iter().map(|layer| layer.as_str()).collect();
+                    screen.step(&format!("The build needs {}; trying again with it", wants.join(", ")));
+                    plan = plan.with(&failure.wants);
+                }
+            }
+        }
+        Err(ApiError::new(Code::BuildFailed, "the build asked for more layers again and again"))
     }
+
+    /// The layers of the slug that runs, each with what a build calls its content.
+    fn known_layers(&self) -> Result<Vec<(String, Digest)>, ApiError> {
+        let id = self.current.as_ref().and_then(|release| release.artifacts.first());
+        let Some(id) = id.filter(|_| !self.options.contains(&PushOption::NoCache)) else { return Ok(Vec::new()) };
+        let artifact = self.session.receiver.controller.call(&endpoints::ARTIFACT, &[id.as_str()], &())?;
+        let contents = artifact.meta.get(META_CONTENTS).into_iter().flat_map(|contents| contents.split(','));
+        Ok(contents.map(str::to_owned).zip(artifact.own_layers().iter().cloned()).collect())
+    }
+
+    /// Have the host make the layers that are not there, and show what it does when it takes a while.
+    fn stack_layers(&mut self, layers: &[LayerName], generation: u64) -> Result<Vec<Digest>, ApiError> {
+        let Push { session, screen, .. } = *self;
+        let mut digests = Vec::new();
+        for &layer in layers {
+            let host = session.receiver.host.clone().timeout(Some(limits::LAYER_PAUSE_MAX));
+            let (start, mut told, mut ready) = (clock::now(), false, None);
+            // The host may be silent for minutes, and makes the layer for the next push even if this one is cancelled.
+            let make = move |out: &SyncSender<_>| match host.lines(
+                &host_api::STACK,
+                &[layer.as_str()],
+                &[("generation", &generation.to_string())],
+                &(),
+            ) {
+                Ok(mut lines) => drop(lines.try_for_each(|line| out.send(line))),
+                Err(error) => drop(out.send(Err(error))),
+            };
+            session.cancel.follow("layer", make, &mut |progress| {
+                match progress? {
+                    StackProgress::Step(step) => {
+                        if !std::mem::replace(&mut told, true) {
+                            self.phases.enter(start, &format!("Making the stack layer {layer}"));
+                            screen.step(&format!("Making the stack layer {layer} (only the first time)"));
+                        }
+                        screen.detail(&step);
+                    }
+                    StackProgress::Ready(layer) => ready = Some(layer.digest),
+                }
+                Ok(())
+            })?;
+            if told {
+                screen.detail(&format!("{layer} is ready ({})", seconds(clock::now().since(start))));
+            }
+            digests.push(
+                ready.ok_or_else(|| {
+                    ApiError::new(Code::LayerFailed, format!("the host did not make the layer {layer}"))
+                })?,
+            );
+        }
+        Ok(digests)
+    }
+
+    fn artifact(&self, kind: ArtifactKind, layers: Vec<Digest>, size: u64, meta: Map) -> Result<ArtifactId, ApiError> {
+        let new = NewArtifact {
+            id: os::entropy::uuid(),
+            kind,
+            layers,
+            size,
+            meta,
+            image: None,
+            app: self.session.app.id.to_string(),
+        };
+        Ok(self.session.receiver.controller.call(&endpoints::ARTIFACT_CREATE, &[], &new)?.id)
+    }
+
+    fn new_job(&self, layers: Vec<Digest>) -> Result<NewJob, ApiError> {
+        let Session { receiver, app, .. } = self.session;
+        let settings = receiver.host.call(&host_api::BUILD_SETTINGS, &[], &())?;
+        let cache =
+            VolumeName::build_cache(&app.id).map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
+        Ok(NewJob {
+            args: ARGS.map(str::to_owned).into(),
+            env: settings.env,
+            process_type: "build".to_owned(),
+            artifacts: vec![self.artifact(ArtifactKind::Stack, layers, 0, Map::new())?.to_string()],
+            volumes: vec![VolumeMount { volume: cache, path: stack::CACHE_DIR.to_owned(), each_host: true }],
+            files: settings.files,
+            platform: PlatformAccess::Binary,
+            resources: Some(Resources {
+                memory_bytes: Some(build_memory(
+                    receiver.host.call(&host_api::STATUS, &[], &())?.host.capacity.memory_bytes,
+                )),
+                cpu_weight: Some(BUILD_CPU_WEIGHT),
+                scratch_bytes: Some(receiver.options.build.disk_bytes),
+                ..Resources::default()
+            }),
+            ..NewJob::default()
+        })
+    }
+
+    /// Send the request, the cache if this host lacks it, and the source, without waiting for them to be read.
+    fn feed(&mut self, job: &Terminal<'_>, mut request: BuildRequest) -> Result<(), ApiError> {
+        let (git, cache) = (&self.workspace.git, &mut self.workspace.record.cache);
+        let mut saved: Box<dyn Read + Send> = Box::new(io::empty());
+        if self.options.contains(&PushOption::NoCache) {
+            (request.cache, *cache) = (CacheStart::Empty, None);
+        } else if let Some(BuildCache { content, .. }) = cache.as_ref().filter(|cache| !cache.hosts.contains(&job.host))
+        {
+            match self.session.receiver.blobs.get(&content.digest) {
+                Ok(blob) => {
+                    self.screen.detail(&format!("Cache hit: {} from a build on another host", size(content.bytes)));
+                    (request.cache, saved) = (CacheStart::Saved(content.bytes), Box::new(blob));
+                }
+                Err(_) => *cache = None,
+            }
+        }
+        request.cache_mark = Some(cache.as_ref().map(|cache| cache.mark.clone()).unwrap_or_default());
+        let line = serde_json::to_string(&request).expect("a request is plain JSON") + "\n";
+        let (mut archive, out) =
+            (git.start(git.command(&["archive", "--format=tar", &self.update.new]))?, job.input()?);
+        let send = move || match frames(Cursor::new(line).chain(saved).chain(archive.output()), &out) {
+            // A build that ended early reads no more; its reply says why.
+            Ok(Err(_)) => {}
+            Ok(Ok(())) if archive.finish().is_ok() => drop(write_bytes(&mut &out, Stream::Stdin, &[])),
+            // Half a source is never built.
+            _ => drop(out.shutdown(std::net::Shutdown::Both)),
+        };
+        os::thread::spawn("build-source", send).map(drop).map_err(failed("start a thread"))
+    }
+
+    /// Store the layers that are new, and make the artifact.
+    fn publish(
+        &mut self,
+        job: &mut Terminal<'_>,
+        built: &Built,
+        known: &[(String, Digest)],
+        generation: u64,
+    ) -> Result<ArtifactId, ApiError> {
+        let Push { session, screen, .. } = *self;
+        if !(1..=SLUG_LAYERS_MAX).contains(&built.layers.len())
+            || built.layers.iter().any(|layer| Digest::parse(&layer.content).is_err())
+        {
+            return Err(ApiError::new(Code::BuildFailed, "the build's reply names no valid layers"));
+        }
+        let options = &session.receiver.options;
+        let (mut layers, mut lines) = (self.stack_layers(&built.layers_run, generation)?, Vec::new());
+        for layer in &built.layers {
+            if let Some((_, digest)) = known.iter().find(|(content, _)| *content == layer.content) {
+                lines.push(format!("Cache hit: the layer of the {} is unchanged", layer.name));
+                layers.push(digest.clone());
+                continue;
+            }
+            // Names and headers come on top of the files.
+            let content = session.store(&mut spool::part(&options.spool(), job, options.build.slug_bytes * 3 / 2)?)?;
+            lines.push(format!("{} of {}, compressed", size(content.bytes), layer.name));
+            self.send_ahead(&content.digest);
+            layers.push(content.digest);
+        }
+        screen.detail(&lines.join("\n"));
+        let below: Vec<&str> = built.layers_run.iter().map(|layer| layer.as_str()).collect();
+        let contents: Vec<&str> = built.layers.iter().map(|layer| layer.content.as_str()).collect();
+        let meta = [
+            ("app", session.app.name.to_string()),
+            (META_LAYERS, below.join(",")),
+            (META_CONTENTS, contents.join(",")),
+        ];
+        self.artifact(
+            ArtifactKind::Slug,
+            layers,
+            built.slug_bytes,
+            meta.map(|(name, value)| (name.to_owned(), value)).into(),
+        )
+    }
+
+    /// Have the app's hosts unpack a layer now and all at once, instead of each when its turn in the deployment comes.
+    /// A host for which this fails fetches it then.
+    fn send_ahead(&self, layer: &Digest) {
+        let Session { receiver, app, .. } = self.session;
+        let jobs = receiver
+            .controller
+            .call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &())
+            .unwrap_or_default();
+        for host in
+            jobs.into_iter().filter(|job| job.release.is_some()).filter_map(|job| job.host_id).collect::<BTreeSet<_>>()
+        {
+            let (host, layer) =
+                (Client::socket(&api::paths::host_socket_of(&receiver.options.run_dir, &host)), layer.clone());
+            let _ = os::thread::spawn("layer-ahead", move || host.call(&host_api::LAYER_FETCH, &[layer.as_str()], &()));
+        }
+    }
+}
+
+/// Copy to a job's standard input. The outer error is the reader's, the inner one the job's.
+fn frames(input: impl Read, mut out: &UnixStream) -> io::Result<io::Result<()>> {
+    let mut input = BufReader::with_capacity(256 << 10, input);
+    while let bytes @ [_, ..] = input.fill_buf()? {
+        let count = bytes.len();
+        if let Err(error) = write_bytes(&mut out, Stream::Stdin, bytes) {
+            return Ok(Err(error));
+        }
+        input.consume(count);
+    }
+    Ok(Ok(()))
 }
 
 #[cfg(test)]
@@ -299,22 +350,6 @@ mod tests {
     fn build_leaves_a_small_host_room_for_its_apps() {
         for (host, build) in [(1 << 30, 512 << 20), (6 << 30, 2 << 30), (64 << 30, 4 << 30)] {
             assert_eq!(build_memory(host), build);
-        }
-    }
-
-    #[test]
-    fn reply_is_found_however_the_output_is_cut() {
-        let reply = BuildReply::Built(Built::default());
-        let mut output = serde_json::to_vec(&reply).unwrap();
-        output.extend(b"\nslug\nbytes");
-        for cut in 0..output.len() {
-            let mut reader = ReplyReader { line: Vec::new(), reply: None };
-            let mut slug = Vec::new();
-            for part in [&output[..cut], &output[cut..]] {
-                let rest = reader.take(part).unwrap();
-                slug.extend(&part[rest..]);
-            }
-            assert_eq!((slug.as_slice(), reader.reply), (&b"slug\nbytes"[..], Some(reply.clone())), "cut at {cut}");
         }
     }
 }

@@ -1,5 +1,8 @@
-//! The decisions: what a client asked for, which updates are deployed, and what their source lacks.
+//! The decisions: who is let in, what a client asked for, which updates are deployed, and what a tree holds.
 
+pub mod admit;
 pub mod command;
+pub mod pktline;
+pub mod receive;
 pub mod refs;
 pub mod source;

@@ -1,47 +1,58 @@
-//! The git receiver: takes pushes over SSH, builds them, releases and deploys them, and tells the pusher.
+//! The git receiver: takes pushes over SSH and HTTP, builds them, releases and deploys them, and tells the pusher.
 //!
 //! ```text
-//! git push ── sshd ── authorized-keys ──┐ (which key is it?)
-//!               └──── shell ────────────┤ (may it push to this app?)
-//!                      └ git receive-pack                      gitd, over its session socket
-//!                         └ pre-receive hook ──────────────────┤
-//!                              tar of the commit ──────────────▶ build job ─▶ slug ─▶ blobs
-//!                              text for the pusher ◀──────────── release, deployment
+//! git ── port ─┬─ sshd ── shell ─┐             ┌─ git upload-pack
+//!              └─ http ──────────┴─ a Session ─┴─ receive ── git index-pack ── pack to the blob store
+//!                                                   └ push ── build job ── slug ── release, deployment ── refs
 //! ```
-//! OpenSSH does the cryptography and git the packs; neither runs with the platform's sockets in sight: keys, shell
-//! and hook are this binary as an unprivileged user, and speak to [`run`] over one socket with four endpoints.
-//! Only a build that was deployed lets git move the branch; a failed one leaves everything as it was.
+//! OpenSSH does the cryptography and git the packs, each as an unprivileged user who cannot open the platform's sockets.
+//! A repository is a record of the controller's and packs in the blob store; the volume is a cache, so the receiver can run anywhere.
 //!
-//! Knows no buildpack and no store. Entry points: [`run`] is the role; [`session`] is what sshd and git start.
-//! Invariants: nothing a client sends reaches a shell (`core/command.rs` parses it); one push per app at a time,
-//! from before git tells the branches until it has moved one; a push whose client has gone ends, whatever it waits for. Tested by tables and fuzzing of the parser, and end to end in `testbed`.
+//! Knows no buildpack and no store. Entry points: [`run`] is the role; [`shell`] is what sshd starts.
+//! Invariants: nothing a client sends reaches a shell, and of git's arguments only checked object ids; one push per app at a time;
+//! the branch is the commit that runs; a push whose client has gone ends, whatever it waits for.
+//! Tested by tables and fuzzing of `core`, and with real clients and hostile bytes in `testbed`.
 #![forbid(unsafe_code)]
 
 mod build;
 mod cancel;
 pub mod core;
+mod git;
+mod http;
 mod limits;
+mod manifest;
 mod output;
+mod port;
 mod push;
+mod receive;
+mod release;
+mod repository;
 mod serve;
-pub mod session;
+mod session;
+pub mod shell;
 mod spool;
 mod sshd;
 pub mod stranger;
 mod terminal;
+mod tidy;
 
+use std::io;
 use std::path::PathBuf;
 
-use os::signal::Shutdown;
-use types::{ApiError, JobId};
+use types::stack::BuildLimits;
+use types::{ApiError, Code, JobId};
 
-/// The user that sshd, git and the hook run as.
-pub const GIT_USER: &str = "git";
-const GIT_UID: u32 = 1001;
+pub use limits::REPOSITORY_BYTES_MAX;
+pub use serve::run;
+
+/// The user that sshd lets in. It can open the session socket, and so speak for any key.
+const SHELL_UID: u32 = 1001;
+
+/// The user that git runs as, who cannot.
+const GIT_UID: u32 = 1002;
 
 /// Where things are inside the receiver's job.
 const SESSION_SOCKET: &str = "/run/gitd/session.sock";
-const HOOKS_DIR: &str = "/run/gitd/hooks";
 const BINARY: &str = "/usr/local/bin/slipway";
 
 /// What the receiver is told.
@@ -49,27 +60,37 @@ const BINARY: &str = "/usr/local/bin/slipway";
 pub struct Options {
     /// The platform's sockets.
     pub run_dir: PathBuf,
-    /// Its volume: repositories, host key, spool.
+    /// Its volume.
     pub data_dir: PathBuf,
     /// Its own job.
     pub job: JobId,
-    /// Where sshd listens.
+    /// Where it listens, for SSH and for routers.
     pub ssh_port: u16,
     /// What an app's URL begins and ends with: `http://` and the port, when it is not 80.
     pub http_port: u16,
+    /// What the packs of one app may take together.
+    pub repository_bytes: u64,
+    /// What a build may take.
+    pub build: BuildLimits,
 }
 
 impl Options {
-    /// Where this job keeps what is on its way. Another job of the receiver may be at work on the same volume.
+    /// What is on its way, and the folders that git works in.
     fn spool(&self) -> PathBuf {
-        self.data_dir.join("spool").join(self.job.as_str())
+        self.data_dir.join("spool")
+    }
+
+    /// Packs with their indexes, by digest.
+    fn packs(&self) -> PathBuf {
+        self.data_dir.join("packs")
     }
 }
 
-/// Run until the shutdown is asked for.
-///
-/// # Errors
-/// When it cannot start; later failures belong to single pushes.
-pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), ApiError> {
-    serve::run(options, shutdown)
+/// For `map_err`. An error that has come through a reader or writer is given back as it was.
+fn failed(action: &str) -> impl Fn(io::Error) -> ApiError + Copy {
+    move |error| match error.downcast::<ApiError>() {
+        Ok(error) => error,
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => spool::disk_full("push"),
+        Err(error) => ApiError::new(Code::Internal, format!("{action}: {error}")),
+    }
 }

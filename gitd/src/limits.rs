@@ -2,25 +2,44 @@
 
 use std::time::Duration;
 
-/// A push's pack. Larger repositories hold what does not belong into a slug.
-pub(crate) const PACK_BYTES_MAX: u64 = 512 << 20;
+use crate::core::admit::Quota;
 
-/// A slug. It is copied to every host that runs the app.
-pub(crate) const SLUG_BYTES_MAX: u64 = 2 << 30;
+/// The packs of one app, unless the operator says less. They must fit into one blob.
+pub const REPOSITORY_BYTES_MAX: u64 = 3 << 30;
 
-/// The tar of a commit: packs compress, so it may be a few times larger than a pack.
-pub(crate) const SOURCE_BYTES_MAX: u64 = 2 << 30;
+/// Packs of one app before they are merged: git looks into each for every object.
+pub(crate) const PACKS_MAX: usize = 24;
+
+/// Packs that the volume keeps, and for how long after their last use.
+pub(crate) const CACHED_BYTES_MAX: u64 = 8 << 30;
+pub(crate) const CACHED_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// What one run of git may take. A few bytes of deltas can ask for any amount.
+pub(crate) const GIT_MEMORY_BYTES_MAX: u64 = 512 << 20;
+pub(crate) const GIT_CPU_SECONDS_MAX: u64 = 300;
+
+/// A pack on its way over a slow line.
+pub(crate) const TRANSFER_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
+
+/// How long a client may think, in its hooks for example, or take nothing of what it is sent.
+pub(crate) const CLIENT_PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// Connections by address before it is known what they speak, and those that speak HTTP: routers bring those of many people.
+pub(crate) const CONNECTIONS: Quota = Quota { all: 1_024, each: 256, each_minute: 6_000 };
+
+/// Connections by address that speak SSH. Each has two processes and costs a key exchange.
+pub(crate) const SSH_CONNECTIONS: Quota = Quota { all: 128, each: 32, each_minute: 300 };
+
+/// Sessions by app. Each runs git.
+pub(crate) const SESSIONS: Quota = Quota { all: 96, each: 32, each_minute: 2_000 };
 
 /// Free disk below which no push is taken: a build needs its source, its slug and its layers.
 pub(crate) const DISK_FREE_BYTES_MIN: u64 = 256 << 20;
 
-/// A build. Cold builds of large native modules take minutes on a small host.
-pub(crate) const BUILD_TIME_MAX: Duration = Duration::from_secs(30 * 60);
-
 /// How long the host may say nothing while it makes a stack layer: packages come over slow lines.
 pub(crate) const LAYER_PAUSE_MAX: Duration = Duration::from_secs(20 * 60);
 
-/// How long a push waits for the end of another to the same app. A cancelled one ends within a second.
+/// How long a push waits for the end of another to the same app. One that was cancelled is waited for however long it takes.
 pub(crate) const ALONE_WAIT: Duration = Duration::from_secs(3);
 
 /// How long a push waits for another deployment of its app that is in the way.
@@ -36,7 +55,11 @@ pub(crate) const PLACEMENT_WAIT: Duration = Duration::from_secs(20 * 60);
 /// The first line of a commit's message as a release remembers it.
 pub(crate) const SUBJECT_CHARS_MAX: usize = 200;
 
-/// What the build's first line may hold.
-pub(crate) const REPLY_LINE_BYTES_MAX: usize = 1 << 20;
+/// What is kept of a build's output: its end.
+pub(crate) const LOG_BYTES_MAX: usize = 1 << 20;
 
-const _: () = assert!(PACK_BYTES_MAX <= SOURCE_BYTES_MAX, "a pack that was taken must be buildable");
+/// Lines of a failed build that are shown again beside the reason.
+pub(crate) const TAIL_LINES: usize = 20;
+
+/// `.buildpacks`, `app.json`, and what git answers to a question.
+pub(crate) const TEXT_BYTES_MAX: u64 = 256 << 10;

@@ -1,65 +1,93 @@
-//! What the pusher reads: Heroku's grammar, each line sent at once.
+//! What the pusher reads: Heroku's grammar, each line sent at once, and kept as the build's log.
 
-use std::io;
+use std::collections::VecDeque;
+use std::io::Write;
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use api::attach::{Frame, Stream, write_bytes, write_frame};
+use nix::poll::PollFlags;
 use types::ApiError;
 
+use crate::cancel;
+use crate::core::pktline::{self, Band};
+use crate::limits::LOG_BYTES_MAX;
+
 /// The pusher's screen, shared by all who write to it.
-#[derive(Clone, Debug)]
-pub(crate) struct Screen {
-    out: Arc<Mutex<UnixStream>>,
+#[derive(Debug)]
+pub(crate) struct Screen<'a> {
+    /// None for a client that takes no text.
+    out: Option<&'a UnixStream>,
+    /// The end of what was said. Who holds it may write.
+    log: Mutex<VecDeque<u8>>,
 }
 
-impl Screen {
-    pub(crate) fn new(out: UnixStream) -> Screen {
-        Screen { out: Arc::new(Mutex::new(out)) }
+impl<'a> Screen<'a> {
+    pub(crate) fn new(out: Option<&'a UnixStream>) -> Screen<'a> {
+        Screen { out, log: Mutex::default() }
     }
 
-    /// Text as it is. Fails when the pusher is gone.
-    pub(crate) fn text(&self, bytes: &[u8]) -> io::Result<()> {
-        write_bytes(&mut *self.out.lock().unwrap_or_else(PoisonError::into_inner), Stream::Stderr, bytes)
+    /// A client that takes nothing any more has gone.
+    fn send(&self, lines: &[u8]) -> MutexGuard<'_, VecDeque<u8>> {
+        let log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(mut out) = self.out
+            && out.write_all(lines).is_err()
+        {
+            let _ = out.shutdown(std::net::Shutdown::Both);
+        }
+        log
     }
 
-    /// `-----> line`. A pusher who is gone is noticed by the reader of the connection, so failures end here.
+    /// Say nothing, so that what is in between keeps the connection. A client that is still sending is not reading.
+    pub(crate) fn keep_alive(&self) {
+        if self.out.is_some_and(|out| cancel::is(out, PollFlags::POLLOUT)) {
+            drop(self.send(&pktline::line([Band::Reply as u8])));
+        }
+    }
+
+    /// Text as it is.
+    pub(crate) fn text(&self, bytes: &[u8]) {
+        let mut log = self.send(&pktline::banded(Band::Progress, bytes));
+        log.extend(bytes);
+        let surplus = log.len().saturating_sub(LOG_BYTES_MAX);
+        log.drain(..surplus);
+    }
+
+    /// What was said, without what a terminal would obey.
+    pub(crate) fn log(&self) -> String {
+        String::from_utf8_lossy(self.send(&[]).make_contiguous())
+            .lines()
+            .map(|line| os::text::plain(line) + "\n")
+            .collect()
+    }
+
+    fn lines(&self, start: &str, text: &str) {
+        self.text(text.lines().map(|line| format!("{start} {line}\n")).collect::<String>().as_bytes());
+    }
+
     pub(crate) fn step(&self, line: &str) {
-        let _ = self.text(format!("-----> {line}\n").as_bytes());
+        self.lines("----->", line);
     }
 
-    /// A line under a step.
-    pub(crate) fn detail(&self, line: &str) {
-        let _ = self.text(format!("       {line}\n").as_bytes());
+    /// Lines under a step.
+    pub(crate) fn detail(&self, text: &str) {
+        self.lines("      ", text);
     }
 
-    /// What the pusher should know, though it fails nothing.
+    /// What the pusher should know.
     pub(crate) fn warn(&self, text: &str) {
-        let text: String = text.lines().map(|line| format!(" !     {line}\n")).collect();
-        let _ = self.text(text.as_bytes());
+        self.lines(" !    ", text);
     }
 
-    /// `=====> line`.
     pub(crate) fn headline(&self, line: &str) {
-        let _ = self.text(format!("=====> {line}\n").as_bytes());
+        self.lines("=====>", line);
     }
 
     /// What failed, why, and what to do.
     pub(crate) fn failure(&self, error: &ApiError) {
-        let mut text = String::from("\n");
-        for line in error.told().lines() {
-            text.push_str(&format!(" !     {line}\n"));
-        }
-        for line in error.advice().lines() {
-            text.push_str(&format!("       {line}\n"));
-        }
-        text.push('\n');
-        let _ = self.text(text.as_bytes());
-    }
-
-    /// The end: 0 lets git move the branch.
-    pub(crate) fn exit(&self, status: u32) {
-        let _ = write_frame(&mut *self.out.lock().unwrap_or_else(PoisonError::into_inner), &Frame::Exit(status));
+        self.text(b"\n");
+        self.warn(&error.told());
+        self.detail(error.advice());
+        self.text(b"\n");
     }
 }
 

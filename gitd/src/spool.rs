@@ -1,80 +1,51 @@
-//! Content on its way through the receiver: too large for memory, of no worth after the push.
+//! Content on its way to the blob store: too large for memory, of no worth here after the push.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use api::controller::Content;
 use sha2::{Digest as _, Sha256};
 use types::{ApiError, Code, Digest, Fault};
 
-/// A file that is gone when this is dropped, with the digest of what was written.
-#[derive(Debug)]
-pub(crate) struct Spool {
-    path: PathBuf,
-    file: File,
-    sha: Sha256,
-    bytes: u64,
-    limit: u64,
-    what: &'static str,
+use crate::failed;
+
+/// A file in `dir` that is gone when it is closed.
+pub(crate) fn nameless(dir: &Path) -> Result<File, ApiError> {
+    let path = dir.join(os::entropy::uuid());
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
+    file.and_then(|file| fs::remove_file(&path).and(Ok(file))).map_err(failed("make a file"))
 }
 
-impl Spool {
-    /// An empty one in `dir` for at most `limit` bytes of `what`.
-    pub(crate) fn new(dir: &Path, what: &'static str, limit: u64) -> Result<Spool, ApiError> {
-        let path = dir.join(os::entropy::uuid());
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&path)
-            .map_err(|error| disk_error(what, &error))?;
-        Ok(Spool { path, file, sha: Sha256::new(), bytes: 0, limit, what })
-    }
-
-    pub(crate) fn write(&mut self, content: &[u8]) -> Result<(), ApiError> {
-        self.bytes += content.len() as u64;
-        if self.bytes > self.limit {
-            let fault = if self.what == "slug" { Fault::SlugTooLarge } else { Fault::SourceTooLarge };
-            return Err(fault.error(format!("the {} is over {} MiB", self.what, self.limit >> 20)));
+/// The next part of a build's output, of at most `limit` bytes.
+pub(crate) fn part(dir: &Path, input: &mut dyn Read, limit: u64) -> Result<File, ApiError> {
+    let (file, mut input) = (nameless(dir)?, input.take(limit));
+    let mut out = io::BufWriter::with_capacity(256 << 10, &file);
+    match api::build::copy_part(&mut input, &mut out).and_then(|()| out.flush()) {
+        Err(_) if input.limit() == 0 => {
+            return Err(Fault::SlugTooLarge.error(format!("the build made more than {} MiB", limit >> 20)));
         }
-        self.sha.update(content);
-        self.file.write_all(content).map_err(|error| disk_error(self.what, &error))
+        copied => copied.map_err(failed("take what the build made"))?,
     }
-
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    pub(crate) fn digest(&self) -> Digest {
-        let hex = data_encoding::HEXLOWER.encode(&self.sha.clone().finalize());
-        Digest::parse(&hex).expect("SHA-256 has 64 hexadecimal digits")
-    }
-
-    /// All of it from the beginning.
-    pub(crate) fn reader(&self) -> Result<impl Read + Send + 'static, ApiError> {
-        let open = || -> io::Result<File> {
-            let mut file = File::open(&self.path)?;
-            file.seek(SeekFrom::Start(0))?;
-            Ok(file)
-        };
-        open().map_err(|error| disk_error(self.what, &error))
-    }
+    drop(out);
+    Ok(file)
 }
 
-impl Drop for Spool {
-    fn drop(&mut self) {
-        // What is left is removed at the next start.
-        let _ = std::fs::remove_file(&self.path);
+/// Digest and size of all of it; it can then be read from its beginning.
+pub(crate) fn measure(content: &mut (impl Read + Seek)) -> io::Result<Content> {
+    content.rewind()?;
+    let (mut input, mut sha, mut bytes) = (BufReader::with_capacity(256 << 10, content), Sha256::new(), 0);
+    while let some @ [_, ..] = input.fill_buf()? {
+        let count = some.len();
+        sha.update(some);
+        input.consume(count);
+        bytes += count as u64;
     }
-}
-
-fn disk_error(what: &str, error: &io::Error) -> ApiError {
-    if error.kind() == io::ErrorKind::StorageFull {
-        return disk_full(what);
-    }
-    ApiError::new(Code::Internal, format!("keep the {what}: {error}"))
+    input.rewind()?;
+    let digest =
+        Digest::parse(&data_encoding::HEXLOWER.encode(&sha.finalize())).expect("SHA-256 has 64 hexadecimal digits");
+    Ok(Content { digest, bytes })
 }
 
 pub(crate) fn disk_full(what: &str) -> ApiError {
@@ -82,28 +53,23 @@ pub(crate) fn disk_full(what: &str) -> ApiError {
         .hint("free space on the host (`slipway host status` shows the disk), then push again")
 }
 
-/// Refuse to begin what the disk cannot hold.
-pub(crate) fn check_disk(dir: &Path) -> Result<(), ApiError> {
-    let stat = nix::sys::statvfs::statvfs(dir)
-        .map_err(|error| ApiError::new(Code::Internal, format!("look at the disk: {error}")))?;
-    if stat.blocks_available().saturating_mul(stat.fragment_size()) < crate::limits::DISK_FREE_BYTES_MIN {
-        return Err(disk_full("build"));
-    }
-    Ok(())
+/// Bytes that a push may write. Refuses to begin what the disk cannot hold.
+pub(crate) fn room(dir: &Path) -> Result<u64, ApiError> {
+    let stat = nix::sys::statvfs::statvfs(dir).map_err(|error| failed("look at the disk")(error.into()))?;
+    let free = stat.blocks_available().saturating_mul(stat.fragment_size());
+    Some(free.saturating_sub(crate::limits::DISK_FREE_BYTES_MIN))
+        .filter(|room| *room > 0)
+        .ok_or_else(|| disk_full("build"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use testkit::TempDir;
 
     #[test]
-    fn what_is_too_large_is_refused_by_what_it_is() {
-        let dir = TempDir::new("spool");
-        for (what, fault) in [("source", Fault::SourceTooLarge), ("slug", Fault::SlugTooLarge)] {
-            let mut spool = Spool::new(dir.path(), what, 10).unwrap();
-            spool.write(b"0123456789").unwrap();
-            assert_eq!(spool.write(b"x").unwrap_err().fault(), fault);
-        }
+    fn part_without_an_end_is_refused() {
+        let dir = testkit::TempDir::new("spool");
+        assert_eq!(part(dir.path(), &mut io::repeat(1), 1_000).unwrap_err().fault(), Fault::SlugTooLarge);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 }

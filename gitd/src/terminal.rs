@@ -2,148 +2,208 @@
 //!
 //! The push attaches on the host itself: a controller in between would take the job with it when it is replaced.
 
-use std::io::{Chain, Cursor, Read};
+use std::collections::VecDeque;
+use std::io::{self, BufRead, Chain, Cursor, Read};
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::time::Duration;
 
 use api::Client;
-use api::attach::{Frame, PROTOCOL, read_frame};
+use api::attach::{Frame, PROTOCOL, Stream, read_frame, write_bytes};
 use api::controller::{self as controller_api, Job, NewJob};
 use api::host as host_api;
 use os::clock;
-use types::{ApiError, AppId, Code};
+use types::{ApiError, Code, HostId};
 
-use crate::cancel::Cancel;
-use crate::limits;
 use crate::output::Screen;
-use crate::serve::{Receiver, Session};
+use crate::session::Session;
 use crate::spool::disk_full;
+use crate::{failed, limits};
 
-/// How often a job is looked at that has no place yet, and whether the pusher has gone.
-const LOOK: Duration = Duration::from_millis(20);
+/// What a job has beyond a build's time: a build that keeps its own limit says more of where it was, and sends its slug after it.
+const OVERTIME: Duration = Duration::from_secs(300);
 
-/// The same, for one that waits for others to end.
+/// How long the controller may take to hear why a job ended.
+const REASON_WAIT: Duration = Duration::from_secs(2);
+
+/// How often a job is looked at that has no place yet.
+const LOOK: Duration = Duration::from_millis(10);
+
+/// The same, for one that waits for others to end; and whether the pusher has gone.
 const LOOK_BLOCKED: Duration = Duration::from_millis(250);
 
-/// The job, until it is dropped.
+/// The job, until it is dropped. What is read from it is its standard output, whose end is an error that says why the job ended;
+/// its standard error goes to the screen.
 pub(crate) struct Terminal<'a> {
-    receiver: &'a Receiver,
-    app: AppId,
-    /// The job's UUID.
-    job: String,
+    job: Asked<'a>,
+    pub(crate) host: HostId,
+    screen: &'a Screen<'a>,
+    frames: Chain<Cursor<Vec<u8>>, UnixStream>,
+    unread: VecDeque<u8>,
+    _watch: SyncSender<()>,
+}
+
+/// A job that is stopped when this is dropped, unless it has ended.
+struct Asked<'a> {
+    session: &'a Session<'a>,
+    uuid: String,
     /// What people call it, as "build".
     name: &'static str,
-    stream: UnixStream,
-    output: Chain<Cursor<Vec<u8>>, UnixStream>,
-    ended: bool,
-    dropped: Arc<AtomicBool>,
+    status: Option<u32>,
+}
+
+impl Asked<'_> {
+    fn look(&self) -> Result<Job, ApiError> {
+        Ok(self.session.receiver.controller.call(
+            &controller_api::JOB,
+            &[self.session.app.id.as_str(), &self.uuid],
+            &(),
+        )?)
+    }
+
+    /// Why it ended, as its host has decoded that.
+    fn died(&self, status: u32) -> ApiError {
+        let why = clock::wait_for(REASON_WAIT, || self.look().ok().filter(|job| job.state == "down")?.reason);
+        let why = why.unwrap_or_else(|| format!("it ended with status {status}"));
+        ApiError::new(Code::BuildFailed, format!("the {} did not finish: {why}", self.name))
+    }
+}
+
+impl Drop for Asked<'_> {
+    fn drop(&mut self) {
+        let Session { receiver, app, .. } = self.session;
+        if self.status.is_none()
+            && let Err(error) = receiver.controller.call_query(
+                &controller_api::JOB_STOP,
+                &[app.id.as_str(), &self.uuid],
+                &[("now", "1")],
+                &(),
+            )
+        {
+            log::debug!(job:% = self.uuid, error:% = error; "job not stopped");
+        }
+    }
 }
 
 impl<'a> Terminal<'a> {
     /// Run a job of the app, up to where it starts.
     pub(crate) fn attach(
-        receiver: &'a Receiver,
-        session: &Session,
+        session: &'a Session<'a>,
         job: NewJob,
         name: &'static str,
-        screen: &Screen,
-        cancel: &Cancel,
+        screen: &'a Screen<'a>,
     ) -> Result<Terminal<'a>, ApiError> {
-        let app = session.app.id.clone();
         let wait_s = u32::try_from(limits::PLACEMENT_WAIT.as_secs()).unwrap_or(u32::MAX);
         let job = NewJob { id: os::entropy::uuid(), attach: true, wait_s, ..job };
-        let job = receiver.controller.call(&controller_api::JOB_RUN, &[app.as_str()], &job)?.uuid;
-        let connected = connect(receiver, &app, &job, name, screen, cancel).and_then(|(stream, early)| {
-            let cloned = |error| ApiError::new(Code::Internal, format!("hear the {name}: {error}"));
-            let output = Cursor::new(early).chain(stream.try_clone().map_err(cloned)?);
-            Ok((stream, output))
-        });
-        let (stream, output) = connected.inspect_err(|_| stop(receiver, &app, &job))?;
-        let dropped = Arc::default();
-        let mut terminal = Terminal { receiver, app, job, name, stream, output, ended: false, dropped };
-        terminal.watch(cancel)?;
-        while terminal.frame()? != Frame::Attached {}
-        Ok(terminal)
-    }
-
-    /// Cut the connection when the pusher has gone or the time is over, which ends whoever reads from it.
-    fn watch(&self, cancel: &Cancel) -> Result<(), ApiError> {
-        let stream = self.input()?;
-        let (cancel, dropped) = (cancel.clone(), Arc::clone(&self.dropped));
-        let deadline = clock::now().after(limits::BUILD_TIME_MAX);
-        let watch = move || {
-            while !dropped.load(Ordering::SeqCst) {
-                if cancel.asked() || clock::now() >= deadline {
-                    let _ = stream.shutdown(std::net::Shutdown::Both);
-                    return;
-                }
-                clock::pause(LOOK);
-            }
+        let uuid = session.receiver.controller.call(&controller_api::JOB_RUN, &[session.app.id.as_str()], &job)?.uuid;
+        let job = Asked { session, uuid, name, status: None };
+        let (host, stream, early) = connect(&job, screen)?;
+        let watch = watch(session, &stream).map_err(failed("watch a job"))?;
+        let mut terminal = Terminal {
+            job,
+            host,
+            screen,
+            frames: Cursor::new(early).chain(stream),
+            unread: VecDeque::new(),
+            _watch: watch,
         };
-        let failed = |error| ApiError::new(Code::Internal, format!("watch the {}: {error}", self.name));
-        os::thread::spawn("job-watch", watch).map(drop).map_err(failed)
+        while terminal.hear()? != Frame::Attached {}
+        Ok(terminal)
     }
 
     /// Where frames for the job go.
     pub(crate) fn input(&self) -> Result<UnixStream, ApiError> {
-        let failed = |error| ApiError::new(Code::Internal, format!("speak to the {}: {error}", self.name));
-        self.stream.try_clone().map_err(failed)
+        self.frames.get_ref().1.try_clone().map_err(failed("speak to a job"))
+    }
+
+    /// Give it no input, and show all that it says.
+    pub(crate) fn run(self) -> Result<(), ApiError> {
+        // It may have ended already.
+        let _ = write_bytes(&mut self.input()?, Stream::Stdin, &[]);
+        self.finish()
+    }
+
+    /// Show the rest of what it says; fails if the job does.
+    pub(crate) fn finish(mut self) -> Result<(), ApiError> {
+        loop {
+            match self.hear()? {
+                Frame::Bytes(Stream::Stdout, text) => self.screen.text(&text),
+                Frame::Exit(0) => return Ok(()),
+                Frame::Exit(status) => return Err(self.job.died(status)),
+                _ => {}
+            }
+        }
     }
 
     /// The next thing that the host says of the job. Its exit is the last one.
-    pub(crate) fn frame(&mut self) -> Result<Frame, ApiError> {
-        let name = self.name;
-        match read_frame(&mut self.output) {
-            Ok(Some(Frame::Error(why))) if why.contains("disk_full") => Err(disk_full(name)),
-            Ok(Some(Frame::Error(why))) => {
-                Err(ApiError::new(Code::StartFailed, format!("the {name} could not be started: {why}")))
+    fn hear(&mut self) -> Result<Frame, ApiError> {
+        let name = self.job.name;
+        let frame = read_frame(&mut self.frames).ok().flatten().ok_or_else(|| {
+            let why = format!(
+                "the {name} was cut off: its host went away, its source could not be read, or it took too long"
+            );
+            ApiError::new(Code::BuildFailed, why).hint("push again")
+        })?;
+        match &frame {
+            Frame::Error(why) if why.contains("disk_full") => return Err(disk_full(name)),
+            Frame::Error(why) => {
+                return Err(ApiError::new(Code::StartFailed, format!("the {name} could not be started: {why}")));
             }
-            Ok(Some(frame)) => {
-                self.ended |= matches!(frame, Frame::Exit(_));
-                Ok(frame)
-            }
-            Ok(None) | Err(_) => {
-                let minutes = limits::BUILD_TIME_MAX.as_secs() / 60;
-                let why = format!("the {name} was cut off: its host went away, or it took over {minutes} minutes");
-                Err(ApiError::new(Code::BuildFailed, why).hint("push again"))
-            }
+            Frame::Bytes(Stream::Stderr, text) => self.screen.text(text),
+            Frame::Exit(status) => self.job.status = Some(*status),
+            _ => {}
         }
+        Ok(frame)
     }
 }
 
-impl Drop for Terminal<'_> {
-    fn drop(&mut self) {
-        self.dropped.store(true, Ordering::SeqCst);
-        if !self.ended {
-            stop(self.receiver, &self.app, &self.job);
+impl BufRead for Terminal<'_> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        while self.unread.is_empty() {
+            match self.hear().map_err(io::Error::other)? {
+                Frame::Bytes(Stream::Stdout, bytes) => self.unread = bytes.into(),
+                Frame::Exit(status) => return Err(io::Error::other(self.job.died(status))),
+                _ => {}
+            }
         }
+        self.unread.fill_buf()
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.unread.consume(count);
     }
 }
 
-/// End a job that nobody listens to any more. One that has ended does not mind.
-fn stop(receiver: &Receiver, app: &AppId, job: &str) {
-    if let Err(error) = receiver.controller.call(&controller_api::JOB_STOP, &[app.as_str(), job], &()) {
-        log::debug!(job, error:% = error; "job not stopped");
+impl Read for Terminal<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        self.fill_buf()?;
+        self.unread.read(out)
     }
+}
+
+/// Cut the connection when the pusher has gone, the time is over, or what is given back is dropped. That ends whoever uses it.
+fn watch(session: &Session<'_>, stream: &UnixStream) -> io::Result<SyncSender<()>> {
+    let (stream, cancel, (end, ended)) = (stream.try_clone()?, session.cancel.clone(), mpsc::sync_channel(0));
+    let deadline = clock::now().after(Duration::from_secs(session.receiver.options.build.seconds) + OVERTIME);
+    os::thread::spawn("job-watch", move || {
+        while ended.recv_timeout(LOOK_BLOCKED) == Err(RecvTimeoutError::Timeout)
+            && !cancel.asked()
+            && clock::now() < deadline
+        {}
+        stream.shutdown(std::net::Shutdown::Both)
+    })?;
+    Ok(end)
 }
 
 /// Wait until a host has the job, and connect to it there.
-fn connect(
-    receiver: &Receiver,
-    app: &AppId,
-    job: &str,
-    name: &str,
-    screen: &Screen,
-    cancel: &Cancel,
-) -> Result<(UnixStream, Vec<u8>), ApiError> {
+fn connect(job: &Asked<'_>, screen: &Screen<'_>) -> Result<(HostId, UnixStream, Vec<u8>), ApiError> {
+    let Asked { session: Session { receiver, cancel, .. }, name, .. } = job;
     // The scheduler gives up first, and says why.
     let deadline = clock::now().after(limits::PLACEMENT_WAIT + limits::CONTROLLER_WAIT);
     let mut told = false;
     loop {
         cancel.check()?;
-        let now: Job = receiver.controller.call(&controller_api::JOB, &[app.as_str(), job], &())?;
+        let now = job.look()?;
         let why = now.reason.as_deref().unwrap_or("the host has not begun with it");
         match now.state.as_str() {
             "down" => {
@@ -155,9 +215,9 @@ fn connect(
             _ => {}
         }
         if let Some(host) = &now.host_id {
-            let host = Client::socket(&api::paths::host_socket_of(&receiver.options.run_dir, host));
-            match host.upgrade(&host_api::ATTACH, &[now.id.as_str()], &[], PROTOCOL, &()) {
-                Ok(connected) => return Ok(connected),
+            let client = Client::socket(&api::paths::host_socket_of(&receiver.options.run_dir, host));
+            match client.upgrade(&host_api::ATTACH, &[now.id.as_str()], &[], PROTOCOL, &()) {
+                Ok((stream, early)) => return Ok((host.clone(), stream, early)),
                 Err(error) if error.is_not_found() || error.is_retryable() => {}
                 Err(error) => return Err(error.into()),
             }

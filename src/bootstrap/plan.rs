@@ -17,6 +17,8 @@ pub(super) struct Observed {
     pub placed: bool,
     /// The layers of the git receiver's root.
     pub git_layers: Vec<Digest>,
+    /// The generation of the stack that they are of.
+    pub generation: u64,
 }
 
 /// One thing to do. Doing it again does no harm.

@@ -125,6 +125,11 @@ impl Context {
         self.app.clone()
     }
 
+    /// The apps that a key or token is for. Who says `--app` means less than all of them.
+    pub(super) fn scope(&self, apps: Vec<String>) -> Vec<String> {
+        if apps.is_empty() { self.app.iter().cloned().collect() } else { apps }
+    }
+
     /// The name of the app that is meant.
     pub(crate) fn app_name(&self) -> Result<String> {
         if let Some(name) = &self.app {

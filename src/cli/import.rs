@@ -12,7 +12,6 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use api::client::Body;
 use api::controller::{self as endpoints, NewApp, NewArtifact, NewRelease, NewRoute, NewScale, NewTask, ReleaseChoice};
-use api::host::StackProgress;
 use api::{CallError, Client};
 use clap::Args;
 use types::app::{App, Artifact, ArtifactKind, Map, Release};
@@ -28,19 +27,23 @@ use super::export::{QUIET_MAX, Watched};
 use super::{Context, app, deployments, env, jobs};
 use crate::term::{self, Format};
 
+mod foreign;
+
 /// How long jobs may take to come up when their counts are set.
 const SCALE_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
 pub(super) struct Import {
+    #[command(subcommand)]
+    from: Option<foreign::Platform>,
     /// The file; without one, standard input
     #[arg(short, long)]
     file: Option<PathBuf>,
     /// What the app is to be called; without a name, as it was
-    #[arg(long)]
+    #[arg(long, global = true)]
     name: Option<String>,
     /// A variable, over what the file says; NAME=- has its value typed
-    #[arg(short, long = "env", value_name = "NAME=VALUE")]
+    #[arg(short, long = "env", global = true, value_name = "NAME=VALUE")]
     variables: Vec<String>,
 }
 
@@ -57,6 +60,9 @@ pub(super) fn import(context: &Context, args: &Import) -> Result<()> {
     let controller = context.controller()?.timeout(Some(QUIET_MAX));
     let front = context.front()?;
     let variables = variables(args)?;
+    if let Some(platform) = &args.from {
+        return foreign::import(context, platform, args.name.as_deref(), variables);
+    }
     let mut input: Box<dyn Read> = match &args.file {
         Some(file) => Box::new(File::open(file).with_context(|| format!("read {}", file.display()))?),
         None if io::stdin().is_terminal() => {
@@ -108,7 +114,7 @@ fn variables(args: &Import) -> Result<Map> {
     let mut all = Map::new();
     for pair in &args.variables {
         let (name, value) = super::context::pair(pair)?;
-        if value == "-" && args.file.is_none() {
+        if value == "-" && args.file.is_none() && args.from.is_none() {
             bail!(
                 Fault::Validation
                     .error(format!("the value of {name} and the file cannot both come from standard input"))
@@ -165,14 +171,7 @@ pub(super) fn layers_here(controller: &Client, artifact: &Artifact) -> Result<Ve
     };
     let mut layers = Vec::new();
     for name in names.split(',').filter(|name| !name.is_empty()) {
-        let mut digest = None;
-        for progress in controller.lines(&endpoints::STACK_LAYER, &[name], &[], &())? {
-            match progress? {
-                StackProgress::Step(step) => term::note(&format!("       {step}")),
-                StackProgress::Ready(layer) => digest = Some(layer.digest),
-            }
-        }
-        layers.push(digest.with_context(|| format!("the stack layer {name} was not made"))?);
+        layers.push(super::stack::layer(controller, name, &[])?.digest);
     }
     layers.extend(artifact.own_layers().iter().cloned());
     Ok(layers)

@@ -79,7 +79,12 @@ pub(super) fn key(context: &Context, args: Key) -> Result<()> {
             term::table(&["FINGERPRINT", "COMMENT", "ROLE", "APPS", "LAST USED", "EXPIRES", "AGE"], &rows);
         }
         Verb::Add { file, role, apps, days } => {
-            let new = NewSshKey { key: read_key(file)?, role, apps, expires_in_s: days.map(|days| days * 24 * 3600) };
+            let new = NewSshKey {
+                key: read_key(file)?,
+                role,
+                apps: context.scope(apps),
+                expires_in_s: days.map(|days| days * 24 * 3600),
+            };
             let added = controller.call(&endpoints::KEY_CREATE, &[], &new)?;
             if context.format == Format::Json {
                 return term::json(&added);

@@ -65,7 +65,8 @@ pub(super) fn token(context: &Context, args: Tokens) -> Result<()> {
     match args.verb.unwrap_or(Verb::List) {
         Verb::List => list(context),
         Verb::Create { name, role, apps, days } => {
-            let request = NewToken { name, role, apps, expires_in_s: days.map(|days| days * 24 * 3600) };
+            let request =
+                NewToken { name, role, apps: context.scope(apps), expires_in_s: days.map(|days| days * 24 * 3600) };
             create(context, &request)
         }
         Verb::Remove { token } => {

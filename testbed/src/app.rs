@@ -38,7 +38,11 @@ impl<'a> App<'a> {
         App::make(cluster, name, |dir| write(dir, files))
     }
 
-    fn make(cluster: &'a Cluster, name: &str, fill: impl FnOnce(&Path)) -> App<'a> {
+    /// Make the app from what `fill` puts into its folder.
+    ///
+    /// # Panics
+    /// If anything fails.
+    pub fn make(cluster: &'a Cluster, name: &str, fill: impl FnOnce(&Path)) -> App<'a> {
         let dir = cluster.path("repos").join(name);
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).unwrap();
@@ -49,6 +53,12 @@ impl<'a> App<'a> {
         let out = app.slipway_here(&["create", name]);
         assert_eq!(out.code, 0, "{out}");
         app
+    }
+
+    /// An app that was made before.
+    #[must_use]
+    pub fn again(cluster: &'a Cluster, name: &str) -> App<'a> {
+        App { name: name.to_owned(), dir: cluster.path("repos").join(name), cluster }
     }
 
     /// Write files, and commit them.
@@ -74,6 +84,23 @@ impl<'a> App<'a> {
     /// `git push slipway main`.
     pub fn push(&self) -> Output {
         self.git(&["push", "slipway", "main"])
+    }
+
+    /// The same, which must succeed; gives what the pusher read.
+    ///
+    /// # Panics
+    /// If it fails.
+    pub fn deploy(&self, flags: &[&str]) -> String {
+        let pushed = self.git(&[&["push"], flags, &["slipway", "main"]].concat());
+        assert_eq!(pushed.code, 0, "{pushed}");
+        pushed.stderr
+    }
+
+    /// Clone what the cluster has of it and check every object; gives the commit of its branch.
+    #[must_use]
+    pub fn clone_back(&self) -> String {
+        let check = "d=$(mktemp -dp ..); git clone -q --bare $(git remote get-url slipway) $d; git -C $d fsck --strict >&2; git -C $d rev-parse HEAD";
+        self.inside("sh", &["-ec", check]).ok()
     }
 
     /// Run any program in the repository.

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use testkit::TempDir;
+use types::stack::LayerName;
 
 use crate::etcd::Etcd;
 use crate::http::{Answer, Connection};
@@ -391,6 +392,35 @@ impl Cluster {
         let _ = self.slipway(&["key", "add", public.to_str().unwrap()]).ok();
     }
 
+    /// Make a certificate for these hosts; gives its file and that of its key.
+    #[must_use]
+    pub fn certificate(&self, hosts: &[&str]) -> [String; 2] {
+        let [chain, key] = ["pem", "key"].map(|kind| self.path(&format!("{}.{kind}", hosts[0])).display().to_string());
+        let names = format!("subjectAltName=DNS:{}", hosts.join(",DNS:"));
+        let new = "req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext basicConstraints=CA:FALSE".split(' ');
+        let args: Vec<&str> = new.chain(["-addext", &names, "-out", &chain, "-keyout", &key]).collect();
+        let _ = self.inside("openssl", &args).ok();
+        [chain, key]
+    }
+
+    /// Make a token for one app, or for all.
+    #[must_use]
+    pub fn token(&self, role: &str, app: Option<&str>) -> String {
+        let new = api::controller::NewToken {
+            name: format!("t{:.8}", os::entropy::uuid()),
+            role: role.parse().unwrap(),
+            apps: app.map(str::to_owned).into_iter().collect(),
+            expires_in_s: None,
+        };
+        self.controller().call(&api::controller::TOKEN_CREATE, &[], &new).unwrap().secret
+    }
+
+    /// The controller, as root.
+    #[must_use]
+    pub fn controller(&self) -> api::Client {
+        api::Client::service(&self.path("run"), api::controller::SERVICE)
+    }
+
     /// Stop in good order, and prove that nothing stays.
     ///
     /// # Panics
@@ -418,17 +448,33 @@ impl Cluster {
         shell::root().join("target/testbed-stack")
     }
 
-    /// Take over what other clusters have made, by hard links where that can be.
+    /// Take over what other clusters have made of the layers that most tests need.
     fn load_stack(&self) {
-        if self.options.disk_bytes.is_some() {
-            // Only inside is its disk to be seen, and no link leads onto it.
-            for entry in std::fs::read_dir(Cluster::stack_cache()).into_iter().flatten().flatten() {
-                let (from, to) = (entry.path(), self.path("data"));
-                let _ = self.inside("cp", &["-a", from.to_str().unwrap(), to.to_str().unwrap()]).ok();
+        self.load_layers(&[
+            LayerName::Run,
+            LayerName::Git,
+            LayerName::Static,
+            LayerName::Python,
+            LayerName::PythonBuild,
+        ]);
+    }
+
+    /// The same for these layers, by hard links where that can be.
+    ///
+    /// # Panics
+    /// If they cannot be copied.
+    pub fn load_layers(&self, layers: &[LayerName]) {
+        let to = self.data().join("stack");
+        std::fs::create_dir_all(&to).unwrap();
+        let how = if self.options.disk_bytes.is_some() { "-a" } else { "-al" };
+        for entry in std::fs::read_dir(Cluster::stack_cache().join("stack")).into_iter().flatten().flatten() {
+            let name = entry.file_name().into_string().unwrap();
+            let layer = name.rsplit_once('-').and_then(|(layer, _)| LayerName::parse(layer));
+            if layer.map_or(name == "apt" && how == "-al", |layer| layers.contains(&layer)) && !to.join(&name).exists()
+            {
+                let _ = shell::sh("cp", &[how, entry.path().to_str().unwrap(), to.to_str().unwrap()]);
             }
-            return;
         }
-        copy_links(&Cluster::stack_cache(), &self.path("data"));
     }
 
     /// Keep what this cluster made.
@@ -482,12 +528,6 @@ impl Drop for Held {
 
 /// Folders of a host's data that hold stack layers and nothing else.
 const STACK_FOLDERS: [&str; 1] = ["stack"];
-
-fn copy_links(from: &Path, to: &Path) {
-    for entry in std::fs::read_dir(from).into_iter().flatten().flatten() {
-        let _ = shell::sh("cp", &["-al", entry.path().to_str().unwrap(), to.to_str().unwrap()]);
-    }
-}
 
 impl Drop for Cluster {
     fn drop(&mut self) {

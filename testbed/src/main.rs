@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use testbed::cluster::Options;
 use testbed::scenario::{
-    crowd, density, deploys, errors, examples, idle, kills, losses, machine, news, overlay, power, rollbacks, rollouts,
-    rollovers, scan, soak, starts, store,
+    crowd, density, deploys, errors, examples, hostile, idle, kills, large, losses, machine, matrix, news, overlay,
+    power, rollbacks, rollouts, rollovers, samples, scan, soak, starts, store,
 };
 use testbed::store::members::Maker;
 use testbed::{Cluster, Hosts, say, standing};
@@ -17,7 +17,11 @@ use testbed::{Cluster, Hosts, say, standing};
 const USAGE: &str = "\
 cargo xtask testbed VERB
 
-  push-examples               push every example, cold and cached, beside the bare install command
+  push-examples [--peer LINE] push every example: cold, with one line changed, unchanged; beside the bare steps and another platform
+  push-matrix [N]             every git client by SSH and HTTPS; N pushes (20) at once to N apps, and to one
+  push-samples SAMPLE...      other people's apps as they are, each GIT-URL[#FOLDER][,NAME=VALUE]...
+  push-large [N]              N times (3) 100,000 files and 1 GB, beside plain git over ssh
+  push-hostile                hostile packs, refs, options and builds, beside an app that must not notice
   deploys [N] [RATE]          N deploys in a row (20) under RATE requests a second (200), then a rollback
   rollouts [--deploys N] [--rollbacks N] [--scales N] [--drains N] [--kills N] [--routers N] [--rate N] [--sockets N]
            [--requests N] [--seed S]
@@ -68,7 +72,7 @@ fn run() -> Result<()> {
     match args.first().map(String::as_str) {
         Some(verb) if standing::knows(verb) => return standing::run(&args),
         Some("keep") => return standing::keep(usize::try_from(number(1, 3))?, args.iter().any(|arg| arg == "--disks")),
-        Some("push-examples") => push_examples(),
+        Some(verb) if verb.starts_with("push-") => return pushes(&verb["push-".len()..], &args[1..]),
         Some("deploys") => return deploys(number(1, 20), number(2, 200)),
         Some("rollouts") => return rollouts(&args),
         Some("powercuts") => return powercuts(number(1, 50), seed(&args)?),
@@ -101,14 +105,30 @@ fn run() -> Result<()> {
     Ok(())
 }
 
-fn push_examples() {
+fn pushes(kind: &str, args: &[String]) -> Result<()> {
+    let number = |usual: u32| args.first().and_then(|text| text.parse().ok()).unwrap_or(usual);
     let mut cluster = Cluster::start(Options::default());
-    let figures = examples::run(&cluster);
-    for one in &figures {
-        println!("--- {}\n{}", one.example, one.output);
-    }
-    println!("{}", examples::table(&figures));
+    let (told, failed) = match kind {
+        "examples" => (examples::run(&cluster, flag(args, "--peer")?), 0),
+        "samples" => (samples::run(&cluster, args), 0),
+        "large" => (large::run(&cluster, number(3)), 0),
+        "matrix" => {
+            let (table, failed) = matrix::clients(&cluster);
+            print!("{table}");
+            (matrix::crowd(&cluster, number(20) as usize), failed)
+        }
+        "hostile" => {
+            let report = hostile::run(&cluster, hostile::Depth::Full);
+            (report.to_string(), report.broke.len())
+        }
+        _ => bail!("there is no verb push-{kind}\n{USAGE}"),
+    };
+    print!("{told}");
     cluster.purge();
+    if failed > 0 {
+        bail!("{failed} failed");
+    }
+    Ok(())
 }
 
 fn rollouts(args: &[String]) -> Result<()> {

@@ -5,16 +5,20 @@ pub mod density;
 pub mod deploys;
 pub mod errors;
 pub mod examples;
+pub mod hostile;
 pub mod idle;
 pub mod kills;
+pub mod large;
 pub mod losses;
 pub mod machine;
+pub mod matrix;
 pub mod news;
 pub mod overlay;
 pub mod power;
 pub mod rollbacks;
 pub mod rollouts;
 pub mod rollovers;
+pub mod samples;
 pub mod scan;
 pub mod soak;
 pub mod starts;
@@ -25,4 +29,10 @@ use std::time::Duration;
 /// Seconds with one digit.
 pub(crate) fn seconds(span: Duration) -> String {
     format!("{:.1}", span.as_secs_f64())
+}
+
+/// The one that so many of a hundred do not exceed.
+pub(crate) fn percentile(mut all: Vec<Duration>, percent: usize) -> Duration {
+    all.sort();
+    all.get(all.len().saturating_sub(1) * percent / 100).copied().unwrap_or_default()
 }

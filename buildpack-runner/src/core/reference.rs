@@ -30,7 +30,7 @@ pub enum ReferenceError {
     #[error("{0:?} is neither https, http, git nor ssh")]
     Scheme(String),
     /// Nothing that is known.
-    #[error("{0:?} is neither a URL, nor a folder like ./buildpack, nor one of python, go, nodejs, static")]
+    #[error("{0:?} is neither a URL, nor a folder like ./buildpack, nor the name of one of ours, like python")]
     Unknown(String),
 }
 
@@ -63,6 +63,10 @@ pub fn parse(text: &str) -> Result<Reference, ReferenceError> {
     }
     if base.contains('@') && base.contains(':') {
         return Ok(Reference::Git { url: base.to_owned(), commit });
+    }
+    // Short names of Heroku's registry.
+    if let Some(("heroku" | "heroku-community", name)) = base.split_once('/') {
+        return Ok(Reference::Git { url: format!("https://github.com/heroku/heroku-buildpack-{name}"), commit });
     }
     if base == "." || base.starts_with("./") || base.contains('/') {
         let parts: Vec<&str> = base.split('/').filter(|part| !matches!(*part, "" | ".")).collect();

@@ -1,11 +1,9 @@
 use std::collections::BTreeMap;
 
-use stdx::Instant;
 use types::stack::Pack;
 
 use super::ignore::{Ignore, Kind};
 use super::line::{self, Line};
-use super::phases::{Phases, duration, size, summary};
 use super::procfile::{self, Reason};
 use super::reference::{self, Reference};
 use super::release;
@@ -80,30 +78,4 @@ fn lines_of_buildpacks_are_understood_through_colours() {
     assert_eq!(line::parse(b"       Cache hit: same"), Line::Cache("hit: same".to_owned()));
     assert_eq!(line::parse(b"       Cache cleared"), Line::Other);
     assert_eq!(line::parse(b"\xff\xfe"), Line::Other);
-}
-
-#[test]
-fn phases_add_up_and_are_told() {
-    let mut phases = Phases::begin(Instant::from_nanos(1_500_000), "a");
-    phases.cache("miss: new");
-    phases.enter(Instant::from_nanos(3_400_000), "bb");
-    let (phases, total) = phases.end(Instant::from_millis(2_900));
-    assert_eq!(phases.iter().map(|phase| phase.millis).collect::<Vec<_>>(), [1, 2_897]);
-    assert_eq!(total, 2_898);
-    assert_eq!(
-        summary(&phases, total),
-        ["a             1 ms   cache miss: new", "bb           2.8 s", "total        2.8 s"]
-    );
-    assert_eq!((duration(125_000), size(34_150_000)), ("2 min 05 s".to_owned(), "34.1 MB".to_owned()));
-}
-
-#[test]
-fn phases_of_an_endless_printer_are_bounded() {
-    let mut phases = Phases::begin(Instant::from_millis(0), "a");
-    for i in 1..1_000 {
-        phases.enter(Instant::from_millis(i), "step");
-    }
-    let (phases, total) = phases.end(Instant::from_millis(1_000));
-    assert_eq!((phases.len(), total), (40, 1_000));
-    assert_eq!(phases[39].name, "more");
 }

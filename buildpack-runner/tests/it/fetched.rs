@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use testkit::TempDir;
+use types::stack::BuildRequest;
 
 use crate::job::{Bench, Outcome};
 use crate::refusals::{app, refused};
@@ -52,7 +53,7 @@ fn repositories(root: &Path) -> String {
 }
 
 fn build(bench: &Bench, url: &str) -> Outcome {
-    bench.build(app(&[("Procfile", "web: true\n")]).path(), &request(&[("BUILDPACK_URL", url)]), &[])
+    bench.build(app(&[("Procfile", "web: true\n")]).path(), &request(&[("BUILDPACK_URL", url)]))
 }
 
 #[test]
@@ -144,4 +145,55 @@ fn root_buildpack_that_cannot_be_had_is_named_without_its_password() {
         refused(&outcome, "buildpack-unavailable", 67, &["127.0.0.1", why, "check BUILDPACK_URL"]);
         assert!(!outcome.told.contains("s3cret"), "{}", outcome.told);
     }
+}
+
+#[test]
+fn root_buildpack_stays_what_it_was_when_first_used() {
+    if !testkit::root::granted("root_buildpack_stays_what_it_was_when_first_used") {
+        return;
+    }
+    let (bench, root) = (Bench::new(), TempDir::new("web"));
+    let _ = repositories(root.path());
+    let (web, work) = (Web::new(root.path()), root.path().join("work"));
+    let archive = || git(&work, &["archive", "--output=../files/pack.tgz", "HEAD"]);
+    archive();
+    let requests = ["git/pack.git", "files/pack.tgz"].map(|path| BuildRequest {
+        pins: build(&bench, &web.url(path)).built().pins.clone(),
+        ..request(&[("BUILDPACK_URL", &web.url(path))])
+    });
+    commit(&work, "taken over");
+    git(&work, &["push", "--quiet", "../git/pack.git", "main"]);
+    archive();
+    let [cloned, packed] = requests.map(|request| bench.build(app(&[("Procfile", "web: true\n")]).path(), &request));
+    assert!(cloned.told.contains("this is the latest"), "{}", cloned.told);
+    refused(&packed, "buildpack-unavailable", 67, &["it has changed", "update-buildpacks"]);
+    assert!(build(&bench, &web.url("git/pack.git")).told.contains("this is taken over"));
+}
+
+#[test]
+fn root_submodules_are_fetched_and_pointers_refused() {
+    if !testkit::root::granted("root_submodules_are_fetched_and_pointers_refused") {
+        return;
+    }
+    let (bench, root) = (Bench::new(), TempDir::new("web"));
+    let request = BuildRequest { submodules: [("lib".to_owned(), repositories(root.path()))].into(), ..request(&[]) };
+    let web = Web::new(root.path());
+    let build = |url: &str, ignored| {
+        let modules = format!("[submodule \"a.b\"]\npath = lib\nurl = {url}\n");
+        let pointer = ("logo.psd", "version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 1\n");
+        let app = app(&[
+            ("index.html", ""),
+            (".gitmodules", &modules),
+            (".gitattributes", "*.psd filter=lfs"),
+            pointer,
+            (".slugignore", ignored),
+        ]);
+        fs::create_dir(app.path().join("lib")).unwrap();
+        bench.build(app.path(), &request)
+    };
+    let whole = build(&web.url("git/pack.git"), "*.psd");
+    assert!(bench.command(&whole, &["[ ! -e lib/.git ] && cat lib/bin/compile"]).0.contains("the commit"));
+    refused(&build("git@a.test:b", "*.psd"), "source-incomplete", 77, &["the submodule lib", "neither https"]);
+    refused(&build("git@a.test:b", "lib"), "source-incomplete", 77, &["Git LFS", "logo.psd"]);
+    let _ = build("git@a.test:b", "lib\n*.psd").built();
 }

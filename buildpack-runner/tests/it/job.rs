@@ -33,7 +33,7 @@ cp -L /etc/resolv.conf "$root/etc/resolv.conf"
 exec chroot --userspec="$uid:$uid" --groups= "$root" /usr/local/bin/slipway "$@"
 "#;
 
-/// A place to build and run in. The layers are in `SLIPWAY_STACK_DIR`, or with what cargo builds: making them takes
+/// A place to build and run in. The layers are in `SLIPWAY_STACK_DIR`, or with those of the test bed: making them takes
 /// minutes, and the next run needs the same.
 pub(crate) struct Bench {
     stack: StackOptions,
@@ -43,7 +43,7 @@ pub(crate) struct Bench {
 impl Bench {
     pub(crate) fn new() -> Bench {
         let dir = std::env::var_os("SLIPWAY_STACK_DIR").map(PathBuf::from);
-        let dir = dir.unwrap_or_else(|| Path::new(env!("CARGO_TARGET_TMPDIR")).join("stack"));
+        let dir = dir.unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/testbed-stack/stack"));
         Bench { stack: StackOptions::of_host(dir), cache: TempDir::new("cache") }
     }
 
@@ -69,12 +69,12 @@ impl Bench {
     }
 
     /// Build `app` with what `plan` says of it; once more with more layers, if it asks for them.
-    pub(crate) fn build(&self, app: &Path, request: &BuildRequest, env: &[(&str, &str)]) -> Outcome {
+    pub(crate) fn build(&self, app: &Path, request: &BuildRequest) -> Outcome {
         let names = names(app);
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let listed = fs::read_to_string(app.join(".buildpacks")).ok();
         let url = request.env.get("BUILDPACK_URL").map(String::as_str);
-        let sources = Sources { names: &names, buildpacks: listed.as_deref(), buildpack_url: url };
+        let sources = Sources { names: &names, buildpacks: listed.as_deref(), buildpack_url: url, manifest: None };
         // An app that nothing fits must be refused by the build too.
         let plan = plan(&sources).unwrap_or_else(|_| {
             plan(&Sources { names: &["index.html"], ..Sources::default() }).expect("a static site is known")
@@ -83,10 +83,10 @@ impl Bench {
         input.push(b'\n');
         let tar = Command::new("tar").arg("-C").arg(app).args(["-cf", "-", "."]).output().unwrap();
         input.extend(tar.stdout);
-        let outcome = self.once(&input, env, &plan.layers_build);
+        let outcome = self.once(&input, &plan.layers_build);
         match &outcome.reply {
             BuildReply::Failed(failure) if !failure.wants.is_empty() => {
-                self.once(&input, env, &plan.with(&failure.wants).layers_build)
+                self.once(&input, &plan.with(&failure.wants).layers_build)
             }
             _ => outcome,
         }
@@ -94,12 +94,13 @@ impl Bench {
 
     /// Give a build these bytes.
     pub(crate) fn build_bytes(&self, input: &[u8]) -> Outcome {
-        self.once(input, &[], &[LayerName::Run])
+        self.once(input, &[LayerName::Run])
     }
 
-    fn once(&self, input: &[u8], env: &[(&str, &str)], layers: &[LayerName]) -> Outcome {
+    fn once(&self, input: &[u8], layers: &[LayerName]) -> Outcome {
         let work = TempDir::new("build");
-        let settings = clients::choose(&clients::HostClients::read(std::env::vars().collect(), Path::new("/root")));
+        let settings =
+            clients::choose(&clients::HostClients::read(std::env::vars().collect(), Path::new("/root"), &self.stack));
         for file in &settings.files {
             let path = work.path().join("files").join(file.path.trim_start_matches('/'));
             fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -111,23 +112,24 @@ impl Bench {
         let lower = self.lower(layers, None);
         let (out, log) = (work.path().join("out"), work.path().join("log"));
         let mut command = self.enter(work.path(), &lower, 0, &["build"]);
-        command.envs(&settings.env).envs(env.iter().copied());
+        command.envs(&settings.env);
         command.stdin(Stdio::piped()).stdout(File::create(&out).unwrap()).stderr(File::create(&log).unwrap());
         let mut child = command.spawn().unwrap();
         // A build that refuses early reads no further.
         let _ = child.stdin.take().unwrap().write_all(input);
         let status = child.wait().unwrap();
-        let told = String::from_utf8_lossy(&fs::read(&log).unwrap()).into_owned();
+        let mut told = String::from_utf8_lossy(&fs::read(&log).unwrap()).into_owned();
         println!("{told}");
-        let mut bytes = Vec::new();
-        File::open(&out).unwrap().read_to_end(&mut bytes).unwrap();
-        let end = bytes.iter().position(|&byte| byte == b'\n').unwrap_or_else(|| panic!("no reply: {told}"));
-        let reply = serde_json::from_slice(&bytes[..end]).unwrap();
+        let mut output = std::io::BufReader::new(File::open(&out).unwrap());
+        let reply = api::build::read_reply(&mut output).unwrap_or_else(|_| panic!("no reply: {told}"));
         let slug = TempDir::new("slug");
-        if bytes.len() > end + 1 {
-            let mut tar = tar::Archive::new(&bytes[end + 1..]);
-            tar.set_preserve_ownerships(true);
-            tar.unpack(slug.path()).unwrap();
+        match &reply {
+            BuildReply::Failed(failure) => told.push_str(&failure.message),
+            BuildReply::Built(built) => built.layers.iter().for_each(|_| {
+                let mut tar = Command::new("tar").arg("-xzC").arg(slug.path()).stdin(Stdio::piped()).spawn().unwrap();
+                api::build::copy_part(&mut output, tar.stdin.as_mut().unwrap()).unwrap();
+                assert!(tar.wait().unwrap().success());
+            }),
         }
         Outcome { reply, told, slug, code: status.code() }
     }

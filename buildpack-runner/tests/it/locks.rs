@@ -36,7 +36,7 @@ fn root_python_lock_files_choose_the_versions() {
     ];
     for (files, source, version) in cases {
         let web = ("Procfile", "web: true\n");
-        let outcome = bench.build(app(&[files, &[web]].concat()).path(), &request(&[]), &[]);
+        let outcome = bench.build(app(&[files, &[web]].concat()).path(), &request(&[]));
         let _ = outcome.built();
         assert!(outcome.told.contains(&format!(" {source} says")), "{}", outcome.told);
         let said = bench.command(&outcome, &["python -c 'import six; print(six.__version__)'"]);
@@ -55,7 +55,7 @@ fn root_python_hooks_run_with_the_config_variables() {
         ("bin/pre_compile", "#!/bin/bash\necho \"before $WORD\"\n"),
         ("bin/post_compile", "#!/bin/bash\necho \"after $(python --version)\"; exit 3\n"),
     ];
-    let outcome = Bench::new().build(app(&files).path(), &request(&[("WORD", "word")]), &[]);
+    let outcome = Bench::new().build(app(&files).path(), &request(&[("WORD", "word")]));
     refused(&outcome, "compile-failed", 69, &["before word", "after Python 3", "bin/post_compile failed"]);
 }
 
@@ -79,7 +79,7 @@ fn root_node_lock_files_choose_the_tool_and_the_versions() {
     {
         let web = format!("web: {tool} --version && true\n");
         let files = [("package.json", package.as_str()), (lock, text), ("Procfile", &web)];
-        let outcome = bench.build(app(&files).path(), &request(&[]), &[]);
+        let outcome = bench.build(app(&files).path(), &request(&[]));
         let _ = outcome.built();
         for words in ["first", &format!("built by {tool}/"), &format!(", for {lock}")] {
             assert!(outcome.told.contains(words), "{words:?} is not in {}", outcome.told);
@@ -89,7 +89,7 @@ fn root_node_lock_files_choose_the_tool_and_the_versions() {
         assert_eq!(bench.command(&outcome, &[&format!("{tool} --version")]).1, Some(0), "a Procfile may use {tool}");
     }
     let other = package.replace("^2.0.0", "^1.0.0");
-    let outcome = bench.build(app(&[("package.json", &other), ("yarn.lock", yarn)]).path(), &request(&[]), &[]);
+    let outcome = bench.build(app(&[("package.json", &other), ("yarn.lock", yarn)]).path(), &request(&[]));
     refused(&outcome, "compile-failed", 69, &["yarn.lock does not fit package.json", "yarn install"]);
 }
 
@@ -101,7 +101,7 @@ fn root_go_that_is_newer_than_the_stack_is_named() {
     let bench = Bench::new();
     let go = "package main\n\nimport \"from/tomorrow\"\n\nfunc main() { tomorrow.Now() }\n";
     let files = [("go.mod", "module a.test/b\n\ngo 9.9.1\n\ntoolchain go9.9.9\n"), ("main.go", go)];
-    let outcome = bench.build(app(&files).path(), &request(&[]), &[]);
+    let outcome = bench.build(app(&files).path(), &request(&[]));
     refused(&outcome, "compile-failed", 69, &["go.mod asks for Go 9.9.1, and the stack has go1", "go mod edit"]);
     let program = "package main\n\nfunc main() {}\n";
     let files = [
@@ -109,6 +109,6 @@ fn root_go_that_is_newer_than_the_stack_is_named() {
         ("one/x.go", program),
         ("two/x.go", program),
     ];
-    let outcome = bench.build(app(&files).path(), &request(&[]), &[]);
+    let outcome = bench.build(app(&files).path(), &request(&[]));
     assert_eq!(outcome.built().process_types["web"], "bin/one");
 }

@@ -11,6 +11,7 @@ mod agent {
 mod fetched;
 mod fuzz;
 mod job;
+mod languages;
 mod locks;
 mod refusals;
 mod root;

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use testkit::TempDir;
-use types::stack::{BuildRequest, LayerName};
+use types::stack::{BuildLimits, BuildRequest, LayerName};
 
 use crate::job::{Bench, Outcome};
 use crate::root::request;
@@ -41,15 +41,15 @@ fn root_apps_that_cannot_be_built_are_told_why() {
         return;
     }
     let bench = Bench::new();
-    let build = |files: &[(&str, &str)], env: &[(&str, &str)]| bench.build(app(files).path(), &request(env), &[]);
-    refused(&build(&[("Gemfile", "")], &[]), "no-buildpack", 66, &["Python", "package.json", "looks like Ruby"]);
+    let build = |files: &[(&str, &str)], env: &[(&str, &str)]| bench.build(app(files).path(), &request(env));
+    refused(&build(&[("mix.exs", "")], &[]), "no-buildpack", 66, &["Python", "package.json", "looks like Elixir"]);
     let pages = ("index.html", "hi");
     let outcome = build(&[pages, ("Procfile", "worker run\n")], &[]);
     refused(&outcome, "procfile-invalid", 71, &["line 1 of the Procfile", "there is no colon", "web: python app.py"]);
     let outcome = build(&[pages], &[("BUILDPACK_URL", "./gone")]);
     refused(&outcome, "buildpack-unavailable", 67, &["./gone has no bin/compile"]);
     let outcome = build(&[pages], &[("BUILDPACK_URL", "go")]);
-    refused(&outcome, "detect-failed", 68, &["go does not fit", "no go.mod"]);
+    refused(&outcome, "detect-failed", 68, &["go does not fit", "none of these is there: go.mod"]);
     let outcome = build(&[pages, ("Staticfile", "root: gone\n")], &[]);
     refused(
         &outcome,
@@ -57,10 +57,10 @@ fn root_apps_that_cannot_be_built_are_told_why() {
         69,
         &["the folder gone is not there", "\"Preparing the web server\" (exit code 1)"],
     );
-    let limits = [("TEST_SLUG_BYTES_MAX", "1000")];
+    let limits = BuildLimits { slug_bytes: 1_000, ..BuildLimits::default() };
     let large = app(&[pages, ("large.bin", &"x".repeat(2000))]);
     refused(
-        &bench.build(large.path(), &request(&[]), &limits),
+        &bench.build(large.path(), &BuildRequest { limits, ..request(&[]) }),
         "slug-too-large",
         73,
         &["large.bin (2.0 KB)", ".slugignore"],
@@ -82,9 +82,9 @@ fn root_app_without_web_is_refused_unless_it_says_so() {
     let bench = Bench::new();
     let files = with_pack("#!/bin/bash\n", &[("Procfile", "worker: sleep 1\n")]);
     let app = app(&files);
-    let outcome = bench.build(app.path(), &request(&[]), &[]);
+    let outcome = bench.build(app.path(), &request(&[]));
     refused(&outcome, "no-web", 72, &["has no web, only worker", "SLIPWAY_NO_WEB=1"]);
-    let outcome = bench.build(app.path(), &request(&[("SLIPWAY_NO_WEB", "1")]), &[]);
+    let outcome = bench.build(app.path(), &request(&[("SLIPWAY_NO_WEB", "1")]));
     assert_eq!(outcome.built().process_types.keys().collect::<Vec<_>>(), ["worker"]);
 }
 
@@ -98,7 +98,7 @@ fn root_failed_compile_leaves_the_cache_of_the_last_good_one() {
                    if [ -f \"$3/FAIL\" ]; then echo half >\"$2/n\"; echo '-----> Breaking'; kill -9 $$; fi\n";
     let files = with_pack(compile, &[("Procfile", "web: true\n")]);
     let app = app(&files);
-    let build = |env: &[(&str, &str)]| bench.build(app.path(), &request(env), &[]);
+    let build = |env: &[(&str, &str)]| bench.build(app.path(), &request(env));
     assert!(!build(&[]).told.contains("kept"));
     refused(&build(&[("FAIL", "1")]), "compile-failed", 69, &["kept", "step \"Breaking\"", "killed by SIGKILL"]);
     assert!(build(&[]).told.contains("kept\n"), "the cache is what the good build left");
@@ -129,7 +129,7 @@ fn root_buildpack_gets_what_the_interface_promises() {
         ("Procfile", "web: echo $FROM_PROFILE $HOME $PWD $0\nfail: exit 7\n"),
         (".profile", "export FROM_APP=\"$FROM_PROFILE app\"\n"),
     ];
-    let outcome = bench.build(app(&files).path(), &request(&[("SECRET", "s3cret")]), &[]);
+    let outcome = bench.build(app(&files).path(), &request(&[("SECRET", "s3cret")]));
     let built = outcome.built();
     for wanted in [
         "user 1000 in /build/packs/0 stack slipway commit abc build b1",
@@ -162,7 +162,10 @@ fn root_endless_compile_is_stopped() {
     let bench = Bench::new();
     let files =
         with_pack("#!/bin/bash\necho '-----> Hanging'\nsleep 1000 & sleep 1000\n", &[("Procfile", "web: true\n")]);
-    let outcome = bench.build(app(&files).path(), &request(&[]), &[("TEST_SECONDS_MAX", "1")]);
+    let outcome = bench.build(
+        app(&files).path(),
+        &BuildRequest { limits: BuildLimits { seconds: 1, ..BuildLimits::default() }, ..request(&[]) },
+    );
     refused(&outcome, "limit-reached", 70, &["stopped in step \"Hanging\"", "longer than a build may"]);
 }
 
@@ -176,7 +179,7 @@ fn root_dependency_in_c_is_built_with_the_compilers_that_it_asks_for() {
     let c = "#include <Python.h>\nstatic struct PyModuleDef m = {PyModuleDef_HEAD_INIT, \"fast\", 0, -1, 0};\n\
              PyMODINIT_FUNC PyInit_fast(void) { return PyModule_Create(&m); }\n";
     let files = [("setup.py", setup), ("fast.c", c), ("Procfile", "web: python -c 'import fast'\n")];
-    let outcome = bench.build(app(&files).path(), &request(&[]), &[]);
+    let outcome = bench.build(app(&files).path(), &request(&[]));
     assert_eq!(outcome.built().layers_run, [LayerName::Run, LayerName::Python]);
     assert_eq!(bench.command(&outcome, &["python -c 'import fast; print(fast.__name__)'"]).0, "fast\n");
 }
@@ -222,7 +225,7 @@ fn root_odd_names_and_links_reach_the_slug_as_they_are() {
     for (link, to) in links {
         std::os::unix::fs::symlink(to, app.path().join(link)).unwrap();
     }
-    let outcome = Bench::new().build(app.path(), &request(&[]), &[]);
+    let outcome = Bench::new().build(app.path(), &request(&[]));
     assert!(outcome.built().process_types.contains_key("worker"), "the Procfile is behind a link");
     let slug = outcome.slug.path().join("app");
     for name in names {

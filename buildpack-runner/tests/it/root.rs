@@ -6,13 +6,19 @@ use types::stack::BuildRequest;
 
 use crate::job::Bench;
 
-fn example(name: &str) -> PathBuf {
+pub(crate) fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").join(name)
 }
 
 pub(crate) fn request(env: &[(&str, &str)]) -> BuildRequest {
     let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    BuildRequest { app: "blog".to_owned(), env, source_version: "abc".to_owned(), build: "b1".to_owned() }
+    BuildRequest {
+        app: "blog".to_owned(),
+        env,
+        source_version: "abc".to_owned(),
+        build: "b1".to_owned(),
+        ..BuildRequest::default()
+    }
 }
 
 /// Build an example twice, ask the second slug, and check that the second build used what the first had left.
@@ -21,12 +27,14 @@ fn example_answers(name: &str, wanted: &str, hit: Option<&str>) {
         return;
     }
     let bench = Bench::new();
-    let cold = bench.build(&example(name), &request(&[]), &[]);
-    let warm = bench.build(&example(name), &request(&[]), &[]);
+    let cold = bench.build(&example(name), &request(&[]));
+    let warm = bench.build(&example(name), &request(&[]));
     for outcome in [&cold, &warm] {
         let built = outcome.built();
         assert_eq!(built.phases.iter().map(|phase| phase.millis).sum::<u64>(), built.total_millis);
-        assert!(outcome.told.contains("=====> Built in "), "{}", outcome.told);
+    }
+    if let [dependencies, _] = &cold.built().layers[..] {
+        assert_eq!(*dependencies, warm.built().layers[0]);
     }
     if let Some(hit) = hit {
         assert!(!cold.told.contains(hit) && warm.told.contains(hit), "{}", warm.told);
@@ -60,4 +68,19 @@ fn root_static_example_answers() {
 #[test]
 fn root_custom_buildpack_example_answers() {
     example_answers("custom-buildpack", "Hello from my own buildpack", Some("This is build 2 of this app"));
+}
+
+#[test]
+fn root_rust_example_answers() {
+    example_answers("rust", "Hello from Rust", Some("Cache hit: what earlier builds compiled"));
+}
+
+#[test]
+fn root_ruby_example_answers() {
+    example_answers("ruby", "Hello from Ruby", Some("Cache hit: Gemfile.lock is unchanged"));
+}
+
+#[test]
+fn root_php_example_answers() {
+    example_answers("php", "Hello from PHP", Some("Cache hit: composer.lock is unchanged"));
 }

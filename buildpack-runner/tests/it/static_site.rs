@@ -10,7 +10,7 @@ use crate::root::request;
 
 /// The status and the words that must be in the answer, by path and headers of the request.
 #[track_caller]
-fn answers(site: &Running, path: &str, headers: &str, status: u16, words: &[&str]) -> String {
+pub(crate) fn answers(site: &Running, path: &str, headers: &str, status: u16, words: &[&str]) -> String {
     let answer = site.get(path, headers);
     assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {answer}");
     for word in words {
@@ -35,10 +35,10 @@ fn root_static_site_answers_as_browsers_expect() {
         ("style.css", &long),
         ("app.mjs", "export default 1"),
         (".env", "SECRET=1"),
-        ("Staticfile", "pushstate: disabled\nforce_https: true\n"),
+        ("Staticfile", "pushstate: disabled\nssi: enabled\n"),
     ];
-    let built = bench.build(app(&files).path(), &request(&[]), &[]);
-    assert!(built.told.contains("only root and pushstate are read, not: force_https"), "{}", built.told);
+    let built = bench.build(app(&files).path(), &request(&[]));
+    assert!(built.told.contains("settings that are not read: ssi"), "{}", built.told);
     let site = bench.start(&built);
     // The router says by which protocol the visitor came; nobody is sent elsewhere for it.
     let first = answers(&site, "/", "X-Forwarded-Proto: http\r\n", 200, &["text/html", "must-revalidate", "top"]);
@@ -68,7 +68,7 @@ fn root_static_site_serves_beside_a_thousand_slow_readers() {
     let bench = Bench::new();
     let large = "x".repeat(8 << 20);
     let files = [("index.html", "top"), ("large.bin", &large), ("Staticfile", "pushstate: enabled\n")];
-    let built = bench.build(app(&files).path(), &request(&[]), &[]);
+    let built = bench.build(app(&files).path(), &request(&[]));
     let site = bench.start(&built);
     let begin = |_| {
         let mut reader = site.ask("/large.bin", "");
@@ -80,4 +80,45 @@ fn root_static_site_serves_beside_a_thousand_slow_readers() {
     let readers: Vec<_> = (0..1_500).map(begin).collect();
     let _ = answers(&site, "/some/page/of/the/app", "", 200, &["top"]);
     drop(readers);
+}
+
+#[test]
+fn root_static_site_has_headers_redirects_and_fallbacks_in_both_forms() {
+    if !testkit::root::granted("root_static_site_has_headers_redirects_and_fallbacks_in_both_forms") {
+        return;
+    }
+    let json = r#"{"root": "www/", "https_only": true, "routes": {"/app/**": "index.html"}, "redirects": {"/gone": {"url": "/", "status": 302}},
+                   "headers": {"/**": {"X-Price": "$5 \"net\""}, "/*.js": {"Cache-Control": "immutable"}}}"#;
+    let headers = "/*\n  X-Price: $5 \"net\"\n/*.js\n  Cache-Control: immutable\n";
+    let redirects =
+        "# moved\n/gone / 302\n/posts/:year/* https://b.test/:splat/:year\n/app/* /index.html 200\n/* /404.html 404\n";
+    let bench = Bench::new();
+    for settings in [
+        &[("static.json", json)][..],
+        &[("Staticfile", "force_https: true"), ("www/_headers", headers), ("www/_redirects", redirects)],
+    ] {
+        let built = bench
+            .build(app(&[settings, &[("www/index.html", "top"), ("www/a.js", "1")]].concat()).path(), &request(&[]));
+        let site = bench.start(&built);
+        answers(&site, "/a.js?v=1", "", 200, &["Cache-Control: immutable", "X-Price: $5 \"net\""]);
+        answers(&site, "/app/deep/link", "", 200, &["top", "must-revalidate"]);
+        answers(&site, "/gone?a=b", "", 302, &["Location: /?a=b"]);
+        answers(&site, "/", "X-Forwarded-Proto: http\r\n", 301, &["Location: https://app.test/"]);
+        ["/other", "/_headers"].iter().for_each(|path| drop(answers(&site, path, "", 404, &[])));
+        if settings.len() > 1 {
+            answers(&site, "/posts/2026/a%0d%0aX:1", "", 301, &["Location: https://b.test/a%0d%0aX:1/2026"]);
+        }
+    }
+    for (name, text, why) in [
+        ("static.json", "{\"a\": ", "no JSON"),
+        ("_redirects", "/a", "is not FROM TO"),
+        ("_headers", "X: 1", "neither a path"),
+    ] {
+        crate::refusals::refused(
+            &bench.build(app(&[("index.html", ""), (name, text)]).path(), &request(&[])),
+            "compile-failed",
+            69,
+            &[why],
+        );
+    }
 }

@@ -3,25 +3,16 @@
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use buildpack_runner::{Options, Target, launch, run};
+use buildpack_runner::{Target, launch, run};
 
 fn main() -> ExitCode {
     let mut args = std::env::args().skip(1);
     let role = args.next().unwrap_or_default();
     match role.as_str() {
-        "build" => {
-            let mut options = Options::of_job();
-            if let Some(seconds) = std::env::var("TEST_SECONDS_MAX").ok().and_then(|text| text.parse().ok()) {
-                options.time_max = std::time::Duration::from_secs(seconds);
-            }
-            if let Some(bytes) = std::env::var("TEST_SLUG_BYTES_MAX").ok().and_then(|text| text.parse().ok()) {
-                options.slug_bytes_max = bytes;
-            }
-            match run(&options, &mut io::stdin().lock(), &mut io::stdout().lock(), &mut io::stderr().lock()) {
-                Ok(()) => ExitCode::SUCCESS,
-                Err(code) => ExitCode::from(code.exit_code()),
-            }
-        }
+        "build" => match run(&mut io::stdin().lock(), &mut io::stdout().lock(), &mut io::stderr().lock()) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(code) => ExitCode::from(code.exit_code()),
+        },
         "start" => {
             let mut words: Vec<String> = args.collect();
             let target = if words.first().is_some_and(|word| word == "--") {

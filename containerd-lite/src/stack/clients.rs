@@ -9,6 +9,8 @@ use std::path::Path;
 
 use types::job::{FileMount, FileSource};
 
+use super::{StackOptions, sources};
+
 /// Where a build finds the certificate authorities.
 pub const CA_BUNDLE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
@@ -24,7 +26,7 @@ const CA_VARIABLES: [&str; 7] = [
 ];
 
 /// Variables that pass from the operator's environment, by their lower-case names.
-const PASSED: [&str; 24] = [
+const PASSED: [&str; 27] = [
     "http_proxy",
     "https_proxy",
     "ftp_proxy",
@@ -44,6 +46,9 @@ const PASSED: [&str; 24] = [
     "npm_config_noproxy",
     "npm_config_strict_ssl",
     "yarn_registry",
+    "node_mirror",
+    "bundle_mirror__all",
+    "maven_mirror",
     "goproxy",
     "gosumdb",
     "gonosumdb",
@@ -75,12 +80,14 @@ pub struct HostClients {
     pub npm: Vec<String>,
     /// The file that `go env -w` writes.
     pub go: String,
+    /// The sources that the stack is made from, in the one-line form.
+    pub apt: String,
 }
 
 impl HostClients {
     /// Read them: the system's files and those of the operator, whose folder is `home`.
     #[must_use]
-    pub fn read(env: BTreeMap<String, String>, home: &Path) -> HostClients {
+    pub fn read(env: BTreeMap<String, String>, home: &Path, stack: &StackOptions) -> HostClients {
         let text = |path: &Path| fs::read_to_string(path).unwrap_or_default();
         let all = |system: &[&str], own: &[&str]| {
             system
@@ -93,6 +100,7 @@ impl HostClients {
             env,
             pip: all(&["/etc/xdg/pip/pip.conf", "/etc/pip.conf"], &[".pip/pip.conf", ".config/pip/pip.conf"]),
             npm: all(&["/usr/etc/npmrc", "/usr/local/etc/npmrc", "/etc/npmrc"], &[".npmrc"]),
+            apt: text(&stack.dir.join("apt/sources.list")),
             go: text(&home.join(".config/go/env")),
         }
     }
@@ -137,6 +145,17 @@ pub fn choose(host: &HostClients) -> BuildClientSettings {
         files.push(FileMount { path: "/etc/npmrc".to_owned(), source: FileSource::Text(npm), private: false });
         // Debian's npm reads this file by itself, others look below their own prefix.
         env.insert("NPM_CONFIG_GLOBALCONFIG".to_owned(), "/etc/npmrc".to_owned());
+    }
+    // An address may hold a password; options name files of the host.
+    let open = sources::parse_list(&host.apt).into_iter().filter(|source| !source.uri.contains('@'));
+    let apt: String =
+        open.map(|source| sources::line(&sources::Source { options: BTreeMap::new(), ..source }, None)).collect();
+    if !apt.is_empty() {
+        files.push(FileMount {
+            path: "/etc/apt/sources.list".to_owned(),
+            source: FileSource::Text(apt),
+            private: false,
+        });
     }
     BuildClientSettings { env, files }
 }

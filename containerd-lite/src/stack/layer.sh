@@ -41,6 +41,12 @@ EOF
 cat "$apt/acquire.conf" >>"$work/apt.conf"
 export APT_CONFIG="$work/apt.conf" DEBIAN_FRONTEND=noninteractive DEBCONF_NONINTERACTIVE_SEEN=true LC_ALL=C.UTF-8
 
+# Of `one|other`, the first if this distribution has it.
+for package; do
+    shift
+    case $package in *'|'*) apt-cache show "${package%|*}" 2>/dev/null | grep -q . && package=${package%|*} || package=${package#*|} ;; esac
+    set -- "$@" "$package"
+done
 # apt's locks are off, because each layer has its own dpkg; only the shared folder of archives needs one.
 flock "$apt/archives.lock" apt-get -o APT::Status-Fd=3 --download-only install "$@" $unpacked
 apt-get -o APT::Status-Fd=3 --no-download install "$@"
@@ -63,7 +69,7 @@ umount -R "$root"
 # In the upper folder, not in the mounted root: there, removing what the layers below have would leave marks.
 upper=$work/upper
 rm -rf "$upper/usr/sbin/policy-rc.d" "$upper"/var/cache/* "$upper"/var/log/* "$upper/var/lib/apt" "$upper"/tmp/* "$upper"/run/* \
-    "$upper"/dev "$upper"/proc "$upper"/var/lib/dpkg/*-old "$upper"/etc/*- "$upper"/etc/dpkg/dpkg.cfg.d/slipway-layer "$upper/etc/apt"
+    "$upper"/dev "$upper"/proc "$upper"/var/lib/dpkg/*-old "$upper"/etc/*- "$upper"/etc/dpkg/dpkg.cfg.d/slipway-layer
 # The list of libraries of one layer would hide those of another above or below it; the loader knows the folders anyway.
 rm -f "$upper/etc/ld.so.cache"
 

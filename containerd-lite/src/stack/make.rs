@@ -144,7 +144,7 @@ fn one(
     on: &[StackLayer],
     progress: &mut dyn FnMut(&str),
 ) -> Result<StackLayer, StackError> {
-    let dir = options.dir.join(format!("{name}-{}", key(host, name, on)));
+    let dir = options.dir.join(format!("{name}-{}", key(host, options.generation, name, on)));
     if let Some(layer) = manifest::read(&dir) {
         return Ok(layer);
     }
@@ -172,17 +172,18 @@ fn one(
 }
 
 /// What a layer's folder is called after: a change of any of these makes another layer.
-fn key(host: &Host, name: LayerName, on: &[StackLayer]) -> String {
+fn key(host: &Host, generation: u64, name: LayerName, on: &[StackLayer]) -> String {
     let recipe = recipe(name);
     let script = if on.is_empty() { BASE_SCRIPT } else { LAYER_SCRIPT };
     let below: Vec<&str> = on.iter().map(|layer| layer.digest.as_str()).collect();
-    let text = format!("{RECIPE_VERSION}\n{}\n{recipe:?}\n{below:?}\n{script}", host.system());
+    let text = format!("{RECIPE_VERSION} {generation}\n{}\n{recipe:?}\n{below:?}\n{script}", host.system());
     HEXLOWER.encode(&Sha256::digest(text.as_bytes())[..6])
 }
 
 struct Maker<'a> {
     host: &'a Host,
     name: LayerName,
+    generation: u64,
     apt_dir: PathBuf,
     /// The lists, the archives and the settings of apt that all layers share.
     apt: PathBuf,
@@ -211,7 +212,7 @@ impl<'a> Maker<'a> {
             os::file::make_dir(dir, 0o755).map_err(|error| kept(error, dir))?;
         }
         File::create(&log).map_err(at("create", &log))?;
-        Ok(Maker { host, name, apt_dir: options.apt_dir.clone(), apt, work, log })
+        Ok(Maker { host, name, generation: options.generation, apt_dir: options.apt_dir.clone(), apt, work, log })
     }
 
     /// Fill the upper folder; gives the list of all packages in it and below.
@@ -246,7 +247,8 @@ impl<'a> Maker<'a> {
         let stamp = self.apt.join("refreshed");
         let millis = fs::read_to_string(&stamp).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
         let age = os::clock::wall().since(os::clock::WallTime::from_unix_millis(millis));
-        if millis > 0 && age < LISTS_AGE_MAX {
+        // A generation begins with its base.
+        if millis > 0 && age < LISTS_AGE_MAX && self.name != LayerName::Run {
             return Ok(());
         }
         progress(&format!("{}: fetching the lists of packages", self.name));
@@ -413,6 +415,11 @@ impl<'a> Maker<'a> {
     /// Write the manifest, bring everything to disk, and give the folder its name.
     fn keep(&self, dir: &Path, on: &[StackLayer], packages: &str, started: stdx::Instant) -> Result<(), StackError> {
         let upper = self.work.join("upper");
+        if on.is_empty() {
+            // Jobs can tell what they stand on, and no two generations have the same base.
+            let path = upper.join("etc/slipway-stack");
+            fs::write(&path, format!("{}\n", self.generation)).map_err(at("write", &path))?;
+        }
         let tree = tree::read(&upper).map_err(at("read", &upper))?;
         let below: Vec<Package> = on.iter().flat_map(|layer| layer.manifest.packages.clone()).collect();
         let made = self.work.with_extension("made");
@@ -428,6 +435,7 @@ impl<'a> Maker<'a> {
             digest,
             system: self.host.system(),
             on: on.iter().map(|layer| layer.digest.clone()).collect(),
+            generation: self.generation,
             packages: manifest::added(packages, &below),
             bytes: tree.bytes,
             files: tree.files,

@@ -37,6 +37,9 @@ pub struct Manifest {
     pub system: String,
     /// Layers it stands on, lowest first.
     pub on: Vec<Digest>,
+    /// The generation of the stack that it was made for.
+    #[serde(default)]
+    pub generation: u64,
     /// Packages it adds.
     pub packages: Vec<Package>,
     /// Bytes of its files.

@@ -10,7 +10,7 @@ pub(super) const RECIPE_VERSION: u32 = 1;
 pub struct Recipe {
     /// Its name.
     pub layer: LayerName,
-    /// Packages of the distribution; what they depend on comes along, what they recommend does not.
+    /// Packages of the distribution; what they depend on comes along, what they recommend does not. `one|other` is the first that there is.
     pub packages: &'static [&'static str],
     /// Packages that are only unpacked, with what they depend on: none of their scripts runs, and the layers on top do
     /// not know of them. For many small packages that takes a third of the time.
@@ -45,15 +45,57 @@ pub const fn recipe(layer: LayerName) -> Recipe {
     let (packages, exclude): (&[&str], &[&str]) = match layer {
         // `usr-is-merged` instead of `usrmerge`, which would bring perl.
         LayerName::Run => (&["usr-is-merged", "ca-certificates", "tzdata", "netbase"], &[]),
-        LayerName::Build => {
-            (&["build-essential", "git", "curl", "pkg-config", "xz-utils", "unzip", "bzip2", "file", "jq"], &[])
-        }
-        LayerName::Python => (&["python3"], &[]),
+        LayerName::Build => (
+            &[
+                "build-essential",
+                "git",
+                "curl",
+                "pkg-config",
+                "xz-utils",
+                "unzip",
+                "bzip2",
+                "file",
+                "jq",
+                "apt",
+                "libpq-dev",
+                "libssl-dev",
+                "libyaml-dev",
+                "zlib1g-dev",
+            ],
+            &[],
+        ),
+        LayerName::Libraries => (&["libpq5", "libyaml-0-2"], &[]),
+        LayerName::Python => (&["python3", "libpq5"], &[]),
         LayerName::PythonBuild => (&["python3-pip"], &[]),
         // Debian keeps ensurepip out of python3; third-party buildpacks make virtual environments.
         LayerName::PythonDev => (&["python3-dev", "python3-venv"], &[]),
         LayerName::Nodejs => (&["nodejs"], NPM_NEVER_LOADS),
         LayerName::Go => (&["golang-go"], &["/usr/share/go-*/test/*", "/usr/share/go-*/api/*"]),
+        // Debian 12 keeps a current toolchain for its browsers.
+        LayerName::Rust => (&["cargo-web|cargo"], &[]),
+        LayerName::Ruby => (&["ruby", "ruby-bundler", "libpq5"], &[]),
+        LayerName::RubyDev => (&["ruby-dev"], &[]),
+        LayerName::Java => (&["default-jre-headless"], &[]),
+        LayerName::JavaBuild => (&["default-jdk-headless", "maven"], &["/usr/lib/jvm/*/jmods/*"]),
+        LayerName::Php => (
+            &[
+                "systemd-standalone-tmpfiles|systemd",
+                "php-fpm",
+                "php-curl",
+                "php-gd",
+                "php-intl",
+                "php-mbstring",
+                "php-mysql",
+                "php-pgsql",
+                "php-sqlite3",
+                "php-xml",
+                "php-zip",
+                "composer",
+                "apache2-bin",
+                "unzip",
+            ],
+            &[],
+        ),
         LayerName::Static => (&["nginx-light"], &[]),
         LayerName::Git => (&["git", "openssh-server"], &[]),
     };

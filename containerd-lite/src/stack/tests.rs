@@ -97,6 +97,7 @@ fn build_gets_mirrors_and_certificates_and_nothing_else_of_the_host() {
              //corp.test/:_authToken=${TOKEN}\nscript-shell=/bin/zsh\n"
                 .to_owned(),
         ],
+        apt: "deb [signed-by=/k] http://apt.test a main\ndeb http://me:s@apt.test b main\n".to_owned(),
         go: "GOPROXY=http://go.test\nGOFLAGS=-mod=mod\n".to_owned(),
     };
     let settings = choose(&host);
@@ -120,5 +121,6 @@ fn build_gets_mirrors_and_certificates_and_nothing_else_of_the_host() {
         text("/etc/npmrc"),
         "//corp.test/:_authToken=${TOKEN}\n@corp:registry=http://corp.test\nregistry=http://npm.test\n"
     );
+    assert_eq!(text("/etc/apt/sources.list"), "deb http://apt.test a main\n");
     assert_eq!(choose(&HostClients::default()).files.len(), 1);
 }

@@ -1,7 +1,7 @@
 //! The limits of jobs: whose gauge is watched, and where what it says goes.
 
-use types::JobId;
 use types::job::{Isolation, JobSpec, Lifecycle};
+use types::{JobId, VolumeName};
 
 use super::{Event, Pace, Supervisor, status};
 use crate::core::gauge::Effect;
@@ -14,6 +14,9 @@ impl Supervisor {
         let Some(entry) = self.entries.get(job) else { return };
         let Some(pid) = entry.pid else { return };
         let spec = &entry.claim.spec;
+        let cache = VolumeName::build_cache(&spec.app)
+            .ok()
+            .filter(|name| spec.volumes.iter().any(|mount| mount.volume == *name));
         self.parts.gauges.watch(Watched {
             job: job.clone(),
             run: entry.job.run(),
@@ -21,6 +24,7 @@ impl Supervisor {
             group: outline::cgroup(&self.tools.cgroup_root, job, spec),
             allowance: outline::allowance(spec),
             dir: self.tools.dir(job),
+            cache: cache.map(|name| self.tools.volumes.path(&name)),
             stake: stake(spec),
             since,
         });

@@ -278,3 +278,21 @@ fn trim_keeps_the_newest_releases_and_what_is_in_use() {
     app.release = None;
     assert_eq!(releases::next_version(store, &app).unwrap(), count + 1);
 }
+
+#[test]
+fn pack_stays_for_as_long_as_a_repository_has_it() {
+    use api::controller::{Content, Repository};
+    use api::objects::REPOSITORIES;
+
+    let fixture = Fixture::new();
+    // Anybody who knows its bytes can have it put on the list.
+    let digest = fixture.artifact("same", b"a pack", ARTIFACT_GRACE * 2).layers.remove(1);
+    mark(&fixture.controller).unwrap();
+    let repository = Repository { packs: vec![Content { digest: digest.clone(), bytes: 6 }], ..Repository::default() };
+    REPOSITORIES.put(fixture.store(), &["a1"], &repository, None).unwrap();
+    for stays in [true, false] {
+        remove_blobs(&fixture.controller, GARBAGE.list(fixture.store(), &[]).unwrap().0, u64::MAX).unwrap();
+        assert_eq!(BlobClient::service(&fixture.controller.run_dir).stat(&digest).unwrap().is_some(), stays);
+        REPOSITORIES.delete(fixture.store(), &["a1"]).unwrap();
+    }
+}

@@ -149,3 +149,40 @@ fn what_was_asked_for_twice_is_there_once() {
     let again = world.client.call(&endpoints::JOB_RUN, &["blog"], &run).unwrap();
     assert_eq!((again.id, again.state.as_str()), (ended.id, "down"), "it does not run again");
 }
+
+#[test]
+fn repository_is_replaced_only_by_who_has_seen_it() {
+    let world = World::new();
+    world.app("blog");
+    let set = |version, tip: &str| {
+        let new = endpoints::Repository { version, tips: vec![tip.to_owned()], ..Default::default() };
+        world
+            .client
+            .call(&endpoints::REPOSITORY_SET, &["blog"], &new)
+            .map(|kept| kept.version)
+            .map_err(|error| error.code())
+    };
+    assert_eq!(
+        [set(0, "a"), set(0, "a"), set(0, "b"), set(1, "b")],
+        [Ok(1), Ok(1), Err(Some(types::Code::PreconditionFailed)), Ok(2)]
+    );
+}
+
+#[test]
+fn next_receiver_gets_the_same_key_and_ends_the_builds_of_the_last() {
+    let world = World::new();
+    world.app("blog");
+    let start = |key: &str| {
+        world.client.call(&endpoints::RECEIVER_START, &[], &api::ring::Confidential(key.to_owned())).unwrap().0
+    };
+    start("first PRIVATE KEY");
+    for _ in 0..32 {
+        world
+            .client
+            .call(&endpoints::BUILD_SET, &["blog", &os::entropy::uuid()], &endpoints::Build::default())
+            .unwrap();
+    }
+    assert_eq!(start("second PRIVATE KEY"), "first PRIVATE KEY");
+    let builds = world.client.call(&endpoints::BUILDS, &["blog"], &()).unwrap();
+    assert!(builds.len() == 30 && builds.iter().all(|build| build.status == endpoints::BuildStatus::Failed));
+}

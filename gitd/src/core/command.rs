@@ -1,6 +1,6 @@
 //! The command that an SSH client asks for. Parsed, never run: no byte of it reaches a shell.
 
-use types::AppName;
+use types::{ApiError, AppName, Code};
 
 /// What a client may ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +31,8 @@ pub enum CommandError {
     NotGit,
     /// git-lfs, which would upload files to a store of its own.
     #[error(
-        "Git LFS is not served here: take the app's files out of it (git lfs migrate export --include='*'), or push \
-         without them: git push --no-verify slipway main"
+        "Git LFS is not served here: take the app's files out of it (git lfs migrate export --include='*'), or name them \
+         in .slugignore and push without them: git push --no-verify slipway main"
     )]
     Lfs,
     /// The path names no app.
@@ -41,13 +41,23 @@ pub enum CommandError {
 }
 
 impl Verb {
-    /// The program of git.
-    #[must_use]
-    pub fn program(self) -> &'static str {
-        match self {
-            Verb::ReceivePack => "receive-pack",
-            Verb::UploadPack => "upload-pack",
+    /// By the name of git's program.
+    ///
+    /// # Errors
+    /// Says what is served.
+    pub fn parse(program: &str) -> Result<Verb, CommandError> {
+        match program {
+            "git-receive-pack" => Ok(Verb::ReceivePack),
+            "git-upload-pack" => Ok(Verb::UploadPack),
+            "git-lfs-authenticate" | "git-lfs-transfer" => Err(CommandError::Lfs),
+            _ => Err(CommandError::NotGit),
         }
+    }
+}
+
+impl From<CommandError> for ApiError {
+    fn from(error: CommandError) -> ApiError {
+        ApiError::new(Code::Validation, error.to_string())
     }
 }
 
@@ -63,12 +73,7 @@ pub fn parse(text: &str) -> Result<Command, CommandError> {
     // `git-receive-pack 'path'` from git itself, `git receive-pack` from others.
     let text = text.strip_prefix("git ").map_or_else(|| text.to_owned(), |rest| format!("git-{rest}"));
     let (program, path) = text.split_once(' ').ok_or(CommandError::NotGit)?;
-    let verb = match program {
-        "git-receive-pack" => Verb::ReceivePack,
-        "git-upload-pack" => Verb::UploadPack,
-        "git-lfs-authenticate" | "git-lfs-transfer" => return Err(CommandError::Lfs),
-        _ => return Err(CommandError::NotGit),
-    };
+    let verb = Verb::parse(program)?;
     let path = path.trim_matches(' ');
     let path = ['\'', '"']
         .into_iter()

@@ -1,99 +1,76 @@
-//! What a commit's archive tells before anything of it runs: names, named buildpacks, and what git did not send.
+//! What a commit's tree tells before anything of it is unpacked. A dozen small objects can stand for a billion files.
 
-use std::collections::BTreeSet;
+use types::app::Map;
+use types::{ApiError, Fault};
 
-/// A text file that is read whole: `.buildpacks`, `.gitmodules`.
-const TEXT_BYTES_MAX: u64 = 64 << 10;
+/// What a build would refuse anyway.
+const ENTRIES_MAX: usize = 500_000;
+const BYTES_MAX: u64 = 4 << 30;
 
-/// What files in Git LFS hold instead of their content, and how large such a pointer may be.
-const POINTER: &[u8] = b"version https://git-lfs.github.com/spec/v1\n";
-const POINTER_BYTES_MAX: u64 = 1024;
+/// Names that are kept for messages.
+const NAMES_MAX: usize = 500;
 
-/// Names that a warning lists.
-const LISTED_MAX: usize = 3;
+/// Each is a fetch.
+const SUBMODULES_MAX: usize = 100;
 
-/// What was seen of an archive.
+/// A line of the listing: the kernel takes no longer path.
+pub const LINE_BYTES_MAX: u64 = 4_096;
+
+/// What was seen of a tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Look {
-    /// The paths of its entries; those of folders end with a slash.
+pub struct Tree {
+    /// The paths of the files that say how it is built, and of some others near its top.
     pub names: Vec<String>,
-    /// The content of `.buildpacks`.
-    pub buildpacks: Option<String>,
-    modules: Vec<String>,
-    pointers: Vec<String>,
+    /// The commit of each submodule, by path.
+    pub submodules: Map,
+    entries: usize,
+    bytes: u64,
 }
 
-impl Look {
-    /// How many bytes of an entry's content [`Look::add`] is to be given.
-    #[must_use]
-    pub fn wants(name: &str, size: u64) -> u64 {
-        match name {
-            ".buildpacks" | ".gitmodules" => TEXT_BYTES_MAX,
-            _ if size <= POINTER_BYTES_MAX => POINTER.len() as u64,
-            _ => 0,
-        }
-    }
-
-    /// The next entry and the beginning of its content.
-    pub fn add(&mut self, name: String, content: &[u8]) {
-        match name.as_str() {
-            ".buildpacks" => self.buildpacks = Some(String::from_utf8_lossy(content).into_owned()),
-            ".gitmodules" => {
-                let text = String::from_utf8_lossy(content);
-                let paths = text.lines().filter_map(|line| line.trim().strip_prefix("path")?.trim().strip_prefix('='));
-                self.modules = paths.map(|path| path.trim().trim_matches('"').to_owned()).collect();
+impl Tree {
+    /// The next line of `git ls-tree -r -t -l -z`, with its end.
+    ///
+    /// # Errors
+    /// As soon as the tree is too large.
+    pub fn add(&mut self, line: &str) -> Result<(), ApiError> {
+        let over = |what: String| Err(Fault::SourceTooLarge.error(format!("the commit has {what}")));
+        let Some((head, path)) = line.strip_suffix('\0').and_then(|line| line.split_once('\t')) else {
+            return over("a path that is too long".to_owned());
+        };
+        match head.split_whitespace().collect::<Vec<_>>()[..] {
+            [_, "commit", id, _] => drop(self.submodules.insert(path.to_owned(), id.to_owned())),
+            [_, "blob", _, size] => {
+                self.bytes = self.bytes.saturating_add(size.parse().unwrap_or(u64::MAX));
+                if (self.names.len() < NAMES_MAX && path.matches('/').count() < 3) || types::stack::has_a_say(path) {
+                    self.names.push(path.to_owned());
+                }
             }
-            _ if content == POINTER => self.pointers.push(name.clone()),
             _ => {}
         }
-        self.names.push(name);
-    }
-
-    /// What the pusher should know before a build fails for it.
-    #[must_use]
-    pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        let empty = self.empty_modules();
-        if let Some(first) = empty.first() {
-            warnings.push(format!(
-                "submodules are not fetched, so these folders are empty in the build: {}\n\
-                 if the app needs one, commit its files: git rm --cached {first}; rm {first}/.git; git add {first}",
-                list(&empty)
-            ));
+        self.entries += 1;
+        if self.entries > ENTRIES_MAX {
+            over(format!("more than {ENTRIES_MAX} files and folders"))
+        } else if self.bytes > BYTES_MAX {
+            over(format!("more than {} GiB", BYTES_MAX >> 30))
+        } else if self.submodules.len() > SUBMODULES_MAX {
+            over(format!("more than {SUBMODULES_MAX} submodules"))
+        } else {
+            Ok(())
         }
-        if !self.pointers.is_empty() {
-            let pointers: Vec<&str> = self.pointers.iter().map(String::as_str).collect();
-            warnings.push(format!(
-                "files in Git LFS are not fetched, so the build has pointers in their place: {}\n\
-                 if the app needs them, take them out of LFS: git lfs migrate export --include='*'",
-                list(&pointers)
-            ));
-        }
-        warnings
-    }
-
-    /// Submodules of which the archive holds a folder with nothing in it.
-    fn empty_modules(&self) -> Vec<&str> {
-        if self.modules.is_empty() {
-            return Vec::new();
-        }
-        let names: BTreeSet<&str> = self.names.iter().map(String::as_str).collect();
-        let is_empty = |path: &&str| {
-            let folder = format!("{path}/");
-            let mut from = names.range(folder.as_str()..);
-            from.next() == Some(&folder.as_str()) && from.next().is_none_or(|next| !next.starts_with(&folder))
-        };
-        self.modules.iter().map(String::as_str).filter(is_empty).collect()
-    }
-}
-
-fn list(names: &[&str]) -> String {
-    let shown = names[..names.len().min(LISTED_MAX)].join(", ");
-    match names.len().saturating_sub(LISTED_MAX) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
     }
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tree_has_files_and_submodules_and_an_end() {
+        let mut tree = Tree::default();
+        for line in ["040000 tree 1 -\tlib\0", "160000 commit 2 -\tlib/x\0", "100644 blob 3   7\ta\tb\0"] {
+            tree.add(line).unwrap();
+        }
+        assert_eq!((tree.names.join(","), tree.submodules["lib/x"].as_str()), ("a\tb".to_owned(), "2"));
+        assert_eq!(tree.add("100644 blob 4 9999999999\tc\0").unwrap_err().fault(), Fault::SourceTooLarge);
+    }
+}

@@ -15,10 +15,11 @@ use crate::acme::{AcmeSettings, AcmeStatus};
 use crate::endpoint::{Endpoint, Lines, Needs, Raw, Upgrade, endpoints};
 use crate::host::{Exec, NewSnapshot, StackProgress, VolumeProgress};
 use crate::overview::ClusterStatus;
-use crate::ring::RingStatus;
+use crate::ring::{Confidential, RingStatus};
 
 mod backups;
 mod bodies;
+mod builds;
 mod changes;
 mod flynns;
 mod resources;
@@ -35,6 +36,7 @@ pub use bodies::{
     NewToken, ReleaseChoice, ScaleRequest, ScaleState, Status, StatusDetail, Task, Whoami,
 };
 
+pub use builds::{Build, BuildCache, BuildStatus, BuiltTree, Content, Repository, Stack};
 pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
 pub use flynns::{Collected, DomainMigration, ExpandedFormation, TlsCertificate, WrittenJob, WrittenVolume};
 pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
@@ -286,7 +288,25 @@ endpoints! {
     /// The content of a layer that a release of the app has: a slug, or a part of an image. For whoever moves the app.
     LAYER_CONTENT: get "/apps/:app/layers/:sha256", Needs::App(Role::AppDeploy), () => Raw;
     /// Have a layer of the stack made if it is not there: lines of progress, then the layer. For whoever brings a slug from another cluster.
-    STACK_LAYER: post "/stack/:layer", Needs::Some(Role::AppDeploy), () => Lines<StackProgress>;
+    /// Cluster-admins may ask for a `generation` that is still to come.
+    STACK_LAYER: post "/stack/:layer" ["generation: integer"], Needs::Some(Role::AppDeploy), () => Lines<StackProgress>;
+    /// The generation of the stack, and with the query `layers` which of them are in use.
+    STACK: get "/stack" ["layers"], Needs::Some(Role::AppRead), () => Stack;
+    /// Have builds use a later generation. Unused layers of generations before the last are removed.
+    STACK_SET: put "/stack", Needs::Cluster, Stack => Stack;
+
+    /// An app's last builds.
+    BUILDS: get "/apps/:app/builds", Needs::App(Role::AppRead), () => Vec<Build>;
+    /// What the pusher read of a build that has ended, by its id or the first characters of that.
+    BUILD_LOG: get "/apps/:app/builds/:build/log", Needs::App(Role::AppDeploy), () => Raw;
+    /// Record a build. For the git receiver.
+    BUILD_SET: put "/apps/:app/builds/:build", Needs::Cluster, Build => Build;
+    /// An app's refs and packs. For the git receiver.
+    REPOSITORY: get "/apps/:app/repository", Needs::Cluster, () => Repository;
+    /// Replace them, unless they have changed since `version`. For the git receiver.
+    REPOSITORY_SET: put "/apps/:app/repository", Needs::Cluster, Repository => Repository;
+    /// A git receiver starts: builds that another left count as failed. It offers an SSH host key, and is given the cluster's.
+    RECEIVER_START: post "/receiver", Needs::Cluster, Confidential => Confidential;
     /// Make an artifact of such layers, in Flynn's form.
     IMAGE_CREATE: post "/artifact", Needs::Some(Role::AppDeploy), Raw => Raw;
 

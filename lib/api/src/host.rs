@@ -31,10 +31,14 @@ pub const EXEC: Endpoint<Exec, Upgrade> = Endpoint::post("/host/jobs/:job/exec")
 pub const JOB_LOG: Endpoint<(), Lines<LogMessage>> = Endpoint::get("/host/jobs/:job/log");
 /// The logs of all of an app's jobs on this host, by time. Queries as above, and `process_type`, `job_id`.
 pub const APP_LOG: Endpoint<(), Lines<LogMessage>> = Endpoint::get("/host/apps/:app/log");
-/// Make a layer of the stack if it is not there: lines of progress, then the layer.
+/// Make a layer of the stack if it is not there: lines of progress, then the layer. Query `generation`, 0 when absent.
 pub const STACK: Endpoint<(), Lines<StackProgress>> = Endpoint::post("/host/stack/:layer");
 /// The folder of a stack layer that is there, by its digest or the folder's name, as a tar: how layers come to other hosts.
 pub const STACK_FILES: Endpoint<(), Raw> = Endpoint::get("/host/stack/:layer/files");
+/// Remove the stack layers of generations before this one, except those of the body.
+pub const STACK_PRUNE: Endpoint<Vec<Digest>, ()> = Endpoint::post("/host/generations/:generation/prune");
+/// Fetch and unpack a layer of a slug that jobs here will need soon.
+pub const LAYER_FETCH: Endpoint<(), ()> = Endpoint::put("/host/layers/:sha256");
 /// What a build job is given of this host: variables and files for package clients.
 pub const BUILD_SETTINGS: Endpoint<(), BuildSettings> = Endpoint::get("/host/build-settings");
 /// The host's volumes; query `sizes` counts what they hold, `app` = the id of one leaves out those of others.
@@ -149,6 +153,9 @@ pub struct StackLayer {
     /// Bytes of its files.
     #[serde(default)]
     pub bytes: u64,
+    /// The versions of its packages, by name.
+    #[serde(default)]
+    pub packages: BTreeMap<String, String>,
 }
 
 /// What a build job is given of the host.

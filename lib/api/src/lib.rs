@@ -11,6 +11,7 @@
 pub mod acme;
 pub mod attach;
 pub mod blobs;
+pub mod build;
 pub mod cell;
 pub mod certificates;
 pub mod client;
@@ -24,6 +25,7 @@ pub mod objects;
 pub mod openapi;
 pub mod overview;
 pub mod paths;
+pub mod phases;
 pub mod receiver;
 pub mod remote;
 pub mod ring;

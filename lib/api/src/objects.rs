@@ -11,7 +11,10 @@ use types::route::Route;
 use types::sink::Sink;
 use types::{AppId, DeploymentId, KeyId, ReleaseId};
 
-use crate::controller::{AuditEntry, ClusterBackup, ClusterRestore, NewScale, ScaleRequest, SinkState};
+use crate::controller::{
+    AuditEntry, Build, ClusterBackup, ClusterRestore, NewScale, Repository, ScaleRequest, SinkState,
+};
+use crate::ring::Confidential;
 use crate::store::{StoreClient, StoreError};
 use crate::table::Table;
 
@@ -47,6 +50,15 @@ pub const SERVICES: Table<AppId> = Table::new("objects/services/");
 pub const DELETING: Table<App> = Table::new("objects/deleting/");
 /// SSH keys, by id.
 pub const SSH_KEYS: Table<SshKey> = Table::new("objects/ssh-keys/");
+/// The private SSH key of git receivers, sealed for [`receiver::SERVICE`](crate::receiver::SERVICE): one row, [`LATEST`].
+pub const HOST_KEYS: Table<Confidential> = Table::new("objects/host-keys/");
+
+/// Git repositories, by app id.
+pub const REPOSITORIES: Table<Repository> = Table::new("objects/repositories/");
+
+/// Builds, by app id and theirs.
+pub const BUILDS: Table<Build> = Table::new("objects/builds/");
+
 /// Tokens, by id.
 pub const TOKENS: Table<TokenRecord> = Table::new("objects/tokens/");
 /// Which token has a name, by name.
@@ -109,6 +121,17 @@ pub fn chosen_domain(store: &StoreClient) -> Result<Option<String>, StoreError> 
     let row = SETTINGS.get(store, &[DOMAIN_SETTING])?;
     let newest = row.as_ref().and_then(|row| row.value.value.split(' ').next());
     Ok(newest.filter(|domain| !domain.is_empty()).map(str::to_owned))
+}
+
+/// The setting with the generation of the stack.
+pub const STACK_SETTING: &str = "stack";
+
+/// The generation of the stack that builds use.
+///
+/// # Errors
+/// When the store does not answer.
+pub fn stack_generation(store: &StoreClient) -> Result<u64, StoreError> {
+    Ok(SETTINGS.get(store, &[STACK_SETTING])?.and_then(|row| row.value.value.parse().ok()).unwrap_or(0))
 }
 
 /// The setting that is there once a controller runs that can open what is sealed: before that nothing may be.

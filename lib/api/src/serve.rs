@@ -288,6 +288,12 @@ impl<S: Send + Sync + 'static> Service<S> {
         }
     }
 
+    /// Answer one connection that came from a network, until it ends.
+    pub fn serve_connection(self: &Arc<Self>, stream: std::net::TcpStream, shutdown: &Shutdown) {
+        // Nothing is done with it that is not the same for all stream sockets.
+        connection(self, std::os::fd::OwnedFd::from(stream).into(), true, &Arc::default(), shutdown);
+    }
+
     /// Listen on `socket` and answer until `shutdown` is asked for; returns at once.
     ///
     /// # Errors

@@ -20,3 +20,18 @@ pub fn chain(error: &dyn Error) -> String {
     }
     text
 }
+
+/// A line without the sequences that colour a terminal, and without control characters but tabs.
+#[must_use]
+pub fn plain(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    let mut rest = text.chars().peekable();
+    while let Some(c) = rest.next() {
+        if c == '\u{1b}' && rest.peek() == Some(&'[') {
+            rest.find(|c| c.is_ascii_alphabetic());
+        } else if c == '\t' || !c.is_control() {
+            out.push(c);
+        }
+    }
+    out
+}

@@ -155,7 +155,10 @@ impl Artifact {
     pub fn own_layers(&self) -> &[Digest] {
         match self.kind {
             ArtifactKind::Image => &self.layers,
-            ArtifactKind::Slug => self.layers.last().map(core::slice::from_ref).unwrap_or_default(),
+            ArtifactKind::Slug => {
+                let own = self.meta.get(crate::stack::META_CONTENTS).map_or(1, |contents| contents.split(',').count());
+                &self.layers[self.layers.len().saturating_sub(own)..]
+            }
             ArtifactKind::Stack | ArtifactKind::System => &[],
         }
     }

@@ -21,6 +21,7 @@ pub mod id;
 pub mod job;
 pub mod keep;
 pub mod limit;
+pub mod manifest;
 pub mod provider;
 pub mod rollout;
 pub mod route;

@@ -4,6 +4,7 @@
 //! only the host that starts a job opens them. What seals and opens is `trust::Ring`.
 
 use alloc::borrow::ToOwned;
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -18,6 +19,9 @@ pub const HIDDEN: &str = "[hidden]";
 
 /// Shorter texts are in every second line that a program writes, and none is a secret that would hold.
 const MASKED_BYTES_MIN: usize = 6;
+
+/// What is shown of a name in place of its value.
+const NAME_BYTES_MAX: usize = 48;
 
 /// Whether a text is sealed.
 #[must_use]
@@ -48,13 +52,23 @@ pub fn mask(text: &str, env: &Map) -> String {
     }
     // The longest first: one value may be a part of another.
     found.sort_by_key(|(part, name)| (core::cmp::Reverse(part.len()), *name));
-    let mut masked = text.to_owned();
+    found.dedup_by_key(|(part, _)| *part);
+    // All are looked for in the text as it was: a name may hold a value, and would grow with each replacement.
+    let mut places: BTreeMap<usize, (usize, &str)> = BTreeMap::new();
     for (part, name) in found {
-        if masked.contains(part) {
-            masked = masked.replace(part, &alloc::format!("[{name}]"));
+        for (start, _) in text.match_indices(part) {
+            let end = start + part.len();
+            if places.range(..end).next_back().is_none_or(|(_, (before, _))| *before <= start) {
+                places.insert(start, (end, name));
+            }
         }
     }
-    masked
+    let (mut masked, mut done) = (String::new(), 0);
+    for (start, (end, name)) in places {
+        masked.extend([&text[done..start], "[", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], "]"]);
+        done = end;
+    }
+    masked + &text[done..]
 }
 
 /// That of `scheme://user:password@host`.
@@ -100,5 +114,11 @@ mod tests {
         assert_eq!(password("https://example.org/a:b@c"), None);
         assert_eq!(password("redis://:only@cache"), Some("only"));
         assert_eq!(mask("GET https://example.org/x", &env(&[("BASE", "https://example.org/")])), "GET [BASE]x");
+    }
+
+    #[test]
+    fn names_are_not_masked_again() {
+        let env = [("secret_secret", "a value"), ("B", "secret")].map(|(name, value)| (name.into(), value.into()));
+        assert_eq!(mask("a value, a secret", &env.into()), "[secret_secret], a [B]");
     }
 }

@@ -12,11 +12,13 @@ use core::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::app::Map;
+
 mod plan;
 #[cfg(test)]
 mod tests;
 
-pub use plan::{BuildPlan, Origin, Pack, Sources, Undetected, plan};
+pub use plan::{BuildPlan, Origin, Pack, Sources, Undetected, has_a_say, plan};
 
 /// The user and the group that builds and apps run as, inside their user namespace; `app` in the `run` layer.
 pub const APP_UID: u32 = 1000;
@@ -33,75 +35,84 @@ pub const STACK: &str = "slipway";
 /// The metadata key of a slug that has the names of the stack layers below it, with commas between them: other clusters have others of those names.
 pub const META_LAYERS: &str = "stack.layers";
 
-/// A layer of the stack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum LayerName {
+/// The metadata key of a slug that has the [`SlugLayer::content`] of each of its own layers, with commas between them.
+pub const META_CONTENTS: &str = "slug.contents";
+
+/// Layers of a slug above those of the stack.
+pub const SLUG_LAYERS_MAX: usize = 4;
+
+macro_rules! layers {
+    ($($(#[$doc:meta])* $layer:ident = $text:literal, $on:expr;)*) => {
+        /// A layer of the stack.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+        pub enum LayerName {
+            $($(#[$doc])* #[serde(rename = $text)] $layer,)*
+        }
+
+        impl LayerName {
+            /// Every layer there is.
+            pub const ALL: [LayerName; [$($text),*].len()] = [$(LayerName::$layer),*];
+
+            /// Its name in folders, manifests and on terminals.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(LayerName::$layer => $text,)*
+                }
+            }
+
+            /// The layer that it is made on top of.
+            #[must_use]
+            pub const fn on(self) -> Option<LayerName> {
+                use LayerName::*;
+                match self {
+                    $($layer => $on,)*
+                }
+            }
+        }
+    };
+}
+
+layers! {
     /// The base of everything: a shell, the C library, certificates, time zones.
-    Run,
+    Run = "run", None;
     /// Compilers, git and what else sources need to become programs.
-    Build,
+    Build = "build", Some(Run);
+    /// The libraries whose headers `build` has, for programs that are linked with them.
+    Libraries = "libraries", Some(Run);
     /// The Python interpreter.
-    Python,
-    /// pip; on `python`.
-    PythonBuild,
-    /// The headers of Python and what makes virtual environments; on `python-build`.
-    PythonDev,
+    Python = "python", Some(Run);
+    /// pip.
+    PythonBuild = "python-build", Some(Python);
+    /// The headers of Python and what makes virtual environments.
+    PythonDev = "python-dev", Some(PythonBuild);
     /// Node.js and npm.
-    Nodejs,
+    Nodejs = "nodejs", Some(Run);
     /// The Go toolchain; its programs need none of it.
-    Go,
-    /// A web server for files.
-    Static,
+    Go = "go", Some(Run);
+    /// The Rust toolchain; its programs need none of it.
+    Rust = "rust", Some(Build);
+    /// Ruby and Bundler.
+    Ruby = "ruby", Some(Run);
+    /// The headers of Ruby.
+    RubyDev = "ruby-dev", Some(Ruby);
+    /// The Java runtime.
+    Java = "java", Some(Run);
+    /// The Java compiler and Maven.
+    JavaBuild = "java-build", Some(Java);
+    /// nginx.
+    Static = "static", Some(Run);
+    /// PHP with the usual extensions, Composer and Apache.
+    Php = "php", Some(Static);
     /// git and an SSH server, for the git receiver itself.
-    Git,
+    Git = "git", Some(Run);
 }
 
 impl LayerName {
-    /// Every layer there is.
-    pub const ALL: [LayerName; 9] = [
-        LayerName::Run,
-        LayerName::Build,
-        LayerName::Python,
-        LayerName::PythonBuild,
-        LayerName::PythonDev,
-        LayerName::Nodejs,
-        LayerName::Go,
-        LayerName::Static,
-        LayerName::Git,
-    ];
-
-    /// Its name in folders, manifests and on terminals.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            LayerName::Run => "run",
-            LayerName::Build => "build",
-            LayerName::Python => "python",
-            LayerName::PythonBuild => "python-build",
-            LayerName::PythonDev => "python-dev",
-            LayerName::Nodejs => "nodejs",
-            LayerName::Go => "go",
-            LayerName::Static => "static",
-            LayerName::Git => "git",
-        }
-    }
-
     /// The layer of this name.
     #[must_use]
     pub fn parse(text: &str) -> Option<LayerName> {
         LayerName::ALL.into_iter().find(|layer| layer.as_str() == text)
-    }
-
-    /// The layer that it is made on top of.
-    #[must_use]
-    pub const fn on(self) -> Option<LayerName> {
-        match self {
-            LayerName::Run => None,
-            LayerName::PythonBuild => Some(LayerName::Python),
-            LayerName::PythonDev => Some(LayerName::PythonBuild),
-            _ => Some(LayerName::Run),
-        }
     }
 }
 
@@ -111,7 +122,7 @@ impl fmt::Display for LayerName {
     }
 }
 
-/// What a build job reads first: one line of JSON, before the tar of the source.
+/// What a build job reads first: one line of JSON. The saved cache follows, if there is one, and then the tar of the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BuildRequest {
     /// The app's name, for messages.
@@ -126,15 +137,74 @@ pub struct BuildRequest {
     /// Names this build in messages, given to buildpacks as `REQUEST_ID`.
     #[serde(default)]
     pub build: String,
+    /// The commit of each submodule, by path.
+    #[serde(default)]
+    pub submodules: Map,
+    /// What each buildpack's URL was when it was first used: a commit, or the SHA-256 of an archive.
+    #[serde(default)]
+    pub pins: Map,
+    /// The [`SlugLayer::content`] of layers that are stored already.
+    #[serde(default)]
+    pub known_layers: Vec<String>,
+    /// What the cache is to hold at the start.
+    #[serde(default)]
+    pub cache: CacheStart,
+    /// The [`Built::cache_mark`] of the saved cache, or empty if there is none. When absent, caches are not saved.
+    #[serde(default)]
+    pub cache_mark: Option<String>,
+    /// What it may take.
+    #[serde(default)]
+    pub limits: BuildLimits,
 }
 
-/// What a build job writes first: one line of JSON. After `Built` the tar of the slug follows.
+/// What the cache of a build holds at its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum CacheStart {
+    /// What the last build on this host left.
+    #[default]
+    Local,
+    /// Nothing.
+    Empty,
+    /// What another host saved: a compressed tar of so many bytes.
+    Saved(u64),
+}
+
+/// What a build may take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BuildLimits {
+    /// Seconds from start to end.
+    pub seconds: u64,
+    /// Bytes that it may write, into its root and its cache together. A quarter of that is kept for the next build.
+    pub disk_bytes: u64,
+    /// Bytes of the slug's files.
+    pub slug_bytes: u64,
+}
+
+impl Default for BuildLimits {
+    /// An honest cold build of a large program on two cores takes longer than ten minutes.
+    fn default() -> BuildLimits {
+        BuildLimits { seconds: 30 * 60, disk_bytes: 12 << 30, slug_bytes: 2 << 30 }
+    }
+}
+
+/// A layer of a slug: its dependencies, or the rest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SlugLayer {
+    /// What it holds, for people.
+    pub name: String,
+    /// The SHA-256 of its names, modes and contents. Times do not count, so the same tree is the same layer.
+    pub content: String,
+}
+
+/// What a build job writes first: one line of JSON. After `Built` compressed tars follow: each layer that was not known,
+/// and then the cache if it has a new mark.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum BuildReply {
     /// It worked.
     Built(Built),
-    /// It did not; why has been told on standard error too.
+    /// It did not.
     Failed(BuildFailure),
 }
 
@@ -160,6 +230,12 @@ pub struct Built {
     pub slug_bytes: u64,
     /// Files of the slug.
     pub slug_files: u64,
+    /// The slug's own layers, lowest first.
+    pub layers: Vec<SlugLayer>,
+    /// What the URLs of its buildpacks were.
+    pub pins: Map,
+    /// Says roughly what the cache holds, if that has changed enough to be worth saving.
+    pub cache_mark: Option<String>,
 }
 
 /// A part of a build.
@@ -184,4 +260,12 @@ pub struct BuildFailure {
     /// Layers that this build lacked: try again with them added.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wants: Vec<LayerName>,
+}
+
+impl From<BuildFailure> for crate::ApiError {
+    fn from(failure: BuildFailure) -> crate::ApiError {
+        // A build's word for it is the code, with dashes.
+        let fault = crate::Fault::parse(&failure.code.replace('-', "_"));
+        fault.unwrap_or(crate::Fault::BuildFailed).error(failure.message)
+    }
 }

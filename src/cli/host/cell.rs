@@ -226,10 +226,8 @@ pub(super) fn remove(config: &Config, host: &str, force: bool) -> Result<()> {
         return Err(Fault::HostHasJobs.error(format!("{host} runs jobs")).into());
     }
     let volumes = volumes(&store, host)?;
-    let has_repositories = volumes.iter().any(|volume| volume.starts_with("system-gitd-"));
     if !volumes.is_empty() && !force {
-        let repositories = if has_repositories { ", which has the git repositories of all apps" } else { "" };
-        let text = format!("volumes on {host} would be lost: {}{repositories}", volumes.join(", "));
+        let text = format!("volumes on {host} would be lost: {}", volumes.join(", "));
         return Err(Fault::HostHasVolumes.error(text).into());
     }
     // First, since it may be refused: without this member the store might have no quorum.
@@ -253,10 +251,5 @@ pub(super) fn remove(config: &Config, host: &str, force: bool) -> Result<()> {
     let _ = store.txn(txn, Repeat::Harmless)?;
     term::out(&format!("Removed {host}; it can only come back with a new token"));
     term::note("it had the keys that seal config variables; if it is not yours any more: slipway secrets rotate");
-    if has_repositories {
-        term::note(
-            "the git repositories of all apps are gone with it; apps run on. Before the next push of each: slipway remote APP",
-        );
-    }
     Ok(())
 }

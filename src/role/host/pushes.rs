@@ -4,6 +4,7 @@
 use std::io;
 use std::net::{Ipv4Addr, Shutdown as Side, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
@@ -18,8 +19,8 @@ use types::{HostId, ServiceName};
 
 use crate::config::Config;
 
-/// How often it is looked whether the daemon ends, and whether a port that was taken is free.
-const LOOK: Duration = Duration::from_secs(2);
+/// How often it is looked whether the daemon ends, and whether a port that was taken is free, or wanted.
+const LOOK: Duration = Duration::from_secs(1);
 
 /// How long to wait when the kernel gives no connection.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -42,6 +43,13 @@ struct Relay {
 /// Have the port lead to wherever the receiver is, until `shutdown`.
 pub(super) fn relay(config: &Config, view: &View, shutdown: &Shutdown) -> Result<()> {
     let (own, port, view, shutdown) = (config.host.clone(), config.ssh_port, view.clone(), shutdown.clone());
+    let run_dir = config.run_dir.clone();
+    // One that is to take over here, as in a drain, needs the port while the old one still leads.
+    let is_coming = move || {
+        api::paths::sockets_here(&run_dir, api::receiver::SERVICE)
+            .iter()
+            .any(|socket| UnixStream::connect(socket).is_ok())
+    };
     let receiver = ServiceName::parse(api::receiver::SERVICE)?;
     os::thread::spawn("pushes", move || {
         let (mut relay, mut revision): (Option<Relay>, _) = (None, 0);
@@ -49,7 +57,7 @@ pub(super) fn relay(config: &Config, view: &View, shutdown: &Shutdown) -> Result
             if view.wait(revision + 1, LOOK) {
                 revision = view.revision();
             }
-            let to = view.with(|registry| elsewhere(registry, &receiver, &own));
+            let to = view.with(|registry| elsewhere(registry, &receiver, &own)).filter(|_| !is_coming());
             if relay.as_ref().map(|relay| relay.to) == to {
                 continue;
             }

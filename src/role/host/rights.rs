@@ -47,7 +47,7 @@ const HOST: [&str; 2] = ["controller", "gitd"];
 pub(super) fn sight(role: &AppName) -> Sight {
     match role.as_str() {
         "controller" => Sight { services: &["blobs", "router"], offers: &[OUTSIDE], hosts: true },
-        "gitd" => Sight { services: &["controller", "blobs"], offers: &[], hosts: true },
+        "gitd" => Sight { services: &["controller", OUTSIDE, "blobs"], offers: &[], hosts: true },
         "blobs" => Sight { services: &[], offers: &[], hosts: true },
         _ => Sight::default(),
     }

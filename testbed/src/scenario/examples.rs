@@ -2,72 +2,91 @@
 
 use std::time::Duration;
 
-use super::seconds;
-use crate::{App, Cluster, say, shell};
+use types::stack::LayerName;
+
+use super::percentile;
+use crate::{App, Cluster, say};
 
 /// The examples, and the install command that each one's buildpack runs.
 pub const EXAMPLES: [(&str, &str); 5] =
     [("python", "python"), ("nodejs", "nodejs"), ("go", "go"), ("static", "static"), ("custom-buildpack", "custom")];
 
-/// One example's figures.
-#[derive(Clone, Debug)]
-pub struct Figures {
-    /// Which one.
-    pub example: String,
-    /// The push with nothing cached.
-    pub cold: Duration,
-    /// The push of a change with the same dependencies.
-    pub cached: Duration,
-    /// The install command outside of the platform, with nothing cached.
-    pub bare_cold: Duration,
-    /// The same with its own cache.
-    pub bare_cached: Duration,
-    /// What the push printed, for its phases.
-    pub output: String,
-}
+/// How often each is measured; the table has medians.
+const ROUNDS: usize = 3;
 
-/// Push every example twice.
+/// Push each example to a new app, with one line changed, and with no change, in turns with the bare steps and with `peer`: a line
+/// for the shell that deploys the repository it is run in as the app `$0`, and ends when that is live. Gives the table.
 ///
 /// # Panics
 /// If one does not answer.
 #[must_use]
-pub fn run(cluster: &Cluster) -> Vec<Figures> {
-    EXAMPLES.iter().map(|(example, name)| one(cluster, example, name)).collect()
+pub fn run(cluster: &Cluster, peer: Option<&str>) -> String {
+    cluster.load_layers(&[LayerName::Nodejs, LayerName::Go, LayerName::Build]);
+    let heads = ["cold", "bare", "peer", "one line", "bare", "peer", "no change", "told"];
+    let mut table = format!("{:<16}{}\n", "seconds", heads.map(|head| format!("{head:>10}")).concat());
+    for (example, name) in EXAMPLES {
+        // The first push of a language makes its stack layer, which is not the app's time.
+        let rounds: Vec<_> = (0..=ROUNDS).map(|round| one(cluster, example, &format!("{name}{round}"), peer)).collect();
+        let median =
+            |column: usize| percentile(rounds[1..].iter().map(|round| round[column]).collect(), 50).as_secs_f64();
+        table += &format!(
+            "{example:<16}{}\n",
+            (0..heads.len()).map(|column| format!("{:>10.2}", median(column))).collect::<String>()
+        );
+    }
+    cluster.save_stack();
+    table
+        + "told: what the steps of the push with one line add up to; 0.00: there is no such step, or the peer cannot\n"
 }
 
-fn one(cluster: &Cluster, example: &str, name: &str) -> Figures {
-    // The first push of a language makes its stack layer, which is not the app's time.
-    let warm = App::from_example(cluster, &format!("{name}-warm"), example);
-    let pushed = warm.push();
-    assert_eq!(pushed.code, 0, "{pushed}");
-    cluster.save_stack();
-    let _ = warm.slipway_here(&["delete", "--yes"]).ok();
+fn one(cluster: &Cluster, example: &str, name: &str, peer: Option<&str>) -> [Duration; 8] {
     let app = App::from_example(cluster, name, example);
-    let cold = app.push();
-    assert_eq!(cold.code, 0, "{cold}");
-    let _ = cluster.wait_answer(name, Duration::from_secs(30));
-    app.change(&[("CHANGED.txt", "a change that is no dependency\n")]);
-    let cached = app.push();
-    assert_eq!(cached.code, 0, "{cached}");
-    let _ = cluster.wait_answer(name, Duration::from_secs(30));
-    let (bare_cold, bare_cached) = bare(cluster, example);
-    say(&format!("{example}: cold {} s, cached {} s", seconds(cold.took), seconds(cached.took)));
-    let output = format!("{}\n{}", cold.stderr, cached.stderr);
-    Figures { example: example.to_owned(), cold: cold.took, cached: cached.took, bare_cold, bare_cached, output }
+    let ours = || {
+        let _ = app.inside("sync", &[]).ok();
+        let pushed = app.push();
+        assert!(pushed.code == 0 && cluster.get(name).unwrap().status == 200, "{pushed}");
+        if name.ends_with('1') {
+            say(&pushed.stderr);
+        }
+        pushed.took
+    };
+    let theirs = || {
+        peer.map(|line| app.inside("sh", &["-c", line, name]))
+            .filter(|ran| ran.code == 0)
+            .map(|ran| ran.took)
+            .unwrap_or_default()
+    };
+    let cold = [ours(), bare(cluster, &app, example, Cache::Cold), theirs()];
+    let _ = app.inside("sh", &["-c", "git grep -l Hello | xargs sed -i s/Hello/Hullo/"]).ok();
+    app.change(&[]);
+    let changed = [ours(), bare(cluster, &app, example, Cache::Warm), theirs()];
+    let builds = cluster.controller().call(&api::controller::BUILDS, &[name], &()).unwrap();
+    app.change(&[]);
+    let rest = [ours(), Duration::from_millis(builds[0].phases.iter().map(|phase| phase.millis).sum())];
+    let _ = app.slipway_here(&["delete", "--yes"]).ok();
+    [&cold[..], &changed, &rest].concat().try_into().unwrap()
+}
+
+#[derive(PartialEq)]
+enum Cache {
+    Cold,
+    Warm,
 }
 
 /// The same install command with no platform around it: the same layers as a plain chroot, no job, no buildpack.
-/// Twice in one folder: with nothing, and with its own cache.
-fn bare(cluster: &Cluster, example: &str) -> (Duration, Duration) {
+/// What is installed already needs no step at all.
+fn bare(cluster: &Cluster, app: &App<'_>, example: &str, cache: Cache) -> Duration {
     let (layers, command): (&[&str], &str) = match example {
-        "python" => (
+        "python" if cache == Cache::Cold => (
             &["run", "python", "python-build"],
             "PYTHONUSERBASE=/out PIP_BREAK_SYSTEM_PACKAGES=1 PIP_CACHE_DIR=/c python3 -m pip install --quiet --user \
              --ignore-installed --no-warn-script-location -r requirements.txt",
         ),
-        "nodejs" => (&["run", "nodejs"], "npm_config_cache=/c npm ci --silent --no-audit --no-fund"),
+        "nodejs" if cache == Cache::Cold => {
+            (&["run", "nodejs"], "npm_config_cache=/c npm ci --silent --no-audit --no-fund")
+        }
         "go" => (&["run", "go"], "GOCACHE=/c GOFLAGS=-buildvcs=false GOTOOLCHAIN=local go build -o /out/ ."),
-        _ => return (Duration::ZERO, Duration::ZERO),
+        _ => return Duration::ZERO,
     };
     let stack = cluster.path("data/stack");
     let lower: Vec<String> = layers.iter().rev().map(|layer| layer_dir(&stack, layer)).collect();
@@ -79,16 +98,12 @@ fn bare(cluster: &Cluster, example: &str) -> (Duration, Duration) {
          mount --bind c root/c; mount --bind src root/src; mount --bind /proc root/proc; mount --bind /dev root/dev
          cp /etc/resolv.conf root/etc/; cp /etc/ssl/certs/ca-certificates.crt root/etc/ssl/certs/
          s=$(date +%s%N); chroot root /bin/sh -c 'cd /src && HOME=/root {command}' >&2; echo $((($(date +%s%N) - s) / 1000000))",
-        bare = cluster.path("bare").join(example).display(),
-        example = shell::root().join("examples").join(example).display(),
+        bare = cluster.path("bare").join(&app.name).display(),
+ example = app.dir.display(),
         lower = lower.join(":"),
     );
-    std::fs::create_dir_all(cluster.path("bare").join(example)).unwrap();
-    let time = || {
-        let millis = cluster.inside("unshare", &["--mount", "bash", "-c", &script]).ok();
-        Duration::from_millis(millis.trim().parse().unwrap())
-    };
-    (time(), time())
+    std::fs::create_dir_all(cluster.path("bare").join(&app.name)).unwrap();
+    Duration::from_millis(cluster.inside("unshare", &["--mount", "bash", "-c", &script]).ok().trim().parse().unwrap())
 }
 
 /// The folder of the newest layer of that name.
@@ -104,24 +119,4 @@ fn layer_dir(stack: &std::path::Path, layer: &str) -> String {
         .collect();
     found.sort();
     found.pop().unwrap_or_else(|| panic!("no stack layer {layer}")).1.display().to_string()
-}
-
-/// The figures as a table.
-#[must_use]
-pub fn table(figures: &[Figures]) -> String {
-    let mut text = String::from("example            cold s  bare s  over s   cached s  bare s  over s\n");
-    for f in figures {
-        let over = |ours: Duration, bare: Duration| seconds(ours.saturating_sub(bare));
-        text.push_str(&format!(
-            "{:<18} {:>6}  {:>6}  {:>6}   {:>8}  {:>6}  {:>6}\n",
-            f.example,
-            seconds(f.cold),
-            seconds(f.bare_cold),
-            over(f.cold, f.bare_cold),
-            seconds(f.cached),
-            seconds(f.bare_cached),
-            over(f.cached, f.bare_cached),
-        ));
-    }
-    text
 }

@@ -99,21 +99,6 @@ fn cluster_other_branches_and_tags_get_the_right_command() {
 }
 
 #[test]
-fn cluster_too_large_a_repository_is_refused_with_its_limit() {
-    let cluster = shared();
-    let app = App::from_files(&cluster, "large", &[("index.html", "x\n")]);
-    // Random bytes do not compress: the pack is as large as they are, and trying would take a minute.
-    let _ = app.git(&["config", "core.compression", "0"]).ok();
-    let make = "head -c 560000000 /dev/urandom > blob.bin";
-    let out = testbed::shell::run(cluster.command("sh".as_ref()).args(["-c", make]).current_dir(&app.dir));
-    assert_eq!(out.code, 0, "{out}");
-    app.change(&[]);
-    let said = app.push().failed();
-    assert!(said.contains("512 MiB"), "{said}");
-    let _ = app.slipway_here(&["delete", "--yes"]).ok();
-}
-
-#[test]
 fn cluster_names_and_keys_are_checked() {
     let cluster = shared();
     let cases: [(&[&str], &str); 7] = [

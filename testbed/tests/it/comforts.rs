@@ -158,6 +158,8 @@ fn documents(cluster: &Cluster, app: &App<'_>) -> BTreeMap<String, Output> {
         "volume",
         "releases",
         "releases diff",
+        "builds",
+        "stack",
         "secrets",
         "secrets keys",
         "deployments",

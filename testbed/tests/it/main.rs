@@ -3,6 +3,7 @@
 
 mod afar;
 mod bad_input;
+mod builds;
 mod clients;
 mod comforts;
 mod deployments;

@@ -98,7 +98,7 @@ fn cluster_app_is_moved_to_another_cluster_over_the_network() {
     let out = afar(&old, &["export", "--app", "nomad", "--with-secrets", "-f", file.to_str().unwrap()]);
     assert_eq!(out.code, 0, "{out}");
     let kept = std::fs::read(&file).unwrap();
-    let [chain, key] = crate::routes::certificate(&old, &["nomad.example"]);
+    let [chain, key] = old.certificate(&["nomad.example"]);
     let _ = old.slipway(&["route", "add", "nomad.example", "--app", "nomad", "-c", &chain, "-k", &key]).ok();
     let backup = back_up(&old);
     old.purge();

@@ -9,16 +9,6 @@ use crate::{ANSWER, shared};
 /// Answers with the name of its job.
 const SERVER: &str = "web: echo job $SLIPWAY_JOB > /tmp/index.html; exec python3 -m http.server -d /tmp $PORT\n";
 
-/// Make a certificate for these hosts; gives its file and that of its key.
-pub(crate) fn certificate(cluster: &Cluster, hosts: &[&str]) -> [String; 2] {
-    let [chain, key] = ["pem", "key"].map(|kind| cluster.path(&format!("{}.{kind}", hosts[0])).display().to_string());
-    let names = format!("subjectAltName=DNS:{}", hosts.join(",DNS:"));
-    let new = "req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext basicConstraints=CA:FALSE".split(' ');
-    let args: Vec<&str> = new.chain(["-addext", &names, "-out", &chain, "-keyout", &key]).collect();
-    let _ = cluster.inside("openssl", &args).ok();
-    [chain, key]
-}
-
 /// Ask this host until what curl says has `wanted` in it.
 fn curl(cluster: &Cluster, args: &[&str], wanted: &str) -> String {
     let args = [&["-sS", "-m", "10", "--noproxy", "*", "--connect-to", "::127.0.0.1:"], args].concat();
@@ -38,7 +28,7 @@ fn cluster_serves_https_sticky_clients_and_tcp() {
     let slipway = |line: &str| app.slipway_here(&line.split(' ').collect::<Vec<_>>()).ok();
     slipway("scale web=2");
     let (url, other) = ("https://own.example.org", "https://routed.slipway.localhost");
-    let [chain, key] = certificate(&cluster, &["own.example.org", "routed.slipway.localhost"]);
+    let [chain, key] = cluster.certificate(&["own.example.org", "routed.slipway.localhost"]);
     assert!(slipway(&format!("route add own.example.org -c {chain} -k {key} --sticky")).contains(url));
     let jar = cluster.path("cookies").display().to_string();
     let ask = || curl(&cluster, &["--cacert", &chain, "-b", &jar, "-c", &jar, url], "job ");
@@ -50,7 +40,7 @@ fn cluster_serves_https_sticky_clients_and_tcp() {
     staples(&cluster, &chain, &key);
 
     // The same files, with another certificate in them.
-    certificate(&cluster, &["own.example.org"]);
+    let _ = cluster.certificate(&["own.example.org"]);
     slipway(&format!("route update own.example.org -c {chain} -k {key} --no-sticky pages.maintenance=later"));
     assert_eq!(jobs(), 2);
     curl(&cluster, &["--cacert", &chain, "--cert-status", url], "No OCSP response");
@@ -102,7 +92,7 @@ fn staples(cluster: &Cluster, chain: &str, key: &str) {
 
 /// From Pebble, on ports of the cluster's own network.
 fn orders_certificates(cluster: &Cluster) {
-    let [chain, key] = certificate(cluster, &["localhost"]);
+    let [chain, key] = cluster.certificate(&["localhost"]);
     let [config, root, binding] =
         ["pebble.json", "root.pem", "binding"].map(|name| cluster.path(name).display().to_string());
     let secret = "abcd".repeat(12);

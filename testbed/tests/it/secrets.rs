@@ -112,7 +112,7 @@ fn cluster_has_no_secret_in_plain_on_any_disk() {
     old.value.env.insert("PASSWORD".to_owned(), "an-older-password".to_owned());
     RELEASES.put(&store, &[&old.id], &old.value, None).unwrap();
 
-    let [chain, key] = crate::routes::certificate(&cluster, &["vault.example.org"]);
+    let [chain, key] = cluster.certificate(&["vault.example.org"]);
     let _ = app.slipway_here(&["route", "add", "vault.example.org", "-c", &chain, "-k", &key]).ok();
 
     let before = std::fs::read_to_string(ring(&cluster)).unwrap();

@@ -1,29 +1,37 @@
 use super::*;
 
+fn id(digit: char) -> String {
+    digit.to_string().repeat(40)
+}
+
 fn update(new: char, name: &str) -> Update {
-    let hash = |c: char| c.to_string().repeat(40);
-    Update::parse(&format!("{} {} {name}", hash('a'), hash(new))).unwrap()
+    Update::parse(&format!("{NONE} {} {name}", id(new))).unwrap()
 }
 
 #[test]
-fn choose_takes_main_and_master() {
-    for branch in ["main", "master"] {
-        assert!(choose(&[update('b', &format!("refs/heads/{branch}"))]).is_ok());
-    }
+fn main_and_master_deploy_unless_another_is_chosen() {
+    let deploys = |chosen| {
+        ["main", "master", "live"].map(|name| choose(&[update('b', &format!("{HEADS}{name}"))], chosen).is_ok())
+    };
+    assert_eq!((deploys(None), deploys(Some("live"))), ([true, true, false], [false, false, true]));
 }
 
 #[test]
 fn tags_come_along_with_the_branch() {
     let updates = [update('b', "refs/tags/v1"), update('c', "refs/heads/main"), update('d', "refs/tags/v2")];
-    assert_eq!(choose(&updates), Ok(&updates[1]));
-    assert!(choose(&[update('b', "refs/tags/v1"), update('d', "refs/tags/v2")]).is_err());
+    assert_eq!(choose(&updates, None), Ok(&updates[1]));
+    let after = apply(&[("refs/heads/master".to_owned(), id('a'))].into(), &updates).unwrap();
+    assert_eq!(Vec::from_iter(after.keys()), ["refs/heads/main", "refs/tags/v1", "refs/tags/v2"]);
+    assert_eq!(apply(&after, &updates).unwrap_err().fault(), Fault::Conflict);
+    assert_eq!(apply(&after, &[update('b', "refs/tags/v1/x")]).unwrap_err().fault(), Fault::PushInvalid);
 }
 
 #[test]
 fn a_branch_holds_commits() {
     let main = update('b', "refs/heads/main");
-    assert_eq!(check_kind("commit", &main), Ok(()));
-    assert!(check_kind("tag", &main).unwrap_err().hint.contains("'TAG^{}:refs/heads/main'"));
+    assert_eq!(check_kind(Some("commit"), &main), Ok(()));
+    assert!(check_kind(Some("tag"), &main).unwrap_err().advice().contains("'TAG^{}:refs/heads/main'"));
+    assert!(check_kind(None, &main).is_err());
 }
 
 #[test]
@@ -32,17 +40,33 @@ fn choose_refuses_with_the_command_that_deploys() {
         (vec![update('b', "refs/heads/feature")], "git push slipway feature:main"),
         (vec![update('b', "refs/tags/v1")], "git push slipway 'v1^{}:refs/heads/main'"),
         (vec![update('0', "refs/heads/main")], "slipway scale web=0, or slipway delete"),
-        (vec![update('b', "refs/heads/main"), update('b', "refs/heads/x")], "git push slipway main"),
-        (vec![], "git push slipway main"),
+        (vec![update('b', "refs/heads/main"), update('b', "refs/replace/x")], "git push slipway main"),
     ];
     for (updates, hint) in cases {
-        assert_eq!(choose(&updates).unwrap_err().hint, hint);
+        assert!(choose(&updates, None).unwrap_err().advice().ends_with(hint), "{hint}");
     }
 }
 
 #[test]
-fn update_line_is_checked() {
-    for bad in ["", "a b refs/heads/main", "x", &format!("{0} {0} HEAD", "a".repeat(40))] {
-        assert_eq!(Update::parse(bad), None, "{bad}");
+fn names_are_valid_as_git_has_it() {
+    for end in [
+        "a", "a/b", "ü", "a;b", "a..b", ".a", "a.", "a.lock", "a.lock/b", "a//b", "a/", "a b", "a\nb", "a@{b", "a@",
+        "a\\b", "a*", "-a",
+    ] {
+        let name = format!("{TAGS}{end}");
+        let git = std::process::Command::new("git").args(["check-ref-format", &name]).status().unwrap();
+        assert_eq!(is_name(&name), git.success(), "{name:?}");
+    }
+}
+
+#[test]
+fn branch_follows_what_runs_if_that_was_pushed() {
+    let mut repository = Repository { refs: [("refs/heads/main".to_owned(), id('b'))].into(), ..Repository::default() };
+    remember(&mut repository, &id('a'));
+    follow(&mut repository, Some(("master", &id('a'))));
+    assert_eq!(repository.refs, [("refs/heads/master".to_owned(), id('a'))].into());
+    for running in [Some(("main", id('c').as_str())), Some(("x\ny", &id('a'))), None] {
+        follow(&mut repository, running);
+        assert!(repository.refs.is_empty());
     }
 }

@@ -292,6 +292,13 @@ impl<'a> Exchange<'a> {
         }
     }
 
+    /// Refuse in plain text, for clients that show it to people.
+    pub fn fail_plainly(&mut self, error: &ApiError) {
+        self.demands_login = error.code == Code::Unauthorized;
+        let text = format!("{}\n{}\n", error.told(), error.advice());
+        self.whole(error.code.status(), "text/plain; charset=utf-8", text.as_bytes());
+    }
+
     /// Reply with an error, in the form that the state of the reply still allows.
     pub(super) fn fail(&mut self, error: &ApiError) {
         if let (Some(dialect), Reply::None | Reply::Open) = (self.grpc, self.reply) {

@@ -292,6 +292,14 @@ faults! {
         GitBranchNotDeployed = "git_branch_not_deployed", Validation,
             "What is on main, or master, is what runs. Others are not kept here.",
             ["push it to main: `git push slipway BRANCH:main`"];
+        /// What was pushed is no valid pack of git.
+        PushInvalid = "push_invalid", Validation,
+            "Every object is checked as `git fsck --strict` does, within limits of memory and time. The message has git's reason.",
+            ["`git fsck --strict` in your repository shows the same; mend the history, or push a new one without it"];
+        /// The commit refers to content that is elsewhere.
+        SourceIncomplete = "source_incomplete", BuildFailed,
+            "Submodules are fetched by https, http or git. Files in Git LFS are not fetched.",
+            ["commit the files themselves, or name them in `.slugignore` if the app does not need them"];
         /// Another push to the app is under way.
         PushUnderWay = "push_under_way", Conflict,
             "An app takes one push at a time. One whose connection broke ends within a minute.",
@@ -315,7 +323,7 @@ faults! {
         /// The build took too long or printed too much.
         LimitReached = "limit_reached", BuildFailed,
             "Builds are limited, so that one that never ends does not hold up the host.",
-            ["docs/builds.md has the limits; prepare large parts elsewhere and push the result"];
+            ["docs/push.md has the limits; prepare large parts elsewhere and push the result"];
         /// The build failed.
         BuildFailed = "build_failed", BuildFailed,
             "Its output stands above. The old release serves on.",
@@ -331,7 +339,7 @@ faults! {
         /// The source is too large.
         SourceTooLarge = "source_too_large", OverLimit,
             "A repository holds code. Data, media and dependencies make every push and start slow.",
-            ["keep large files out of the repository; docs/builds.md has the limits"];
+            ["keep large files out of the repository; docs/push.md has the limits"];
         /// The built app is too large.
         SlugTooLarge = "slug_too_large", OverLimit,
             "Every host that runs it fetches it first.",

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use super::LayerName;
+use crate::manifest::Manifest;
 
 /// What is known of an app before its build.
 #[derive(Clone, Copy, Debug, Default)]
@@ -14,8 +15,10 @@ pub struct Sources<'a> {
     pub names: &'a [&'a str],
     /// The content of its `.buildpacks`, if it has one.
     pub buildpacks: Option<&'a str>,
-    /// The config variable `BUILDPACK_URL`, if set. Goes before `.buildpacks`.
+    /// The config variable `BUILDPACK_URL`, if set: one, or several with spaces between them. Goes before `.buildpacks`.
     pub buildpack_url: Option<&'a str>,
+    /// Its `app.json`, whose buildpacks count when neither of those names any.
+    pub manifest: Option<&'a Manifest>,
 }
 
 /// A first-party buildpack.
@@ -25,6 +28,14 @@ pub enum Pack {
     Python,
     /// Go modules.
     Go,
+    /// Rust with Cargo.
+    Rust,
+    /// Ruby with Bundler.
+    Ruby,
+    /// Java with Maven or Gradle.
+    Java,
+    /// PHP with Composer.
+    Php,
     /// Node.js with npm.
     Nodejs,
     /// Files served as they are.
@@ -32,9 +43,10 @@ pub enum Pack {
 }
 
 impl Pack {
-    /// All of them, in the order in which they are asked. Python and Go come before Node.js, because an app of theirs
-    /// often has a `package.json` for its pages, and a Node.js app has none of their files.
-    pub const ALL: [Pack; 4] = [Pack::Python, Pack::Go, Pack::Nodejs, Pack::Static];
+    /// All of them, in the order in which they are asked. Other languages come before Node.js, because an app of theirs
+    /// often has a `package.json` for its pages, and a Node.js app has none of their files, but for Rust's.
+    pub const ALL: [Pack; 8] =
+        [Pack::Ruby, Pack::Python, Pack::Go, Pack::Java, Pack::Php, Pack::Nodejs, Pack::Rust, Pack::Static];
 
     /// Its name in `.buildpacks`, `BUILDPACK_URL` and folders.
     #[must_use]
@@ -42,6 +54,10 @@ impl Pack {
         match self {
             Pack::Python => "python",
             Pack::Go => "go",
+            Pack::Rust => "rust",
+            Pack::Ruby => "ruby",
+            Pack::Java => "java",
+            Pack::Php => "php",
             Pack::Nodejs => "nodejs",
             Pack::Static => "static",
         }
@@ -53,15 +69,24 @@ impl Pack {
         match self {
             Pack::Python => "Python",
             Pack::Go => "Go",
+            Pack::Rust => "Rust",
+            Pack::Ruby => "Ruby",
+            Pack::Java => "Java",
+            Pack::Php => "PHP",
             Pack::Nodejs => "Node.js",
             Pack::Static => "Static site",
         }
     }
 
-    /// The pack of this name. Heroku's short names (`heroku/python`) mean ours.
+    /// The pack of this name. Heroku's own, by short name or by URL, mean ours: they fetch programs that run on Heroku's stacks alone.
     #[must_use]
     pub fn parse(text: &str) -> Option<Pack> {
-        let short = text.strip_prefix("heroku/").or_else(|| text.strip_prefix("slipway/")).unwrap_or(text);
+        let prefixes = ["heroku/", "heroku-community/", "slipway/", "https://github.com/heroku/heroku-buildpack-"];
+        let short = match prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)) {
+            Some(rest) => rest.split('#').next().unwrap_or(rest).trim_end_matches(".git"),
+            None => text,
+        };
+        let short = if matches!(short, "gradle" | "jvm" | "jvm-common") { "java" } else { short };
         Pack::ALL.into_iter().find(|pack| pack.as_str() == short)
     }
 
@@ -71,8 +96,12 @@ impl Pack {
         match self {
             Pack::Python => &["requirements.txt", "Pipfile", "pyproject.toml", "setup.py"],
             Pack::Go => &["go.mod"],
+            Pack::Rust => &["Cargo.toml"],
+            Pack::Ruby => &["Gemfile"],
+            Pack::Java => &["pom.xml", "gradlew", "build.gradle", "build.gradle.kts"],
+            Pack::Php => &["composer.json", "index.php"],
             Pack::Nodejs => &["package.json"],
-            Pack::Static => &["Staticfile", "index.html", "public/index.html"],
+            Pack::Static => &["Staticfile", "static.json", ".static", "index.html", "public/index.html"],
         }
     }
 
@@ -84,6 +113,11 @@ impl Pack {
         match self {
             Pack::Python => &[LayerName::Python, LayerName::PythonBuild],
             Pack::Go => &[LayerName::Go],
+            Pack::Rust => &[LayerName::Build, LayerName::Rust],
+            // Hardly any Ruby app does without gems in C.
+            Pack::Ruby => &[LayerName::Ruby, LayerName::RubyDev, LayerName::Build],
+            Pack::Java => &[LayerName::Java, LayerName::JavaBuild],
+            Pack::Php => &[LayerName::Static, LayerName::Php],
             Pack::Nodejs => &[LayerName::Nodejs],
             Pack::Static => &[LayerName::Static],
         }
@@ -94,7 +128,7 @@ impl Pack {
     pub const fn layers_compile(self) -> &'static [LayerName] {
         match self {
             Pack::Python => &[LayerName::PythonDev, LayerName::Build],
-            Pack::Go | Pack::Nodejs | Pack::Static => &[LayerName::Build],
+            _ => &[LayerName::Build],
         }
     }
 
@@ -102,6 +136,10 @@ impl Pack {
         match self {
             Pack::Python => &[LayerName::Python],
             Pack::Go => &[],
+            Pack::Rust => &[LayerName::Libraries],
+            Pack::Ruby => &[LayerName::Ruby],
+            Pack::Java => &[LayerName::Java],
+            Pack::Php => &[LayerName::Static, LayerName::Php],
             Pack::Nodejs => &[LayerName::Nodejs],
             Pack::Static => &[LayerName::Static],
         }
@@ -137,6 +175,16 @@ impl BuildPlan {
     }
 }
 
+const RAILS: [&str; 3] = ["Gemfile", "config/application.rb", "package.json"];
+const APTFILE: &str = "Aptfile";
+
+/// Whether a file of this name has a say in the plan. Other names only make for better messages.
+#[must_use]
+pub fn has_a_say(name: &str) -> bool {
+    let marks = Pack::ALL.iter().flat_map(|pack| pack.marks());
+    marks.chain(&RAILS).chain(&[APTFILE, ".buildpacks", crate::manifest::FILE]).any(|mark| *mark == name)
+}
+
 /// Choose the buildpack and the layers.
 ///
 /// # Errors
@@ -170,15 +218,31 @@ pub fn plan(sources: &Sources<'_>) -> Result<BuildPlan, Undetected> {
     if foreign {
         add(&mut layers_build, &[LayerName::Build]);
     }
+    // apt leaves out of the slug what the build has already.
+    if foreign && has(sources.names, APTFILE) {
+        add(&mut layers_run, &[LayerName::Build]);
+    }
     Ok(BuildPlan { origin: Origin::Named(named), layers_build, layers_run })
 }
 
 fn named(sources: &Sources<'_>) -> Vec<String> {
-    if let Some(url) = sources.buildpack_url.map(str::trim).filter(|url| !url.is_empty()) {
-        return alloc::vec![url.to_string()];
+    // All that the multi buildpack does is to run those of `.buildpacks`.
+    let is_multi = |url: &str| url.trim_end_matches(".git").ends_with("/heroku-buildpack-multi");
+    let urls = sources.buildpack_url.unwrap_or_default().split_whitespace().filter(|url| !is_multi(url));
+    let urls: Vec<String> = urls.map(ToString::to_string).collect();
+    if !urls.is_empty() {
+        return urls;
     }
     let lines = sources.buildpacks.unwrap_or_default().lines().map(str::trim);
-    lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(ToString::to_string).collect()
+    let mut named: Vec<&str> = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+    if named.is_empty() {
+        named.extend(sources.manifest.iter().flat_map(|manifest| &manifest.buildpacks).map(|one| one.url.as_str()));
+    }
+    // Rails has Node.js compile its assets.
+    if named.is_empty() && RAILS.iter().all(|name| has(sources.names, name)) {
+        named.extend([Pack::Nodejs.as_str(), Pack::Ruby.as_str()]);
+    }
+    named.into_iter().map(ToString::to_string).collect()
 }
 
 fn add(layers: &mut Vec<LayerName>, more: &[LayerName]) {
@@ -212,16 +276,8 @@ pub struct Undetected {
 const FOUND_MAX: usize = 12;
 
 /// Files that tell a language without a first-party buildpack.
-const FOREIGN: [(&str, &str); 8] = [
-    ("Gemfile", "Ruby"),
-    ("pom.xml", "Java"),
-    ("build.gradle", "Java"),
-    ("composer.json", "PHP"),
-    ("Cargo.toml", "Rust"),
-    ("mix.exs", "Elixir"),
-    ("deno.json", "Deno"),
-    ("build.sbt", "Scala"),
-];
+const FOREIGN: [(&str, &str); 4] =
+    [("project.clj", "Clojure"), ("mix.exs", "Elixir"), ("deno.json", "Deno"), ("build.sbt", "Scala")];
 
 impl Undetected {
     fn of(names: &[&str]) -> Undetected {
@@ -252,7 +308,7 @@ fn hint(names: &[&str]) -> Option<String> {
              `slipway env set BUILDPACK_URL=<git or .tgz URL, or a folder like ./buildpack>`"
         ));
     }
-    for pack in [Pack::Python, Pack::Go, Pack::Nodejs] {
+    for pack in Pack::ALL.into_iter().filter(|pack| *pack != Pack::Static) {
         for name in names.iter().map(|name| clean(name)) {
             if let Some((folder, file)) = name.rsplit_once('/')
                 && pack.marks().contains(&file)

@@ -16,6 +16,8 @@ fn names_parse_back_and_layers_stand_on_known_ones() {
     }
     assert_eq!(LayerName::parse("perl"), None);
     assert_eq!(Pack::parse("heroku/python"), Some(Pack::Python));
+    assert_eq!(Pack::parse("https://github.com/heroku/heroku-buildpack-gradle.git#v30"), Some(Pack::Java));
+    assert_eq!(Pack::parse("https://github.com/heroku/heroku-buildpack-apt"), None);
 }
 
 #[test]
@@ -36,7 +38,7 @@ fn foreign_buildpack_gets_compilers_and_the_languages_of_the_app() {
     let sources = Sources {
         names: &["requirements.txt", "index.html", "buildpack/bin/compile"],
         buildpacks: Some("# first\n\n./buildpack\n"),
-        buildpack_url: None,
+        ..Sources::default()
     };
     let plan = plan(&sources).expect("named");
     assert_eq!(plan.origin, Origin::Named(vec!["./buildpack".to_string()]));
@@ -47,7 +49,8 @@ fn foreign_buildpack_gets_compilers_and_the_languages_of_the_app() {
 
 #[test]
 fn url_goes_before_the_file_and_short_names_need_no_compiler() {
-    let sources = Sources { names: &[], buildpacks: Some("nodejs\npython"), buildpack_url: Some(" static ") };
+    let sources =
+        Sources { names: &[], buildpacks: Some("nodejs\npython"), buildpack_url: Some(" static "), manifest: None };
     assert_eq!(plan(&sources).expect("named").layers_build, [LayerName::Run, LayerName::Static]);
     let sources = Sources { buildpack_url: None, ..sources };
     let plan = plan(&sources).expect("named");
@@ -62,7 +65,7 @@ fn undetected_app_is_told_what_was_looked_for_and_what_to_do() {
     assert!(message.contains("Node.js      package.json"), "{message}");
     assert!(message.contains("found: README.md backend/"), "{message}");
     assert!(message.contains("hint: backend/package.json is not at the top"), "{message}");
-    assert!(told(&["Gemfile"]).contains("looks like Ruby"));
+    assert!(told(&["mix.exs"]).contains("looks like Elixir"));
     assert!(told(&[]).contains("the commit holds no files"));
     assert!(told(&["app.py"]).contains("requirements.txt"));
 }

@@ -8,7 +8,7 @@ use anyhow::Result;
 use api::acme::{ACCOUNTS, ORDERS, OWNER, SETTINGS};
 use api::cell::{CLAIMS, FORMATIONS, ONEOFFS, TASKS};
 use api::certificates::CERTIFICATES;
-use api::objects::{APPS, RELEASES, RESOURCES, SINKS};
+use api::objects::{APPS, HOST_KEYS, RELEASES, RESOURCES, SINKS};
 use api::ring::ROUTERS;
 use api::store::{Repeat, StoreClient, Txn};
 use api::table::Table;
@@ -90,6 +90,7 @@ pub(super) fn sweep(store: &StoreClient, ring: &Ring, seals: &str, act: Act) -> 
     })?;
     sweep.rows(&ACCOUNTS, |sweep, account| sweep.text(OWNER, &mut account.key.0))?;
     sweep.rows(&ORDERS, |sweep, order| order.open.iter_mut().for_each(|open| sweep.text(OWNER, &mut open.key.0)))?;
+    sweep.rows(&HOST_KEYS, |sweep, key| sweep.text(api::receiver::SERVICE, &mut key.0))?;
     sweep.rows(&AUTHORITY, |sweep, authority| sweep.text(CLUSTER, &mut authority.key))?;
     sweep.rows(&OUTSIDE, |sweep, outside| sweep.text(CLUSTER, &mut outside.key))?;
     Ok(sweep.found)

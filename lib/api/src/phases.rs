@@ -13,10 +13,15 @@ pub struct Phases {
     name: String,
     cache: Option<String>,
     done: Vec<BuildPhase>,
+    /// How many of them somebody else has timed.
+    foreign: usize,
 }
 
 /// Steps that are kept apart; a buildpack that prints more arrows has the rest counted as one.
 const PHASES_MAX: usize = 40;
+
+/// What is kept of a name or a remark that a build has made up.
+const TEXT_CHARS_MAX: usize = 80;
 
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
@@ -26,16 +31,30 @@ impl Phases {
     /// Begin with the first step.
     #[must_use]
     pub fn begin(now: Instant, name: &str) -> Phases {
-        Phases { started: now, entered: now, name: name.to_owned(), cache: None, done: Vec::new() }
+        Phases { started: now, entered: now, name: name.to_owned(), cache: None, done: Vec::new(), foreign: 0 }
     }
 
     /// End the step and begin the next.
     pub fn enter(&mut self, now: Instant, name: &str) {
-        if self.done.len() + 1 >= PHASES_MAX {
+        if self.done.len() - self.foreign + 1 >= PHASES_MAX {
             "more".clone_into(&mut self.name);
             return;
         }
         self.close(now);
+        name.clone_into(&mut self.name);
+    }
+
+    /// End the step, whose last part somebody else has timed as `inner`, and begin the next.
+    pub fn enter_after(&mut self, now: Instant, inner: &[BuildPhase], name: &str) {
+        self.close(now);
+        let outer = self.done.len() - 1;
+        for phase in inner.iter().take(PHASES_MAX) {
+            let millis = phase.millis.min(self.done[outer].millis);
+            self.done[outer].millis -= millis;
+            let shown = |text: &String| os::text::printable(text, TEXT_CHARS_MAX);
+            self.done.push(BuildPhase { name: shown(&phase.name), millis, cache: phase.cache.as_ref().map(shown) });
+            self.foreign += 1;
+        }
         name.clone_into(&mut self.name);
     }
 
@@ -100,4 +119,44 @@ pub fn summary(phases: &[BuildPhase], total_millis: u64) -> Vec<String> {
         phases.iter().map(|phase| row(&phase.name, phase.millis, phase.cache.as_deref())).collect();
     lines.push(row("total", total_millis, None));
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn phases_add_up_and_are_told() {
+        let mut phases = Phases::begin(Instant::from_nanos(1_500_000), "a");
+        phases.cache("miss: new");
+        phases.enter(Instant::from_nanos(3_400_000), "bb");
+        let (phases, total) = phases.end(Instant::from_millis(2_900));
+        assert_eq!(phases.iter().map(|phase| phase.millis).collect::<Vec<_>>(), [1, 2_897]);
+        assert_eq!(total, 2_898);
+        assert_eq!(
+            summary(&phases, total),
+            ["a             1 ms   cache miss: new", "bb           2.8 s", "total        2.8 s"]
+        );
+        assert_eq!((duration(125_000), size(34_150_000)), ("2 min 05 s".to_owned(), "34.1 MB".to_owned()));
+    }
+
+    #[test]
+    fn phases_of_an_endless_printer_are_bounded() {
+        let mut phases = Phases::begin(Instant::from_millis(0), "a");
+        for i in 1..1_000 {
+            phases.enter(Instant::from_millis(i), "step");
+        }
+        let (phases, total) = phases.end(Instant::from_millis(1_000));
+        assert_eq!((phases.len(), total), (40, 1_000));
+        assert_eq!(phases[39].name, "more");
+    }
+
+    #[test]
+    fn steps_of_another_take_no_more_time_than_has_passed() {
+        let mut phases = Phases::begin(Instant::from_millis(0), "outer");
+        let inner = [30, u64::MAX].map(|millis| BuildPhase { name: "inner".to_owned(), millis, cache: None });
+        phases.enter_after(Instant::from_millis(100), &inner, "next");
+        let (phases, total) = phases.end(Instant::from_millis(110));
+        assert_eq!((phases.iter().map(|phase| phase.millis).collect(), total), (vec![0, 30, 70, 10], 110));
+    }
 }

@@ -1,0 +1,29 @@
+// Fetch the newest official release of Node.js that fits a range. Arguments: the range, where its archive goes.
+const crypto = require("crypto"), fs = require("fs"), semver = require("semver");
+// npm's own client, which knows of proxies.
+const fetch = require(require.resolve("make-fetch-happen", { paths: ["/usr/share/nodejs/npm"] }));
+
+const [range, file] = process.argv.slice(2);
+const mirror = process.env.NODE_MIRROR || "https://nodejs.org/dist";
+
+async function get(path) {
+  const answer = await fetch(`${mirror}/${path}`, { timeout: 120000 });
+  if (!answer.ok) throw new Error(`${path}: status ${answer.status}`);
+  return answer.buffer();
+}
+
+async function main() {
+  const fitting = JSON.parse(await get("index.json")).filter((one) => semver.satisfies(one.version, range));
+  fitting.sort((one, other) => semver.rcompare(one.version, other.version));
+  const { version } = fitting.find((one) => one.lts) || fitting[0] || {};
+  if (!version) throw new Error("there is no such release");
+  const name = `node-${version}-linux-${process.arch}.tar.gz`;
+  const [archive, sums] = [await get(`${version}/${name}`), await get(`${version}/SHASUMS256.txt`)];
+  if (!sums.includes(`${crypto.createHash("sha256").update(archive).digest("hex")}  ${name}`)) throw new Error(`${name} is damaged`);
+  fs.writeFileSync(file, archive);
+}
+
+main().catch((error) => {
+  console.log(error.code || error.message);
+  process.exit(1);
+});

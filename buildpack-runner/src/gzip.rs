@@ -1,0 +1,62 @@
+//! Compression on all cores: each block is a gzip member of its own, and readers take a row of them for one stream.
+
+use std::io::{self, Write};
+use std::num::NonZero;
+
+use api::build::write_chunk;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
+/// Large enough that the lost history between blocks costs a percent.
+const BLOCK_BYTES: usize = 1 << 20;
+
+/// Beyond this the way to the blob store is slower than compression.
+const THREADS_MAX: usize = 8;
+
+/// Compresses what is written into one part of a build's output.
+pub(crate) struct Gzip<'a> {
+    out: &'a mut dyn Write,
+    plain: Vec<u8>,
+    batch_bytes: usize,
+}
+
+impl<'a> Gzip<'a> {
+    pub(crate) fn new(out: &'a mut dyn Write) -> Gzip<'a> {
+        let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
+        Gzip { out, plain: Vec::new(), batch_bytes: threads * BLOCK_BYTES }
+    }
+
+    /// End the part.
+    pub(crate) fn finish(mut self) -> io::Result<()> {
+        self.flush()?;
+        write_chunk(self.out, &[])?;
+        self.out.flush()
+    }
+}
+
+fn member(block: &[u8]) -> io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(block)?;
+    encoder.finish()
+}
+
+impl Write for Gzip<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.plain.len() == self.batch_bytes {
+            self.flush()?;
+        }
+        let taken = bytes.len().min(self.batch_bytes - self.plain.len());
+        self.plain.extend_from_slice(&bytes[..taken]);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        std::thread::scope(|scope| {
+            let start = |block| os::thread::scoped(scope, "gzip", move || member(block));
+            let threads = self.plain.chunks(BLOCK_BYTES).map(start).collect::<io::Result<Vec<_>>>()?;
+            threads.into_iter().try_for_each(|thread| write_chunk(self.out, &thread.join().expect("a panic aborts")?))
+        })?;
+        self.plain.clear();
+        Ok(())
+    }
+}

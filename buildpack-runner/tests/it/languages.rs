@@ -1,0 +1,105 @@
+//! What buildpacks fetch beside packages of PyPI, npm and crates. The registries are stood in for by a server on loopback.
+
+use std::process::Command;
+
+use testkit::TempDir;
+
+use crate::job::Bench;
+use crate::refusals::{app, refused};
+use crate::root::{example, request};
+use crate::static_site::answers;
+use crate::web::Web;
+
+/// A server of what a script puts into its folder.
+fn mirror(script: &str) -> (Web, TempDir) {
+    let dir = TempDir::new("mirror");
+    assert!(Command::new("bash").args(["-ec", script]).current_dir(dir.path()).status().unwrap().success());
+    (Web::new(dir.path()), dir)
+}
+
+#[test]
+fn root_java_is_built_by_maven_or_by_its_wrapper() {
+    if !testkit::root::granted("root_java_is_built_by_maven_or_by_its_wrapper") {
+        return;
+    }
+    // The distribution's own repository, which has these two plugins.
+    let (bench, (web, _dir)) = (Bench::new(), mirror("ln -s /usr/share/maven-repo maven"));
+    let goals = "org.apache.maven.plugins:maven-compiler-plugin:compile org.apache.maven.plugins:maven-jar-plugin:jar";
+    let asked = request(&[
+        ("MAVEN_MIRROR", &web.url("maven")),
+        ("MAVEN_CUSTOM_GOALS", goals),
+        ("MAVEN_CUSTOM_OPTS", "--quiet"),
+    ]);
+    let _ = bench.build(&example("java"), &asked).built();
+    drop(web);
+    assert!(bench.get(&bench.build(&example("java"), &asked), "/").contains("Hello from Java"));
+
+    let gradle = ("build.gradle", "task stage {}");
+    refused(&bench.build(app(&[gradle]).path(), &request(&[])), "compile-failed", 69, &["gradle wrapper"]);
+    let wrapper = (
+        "gradlew",
+        "echo \"$GRADLE_USER_HOME $3\"; mkdir -p build/libs; touch build/libs/a.jar build/libs/a-plain.jar",
+    );
+    let built = bench.build(app(&[gradle, wrapper]).path(), &request(&[]));
+    assert!(
+        built.told.contains("/cache/first-party/java/gradle stage")
+            && built.built().process_types["web"].ends_with("build/libs/a.jar")
+    );
+}
+
+#[test]
+fn root_node_and_go_come_in_the_version_that_the_app_names() {
+    if !testkit::root::granted("root_node_and_go_come_in_the_version_that_the_app_names") {
+        return;
+    }
+    // Releases that are the stack's programs under another version.
+    let (web, _dir) = mirror(
+        r#"release() { mkdir -p $1/bin $1/pkg/tool; touch $1/pkg/tool/x
+            printf '#!/bin/sh\ncase $1 in *version) echo %s ;; *) exec /usr/bin/%s "$@" ;; esac\n' $3 $2 >$1/bin/$2; chmod +x $1/bin/$2; }
+        arch=$(dpkg --print-architecture)
+        echo '[{"version": "v99.0.0"}, {"version": "v98.1.0", "lts": "A"}]' >index.json
+        release v98.1.0/n node v98.1.0
+        (cd v98.1.0; tar -czf node-v98.1.0-linux-${arch/amd/x}.tar.gz n; sha256sum *.gz >SHASUMS256.txt)
+        v=v0.0.1-go1.99.0.linux-$arch to=$PWD/golang.org/toolchain/@v; mkdir -p $to; release zip/golang.org/toolchain@$v go go1.99.0
+        echo "{\"Version\": \"$v\"}" >$to/$v.info; echo 'module golang.org/toolchain' >$to/$v.mod
+        cd zip; python3 -c 'import sys, zipfile; z = zipfile.ZipFile(sys.argv[1], "w"); list(map(z.write, sys.argv[2:])); z.close()' $to/$v.zip $(find * -type f)"#,
+    );
+    let (bench, url) = (Bench::new(), web.url(""));
+    let asked = request(&[("NODE_MIRROR", &url), ("GOPROXY", &url), ("GOSUMDB", "off")]);
+    let node = |range| {
+        bench.build(
+            app(&[("package.json", &format!(r#"{{"engines": {{"node": "{range}"}}}}"#)), ("server.js", "")]).path(),
+            &asked,
+        )
+    };
+    assert_eq!(bench.command(&node(">=98"), &["node --version"]).0, "v98.1.0\n");
+    assert!(node("97").told.contains("cannot be had (there is no such release)"));
+    let go = bench
+        .build(app(&[("go.mod", "module a\ngo 1.99\n"), ("main.go", "package main\nfunc main() {}\n")]).path(), &asked);
+    assert!(go.told.contains("  go1.99.0\n") && go.built().process_types["web"] == "bin/a", "{}", go.told);
+}
+
+#[test]
+fn root_php_is_served_with_the_rules_of_either_server() {
+    if !testkit::root::granted("root_php_is_served_with_the_rules_of_either_server") {
+        return;
+    }
+    let bench = Bench::new();
+    for web in ["web: vendor/bin/heroku-php-apache2", "web: heroku-php-nginx -C rules.conf ."] {
+        let rules =
+            [(".htaccess", "FallbackResource /index.php"), ("rules.conf", "location / { try_files $uri /index.php; }")];
+        let files = [
+            ("index.php", "<?php echo 'at ', $_SERVER['REQUEST_URI'];"),
+            (".env", "A=1"),
+            ("Procfile", web),
+            rules[0],
+            rules[1],
+        ];
+        let built = bench.build(app(&files).path(), &request(&[]));
+        let site = bench.start(&built);
+        answers(&site, "/a/b", "", 200, &["at /a/b"]);
+        ["/.env", "/Procfile", "/vendor/bin/heroku-php-nginx"]
+            .iter()
+            .for_each(|path| drop(answers(&site, path, "", 403, &[])));
+    }
+}

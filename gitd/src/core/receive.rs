@@ -1,0 +1,207 @@
+//! The messages of a push: advertisement, request, report. See gitprotocol-pack(5); version 2 has no push of its own.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+
+use api::controller::Repository;
+use types::{ApiError, Fault};
+
+use super::pktline::{self, Band, FLUSH};
+use super::refs::{NONE, REFS_MAX, Update, is_id};
+
+const CAPABILITIES: &str =
+    "report-status delete-refs side-band-64k quiet atomic ofs-delta push-options object-format=sha1 agent=slipway";
+
+/// Everything before the pack.
+const REQUEST_BYTES_MAX: u64 = 1 << 20;
+
+/// What a client is told first.
+#[must_use]
+pub fn advertise(repository: &Repository, protocol: Version) -> Vec<u8> {
+    let refs = repository.refs.iter().map(|(name, id)| format!("{id} {name}"));
+    let tips = repository.tips.iter().filter(|tip| repository.refs.values().all(|id| id != *tip));
+    let mut lines = refs.chain(tips.map(|id| format!("{id} .have")));
+    let first = lines.next().unwrap_or_else(|| format!("{NONE} capabilities^{{}}"));
+    let version = (protocol == Version::One).then(|| "version 1".to_owned());
+    let lines = version.into_iter().chain([format!("{first}\0{CAPABILITIES}")]).chain(lines);
+    lines.flat_map(|line| pktline::line(line + "\n")).chain(FLUSH.iter().copied()).collect()
+}
+
+/// A version of git's protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Version {
+    /// What is spoken unless a client asks.
+    Zero = 0,
+    /// The same, with a line that says so.
+    One = 1,
+    /// For fetches.
+    Two = 2,
+}
+
+impl Version {
+    /// The highest that `GIT_PROTOCOL` or the header `Git-Protocol` asks for.
+    #[must_use]
+    pub fn parse(text: &str) -> Version {
+        let asks = |wanted| text.split(':').any(|word| word == wanted);
+        [("version=2", Version::Two), ("version=1", Version::One)]
+            .into_iter()
+            .find(|(word, _)| asks(*word))
+            .map_or(Version::Zero, |(_, version)| version)
+    }
+}
+
+/// What a client wants. Its pack follows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Request {
+    /// Which refs are to move; none in a dry run, and when all is up to date.
+    pub updates: Vec<Update>,
+    /// Commits whose parents the client does not have.
+    pub shallow: BTreeSet<String>,
+    options: Vec<String>,
+    capabilities: String,
+}
+
+/// What `git push -o` asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PushOption {
+    /// Build even if the tree is the one that runs.
+    Rebuild,
+    /// Build with an empty cache.
+    NoCache,
+    /// Fetch what the URLs of buildpacks are now.
+    UpdateBuildpacks,
+    /// Empty the repository instead.
+    Reset,
+}
+
+impl Request {
+    /// Read it, and no byte of the pack.
+    ///
+    /// # Errors
+    /// When it is cut off, too large, or no request.
+    pub fn read(input: &mut dyn Read) -> io::Result<Request> {
+        let (mut request, input) = (Request::default(), &mut input.take(REQUEST_BYTES_MAX));
+        while let Some(line) = pktline::read(input)? {
+            let (line, capabilities) = line.split_once('\0').unwrap_or((&line, ""));
+            match line.strip_prefix("shallow ").filter(|id| is_id(id)) {
+                Some(id) => drop(request.shallow.insert(id.to_owned())),
+                None => {
+                    let invalid = || {
+                        io::Error::other(format!("{:?} is no valid update of a ref", os::text::printable(line, 200)))
+                    };
+                    if request.updates.is_empty() {
+                        capabilities.clone_into(&mut request.capabilities);
+                    }
+                    request.updates.push(Update::parse(line).ok_or_else(invalid)?);
+                }
+            }
+            if request.updates.len() + request.shallow.len() > REFS_MAX {
+                return Err(io::Error::other(format!("it has more than {REFS_MAX} refs")));
+            }
+        }
+        while request.has("push-options")
+            && let Some(option) = pktline::read(input)?
+        {
+            request.options.push(option);
+        }
+        Ok(request)
+    }
+
+    fn has(&self, capability: &str) -> bool {
+        self.capabilities.split(' ').any(|word| word == capability)
+    }
+
+    /// Whether the client can be sent text for people.
+    #[must_use]
+    pub fn has_band(&self) -> bool {
+        self.has("side-band-64k")
+    }
+
+    /// Its options. No text of them goes further than this.
+    ///
+    /// # Errors
+    /// For one that is not known.
+    pub fn options(&self) -> Result<BTreeSet<PushOption>, ApiError> {
+        let parse = |text: &String| match text.as_str() {
+            "rebuild" => Ok(PushOption::Rebuild),
+            "reset" => Ok(PushOption::Reset),
+            "no-cache" => Ok(PushOption::NoCache),
+            "update-buildpacks" => Ok(PushOption::UpdateBuildpacks),
+            _ => Err(Fault::Validation
+                .error(format!("there is no push option {:?}", os::text::printable(text, 40)))
+                .hint("there are rebuild, no-cache, update-buildpacks and reset")),
+        };
+        self.options.iter().map(parse).collect()
+    }
+
+    /// The last word. All refs move or none.
+    #[must_use]
+    pub fn report(&self, outcome: Result<(), Fault>) -> Vec<u8> {
+        let mut report = Vec::new();
+        if self.has("report-status") {
+            let status = |Update { name, .. }: &Update| match outcome {
+                Ok(()) => pktline::line(format!("ok {name}\n")),
+                Err(fault) => pktline::line(format!("ng {name} {fault}\n")),
+            };
+            report =
+                [pktline::line("unpack ok\n"), self.updates.iter().flat_map(status).collect(), FLUSH.to_vec()].concat();
+        }
+        if self.has_band() { [&pktline::banded(Band::Reply, &report), FLUSH].concat() } else { report }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wire() -> Vec<u8> {
+        let (id, line) = ("a".repeat(40), |text: String| pktline::line(text));
+        let first = format!("{NONE} {id} refs/heads/main\0 report-status side-band-64k push-options");
+        [
+            line(format!("shallow {id}\n")),
+            line(first),
+            line(format!("{NONE} {id} refs/tags/v1")),
+            FLUSH.into(),
+            line("no-cache".into()),
+            FLUSH.into(),
+        ]
+        .concat()
+    }
+
+    #[test]
+    fn request_is_read_to_its_last_byte_and_no_further() {
+        let whole = [wire(), b"PACK".to_vec()].concat();
+        let mut rest = whole.as_slice();
+        let request = Request::read(&mut rest).unwrap();
+        assert_eq!((request.updates.len(), request.shallow.len(), rest), (2, 1, &b"PACK"[..]));
+        assert_eq!(request.options().unwrap(), [PushOption::NoCache].into());
+        assert_eq!(
+            request.report(Ok(())),
+            b"0042\x01000eunpack ok\n0017ok refs/heads/main\n0014ok refs/tags/v1\n00000000"
+        );
+        assert!((0..wire().len()).all(|cut| Request::read(&mut &whole[..cut]).is_err()));
+    }
+
+    #[test]
+    fn fuzz_request_is_refused_or_harmless() {
+        testkit::sweep("fuzz_request_is_refused_or_harmless", |seed| {
+            let mut rng = stdx::Rng::new(seed);
+            for _ in 0..200 {
+                let mut bytes = wire();
+                for _ in 0..=rng.index(3) {
+                    let (at, hostile) = (rng.index(bytes.len()), b"\0\n -.;/:^@{\\0f\xff\x1b");
+                    bytes[at] = hostile[rng.index(hostile.len())];
+                }
+                let Ok(request) = Request::read(&mut bytes.as_slice()) else { continue };
+                for Update { old, new, name } in &request.updates {
+                    assert!(format!("{old}{new}").bytes().all(|byte| byte.is_ascii_hexdigit()));
+                    assert!(
+                        name.starts_with("refs/") && !name.contains(['\n', '\0', ' ', '\x1b']) && !name.contains(".."),
+                        "{name:?}"
+                    );
+                }
+                let _ = request.report(request.options().map(drop).map_err(|error| error.fault()));
+            }
+        });
+    }
+}

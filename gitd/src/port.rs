@@ -1,0 +1,116 @@
+//! The receiver's one port. Who begins with `G` or `P` is a router and speaks HTTP; everybody else gets an sshd.
+
+use std::io::{self, ErrorKind, Write};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::os::fd::AsFd;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use os::clock;
+use os::signal::Shutdown;
+use types::{ApiError, Code};
+
+use crate::core::admit::{Counts, Quota};
+use crate::serve::{Receiver, lock};
+use crate::{failed, http, limits, sshd};
+
+/// Some SSH clients wait for the server's first word.
+const FIRST_WORD_WAIT: Duration = Duration::from_secs(1);
+
+/// How long to wait when the kernel gives no connection.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Lets in as many as a quota allows.
+#[derive(Clone, Debug)]
+pub(crate) struct Gate {
+    quota: Quota,
+    counts: Arc<Mutex<Counts>>,
+}
+
+/// Somebody is in, until this is dropped.
+pub(crate) struct Ticket {
+    gate: Gate,
+    who: String,
+}
+
+impl Gate {
+    pub(crate) fn new(quota: Quota) -> Gate {
+        Gate { quota, counts: Arc::default() }
+    }
+
+    pub(crate) fn admit(&self, who: String) -> Option<Ticket> {
+        let is_admitted = lock(&self.counts).admit(clock::now(), self.quota, &who);
+        is_admitted.then(|| Ticket { gate: self.clone(), who })
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        lock(&self.gate.counts).leave(&self.who);
+    }
+}
+
+fn listen(port: u16) -> Result<TcpListener, ApiError> {
+    os::socket::listen_tcp((Ipv4Addr::UNSPECIFIED, port)).map_err(|why| {
+        ApiError::new(Code::Unavailable, format!("the git receiver cannot listen on port {port}: {why}")).hint(
+            "stop what has the port (ss -ltnp shows it), or give the host another as ssh_port in its configuration",
+        )
+    })
+}
+
+/// Until the shutdown is asked for.
+pub(crate) fn serve(receiver: &Arc<Receiver>, shutdown: &Shutdown) -> Result<(), ApiError> {
+    let listener = listen(receiver.options.ssh_port)?;
+    listener.set_nonblocking(true).map_err(failed("listen"))?;
+    let (all, ssh, http) =
+        (Gate::new(limits::CONNECTIONS), Gate::new(limits::SSH_CONNECTIONS), Arc::new(http::service(receiver)));
+    log::info!(port = receiver.options.ssh_port; "git receiver started");
+    while !shutdown.asked() {
+        let _ = shutdown.wait_readable(listener.as_fd(), Duration::from_secs(3_600));
+        let Ok((stream, peer)) = listener.accept() else {
+            shutdown.wait_for(PAUSE);
+            continue;
+        };
+        let Some(ticket) = all.admit(peer.ip().to_string()) else { continue };
+        let (receiver, ssh, http, shutdown) = (Arc::clone(receiver), ssh.clone(), Arc::clone(&http), shutdown.clone());
+        let serve = move || match first_byte(&stream) {
+            // A health check.
+            Err(_) => {}
+            Ok(Some(b'G' | b'P')) => http.serve_connection(stream, &shutdown),
+            Ok(_) => match ssh.admit(ticket.who.clone()) {
+                Some(_ticket) => sshd::serve(&receiver, stream),
+                None => drop((&stream).write_all(b"too many connections from your address; try again in a minute\r\n")),
+            },
+        };
+        if let Err(error) = os::thread::spawn("connection", serve) {
+            log::warn!(error:% = error; "no thread for a connection");
+        }
+    }
+    Ok(())
+}
+
+/// Without taking it. None if the client waits.
+fn first_byte(stream: &TcpStream) -> io::Result<Option<u8>> {
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(FIRST_WORD_WAIT))?;
+    let mut byte = [0];
+    let first = match stream.peek(&mut byte) {
+        Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
+        peeked => peeked.and(Ok(Some(byte[0]))),
+    };
+    stream.set_read_timeout(None).and(first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_of_somebody_else_is_told() {
+        let taken = listen(0).unwrap();
+        let port = taken.local_addr().unwrap().port();
+        let error = listen(port).unwrap_err();
+        assert!(error.message.contains(&format!("port {port}")) && error.hint.is_some(), "{error}");
+    }
+}

@@ -1,0 +1,240 @@
+//! An app's repository as git needs it, for one session: made of the controller's record and links to cached packs.
+//!
+//! A pack is in the blob store before the record names it, and the record is replaced only if nobody else has changed it.
+//! Every object of a pack has all that it refers to, up to shallow commits: `index-pack --strict` refuses any other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use api::controller::{self as endpoints, Content, Repository};
+use types::{ApiError, Code, Digest, Fault};
+
+use crate::core::receive::Request;
+use crate::core::refs::{self, HEADS, NONE, REFS_MAX, is_id};
+use crate::core::source::{LINE_BYTES_MAX, Tree};
+use crate::git::Git;
+use crate::limits::PACKS_MAX;
+use crate::session::Session;
+use crate::{GIT_UID, failed, spool};
+
+/// Old histories have these harmless faults, and nobody can mend a history that others share.
+const STRICT: &str = "--strict=badTimezone=ignore,missingSpaceBeforeDate=ignore,missingSpaceBeforeEmail=ignore,missingEmail=ignore,\
+                      zeroPaddedFilemode=ignore";
+
+/// A pack without objects: its head and its checksum.
+const EMPTY_PACK_BYTES: u64 = 32;
+
+pub(crate) struct Workspace<'a> {
+    session: &'a Session<'a>,
+    pub(crate) git: Git,
+    pub(crate) record: Repository,
+    /// Whether the record has given up the history that runs, so that it may be saved only when the new one does.
+    pub(crate) is_pruned: bool,
+}
+
+/// Give a pack and its index a second name. The index comes last: by it both are known to be there.
+fn link(from: &Path, to: &Path) -> io::Result<()> {
+    ["pack", "idx"].iter().try_for_each(|kind| {
+        match fs::hard_link(from.with_extension(kind), to.with_extension(kind)) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            linked => linked,
+        }
+    })
+}
+
+impl<'a> Workspace<'a> {
+    pub(crate) fn open(session: &'a Session<'a>, record: Repository) -> Result<Workspace<'a>, ApiError> {
+        let workspace = Workspace {
+            session,
+            git: Git::new(&session.receiver.options.spool(), &session.cancel)?,
+            record,
+            is_pruned: false,
+        };
+        let Workspace { git, record, .. } = &workspace;
+        let head = record.refs.keys().find(|name| name.starts_with(HEADS));
+        git.write("HEAD", &format!("ref: {}\n", head.map_or("refs/heads/main", String::as_str)))?;
+        git.write("packed-refs", &record.refs.iter().map(|(name, id)| format!("{id} {name}\n")).collect::<String>())?;
+        workspace.cut_at(&record.shallow)?;
+        record.packs.iter().try_for_each(|pack| workspace.bring(pack))?;
+        Ok(workspace)
+    }
+
+    fn cut_at(&self, shallow: &BTreeSet<String>) -> Result<(), ApiError> {
+        self.git.write("shallow", &shallow.iter().flat_map(|id| [id, "\n"]).collect::<String>())
+    }
+
+    fn cached(&self, pack: &Digest) -> PathBuf {
+        self.session.receiver.options.packs().join(pack.as_str())
+    }
+
+    fn bring(&self, pack: &Content) -> Result<(), ApiError> {
+        let (cached, here) = (self.cached(&pack.digest), self.git.packs().join(format!("{}.pack", pack.digest)));
+        let failed = failed("fetch a pack");
+        // Of many who want it, one fetches it.
+        let _alone =
+            File::create(cached.with_extension("lock")).and_then(|lock| lock.lock().and(Ok(lock))).map_err(failed)?;
+        if link(&cached, &here).is_ok() {
+            return Ok(());
+        }
+        if spool::room(&self.git.packs())? < pack.bytes {
+            return Err(spool::disk_full("repository"));
+        }
+        // The pack may have been there without its index.
+        let _ = fs::remove_file(&here);
+        let mut file = File::create_new(&here).map_err(failed)?;
+        io::copy(&mut self.session.receiver.blobs.get(&pack.digest)?, &mut file).map_err(failed)?;
+        if spool::measure(&mut file).map_err(failed)? != *pack {
+            return Err(ApiError::retryable(
+                Code::Unavailable,
+                format!("pack {} came with other bytes", pack.digest.short()),
+            ));
+        }
+        self.git.run(&["index-pack", &here.to_string_lossy()], Stdio::null())?;
+        take_over(&here.with_extension("idx")).and_then(|_| link(&here, &cached)).map_err(failed)
+    }
+
+    /// The pack that git has written, by the first line that it answered.
+    fn written(&self, answer: &str) -> Result<PathBuf, ApiError> {
+        let name = answer.lines().next().map(|line| line.trim_start_matches("pack\t")).filter(|name| is_id(name));
+        let name = name.ok_or_else(|| ApiError::new(Code::Internal, "git did not name the pack that it wrote"))?;
+        Ok(self.git.packs().join(format!("pack-{name}.pack")))
+    }
+
+    /// Read and check the pack of a push.
+    pub(crate) fn receive(&mut self, request: &Request, input: impl Into<Stdio>) -> Result<PathBuf, ApiError> {
+        let options = &self.session.receiver.options;
+        let room = spool::room(&options.data_dir)?;
+        self.cut_at(&(&self.record.shallow | &request.shallow))?;
+        let limit = format!("--max-input-size={}", options.repository_bytes.min(room));
+        let answer = self.git.run(&["index-pack", "--stdin", "--fix-thin", STRICT, &limit], input).map_err(
+            |error| match error.message.contains("exceeds maximum allowed size") {
+                true if room < options.repository_bytes => spool::disk_full("push"),
+                true => self.too_large(),
+                false if !self.record.shallow.is_empty() && error.message.contains("did not receive expected object") => {
+ error.hint("a shallow clone has pushed here, so older history is missing: `git push -o reset`, and then push again")
+}
+false => error,
+            },
+        )?;
+        self.cut_at(&self.record.shallow)?;
+        let kinds = self.kinds(request.updates.iter().map(|update| &update.new).chain(&request.shallow))?;
+        for update in &request.updates {
+            refs::check_kind(kinds.get(&update.new).map(String::as_str), update)?;
+        }
+        // Where the client's history ends, ours may go on.
+        for id in request.shallow.iter().filter(|id| kinds.get(*id).is_some_and(|kind| kind == "commit")) {
+            if self.git.run(&["rev-list", "--no-walk", id, &format!("{id}^@")], Stdio::null()).is_err() {
+                self.session.cancel.check()?;
+                self.record.shallow.insert(id.clone());
+            }
+        }
+        self.cut_at(&self.record.shallow)?;
+        self.written(&answer)
+    }
+
+    /// git's words for those of these objects that are there.
+    fn kinds<'i>(&self, ids: impl IntoIterator<Item = &'i String>) -> Result<BTreeMap<String, String>, ApiError> {
+        let answer = self.git.ask(&["cat-file", "--batch-check=%(objectname) %(objecttype)"], ids)?;
+        let there = answer.lines().filter_map(|line| line.split_once(' ')).filter(|(_, kind)| *kind != "missing");
+        Ok(there.map(|(id, kind)| (id.to_owned(), kind.to_owned())).collect())
+    }
+
+    fn too_large(&self) -> ApiError {
+        let limit = self.session.receiver.options.repository_bytes >> 20;
+        ApiError::new(Code::OverLimit, format!("the repository would be over its limit of {limit} MiB"))
+            .hint("take large files out of the history (git filter-repo), and push with --force")
+    }
+
+    /// Make a pack that was received a part of the repository, so that it is never sent again, however its build ends.
+    pub(crate) fn keep(&mut self, mut pack: PathBuf, request: &Request, commit: &str) -> Result<(), ApiError> {
+        let sum = |packs: &[Content]| packs.iter().map(|pack| pack.bytes).sum::<u64>();
+        let is_over = |record: &Repository, pack: &Path| {
+            sum(&record.packs) + size(pack) > self.session.receiver.options.repository_bytes
+                || record.shallow.len() > REFS_MAX
+        };
+        if is_over(&self.record, &pack) {
+            // Only what the refs will lead to stays.
+            self.is_pruned = true;
+            self.record.tips.clear();
+            self.record.refs.retain(|name, _| {
+                !name.starts_with(HEADS) && request.updates.iter().all(|update| update.name != *name)
+            });
+            pack = self.merge(0, request)?;
+        } else if self.record.packs.len() >= PACKS_MAX {
+            // A first pack that outweighs the rest is not written again and again.
+            pack = self.merge(usize::from(self.record.packs[0].bytes > sum(&self.record.packs[1..])), request)?;
+        }
+        if is_over(&self.record, &pack) {
+            return Err(self.too_large());
+        }
+        if size(&pack) > EMPTY_PACK_BYTES {
+            let failed = failed("keep the pack");
+            let mut file = take_over(&pack.with_extension("idx")).and_then(|_| take_over(&pack)).map_err(failed)?;
+            let content = self.session.store(&mut file)?;
+            link(&pack, &self.cached(&content.digest)).map_err(failed)?;
+            if !self.record.packs.contains(&content) {
+                self.record.packs.push(content);
+            }
+        }
+        refs::remember(&mut self.record, commit);
+        if self.is_pruned { Ok(()) } else { self.save() }
+    }
+
+    /// Replace all packs but the first `kept` by one, without what nothing leads to.
+    fn merge(&mut self, kept: usize, request: &Request) -> Result<PathBuf, ApiError> {
+        self.record.packs.truncate(kept);
+        let Repository { packs, refs, tips, .. } = &self.record;
+        let names: Vec<String> = packs.iter().map(|pack| format!("{}.pack", pack.digest)).collect();
+        let mut args = vec!["pack-objects", "--quiet", "--revs", "--delta-base-offset", "objects/pack/pack"];
+        args.extend(names.iter().flat_map(|name| ["--keep-pack", name]));
+        let pushed = request.updates.iter().map(|update| &update.new).filter(|id| *id != NONE);
+        let merged = self.written(&self.git.ask(&args, refs.values().chain(tips).chain(pushed))?)?;
+        for entry in fs::read_dir(self.git.packs()).map_err(failed("list packs"))?.flatten() {
+            let pack = entry.path().with_extension("pack");
+            if pack != merged && !names.iter().any(|name| pack.ends_with(name)) {
+                fs::remove_file(entry.path()).map_err(failed("remove a pack"))?;
+            }
+        }
+        self.record.shallow = self.kinds(&self.record.shallow)?.into_keys().collect();
+        Ok(merged)
+    }
+
+    pub(crate) fn save(&mut self) -> Result<(), ApiError> {
+        let Session { receiver, app, .. } = self.session;
+        self.record = receiver.controller.call(&endpoints::REPOSITORY_SET, &[app.id.as_str()], &self.record)?;
+        Ok(())
+    }
+
+    pub(crate) fn tree(&self, commit: &str) -> Result<Tree, ApiError> {
+        let mut run = self.git.start(self.git.command(&["ls-tree", "-r", "-t", "-l", "-z", commit]))?;
+        let (mut lines, mut line, mut tree) = (BufReader::new(run.output()), Vec::new(), Tree::default());
+        while lines.by_ref().take(LINE_BYTES_MAX).read_until(0, &mut line).map_err(failed("list the commit"))? > 0 {
+            tree.add(&String::from_utf8_lossy(&line))?;
+            line.clear();
+        }
+        run.finish().and(Ok(tree))
+    }
+
+    /// The beginning of a file, if the tree has it.
+    pub(crate) fn text(&self, commit: &str, tree: &Tree, name: &str) -> Result<Option<String>, ApiError> {
+        let read = |name| self.git.begin(&["cat-file", "blob", &format!("{commit}:{name}")]);
+        tree.names.iter().find(|other| *other == name).map(read).transpose()
+    }
+}
+
+pub(crate) fn size(file: &Path) -> u64 {
+    fs::metadata(file).map_or(0, |meta| meta.len())
+}
+
+/// Open a file that git has written, and take it from git: other sessions will rely on it.
+fn take_over(path: &Path) -> io::Result<File> {
+    let file = File::options().read(true).custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK).open(path)?;
+    if !file.metadata().is_ok_and(|meta| meta.is_file() && meta.uid() == GIT_UID) {
+        return Err(io::Error::other(Fault::PushInvalid.error("git has written no pack")));
+    }
+    fchown(&file, Some(0), Some(0)).and(Ok(file))
+}

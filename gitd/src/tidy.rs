@@ -1,0 +1,71 @@
+//! What an earlier receiver left, and packs that nobody has asked for lately.
+
+use std::cmp::Reverse;
+use std::fs;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::Path;
+use std::time::Duration;
+
+use api::controller as endpoints;
+use os::clock::WallTime;
+use os::signal::Shutdown;
+use types::ApiError;
+
+use crate::limits::{CACHED_AGE_MAX, CACHED_BYTES_MAX};
+use crate::serve::Receiver;
+use crate::{build, failed, spool};
+
+const EVERY: Duration = Duration::from_secs(60);
+
+/// Before the first push. If there is another receiver, it is about to be stopped.
+pub(crate) fn start(receiver: &Receiver, shutdown: &Shutdown) -> Result<(), ApiError> {
+    let Receiver { options, controller, .. } = receiver;
+    // Nothing in them was synced.
+    for (folder, mode) in [(options.spool(), 0o711), (options.packs(), 0o700)] {
+        let _ = fs::remove_dir_all(&folder);
+        fs::DirBuilder::new().mode(mode).create(&folder).map_err(failed("empty the cache"))?;
+    }
+    for job in controller.call(&endpoints::ACTIVE_JOBS, &[], &())?.iter().filter(|job| job.args == build::ARGS) {
+        log::info!(app:% = job.app_name, job:% = job.id; "job of a push without a receiver stopped");
+        let _ = controller.call_query(&endpoints::JOB_STOP, &[job.app.as_str(), job.id.as_str()], &[("now", "1")], &());
+    }
+    let (packs, shutdown) = (options.packs(), shutdown.clone());
+    let tidy = move || {
+        while !shutdown.wait_for(EVERY) {
+            evict(&packs, CACHED_BYTES_MAX.min(spool::room(&packs).unwrap_or(0)), os::clock::wall());
+        }
+    };
+    os::thread::spawn("tidy", tidy).map(drop).map_err(failed("start a thread"))
+}
+
+/// Keep what was used last. A session makes links to what it uses, which the kernel notes as a change, and which outlast this.
+fn evict(packs: &Path, mut room: u64, now: WallTime) {
+    let entries = fs::read_dir(packs).into_iter().flatten().flatten();
+    let mut files: Vec<_> = entries.filter_map(|entry| Some((entry.metadata().ok()?, entry.path()))).collect();
+    files.sort_by_key(|(meta, _)| Reverse(meta.ctime()));
+    for (meta, path) in files {
+        let is_fresh = now.since(WallTime::from_unix_millis(meta.ctime().unsigned_abs() * 1_000)) < CACHED_AGE_MAX;
+        match room.checked_sub(meta.len()).filter(|_| is_fresh) {
+            Some(left) => room = left,
+            // What cannot be removed now is tried the next time.
+            None => drop(fs::remove_file(path)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packs_go_when_they_are_too_many_or_too_old() {
+        let (dir, now) = (testkit::TempDir::new("packs"), os::clock::wall());
+        ["a", "b", "c"].iter().for_each(|name| fs::write(dir.path().join(name), [0; 10]).unwrap());
+        for (room, now, left) in
+            [(30, now, 3), (25, now, 2), (30, WallTime::from_unix_millis(now.unix_millis() * 2), 0)]
+        {
+            evict(dir.path(), room, now);
+            assert_eq!(fs::read_dir(dir.path()).unwrap().count(), left);
+        }
+    }
+}

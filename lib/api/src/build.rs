@@ -1,0 +1,69 @@
+//! What a build job writes: one line of reply, and then parts whose length is not known before.
+//!
+//! A part is a row of chunks, each with its length in four bytes before it, most significant first; an empty one ends it.
+
+use std::io::{self, BufRead, Read, Write};
+
+use types::manifest::Manifest;
+use types::stack::BuildReply;
+
+/// What the reply's line may hold.
+const REPLY_BYTES_MAX: u64 = 1 << 20;
+
+/// Read the reply.
+///
+/// # Errors
+/// When the build ended without one.
+pub fn read_reply(input: &mut dyn BufRead) -> io::Result<BuildReply> {
+    let mut line = Vec::new();
+    input.take(REPLY_BYTES_MAX).read_until(b'\n', &mut line)?;
+    Ok(serde_json::from_slice(&line)?)
+}
+
+/// Write a chunk; an empty one ends the part.
+///
+/// # Errors
+/// What the writer says.
+pub fn write_chunk(out: &mut dyn Write, chunk: &[u8]) -> io::Result<()> {
+    out.write_all(&u32::try_from(chunk.len()).map_err(io::Error::other)?.to_be_bytes())?;
+    out.write_all(chunk)
+}
+
+/// Copy the next part.
+///
+/// # Errors
+/// When it is cut off, or cannot be written.
+pub fn copy_part(input: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
+    loop {
+        let mut length = [0; 4];
+        input.read_exact(&mut length)?;
+        match u64::from(u32::from_be_bytes(length)) {
+            0 => return Ok(()),
+            // One that is cut off has no length behind it.
+            length => io::copy(&mut input.take(length), out)?,
+        };
+    }
+}
+
+/// Parse an `app.json`. Dokku allows lines of comment in it.
+///
+/// # Errors
+/// Names line and column.
+pub fn parse_manifest(text: &str) -> Result<Manifest, serde_json::Error> {
+    let lines = text.lines().map(|line| if line.trim_start().starts_with("//") { "" } else { line });
+    serde_json::from_str(&lines.collect::<Vec<_>>().join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn part_is_whole_or_an_error_wherever_it_is_cut() {
+        let (mut wire, mut part) = (Vec::new(), Vec::new());
+        ["one", "two", ""].iter().for_each(|chunk| write_chunk(&mut wire, chunk.as_bytes()).unwrap());
+        copy_part(&mut wire.as_slice(), &mut part).unwrap();
+        assert_eq!(part, b"onetwo");
+        assert!((0..wire.len()).all(|cut| copy_part(&mut &wire[..cut], &mut io::sink()).is_err()));
+    }
+}

@@ -1,0 +1,113 @@
+//! Builds, repositories and the stack.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use types::app::Map;
+use types::stack::{BuildPhase, LayerName};
+use types::{Digest, HostId, ReleaseId};
+
+/// What became of a pushed commit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Build {
+    /// A UUID.
+    pub id: String,
+    /// The commit.
+    pub commit: String,
+    /// The first line of its message.
+    pub subject: String,
+    /// How far it is.
+    pub status: BuildStatus,
+    /// Why nothing was deployed, for people.
+    pub error: Option<String>,
+    /// The number of the release that it made.
+    pub version: Option<u64>,
+    /// Where the time went, in order and without gaps.
+    pub phases: Vec<BuildPhase>,
+    /// The blob with what the pusher read, once it has ended.
+    pub log: Option<Digest>,
+    /// Who pushed.
+    pub created_by: String,
+    /// RFC 3339.
+    pub created_at: String,
+}
+
+/// How far a build is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum BuildStatus {
+    /// It is being built or deployed.
+    #[default]
+    Running,
+    /// Its release has taken over.
+    Deployed,
+    /// It was not built, or its release did not come up.
+    Failed,
+    /// The pusher left.
+    Cancelled,
+}
+
+/// An app's git repository, and what one push leaves for the next.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Repository {
+    /// Grows by one with each change; 0 before the first.
+    pub version: u64,
+    /// Object ids by the full names of refs.
+    pub refs: Map,
+    /// The commits that were pushed last, newest first, deployed or not. They need not be sent again.
+    pub tips: Vec<String>,
+    /// Commits whose parents were never sent.
+    pub shallow: BTreeSet<String>,
+    /// The packs, oldest first. None has deltas against another.
+    pub packs: Vec<Content>,
+    /// What the URLs of buildpacks were when they were first used.
+    pub pins: Map,
+    /// The saved build cache.
+    pub cache: Option<BuildCache>,
+    /// The last build, if nothing about the app was changed while it ran.
+    pub built: Option<BuiltTree>,
+}
+
+/// Something in the blob store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Content {
+    /// Its SHA-256.
+    pub digest: Digest,
+    /// Its size.
+    pub bytes: u64,
+}
+
+/// A build cache in the blob store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BuildCache {
+    /// A compressed tar.
+    pub content: Content,
+    /// What the build said of it.
+    pub mark: String,
+    /// The hosts that have it unpacked.
+    pub hosts: BTreeSet<HostId>,
+}
+
+/// While its release is current, the same tree need not be built again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BuiltTree {
+    /// The id of the tree.
+    pub tree: String,
+    /// The generation of the stack that it was built on.
+    pub generation: u64,
+    /// What was made of it.
+    pub release: ReleaseId,
+}
+
+/// The stack of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Stack {
+    /// When it was last updated, in milliseconds since 1970; 0 for never. Each generation has layers of its own.
+    pub generation: u64,
+    /// The layers that slugs and the platform run on.
+    pub layers: BTreeSet<LayerName>,
+}

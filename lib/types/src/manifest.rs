@@ -1,0 +1,123 @@
+//! `app.json`, as far as Heroku's and Dokku's forms of it mean something here.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+/// The file, at the top of a repository.
+pub const FILE: &str = "app.json";
+
+/// The metadata key of an imported app that has a [`Manifest`] of what waits for its first push.
+pub const META_IMPORTED: &str = "import.manifest";
+
+/// What an app says of itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Manifest {
+    /// What builds it, in order.
+    #[serde(skip_serializing)]
+    pub buildpacks: Vec<Buildpack>,
+    /// The config variables of the first release, unless they are set.
+    #[serde(skip_serializing)]
+    pub env: BTreeMap<String, Variable>,
+    /// The counts of the first release, by process type.
+    pub formation: BTreeMap<String, Formation>,
+    /// Commands that run at times.
+    pub cron: Vec<Cron>,
+    /// Commands around a deployment.
+    #[serde(skip_serializing)]
+    pub scripts: Scripts,
+    /// Databases and the like. They are counted, not made.
+    #[serde(skip_serializing)]
+    pub addons: Vec<IgnoredAny>,
+}
+
+/// A buildpack.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Buildpack {
+    /// As a line of `.buildpacks`.
+    pub url: String,
+}
+
+/// A config variable.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+pub enum Variable {
+    /// Its value.
+    Value(String),
+    /// How it comes by one.
+    Described {
+        /// Its value.
+        value: Option<String>,
+        /// `secret` for a random one.
+        generator: Option<String>,
+        /// Whether the app needs it; it does when absent.
+        required: Option<bool>,
+    },
+}
+
+/// The jobs of a process type.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Formation {
+    /// How many.
+    pub quantity: Option<u32>,
+}
+
+/// A command that runs at times.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cron {
+    /// A line for the shell, or a process type.
+    pub command: String,
+    /// As in a crontab, also `@daily` and its kin.
+    pub schedule: String,
+}
+
+impl Cron {
+    /// The schedule in five fields.
+    #[must_use]
+    pub fn fields(&self) -> &str {
+        match self.schedule.as_str() {
+            "@hourly" => "0 * * * *",
+            "@daily" | "@midnight" => "0 0 * * *",
+            "@weekly" => "0 0 * * 0",
+            "@monthly" => "0 0 1 * *",
+            "@yearly" | "@annually" => "0 0 1 1 *",
+            fields => fields,
+        }
+    }
+}
+
+/// Commands around a deployment.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Scripts {
+    /// Runs once, after the first deployment.
+    pub postdeploy: Option<Script>,
+    /// Those of every push.
+    pub dokku: DokkuScripts,
+}
+
+/// A line for the shell.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+pub enum Script {
+    /// Alone.
+    Line(String),
+    /// With settings of Heroku's beside it.
+    Described {
+        /// The line.
+        command: String,
+    },
+}
+
+/// Commands of every push.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct DokkuScripts {
+    /// Runs at the end of the build; what it writes is in the slug.
+    pub predeploy: Option<String>,
+    /// Runs after the deployment.
+    pub postdeploy: Option<String>,
+}
