@@ -136,9 +136,9 @@ pub fn unverifiable(certificate: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>,
 /// # Errors
 /// When there is no randomness.
 pub fn for_names(keys: Arc<dyn ResolvesServerCert>) -> Result<ServerConfig, TlsError> {
-    // Browsers send a key share for X25519 alone. To prefer another group costs each of them a round trip.
+    // Browsers send a key share for X25519 alone. rustls prefers P-384 wherever that stands, which costs each of them a round trip.
     let mut provider = Arc::unwrap_or_clone(provider());
-    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
     let config = ServerConfig::builder_with_details(Arc::new(provider), Arc::new(Clock))
         .with_safe_default_protocol_versions()
         .map_err(TlsError::Unfit)?;
