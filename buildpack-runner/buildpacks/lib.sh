@@ -13,9 +13,10 @@ fail() {
     exit 1
 }
 
-# Exit with the code that asks the platform for compilers, when the log of a failed tool ($1) shows that it lacked them.
+# Exit with the code that asks the platform for compilers, when the log of a failed tool ($1) shows ($2) that it lacked them.
+# $3 is a file that comes with the headers of the language.
 wants_compilers() {
-    command -v cc >/dev/null && command -v git >/dev/null && return 0
+    command -v cc >/dev/null && command -v git >/dev/null && [ -e "${3:-/}" ] && return 0
     grep -qE "$2" "$1" || return 0
     detail "a dependency must be compiled or fetched with git: trying again with the compilers of the stack"
     exit 79

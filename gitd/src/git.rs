@@ -47,15 +47,19 @@ pub(crate) struct Git {
 pub(crate) struct Run {
     child: Child,
     said: File,
+    /// Where it writes, if it does.
+    writes: Option<PathBuf>,
     cancel: Cancel,
 }
 
 impl Git {
     pub(crate) fn new(spool: &Path, cancel: &Cancel) -> Result<Git, ApiError> {
         let git = Git { dir: spool.join(os::entropy::uuid()), cancel: cancel.clone() };
-        let made = [git.packs(), git.dir.join("refs")].iter().try_for_each(fs::create_dir_all);
+        let made = [git.packs(), git.dir.join("refs"), git.dir.join("info")].iter().try_for_each(fs::create_dir_all);
         made.and_then(|()| chown(git.packs(), Some(GIT_UID), Some(GIT_UID))).map_err(failed("make a repository"))?;
         git.write("config", CONFIG)?;
+        // A build gets what was committed, whatever the commit says of archives.
+        git.write("info/attributes", "* -export-ignore -export-subst\n")?;
         Ok(git)
     }
 
@@ -90,7 +94,7 @@ impl Git {
     pub(crate) fn start(&self, mut command: Command) -> Result<Run, ApiError> {
         let said = spool::nameless(&self.dir)?;
         let child = said.try_clone().and_then(|said| command.stderr(said).spawn()).map_err(failed("start git"))?;
-        Ok(Run { child, said, cancel: self.cancel.clone() })
+        Ok(Run { child, said, writes: None, cancel: self.cancel.clone() })
     }
 
     /// The beginning of an output that may be of any length.
@@ -108,7 +112,9 @@ impl Git {
     pub(crate) fn run(&self, args: &[&str], input: impl Into<Stdio>) -> Result<String, ApiError> {
         let (mut command, mut output, mut text) = (self.command(args), spool::nameless(&self.dir)?, Vec::new());
         command.stdin(input).stdout(output.try_clone().map_err(failed("start git"))?);
-        self.start(command)?.finish()?;
+        let mut run = self.start(command)?;
+        run.writes = Some(self.packs());
+        run.finish()?;
         output
             .rewind()
             .and_then(|()| output.take(TEXT_BYTES_MAX).read_to_end(&mut text))
@@ -145,7 +151,9 @@ impl Run {
         let (deadline, mut before) = (os::clock::now().after(TRANSFER_TIME_MAX), None);
         loop {
             let ended = || {
-                self.child.try_wait().map_err(failed("wait for git")).transpose().or(self.cancel.check().err().map(Err))
+                // Pushes to other apps take from the same disk.
+                let go_on = self.cancel.check().and_then(|()| self.writes.as_deref().map(spool::room).transpose());
+                self.child.try_wait().map_err(failed("wait for git")).transpose().or(go_on.err().map(Err))
             };
             if let Some(ended) = os::clock::wait_for(CLIENT_PAUSE_MAX / 2, ended) {
                 return ended;

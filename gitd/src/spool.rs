@@ -20,9 +20,11 @@ pub(crate) fn nameless(dir: &Path) -> Result<File, ApiError> {
 
 /// The next part of a build's output, of at most `limit` bytes.
 pub(crate) fn part(dir: &Path, input: &mut dyn Read, limit: u64) -> Result<File, ApiError> {
-    let (file, mut input) = (nameless(dir)?, input.take(limit));
+    let room = room(dir)?;
+    let (file, mut input) = (nameless(dir)?, input.take(limit.min(room)));
     let mut out = io::BufWriter::with_capacity(256 << 10, &file);
     match api::build::copy_part(&mut input, &mut out).and_then(|()| out.flush()) {
+        Err(_) if input.limit() == 0 && room < limit => return Err(disk_full("build")),
         Err(_) if input.limit() == 0 => {
             return Err(Fault::SlugTooLarge.error(format!("the build made more than {} MiB", limit >> 20)));
         }

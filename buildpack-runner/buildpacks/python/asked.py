@@ -7,6 +7,7 @@ import json
 import os
 import re
 import sys
+from urllib.parse import urlsplit
 
 try:
     import tomllib
@@ -66,6 +67,38 @@ def pins(lock):
     return [f"{name}=={one}" for name, found in sorted(versions.items()) for one in found if len(found) == 1]
 
 
+def sources(uv):
+    """Where uv has packages from that are in no index. pip would take a stranger's of the same name."""
+    packages = load("uv.lock").get("package", []) if os.path.exists("uv.lock") else []
+    locked = {package["name"]: package.get("source", {}) for package in packages}
+    for name, choices in uv.get("sources", {}).items():
+        source = locked.get(re.sub(r"[-_.]+", "-", name).lower(), {})
+        for wanted in choices if isinstance(choices, list) else [choices]:
+            path = wanted.get("path") or source.get("editable") or source.get("directory") or source.get("virtual")
+            if "index" in wanted:
+                continue
+            if "git" in wanted:
+                state = source.get("git", "").partition("#")[2] or wanted.get("rev") or wanted.get("tag") or wanted.get("branch")
+                place = "git+" + wanted["git"].removeprefix("git+") + (f"@{state}" if state else "")
+            elif "url" in wanted or path:
+                place = wanted.get("url") or "file://" + os.path.abspath(path)
+            else:
+                sys.exit(f"{name} is a member of the workspace, and no uv.lock says where: run `uv lock`, and commit it")
+            place += f"#subdirectory={wanted['subdirectory']}" if "subdirectory" in wanted else ""
+            yield f"{name} @ {place}" + (f" ; {wanted['marker']}" if "marker" in wanted else "")
+
+
+def need_indexes(indexes):
+    """Refuse an index that pip does not ask, for the same reason."""
+    told = " ".join(os.environ.get(name, "") for name in ("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL")).split()
+    known = {urlsplit(url).hostname for url in told}
+    for index in indexes:
+        # There is none if the whole address is a variable.
+        host = urlsplit(index.get("url", "https://pypi.org")).hostname
+        if host not in {"pypi.org", "pypi.python.org", *known} and (host or not known):
+            sys.exit(f"the app has packages from {host or index['url']}, which pip does not ask: slipway env set PIP_EXTRA_INDEX_URL=<address>")
+
+
 def is_package(project, poetry, uv):
     """Whether there is something to install besides what it needs. Poetry's applications often have no package."""
     if poetry.get("package-mode") is False or uv.get("package") is False:
@@ -80,17 +113,23 @@ def asked():
     """What was read, the requirements, the constraints."""
     if os.path.exists("Pipfile.lock"):
         with open("Pipfile.lock", encoding="utf-8") as file:
-            return "Pipfile.lock", list(lines(json.load(file).get("default", {}))), []
+            locked = json.load(file)
+        need_indexes(locked.get("_meta", {}).get("sources", []))
+        return "Pipfile.lock", list(lines(locked.get("default", {}))), []
     if os.path.exists("Pipfile"):
+        need_indexes(load("Pipfile").get("source", []))
         return "Pipfile", list(lines(load("Pipfile").get("packages", {}))), []
     if not os.path.exists("pyproject.toml"):
         return "setup.py", ["."], []
     project = load("pyproject.toml")
     tools = project.get("tool", {})
-    poetry = tools.get("poetry", {})
+    poetry, uv = tools.get("poetry", {}), tools.get("uv", {})
+    older = [{"url": url} for url in [uv.get("index-url"), *uv.get("extra-index-url", [])] if url]
+    need_indexes([*poetry.get("source", []), *tools.get("pdm", {}).get("source", []), *uv.get("index", []), *older])
     lock = next((lock for lock in ("uv.lock", "poetry.lock", "pdm.lock") if os.path.exists(lock)), None)
     source, constraints = (f"pyproject.toml with {lock}", pins(lock)) if lock else ("pyproject.toml", [])
-    if is_package(project, poetry, tools.get("uv", {})):
+    constraints += sources(uv)
+    if is_package(project, poetry, uv):
         return source, ["."], constraints
     if "project" in project or poetry:
         needs = project.get("project", {}).get("dependencies", [])

@@ -1,4 +1,4 @@
-//! `.slugignore`: patterns of files that a build does not need, in the form of `.gitignore` without exceptions.
+//! `.slugignore`: patterns of files that a build does not need, in the form of `.gitignore`.
 
 /// Patterns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -11,6 +11,7 @@ struct Pattern {
     parts: Vec<String>,
     anchored: bool,
     folder_only: bool,
+    is_exception: bool,
 }
 
 /// What a path is.
@@ -23,24 +24,30 @@ pub enum Kind {
 }
 
 impl Ignore {
-    /// Read them. Empty lines, comments and exceptions (`!`) are skipped.
+    /// Read them. Empty lines and comments are skipped.
     #[must_use]
     pub fn parse(text: &str) -> Ignore {
-        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with(['#', '!']));
+        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         let patterns = lines.filter_map(|line| {
+            let (line, is_exception) = line.strip_prefix('!').map_or((line, false), |rest| (rest, true));
             let bare = line.trim_end_matches('/');
             let parts: Vec<String> = bare.trim_start_matches('/').split('/').map(str::to_owned).collect();
             let empty = parts.iter().all(String::is_empty);
-            (!empty).then(|| Pattern { anchored: bare.contains('/'), folder_only: line.ends_with('/'), parts })
+            (!empty).then(|| Pattern {
+                anchored: bare.contains('/'),
+                folder_only: line.ends_with('/'),
+                is_exception,
+                parts,
+            })
         });
         Ignore { patterns: patterns.collect() }
     }
 
-    /// Whether this path, relative to the top, is to go. What is below a folder that goes, goes with it.
+    /// Whether this path, relative to the top, is to go: the last pattern that fits decides. What is below a folder that goes, goes with it.
     #[must_use]
     pub fn matches(&self, path: &str, kind: Kind) -> bool {
         let parts: Vec<&str> = path.split('/').collect();
-        self.patterns.iter().any(|pattern| {
+        let last = self.patterns.iter().rfind(|pattern| {
             if pattern.folder_only && kind == Kind::File {
                 return false;
             }
@@ -48,7 +55,8 @@ impl Ignore {
                 return whole(&pattern.parts, &parts);
             }
             parts.last().is_some_and(|name| glob(pattern.parts[0].as_bytes(), name.as_bytes()))
-        })
+        });
+        last.is_some_and(|pattern| !pattern.is_exception)
     }
 }
 

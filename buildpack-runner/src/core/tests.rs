@@ -62,12 +62,12 @@ fn release_with_tabs_quotes_and_lists_is_read() {
 
 #[test]
 fn ignore_patterns_match_as_in_git() {
-    let ignore = Ignore::parse("# c\n*.psd\n/test\ndocs/\na/**/z\n!keep\n");
+    let ignore = Ignore::parse("# c\n*.psd\n/test\ndocs/\na/**/z\n!keep.psd\n");
     assert!(ignore.matches("x/y.psd", Kind::File));
     assert!(ignore.matches("test", Kind::Folder) && !ignore.matches("x/test", Kind::Folder));
     assert!(ignore.matches("x/docs", Kind::Folder) && !ignore.matches("x/docs", Kind::File));
     assert!(ignore.matches("a/z", Kind::File) && ignore.matches("a/b/c/z", Kind::File));
-    assert!(!ignore.matches("keep", Kind::File));
+    assert!(!ignore.matches("x/keep.psd", Kind::File));
     assert!(!Ignore::parse("/\n//").matches("a", Kind::Folder));
 }
 

@@ -45,6 +45,55 @@ fn root_python_lock_files_choose_the_versions() {
 }
 
 #[test]
+fn root_python_installs_what_was_asked_for_and_from_there() {
+    if !testkit::root::granted("root_python_installs_what_was_asked_for_and_from_there") {
+        return;
+    }
+    let bench = Bench::new();
+    let build =
+        |files: &[File<'_>]| bench.build(app(&[files, &[("Procfile", "web: true\n")]].concat()).path(), &request(&[]));
+    let version = |files: &[File<'_>]| {
+        let outcome = build(files);
+        let _ = outcome.built();
+        bench.command(&outcome, &["python -c 'import six; print(six.__version__)'"]).0
+    };
+    // The third comes from the cache, into a folder that is there already.
+    for wanted in ["1.15.0", "1.16.0", "1.16.0"] {
+        let files = [
+            ("requirements.txt", "-r deps/live.txt\r\n"),
+            ("deps/live.txt", "-r base.txt"),
+            ("deps/base.txt", &format!("six=={wanted}\n")),
+            ("bin/pre_compile", "#!/bin/sh\nmkdir -p $PYTHONUSERBASE\n"),
+        ];
+        assert_eq!(version(&files), format!("{wanted}\n"));
+    }
+    // The public index has a package of that name, too.
+    let project = "[project]\nname = \"blog\"\nversion = \"1\"\ndependencies = [\"six\"]\n";
+    let files = [
+        ("pyproject.toml", &*format!("{project}[tool.uv.sources]\nsix = {{ path = \"own\" }}\n")),
+        ("own/setup.py", "import setuptools; setuptools.setup(name='six', version='0.1', py_modules=['six'])"),
+        ("own/six.py", "__version__ = 'own'"),
+    ];
+    assert_eq!(version(&files), "own\n");
+    for (name, text) in [
+        ("pyproject.toml", format!("{project}[[tool.uv.index]]\nurl = \"https://own.test/simple\"\n")),
+        ("Pipfile", "[[source]]\nurl = \"https://me:word@own.test/\"\n".to_owned()),
+    ] {
+        refused(&build(&[(name, &text)]), "compile-failed", 69, &["packages from own.test,", "PIP_EXTRA_INDEX_URL"]);
+    }
+}
+
+#[test]
+fn root_node_installs_with_the_config_variables() {
+    if !testkit::root::granted("root_node_installs_with_the_config_variables") {
+        return;
+    }
+    let files = [("package.json", r#"{"scripts": {"postinstall": "echo for $WORD; exit 3"}}"#)];
+    let outcome = Bench::new().build(app(&files).path(), &request(&[("WORD", "word")]));
+    refused(&outcome, "compile-failed", 69, &["for word", "npm install failed"]);
+}
+
+#[test]
 fn root_python_hooks_run_with_the_config_variables() {
     if !testkit::root::granted("root_python_hooks_run_with_the_config_variables") {
         return;

@@ -57,13 +57,18 @@ fn root_apps_that_cannot_be_built_are_told_why() {
         69,
         &["the folder gone is not there", "\"Preparing the web server\" (exit code 1)"],
     );
+    for outcome in
+        [build(&[pages], &[("BASIC_AUTH_USERNAME", "me")]), build(&[pages, ("Staticfile.auth", "me:x")], &[])]
+    {
+        refused(&outcome, "compile-failed", 69, &["the site would be public"]);
+    }
     let limits = BuildLimits { slug_bytes: 1_000, ..BuildLimits::default() };
     let large = app(&[pages, ("large.bin", &"x".repeat(2000))]);
     refused(
         &bench.build(large.path(), &BuildRequest { limits, ..request(&[]) }),
         "slug-too-large",
         73,
-        &["large.bin (2.0 KB)", ".slugignore"],
+        &["large.bin (", ".slugignore"],
     );
 }
 

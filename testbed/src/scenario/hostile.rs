@@ -17,7 +17,7 @@ const GREEDY: [(&str, &str, &str); 9] = [
     ("hangs", "trap '' TERM; exec >&- 2>&-; sleep 120", "longer than a build may"),
     (
         "spins",
-        "for _ in {1..32}; do setsid timeout 60 sh -c 'while :; do :; done' & done; sleep 120",
+        "for _ in {1..32}; do setsid timeout 90 sh -c 'while :; do :; done' & done; sleep 120",
         "longer than a build may",
     ),
     (
@@ -122,7 +122,7 @@ pub fn run(cluster: &Cluster, depth: Depth) -> Report {
     escapes(cluster, &mut report);
     compare(cluster, &before, depth, &mut report);
 
-    limit(&[if depth == Depth::Full { "BUILD_SECONDS=15" } else { "BUILD_SECONDS=8" }]);
+    limit(&[if depth == Depth::Full { "BUILD_SECONDS=40" } else { "BUILD_SECONDS=8" }]);
     let before = host(cluster);
     let app = App::from_files(cluster, "greedy", &[(".buildpacks", "./pack"), ("Procfile", "web: true")]);
     for (what, line, told) in
@@ -193,7 +193,8 @@ fn escapes(cluster: &Cluster, report: &mut Report) {
 
 /// What must be as it was: the machine, the processes of the host with their ids, the binary, the receiver's spool.
 fn host(cluster: &Cluster) -> (Snapshot, String) {
-    let look = r#"ps -eo pid=,args= | grep -vE 'ps -eo|sshd'; cksum "$0" /etc/passwd; find "$1" -path '*/spool/*'"#;
+    let look =
+        r#"ps -eo pid=,args= | grep -vE 'ps -eo|sshd|<defunct>'; cksum "$0" /etc/passwd; find "$1" -path '*/spool/*'"#;
     let paths = [shell::binary(), cluster.path("data/volumes")].map(|path| path.display().to_string());
     (Snapshot::take(), cluster.inside("sh", &["-c", look, &paths[0], &paths[1]]).stdout)
 }

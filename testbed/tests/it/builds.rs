@@ -62,7 +62,9 @@ fn every_client_pushes_and_nothing_hostile_gets_through() {
 #[test]
 fn cluster_builds_are_kept_and_what_is_unchanged_is_not_done_again() {
     let cluster = shared();
-    let app = App::from_files(&cluster, "kept", &[PAGE, ("vendor/lib.js", "1")]);
+    // What is left out of archives is not left out of builds.
+    let app =
+        App::from_files(&cluster, "kept", &[PAGE, ("vendor/lib.js", "1"), (".gitattributes", "vendor export-ignore")]);
     app.deploy(&["--dry-run"]);
     assert_eq!(cluster.json(&["builds", "--app", "kept"]), serde_json::json!([]));
     says(&app.deploy(&[]), &["of dependencies, compressed", "Where the time went"]);
