@@ -85,6 +85,9 @@ fn execute(config: &Config, store: &StoreClient, step: &Step, observed: &mut Obs
     match step {
         Step::Install(name) => {
             let app = wanted(config, name, &observed.git_layers)?;
+            if *name == api::controller::SERVICE {
+                controller::install_providers(store)?;
+            }
             let formation = controller::install_system_app(store, &app)?;
             if *name == receiver::SERVICE {
                 let domain = chosen_domain(store)?.unwrap_or_else(|| config.domain.clone());

@@ -22,6 +22,7 @@ mod clusters;
 mod complete;
 mod context;
 mod cp;
+mod datastore;
 mod deploy;
 mod deployments;
 mod discover;
@@ -192,6 +193,10 @@ enum Command {
     Links(link::Links),
     /// What an app needs beside itself, a database say: have it made, and remove it
     Resource(resource::Resources),
+    /// The app's PostgreSQL: console, dumps, members, backups, upgrades
+    Pg(datastore::Pg),
+    /// The app's Redis
+    Redis(datastore::Redis),
     /// The services that make resources for apps
     Provider(resource::Providers),
     /// List, add or remove the SSH keys that may push
@@ -333,6 +338,8 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Domain(args) => domain::domain(context, args),
         Command::Links(args) => link::links(context, args),
         Command::Resource(args) => resource::resource(context, args),
+        Command::Pg(args) => return datastore::pg(context, args),
+        Command::Redis(args) => return datastore::redis(context, args),
         Command::Provider(args) => resource::provider(context, args),
         Command::Key(args) => key::key(context, args),
         Command::Host(args) => return host::host(context, args),

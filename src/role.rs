@@ -14,6 +14,7 @@ use crate::cli::Context;
 use crate::{Exit, config};
 
 pub(crate) mod host;
+mod member;
 
 /// Commands that the platform gives itself.
 #[derive(Debug, Subcommand)]
@@ -32,6 +33,9 @@ pub(crate) enum Command {
     /// The git receiver, and what sshd starts of it
     #[command(hide = true)]
     Gitd(Gitd),
+    /// A member of a datastore
+    #[command(hide = true)]
+    Member(member::Member),
     /// Build the source on standard input
     #[command(hide = true)]
     Builder,
@@ -205,6 +209,7 @@ pub(crate) fn run(command: Command, _context: &Context) -> Result<ExitCode> {
             blobs::run(blobs::Options { dir: args.volume, socket, copies }, &shutdown).context("blobs")?;
         }
         Command::Gitd(args) => return gitd(args),
+        Command::Member(args) => return member::run(args),
         Command::Builder => return Ok(build()),
         // Taken by `hidden_stage`, unless flags of ours stood before it.
         Command::Oci { args } => return Ok(runtime::oci::main(args)),

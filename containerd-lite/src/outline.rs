@@ -248,6 +248,10 @@ fn mounts(spec: &JobSpec, place: &Place) -> Vec<Mount> {
     if spec.platform == PlatformAccess::Sockets {
         mounts.extend(sockets(spec, place, harmless));
     }
+    if spec.platform == PlatformAccess::Desk {
+        let kind = MountKind::Bind { source: api::paths::desk_dir(&place.run_dir), ownership: Ownership::Host };
+        mounts.push(Mount { target: api::paths::desk_dir(Path::new(api::paths::RUN_DIR)), kind, flags: read_only });
+    }
     // Last: a file of the platform is seen even below a volume.
     for (target, source) in &place.files {
         mounts.push(bind(target, source, Ownership::Mapped, read_only));

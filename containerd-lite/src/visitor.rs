@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use types::host::Claim;
 use types::{AppName, JobId};
 
 use crate::jobdir::JobDir;
@@ -29,13 +30,19 @@ impl Visitor {
         let Some(groups) = groups else { return Visitor::Job(None) };
         match job_in(&groups) {
             None => Visitor::Outside,
-            Some(name) => {
-                let job = JobId::parse(name).ok();
-                let claim = job.and_then(|job| JobDir::of(&data_dir.join("jobs"), &job).claim().ok().flatten());
-                Visitor::Job(claim.map(|claim| claim.spec.app_name))
-            }
+            Some(name) => Visitor::Job(claim(data_dir, name).map(|claim| claim.spec.app_name)),
         }
     }
+
+    /// The claim of the job that a process is in.
+    #[must_use]
+    pub fn claim(data_dir: &Path, pid: i32) -> Option<Claim> {
+        claim(data_dir, job_in(&fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?)?)
+    }
+}
+
+fn claim(data_dir: &Path, job: &str) -> Option<Claim> {
+    JobDir::of(&data_dir.join("jobs"), &JobId::parse(job).ok()?).claim().ok()?
 }
 
 /// The folder of a job's group in what `/proc/PID/cgroup` says.

@@ -38,8 +38,8 @@ const NAME_TRIES: usize = 8;
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<App>, ApiError> {
     let (rows, _) = APPS.list(&controller.store, &[])?;
     let wanted = |app: &App| match call.query("system") {
-        Some("only") => Ok(is_system(app)),
-        Some("none") => Ok(!is_system(app)),
+        Some("only") => Ok(is_system(app) || app.datastore().is_some()),
+        Some("none") => Ok(!is_system(app) && app.datastore().is_none()),
         None | Some("" | "all") => Ok(true),
         Some(_) => Err(ApiError::invalid("system", "must be only, none or all")),
     };
@@ -78,22 +78,14 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewApp) -> Resu
                 error
             });
         }
-        let now = Some(now_text());
+        let usual = blank(id.clone(), name);
         let app = App {
-            id: id.clone(),
-            name,
             meta: new.meta.clone().unwrap_or_default(),
-            strategy: new.strategy.unwrap_or_default(),
-            release: None,
-            deploy_timeout: new.deploy_timeout.unwrap_or(120),
-            wake: BTreeMap::new(),
-            autoscale: BTreeMap::new(),
-            tags: BTreeMap::new(),
-            rollout: new.rollout.clone().unwrap_or_default().over(&Rollout::default()),
-            keep: new.keep.unwrap_or_default().over(&Keep::default()),
-            replaced_volumes: BTreeMap::new(),
-            created_at: now.clone(),
-            updated_at: now,
+            strategy: new.strategy.unwrap_or(usual.strategy),
+            deploy_timeout: new.deploy_timeout.unwrap_or(usual.deploy_timeout),
+            rollout: new.rollout.clone().unwrap_or_default().over(&usual.rollout),
+            keep: new.keep.unwrap_or_default().over(&usual.keep),
+            ..usual
         };
         let change = add(&app);
         let web = service_name(&app, "web");
@@ -106,6 +98,27 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewApp) -> Resu
     })?;
     log::info!(app:% = app.name, id:% = app.id; "app created");
     Ok(app)
+}
+
+/// A new app with all as usual.
+pub(crate) fn blank(id: AppId, name: AppName) -> App {
+    let now = Some(now_text());
+    App {
+        id,
+        name,
+        meta: Map::new(),
+        strategy: types::app::Strategy::default(),
+        release: None,
+        deploy_timeout: 120,
+        wake: BTreeMap::new(),
+        autoscale: BTreeMap::new(),
+        tags: BTreeMap::new(),
+        rollout: Rollout::default(),
+        keep: Keep::default(),
+        replaced_volumes: BTreeMap::new(),
+        created_at: now.clone(),
+        updated_at: now,
+    }
 }
 
 /// The change that makes an app and gives it its name.
@@ -163,7 +176,12 @@ fn check(new: &NewApp) -> Result<(), ApiError> {
 pub(crate) fn check_meta(meta: Option<&Map>, app: Option<&App>) -> Result<(), ApiError> {
     let Some(meta) = meta else { return Ok(()) };
     retention::check_meta(meta)?;
-    for key in [types::app::META_SYSTEM_APP, crate::META_CRITICAL, crate::system::META_INSTALLED] {
+    for key in [
+        types::app::META_SYSTEM_APP,
+        crate::META_CRITICAL,
+        crate::system::META_INSTALLED,
+        types::datastore::META_DATASTORE,
+    ] {
         let now = app.and_then(|app| app.meta.get(key));
         if meta.get(key) != now {
             return Err(ApiError::invalid(&format!("meta.{key}"), "is set by the platform alone"));
@@ -228,9 +246,20 @@ pub(crate) fn set_meta(controller: &Controller, call: &Call, new: &MetaUpdate) -
 /// After the first transaction the app is gone for everybody and nothing is asked for any more. The rest goes in
 /// further ones, its name at last, by the garbage collection if this controller dies between them.
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
+    let app = controller.app(call.param(0))?.value;
+    if api::objects::RESOURCES.get(&controller.store, &[app.id.as_str()])?.is_some() {
+        crate::datastores::refuse(&app, "resource remove")?;
+    }
+    remove(controller, call.into(), &app)
+}
+
+/// The same on anybody's word.
+pub(crate) fn remove(controller: &Controller, by: By<'_>, app: &App) -> Result<Deleted, ApiError> {
     let store = &controller.store;
-    let (deleted, _) = controller.writer.commit(call, || {
-        let app = controller.app(call.param(0))?.value;
+    let (deleted, _) = controller.writer.commit(by, || {
+        let app = crate::state::find_app_by_id(store, &app.id)?
+            .ok_or_else(|| crate::state::no_such_app(app.name.as_str()))?
+            .value;
         if is_system(&app) {
             let error = Fault::PartOfPlatform.error(format!("app {} is a part of the platform", app.name));
             return Err(error.hint("`slipway host stop --purge` removes all of the platform"));
@@ -282,6 +311,7 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
 /// Remove what is left of an app that is being deleted. Doing it again, or twice at a time, does no harm.
 pub(crate) fn remove_rest(controller: &Controller, app: &App) -> Result<(), ApiError> {
     let store = &controller.store;
+    crate::datastores::remove_rest(store, app)?;
     while controller.writer.commit(By::Platform, || some_routes(store, app))?.0 {}
     while controller.writer.commit(By::Platform, || resources::let_go(store, app))?.0 {}
     while controller.writer.commit(By::Platform, || some_jobs(store, app))?.0 {}

@@ -203,7 +203,7 @@ impl<W: Write> Walk<'_, W> {
                 }
             }
         }
-        for provider in oldest_first(self.store, &PROVIDERS)? {
+        for provider in oldest_first(self.store, &PROVIDERS)?.into_iter().filter(|one| one.built_in().is_none()) {
             self.add(&BackupObject::Provider(provider))?;
         }
         for mut resource in oldest_first(self.store, &RESOURCES)?.into_iter().filter(|one| !one.unwanted) {
@@ -220,6 +220,9 @@ impl<W: Write> Walk<'_, W> {
     /// Formations and tasks. An app in the middle of a deployment is written as it was before it.
     fn work(&mut self, app: &App) -> Result<(), ApiError> {
         let id = [app.id.as_str()];
+        if let (Some(view), Some(release)) = (api::datastore::view(self.store, id[0])?, &app.release) {
+            return self.add(&BackupObject::Datastore(Box::new(view.wanted), release.clone()));
+        }
         let rows = FORMATIONS.list(self.store, &id)?.0.into_iter();
         let mut counts: BTreeMap<_, _> = rows.map(|row| (row.value.release, row.value.processes)).collect();
         if let Some(active) = ACTIVE_DEPLOYMENTS.get(self.store, &id)?

@@ -317,6 +317,7 @@ pub(crate) fn check(
     if release.artifacts.is_empty() && new.values().any(|count| *count > 0) {
         return Err(nothing_to_run(release));
     }
+    crate::datastores::refuse(app, "pg set members=N")?;
     refuse_end_of_critical(app, old, new)?;
     check_counts(app, release, new)
 }

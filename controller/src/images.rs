@@ -206,7 +206,7 @@ pub(crate) fn check_layers(controller: &Controller, artifact: &Artifact) -> Resu
 /// An image is a whole root, and a process type needs a command of its own or the image's.
 pub(crate) fn check_release(release: &Release, artifacts: &[Artifact]) -> Result<(), ApiError> {
     let Some(image) = artifacts.iter().find_map(|artifact| artifact.image.as_ref()) else { return Ok(()) };
-    if artifacts.len() > 1 {
+    if artifacts.len() > 1 && !artifacts[0].meta.contains_key(types::datastore::META_DATASTORE) {
         return Err(ApiError::invalid("artifacts", "has an image and more: an image is all that a release can run"));
     }
     let silent = release.processes.iter().find(|(_, spec)| spec.args.is_empty() && image.args().is_empty());

@@ -384,12 +384,14 @@ fn named(controller: &Controller, call: &Call, new: &NewJob) -> Result<Vec<Artif
     };
     let artifacts = new.artifacts.iter().map(find).collect::<Result<Vec<_>, ApiError>>()?;
     let ids: Vec<ArtifactId> = artifacts.iter().map(|artifact| artifact.id.clone()).collect();
-    images::check_use(controller, call, &ids)?;
+    if !crate::datastores::operate::lends(controller, &controller.app(call.param(0))?.value, &ids)? {
+        images::check_use(controller, call, &ids)?;
+    }
     Ok(artifacts)
 }
 
 fn on_artifacts(controller: &Controller, call: &Call, app: &App, new: &NewJob) -> Result<JobSpec, ApiError> {
-    if new.platform == PlatformAccess::Sockets {
+    if !matches!(new.platform, PlatformAccess::None | PlatformAccess::Binary) {
         return Err(ApiError::invalid(
             "platform",
             "must be none or binary: the sockets are for the platform's own jobs",

@@ -26,6 +26,7 @@ mod audit;
 mod autoscale;
 mod backup;
 mod builds;
+mod datastores;
 mod deployer;
 mod deployments;
 mod domain;
@@ -77,6 +78,7 @@ mod why;
 
 pub use backup::{BackupIndex, BackupPart};
 pub use controller_core::retention::{of_app as kept_of, rollback_target};
+pub use datastores::install_providers;
 pub use limits::GRACE_MS;
 pub use run::{Options, RunError, run};
 pub use system::{InstallError, META_CRITICAL, SystemApp, install_system_app, install_system_route};

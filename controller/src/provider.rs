@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! POST URL       CONFIG    {"id", "env"}     Idempotency-Key says which resource it is: asked again, the answer is the same
+//! PUT URL?id=ID&retire=B   {"id", "env"}     new credentials beside the old ones, or the end of those
 //! DELETE URL?id=ID         200, or 404 when there is none
 //! ```
 
@@ -11,6 +12,7 @@ use std::sync::mpsc::sync_channel;
 use api::client::Body;
 use api::endpoint::percent_encode;
 use api::host::{BYTES, CONNECT};
+use api::serve::Call;
 use api::{CallError, Client};
 use controller_core::limits::EXTERNAL_ID_BYTES_MAX;
 use controller_core::validate;
@@ -20,6 +22,7 @@ use types::app::Map;
 use types::provider::Provider;
 use types::{ApiError, Code, Fault, ResourceId};
 
+use crate::datastores;
 use crate::limits::{PROVIDER_ANSWER_BYTES_MAX, PROVIDER_WAIT};
 use crate::state::Controller;
 
@@ -36,10 +39,14 @@ pub(crate) struct Made {
 /// Have a resource made.
 pub(crate) fn make(
     controller: &Controller,
+    call: &Call,
     provider: &Provider,
     id: &ResourceId,
     config: &serde_json::Value,
 ) -> Result<Made, ApiError> {
+    if let Some(kind) = provider.built_in() {
+        return datastores::make(controller, call, kind, id, config);
+    }
     let body = crate::persist::json(config);
     let headers = [("Content-Type", "application/json"), ("Idempotency-Key", id.as_str())];
     let answer = ask(controller, provider, &Method::Post, "", &headers, Body::Bytes(body.as_bytes()))?;
@@ -59,8 +66,29 @@ pub(crate) fn make(
     }
 }
 
+/// Have a resource get new credentials, or end its old ones. Gives its variables.
+pub(crate) fn rotate(
+    controller: &Controller,
+    call: &Call,
+    provider: &Provider,
+    external_id: &str,
+) -> Result<Map, ApiError> {
+    if provider.built_in().is_some() {
+        return Ok(datastores::rotate(controller, call, external_id)?.env);
+    }
+    let query = format!("?id={}&retire={}", percent_encode(external_id), call.flag("retire"));
+    let answer = ask(controller, provider, &Method::Put, &query, &[], Body::None)?;
+    let made = serde_json::from_slice::<Made>(&answer)
+        .ok()
+        .filter(|made| made.id == external_id && validate::env("env", &made.env).is_ok());
+    made.map(|made| made.env).ok_or_else(|| failed(provider, "its answer is not that resource"))
+}
+
 /// Have a resource removed. One that is gone already is what was wanted.
 pub(crate) fn remove(controller: &Controller, provider: &Provider, external_id: &str) -> Result<(), ApiError> {
+    if provider.built_in().is_some() {
+        return datastores::remove(controller, external_id);
+    }
     let query = format!("?id={}", percent_encode(external_id));
     match ask(controller, provider, &Method::Delete, &query, &[], Body::None) {
         Err(error) if error.code != Code::NotFound => Err(error),

@@ -80,6 +80,11 @@ pub(crate) fn add_provider(controller: &Controller, provider: &Provider) -> Resu
 pub(crate) fn forget(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
     let (deleted, _) = controller.writer.commit(call, || {
         let provider = find_provider(controller, call.param(0))?;
+        if provider.built_in().is_some() {
+            return Err(Fault::PartOfPlatform
+                .error(format!("provider {} is built in", provider.name))
+                .hint("it costs nothing while it has no resources"));
+        }
         let made = of_provider(&controller.store, &provider.id)?;
         if !made.is_empty() && !call.flag("force") {
             let text = format!("provider {} has {} resources", provider.name, made.len());
@@ -201,7 +206,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewResource) ->
         let same = row.value.provider == provider.id && row.value.apps == ids;
         return if same { secrets::open_resource(controller, row.value) } else { Err(id_taken("resource", &row.id)) };
     }
-    let made = provider::make(controller, &provider, &id, &new.config)?;
+    let made = provider::make(controller, call, &provider, &id, &new.config)?;
     let external = made.id.clone();
     let known = KnownResource { external_id: made.id, env: made.env, apps: new.apps.clone() };
     let written = write(controller, call, &provider, &id, &known);
@@ -265,8 +270,11 @@ pub(crate) fn put(change: Change, resource: &Resource, told: &str) -> Change {
     change.tell(resource.apps.first(), told, id, json(&without_secrets(resource)))
 }
 
-/// The app whose service a provider is, as long as there is one.
-fn owner(store: &StoreClient, provider: &Provider) -> Result<Option<AppId>, ApiError> {
+/// The app whose service a provider is, as long as there is one; or that which a datastore is.
+fn owner(store: &StoreClient, provider: &Provider, resource: &Resource) -> Result<Option<AppId>, ApiError> {
+    if provider.built_in().is_some() {
+        return Ok(resource.external_id.parse().ok());
+    }
     let service = validate::provider_url(&provider.url)?.service;
     Ok(SERVICES.get(store, &[service.as_str()])?.map(|row| row.value))
 }
@@ -291,8 +299,14 @@ fn join(
     if others.len() >= RESOURCES_MAX {
         return Err(ApiError::new(Code::OverLimit, format!("app {} has {RESOURCES_MAX} resources already", app.name)));
     }
+    let is_taken =
+        |name: &&String| provider.built_in().is_some() && others.iter().any(|other| other.env.contains_key(*name));
+    if let Some(name) = resource.env.keys().find(is_taken) {
+        let error = Fault::NameTaken.error(format!("another resource of app {} has the variable {name}", app.name));
+        return Err(error.hint("give the new one other names with --as NAME, or detach the old one first"));
+    }
     resource.apps.push(app.id.clone());
-    let Some(owner) = owner(store, provider)?.filter(|owner| *owner != app.id) else { return Ok(change) };
+    let Some(owner) = owner(store, provider, resource)?.filter(|owner| *owner != app.id) else { return Ok(change) };
     let links = LINKS.get(store, &[app.id.as_str()])?.map(|row| row.value).unwrap_or_default();
     let by_another = others.iter().any(|other| other.provider == provider.id && other.linked.contains(&app.id));
     if links.contains(&owner) && !by_another {
@@ -313,11 +327,11 @@ fn part(store: &StoreClient, change: Change, resource: &mut Resource, app: &AppI
     resource.linked.retain(|other| other != app);
     let needs_it =
         |other: &Resource| other.id != resource.id && other.provider == resource.provider && other.linked.contains(app);
-    if rows(store)?.iter().any(|row| needs_it(&row.value)) {
+    let Some(provider) = PROVIDERS.get(store, &[resource.provider.as_str()])? else { return Ok(change) };
+    if provider.value.built_in().is_none() && rows(store)?.iter().any(|row| needs_it(&row.value)) {
         return Ok(change);
     }
-    let Some(provider) = PROVIDERS.get(store, &[resource.provider.as_str()])? else { return Ok(change) };
-    let (owner, links) = (owner(store, &provider.value)?, LINKS.get(store, &[app.as_str()])?);
+    let (owner, links) = (owner(store, &provider.value, resource)?, LINKS.get(store, &[app.as_str()])?);
     let (Some(owner), Some(links)) = (owner, links) else { return Ok(change) };
     let links: BTreeSet<AppId> = links.value.into_iter().filter(|linked| *linked != owner).collect();
     Ok(change.with(|txn| match links.is_empty() {
@@ -334,6 +348,26 @@ fn check_all(controller: &Controller, call: &Call, resource: &Resource) -> Resul
         }
     }
     Ok(())
+}
+
+/// The resource that the path names, for who has that role in one of its apps; `app-admin` is needed in all of them.
+pub(crate) fn allowed(controller: &Controller, call: &Call, role: Role) -> Result<Resource, ApiError> {
+    let resource = find(controller, call)?.1.value;
+    if role > call.by().grant.role || role == Role::AppAdmin {
+        check_all(controller, call, &resource)?;
+    }
+    Ok(resource)
+}
+
+pub(crate) fn rotate(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
+    let external_id = allowed(controller, call, Role::AppAdmin)?.external_id;
+    let env = provider::rotate(controller, call, &find_provider(controller, call.param(0))?, &external_id)?;
+    let (resource, _) = controller.writer.commit(call, || {
+        let mut resource = Resource { env: env.clone(), ..find(controller, call)?.1.value };
+        secrets::seal_resource(controller, &mut resource)?;
+        Ok((put(Change::new(), &resource, "resource"), resource))
+    })?;
+    Ok(Resource { env, ..resource })
 }
 
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {

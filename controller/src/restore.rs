@@ -115,6 +115,7 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
         BackupObject::Certificate { domain, certificate } => target.certificate(domain, certificate),
         BackupObject::Provider(provider) => target.provider(provider),
         BackupObject::Resource(resource) => target.resource(resource),
+        BackupObject::Datastore(wanted, release) => target.datastore(wanted, release.as_str()),
         BackupObject::Sink(sink) => target.sink(sink),
         BackupObject::Key(key) => target.key(key),
         BackupObject::Token(record) => target.token(record),
@@ -171,7 +172,9 @@ impl Target<'_> {
             return Err(ApiError::invalid("id", "is that of a part of the platform"));
         }
         validate::meta("meta", &app.meta)?;
-        apps::check_meta(Some(&app.meta), None)?;
+        let mut free = app.meta.clone();
+        free.remove(types::datastore::META_DATASTORE);
+        apps::check_meta(Some(&free), None)?;
         validate::rollout(&app.rollout, app.strategy)?;
         validate::deploy_timeout(app.deploy_timeout)?;
         retention::check(&ClusterKeep { apps: app.keep, ..ClusterKeep::default() })?;
@@ -296,6 +299,15 @@ impl Target<'_> {
             let mut sealed = Resource { unwanted: false, ..resource.clone() };
             secrets::seal_resource(self.controller, &mut sealed)?;
             whole(resources::put(Change::new(), &sealed, "resource"))
+        })
+    }
+
+    fn datastore(&self, wanted: &types::datastore::Datastore, release: &str) -> Result<Restored, ApiError> {
+        self.if_absent(&api::datastore::WANTED, &[wanted.app.as_str(), api::datastore::WANTED_ID], || {
+            let app = self.owner(&wanted.app)?;
+            let release = self.controller.release_of(&app, release)?.value;
+            let (change, warning) = crate::datastores::restore(self.controller, app, &release, wanted)?;
+            Ok((change, Restored { warning }))
         })
     }
 

@@ -98,6 +98,8 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
     // Providers may be slow, and nothing else waits for them.
     let collector = Arc::clone(&controller);
     os::thread::spawn("resources", move || resources::run(&collector)).map_err(RunError::Thread)?;
+    let keeper = Arc::clone(&controller);
+    os::thread::spawn("seats", move || crate::datastores::seats::run(&keeper)).map_err(RunError::Thread)?;
     crate::deployments::mend_lists(&controller.store).map_err(RunError::Store)?;
     let service = |door| serve::service(Arc::clone(&controller), door);
     let listening = service(Door::Inside).guarded(access::inside).listen(&inside, shutdown)?;

@@ -11,6 +11,7 @@ use api::serve::{Call, Exchange};
 use types::app::Release;
 use types::{ApiError, Code};
 
+use crate::datastores::operate;
 use crate::flynn::Door;
 use crate::state::Controller;
 use crate::{
@@ -125,6 +126,11 @@ fn with_resources(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::RESOURCE, |c, call, ()| resources::one(c, call))
         .on(&endpoints::RESOURCE_SET, |c, call, body| resources::set(c, call, &body))
         .on(&endpoints::RESOURCE_DELETE, |c, call, ()| resources::delete(c, call))
+        .on(&endpoints::RESOURCE_ROTATE, |c, call, ()| resources::rotate(c, call))
+        .on(&endpoints::DATASTORE, |c, call, ()| operate::status(c, call))
+        .on(&endpoints::DATASTORE_CHANGE, |c, call, body| operate::change(c, call, &body))
+        .on(&endpoints::DATASTORE_TOOL, operate::tool)
+        .lines(&endpoints::DATASTORE_LOG, |c, call, (), out| operate::log(c, call, out))
         .on(&endpoints::RESOURCE_ATTACH, |c, call, ()| resources::attach(c, call))
         .on(&endpoints::RESOURCE_DETACH, |c, call, ()| resources::detach(c, call))
 }

@@ -58,5 +58,5 @@ pub(crate) fn of_release<'a>(app: &'a App, release: &'a Release) -> impl Iterato
 /// Whether an app may claim a name that nobody has.
 pub(crate) fn may_claim(app: &App, name: &ServiceName) -> bool {
     let under = name.as_str().strip_prefix(app.name.as_str()).is_some_and(|rest| rest.starts_with('-'));
-    under || (template::is_system(app) && name.as_str() == app.name.as_str())
+    under || ((app.is_system() || app.datastore().is_some()) && name.as_str() == app.name.as_str())
 }

@@ -69,6 +69,16 @@ pub(crate) fn layer(
         Some(asked) => access::need_cluster_admin(call.by(), "another generation of the stack").map(|()| asked)?,
         None => stack_generation(&controller.store)?,
     };
+    make(controller, name, generation, &mut |line| out.send(line))
+}
+
+/// Have a layer made if it is not there.
+pub(crate) fn make(
+    controller: &Controller,
+    name: LayerName,
+    generation: u64,
+    tell: &mut dyn FnMut(&StackProgress) -> Result<(), ApiError>,
+) -> Result<(), ApiError> {
     let mut last = ApiError::retryable(Code::Unavailable, "no host is there that could make the layer");
     for (host, client) in hosts(controller, QUIET_MAX)? {
         match client.lines(&STACK, &[name.as_str()], &[("generation", &generation.to_string())], &()) {
@@ -78,7 +88,7 @@ pub(crate) fn layer(
                     if let StackProgress::Ready(layer) = &line {
                         STACK_LAYERS.put(&controller.store, &[layer.digest.as_str()], &(), None)?;
                     }
-                    out.send(&line)?;
+                    tell(&line)?;
                 }
                 return Ok(());
             }

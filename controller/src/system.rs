@@ -10,7 +10,7 @@ use types::app::{
     App, Artifact, ArtifactKind, Deployment, DeploymentStatus, META_SYSTEM_APP, Map, ProcessSpec, Release, Strategy,
 };
 use types::cell::FormationSpec;
-use types::rollout::{Progress, Rollout};
+use types::rollout::Progress;
 use types::{ApiError, AppId, AppName, ArtifactId, DeploymentId, Digest, ProcessType, ReleaseId, ServiceName};
 
 use crate::formations::Counts;
@@ -291,23 +291,8 @@ fn new_app(wanted: &SystemApp) -> App {
     if wanted.critical {
         meta.insert(META_CRITICAL.to_owned(), "true".to_owned());
     }
-    let now = Some(now_text());
-    App {
-        id: AppId::parse(&format!("{ID}{}", wanted.name)).expect("a name after a word is an id"),
-        name: wanted.name.clone(),
-        meta,
-        strategy: wanted.strategy,
-        release: None,
-        deploy_timeout: 120,
-        wake: std::collections::BTreeMap::new(),
-        autoscale: std::collections::BTreeMap::new(),
-        tags: std::collections::BTreeMap::new(),
-        rollout: Rollout::default(),
-        keep: types::keep::Keep::default(),
-        replaced_volumes: std::collections::BTreeMap::new(),
-        created_at: now.clone(),
-        updated_at: now,
-    }
+    let id = AppId::parse(&format!("{ID}{}", wanted.name)).expect("a name after a word is an id");
+    App { meta, strategy: wanted.strategy, ..crate::apps::blank(id, wanted.name.clone()) }
 }
 
 fn new_release(store: &StoreClient, app: &App, wanted: &SystemApp) -> Result<(Release, Artifact), ApiError> {

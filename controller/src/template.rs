@@ -16,7 +16,7 @@ use types::stack::{APP_DIR, APP_UID};
 use types::{ProcessType, ServiceName, VolumeName};
 
 /// The platform's binary inside a job.
-const BINARY: &str = "/usr/local/bin/slipway";
+pub(crate) const BINARY: &str = "/usr/local/bin/slipway";
 
 /// The port a web process type listens on when its release does not say.
 const WEB_PORT: u16 = 8080;
@@ -89,6 +89,16 @@ fn template(
         (args, true) if args.is_empty() => vec![BINARY.into(), "start".into(), process_type.to_string()],
         (args, true) => args.clone(),
     };
+    if let Some(kind) = app.datastore() {
+        // Still a tenant. Its host restarts it, since it can run nowhere else; an image gives it programs and nothing more.
+        (job.lifecycle, job.platform) = (Lifecycle::System, PlatformAccess::Desk);
+        (job.uid, job.gid, job.groups, job.working_dir, job.stop_signal) =
+            (APP_UID, APP_UID, Vec::new(), String::new(), None);
+        job.env.insert("DATASTORE_KIND".to_owned(), kind.as_str().to_owned());
+        let users = FileSource::Text(format!("app:x:{APP_UID}:{APP_UID}::/tmp:/bin/sh\n"));
+        let files = [("/etc/passwd", users), ("/etc/ssl/certs/ca-certificates.crt", FileSource::CaBundle)];
+        job.files.extend(files.map(|(path, source)| FileMount { path: path.to_owned(), source, private: false }));
+    }
     JobTemplate { spec: job, omni: spec.omni, tags: app.tags_for(release, process_type) }
 }
 

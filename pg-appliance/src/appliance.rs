@@ -1,121 +1,103 @@
-//! The shape of a datastore.
+//! The shape of a database.
 
-use std::error::Error;
-use std::fmt;
+use std::io::Write;
 use std::path::Path;
 
-use types::app::Map;
+use api::controller::{Rows, Tool};
+use pg_appliance_core::archive::Backup;
+use pg_appliance_core::{Commits, Health};
+use types::datastore::View;
 
-/// What one member of a datastore's cluster can be told. Every verb may be repeated: one that was interrupted is
-/// called again, and one that is done already does nothing.
-pub trait Appliance {
-    /// Why a verb failed.
-    type Error: Error + Send + Sync + 'static;
-    /// What a member's database can be told to be, e.g. primary with a sync, or standby of somebody.
-    type Config: Clone + fmt::Debug + PartialEq;
-    /// A position in the stream of changes: what health tells, and what restores go up to.
-    type Position: Copy + fmt::Debug + Ord;
+use crate::archive::Archive;
+use crate::error::{Error, Result};
+use crate::site::Site;
 
-    /// Make the volume ready: an empty database, or nothing when there is one.
-    ///
-    /// # Errors
-    /// When it cannot be made.
-    fn provision(&mut self, volume: &Path) -> Result<(), Self::Error>;
+/// What one member's database can be told. The shell decides when, keeps the volume, and fences after a failure.
+///
+/// Every verb may be cut short and called again. Folders that a verb is given are empty, and count only once it has returned; the
+/// database that runs is in [`Site::database`]. A verb that waits does so by [`Site::wait`]. Those with a default are for databases
+/// that replicate, have a log, or have a pool.
+pub trait Appliance: Send + 'static {
+    /// A folder of the database without which its copy is lost.
+    const VITAL: &'static str = ".";
 
-    /// Give a database and a user of its own to a resource, on the primary. The same name gets the same again, so
-    /// that an answer that was lost can be asked for again.
-    ///
-    /// # Errors
-    /// When this member is not the primary, or the database refuses.
-    fn credentials(&mut self, resource: &str) -> Result<Credentials, Self::Error>;
+    /// Starts nothing. Each thread and each tool has an appliance of its own; only one of them starts and stops the database.
+    fn new(site: Site) -> Self;
 
-    /// Make the database this, starting, restarting, reloading or rewinding as needed. Returns when it is.
-    ///
-    /// # Errors
-    /// When it did not get there; it is then fenced.
-    fn configure(&mut self, config: &Self::Config) -> Result<(), Self::Error>;
+    /// Make an empty database in `dir`.
+    fn provision(&mut self, dir: &Path) -> Result<()>;
 
-    /// End following and take writes as this. Returns when it does.
-    ///
-    /// # Errors
-    /// When it did not get there; it is then fenced.
-    fn promote(&mut self, config: &Self::Config) -> Result<(), Self::Error>;
+    /// Have the settings that are wanted, now if it runs and else from its start. Called before anything is started.
+    fn configure(&mut self, view: &View) -> Result<()>;
 
-    /// Stop the database, so that nothing is acknowledged and nothing received. Returns when that is certain.
-    ///
-    /// # Errors
-    /// Only when not even killing it is possible.
-    fn fence(&mut self) -> Result<(), Self::Error>;
+    /// On the primary: have the logins that are wanted, and no others.
+    fn credentials(&mut self, view: &View) -> Result<()>;
 
-    /// What the database is now, and how far it is.
-    ///
-    /// # Errors
-    /// When it does not answer.
-    fn health(&mut self) -> Result<Health<Self::Config, Self::Position>, Self::Error>;
+    /// Run as primary. Once this has returned, no commit is acknowledged but as `commits` allows.
+    fn promote(&mut self, commits: Commits) -> Result<()>;
 
-    /// Write a base backup that can be restored from, together with the archived changes since.
-    ///
-    /// # Errors
-    /// When it is not whole; what was written of it is then never offered.
-    fn backup(&mut self) -> Result<Backup<Self::Position>, Self::Error>;
-
-    /// Fill an empty volume from a backup, up to the target.
-    ///
-    /// # Errors
-    /// When the volume is not empty, or the backup or a change up to the target is missing.
-    fn restore(&mut self, backup: &BackupId, target: Target<Self::Position>) -> Result<(), Self::Error>;
-
-    /// Move the volume to the version that this binary brings. Called while the database is stopped.
-    ///
-    /// # Errors
-    /// When it cannot be moved; the volume is then as it was.
-    fn upgrade(&mut self, volume: &Path) -> Result<(), Self::Error>;
-}
-
-/// What an app gets to reach its database: environment such as `DATABASE_URL`. Its debug form shows names only.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Credentials {
-    /// The environment.
-    pub env: Map,
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.env.keys()).finish()
+    /// Run as standby of that address. Without one, return when all that was received is replayed.
+    fn replicate(&mut self, _upstream: Option<&str>) -> Result<()> {
+        Err(Error::Unsupported("replicate"))
     }
+
+    /// Copy the primary at that address into `dir`.
+    fn copy(&mut self, _from: &str, _dir: &Path) -> Result<()> {
+        Err(Error::Unsupported("replicate"))
+    }
+
+    /// Undo what the primary at that address does not have. Calls `begin` before the first change.
+    fn rewind(&mut self, _from: &str, _begin: &dyn Fn() -> Result<()>) -> Result<()> {
+        Err(Error::Unsupported("replicate"))
+    }
+
+    /// Write what would make a stop slow.
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Shut down in good order.
+    fn stop(&mut self) -> Result<()>;
+
+    /// End at once, with all processes.
+    fn fence(&mut self);
+
+    /// How the running database is; the shell adds epochs and disk. An error means that it has crashed or hangs.
+    fn health(&mut self) -> Result<Health>;
+
+    /// Write a base backup. Gives the first segment of the log that it needs, once all that it needs is archived.
+    fn backup(&mut self, out: &mut dyn Write) -> Result<u64>;
+
+    /// Archive the log that is new, so that a restore can reach `mark_ms`.
+    fn ship(&mut self, _archive: &Archive, _epoch: u64, _mark_ms: u64) -> Result<Shipped> {
+        Ok(Shipped::All)
+    }
+
+    /// Make in `dir` what the database was at a moment in milliseconds since 1970, or at last.
+    fn restore(&mut self, archive: &Archive, backup: &Backup, moment_ms: Option<u64>, dir: &Path) -> Result<()>;
+
+    /// Read all of the stopped database in `dir`, and say what is in it.
+    fn verify(&mut self, dir: &Path) -> Result<String>;
+
+    /// Make in `dir` the stopped database of `from` in the newest version that is installed. `from` stays usable.
+    fn upgrade(&mut self, _from: &Path, _dir: &Path) -> Result<()> {
+        Err(Error::Unsupported("be upgraded"))
+    }
+
+    /// Have the pool lead to that address, or return when it has paused.
+    fn pool(&mut self, _view: &View, _primary: Option<&str>) -> Result<()> {
+        Ok(())
+    }
+
+    /// Answer a tool that asks the running database.
+    fn inspect(&mut self, tool: Tool) -> Result<Rows>;
 }
 
-/// How a database is.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Health<C, P> {
-    /// What it is.
-    pub config: C,
-    /// How far its changes are on disk.
-    pub position: P,
-    /// Whether it receives from its upstream, when it has one.
-    pub streams: bool,
-}
-
-/// Names a backup for ever.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BackupId(pub String);
-
-/// A finished backup.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Backup<P> {
-    /// Which.
-    pub id: BackupId,
-    /// From where on the archived changes are needed.
-    pub from: P,
-}
-
-/// Up to where a restore goes.
+/// How much of the log an archive has got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target<P> {
-    /// All that was archived.
-    Latest,
-    /// Not past this position.
-    Position(P),
-    /// Not past this moment, in milliseconds since 1970.
-    Time(u64),
+pub enum Shipped {
+    /// All of it.
+    All,
+    /// Some was gone before it was archived: a new base backup is due.
+    AfterGap,
 }

@@ -126,7 +126,7 @@ pub(super) fn delete(context: &Context, args: &Delete) -> Result<()> {
     };
     let app = find(&controller, &name)?;
     if !args.yes {
-        confirm(app.name.as_str())?;
+        confirm(&format!("deleting {} with its releases, routes, databases and volumes", app.name), app.name.as_str())?;
     }
     let gone = controller.call(&endpoints::APP_DELETE, &[app.id.as_str()], &())?;
     if context.format == Format::Json {
@@ -140,18 +140,17 @@ pub(super) fn delete(context: &Context, args: &Delete) -> Result<()> {
     Ok(())
 }
 
-fn confirm(name: &str) -> Result<()> {
+/// Have somebody type the app's name before what cannot be undone.
+pub(super) fn confirm(doing: &str, name: &str) -> Result<()> {
     use std::io::IsTerminal;
     if !std::io::stdin().is_terminal() {
-        bail!(Fault::Validation.error(format!("deleting {name} needs --yes when nobody can be asked")));
+        bail!(Fault::Validation.error(format!("{doing} needs --yes when nobody can be asked")));
     }
-    term::note(&format!(
-        "This deletes {name}: its releases, its routes, its resources, and the data in its volumes. Type its name to go on:"
-    ));
+    term::note(&format!("You are {doing}. Type {name} to go on:"));
     let mut typed = String::new();
     std::io::stdin().read_line(&mut typed)?;
     if typed.trim() != name {
-        bail!(Fault::Validation.error("not deleted"));
+        bail!(Fault::Validation.error("nothing was done"));
     }
     Ok(())
 }

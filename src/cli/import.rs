@@ -163,7 +163,7 @@ pub(super) fn store(controller: &Client, digest: &Digest, size: u64, content: &m
 
 /// The layers of an artifact in this cluster. Those of the stack are made if they are not there.
 pub(super) fn layers_here(controller: &Client, artifact: &Artifact) -> Result<Vec<Digest>> {
-    let Some(names) = artifact.meta.get(META_LAYERS).filter(|_| artifact.kind == ArtifactKind::Slug) else {
+    let Some(names) = artifact.meta.get(META_LAYERS).filter(|_| artifact.kind != ArtifactKind::Image) else {
         if artifact.kind == ArtifactKind::Slug {
             term::note("it was pushed to an older version: if it does not start here, push it again");
         }

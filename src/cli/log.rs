@@ -38,6 +38,17 @@ pub(super) struct Log {
 pub(super) fn log(context: &Context, args: &Log) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
+    show(context, controller, &endpoints::LOG, &[app.id.as_str()], args)
+}
+
+/// Print what an endpoint of logs gives.
+pub(super) fn show(
+    context: &Context,
+    controller: api::Client,
+    endpoint: &api::Endpoint<(), api::endpoint::Lines<LogMessage>>,
+    path: &[&str],
+    args: &Log,
+) -> Result<()> {
     let lines = args.lines.to_string();
     let mut query = vec![("lines", lines.as_str())];
     if args.follow {
@@ -55,7 +66,7 @@ pub(super) fn log(context: &Context, args: &Log) -> Result<()> {
     query.push(("stream_types", if args.init { "stdout,stderr,init" } else { "stdout,stderr" }));
     // A quiet app is quiet for as long as it likes.
     let controller = if args.follow { controller.timeout(None) } else { controller };
-    for message in controller.lines(&endpoints::LOG, &[app.id.as_str()], &query, &())? {
+    for message in controller.lines(endpoint, path, &query, &())? {
         print(&message?, args, context.format)?;
     }
     Ok(())

@@ -12,7 +12,7 @@ use types::{ApiError, Fault};
 
 use super::context::named;
 use super::deployments::Turn;
-use super::{Context, release};
+use super::{Context, datastore, release};
 use crate::term::{self, Format};
 
 /// How long a provider may take. The controller gives up a little earlier, and says why.
@@ -35,9 +35,23 @@ enum Verb {
         /// What the provider is told: JSON
         #[arg(long, value_name = "JSON")]
         settings: Option<String>,
+        /// For postgres: single, standard (three members) or large
+        #[arg(long)]
+        plan: Option<String>,
+        /// Call its variable `NAME_URL`, for an app that has several
+        #[arg(long = "as", value_name = "NAME")]
+        alias: Option<String>,
+    },
+    /// Give a resource new credentials, deploy its apps with them, and end the old ones
+    Rotate {
+        /// Its id, or the first characters of it; or its provider's name, if the app has one of it
+        resource: String,
     },
     /// Remove a resource with all that it holds, and what the app was given: makes a new release
     Remove {
+        /// Do not ask before a database is removed
+        #[arg(short, long)]
+        yes: bool,
         /// Its id, or the first characters of it; or its provider's name, if the app has one of it
         resource: String,
     },
@@ -119,9 +133,24 @@ pub(super) fn resource(context: &Context, args: Resources) -> Result<()> {
     let providers = controller.call(&endpoints::PROVIDERS, &[], &())?;
     match args.verb.unwrap_or(Verb::List) {
         Verb::List => list(context, &controller, &app, &providers),
-        Verb::Add { provider, settings } => add(context, &controller, &app, &provider, settings.as_deref()),
-        Verb::Remove { resource } => {
+        Verb::Add { provider, settings, plan, alias } => {
+            let mut config = match settings.as_deref().map(serde_json::from_str::<serde_json::Map<_, _>>).transpose() {
+                Ok(config) => config.map(serde_json::Value::Object).unwrap_or_default(),
+                Err(error) => return Err(ApiError::invalid("--settings", &format!("is not JSON: {error}")).into()),
+            };
+            [("plan", plan), ("alias", alias)]
+                .into_iter()
+                .filter(|(_, value)| value.is_some())
+                .for_each(|(name, value)| config[name] = value.into());
+            let found = providers.iter().find(|one| one.name == provider || one.id.as_str() == provider);
+            add(context, &controller, &app, found.ok_or_else(|| ApiError::not_found("provider", &provider))?, config)
+        }
+        Verb::Rotate { resource } => rotate(context, &controller, &find(&controller, &app, &providers, &resource)?),
+        Verb::Remove { resource, yes } => {
             let found = find(&controller, &app, &providers, &resource)?;
+            if !yes && providers.iter().any(|one| one.id == found.provider && one.built_in().is_some()) {
+                super::app::confirm(&format!("removing {} with its backups", found.id), app.name.as_str())?;
+            }
             // First out of the environment: what is gone must not be used any more.
             take(context, &controller, &app, &found)?;
             controller.call(&endpoints::RESOURCE_DELETE, &path(&found), &())?;
@@ -146,7 +175,7 @@ pub(super) fn resource(context: &Context, args: Resources) -> Result<()> {
     }
 }
 
-fn path(resource: &Resource) -> [&str; 2] {
+pub(super) fn path(resource: &Resource) -> [&str; 2] {
     [resource.provider.as_str(), resource.id.as_str()]
 }
 
@@ -177,7 +206,7 @@ fn find(controller: &Client, app: &App, providers: &[Provider], text: &str) -> R
 }
 
 /// The one that is meant by an id, what it begins with, or the name of its provider.
-fn one_of(mut resources: Vec<Resource>, providers: &[Provider], text: &str) -> Result<Resource> {
+pub(super) fn one_of(mut resources: Vec<Resource>, providers: &[Provider], text: &str) -> Result<Resource> {
     let is_meant = |one: &Resource| one.id.as_str().starts_with(text) || provider_of(providers, one) == text;
     resources.retain(|one| !text.is_empty() && is_meant(one));
     match (resources.pop(), resources.len()) {
@@ -189,21 +218,48 @@ fn one_of(mut resources: Vec<Resource>, providers: &[Provider], text: &str) -> R
     }
 }
 
-fn add(context: &Context, controller: &Client, app: &App, provider: &str, settings: Option<&str>) -> Result<()> {
-    let config = match settings.map(serde_json::from_str).transpose() {
-        Ok(config) => config.unwrap_or_default(),
-        Err(error) => return Err(ApiError::invalid("--settings", &format!("is not JSON: {error}")).into()),
-    };
+pub(super) fn add(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    provider: &Provider,
+    config: serde_json::Value,
+) -> Result<()> {
+    if let Some(kind) = provider.built_in() {
+        term::step(&format!("Making {} for {}", provider.name, app.name));
+        super::stack::layer(controller, kind.as_str(), &[])?;
+    }
     let new = NewResource { id: os::entropy::uuid(), apps: vec![app.id.to_string()], config };
-    let made = controller.clone().repeating().call(&endpoints::RESOURCE_CREATE, &[provider], &new);
-    let made = made.map_err(|error| named(error, "provider", provider))?;
-    if let Err(error) = give(context, controller, app, &made.env) {
+    let made = controller.clone().repeating().call(&endpoints::RESOURCE_CREATE, &[&provider.name], &new)?;
+    let ready = provider.built_in().map_or(Ok(()), |_| datastore::await_first(controller, &made));
+    if let Err(error) = ready.and_then(|()| give(context, controller, app, &made.env)) {
         term::note(&format!(
             "resource {} was made; `slipway resource attach {0}` tries again, `... remove {0}` removes it",
             made.id
         ));
         return Err(error);
     }
+    Ok(())
+}
+
+/// Both logins work until every app has the new one. If this is cut short, doing it again goes on.
+fn rotate(context: &Context, controller: &Client, resource: &Resource) -> Result<()> {
+    let new = controller.call(&endpoints::RESOURCE_ROTATE, &path(resource), &())?;
+    for app in &new.apps {
+        let app = controller.call(&endpoints::APP, &[app.as_str()], &())?;
+        release::change(context, controller, &app, &Turn::default(), "rotate credentials", |release| {
+            // Also where somebody has copied a value to another name.
+            for (name, value) in &mut release.env {
+                let copied = resource.env.iter().find(|(_, old)| *old == value).map(|(name, _)| name);
+                let is_resumed = new.env == resource.env;
+                *value =
+                    copied.or(is_resumed.then_some(name)).and_then(|name| new.env.get(name)).unwrap_or(value).clone();
+            }
+            Ok(())
+        })?;
+    }
+    controller.call_query(&endpoints::RESOURCE_ROTATE, &path(resource), &[("retire", "true")], &())?;
+    term::note("the old credentials work no more, nor do releases from before: roll back code by a push");
     Ok(())
 }
 

@@ -105,12 +105,17 @@ pub(super) fn run(context: &Context, args: &Run) -> Result<ExitCode> {
         term::note(&format!("next: slipway log --app {} --job {}", app.name, job.id.short()));
         return Ok(ExitCode::SUCCESS);
     }
+    attached(&controller, &app, &request)
+}
+
+/// Run a job with this terminal as its own.
+pub(super) fn attached(controller: &Client, app: &types::app::App, request: &NewJob) -> Result<ExitCode> {
     // Placing the job, fetching its layers and starting it all happen before the answer.
     let patient = controller.clone().timeout(Some(Duration::from_secs(600)));
-    let open = || patient.upgrade(&endpoints::JOB_ATTACH, &[app.id.as_str()], &[], PROTOCOL, &request);
-    let (stream, early) = end::telling_why(&controller, &app, &request.id, open)?;
-    let status = stay(stream, early, tty).map_err(|error| end::instead(&controller, &app, &request.id, error))?;
-    end::explain(&controller, &app, &request.id, status);
+    let open = || patient.upgrade(&endpoints::JOB_ATTACH, &[app.id.as_str()], &[], PROTOCOL, request);
+    let (stream, early) = end::telling_why(controller, app, &request.id, open)?;
+    let status = stay(stream, early, request.tty).map_err(|error| end::instead(controller, app, &request.id, error))?;
+    end::explain(controller, app, &request.id, status);
     Ok(code(status))
 }
 
@@ -142,7 +147,7 @@ pub(super) fn stay(stream: UnixStream, early: Vec<u8>, tty: bool) -> Result<u32>
 }
 
 /// An image that is here is used as it is.
-fn image_artifact(context: &Context, controller: &Client, name: &Reference) -> Result<String> {
+pub(super) fn image_artifact(context: &Context, controller: &Client, name: &Reference) -> Result<String> {
     let artifact = match images::here(controller, name)? {
         Some(artifact) => artifact,
         None => images::pull(context, controller, name, &Access::default()).inspect_err(|_| {

@@ -61,6 +61,9 @@ pub(crate) fn run(config: &Config) -> Result<ExitCode> {
     let keeper = Store::start(config, &members, &store_socket)?;
     let store = StoreClient::new(&store_socket);
     let network = network(config, members.neighbours()).context("set up the network of jobs")?;
+    // Before the agent, which starts jobs that have its folder.
+    let desk =
+        pg_appliance::desk::serve(DeskHost(config.clone(), store.clone()), config.run_dir.clone(), &store, &shutdown)?;
     let agent = match Agent::start(agent_options(config, &network, &store, &shutdown)?) {
         Err(AgentError::Enter { source, .. }) if source.is_removed() => {
             // Jobs may have gone on without a daemon. Nobody will take them up.
@@ -106,14 +109,26 @@ pub(crate) fn run(config: &Config) -> Result<ExitCode> {
     log::info!(host:% = config.host; "host started");
     shutdown.wait();
     log::info!("host stopping");
-    listening.finish();
-    discovering.finish();
-    ring.into_iter().for_each(Listening::finish);
+    [listening, discovering, desk].into_iter().chain(ring).for_each(Listening::finish);
     drop(agent);
     // The store outlives everything that writes to it.
     keeper.close();
     log::info!("host stopped");
     Ok(Exit::Success.into())
+}
+
+/// This host, as the desk for datastores needs it.
+struct DeskHost(Config, StoreClient);
+
+impl pg_appliance::desk::Host for DeskHost {
+    fn claim(&self, pid: i32) -> Option<types::host::Claim> {
+        containerd_lite::Visitor::claim(&self.0.data_dir, pid)
+    }
+
+    fn authority(&self) -> Result<Option<::trust::Authority>, types::ApiError> {
+        let found = self.0.port.map(|_| trust::authority(&self.0, &self.1)).transpose();
+        found.map_err(|error| types::Fault::Unavailable.error(format!("{error:#}")))
+    }
 }
 
 /// The network of this host's jobs, made or found.

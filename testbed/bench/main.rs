@@ -11,6 +11,7 @@
 
 use std::process::ExitCode;
 
+mod pg;
 mod router;
 mod runtime;
 mod store;
@@ -20,6 +21,9 @@ cargo xtask bench NAME
 
   runtime [N]     create, start, wait and delete of /bin/true, N times (300) each, beside crun and runc;
                   and 100 containers at once
+  pg [add|switchover|overhead|pitr|change|restore]...
+                  a new Postgres; switchovers under pgbench; route and pool beside none; ten restores to a second;
+                  3, 2, 1, 3 members and a major upgrade under writes; a restore of 5 GB beside a plain copy
   router [--rounds N] [--row PART]
                   our router, HAProxy and nginx (from Debian), one worker each
   router idle|churn|slow|floods|large|upgrades|soak [--millions N]
@@ -34,6 +38,7 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let number = |usual: usize| args.get(1).and_then(|text| text.parse().ok()).unwrap_or(usual);
     match args.first().map(String::as_str) {
+        Some("pg") => pg::run(&args[1..]),
         Some("runtime") => runtime::run(number(300)),
         Some("router") => {
             if let Err(error) = router::run(&args[1..]) {

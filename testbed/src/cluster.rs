@@ -505,9 +505,10 @@ fn hear(child: &mut Child) {
     child.stdout.as_mut().unwrap().read_exact(&mut ready).unwrap();
 }
 
-/// A program that has a disk in memory mounted at `data`, for itself, until its input ends.
+/// A program that has a disk mounted at `data`, for itself, until its input ends: in memory, or from 3 GiB on ext4 in a file.
 fn disk(data: &Path, bytes: u64) -> Child {
-    const MOUNT: &str = r#"mount -t tmpfs -o "size=$1" none "$2" && printf . && read -r _"#;
+    const MOUNT: &str = r#"if (($1 < 3 << 30)); then mount -t tmpfs -o "size=$1" none "$2"
+        else truncate -s "$1" "$2.img" && mkfs.ext4 -qm0 "$2.img" && mount -o loop "$2.img" "$2" && rmdir "$2/lost+found"; fi && printf . && read -r _"#;
     let mut command = Command::new("unshare");
     command.args(["--mount", "bash", "-c", MOUNT, "bash", &bytes.to_string()]).arg(data);
     let mut disk = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();

@@ -19,7 +19,8 @@ pub(crate) fn ballast(path: &Path) -> PathBuf {
 
 /// Leave no byte.
 pub(crate) fn fill(path: &Path) {
-    let mut file = File::create(ballast(path)).unwrap();
+    let mut file = File::options().create(true).append(true).open(ballast(path)).unwrap();
+    while nix::fcntl::posix_fallocate(&file, file.metadata().unwrap().len().cast_signed(), 64 << 20).is_ok() {}
     // Ever smaller pieces, until not one byte fits.
     for bytes in [1 << 20, 4 << 10, 1] {
         let piece = vec![1; bytes];

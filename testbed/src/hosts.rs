@@ -77,6 +77,14 @@ impl Hosts {
         hosts
     }
 
+    /// Machines on which no daemon runs, for peers.
+    #[must_use]
+    pub fn bare(disks: &[Option<u64>]) -> Hosts {
+        let hosts =
+            disks.iter().map(|disk| Cluster::make(Options { disk_bytes: *disk, ..Options::default() })).collect();
+        Hosts { hosts, weather: Weather::default() }
+    }
+
     /// Let one more host in, and start it.
     fn join(&self, disk_bytes: Option<u64>) -> Cluster {
         let mut host = Cluster::make(Options { joins: Some(self.token()), disk_bytes, ..Options::default() });

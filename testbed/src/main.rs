@@ -45,6 +45,8 @@ cargo xtask testbed VERB
                               `careless` is etcd asked wrongly, and must be found out
   soak [--minutes N] [--hosts N] [--faults N] [--seed S] [--only FAULT,..]
                               N minutes (30) of faults on a cluster of 5 hosts under an app, and a check of every promise
+  pg-faults [--faults N] [--seed S] [--only FAULT,..] [--peer-rounds N]
+                              N faults (200) on a Postgres of three members under clients that check it; some in turns with Patroni (3)
   losses [N]                  N hosts (50) die, one after the other: how long an app with one job is silent
   news [N]                    N instances (200) come and go on 5 hosts: how soon all know, by watch and by DNS
   scan                        what a job reaches, of all ports of all hosts and jobs
@@ -97,11 +99,28 @@ fn run() -> Result<()> {
             hosts.purge();
         }
         Some("overlay") => print!("{}", overlay::run(number(1, 7))),
+        Some("pg-faults") => return pg_faults(&args),
         Some("machine") => return machine(),
         Some("shell") => look_around(),
         None | Some("help" | "--help" | "-h") => print!("{USAGE}\n{}", standing::USAGE),
         Some(other) => bail!("there is no verb {other:?}\n{USAGE}\n{}", standing::USAGE),
     }
+    Ok(())
+}
+
+fn pg_faults(args: &[String]) -> Result<()> {
+    use testbed::scenario::pg::{self, faults};
+    let plan = faults::Plan {
+        seed: number_flag(args, "--seed")?.unwrap_or(1),
+        count: number_flag(args, "--faults")?.unwrap_or(200).try_into()?,
+        faults: flag(args, "--only")?.map_or(faults::FAULTS.into(), |names| names.split(',').collect()),
+        peer_rounds: number_flag(args, "--peer-rounds")?.unwrap_or(3).try_into()?,
+    };
+    let mut hosts = testbed::Hosts::start_on_disks(&faults::DISKS);
+    pg::prepare(&hosts.hosts);
+    let database = pg::Database::add(&hosts.hosts[0], "bank", &[]);
+    print!("{}", faults::run(&mut hosts, &database, plan));
+    hosts.purge();
     Ok(())
 }
 

@@ -14,6 +14,7 @@ pub mod machine;
 pub mod matrix;
 pub mod news;
 pub mod overlay;
+pub mod pg;
 pub mod power;
 pub mod rollbacks;
 pub mod rollouts;
@@ -32,7 +33,8 @@ pub(crate) fn seconds(span: Duration) -> String {
 }
 
 /// The one that so many of a hundred do not exceed.
-pub(crate) fn percentile(mut all: Vec<Duration>, percent: usize) -> Duration {
+#[must_use]
+pub fn percentile(mut all: Vec<Duration>, percent: usize) -> Duration {
     all.sort();
     all.get(all.len().saturating_sub(1) * percent / 100).copied().unwrap_or_default()
 }

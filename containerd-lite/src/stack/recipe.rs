@@ -39,6 +39,17 @@ const NPM_NEVER_LOADS: &[&str] = &[
     "/usr/share/nodejs/webpack/*",
 ];
 
+/// The compiler for queries, which is off, and the Perl of Debian's wrappers: two thirds of the layer.
+const POSTGRES_NEVER_LOADS: &[&str] = &[
+    "/usr/lib/*/libLLVM*",
+    "/usr/lib/*/libz3*",
+    "/usr/lib/postgresql/*/lib/bitcode/*",
+    "/usr/lib/postgresql/*/lib/llvmjit*",
+    "/usr/lib/*/perl/*",
+    "/usr/share/perl/*",
+    "/usr/share/i18n/*",
+];
+
 /// The recipe of a layer.
 #[must_use]
 pub const fn recipe(layer: LayerName) -> Recipe {
@@ -98,7 +109,15 @@ pub const fn recipe(layer: LayerName) -> Recipe {
         ),
         LayerName::Static => (&["nginx-light"], &[]),
         LayerName::Git => (&["git", "openssh-server"], &[]),
+        LayerName::Postgres => (&["libpq5", "less"], POSTGRES_NEVER_LOADS),
+        LayerName::Redis => (&["redis-tools"], &[]),
     };
-    let unpacked: &[&str] = if matches!(layer, LayerName::Nodejs) { &["npm"] } else { &[] };
+    let unpacked: &[&str] = match layer {
+        LayerName::Nodejs => &["npm"],
+        // Their scripts would make a database and a key that all datastores shared.
+        LayerName::Postgres => &["postgresql", "pgbouncer"],
+        LayerName::Redis => &["redis-server"],
+        _ => &[],
+    };
     Recipe { layer, packages, unpacked, exclude }
 }

@@ -26,6 +26,7 @@ extern crate alloc;
 
 pub mod autoscale;
 pub mod barrier;
+pub mod datastore;
 pub mod deployment;
 pub mod limits;
 pub mod names;

@@ -48,7 +48,12 @@ fn ask(client: &Client, method: &str, path: &str) -> Result<(), ApiError> {
         other => panic!("{other}"),
     };
     let headers = [("Content-Type", "application/json"), ("Accept", "application/json")];
-    match client.request(&method, path, &headers, Body::Bytes(b"{}")) {
+    let body = match path.rsplit('/').next() {
+        Some("tool") => r#""summary""#,
+        Some("datastore") => r#""restart""#,
+        _ => "{}",
+    };
+    match client.request(&method, path, &headers, Body::Bytes(body.as_bytes())) {
         Ok(_) => Ok(()),
         Err(CallError::Refused(error)) => Err(error),
         Err(other) => panic!("{path}: {other:?}"),

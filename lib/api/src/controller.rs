@@ -21,6 +21,7 @@ mod backups;
 mod bodies;
 mod builds;
 mod changes;
+mod datastores;
 mod flynns;
 mod resources;
 mod routes;
@@ -38,6 +39,7 @@ pub use bodies::{
 
 pub use builds::{Build, BuildCache, BuildStatus, BuiltTree, Content, Repository, Stack};
 pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
+pub use datastores::{DatastoreChange, DatastoreStatus, NewDatastore, Rows, Tool};
 pub use flynns::{Collected, DomainMigration, ExpandedFormation, TlsCertificate, WrittenJob, WrittenVolume};
 pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
 pub use routes::{NewCertificate, NewRoute};
@@ -254,6 +256,16 @@ endpoints! {
     RESOURCE_SET: put "/providers/:provider/resources/:resource", Needs::Cluster, KnownResource => Resource;
     /// Have a resource removed, with what it holds.
     RESOURCE_DELETE: delete "/providers/:provider/resources/:resource", Needs::Some(Role::AppAdmin), () => Resource;
+    /// Have a resource get new credentials beside the old ones; with the query `retire`, have the old ones end.
+    RESOURCE_ROTATE: post "/providers/:provider/resources/:resource/rotate" ["retire"], Needs::Some(Role::AppAdmin), () => Resource;
+    /// The datastore that a resource of a built-in provider is.
+    DATASTORE: get "/providers/:provider/resources/:resource/datastore", Needs::Some(Role::AppRead), () => DatastoreStatus;
+    /// Change it, or have it do something.
+    DATASTORE_CHANGE: post "/providers/:provider/resources/:resource/datastore", Needs::Some(Role::AppAdmin), DatastoreChange => DatastoreStatus;
+    /// Run a tool in one of its members. All but `summary`, `metrics` and `backups` need the role `app-admin`.
+    DATASTORE_TOOL: post "/providers/:provider/resources/:resource/datastore/tool", Needs::Some(Role::AppRead), Tool => Rows;
+    /// What its members have written.
+    DATASTORE_LOG: get "/providers/:provider/resources/:resource/datastore/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types"], Needs::Some(Role::AppDeploy), () => Lines<LogMessage>;
     /// Let another app use a resource.
     RESOURCE_ATTACH: put "/providers/:provider/resources/:resource/apps/:app", Needs::Some(Role::AppAdmin), () => Resource;
     /// An app uses it no more. It stays, also without any.

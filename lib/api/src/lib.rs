@@ -16,6 +16,7 @@ pub mod cell;
 pub mod certificates;
 pub mod client;
 pub mod controller;
+pub mod datastore;
 pub mod discovery;
 pub mod door;
 pub mod endpoint;

@@ -31,6 +31,18 @@ pub fn route_keys_socket(run_dir: &Path) -> PathBuf {
     run_dir.join("route-keys.sock")
 }
 
+/// The folder of [`desk_socket`]: all of the run directory that members of datastores see.
+#[must_use]
+pub fn desk_dir(run_dir: &Path) -> PathBuf {
+    run_dir.join("desk")
+}
+
+/// Where members of datastores ask their host.
+#[must_use]
+pub fn desk_socket(run_dir: &Path) -> PathBuf {
+    desk_dir(run_dir).join("desk.sock")
+}
+
 /// The API of discovery, on every host.
 #[must_use]
 pub fn discovery_socket(run_dir: &Path) -> PathBuf {

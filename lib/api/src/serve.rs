@@ -45,6 +45,8 @@ const IDLE: Duration = Duration::from_secs(600);
 pub struct Call {
     /// The values of the path's parameters, in order.
     pub params: Vec<String>,
+    /// The process that has connected, to a unix socket.
+    pub peer: Option<os::socket::Peer>,
     query: Vec<(String, String)>,
     head: RequestHead,
     by: Principal,
@@ -249,7 +251,8 @@ impl<S: Send + Sync + 'static> Service<S> {
                 continue;
             }
             let query = parse_query(head.target.query().unwrap_or(""));
-            let mut call = Call { params, query, head, by: Principal::operator(""), refusal: OnceLock::new() };
+            let peer = exchange.socket().and_then(os::socket::Peer::of);
+            let mut call = Call { params, peer, query, head, by: Principal::operator(""), refusal: OnceLock::new() };
             call.by = (self.gate)(&self.state, entry.needs, &call)?;
             let call = Arc::new(call);
             let place = match (&self.lasting, exchange.socket()) {

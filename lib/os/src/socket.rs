@@ -55,6 +55,28 @@ pub fn peer_pid(socket: &impl AsFd) -> Option<i32> {
     getsockopt(socket, PeerCredentials).ok().map(|peer| peer.pid())
 }
 
+/// The process at the other end of a unix socket, for those who ask about it long after it has connected.
+#[derive(Clone, Copy, Debug)]
+pub struct Peer {
+    pid: i32,
+    uid: u32,
+}
+
+impl Peer {
+    /// Who has connected.
+    #[must_use]
+    pub fn of(socket: &impl AsFd) -> Option<Peer> {
+        getsockopt(socket, PeerCredentials).ok().map(|peer| Peer { pid: peer.pid(), uid: peer.uid() })
+    }
+
+    /// Its number, unless it has ended or another user's process has that by now.
+    #[must_use]
+    pub fn pid(self) -> Option<i32> {
+        let owner = fs::metadata(format!("/proc/{}", self.pid)).ok()?.uid();
+        (owner == self.uid).then_some(self.pid)
+    }
+}
+
 type Admits = dyn Fn(Option<i32>) -> bool + Send + Sync;
 
 /// Who may speak to a unix socket beyond what the rights of its file say. Clones are the same.

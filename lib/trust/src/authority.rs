@@ -51,6 +51,8 @@ pub enum Subject {
     Host(String),
     /// What every host shows to those who use the cluster, by its domain.
     Outside(String),
+    /// A member of a datastore, by the name of that. It is no client of anything.
+    Datastore(String),
 }
 
 impl Subject {
@@ -60,6 +62,7 @@ impl Subject {
         match self {
             Subject::Host(_) => format!("host.{cluster}"),
             Subject::Outside(domain) => domain.clone(),
+            Subject::Datastore(name) => format!("{name}.internal"),
         }
     }
 
@@ -68,6 +71,9 @@ impl Subject {
         match self {
             Subject::Host(_) => vec![self.name(cluster), self.own_name(cluster)],
             Subject::Outside(domain) => vec![domain.clone(), format!("*.{domain}")],
+            Subject::Datastore(name) => {
+                vec![self.name(cluster), format!("*.{name}.internal"), format!("*.{name}-pool.internal")]
+            }
         }
     }
 
@@ -79,8 +85,7 @@ impl Subject {
 
     fn id(&self) -> &str {
         match self {
-            Subject::Host(id) => id,
-            Subject::Outside(domain) => domain,
+            Subject::Host(id) | Subject::Outside(id) | Subject::Datastore(id) => id,
         }
     }
 }
@@ -209,7 +214,10 @@ impl Authority {
         params.distinguished_name = named(subject.id(), &self.cluster);
         (params.not_before, params.not_after) = period(now, lasts);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        if !matches!(subject, Subject::Datastore(_)) {
+            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+        }
         params.use_authority_key_identifier_extension = true;
         let issuer = Issuer::new(own_params(&self.cluster), &self.key);
         let signed = params.signed_by(&PublicKey(&public), &issuer).map_err(failed("sign with the key"))?;

@@ -80,7 +80,7 @@ impl Grant {
             return true;
         }
         let among = self.apps.is_empty() || self.apps.contains(&app.id);
-        needed <= self.role && among && !app.is_system()
+        needed <= self.role && among && !app.is_system() && app.datastore().is_none()
     }
 
     /// Whether the holder may do nothing that this one may not.

@@ -76,6 +76,12 @@ impl App {
         self.meta.get(META_SYSTEM_APP).is_some_and(|value| value == "true")
     }
 
+    /// Which database it runs, if it is a datastore.
+    #[must_use]
+    pub fn datastore(&self) -> Option<crate::datastore::Kind> {
+        crate::datastore::Kind::parse(self.meta.get(crate::datastore::META_DATASTORE)?)
+    }
+
     /// All tags that hosts must have to run a process type of a release.
     #[must_use]
     pub fn tags_for(&self, release: &Release, process_type: &ProcessType) -> Map {

@@ -178,6 +178,8 @@ pub enum PlatformAccess {
     Binary,
     /// The binary, and the platform's sockets at `/run/slipway`: system jobs only.
     Sockets,
+    /// The binary, and the socket at which members of a datastore meet.
+    Desk,
 }
 
 /// Limits of a job. Absent means the host's default, not unlimited. Read in [Flynn's form](crate::flynn) as well.

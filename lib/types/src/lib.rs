@@ -13,6 +13,7 @@ extern crate alloc;
 pub mod access;
 pub mod app;
 pub mod cell;
+pub mod datastore;
 pub mod error;
 pub mod fault;
 pub mod flynn;

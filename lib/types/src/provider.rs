@@ -52,3 +52,14 @@ pub struct Resource {
     #[serde(default)]
     pub created_at: Option<String>,
 }
+
+impl Provider {
+    /// What the URL of one begins with that is a part of the controller.
+    pub const BUILT_IN: &'static str = "built-in:";
+
+    /// The kind of datastores that it makes, if it is built in.
+    #[must_use]
+    pub fn built_in(&self) -> Option<crate::datastore::Kind> {
+        crate::datastore::Kind::parse(self.url.strip_prefix(Provider::BUILT_IN)?)
+    }
+}

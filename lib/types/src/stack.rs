@@ -106,6 +106,10 @@ layers! {
     Php = "php", Some(Static);
     /// git and an SSH server, for the git receiver itself.
     Git = "git", Some(Run);
+    /// PostgreSQL and its pool, for datastores.
+    Postgres = "postgres", Some(Run);
+    /// Redis, for datastores.
+    Redis = "redis", Some(Run);
 }
 
 impl LayerName {

@@ -1,431 +1,267 @@
-//! One member's decisions.
+//! One member's machine: what it remembers, and what holds in every role.
 
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::rc::Rc;
+use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use stdx::{Instant, Machine};
+use types::datastore::{ClusterState, Lsn, MemberId, Report, Status, View};
 
-use crate::limits::{ASYNC_PATIENCE, PROPOSAL_PATIENCE};
-use crate::lsn::Lsn;
-use crate::state::{ClusterMode, ClusterState, Member, MemberId, Role};
+use crate::limits::{
+    DOUBLINGS_MAX, FAILURES_MAX, HANDOVER_PATIENCE, LEASE_MARGIN, PAUSE_PATIENCE, POSITION_EVERY, PROPOSAL_PATIENCE,
+    REPAIR_AGAIN, RETRY_FIRST, SYNC_PATIENCE, TICK,
+};
+use crate::words::{Commits, Config, Effect, Event, Health, Outcome};
 
-/// A member that the store says is there.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Present {
-    /// Which.
-    pub member: Member,
-    /// The generation whose chain it said it follows with nothing that the chain does not have; see [`Effect::Announce`].
-    pub follows: Option<u64>,
-}
-
-/// What a database is told to be.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Config {
-    /// Not running.
-    Stopped,
-    /// Takes writes; a commit is acknowledged when the sync has it, or at once in a cluster of one.
-    Primary {
-        /// In which generation.
-        generation: u64,
-        /// Who confirms.
-        sync: Option<Member>,
-    },
-    /// Primary that acknowledges nothing.
-    Held {
-        /// In which generation.
-        generation: u64,
-    },
-    /// Follows; if its log has gone another way than the upstream's, it is rewound or built anew first.
-    Standby {
-        /// In which generation.
-        generation: u64,
-        /// Whom.
-        upstream: Member,
-    },
-    /// A standby that receives nothing.
-    Detached {
-        /// In which generation.
-        generation: u64,
-    },
-}
-
-/// What a database is, and how far its log was flushed when it already was that.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DatabaseReport {
-    /// The number of the order that it carried out last.
-    pub order: u64,
-    /// What it is.
-    pub config: Config,
-    /// How far its log is on disk.
-    pub lsn: Lsn,
-    /// For a standby: whether it streams from its upstream.
-    pub streams: bool,
-}
-
-/// What can happen to a member.
-#[derive(Clone, Debug)]
-pub enum Event {
-    /// The record at that revision; `None` when there is none yet.
-    State {
-        /// The revision, 0 when there is no record.
-        revision: u64,
-        /// The record.
-        state: Option<ClusterState>,
-    },
-    /// Who is there, the longest first, at that revision of the store.
-    Members {
-        /// The revision.
-        revision: u64,
-        /// Who.
-        present: Vec<Present>,
-    },
-    /// What the database is.
-    Database(DatabaseReport),
-    /// The proposal made at that revision was refused: a newer record is on its way.
-    Refused {
-        /// The revision that was compared.
-        revision: u64,
-    },
-    /// This member's own lease holds until then at least.
-    Lease {
-        /// Until when.
-        until: Instant,
-    },
-    /// Time passed.
-    Tick,
-}
-
-/// What the shell must do.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// Write the record if it still is at `revision` (0: if there is none).
-    CompareAndSet {
-        /// The revision to compare.
-        revision: u64,
-        /// The record.
-        state: ClusterState,
-    },
-    /// Make the database this, and report when it is. A newer order replaces one that is under way.
-    Reconfigure {
-        /// The order's number, for the report.
-        order: u64,
-        /// What to be.
-        config: Config,
-    },
-    /// End recovery of a standby and make it this primary, and report when it is.
-    Promote {
-        /// The order's number, for the report.
-        order: u64,
-        /// What to be.
-        config: Config,
-    },
-    /// Stop the database, and report when it is stopped.
-    Stop {
-        /// The order's number, for the report.
-        order: u64,
-    },
-    /// Tell the others that this member follows the chain of that generation, as part of its presence.
-    Announce {
-        /// The generation.
-        generation: u64,
-    },
-}
-
-/// A change of the record whose fate is not known.
-#[derive(Clone, Debug)]
-struct Proposal {
-    revision: u64,
-    state: ClusterState,
-    sent: Instant,
-}
+mod follower;
+mod primary;
 
 /// What to be, and what to propose.
-struct Decision {
-    config: Config,
-    proposal: Option<ClusterState>,
+type Decision = (Config, Option<ClusterState>);
+
+/// What a member puts up with for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Wait {
+    Answer,
+    Retry,
+    Leave,
+    OwnPool,
+    Pools,
+    Request(u64),
+    Async(MemberId),
+    Stranded,
+    Stuck(Lsn),
 }
 
 /// One member's machine. See the crate's invariant.
 #[derive(Debug)]
 pub struct Peer {
-    me: Member,
-    mode: ClusterMode,
-    revision: u64,
-    state: Option<ClusterState>,
-    heard: bool,
-    /// Whether what a former life of this member proposed can no longer take effect.
-    settled: bool,
-    present: Vec<Present>,
-    members_revision: u64,
-    members_known: bool,
-    missing: Vec<(MemberId, Instant)>,
-    database: DatabaseReport,
-    ordered: Config,
-    /// The number of the last order. A report of an earlier one says nothing of what the database is now.
-    order: u64,
-    lease_until: Instant,
-    proposal: Option<Proposal>,
-    /// The revision at which a proposal was refused: the record is newer, and nothing is decided before it is known.
-    outdated: Option<u64>,
-    announced: Option<u64>,
+    me: MemberId,
     now: Instant,
+    wall_ms: u64,
+    view: Option<Rc<View>>,
+    /// The revision at which its lease began, and until when it may be relied on.
+    lease: (u64, Instant),
+    /// A change of the record whose fate is not known.
+    proposal: Option<(u64, ClusterState)>,
+    order: u64,
+    ordered: Config,
+    outcome: Option<Outcome>,
+    failures: u32,
+    trouble: Option<String>,
+    health: Health,
+    /// Nothing after this was acknowledged, as long as commits are held.
+    held_at: Option<Lsn>,
+    /// Until when the sync counts as attached.
+    attached_until: Instant,
+    /// No rewind or copy begins before this, after one has failed.
+    repair_at: Instant,
+    pool: Option<String>,
+    paused: bool,
+    leaving: bool,
+    announced: (Report, Instant),
+    /// Since when each has been waited for in every decision, and which were in this one.
+    waits: BTreeMap<Wait, Instant>,
+    waited: BTreeSet<Wait>,
 }
 
 impl Peer {
-    /// A member that knows nothing yet. Its database is stopped.
+    /// A member whose database is stopped and whose pool is paused. It has a copy of `epoch`, or none.
     #[must_use]
-    pub fn new(me: Member, mode: ClusterMode) -> Peer {
+    pub fn new(me: MemberId, epoch: Option<u64>) -> Peer {
         Peer {
             me,
-            mode,
-            revision: 0,
-            state: None,
-            heard: false,
-            settled: false,
-            present: Vec::new(),
-            members_revision: 0,
-            members_known: false,
-            missing: Vec::new(),
-            database: DatabaseReport { order: 0, config: Config::Stopped, lsn: Lsn::ZERO, streams: false },
-            ordered: Config::Stopped,
-            order: 0,
-            lease_until: Instant::START,
-            proposal: None,
-            outdated: None,
-            announced: None,
             now: Instant::START,
+            wall_ms: 0,
+            view: None,
+            lease: (0, Instant::START),
+            proposal: None,
+            order: 0,
+            ordered: Config::Fenced,
+            outcome: Some(Outcome::Done),
+            failures: 0,
+            trouble: None,
+            health: Health { epoch, ..Health::default() },
+            held_at: None,
+            attached_until: Instant::START,
+            repair_at: Instant::START,
+            pool: None,
+            paused: true,
+            leaving: false,
+            announced: (Report::default(), Instant::START),
+            waits: BTreeMap::new(),
+            waited: BTreeSet::new(),
         }
-    }
-
-    /// The record as this member knows it.
-    #[must_use]
-    pub fn state(&self) -> Option<&ClusterState> {
-        self.state.as_ref()
     }
 
     fn take(&mut self, event: Event) {
         match event {
-            Event::State { revision, state } => {
-                // Late news of an older record say nothing.
-                if revision > self.revision || !self.heard {
-                    self.settled |= self.heard && revision > self.revision;
-                    (self.revision, self.state, self.heard) = (revision, state, true);
-                    self.proposal.take_if(|proposal| proposal.revision < revision);
-                }
+            Event::View(view, wall_ms) if self.view.as_ref().is_none_or(|known| known.revision < view.revision) => {
+                self.proposal.take_if(|(revision, _)| *revision < view.state_revision);
+                (self.view, self.wall_ms) = (Some(view.into()), wall_ms);
             }
-            Event::Members { revision, present } => {
-                if revision >= self.members_revision {
-                    self.members_revision = revision;
-                    self.present = present;
-                    self.members_known = true;
-                    self.note_missing();
-                }
+            Event::Lease { since, until } => {
+                let until = Instant::START.after(until.since(Instant::START).saturating_sub(LEASE_MARGIN));
+                self.lease = self.lease.max((since, until));
             }
-            Event::Database(report) => self.database = report,
-            Event::Lease { until } => self.lease_until = self.lease_until.max(until),
-            // The record that beat it will be told; the proposal can no longer take effect.
-            Event::Refused { revision } => {
-                if self.proposal.take_if(|proposal| proposal.revision == revision).is_some() {
-                    self.settled = true;
-                    self.outdated = Some(revision);
-                }
-            }
-            Event::Tick => {}
+            Event::Database(order, outcome, health) if order == self.order => self.take_health(outcome, health),
+            Event::Paused => self.paused = self.pool.is_none(),
+            Event::Leave => self.leaving = true,
+            Event::View(..) | Event::Database(..) | Event::Tick => {}
         }
     }
 
-    fn note_missing(&mut self) {
-        let present = &self.present;
-        self.missing.retain(|(id, _)| !present.iter().any(|other| other.member.id == *id));
-        let Some(state) = &self.state else { return };
-        for member in state.sync.iter().chain(&state.asyncs).chain([&state.primary]) {
-            let known = self.missing.iter().any(|(id, _)| *id == member.id);
-            if !known && !present.iter().any(|other| other.member.id == member.id) {
-                self.missing.push((member.id.clone(), self.now));
-            }
+    fn take_health(&mut self, outcome: Outcome, health: Health) {
+        match &outcome {
+            Outcome::Done => (self.failures, self.trouble) = (0, None),
+            Outcome::Failed(_) if self.has_failed() => {}
+            Outcome::Failed(why) => (self.failures, self.trouble) = (self.failures + 1, Some(why.clone())),
+        }
+        if outcome != Outcome::Done && matches!(self.ordered, Config::Rewound(_) | Config::Copied(..)) {
+            self.repair_at = self.now.after(REPAIR_AGAIN);
+        }
+        if self.ordered == Config::Primary(Commits::Held) {
+            self.held_at = self.held_at.or(health.position.map(|position| position.lsn));
+        }
+        let sync = self.view.as_ref().and_then(|view| view.state.as_ref()?.sync);
+        let has_started = self.health.position.is_none() && health.position.is_some();
+        if has_started || sync.is_some_and(|sync| health.followers.contains_key(&sync)) {
+            self.attached_until = self.now.after(SYNC_PATIENCE);
+        }
+        (self.outcome, self.health) = (Some(outcome), health);
+    }
+
+    fn is_done(&self) -> bool {
+        self.outcome == Some(Outcome::Done)
+    }
+
+    fn has_failed(&self) -> bool {
+        matches!(self.outcome, Some(Outcome::Failed(_)))
+    }
+
+    /// Whether this was asked in every decision for so long.
+    fn lasts(&mut self, wait: Wait, patience: Duration) -> bool {
+        self.waited.insert(wait);
+        self.now.since(*self.waits.entry(wait).or_insert(self.now)) >= patience
+    }
+
+    fn decide(&mut self, view: &View) -> Decision {
+        // A view from before the lease may lack what an earlier run proposed, or that this member was deposed.
+        let is_current = self.now < self.lease.1 && view.revision >= self.lease.0;
+        if self.leaving && (!is_current || !self.is_awaited(view) || self.lasts(Wait::Leave, HANDOVER_PATIENCE)) {
+            let is_quiet = self.lasts(Wait::OwnPool, PAUSE_PATIENCE) || self.paused;
+            return (if is_quiet { Config::Stopped } else { self.ordered.clone() }, None);
+        }
+        // A sync that is attached has not taken over: a store that is away is no reason to stop.
+        let is_alone = self.ordered == Config::Primary(Commits::Alone);
+        if !is_current && self.is_primary() && !is_alone && self.now >= self.attached_until {
+            return (Config::Fenced, None);
+        }
+        match &view.state {
+            _ if !is_current || self.proposal.is_some() => (self.ordered.clone(), None),
+            None => self.found(view),
+            Some(state) if state.primary == self.me => self.lead(view, state),
+            // It may have sessions that wait for a sync which will never answer.
+            Some(_) if self.is_primary() => (Config::Fenced, None),
+            Some(state) => self.follow(view, state),
         }
     }
 
-    fn is_present(&self, id: &MemberId) -> bool {
-        self.present.iter().any(|other| other.member.id == *id)
+    fn is_primary(&self) -> bool {
+        matches!(self.ordered, Config::Primary(_) | Config::Yielding(_))
     }
 
-    fn react(&mut self, effects: &mut Vec<Effect>) {
-        if !self.heard || !self.members_known {
+    /// Whether this member has a role that two others could go on without it in.
+    fn is_awaited(&self, view: &View) -> bool {
+        let Some(state) = view.state.as_ref().filter(|_| !view.wanted.frozen) else { return false };
+        let placed = state.sync.iter().chain(&state.asyncs).chain([&state.primary]).filter(|id| **id != self.me);
+        let staying = placed.filter_map(|id| view.member(*id)).filter(|member| !member.report.leaving);
+        (state.primary == self.me || state.sync == Some(self.me)) && staying.count() >= 2
+    }
+
+    /// Whoever comes first makes the first record.
+    fn found(&self, view: &View) -> Decision {
+        let (epoch, source) = (self.wall_ms, Some(view.wanted.source));
+        let first = ClusterState { generation: 1, epoch, source, primary: self.me, ..ClusterState::default() };
+        (self.ordered.clone(), Some(first))
+    }
+
+    fn give(&mut self, config: Config, effects: &mut Vec<Effect>) {
+        let wait = RETRY_FIRST * (1 << self.failures.saturating_sub(1).min(DOUBLINGS_MAX));
+        let is_same = config == self.ordered;
+        if is_same && !(self.has_failed() && self.proposal.is_none() && self.lasts(Wait::Retry, wait)) {
             return;
         }
-        self.note_missing();
-        if let Some(proposal) = &mut self.proposal {
-            // Its fate is open. Everything stays as it was when it was made; the same proposal again settles it.
-            if self.now >= proposal.sent.after(PROPOSAL_PATIENCE) {
-                proposal.sent = self.now;
-                effects.push(Effect::CompareAndSet { revision: proposal.revision, state: proposal.state.clone() });
-            }
-            self.guard_lease(effects);
-            return;
+        let was = (self.is_primary(), matches!(self.ordered, Config::Standby(_)));
+        (self.order, self.ordered, self.outcome, self.held_at) = (self.order + 1, config.clone(), None, None);
+        if was != (self.is_primary(), matches!(config, Config::Standby(_))) {
+            self.health = Health { epoch: self.health.epoch, full: self.health.full, ..Health::default() };
+            self.failures = 0;
         }
-        if self.outdated == Some(self.revision) {
-            self.guard_lease(effects);
-            return;
-        }
-        let decision = match &self.state {
-            None => self.without_record(),
-            Some(state) => match state.role_of(&self.me.id) {
-                Role::Primary | Role::Sync if !self.settled => {
-                    Decision { config: self.ordered.clone(), proposal: Some(state.clone()) }
-                }
-                Role::Primary => self.as_primary(state),
-                Role::Sync => self.as_sync(state),
-                role => self.as_follower(state, role),
-            },
-        };
-        self.order(decision.config, effects);
-        if let Some(state) = decision.proposal {
-            debug_assert!(state.is_consistent(), "a member is in {state:?} twice");
-            let revision = self.revision;
-            self.proposal = Some(Proposal { revision, state: state.clone(), sent: self.now });
-            effects.push(Effect::CompareAndSet { revision, state });
-        }
-        self.announce(effects);
-        self.guard_lease(effects);
+        effects.push(Effect::Order(self.order, config));
     }
 
-    fn order(&mut self, config: Config, effects: &mut Vec<Effect>) {
-        if config == self.ordered {
-            return;
-        }
-        let standby = matches!(self.ordered, Config::Standby { .. } | Config::Detached { .. });
-        self.ordered = config.clone();
-        self.order += 1;
-        let order = self.order;
-        effects.push(match &config {
-            Config::Stopped => Effect::Stop { order },
-            Config::Primary { .. } | Config::Held { .. } if standby => Effect::Promote { order, config },
-            _ => Effect::Reconfigure { order, config },
-        });
-    }
-
-    /// Whether the database is what was ordered last, and that is `config`.
-    fn is_now(&self, config: &Config) -> bool {
-        self.ordered == *config && self.database.order == self.order && self.database.config == *config
-    }
-
-    /// A primary whose lease may have run out elsewhere acknowledges nothing, whatever else is decided.
-    fn guard_lease(&mut self, effects: &mut Vec<Effect>) {
-        if let Config::Primary { generation, .. } = self.ordered
-            && self.now >= self.lease_until
-        {
-            self.order(Config::Held { generation }, effects);
+    fn status(&self, state: &ClusterState) -> Status {
+        let runs = self.health.position.is_some_and(|position| position.epoch == state.epoch);
+        match &self.ordered {
+            _ if self.failures >= FAILURES_MAX => Status::Broken,
+            _ if self.failures > 0 => Status::Failed,
+            Config::Provisioned(..) | Config::Rewound(_) | Config::Copied(..) => Status::Building,
+            Config::Stopped if self.is_done() && self.health.epoch.is_none() => Status::Detached,
+            Config::Stopped if self.is_done() => Status::Stopped,
+            Config::Standby(None) if self.is_done() => Status::Detached,
+            Config::Standby(_) if runs => Status::Following,
+            Config::Primary(_) | Config::Yielding(_) if runs && state.is_open() => Status::Serving,
+            Config::Primary(_) | Config::Yielding(_) if runs => Status::Holding,
+            _ => Status::Starting,
         }
     }
 
     fn announce(&mut self, effects: &mut Vec<Effect>) {
-        let Some(state) = &self.state else { return };
-        let outside = matches!(state.role_of(&self.me.id), Role::Deposed | Role::Unassigned);
-        let follows = self.is_now(&self.ordered) && self.database.streams;
-        if outside && follows && self.announced != Some(state.generation) {
-            self.announced = Some(state.generation);
-            effects.push(Effect::Announce { generation: state.generation });
-        }
-    }
-
-    /// The member that is there longest makes the first record.
-    fn without_record(&self) -> Decision {
-        let first = self.present.first().is_some_and(|other| other.member.id == self.me.id);
-        let enough = self.mode == ClusterMode::Single || self.present.len() >= 2;
-        let proposal = (first && enough).then(|| {
-            let mut others = self.present.iter().skip(1).map(|other| other.member.clone());
-            let single = self.mode == ClusterMode::Single;
-            ClusterState {
-                generation: 1,
-                mode: self.mode,
-                primary: self.me.clone(),
-                sync: if single { None } else { others.next() },
-                asyncs: if single { Vec::new() } else { others.collect() },
-                deposed: Vec::new(),
-                initial_lsn: Lsn::ZERO,
-            }
-        });
-        Decision { config: Config::Stopped, proposal }
-    }
-
-    fn as_primary(&self, state: &ClusterState) -> Decision {
-        let generation = state.generation;
-        let held = Config::Held { generation };
-        if state.mode == ClusterMode::Single {
-            let config = Config::Primary { generation, sync: None };
-            return Decision { config: if self.now >= self.lease_until { held } else { config }, proposal: None };
-        }
-        let lost = state.sync.as_ref().is_none_or(|sync| !self.is_present(&sync.id));
-        let heir = state.asyncs.iter().find(|member| self.is_present(&member.id));
-        if lost && let Some(heir) = heir {
-            // Nothing may be acknowledged between reading the position and the new record.
-            let ready = self.is_now(&held);
-            let proposal = ready.then(|| self.with_sync(state, heir));
-            return Decision { config: held, proposal };
-        }
-        let config = match &state.sync {
-            Some(sync) if self.now < self.lease_until => Config::Primary { generation, sync: Some(sync.clone()) },
-            _ => held,
+        let state = self.view.as_ref().and_then(|view| view.state.as_ref());
+        let (told, at) = &self.announced;
+        let mut report = Report {
+            id: self.me,
+            generation: state.map_or(0, |state| state.generation),
+            status: state.map_or(Status::Starting, |state| self.status(state)),
+            position: told.position,
+            streams: self.health.streams,
+            forks: self.health.forks.clone(),
+            paused: self.paused,
+            leaving: self.leaving,
+            full: self.health.full,
+            trouble: self.trouble.clone(),
         };
-        Decision { config, proposal: self.with_followers(state) }
-    }
-
-    fn with_sync(&self, state: &ClusterState, heir: &Member) -> ClusterState {
-        let mut next = state.clone();
-        next.generation += 1;
-        next.sync = Some(heir.clone());
-        next.asyncs.retain(|member| member.id != heir.id);
-        next.initial_lsn = self.database.lsn;
-        next
-    }
-
-    /// The record with those who have come to follow, and without asyncs that are long gone.
-    fn with_followers(&self, state: &ClusterState) -> Option<ClusterState> {
-        let mut next = state.clone();
-        let gone = |id: &MemberId| {
-            let since = self.missing.iter().find(|(missing, _)| missing == id);
-            since.is_some_and(|(_, since)| self.now >= since.after(ASYNC_PATIENCE))
-        };
-        next.asyncs.retain(|member| !gone(&member.id));
-        for other in &self.present {
-            let outside = matches!(next.role_of(&other.member.id), Role::Deposed | Role::Unassigned);
-            if outside && other.follows == Some(state.generation) {
-                next.deposed.retain(|member| member.id != other.member.id);
-                next.asyncs.push(other.member.clone());
-            }
+        if report != *told || (told.position != self.health.position && self.now.since(*at) >= POSITION_EVERY) {
+            report.position = self.health.position;
+            self.announced = (report.clone(), self.now);
+            effects.push(Effect::Announce(report));
         }
-        (next != *state).then_some(next)
     }
 
-    fn as_sync(&self, state: &ClusterState) -> Decision {
-        let generation = state.generation;
-        if self.is_present(&state.primary.id) {
-            let config = Config::Standby { generation, upstream: state.primary.clone() };
-            return Decision { config, proposal: None };
+    fn react(&mut self, view: &View, effects: &mut Vec<Effect>) {
+        let (config, next) = self.decide(view);
+        let next = next.filter(|next| view.state.as_ref() != Some(next)).map(|next| (view.state_revision, next));
+        let is_due = next.is_some() || (self.proposal.is_some() && self.lasts(Wait::Answer, PROPOSAL_PATIENCE));
+        self.proposal = next.or(self.proposal.take());
+        self.give(config, effects);
+        if is_due {
+            self.waits.remove(&Wait::Answer);
+            effects.extend(self.proposal.clone().map(|(revision, state)| Effect::Propose(revision, state)));
         }
-        // What the primary could still have acknowledged through this member ends here, then the position is read.
-        let detached = Config::Detached { generation };
-        let ready = self.is_now(&detached) && self.database.lsn >= state.initial_lsn;
-        let proposal = ready.then(|| {
-            let mut next = state.clone();
-            next.generation += 1;
-            next.deposed.push(core::mem::replace(&mut next.primary, self.me.clone()));
-            let heir = next.asyncs.iter().position(|member| self.is_present(&member.id));
-            next.sync = heir.map(|place| next.asyncs.remove(place));
-            next.initial_lsn = self.database.lsn;
-            next
-        });
-        Decision { config: detached, proposal }
-    }
-
-    fn as_follower(&self, state: &ClusterState, role: Role) -> Decision {
-        let config = match state.upstream_of(role) {
-            Some(upstream) => Config::Standby { generation: state.generation, upstream: upstream.clone() },
-            None => Config::Stopped,
-        };
-        // A cluster of one takes nobody in.
-        let config = if state.mode == ClusterMode::Single { Config::Stopped } else { config };
-        Decision { config, proposal: None }
+        let is_ending = self.waited.contains(&Wait::OwnPool);
+        let pool = view.serving().filter(|_| !is_ending).map(|primary| &primary.address);
+        if pool != self.pool.as_ref() {
+            (self.pool, self.paused) = (pool.cloned(), false);
+            effects.push(Effect::Pool(pool.cloned()));
+        }
+        if is_ending && self.ordered == Config::Stopped && self.outcome.is_some() {
+            effects.push(Effect::Exit);
+        }
+        let waited = core::mem::take(&mut self.waited);
+        self.waits.retain(|wait, _| waited.contains(wait));
     }
 }
 
@@ -436,13 +272,15 @@ impl Machine for Peer {
     fn handle(&mut self, now: Instant, event: Event, effects: &mut Vec<Effect>) {
         self.now = now;
         self.take(event);
-        self.react(effects);
+        match self.view.clone() {
+            Some(view) => self.react(&view, effects),
+            None if self.leaving => effects.push(Effect::Exit),
+            None => {}
+        }
+        self.announce(effects);
     }
 
     fn deadline(&self) -> Option<Instant> {
-        let resend = self.proposal.as_ref().map(|proposal| proposal.sent.after(PROPOSAL_PATIENCE));
-        let lease = matches!(self.ordered, Config::Primary { .. }).then_some(self.lease_until);
-        let asyncs = self.missing.iter().map(|(_, since)| since.after(ASYNC_PATIENCE)).filter(|at| *at > self.now);
-        resend.into_iter().chain(lease).chain(asyncs).min()
+        [self.lease.1, self.attached_until, self.now.after(TICK)].into_iter().filter(|at| *at > self.now).min()
     }
 }

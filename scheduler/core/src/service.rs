@@ -128,10 +128,10 @@ fn group(draft: &mut Draft<'_>, target: &Target<'_>, troubles: &mut Troubles) {
     }
 }
 
-/// No formation holds this group: it goes. What bootstrap placed stays until the app has its formations.
+/// No formation holds this group: it goes. What bootstrap placed, with the priority of the platform, stays until the app has its formations.
 fn unwanted(draft: &mut Draft<'_>, target: &Target<'_>, members: &Members<'_>) {
     let adopted = draft.desired.formations(&target.key.app).next().is_some();
-    let goes = |claim: &ClaimEntry| claim.lifecycle == Lifecycle::Service || adopted;
+    let goes = |claim: &ClaimEntry| claim.lifecycle == Lifecycle::Service || claim.priority > 0 || adopted;
     for claim in members.standing.iter().chain(&members.leaving).filter(|claim| goes(claim)) {
         stop(draft, claim, Why::NotWanted);
     }

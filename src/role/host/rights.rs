@@ -25,6 +25,8 @@ const STORE: [(&str, Rights); 3] = [
                 "cell/",
                 "discovery/wanted/",
                 "discovery/shares/",
+                "discovery/services/",
+                "datastores/",
             ],
             leases: 1,
         },

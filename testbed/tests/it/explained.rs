@@ -31,6 +31,8 @@ const ELSEWHERE: &[(Fault, &str)] = &[
     (Fault::ClusterNotEmpty, "testbed/tests/it/moving.rs"),
     (Fault::HostRemoved, "testbed/tests/it/hosts.rs"),
     (Fault::TokenMissing, "controller/tests/it/rights.rs"),
+    (Fault::DatastoreNotReady, "testbed/tests/it/datastores.rs"),
+    (Fault::DatastoreFailed, "testbed/tests/it/datastores.rs"),
     (Fault::ProviderInUse, "controller/tests/it/resources.rs"),
     (Fault::ProviderFailed, "controller/tests/it/resources.rs"),
     (Fault::NotSupported, "controller/tests/it/flynns.rs"),

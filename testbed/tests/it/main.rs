@@ -6,6 +6,7 @@ mod bad_input;
 mod builds;
 mod clients;
 mod comforts;
+mod datastores;
 mod deployments;
 mod disk_full;
 mod elsewhere;

@@ -101,6 +101,8 @@ pub enum BackupObject {
     Provider(Provider),
     /// A resource.
     Resource(Resource),
+    /// A datastore with its current release, in place of a formation.
+    Datastore(Box<types::datastore::Datastore>, types::ReleaseId),
     /// A log sink.
     Sink(Sink),
     /// An SSH key.

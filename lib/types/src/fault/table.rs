@@ -106,6 +106,14 @@ faults! {
         ProviderFailed = "provider_failed", Unavailable,
             "Resources are made by a service of this cluster. It does not answer, or says no; the message has what it said.",
             ["the log of its app says more: `slipway log --app NAME`"];
+        /// The datastore cannot do that now.
+        DatastoreNotReady = "datastore_not_ready", Conflict,
+            "A member that is needed is away or behind, another operation is under way, or the datastore is frozen.",
+            ["`slipway pg info` shows each member and what it does"];
+        /// The datastore tried, and failed.
+        DatastoreFailed = "datastore_failed", Unavailable,
+            "A restore, an upgrade, a backup or a switchover did not succeed. What the datastore held before is unchanged.",
+            ["`slipway pg logs` has what the database said"];
     }
     "Releases and deployments" {
         /// The app has no such release.

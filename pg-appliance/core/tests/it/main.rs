@@ -1,5 +1,7 @@
-//! Stories and simulations of a cluster's decisions.
-#![expect(clippy::unwrap_used, reason = "tests")]
+//! Whole clusters of machines on a model of Postgres and of the store.
+#![expect(clippy::unwrap_used, reason = "a test stops at what it did not expect")]
 
+mod cluster;
+mod postgres;
 mod script;
 mod sim;

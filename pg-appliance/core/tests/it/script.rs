@@ -1,145 +1,89 @@
-//! One member's story: what it sees, and what it does.
+//! Stories of whole clusters. After each block ten seconds pass; its trace has each record, each repair, and how it ends.
 
-use std::fmt::Write as _;
+use std::time::Duration;
 
-use pg_appliance_core::{
-    ClusterMode, ClusterState, Config, DatabaseReport, Effect, Event, Lsn, Member, MemberId, Peer, Present,
-};
-use stdx::{Instant, Machine};
+use pg_appliance_core::Event;
+use types::datastore::{Action, ClusterState, MemberId, Phase, Source, Topology};
+
+use crate::cluster::Cluster;
+use crate::postgres::Mode;
 
 #[test]
 fn scripts() {
-    testkit::script::run_sessions("tests/scripts", |stem| {
-        let mode = if stem.starts_with("single") { ClusterMode::Single } else { ClusterMode::Replicated };
-        let mut story = Story {
-            peer: Peer::new(member("b"), mode),
-            now: Instant::START,
-            revision: 0,
-            last: None,
-            members: 0,
-            order: 0,
-            config: Config::Stopped,
-        };
+    testkit::script::run_sessions("tests/scripts", |_| {
+        let mut cluster = Cluster::new(1);
         move |commands: &str| {
-            let mut out = String::new();
-            for line in commands.lines().filter(|line| !line.starts_with('#')) {
-                story.command(line, &mut out);
+            commands.lines().filter(|line| !line.starts_with('#')).for_each(|line| command(&mut cluster, line));
+            command(&mut cluster, "wait 9");
+            let before = cluster.acknowledged.len();
+            command(&mut cluster, "wait 1");
+            let mut end = format!("writes {}", if cluster.acknowledged.len() > before { "go on" } else { "wait" });
+            for (seat, job) in &cluster.jobs {
+                if let (Mode::Standby(Some(upstream)), Some(_)) = (&job.postgres.mode, job.postgres.streams) {
+                    end += &format!(", m{seat} follows m{upstream}");
+                }
             }
-            out
+            if std::mem::take(&mut cluster.destroyed) > 0 {
+                end += "; some were on no disk that is left";
+            }
+            cluster.trace.dedup();
+            cluster.trace.drain(..).chain([end]).collect::<Vec<_>>().join("\n")
         }
     });
 }
 
-struct Story {
-    peer: Peer,
-    now: Instant,
-    revision: u64,
-    last: Option<ClusterState>,
-    members: u64,
-    order: u64,
-    config: Config,
-}
-
-pub(crate) fn member(id: &str) -> Member {
-    Member { id: MemberId(id.into()), address: format!("{id}:5432") }
-}
-
-fn names(members: &[Member]) -> String {
-    members.iter().map(|member| member.id.0.as_str()).collect::<Vec<_>>().join(",")
-}
-
-fn parse_names(text: &str) -> Vec<Member> {
-    text.split(',').filter(|name| !name.is_empty()).map(member).collect()
-}
-
-fn config(config: &Config) -> String {
-    let name = |member: &Option<Member>| member.as_ref().map_or("nobody".to_owned(), |member| member.id.0.clone());
-    match config {
-        Config::Stopped => "stopped".into(),
-        Config::Primary { generation, sync } => format!("primary of {generation}, confirmed by {}", name(sync)),
-        Config::Held { generation } => format!("held primary of {generation}"),
-        Config::Standby { generation, upstream } => format!("standby of {} in {generation}", upstream.id),
-        Config::Detached { generation } => format!("detached in {generation}"),
+pub(crate) fn describe(state: &ClusterState) -> String {
+    let mut text = format!("{} {:?}: primary m{}", state.generation, state.cause, state.primary.seat);
+    let lists: [(&str, &[MemberId]); 3] =
+        [("sync", state.sync.as_slice()), ("asyncs", &state.asyncs), ("deposed", &state.deposed)];
+    for (name, ids) in lists.into_iter().filter(|(_, ids)| !ids.is_empty()) {
+        text += &format!(", {name} {}", Vec::from_iter(ids.iter().map(|id| format!("m{}", id.seat))).join(" "));
     }
+    text.extend(state.singleton.then_some(", singleton"));
+    text.extend((state.phase != Phase::Steady).then(|| format!(", {:?}", state.phase)));
+    text.extend(state.released.iter().map(|seat| format!(", m{seat} released")));
+    text.extend(state.refusal.iter().map(|why| format!(" (refused: {why})")));
+    text
 }
 
-impl Story {
-    fn command(&mut self, line: &str, out: &mut String) {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let flag = |name: &str| words.iter().find_map(|word| word.strip_prefix(name)?.strip_prefix('=')).unwrap_or("");
-        let event = match words[0] {
-            "state" => {
-                self.revision += 1;
-                let state = (words[1] != "none").then(|| ClusterState {
-                    generation: words[1].parse().unwrap(),
-                    mode: ClusterMode::Replicated,
-                    primary: member(flag("primary")),
-                    sync: parse_names(flag("sync")).pop(),
-                    asyncs: parse_names(flag("asyncs")),
-                    deposed: parse_names(flag("deposed")),
-                    initial_lsn: flag("initial").parse().unwrap_or_default(),
-                });
-                Event::State { revision: self.revision, state }
+fn command(cluster: &mut Cluster, line: &str) {
+    let mut words = line.split(' ');
+    let verb = words.next().unwrap();
+    let numbers =
+        Vec::from_iter(words.map(|word| word.replace("store", "0").trim_start_matches('m').parse::<u8>().unwrap()));
+    let first = numbers.first().copied().unwrap_or(0);
+    match verb {
+        "given" => {
+            for members in 1..=first {
+                cluster.scale(members);
+                command(cluster, "wait 3");
             }
-            // What was proposed last is now the record.
-            "accepted" => {
-                self.revision += 1;
-                Event::State { revision: self.revision, state: self.last.clone() }
-            }
-            "refused" => Event::Refused { revision: self.revision },
-            "present" => {
-                self.members += 1;
-                let present = words.get(1).unwrap_or(&"").split(',').filter(|word| !word.is_empty()).map(|word| {
-                    let (id, follows) =
-                        word.split_once(':').map_or((word, None), |(id, follows)| (id, follows.parse().ok()));
-                    Present { member: member(id), follows }
-                });
-                Event::Members { revision: self.members, present: present.collect() }
-            }
-            // The database has become what it was told.
-            "done" => Event::Database(DatabaseReport {
-                order: self.order,
-                config: self.config.clone(),
-                lsn: flag("lsn").parse().unwrap_or(Lsn::ZERO),
-                streams: words.contains(&"streams"),
-            }),
-            "lease" => Event::Lease { until: Instant::from_millis(words[1].parse().unwrap()) },
-            "at" => {
-                self.now = Instant::from_millis(words[1].parse().unwrap());
-                Event::Tick
-            }
-            other => panic!("no command {other}"),
-        };
-        let mut effects = Vec::new();
-        self.peer.handle(self.now, event, &mut effects);
-        effects.iter().for_each(|effect| self.trace(effect, out));
-    }
-
-    fn trace(&mut self, effect: &Effect, out: &mut String) {
-        let text = match effect {
-            Effect::CompareAndSet { revision, state } => {
-                self.last = Some(state.clone());
-                let sync = state.sync.as_ref().map_or("-".into(), |sync| sync.id.0.clone());
-                format!(
-                    "propose at {revision}: {} primary={} sync={sync} asyncs={} deposed={} initial={}",
-                    state.generation,
-                    state.primary.id,
-                    names(&state.asyncs),
-                    names(&state.deposed),
-                    state.initial_lsn
-                )
-            }
-            Effect::Reconfigure { order, config: to } | Effect::Promote { order, config: to } => {
-                (self.order, self.config) = (*order, to.clone());
-                let verb = if matches!(effect, Effect::Promote { .. }) { "promote to" } else { "become" };
-                format!("{verb} {}", config(to))
-            }
-            Effect::Stop { order } => {
-                (self.order, self.config) = (*order, Config::Stopped);
-                "stop".into()
-            }
-            Effect::Announce { generation } => format!("announce that it follows {generation}"),
-        };
-        writeln!(out, "{text}").unwrap();
+            cluster.trace.drain(..cluster.trace.len() - 1);
+        }
+        "wait" => cluster.run(Duration::from_secs(first.into())).unwrap(),
+        "scale" => cluster.scale(first),
+        "start" => numbers.iter().for_each(|seat| cluster.start(*seat)),
+        "kill" => numbers.iter().for_each(|seat| cluster.kill(*seat)),
+        "wipe" => numbers.iter().for_each(|seat| cluster.wipe(*seat)),
+        "stop" => numbers.iter().for_each(|seat| cluster.feed(*seat, Event::Leave)),
+        "cut" => numbers[1..].iter().for_each(|other| cluster.cut(first, *other)),
+        "heal" => cluster.heal(),
+        "crash" => cluster.crash(first),
+        "remove" => cluster.remove(first),
+        "corrupt" => cluster.job(first).is_corrupt = true,
+        "fill" => cluster.job(first).postgres.is_full = true,
+        "pause" => cluster.job(first).still_until = cluster.world.now().after(Duration::from_secs(numbers[1].into())),
+        "retire" => cluster.view.wanted.seats.get_mut(&first).unwrap().leaving = true,
+        "beside" => {
+            cluster.view.wanted.seats.get_mut(&first).unwrap().host = format!("h{}", numbers[1]).parse().unwrap()
+        }
+        "chain" => cluster.view.wanted.topology = Topology::Chain,
+        "freeze" | "thaw" => cluster.view.wanted.frozen = verb == "freeze",
+        "switchover" => cluster.ask(Action::Switchover(first)),
+        "upgrade" | "upgrade-badly" => {
+            cluster.upgrades_fail = verb != "upgrade";
+            cluster.ask(Action::Renew(Source::Upgrade));
+        }
+        other => panic!("no command {other}"),
     }
 }

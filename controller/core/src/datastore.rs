@@ -1,0 +1,252 @@
+//! What the controller decides of a datastore: its plan, its settings, and on which hosts its seats are.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::time::Duration;
+
+use types::datastore::{Datastore, Kind, Seat, Topology, View};
+use types::{ApiError, HostId};
+
+/// Members of a datastore: each has a slot on every other.
+pub const MEMBERS_MAX: u8 = 7;
+
+/// The numbers that seats can have: one is taken until its volume is gone.
+pub const SEATS_MAX: u8 = 12;
+
+/// How long a host may be away before its members are made anew elsewhere: longer than a reboot, since that copies everything.
+pub const REPLACE_AFTER: Duration = Duration::from_mins(10);
+
+/// Name, members, and megabytes of memory for each.
+const PLANS: [(&str, u8, u64); 3] = [("single", 1, 512), ("standard", 3, 1_024), ("large", 3, 4_096)];
+
+/// Extensions that need a superuser to install them, and give none of its powers. Those that Postgres itself trusts need no list.
+const EXTENSIONS: [&str; 6] =
+    ["bloom", "insert_username", "moddatetime", "pg_prewarm", "pg_stat_statements", "sslinfo"];
+
+const TIMES: &[(&str, u64)] = &[("ms", 1), ("s", 1_000), ("min", 60_000), ("h", 3_600_000), ("", 1)];
+const SIZES: &[(&str, u64)] = &[("MB", 1 << 20), ("GB", 1 << 30)];
+const COUNTS: &[(&str, u64)] = &[("", 1)];
+
+/// A name, its units, and its least and greatest value.
+type Setting = (&'static str, &'static [(&'static str, u64)], u64, u64);
+
+/// None of these needs a restart or touches durability, and with no value within them does Postgres refuse to start.
+const SETTINGS: [Setting; 10] = [
+    ("work_mem", SIZES, 1 << 20, 4 << 30),
+    ("maintenance_work_mem", SIZES, 1 << 20, 16 << 30),
+    ("max_wal_size", SIZES, 128 << 20, 256 << 30),
+    ("max_slot_wal_keep_size", SIZES, 32 << 20, 1 << 40),
+    ("statement_timeout", TIMES, 0, 86_400_000),
+    ("idle_in_transaction_session_timeout", TIMES, 0, 86_400_000),
+    ("log_min_duration_statement", TIMES, 0, 86_400_000),
+    ("default_statistics_target", COUNTS, 1, 10_000),
+    ("max_parallel_workers_per_gather", COUNTS, 0, 8),
+    ("pool_size", COUNTS, 1, 200),
+];
+
+/// The members of a plan, and the bytes of memory of each.
+///
+/// # Errors
+/// When there is no such plan for that kind.
+pub fn plan(kind: Kind, name: Option<&str>, hosts: usize) -> Result<(u8, u64), ApiError> {
+    let plans = &PLANS[..if kind == Kind::Postgres { PLANS.len() } else { 1 }];
+    let name = name.unwrap_or(if hosts >= 3 && plans.len() > 1 { "standard" } else { "single" });
+    let found = plans.iter().find(|plan| plan.0 == name).map(|(_, members, megabytes)| (*members, megabytes << 20));
+    found.ok_or_else(|| {
+        ApiError::invalid("plan", &format!("must be {}", Vec::from_iter(plans.iter().map(|plan| plan.0)).join(" or ")))
+    })
+}
+
+fn amount<T: TryFrom<u64>>((name, units, least, most): Setting, text: &str) -> Result<T, ApiError> {
+    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    // Postgres reads what begins with 0 as octal.
+    let number = digits.parse::<u64>().ok().filter(|number| number.to_string() == digits);
+    let value = units.iter().find(|known| known.0 == unit).and_then(|(_, factor)| number?.checked_mul(*factor));
+    let (unit, factor) = units[0];
+    let wrong =
+        || ApiError::invalid(name, &format!("must be from {}{unit} to {}{unit}", least / factor, most / factor));
+    value.filter(|value| (least..=most).contains(value)).and_then(|value| value.try_into().ok()).ok_or_else(wrong)
+}
+
+/// The setting `memory` in bytes.
+///
+/// # Errors
+/// When it is no size that a member can have.
+pub fn memory(text: &str) -> Result<u64, ApiError> {
+    amount(("memory", SIZES, 256 << 20, 1 << 40), text)
+}
+
+/// Change a setting that members take while they run.
+///
+/// # Errors
+/// When there is no such setting, or it cannot have that value.
+pub fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(), ApiError> {
+    let either = |usual: &str, other: &str| match [usual, other, ""].contains(&value) {
+        true => Ok(value == other),
+        false => Err(ApiError::invalid(name, &format!("must be {usual} or {other}"))),
+    };
+    match (name, SETTINGS.into_iter().find(|known| known.0 == name)) {
+        ("keep_days", _) => wanted.keep_days = amount(("keep_days", COUNTS, 1, 365), value)?,
+        _ if wanted.kind != Kind::Postgres => {
+            return Err(ApiError::invalid(name, "is no setting: there are memory, keep_days and backup_url"));
+        }
+        ("members", _) => wanted.members = amount(("members", COUNTS, 1, MEMBERS_MAX.into()), value)?,
+        ("frozen", _) => wanted.frozen = either("off", "on")?,
+        ("topology", _) => wanted.topology = if either("star", "chain")? { Topology::Chain } else { Topology::Star },
+        ("extensions", _) => {
+            wanted.extensions = value.split_terminator(',').map(String::from).collect();
+            if !wanted.extensions.iter().all(|one| EXTENSIONS.contains(&one.as_str())) {
+                let error = ApiError::invalid(name, &format!("must be among {}", EXTENSIONS.join(",")));
+                return Err(error.hint(
+                    "pgcrypto, citext, hstore, pg_trgm, uuid-ossp and other trusted ones need only CREATE EXTENSION",
+                ));
+            }
+        }
+        ("require_tls", _) | (_, Some(_)) if value.is_empty() => drop(wanted.settings.remove(name)),
+        ("require_tls", known) | (_, known @ Some(_)) => {
+            known.map_or_else(|| either("off", "on").map(drop), |known| amount::<u64>(known, value).map(drop))?;
+            wanted.settings.insert(name.into(), value.into());
+        }
+        (_, None) => {
+            let own = "members, memory, frozen, topology, extensions, require_tls, keep_days, backup_url";
+            return Err(ApiError::invalid(name, "cannot be set")
+                .hint(format!("there are {own}, {}", SETTINGS.map(|one| one.0).join(", "))));
+        }
+    }
+    Ok(())
+}
+
+/// A host of the cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Berth {
+    /// Its zone.
+    pub zone: String,
+    /// For how many more members it has memory; none if it is away or takes no jobs.
+    pub room: u64,
+    /// It is being drained, or has been away for [`REPLACE_AFTER`].
+    pub is_left: bool,
+}
+
+/// The seats that a datastore is to have now. `unused` are the numbers that have no volume.
+#[must_use]
+pub fn seats(view: &View, hosts: &BTreeMap<HostId, Berth>, unused: &[u8]) -> BTreeMap<u8, Seat> {
+    let (mut seats, state, members) =
+        (view.wanted.seats.clone(), view.state.clone().unwrap_or_default(), usize::from(view.wanted.members));
+    seats.retain(|number, seat| hosts.contains_key(&seat.host) && !(seat.leaving && state.released.contains(number)));
+    let unused = Vec::from_iter(
+        unused.iter().filter(|number| !view.wanted.seats.contains_key(number) && !state.released.contains(number)),
+    );
+    let on = |seats: &BTreeMap<u8, Seat>, is_it: &dyn Fn(&HostId) -> bool| {
+        seats.values().filter(|seat| !seat.leaving && is_it(&seat.host)).count()
+    };
+    let misfit = |number: &u8| {
+        let host = &seats[number].host;
+        (hosts[host].is_left, on(&seats, &|other| other == host) > 1)
+    };
+    // Those first that are missed least.
+    let mut staying = Vec::from_iter(seats.iter().filter(|(_, seat)| !seat.leaving).map(|(number, _)| *number));
+    staying.sort_by_key(|number| {
+        (
+            view.members.contains_key(number),
+            Reverse(misfit(number)),
+            state.primary.seat == *number,
+            state.sync.is_some_and(|sync| sync.seat == *number),
+        )
+    });
+    let has_better = hosts.iter().any(|(id, host)| host.room > 0 && on(&seats, &|other| other == id) == 0);
+    let can_move =
+        view.wanted.kind == Kind::Postgres && !view.wanted.frozen && !view.members.is_empty() && !unused.is_empty();
+    let moves = can_move
+        && has_better
+        && staying.first().map(misfit).is_some_and(|(is_left, is_shared)| is_left || (is_shared && view.is_settled()));
+    let going = staying.len().saturating_sub(members - usize::from(moves));
+    seats.iter_mut().filter(|(number, _)| staying[..going].contains(number)).for_each(|(_, seat)| seat.leaving = true);
+    let mut room = BTreeMap::from_iter(hosts.iter().map(|(id, host)| (id, host.room)));
+    for number in unused.into_iter().take(members - (staying.len() - going)) {
+        let crowd = |(id, host): &(&HostId, &Berth)| {
+            (on(&seats, &|other| other == *id), on(&seats, &|other| hosts[other].zone == host.zone), Reverse(host.room))
+        };
+        let Some((host, _)) = hosts.iter().filter(|(id, _)| room[id] > 0).min_by_key(crowd) else { break };
+        room.insert(host, room[host] - 1);
+        seats.insert(*number, Seat { host: host.clone(), leaving: false });
+    }
+    seats
+}
+
+#[cfg(test)]
+mod tests {
+    use types::datastore::{ClusterState, Member, MemberId, Report};
+
+    use super::*;
+
+    fn wanted() -> Datastore {
+        Datastore::new("a".parse().unwrap(), "db".parse().unwrap(), Kind::Postgres)
+    }
+
+    #[test]
+    fn settings_are_only_those_that_cannot_do_harm() {
+        let takes =
+            |pair: &str| pair.split_once('=').is_some_and(|(name, value)| set(&mut wanted(), name, value).is_ok());
+        for good in [
+            "work_mem=16MB",
+            "work_mem=",
+            "statement_timeout=0",
+            "statement_timeout=5min",
+            "members=7",
+            "extensions=bloom",
+        ] {
+            assert!(takes(good), "{good}");
+        }
+        for bad in [
+            "fsync=off",
+            "work_mem=08MB",
+            "work_mem=1MB'\nfsync='off",
+            "work_mem=99999999999GB",
+            "members=0",
+            "extensions=file_fdw",
+            "require_tls=1",
+        ] {
+            assert!(!takes(bad), "{bad}");
+        }
+    }
+
+    #[test]
+    fn seats_spread_move_only_to_better_hosts_and_go_only_when_released() {
+        let berth =
+            |(id, zone): (&str, &str)| (id.parse().unwrap(), Berth { zone: zone.into(), room: 1, is_left: false });
+        let mut hosts = BTreeMap::from([("a", "east"), ("b", "east"), ("c", "west")].map(berth));
+        let state = Some(ClusterState { primary: MemberId { seat: 1, copy: 0 }, ..ClusterState::default() });
+        let mut view = View {
+            revision: 1,
+            wanted: Datastore { members: 3, ..wanted() },
+            state,
+            state_revision: 1,
+            members: [].into(),
+        };
+        let step = |view: &mut View, hosts: &BTreeMap<HostId, Berth>| {
+            view.wanted.seats = seats(view, hosts, &[1, 2, 3, 4, 5]);
+            let member = Member { job: "j".parse().unwrap(), address: String::new(), report: Report::default() };
+            view.members = view.wanted.seats.keys().map(|seat| (*seat, member.clone())).collect();
+            String::from_iter(
+                view.wanted
+                    .seats
+                    .iter()
+                    .map(|(at, seat)| format!("{at}{}{} ", seat.host, if seat.leaving { "!" } else { "" })),
+            )
+        };
+        assert_eq!(step(&mut view, &hosts), "1a 2c 3b ");
+        hosts.insert("c".parse().unwrap(), Berth { is_left: true, ..Berth::default() });
+        assert_eq!(step(&mut view, &hosts), "1a 2c 3b ");
+        hosts.extend([berth(("d", "west"))]);
+        assert_eq!(step(&mut view, &hosts), "1a 2c! 3b 4d ");
+        view.state.as_mut().unwrap().released.insert(2);
+        assert_eq!(step(&mut view, &hosts), "1a 3b 4d ");
+        hosts.retain(|id, _| id.as_str() != "b");
+        assert_eq!(step(&mut view, &hosts), "1a 4d 5a ");
+        view.wanted.members = 2;
+        assert_eq!(step(&mut view, &hosts), "1a 4d 5a! ");
+    }
+}

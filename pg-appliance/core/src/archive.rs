@@ -1,0 +1,210 @@
+//! The names in a datastore's archive, and what follows from them alone: which backup a restore begins with, what is shipped
+//! next, and what may go.
+//!
+//! ```text
+//! backups/EPOCH-BEGUN-ENDED-SEGMENT-BYTES     written last: the backup is whole
+//! parts/EPOCH-BEGUN/NUMBER                    its content
+//! log/EPOCH/FILE-FROM-TO                      bytes FROM..TO of a file of the write-ahead log
+//! ```
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use core::ops::Range;
+
+/// Bytes of a segment of the log.
+pub const SEGMENT_BYTES: u64 = 16 << 20;
+
+/// Where the names of backups are.
+pub const BACKUPS: &str = "backups/";
+
+/// A base backup. Times are milliseconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Backup {
+    /// Of which epoch.
+    pub epoch: u64,
+    /// When it began.
+    pub begun_ms: u64,
+    /// When it was whole: the earliest moment that it can be restored to.
+    pub ended_ms: u64,
+    /// It needs no segment before this one.
+    pub segment: u64,
+    /// Its size before compression.
+    pub bytes: u64,
+}
+
+impl fmt::Display for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{BACKUPS}{}-{}-{}-{}-{}", self.epoch, self.begun_ms, self.ended_ms, self.segment, self.bytes)
+    }
+}
+
+impl Backup {
+    /// The backups among these names, the oldest first.
+    #[must_use]
+    pub fn all(names: &[String]) -> Vec<Backup> {
+        let parse = |name: &String| {
+            let numbers = name.strip_prefix(BACKUPS)?.split('-').map(|number| number.parse().ok());
+            let [epoch, begun_ms, ended_ms, segment, bytes] = numbers.collect::<Option<Vec<u64>>>()?.try_into().ok()?;
+            Some(Backup { epoch, begun_ms, ended_ms, segment, bytes })
+        };
+        let mut all: Vec<Backup> = names.iter().filter_map(parse).collect();
+        all.sort();
+        all
+    }
+
+    /// Those of this epoch and earlier ones.
+    #[must_use]
+    pub fn until(all: &[Backup], epoch: u64) -> &[Backup] {
+        &all[..all.partition_point(|backup| backup.epoch <= epoch)]
+    }
+
+    /// The one from which a moment is reached, or the end.
+    #[must_use]
+    pub fn before(all: &[Backup], moment_ms: Option<u64>) -> Option<Backup> {
+        all.iter().rfind(|backup| moment_ms.is_none_or(|moment| backup.ended_ms <= moment)).copied()
+    }
+
+    /// What the names of its parts begin with.
+    #[must_use]
+    pub fn parts(&self) -> String {
+        format!("parts/{}-{}/", self.epoch, self.begun_ms)
+    }
+}
+
+/// Some bytes of a file of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Piece {
+    /// Of which epoch.
+    pub epoch: u64,
+    /// A segment, or the history of a timeline.
+    pub file: String,
+    /// Which bytes.
+    pub bytes: Range<u64>,
+}
+
+impl fmt::Display for Piece {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}", Piece::prefix(self.epoch, &self.file), self.bytes.start, self.bytes.end)
+    }
+}
+
+impl Piece {
+    /// What the names of all pieces of files that begin so begin with.
+    #[must_use]
+    pub fn prefix(epoch: u64, file: &str) -> String {
+        format!("log/{epoch}/{file}")
+    }
+
+    /// The reverse of its display.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Piece> {
+        let (epoch, rest) = name.strip_prefix("log/")?.split_once('/')?;
+        let (file, bytes) = rest.split_once('-')?;
+        let (from, to) = bytes.split_once('-')?;
+        Some(Piece { epoch: epoch.parse().ok()?, file: file.into(), bytes: from.parse().ok()?..to.parse().ok()? })
+    }
+
+    /// The number of its segment, if it is of one.
+    #[must_use]
+    pub fn segment(&self) -> Option<u64> {
+        let half = |at: usize| u64::from_str_radix(self.file.get(at..at + 8)?, 16).ok();
+        Some(half(8)? << 8 | half(16)?)
+    }
+}
+
+/// The file of a segment.
+#[must_use]
+pub fn segment_file(timeline: u32, segment: u64) -> String {
+    format!("{timeline:08X}{:08X}{:08X}", segment >> 8, segment & 0xff)
+}
+
+/// The fewest of these ranges that reach as far as they can from 0 without a hole.
+#[must_use]
+pub fn cover(ranges: &[Range<u64>]) -> Vec<Range<u64>> {
+    let next = |at: u64| ranges.iter().filter(|range| range.contains(&at)).max_by_key(|range| range.end).cloned();
+    core::iter::successors(next(0), |last| next(last.end)).collect()
+}
+
+/// What to ship of a file that now has `length` bytes. A new piece takes in those before it that are not much larger, so that a
+/// segment that grows for a day has a dozen pieces, and a whole one has one.
+#[must_use]
+pub fn next_piece(shipped: &[Range<u64>], length: u64) -> Option<Range<u64>> {
+    let mut before = cover(shipped);
+    let mut from = before.last().map_or(0, |last| last.end);
+    if from >= length {
+        return None;
+    }
+    while let Some(last) = before.pop_if(|last| length == SEGMENT_BYTES || last.end - last.start <= 2 * (length - from))
+    {
+        from = last.start;
+    }
+    Some(from..length)
+}
+
+/// What no restore to `horizon_ms` or later needs, backups before their parts. A later epoch than `epoch` is that of a cluster
+/// which was restored from this archive, as for a drill: it takes the place of nothing here.
+#[must_use]
+pub fn expired(names: &[String], epoch: u64, horizon_ms: u64) -> Vec<String> {
+    let all = Backup::all(names);
+    let all = Backup::until(&all, epoch);
+    let (Some(oldest), Some(newest)) = (Backup::before(all, Some(horizon_ms)).or(all.first().copied()), all.last())
+    else {
+        return Vec::new();
+    };
+    let (old, kept) = all.split_at(all.partition_point(|backup| *backup < oldest));
+    let is_unused_part = |name: &str| {
+        let mut numbers = name.strip_prefix("parts/")?.split(['-', '/']).map(|number| number.parse::<u64>().ok());
+        let (of, begun) = (numbers.next()??, numbers.next()??);
+        // A later one may be under way.
+        Some(of <= epoch && begun < newest.begun_ms && !kept.iter().any(|backup| name.starts_with(&backup.parts())))
+    };
+    let is_old = |piece: Piece| (piece.epoch, piece.segment().unwrap_or(u64::MAX)) < (oldest.epoch, oldest.segment);
+    let rest = names.iter().filter(|name| is_unused_part(name) == Some(true) || Piece::parse(name).is_some_and(is_old));
+    old.iter().map(|backup| format!("{backup}")).chain(rest.cloned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn growing_segment_is_always_covered_by_few_pieces() {
+        let (mut rng, mut shipped, mut length, mut sent) = (stdx::Rng::new(1), Vec::new(), 0, 0);
+        while length < SEGMENT_BYTES {
+            length = SEGMENT_BYTES.min(length + 1 + rng.below(2_000));
+            let piece = next_piece(&shipped, length).unwrap();
+            sent += piece.end - piece.start;
+            shipped.push(piece);
+            shipped = cover(&shipped);
+            assert!(
+                shipped.len() <= 16 && shipped.last().unwrap().end == length && next_piece(&shipped, length).is_none()
+            );
+        }
+        assert!(shipped.len() == 1 && sent < 16 * SEGMENT_BYTES);
+        assert_eq!(cover(&[0..4, 2..6, 0..3, 7..9]), [0..4, 2..6]);
+    }
+
+    #[test]
+    fn only_what_no_restore_needs_expires() {
+        let piece = |epoch, file: String| format!("{}", Piece { epoch, file, bytes: 0..9 });
+        let goes = [
+            "backups/1-10-11-1-9",
+            "parts/1-10/0",
+            "parts/2-25/0",
+            &piece(1, segment_file(1, 900)),
+            &piece(2, segment_file(1, 299)),
+        ]
+        .map(String::from);
+        let stays = ["backups/2-20-21-300-9", "backups/2-30-31-400-9", "parts/2-20/0", "parts/2-40/0", "somebody/else"]
+            .map(String::from);
+        let names =
+            [&goes[..], &stays, &[piece(2, segment_file(2, 300)), piece(2, "00000002.history".into())]].concat();
+        assert_eq!(expired(&names, 2, 30), goes);
+        assert_eq!(expired(&names, 2, 5), ["parts/2-25/0"]);
+        let drill = ["backups/3-22-23-1-9", "parts/3-22/0", &piece(3, segment_file(1, 1))].map(String::from);
+        assert_eq!(expired(&[&names[..], &drill].concat(), 2, 30), goes);
+        assert_eq!(Backup::before(&Backup::all(&names), Some(10)), None);
+    }
+}

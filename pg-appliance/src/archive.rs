@@ -1,0 +1,258 @@
+//! A datastore's backups and log: named objects, compressed and encrypted before they leave the member.
+//!
+//! ```text
+//! object = AES-256-GCM(LZ4(content), length: u32 LE) tag nonce      its name is authenticated with it
+//! ```
+//! The names are in [`pg_appliance_core::archive`].
+
+use std::io::{self, Read, Write};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use api::Client;
+use api::client::Body;
+use api::datastore::{OBJECT, OBJECT_BYTES_MAX, OBJECT_DELETE, OBJECT_PUT, OBJECTS};
+use api::endpoint::percent_encode;
+use api::ring::Confidential;
+use pg_appliance_core::archive::{BACKUPS, Backup, expired};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::digest::{SHA256, digest};
+
+use crate::error::{Error, Result, Tried as _};
+use crate::limits::{PART_BYTES, WATCHDOG};
+use crate::site::Site;
+
+mod bucket;
+
+use bucket::Bucket;
+
+/// Where an archive is.
+#[derive(Clone, Debug)]
+pub struct Place {
+    /// A bucket; the blob store if there is none.
+    pub url: Option<Confidential>,
+    /// What it is encrypted with.
+    pub key: Confidential,
+}
+
+/// Which of a member's two archives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Whose {
+    /// That of its datastore.
+    Own,
+    /// That which its datastore is a fork of.
+    Parent,
+}
+
+/// An archive that is open.
+#[derive(Debug)]
+pub struct Archive {
+    /// Which.
+    pub whose: Whose,
+    desk: Client,
+    bucket: Option<Bucket>,
+    key: LessSafeKey,
+}
+
+/// Room for an object. So large that the allocator gives it back to the kernel, which backs only what is touched.
+pub(crate) fn buffer() -> Vec<u8> {
+    Vec::with_capacity(33 << 20)
+}
+
+fn seal(key: &LessSafeKey, name: &str, content: &[u8]) -> Vec<u8> {
+    let (mut sealed, mut nonce) = (buffer(), [0; NONCE_LEN]);
+    sealed.resize(lz4_flex::block::get_maximum_output_size(content.len()), 0);
+    let length = lz4_flex::compress_into(content, &mut sealed).expect("there is room for the worst case");
+    sealed.truncate(length);
+    sealed.extend(u32::try_from(content.len()).expect("objects are small").to_le_bytes());
+    os::entropy::fill(&mut nonce);
+    key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(name), &mut sealed)
+        .expect("objects are small");
+    sealed.extend(nonce);
+    sealed
+}
+
+fn unseal(key: &LessSafeKey, name: &str, sealed: &mut [u8], content: &mut Vec<u8>) -> Option<()> {
+    let (sealed, nonce) = sealed.split_last_chunk_mut()?;
+    let (packed, length) =
+        key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(name), sealed).ok()?.split_last_chunk()?;
+    content.resize((u32::from_le_bytes(*length) as usize).min(PART_BYTES), 0);
+    (lz4_flex::decompress_into(packed, content).ok()? == content.len()).then_some(())
+}
+
+fn key_of(text: &str) -> LessSafeKey {
+    LessSafeKey::new(
+        UnboundKey::new(&AES_256_GCM, digest(&SHA256, text.as_bytes()).as_ref()).expect("both have 256 bits"),
+    )
+}
+
+impl Archive {
+    pub(crate) fn open(site: &Site, whose: Whose) -> Result<Archive> {
+        let place = if whose == Whose::Own { &site.options.archive } else { &site.options.parent };
+        let bucket = place.url.as_ref().map(|url| Bucket::parse(&url.0)).transpose()?;
+        Ok(Archive { whose, desk: site.desk().patience(WATCHDOG), bucket, key: key_of(&place.key.0) })
+    }
+
+    fn ask<Q, R>(&self, endpoint: &api::Endpoint<Q, R>, name: &str, body: &[u8]) -> Result<api::client::Response> {
+        if let Some(bucket) = &self.bucket {
+            return bucket.object(&endpoint.method, name, body);
+        }
+        let path = format!("{}?name={}&parent={}", endpoint.path, percent_encode(name), self.whose == Whose::Parent);
+        Ok(self.desk.request(
+            &endpoint.method,
+            &path,
+            &[],
+            if body.is_empty() { Body::None } else { Body::Bytes(body) },
+        )?)
+    }
+
+    /// The names that begin so.
+    ///
+    /// # Errors
+    /// When the archive does not answer; so with all that follow.
+    pub fn list(&self, prefix: &str) -> Result<Vec<String>> {
+        match &self.bucket {
+            Some(bucket) => bucket.list(prefix),
+            None => {
+                serde_json::from_reader(io::BufReader::new(self.ask(&OBJECTS, prefix, &[])?)).tried("list the archive")
+            }
+        }
+    }
+
+    /// Write an object of at most 16 MiB.
+    pub fn put(&self, name: &str, content: &[u8]) -> Result<()> {
+        self.ask(&OBJECT_PUT, name, &seal(&self.key, name, content)).map(drop)
+    }
+
+    /// Read an object.
+    pub fn get(&self, name: &str) -> Result<Vec<u8>> {
+        let mut content = buffer();
+        self.get_into(name, &mut buffer(), &mut content).map(|()| content)
+    }
+
+    fn get_into(&self, name: &str, sealed: &mut Vec<u8>, content: &mut Vec<u8>) -> Result<()> {
+        sealed.clear();
+        self.ask(&OBJECT, name, &[])?.take(OBJECT_BYTES_MAX).read_to_end(sealed).tried("read the archive")?;
+        unseal(&self.key, name, sealed, content).ok_or_else(|| Error::Object(name.to_owned()))
+    }
+
+    /// Remove an object, if it is there.
+    pub fn remove(&self, name: &str) -> Result<()> {
+        self.ask(&OBJECT_DELETE, name, &[]).map(drop)
+    }
+
+    /// The backups, the oldest first.
+    pub fn backups(&self) -> Result<Vec<Backup>> {
+        Ok(Backup::all(&self.list(BACKUPS)?))
+    }
+
+    /// Keep what `write` writes as a backup, and then remove what is not needed for so many days any more.
+    pub(crate) fn back_up(
+        &self,
+        epoch: u64,
+        keep_days: u16,
+        write: impl FnOnce(&mut dyn Write) -> Result<u64>,
+    ) -> Result<Backup> {
+        let backup = Backup { epoch, begun_ms: os::clock::wall().unix_millis(), ended_ms: 0, segment: 0, bytes: 0 };
+        let mut parts = Parts { archive: self, backup, waiting: buffer() };
+        let segment = write(&mut parts).and_then(|segment| parts.send().map(|()| segment)).inspect_err(|_| {
+            let _ = self.list(&backup.parts()).and_then(|names| names.iter().try_for_each(|name| self.remove(name)));
+        })?;
+        let backup = Backup { segment, ended_ms: os::clock::wall().unix_millis(), ..parts.backup };
+        self.put(&backup.to_string(), &[])?;
+        let horizon_ms = backup.ended_ms.saturating_sub(u64::from(keep_days) * 86_400_000);
+        expired(&self.list("")?, epoch, horizon_ms).iter().try_for_each(|name| self.remove(name))?;
+        Ok(backup)
+    }
+
+    /// Have `take` read a backup. The next part is fetched meanwhile.
+    pub fn read(&self, backup: &Backup, take: impl FnOnce(&mut dyn Read) -> Result<()>) -> Result<()> {
+        // Its name says how long it is, and only the key can prove the name.
+        self.get(&backup.to_string())?;
+        let ((filled, full), (emptied, empty)) = (sync_channel(1), sync_channel(2));
+        std::thread::scope(|scope| {
+            let fetch = move || {
+                let mut sealed = buffer();
+                for (number, mut part) in
+                    (0..backup.bytes.div_ceil(PART_BYTES as u64)).zip([buffer()].into_iter().chain(empty))
+                {
+                    let got = self.get_into(&format!("{}{number}", backup.parts()), &mut sealed, &mut part);
+                    let _ = filled.send(got.map(|()| part));
+                }
+            };
+            os::thread::scoped(scope, "parts", fetch).tried("start a thread")?;
+            let mut reader = Fetched { full, emptied, part: io::Cursor::new(buffer()) };
+            take(&mut reader)
+        })
+    }
+}
+
+struct Parts<'a> {
+    archive: &'a Archive,
+    backup: Backup,
+    waiting: Vec<u8>,
+}
+
+impl Parts<'_> {
+    fn send(&mut self) -> Result<()> {
+        self.archive
+            .put(&format!("{}{}", self.backup.parts(), self.backup.bytes / PART_BYTES as u64), &self.waiting)?;
+        self.backup.bytes += self.waiting.len() as u64;
+        self.waiting.clear();
+        Ok(())
+    }
+}
+
+impl Write for Parts<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.waiting.len() == PART_BYTES {
+            self.send().map_err(io::Error::other)?;
+        }
+        self.waiting.write(&bytes[..bytes.len().min(PART_BYTES - self.waiting.len())])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Two buffers go round between this and the thread that fills them.
+struct Fetched {
+    full: Receiver<Result<Vec<u8>>>,
+    emptied: SyncSender<Vec<u8>>,
+    part: io::Cursor<Vec<u8>>,
+}
+
+impl Read for Fetched {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.part.position() == self.part.get_ref().len() as u64 {
+            let _ = self.emptied.try_send(std::mem::take(&mut self.part).into_inner());
+            self.part = io::Cursor::new(self.full.recv().unwrap_or(Ok(Vec::new())).map_err(io::Error::other)?);
+        }
+        self.part.read(out)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn object_opens_only_whole_under_its_name_and_key() {
+        let (key, mut content) = (key_of("one"), Vec::new());
+        let sealed = seal(&key, "log/1", b"a row, a row, a row, a row");
+        assert!(!sealed.windows(5).any(|bytes| bytes == b"a row"));
+        for at in 0..sealed.len() {
+            let mut changed = sealed.clone();
+            changed[at] ^= 1;
+            assert!(
+                unseal(&key, "log/1", &mut changed, &mut content)
+                    .or(unseal(&key, "log/1", &mut sealed.clone()[..at], &mut content))
+                    .is_none()
+            );
+        }
+        assert!(unseal(&key, "log/2", &mut sealed.clone(), &mut content).is_none());
+        assert!(unseal(&key_of("two"), "log/1", &mut sealed.clone(), &mut content).is_none());
+        unseal(&key, "log/1", &mut sealed.clone(), &mut content).unwrap();
+        assert_eq!(content, b"a row, a row, a row, a row");
+    }
+}

@@ -1,0 +1,138 @@
+//! The four calls of S3 that an archive needs, in path style, signed with version 4.
+
+use std::io::Read as _;
+
+use api::Client;
+use api::client::{Body, Response};
+use api::datastore::OBJECT_BYTES_MAX;
+use api::endpoint::{percent_decode, percent_encode};
+use api::remote::Remote;
+use api::ring::Confidential;
+use api::tls::Connector;
+use data_encoding::HEXLOWER;
+use http1::Method;
+use ring::digest::{SHA256, digest};
+use ring::hmac;
+use types::datastore::BucketUrl;
+
+use crate::error::{Result, Tried as _, refused};
+
+const WHO: &str = "the bucket";
+const SIGNED: &str = "host;x-amz-content-sha256;x-amz-date";
+
+/// Tries of a call: S3 answers one in some thousand with an error that passes.
+const TRIES: u32 = 3;
+
+#[derive(Debug)]
+pub(super) struct Bucket {
+    client: Client,
+    host: String,
+    name: String,
+    /// Empty, or with a slash at its end.
+    folder: String,
+    region: String,
+    user: String,
+    secret: Confidential,
+}
+
+fn sum(bytes: &[u8]) -> String {
+    HEXLOWER.encode(digest(&SHA256, bytes).as_ref())
+}
+
+/// The texts of all elements of that name. Our own names need no escapes.
+fn texts(xml: &str, name: &str) -> Vec<String> {
+    xml.split(&format!("<{name}>")).skip(1).filter_map(|rest| Some(rest.split_once('<')?.0.to_owned())).collect()
+}
+
+fn text_of(response: Response) -> Result<String> {
+    std::io::read_to_string(response.take(OBJECT_BYTES_MAX)).tried("read the bucket's answer")
+}
+
+impl Bucket {
+    pub(super) fn parse(url: &str) -> Result<Bucket> {
+        let url = BucketUrl::parse(url).ok_or_else(|| refused(WHO, BucketUrl::FORM))?;
+        let port = if url.host.contains(':') {
+            ""
+        } else if url.tls {
+            ":443"
+        } else {
+            ":80"
+        };
+        let address = format!("{}{port}", url.host);
+        let remote = if url.tls {
+            let authorities = Connector::public("/etc/ssl/certs/ca-certificates.crt".as_ref());
+            Remote::new(vec![address], authorities.map_err(|error| refused(WHO, error))?)
+        } else {
+            Remote::parse(&format!("http://{address}")).map_err(|error| refused(WHO, error))?
+        };
+        let plain = |text: &str| percent_decode(text).unwrap_or_else(|| text.to_owned());
+        Ok(Bucket {
+            client: Client::remote(&remote),
+            host: url.host.to_owned(),
+            name: url.bucket.to_owned(),
+            folder: if url.folder.is_empty() { String::new() } else { format!("{}/", url.folder) },
+            region: url.region.to_owned(),
+            user: plain(url.user),
+            secret: Confidential(plain(url.secret)),
+        })
+    }
+
+    pub(super) fn object(&self, method: &Method, name: &str, body: &[u8]) -> Result<Response> {
+        self.ask(method, &format!("/{}/{}{name}", self.name, self.folder), "", body)
+    }
+
+    pub(super) fn list(&self, prefix: &str) -> Result<Vec<String>> {
+        let (mut names, mut more) = (Vec::new(), Some(String::new()));
+        while let Some(token) = more {
+            let query = format!("{token}list-type=2&prefix={}", percent_encode(&format!("{}{prefix}", self.folder)));
+            let page = text_of(self.ask(&Method::Get, &format!("/{}", self.name), &query, &[])?)?;
+            if !page.trim_end().ends_with("</ListBucketResult>") {
+                return Err(refused(WHO, "its answer is no list"));
+            }
+            names
+                .extend(texts(&page, "Key").iter().filter_map(|key| key.strip_prefix(&self.folder)).map(str::to_owned));
+            let next = texts(&page, "NextContinuationToken").pop().filter(|token| !token.is_empty());
+            more = next.map(|token| format!("continuation-token={}&", percent_encode(&token)));
+        }
+        Ok(names)
+    }
+
+    /// `query` is encoded and sorted; `stamp` is as `20130524T000000Z`.
+    fn sign(&self, method: &Method, path: &str, query: &str, content: &str, stamp: &str) -> String {
+        let headers = format!("host:{}\nx-amz-content-sha256:{content}\nx-amz-date:{stamp}\n", self.host);
+        let request = [method.as_str(), path, query, &headers, SIGNED, content].join("\n");
+        let scope = format!("{}/{}/s3/aws4_request", &stamp[..8], self.region);
+        let text = format!("AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{}", sum(request.as_bytes()));
+        let mac = |key: Vec<u8>, text: &str| {
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
+        };
+        let signature =
+            scope.split('/').chain([text.as_str()]).fold(format!("AWS4{}", self.secret.0).into_bytes(), mac);
+        format!(
+            "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={SIGNED}, Signature={}",
+            self.user,
+            HEXLOWER.encode(&signature)
+        )
+    }
+
+    fn ask(&self, method: &Method, path: &str, query: &str, body: &[u8]) -> Result<Response> {
+        let (content, stamp) = (sum(body), format!("{:.15}Z", os::clock::wall().to_string().replace(['-', ':'], "")));
+        let proof = self.sign(method, path, query, &content, &stamp);
+        let headers = [
+            ("Host", self.host.as_str()),
+            ("x-amz-content-sha256", &content),
+            ("x-amz-date", &stamp),
+            ("Authorization", &proof),
+        ];
+        let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
+        let send =
+            || self.client.ask(method, &target, &headers, if body.is_empty() { Body::None } else { Body::Bytes(body) });
+        let early = (1..TRIES).find_map(|_| send().ok().filter(|(status, _)| *status < 500));
+        match early.map_or_else(send, Ok)? {
+            (200..300, response) => Ok(response),
+            (status, response) => {
+                Err(refused(WHO, format!("{status} {:.60}", texts(&text_of(response)?, "Code").concat())))
+            }
+        }
+    }
+}

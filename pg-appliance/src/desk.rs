@@ -1,0 +1,243 @@
+//! The host's side of [`api::datastore`]: it acts in the store for members, each within its own datastore.
+//!
+//! It keeps nothing: a daemon that starts again goes on with the leases that it finds.
+
+use std::collections::BTreeMap;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
+
+use api::datastore::{
+    self as endpoints, Beat, Kept, LEASE_TTL, Proposal, SEATED, STATE_ID, STATES, Seated, WANTED, WANTED_ID,
+};
+use api::discovery::{INSTANCES, Instance, SERVICES, ServiceRecord};
+use api::serve::{Call, LineWriter, ListenError, Listening, Service};
+use api::store::{Change, LeaseId, Repeat, StoreClient, Txn, WatchEvent};
+use api::table::Row;
+use api::{Client, paths};
+use os::signal::Shutdown;
+use trust::{Authority, Subject};
+use types::datastore::{Member, Status, View};
+use types::host::Claim;
+use types::job::PlatformAccess;
+use types::{ApiError, Code};
+
+use crate::limits::{AGAIN, CERTIFICATE_LASTS, EVENTS_MAX, RECORD_BYTES_MAX};
+
+mod objects;
+
+/// What the desk needs of its host.
+pub trait Host: Send + Sync + 'static {
+    /// The claim of the job that a process is in.
+    fn claim(&self, pid: i32) -> Option<Claim>;
+
+    /// The cluster's authority, if it has one.
+    ///
+    /// # Errors
+    /// When it has one that cannot be read.
+    fn authority(&self) -> Result<Option<Authority>, ApiError>;
+}
+
+struct Desk {
+    host: Box<dyn Host>,
+    run_dir: PathBuf,
+    store: StoreClient,
+    shutdown: Shutdown,
+}
+
+/// A member that asks.
+struct Caller {
+    claim: Claim,
+    seat: u8,
+}
+
+impl Caller {
+    fn app(&self) -> &str {
+        self.claim.spec.app.as_str()
+    }
+
+    fn key(&self) -> String {
+        SEATED.key(&[self.app(), &self.seat.to_string()])
+    }
+}
+
+/// Answer members until the shutdown.
+///
+/// # Errors
+/// When the socket cannot be made.
+pub fn serve(
+    host: impl Host,
+    run_dir: PathBuf,
+    store: &StoreClient,
+    shutdown: &Shutdown,
+) -> Result<Listening, ListenError> {
+    let (dir, socket) = (paths::desk_dir(&run_dir), paths::desk_socket(&run_dir));
+    let store = store.clone().patience(Duration::from_secs(1));
+    let listening = Service::new(Arc::new(Desk { host: Box::new(host), run_dir, store, shutdown: shutdown.clone() }))
+        .on(&endpoints::BEAT, Desk::beat)
+        .on(&endpoints::VIEW, |desk, call, ()| desk.view(&desk.caller(call)?))
+        .lines(&endpoints::WATCH, |desk, call, (), out| desk.watch(call, out))
+        .on(&endpoints::PROPOSE, |desk, call, proposal| desk.propose(call, &proposal))
+        .on(&endpoints::CERTIFY, |desk, call, key| desk.certify(call, &key))
+        .on(&endpoints::OBJECTS, |desk, call, ()| objects::list(desk, call))
+        .raw(&endpoints::OBJECT, objects::get)
+        .raw(&endpoints::OBJECT_PUT, objects::put)
+        .on(&endpoints::OBJECT_DELETE, |desk, call, ()| objects::delete(desk, call))
+        .listen(&socket, shutdown)?;
+    // Members are nobody on the host. Others do not get past the run directory.
+    let opened = [(&dir, 0o755), (&socket, 0o666)]
+        .into_iter()
+        .try_for_each(|(path, mode)| fs::set_permissions(path, Permissions::from_mode(mode)));
+    opened.map(|()| listening).map_err(|source| ListenError { socket, source })
+}
+
+fn stranger() -> ApiError {
+    ApiError::new(Code::Forbidden, "this job has no seat in a datastore")
+}
+
+fn small(record: Vec<u8>) -> Result<Vec<u8>, ApiError> {
+    if record.len() > RECORD_BYTES_MAX {
+        Err(ApiError::new(Code::OverLimit, "the record is too large"))
+    } else {
+        Ok(record)
+    }
+}
+
+impl Desk {
+    fn caller(&self, call: &Call) -> Result<Caller, ApiError> {
+        let claim = call.peer.and_then(|peer| self.host.claim(peer.pid()?));
+        let claim = claim.filter(|claim| claim.spec.platform == PlatformAccess::Desk).ok_or_else(stranger)?;
+        Ok(Caller { seat: endpoints::seat_of(&claim.spec.process_type).ok_or_else(stranger)?, claim })
+    }
+
+    fn view(&self, caller: &Caller) -> Result<View, ApiError> {
+        let is_seated =
+            |view: &View| view.wanted.seats.get(&caller.seat).is_some_and(|seat| seat.host == caller.claim.host);
+        endpoints::view(&self.store, caller.app())?.filter(is_seated).ok_or_else(stranger)
+    }
+
+    fn seated(&self, caller: &Caller) -> Result<Option<Row<Seated>>, ApiError> {
+        Ok(SEATED.get(&self.store, &[caller.app(), &caller.seat.to_string()])?)
+    }
+
+    fn beat(&self, call: &Call, Beat { run, mut report }: Beat) -> Result<Kept, ApiError> {
+        let caller = self.caller(call)?;
+        report.id.seat = caller.seat;
+        let known = self.seated(&caller)?;
+        if let Some(Row { value: mut seated, revision, .. }) = known.clone().filter(|row| row.value.run == run)
+            && self.store.lease_keepalive(LeaseId(seated.lease))?
+        {
+            if seated.member.report == report {
+                return Ok(Kept { lease: seated.lease, revision });
+            }
+            seated.member.report = report;
+            return self.seat(&caller, &seated, &Txn::new().if_unchanged(&caller.key(), revision));
+        }
+        // Asked again after the row was read: the late beat of a process that has died must not unseat its successor.
+        let (view, job) = (self.view(&self.caller(call)?)?, caller.claim.job.clone());
+        let status =
+            Client::socket(&paths::host_socket(&self.run_dir)).call(&api::host::JOB, &[job.as_str()], &())?.status;
+        let address =
+            status.address.ok_or_else(|| ApiError::retryable(Code::Unavailable, "the job has no address yet"))?;
+        let lease = self.store.lease_grant(LEASE_TTL)?;
+        let mut txn = Txn::new().if_unchanged(&caller.key(), known.map_or(0, |row| row.revision));
+        for (service, port) in view.wanted.services() {
+            let key = INSTANCES.key(&[service.as_str(), job.as_str()]);
+            let instance = Instance {
+                app: Some(view.wanted.app.clone()),
+                ..Instance::up(service, job.clone(), format!("{address}:{port}"))
+            };
+            txn = txn.put_leased(&key, INSTANCES.encode(&instance), Some(lease));
+        }
+        self.seat(&caller, &Seated { member: Member { job, address, report }, run, lease: lease.0 }, &txn)
+    }
+
+    /// Write what a member says. If it is the primary of the record, and only as long as that is unchanged, it leads the services.
+    fn seat(&self, caller: &Caller, seated: &Seated, first: &Txn) -> Result<Kept, ApiError> {
+        let Member { job, report, .. } = &seated.member;
+        for _ in 0..3 {
+            let view = self.view(caller)?;
+            let mut txn =
+                first.clone().put_leased(&caller.key(), small(SEATED.encode(seated))?, Some(LeaseId(seated.lease)));
+            let was = view.members.get(&caller.seat).map(|one| (&one.job, one.report.status, one.report.generation));
+            if view.state.as_ref().is_some_and(|state| state.primary.seat == caller.seat)
+                && was != Some((job, report.status, report.generation))
+            {
+                txn = txn.if_unchanged(&STATES.key(&[caller.app(), STATE_ID]), view.state_revision);
+                for (place, (service, _)) in view.wanted.services().iter().enumerate() {
+                    // A pool lets its clients wait by itself.
+                    let leads = place > 0 || report.status == Status::Serving;
+                    let record = if leads {
+                        ServiceRecord { leader: Some(job.clone()), ..ServiceRecord::default() }
+                    } else {
+                        endpoints::leaderless()
+                    };
+                    txn = SERVICES.put_in(txn, &[service.as_str()], &record);
+                }
+            }
+            let outcome = self.store.txn(txn, Repeat::Harmless)?;
+            if outcome.succeeded {
+                return Ok(Kept { lease: seated.lease, revision: outcome.revision });
+            }
+        }
+        Err(ApiError::retryable(Code::Conflict, "the seat has changed meanwhile"))
+    }
+
+    fn propose(&self, call: &Call, proposal: &Proposal) -> Result<(), ApiError> {
+        let caller = self.caller(call)?;
+        let row = self.seated(&caller)?.filter(|row| row.value.run == proposal.run).ok_or_else(stranger)?;
+        let key = STATES.key(&[caller.app(), STATE_ID]);
+        let txn = Txn::new()
+            .if_present(&WANTED.key(&[caller.app(), WANTED_ID]))
+            .if_unchanged(&caller.key(), row.revision)
+            .if_unchanged(&key, proposal.revision);
+        self.store.txn(txn.put(&key, small(STATES.encode(&proposal.state))?), Repeat::Harmless)?;
+        Ok(())
+    }
+
+    fn watch(&self, call: &Call, out: &mut LineWriter<'_, '_, View>) -> Result<(), ApiError> {
+        let (caller, enough) = (self.caller(call)?, Shutdown::new());
+        let ((tell, told), mut events) =
+            (sync_channel(EVENTS_MAX), self.store.watch(&endpoints::prefix(caller.app()), &enough));
+        let started = os::thread::spawn("desk-watch", move || events.all(|event| tell.send(event).is_ok()));
+        started.map_err(|error| ApiError::retryable(Code::Unavailable, format!("no thread to watch with: {error}")))?;
+        let mut known = BTreeMap::new();
+        while !self.shutdown.asked() && !out.client_gone() {
+            let (changes, revision) = match told.recv_timeout(AGAIN) {
+                Ok(WatchEvent::Reset { records, revision }) => {
+                    known.clear();
+                    (records.into_iter().map(Change::Put).collect(), revision)
+                }
+                Ok(WatchEvent::Changes { changes, revision }) => (changes, revision),
+                Err(_) => continue,
+            };
+            for change in changes {
+                match change {
+                    Change::Put(record) => known.insert(record.key.clone(), record),
+                    Change::Deleted { key, .. } => known.remove(&key),
+                };
+            }
+            if endpoints::view_of(known.values(), revision).ok().flatten().is_none_or(|view| out.send(&view).is_err()) {
+                break;
+            }
+        }
+        enough.ask();
+        // The others need not wait for the lease of a process that is known to be dead.
+        if out.client_gone()
+            && let Some(row) = self.seated(&caller)?.filter(|row| row.value.run.to_string() == call.param(0))
+        {
+            self.store.lease_revoke(LeaseId(row.value.lease))?;
+        }
+        Ok(())
+    }
+
+    fn certify(&self, call: &Call, key: &str) -> Result<Option<String>, ApiError> {
+        let subject = Subject::Datastore(self.caller(call)?.claim.spec.app_name.to_string());
+        let signed =
+            self.host.authority()?.map(|authority| authority.sign(key, &subject, os::clock::wall(), CERTIFICATE_LASTS));
+        signed.transpose().map_err(|error| ApiError::invalid("key", &error.to_string()))
+    }
+}

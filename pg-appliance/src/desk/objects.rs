@@ -1,0 +1,82 @@
+//! An archive in the blob store: a row for each name.
+//!
+//! Each blob begins with the id of its datastore, so that no member can write, and then remove, a blob that is somebody else's.
+
+use std::io::{self, Read as _};
+
+use api::blobs::BlobClient;
+use api::datastore::{ARCHIVE, OBJECT_BYTES_MAX, WANTED, WANTED_ID};
+use api::objects::GARBAGE;
+use api::serve::{Call, Exchange};
+use api::store::{Repeat, Txn};
+use data_encoding::HEXLOWER;
+use ring::digest::{SHA256, digest};
+use types::{ApiError, AppId, Code, Digest};
+
+use super::{Desk, stranger};
+
+const NAME_BYTES_MAX: usize = 120;
+
+/// Whose archive is meant, and which name.
+fn named<'a>(desk: &Desk, call: &'a Call) -> Result<(AppId, &'a str), ApiError> {
+    let wanted = desk.view(&desk.caller(call)?)?.wanted;
+    let app = if call.flag("parent") {
+        wanted.parent.filter(|_| *call.method() == http1::Method::Get)
+    } else {
+        Some(wanted.app)
+    };
+    let name = call.query("name").filter(|name| name.len() <= NAME_BYTES_MAX);
+    Ok((app.ok_or_else(stranger)?, name.ok_or_else(|| ApiError::invalid("name", "is missing or too long"))?))
+}
+
+fn broken(error: io::Error) -> ApiError {
+    ApiError::retryable(Code::Unavailable, format!("carry an object: {error}"))
+}
+
+pub(super) fn list(desk: &Desk, call: &Call) -> Result<Vec<String>, ApiError> {
+    let (app, prefix) = named(desk, call)?;
+    let key = ARCHIVE.key(&[app.as_str(), prefix]);
+    Ok(desk.store.list(&key)?.records.iter().map(|record| record.key[key.len() - prefix.len()..].to_owned()).collect())
+}
+
+pub(super) fn get(desk: &Desk, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
+    let (app, name) = named(desk, call)?;
+    let missing = || ApiError::new(Code::NotFound, format!("{name} is not in the archive"));
+    let (blobs, digest) = (
+        BlobClient::service(&desk.run_dir),
+        ARCHIVE.get(&desk.store, &[app.as_str(), name])?.ok_or_else(missing)?.value,
+    );
+    let (size, mut content) = (blobs.stat(&digest)?.ok_or_else(missing)?.size, blobs.get(&digest)?);
+    let id = io::copy(&mut content.by_ref().take(app.as_str().len() as u64), &mut io::sink()).map_err(broken)?;
+    exchange.copy("application/octet-stream", size - id, &mut content).map_err(broken)
+}
+
+pub(super) fn put(desk: &Desk, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
+    let (app, name) = named(desk, call)?;
+    let (id, mut content) = ([app.as_str(), name], crate::archive::buffer());
+    content.extend(app.as_str().bytes());
+    if exchange.body().take(OBJECT_BYTES_MAX).read_to_end(&mut content).map_err(broken)? as u64 == OBJECT_BYTES_MAX {
+        return Err(ApiError::new(Code::OverLimit, "the object is too large"));
+    }
+    let digest = Digest::parse(&HEXLOWER.encode(digest(&SHA256, &content).as_ref())).expect("it is one");
+    // It is garbage until it has its name, wherever this ends. One name always has the same content, so the first stays.
+    GARBAGE.put(&desk.store, &[digest.as_str()], &os::clock::wall().unix_millis(), None)?;
+    BlobClient::service(&desk.run_dir).put(&digest, &mut &content[..])?;
+    let txn = Txn::new().if_present(&WANTED.key(&[app.as_str(), WANTED_ID])).if_absent(&ARCHIVE.key(&id));
+    desk.store.txn(ARCHIVE.put_in(txn.delete(&GARBAGE.key(&[digest.as_str()])), &id, &digest), Repeat::Harmless)?;
+    exchange.json(200, &())
+}
+
+pub(super) fn delete(desk: &Desk, call: &Call) -> Result<(), ApiError> {
+    let (app, name) = named(desk, call)?;
+    if let Some(row) = ARCHIVE.get(&desk.store, &[app.as_str(), name])? {
+        let txn = Txn::new().delete(&ARCHIVE.key(&[&row.id]));
+        desk.store
+            .txn(GARBAGE.put_in(txn, &[row.value.as_str()], &os::clock::wall().unix_millis()), Repeat::Harmless)?;
+        // Not left to the controller if that can be helped: pieces of the log are replaced every few seconds.
+        if BlobClient::service(&desk.run_dir).delete(&row.value, None).is_ok() {
+            GARBAGE.delete(&desk.store, &[row.value.as_str()])?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,165 @@
+//! A member's job: the thread that owns its machine, and those that do what it says. None of them holds policy.
+
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::Duration;
+
+use os::signal::Shutdown;
+use pg_appliance_core::{Config, Effect, Event, Peer};
+use stdx::Machine as _;
+use types::datastore::{ClusterState, MemberId, Report, View};
+
+use crate::appliance::Appliance;
+use crate::error::{Error, Result, Tried as _};
+use crate::limits::EVENTS_MAX;
+use crate::program::end_all_in;
+use crate::site::{Options, Site};
+use crate::volume::Volume;
+
+mod archiver;
+mod link;
+mod status;
+mod worker;
+
+/// What the machine has said last. Each replaces the one before, so nothing queues.
+#[derive(Clone, Debug)]
+struct Latest {
+    view: Option<Arc<View>>,
+    order: (u64, Config),
+    pool: Option<String>,
+    report: Option<Report>,
+    /// With a number that grows each time that it is to be sent.
+    proposal: (u64, Option<(u64, ClusterState)>),
+}
+
+/// What the threads of a member share.
+#[derive(Debug)]
+struct Board {
+    options: Arc<Options>,
+    run: u64,
+    latest: Mutex<Latest>,
+    changed: Condvar,
+    events: SyncSender<Result<Event>>,
+}
+
+impl Board {
+    fn post(&self, change: impl FnOnce(&mut Latest)) {
+        change(&mut self.latest.lock().unwrap_or_else(PoisonError::into_inner));
+        self.changed.notify_all();
+    }
+
+    /// The latest, as soon as it is news or the time is over. From then on nothing newer has come for `site`.
+    fn take(&self, site: &Site, limit: Duration, is_news: impl Fn(&Latest) -> bool) -> Latest {
+        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let (latest, _) = self
+            .changed
+            .wait_timeout_while(latest, limit, |latest| !is_news(latest))
+            .unwrap_or_else(PoisonError::into_inner);
+        site.superseded.store(false, Ordering::SeqCst);
+        latest.clone()
+    }
+
+    fn tell(&self, event: Event) {
+        // Nobody listens when the job ends.
+        let _ = self.events.send(Ok(event));
+    }
+
+    /// Start a thread with a site of its own. The job ends if it fails.
+    fn spawn(
+        self: &Arc<Board>,
+        name: &str,
+        body: impl FnOnce(&Arc<Board>, &Site) -> Result<()> + Send + 'static,
+    ) -> Result<Site> {
+        let (board, site) = (Arc::clone(self), Site::new(&self.options));
+        let own = site.clone();
+        let run = move || body(&board, &own).unwrap_or_else(|error| drop(board.events.send(Err(error))));
+        os::thread::spawn(name, run).tried("start a thread").map(|_| site)
+    }
+}
+
+/// Logs the failures of something that is tried again and again, each once.
+#[derive(Debug, Default)]
+struct Trouble(Option<String>);
+
+impl Trouble {
+    fn note<T>(&mut self, with: &str, result: Result<T>) -> Option<T> {
+        let now = result
+            .as_ref()
+            .err()
+            .filter(|error| !matches!(error, Error::Superseded))
+            .map(|error| os::text::chain(error));
+        if let Some(error) = now.as_ref().filter(|_| now != self.0) {
+            log::warn!(with, error:% = error; "trouble; trying again");
+        }
+        self.0 = now;
+        result.ok()
+    }
+
+    /// Have the last failure in a file, for tools; it is empty without one.
+    fn keep(&self, path: &std::path::Path) {
+        // The log has it in any case.
+        let _ = crate::site::write(path, self.0.as_deref().unwrap_or_default());
+    }
+}
+
+/// Be a member until the shutdown is asked for and its role has gone to others.
+///
+/// # Errors
+/// When the volume cannot be used, or its copy is lost. The host then starts the job again.
+pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
+    let volume = Volume::open(&options.volume, A::VITAL)?;
+    let me = MemberId { seat: options.seat, copy: volume.copy };
+    log::info!(member:% = me; "member starting");
+    let (mut peer, (events, inbox)) = (Peer::new(me, volume.epoch), sync_channel(EVENTS_MAX));
+    let latest =
+        Mutex::new(Latest { view: None, order: (0, Config::Fenced), pool: None, report: None, proposal: (0, None) });
+    let board = Arc::new(Board {
+        options: Arc::new(options),
+        run: os::entropy::seed(),
+        latest,
+        changed: Condvar::new(),
+        events,
+    });
+    let worker = board.spawn("worker", |board, site| worker::run::<A>(board, site, volume))?;
+    let pool = board.spawn("pool", worker::pool::<A>)?;
+    board.spawn("beat", link::beat)?;
+    board.spawn("watch", link::watch)?;
+    board.spawn("archiver", archiver::run::<A>)?;
+    board.spawn("status", status::serve::<A>)?;
+    let (mut event, mut effects) = (Event::Tick, Vec::new());
+    loop {
+        let now = os::clock::now();
+        if let Event::View(view, _) = &event {
+            board.post(|latest| latest.view = Some(view.clone().into()));
+        }
+        for event in [event].into_iter().chain(shutdown.asked().then_some(Event::Leave)) {
+            peer.handle(now, event, &mut effects);
+        }
+        for effect in effects.drain(..) {
+            match effect {
+                Effect::Exit => return Ok(()),
+                Effect::Order(number, config) => {
+                    log::info!(order:? = config; "database ordered");
+                    if config == Config::Fenced {
+                        // Not left to the worker, which may be waiting for the database.
+                        end_all_in(&worker.database());
+                    }
+                    board.post(|latest| {
+                        latest.order = (number, config);
+                        worker.superseded.store(true, Ordering::SeqCst);
+                    });
+                }
+                Effect::Pool(primary) => board.post(|latest| {
+                    latest.pool = primary;
+                    pool.superseded.store(true, Ordering::SeqCst);
+                }),
+                Effect::Announce(report) => board.post(|latest| latest.report = Some(report)),
+                Effect::Propose(revision, state) => {
+                    board.post(|latest| latest.proposal = (latest.proposal.0 + 1, Some((revision, state))))
+                }
+            }
+        }
+        event = inbox.recv_timeout(peer.deadline().unwrap_or(now).since(now)).unwrap_or(Ok(Event::Tick))?;
+    }
+}

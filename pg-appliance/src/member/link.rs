@@ -1,0 +1,70 @@
+//! A member's side of the desk.
+
+use std::sync::Arc;
+
+use api::datastore::{BEAT, Beat, CERTIFY, Kept, LEASE_TTL, PROPOSE, Proposal, WATCH};
+use pg_appliance_core::Event;
+use trust::Secret;
+
+use super::{Board, Trouble};
+use crate::error::{Error, Result};
+use crate::limits::{AGAIN, BEAT_EVERY, CERTIFICATE_LASTS, DESK_WAIT};
+use crate::site::{self, Site};
+
+/// Keep the lease, and send reports and proposals: in one line, since a proposal is guarded by the row that a report changes.
+pub(super) fn beat(board: &Arc<Board>, site: &Site) -> Result<()> {
+    let (desk, run, mut trouble) = (site.desk().timeout(Some(DESK_WAIT)), board.run, Trouble::default());
+    let (mut told, mut proposed, mut first) = (None, 0, None::<Kept>);
+    loop {
+        let latest = board.take(site, BEAT_EVERY, |latest| latest.report != told || latest.proposal.0 != proposed);
+        if let (number, Some((revision, state))) = latest.proposal
+            && std::mem::replace(&mut proposed, number) != number
+        {
+            // The machine sends it again until the record has changed.
+            let _ = desk.call(&PROPOSE, &[], &Proposal { run, revision, state });
+        }
+        let (sent, Some(report)) = (os::clock::now(), latest.report.clone()) else { continue };
+        match trouble.note("the lease", desk.call(&BEAT, &[], &Beat { run, report }).map_err(Error::from)) {
+            Some(kept) => {
+                first.take_if(|first| first.lease != kept.lease);
+                board.tell(Event::Lease { since: first.get_or_insert(kept).revision, until: sent.after(LEASE_TTL) });
+                told = latest.report;
+            }
+            None => {
+                told = None;
+                os::clock::pause(AGAIN);
+            }
+        }
+    }
+}
+
+/// Tell the machine of every view.
+pub(super) fn watch(board: &Arc<Board>, site: &Site) -> Result<()> {
+    let (desk, mut known) = (site.desk().timeout(None), None);
+    loop {
+        for view in desk
+            .lines(&WATCH, &[&board.run.to_string()], &[], &())
+            .into_iter()
+            .flatten()
+            .map_while(std::result::Result::ok)
+        {
+            if let Some(state) = view.state.as_ref().filter(|_| view.state != known) {
+                let sync = state.sync.map(|sync| sync.to_string()).unwrap_or_default();
+                log::info!(generation = state.generation, cause:? = state.cause, primary:% = state.primary, sync:%, phase:? = state.phase; "record changed");
+                known.clone_from(&view.state);
+            }
+            board.tell(Event::View(Box::new(view), os::clock::wall().unix_millis()));
+        }
+        os::clock::pause(AGAIN);
+    }
+}
+
+/// Have a new key, and a certificate for it.
+pub(super) fn certify(site: &Site, name: &str) -> Result<()> {
+    let key = Secret::new()?;
+    let certificate = match site.desk().timeout(Some(DESK_WAIT)).call(&CERTIFY, &[], &key.public())? {
+        Some(signed) => signed,
+        None => key.self_signed(&[&format!("*.{name}.internal")], os::clock::wall(), CERTIFICATE_LASTS)?,
+    };
+    site::write(&site.certificate(), &(certificate + &key.pem())).map(drop)
+}

@@ -1,0 +1,57 @@
+//! `/ready` for the host's health check, on which a rolling restart waits, and `/metrics`.
+
+use std::net::{Ipv4Addr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use api::controller::Tool;
+use api::datastore::STATUS_PORT;
+use api::{Endpoint, Service};
+use os::signal::Shutdown;
+use types::{ApiError, Code};
+
+use super::Board;
+use crate::appliance::Appliance;
+use crate::error::{Result, Tried as _};
+use crate::site::Site;
+
+const READY: Endpoint<(), ()> = Endpoint::get("/ready");
+const METRICS: Endpoint<(), ()> = Endpoint::get("/metrics");
+
+/// Connections at once: the host, and a few who collect figures.
+const CONNECTIONS_MAX: usize = 16;
+
+pub(super) fn serve<A: Appliance>(board: &Arc<Board>, site: &Site) -> Result<()> {
+    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, STATUS_PORT)).tried("listen for health checks")?;
+    // Once is enough: a failover is no reason for the host to act.
+    let was_ready = AtomicBool::new(false);
+    let service = Service::new(Arc::new((Arc::clone(board), site.clone())))
+        .on(&READY, move |(board, site), _, ()| {
+            let latest = board.take(site, Duration::ZERO, |_| true);
+            let runs = latest.report.is_some_and(|report| report.position.is_some());
+            let is_ready = runs && latest.view.is_some_and(|view| view.is_ready(site.options.seat));
+            (was_ready.fetch_or(is_ready, Ordering::SeqCst) || is_ready)
+                .then_some(())
+                .ok_or_else(|| ApiError::retryable(Code::Unavailable, "it neither serves nor follows"))
+        })
+        .raw(&METRICS, |(board, site), _, exchange| {
+            let found = A::new(site.clone()).inspect(Tool::Metrics);
+            let generation = board.take(site, Duration::ZERO, |_| true).report.map_or(0, |report| report.generation);
+            let own = [
+                format!("up {}", u8::from(found.is_ok())),
+                format!("generation {generation}"),
+                format!("disk_free_bytes {}", site.room().0),
+            ];
+            let lines = own.into_iter().chain(found.unwrap_or_default().rows.into_iter().map(|row| row.join(" ")));
+            let text: String = lines.map(|line| format!("slipway_datastore_{line}\n")).collect();
+            exchange.whole(200, "text/plain; version=0.0.4", text.as_bytes());
+            Ok(())
+        });
+    let (service, never) = (Arc::new(service), Shutdown::new());
+    for stream in listener.incoming().flatten().filter(|_| Arc::strong_count(&service) <= CONNECTIONS_MAX) {
+        let (service, never) = (Arc::clone(&service), never.clone());
+        let _ = os::thread::spawn("status", move || service.serve_connection(stream, &never));
+    }
+    Ok(())
+}

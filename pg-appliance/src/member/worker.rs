@@ -1,0 +1,172 @@
+//! Carries out the machine's orders, and tells it how the database is.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pg_appliance_core::archive::Backup;
+use pg_appliance_core::{Commits, Config, Event, Health, Outcome, Spare};
+use stdx::Instant;
+use types::datastore::{Position, Source, View};
+
+use super::{Board, Latest, Trouble, link};
+use crate::appliance::{Appliance, Shipped};
+use crate::archive::{Archive, Whose};
+use crate::error::{Error, Result};
+use crate::limits::{BEAT_EVERY, HURRY_EVERY, HURRY_FOR, LOOK_EVERY, TEND_EVERY};
+use crate::site::Site;
+use crate::volume::Volume;
+
+struct Worker<'a, A> {
+    site: &'a Site,
+    appliance: A,
+    volume: Volume,
+    certified_until: Instant,
+    trouble: Trouble,
+}
+
+/// Whether there is more than reports that is new.
+fn has_changed(latest: &Latest, known: Option<&View>) -> bool {
+    latest.view.as_ref().map(|view| (&view.wanted, view.state_revision))
+        != known.map(|view| (&view.wanted, view.state_revision))
+}
+
+pub(super) fn run<A: Appliance>(board: &Board, site: &Site, volume: Volume) -> Result<()> {
+    let mut worker = Worker {
+        site,
+        appliance: A::new(site.clone()),
+        volume,
+        certified_until: Instant::START,
+        trouble: Trouble::default(),
+    };
+    let (mut order, mut outcome, mut known) = (0, Outcome::Done, None::<Arc<View>>);
+    let (mut hurry_until, mut tend_at, mut was_full) = (Instant::START, Instant::START, false);
+    loop {
+        let is_news = |latest: &Latest| latest.order.0 != order || has_changed(latest, known.as_deref());
+        let latest = board.take(site, if os::clock::now() < hurry_until { HURRY_EVERY } else { LOOK_EVERY }, is_news);
+        let (is_news, (number, config), Some(view)) = (is_news(&latest), latest.order, latest.view) else { continue };
+        let view = known.insert(view);
+        worker.volume.check()?;
+        if std::mem::replace(&mut order, number) != number {
+            outcome = match worker.carry_out(&config, view) {
+                Ok(()) => Outcome::Done,
+                Err(Error::Superseded) if !worker.volume.is_unfinished() => continue,
+                Err(error) => worker.fail(&error)?,
+            };
+        }
+        let (now, full, mut health) = (os::clock::now(), site.is_full(), Health::default());
+        hurry_until = if is_news { now.after(HURRY_FOR) } else { hurry_until };
+        if outcome == Outcome::Done && matches!(config, Config::Primary(_) | Config::Yielding(_) | Config::Standby(_)) {
+            if is_news || now >= tend_at || full != was_full {
+                (tend_at, was_full) = (now.after(TEND_EVERY), full);
+                let tended = worker.tend(&config, view);
+                worker.trouble.note("settings and logins", tended);
+            }
+            match worker.appliance.health() {
+                Ok(found) => health = found,
+                Err(error) => outcome = worker.fail(&error)?,
+            }
+        }
+        let epoch = worker.volume.epoch;
+        let position = health.position.zip(epoch).map(|(position, epoch)| Position { epoch, ..position });
+        board.tell(Event::Database(order, outcome.clone(), Health { epoch, position, full, ..health }));
+    }
+}
+
+impl<A: Appliance> Worker<'_, A> {
+    fn fail(&mut self, error: &Error) -> Result<Outcome> {
+        let why = os::text::chain(error);
+        log::warn!(error:% = why; "the database has failed");
+        self.appliance.fence();
+        if self.volume.is_unfinished() { Err(Error::CopyLost) } else { Ok(Outcome::Failed(why)) }
+    }
+
+    fn certify(&mut self, view: &View) -> Result<()> {
+        if os::clock::now() >= self.certified_until {
+            link::certify(self.site, view.wanted.name.as_str())?;
+            self.certified_until = os::clock::now().after(Duration::from_hours(24));
+        }
+        Ok(())
+    }
+
+    fn tend(&mut self, config: &Config, view: &View) -> Result<()> {
+        self.appliance.configure(view)?;
+        if !matches!(config, Config::Standby(_)) {
+            self.appliance.credentials(view)?;
+        }
+        self.certify(view)
+    }
+
+    fn carry_out(&mut self, config: &Config, view: &View) -> Result<()> {
+        if self.certified_until == Instant::START {
+            self.appliance.configure(view)?;
+            self.certify(view)?;
+        }
+        let Worker { appliance, volume, site, .. } = self;
+        match config {
+            Config::Fenced => {
+                appliance.fence();
+                Ok(())
+            }
+            Config::Stopped => appliance.stop(),
+            Config::Primary(commits) => appliance.promote(*commits),
+            Config::Yielding(sync) => appliance.promote(Commits::Confirmed(*sync)).and_then(|()| appliance.flush()),
+            Config::Standby(upstream) => appliance.replicate(upstream.as_deref()),
+            Config::Provisioned(epoch, source) => self.provision(*epoch, *source),
+            Config::Rewound(from) => appliance.rewind(from, &|| volume.unfinish()).and_then(|()| volume.finish()),
+            Config::Copied(from, epoch, spare) => {
+                appliance.fence();
+                if *spare == Spare::Yes {
+                    volume.make_room()?;
+                    if volume.epoch.is_some() && site.need_room(volume.size()).is_err() {
+                        volume.unfinish()?;
+                    }
+                }
+                site.need_room(volume.size())?;
+                volume.replace(*epoch, |dir| appliance.copy(from, dir))
+            }
+        }
+    }
+
+    fn provision(&mut self, epoch: u64, source: Source) -> Result<()> {
+        let Worker { appliance, volume, site, .. } = self;
+        let archive = Archive::open(site, if matches!(source, Source::Fork(_)) { Whose::Parent } else { Whose::Own })?;
+        let old = volume.epoch.filter(|_| matches!(source, Source::Backup(_) | Source::Upgrade));
+        // So that every moment up to now can be gone back to. A database that is broken must be restorable all the same.
+        if let Some(old) = old.filter(|_| appliance.health().is_ok()) {
+            let shipped = appliance.ship(&archive, old, os::clock::wall().unix_millis())?;
+            if shipped != Shipped::All || archive.backups()?.iter().all(|backup| backup.epoch != old) {
+                return Err(Error::NoWayBack);
+            }
+        }
+        appliance.stop()?;
+        match source {
+            Source::Copy => volume.relabel(epoch),
+            Source::Empty => volume.replace(epoch, |dir| appliance.provision(dir)),
+            Source::Upgrade => {
+                site.need_room(volume.size())?;
+                volume.replace(epoch, |dir| appliance.upgrade(&site.database(), dir))
+            }
+            Source::Backup(moment) | Source::Fork(moment) => {
+                let all = archive.backups()?;
+                let backup =
+                    Backup::before(Backup::until(&all, old.unwrap_or(u64::MAX)), moment).ok_or(Error::NoBackup)?;
+                site.need_room(backup.bytes)?;
+                volume.replace(epoch, |dir| appliance.restore(&archive, &backup, moment, dir))
+            }
+        }
+    }
+}
+
+/// Keep the pool as it is to be. A pause takes as long as its clients like, so it has a thread of its own.
+pub(super) fn pool<A: Appliance>(board: &Arc<Board>, site: &Site) -> Result<()> {
+    let (mut appliance, mut trouble, mut primary, mut known) = (A::new(site.clone()), Trouble::default(), None, None);
+    loop {
+        let latest =
+            board.take(site, BEAT_EVERY, |latest| latest.pool != primary || has_changed(latest, known.as_deref()));
+        (primary, known) = (latest.pool, latest.view);
+        let done = known.as_ref().and_then(|view| trouble.note("the pool", appliance.pool(view, primary.as_deref())));
+        if done.is_some() && primary.is_none() {
+            board.tell(Event::Paused);
+        }
+    }
+}

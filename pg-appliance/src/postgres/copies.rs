@@ -1,0 +1,158 @@
+//! Whole copies of a database: made, taken from the primary, rewound, backed up, restored, checked and upgraded.
+//!
+//! But for a rewind none of this syncs: the volume does, once, when a copy is whole.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Read, Write};
+use std::path::{Component, Path};
+
+use os::clock::WallTime;
+use pg_appliance_core::archive::{Backup, SEGMENT_BYTES};
+
+use super::server::{Server, command, programs};
+use super::sql::Session;
+use super::{APP, EMPTY_COMMIT, conf, health};
+use crate::archive::{Archive, Whose};
+use crate::error::{Error, Result, Tried as _, refused};
+use crate::limits::{BACKUP_LOOK, PART_BYTES};
+use crate::program::Program;
+use crate::site::Site;
+use crate::volume::write_back;
+
+/// A server that nobody else can reach.
+fn sandbox(site: &Site, dir: &Path, more: &str) -> Result<Server> {
+    let mut server = Server::new(site, dir);
+    server.set(&format!("listen_addresses = ''\nfsync = off\nshared_buffers = 32MB\nhot_standby = off\n{more}"), "")?;
+    server.start().map(|()| server)
+}
+
+/// With the one locale whose order does not change with the C library.
+fn initdb(site: &Site, dir: &Path) -> Result<()> {
+    let flags = "--data-checksums --encoding=UTF8 --locale=C.UTF-8 --username=postgres --auth=trust --no-sync";
+    Program::read(site, command(site, dir, "initdb").args(flags.split(' ')).env("TZ", "UTC"), &mut io::sink())
+}
+
+pub(super) fn provision(site: &Site, dir: &Path) -> Result<()> {
+    initdb(site, dir)?;
+    let mut server = sandbox(site, dir, "")?;
+    server.query(include_str!("sql/provision.sql"))?;
+    server.connect()?.query(&format!("create database {APP} owner {APP}"))?;
+    Session::admin(&server.socket(), APP, &[])?
+        .query("create schema extensions; grant usage on schema extensions to public")?;
+    server.stop()
+}
+
+pub(super) fn copy(site: &Site, from: &str, dir: &Path) -> Result<()> {
+    let flags = ["--pgdata=.", "--checkpoint=fast", "--no-sync", "--no-manifest", "--dbname", &conf::connection(from)];
+    let mut program = Program::start(command(site, dir, "pg_basebackup").args(flags))?;
+    // Other tenants have the same disk.
+    site.wait(|| site.need_room(0).and_then(|()| program.has_ended()))?;
+    Server::new(site, dir).signal("standby.signal")
+}
+
+pub(super) fn rewind(site: &Site, from: &str, begin: &dyn Fn() -> Result<()>) -> Result<()> {
+    let (dir, source) = (site.database(), conf::connection(from));
+    // pg_rewind reads the source's timeline from its last checkpoint.
+    Program::run(
+        site,
+        command(site, &dir, "psql").args([
+            "--quiet",
+            "--output=/dev/null",
+            "--command=select slipway.checkpoint()",
+            &source,
+        ]),
+    )?;
+    begin()?;
+    Program::run(site, command(site, &dir, "pg_rewind").args(["--target-pgdata=.", "--source-server", &source]))
+}
+
+pub(super) fn back_up(site: &Site, server: &mut Server, out: &mut dyn Write) -> Result<u64> {
+    let (_, begun) = health::position(server)?;
+    let flags = "--pgdata=- --format=tar --wal-method=none --checkpoint=fast --no-manifest --host";
+    Program::read(site, command(site, &server.dir, "pg_basebackup").args(flags.split(' ')).arg(&server.run_dir), out)?;
+    // Once the sync has a later commit, the backup is of the history that lasts.
+    server.connect()?.query(&format!("set synchronous_commit = on; {EMPTY_COMMIT}"))?;
+    let ((_, ended), end) = (health::position(server)?, os::clock::now().after(10 * BACKUP_LOOK));
+    site.wait(|| {
+        match server
+            .query(&format!("select restart_lsn >= '{ended}' from pg_replication_slots where slot_name = 'archive'"))?
+            .first()
+        {
+            "f" if os::clock::now() > end => Err(refused("the archive", "it has not taken the log of the backup")),
+            answer => Ok(answer == "t"),
+        }
+    })?;
+    Ok(begun.0 / SEGMENT_BYTES)
+}
+
+/// Only files and folders, and none outside: a fork may be made from anybody's bucket.
+fn unpack(site: &Site, content: &mut dyn Read, dir: &Path) -> io::Result<()> {
+    for entry in tar::Archive::new(content).entries()? {
+        let mut entry = entry?;
+        let path = entry.path()?.into_owned();
+        if !path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
+            return Err(io::ErrorKind::InvalidFilename.into());
+        }
+        if entry.header().entry_type().is_dir() {
+            fs::create_dir_all(dir.join(path))?;
+            continue;
+        }
+        let mut file = BufWriter::with_capacity(256 << 10, File::create(dir.join(path))?);
+        while io::copy(&mut entry.by_ref().take(PART_BYTES as u64), &mut file)? == PART_BYTES as u64 {
+            write_back(file.get_ref())?;
+            site.go_on().and_then(|()| site.need_room(0)).map_err(io::Error::other)?;
+        }
+        file.flush()?;
+    }
+    Ok(())
+}
+
+pub(super) fn restore(
+    site: &Site,
+    archive: &Archive,
+    backup: &Backup,
+    moment_ms: Option<u64>,
+    dir: &Path,
+) -> Result<()> {
+    archive.read(backup, |content| unpack(site, content, dir).tried("unpack the backup"))?;
+    Server::new(site, dir).signal("recovery.signal")?;
+    let (binary, parent) = (
+        std::env::current_exe().tried("find this binary")?,
+        if archive.whose == Whose::Parent { "--parent" } else { "" },
+    );
+    let mut settings = format!("restore_command = '{} member log {parent} {} %f %p'\n", binary.display(), backup.epoch);
+    if let Some(moment) =
+        moment_ms.map(|millis| WallTime::from_unix_millis(millis).to_string().replace('T', " ").replace('Z', "+00"))
+    {
+        settings += &format!("recovery_target_time = '{moment}'\nrecovery_target_action = promote\n");
+    }
+    sandbox(site, dir, &settings)?.stop()
+}
+
+pub(super) fn verify(site: &Site, dir: &Path) -> Result<String> {
+    Program::run(site, command(site, dir, "pg_checksums").arg("--check"))?;
+    let mut server = sandbox(site, dir, "")?;
+    // Whatever the tenant has set for its database.
+    let own = "-c statement_timeout=0 -c default_transaction_read_only=off -c role=none";
+    let mut check = command(site, dir, "pg_amcheck");
+    Program::run(site, check.args(["--install-missing", APP]).env("PGHOST", &server.run_dir).env("PGOPTIONS", own))?;
+    let found = Session::admin(&server.socket(), APP, &[])?.query(
+        "select format('checksums, rows and indexes of %s tables, %s', count(*), pg_size_pretty(pg_database_size(current_database()))) from pg_stat_user_tables",
+    )?;
+    server.stop().map(|()| found.first().to_owned())
+}
+
+/// By copying, never by links: the old version can go on if the new one does not.
+pub(super) fn upgrade(site: &Site, from: &Path, dir: &Path) -> Result<()> {
+    if programs(from) == programs(dir) {
+        return Err(Error::Unsupported("be upgraded: no newer major version is installed"));
+    }
+    initdb(site, dir)?;
+    let (mut upgrade, beside) = (command(site, dir, "pg_upgrade"), dir.parent().unwrap_or(dir));
+    let settings = "-c max_replication_slots=32 -c shared_buffers=32MB -c wal_keep_size=128MB";
+    upgrade.args(["--no-sync", "--old-options", settings, "--new-options", settings]).current_dir(beside);
+    Program::run(
+        site,
+        upgrade.env("PGBINOLD", programs(from)).env("PGDATAOLD", from).env("PGDATANEW", dir).env("PGSOCKETDIR", beside),
+    )
+}

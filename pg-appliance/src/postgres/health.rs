@@ -1,0 +1,85 @@
+//! How a running server is.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use pg_appliance_core::{Follower, Health};
+use stdx::Instant;
+use types::datastore::{Lsn, MemberId, Position};
+
+use super::server::Server;
+use crate::error::{Error, Result, Tried as _, refused};
+use crate::limits::TEND_EVERY;
+
+/// A follower answers each second.
+const SILENCE_MAX: Duration = Duration::from_millis(1_600);
+
+/// Timelines whose ends are told. A copy of an older one is made anew.
+const FORKS_MAX: usize = 32;
+
+/// What earlier looks have found.
+#[derive(Debug, Default)]
+pub(super) struct Watch {
+    knock_at: Option<Instant>,
+    receiver: String,
+    /// Each follower's last answer, by its own clock, and when that was first seen by ours.
+    answers: BTreeMap<MemberId, (String, Instant)>,
+}
+
+/// The timeline of a server, and for a primary how far its log is flushed.
+pub(super) fn position(server: &mut Server) -> Result<(u32, Lsn)> {
+    let [_, timeline, lsn, _] = server.row("IDENTIFY_SYSTEM")?;
+    timeline.parse().ok().zip(lsn.parse().ok()).ok_or_else(|| refused("Postgres", "it names no position"))
+}
+
+/// Where the history of a timeline has left each earlier one.
+pub(super) fn forks(server: &Server, timeline: u32) -> Result<BTreeMap<u32, Lsn>> {
+    let path = server.dir.join(format!("pg_wal/{timeline:08X}.history"));
+    let text = if timeline == 1 { String::new() } else { std::fs::read_to_string(path).tried("read the history")? };
+    let fork =
+        |mut words: std::str::SplitWhitespace<'_>| Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?));
+    Ok(text.lines().map(str::split_whitespace).filter_map(fork).collect())
+}
+
+impl Watch {
+    pub(super) fn look(&mut self, server: &mut Server) -> Result<Health> {
+        let now = os::clock::now();
+        server.check()?;
+        if self.knock_at.is_none_or(|at| now >= at) {
+            self.knock_at = Some(now.after(TEND_EVERY));
+            // Sessions go on when their postmaster hangs. One that says no does not hang.
+            if let Err(error @ Error::Io { .. }) = server.connect() {
+                return Err(error);
+            }
+        }
+        let [is_standby, replayed, receiver, receives] = server.row(
+            "select pg_is_in_recovery(), pg_last_wal_replay_lsn(), pid, case status when 'streaming' then received_tli end \
+             from pg_stat_get_wal_receiver()",
+        )?;
+        // Asked second: a position of a new timeline together with the old one would look diverged.
+        let (timeline, flushed) = position(server)?;
+        let at = |lsn| Some(Position { epoch: 0, timeline, lsn });
+        if is_standby == "t" {
+            // One that is refused the log that it asks for says that it streams, for a moment.
+            let lasts = std::mem::replace(&mut self.receiver, receiver) == self.receiver;
+            let streams = receives.parse().ok().filter(|_| lasts);
+            return Ok(Health { position: at(replayed.parse().unwrap_or_default()), streams, ..Health::default() });
+        }
+        let forks = forks(server, timeline)?.into_iter().rev().take(FORKS_MAX).collect();
+        Ok(Health { position: at(flushed), forks, followers: self.followers(server, now)?, ..Health::default() })
+    }
+
+    fn followers(&mut self, server: &mut Server, now: Instant) -> Result<BTreeMap<MemberId, Follower>> {
+        let found = server.query("select application_name, flush_lsn, replay_lsn, reply_time from pg_stat_replication where state in ('catchup', 'streaming')")?;
+        let mut before = std::mem::take(&mut self.answers);
+        let follower = |row: Vec<String>| {
+            let [name, flushed, replayed, answer] = <[String; 4]>::try_from(row).ok()?;
+            let id = MemberId::parse(&name)?;
+            let heard = before.remove(&id).filter(|(last, _)| *last == answer).map_or(now, |(_, at)| at);
+            self.answers.insert(id, (answer, heard));
+            (now.since(heard) < SILENCE_MAX)
+                .then_some((id, Follower { flushed: flushed.parse().ok()?, replayed: replayed.parse().ok()? }))
+        };
+        Ok(found.rows.into_iter().filter_map(follower).collect())
+    }
+}

@@ -1,0 +1,44 @@
+//! Logins and extensions. All that a tenant makes belongs to one role that cannot log in, so that logins can come and go.
+
+use types::datastore::View;
+
+use super::server::Server;
+use super::sql::Session;
+use super::{APP, REPLICATOR};
+use crate::error::Result;
+use crate::site::Site;
+
+pub(super) fn apply(site: &Site, server: &mut Server, view: &View) -> Result<()> {
+    // What was done last is noted in the database itself, so it goes wherever that is replicated or restored to.
+    let mark = site.password(&format!("{:?}{:?}", view.wanted.logins, view.wanted.extensions));
+    if server.query(&format!("select shobj_description('{REPLICATOR}'::regrole, 'pg_authid')"))?.first() == mark {
+        return Ok(());
+    }
+    // Whoever has a login can begin to change its password, and would keep it by never ending that.
+    let mut sql = format!(
+        "select pg_terminate_backend(pid) from pg_locks where relation = 'pg_authid'::regclass and mode = 'RowExclusiveLock'; \
+         alter role {REPLICATOR} password '{}';",
+        site.password(REPLICATOR)
+    );
+    let logins = site.logins(view);
+    let known = server.query("select rolname from pg_roles where rolname ~ '^u[0-9]+$'")?.rows.concat();
+    for (user, password) in &logins {
+        if !known.contains(user) {
+            sql += &format!("create role {user} in role {APP}; alter role {user} set role {APP};");
+        }
+        sql += &format!("alter role {user} login password '{password}';");
+    }
+    for old in known.iter().filter(|name| logins.iter().all(|(user, _)| user != *name)) {
+        sql += &format!("alter role {old} nologin password null;");
+    }
+    server.query(&sql)?;
+    server.query(
+        "select pg_terminate_backend(pid) from pg_stat_activity join pg_roles on oid = usesysid where not rolcanlogin",
+    )?;
+    // In a schema that the tenant cannot write to: their scripts run as the superuser.
+    for name in &view.wanted.extensions {
+        Session::admin(&server.socket(), APP, &[])?
+            .query(&format!("create extension if not exists \"{name}\" schema extensions"))?;
+    }
+    server.query(&format!("comment on role {REPLICATOR} is '{mark}'")).map(drop)
+}

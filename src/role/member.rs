@@ -1,0 +1,84 @@
+//! A member of a datastore, and what is run in its job.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result};
+use api::ring::Confidential;
+use clap::{Args, Subcommand};
+use pg_appliance::{Appliance, Options, Place, Postgres, Redis, Whose};
+use types::ProcessType;
+use types::datastore::Kind;
+
+use crate::term;
+
+/// Above 125 Postgres gives up a restore; below, it takes the log to have ended.
+const LOG_UNKNOWN: u8 = 200;
+
+#[derive(Debug, Args)]
+pub(crate) struct Member {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    /// Which database
+    #[arg(long, env = "DATASTORE_KIND")]
+    kind: String,
+    /// Which seat
+    #[arg(long, env = "SLIPWAY_PROCESS_TYPE")]
+    seat: ProcessType,
+    /// Memory that the job may use
+    #[arg(long, env = "SLIPWAY_MEMORY_BYTES")]
+    memory_bytes: u64,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Answer the controller; both are JSON
+    Tool { tool: String },
+    /// Fetch a file of the log from the archive; Postgres asks
+    Log {
+        #[arg(long)]
+        parent: bool,
+        epoch: u64,
+        file: String,
+        path: PathBuf,
+    },
+}
+
+pub(super) fn run(args: Member) -> Result<ExitCode> {
+    let secret = |name: &str| std::env::var(name).ok().map(Confidential);
+    let options = Options {
+        seat: api::datastore::seat_of(&args.seat).context("the process type is no seat")?,
+        desk: api::paths::desk_socket(api::paths::RUN_DIR.as_ref()),
+        volume: "/data".into(),
+        memory: "/dev/shm".into(),
+        memory_bytes: args.memory_bytes,
+        secret: secret("DATASTORE_SECRET").context("DATASTORE_SECRET is not set")?,
+        archive: Place { url: secret("BACKUP_URL"), key: secret("BACKUP_KEY").context("BACKUP_KEY is not set")? },
+        parent: Place { url: secret("FORK_URL"), key: secret("FORK_KEY").unwrap_or_default() },
+    };
+    match Kind::parse(&args.kind).context("there is no such kind of datastore")? {
+        Kind::Postgres => play::<Postgres>(options, args.verb),
+        Kind::Redis => play::<Redis>(options, args.verb),
+    }
+}
+
+fn play<A: Appliance>(options: Options, verb: Option<Verb>) -> Result<ExitCode> {
+    match verb {
+        None => pg_appliance::run::<A>(options, &super::log_and_listen(log::LevelFilter::Info)?)?,
+        Some(Verb::Tool { tool }) => {
+            term::json(
+                &pg_appliance::run_tool::<A>(options, serde_json::from_str(&tool)?)
+                    .map_err(|error| os::text::chain(&error)),
+            )?;
+        }
+        Some(Verb::Log { parent, epoch, file, path }) => {
+            let found =
+                pg_appliance::fetch_log(options, if parent { Whose::Parent } else { Whose::Own }, epoch, &file, &path);
+            return Ok(found
+                .inspect_err(|error| term::note(&os::text::chain(error)))
+                .map_or(LOG_UNKNOWN, |is_there| u8::from(!is_there))
+                .into());
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}

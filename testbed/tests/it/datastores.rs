@@ -1,0 +1,249 @@
+//! Real Postgres and Redis, as their owners use them and as they fail.
+
+use std::process::{Child, Stdio};
+use std::slice::from_ref;
+
+use testbed::cluster::{Cluster, Options};
+use testbed::scenario::pg::{self, Bank, Database, PATIENCE, faults, psql};
+use testbed::{Hosts, shell};
+use types::datastore::{Cause, View};
+
+fn host() -> Cluster {
+    let host = Cluster::start(Options::default());
+    pg::prepare(from_ref(&host));
+    host
+}
+
+#[track_caller]
+fn has(said: &str, part: &str) {
+    assert!(said.contains(part), "{part:?} is not in:\n{said}");
+}
+
+/// Wait until the archive has all that was committed.
+fn archived(host: &Cluster, database: &Database) {
+    let is_level =
+        || database.ask(host, &["metrics"]).lines().any(|line| line.contains("archive") && line.ends_with(" 0"));
+    testkit::wait_until("the archive", PATIENCE, || is_level().then_some(()));
+}
+
+fn lose_volumes(hosts: &[Cluster], database: &Database) {
+    let (host, before) = (&hosts[0], database.until(&hosts[0], View::is_settled));
+    for volume in hosts.iter().flat_map(|host| before.wanted.seats.keys().map(|seat| database.volume(host, *seat))) {
+        // Each is on one of them.
+        let _ = std::fs::rename(format!("{volume}/current"), format!("{volume}/lost"));
+    }
+    let epoch = before.state.unwrap().epoch;
+    database.until(host, |view| {
+        view.is_settled() && view.state.as_ref().is_some_and(|now| now.cause == Cause::Rescue && now.epoch > epoch)
+    });
+}
+
+/// Begin statements, and return when they wait for this.
+fn hold(host: &Cluster, database: &Database, sql: &str, event: &str) -> Child {
+    let primary = database.view(host).unwrap().primary().unwrap().address.clone();
+    let way = format!("host={primary} {}", database.login);
+    let child = pg::beside(host, "psql").args(["-Xq", "-d", &way, "-c", sql]).stderr(Stdio::null()).spawn().unwrap();
+    let waits = format!("set role none; select 1 from pg_stat_activity where wait_event = '{event}'");
+    testkit::wait_until(event, PATIENCE, || psql(host, &way, &waits).stdout.starts_with('1').then_some(()));
+    child
+}
+
+fn tenant_stays_a_tenant(host: &Cluster, shop: &Database) {
+    for sql in [
+        "copy notes to program 'id'",
+        "select pg_read_file('/proc/1/environ')",
+        "alter system set fsync = off",
+        "create extension file_fdw",
+        "create role x",
+        "create table extensions.x ()",
+    ] {
+        let said = shop.sql(host, sql).failed();
+        assert!(said.contains("permission denied") || said.contains("must be superuser"), "{said}");
+    }
+    let way = shop.members(host).remove(0);
+    for other in [
+        "user=postgres",
+        "user=postgres port=6432",
+        "user=pgbouncer dbname=pgbouncer port=6432",
+        "dbname=postgres",
+        "password=wrong",
+        "replication=true",
+    ] {
+        has(&psql(host, &format!("{way} {other}"), "select").failed(), "connection to server");
+    }
+    shop.ask(host, &["set", "extensions=bloom", "work_mem=7MB", "require_tls=on"]);
+    let is_set = "select current_setting('work_mem') from pg_extension where extname = 'bloom'";
+    testkit::wait_until("the settings", PATIENCE, || (shop.sql(host, is_set).stdout == "7MB\n").then_some(()));
+    has(&psql(host, &format!("{way} sslmode=disable"), "select").failed(), "no encryption");
+    has(&shop.pg(host, &["set", "synchronous_commit=off"]).failed(), "cannot be set");
+    let _ = shop.sql(host, "alter database app set synchronous_commit = off; set synchronous_commit to local").ok();
+    let told = shop.ask(host, &["info"]);
+    ["synchronous_commit=off is set for the database", "a session has lowered"]
+        .iter()
+        .for_each(|part| has(&told, part));
+    let _ = shop.sql(host, "alter database app reset all").ok();
+
+    let name = shop.view(host).unwrap().wanted.name.to_string();
+    has(&host.slipway(&["scale", "--app", &name, "m1=0"]).failed(), "is a datastore");
+    has(&host.slipway(&["delete", "--yes", &name]).failed(), "is a datastore");
+    let outside = api::Client::service(&host.path("run"), api::controller::OUTSIDE);
+    let admin = outside.header("Authorization", format!("Bearer {}", host.token("app-admin", None)));
+    assert!(admin.call(&api::controller::APP_RELEASE, &[&name], &()).unwrap_err().is_not_found());
+    let tool = |tool| {
+        admin.call(&api::controller::DATASTORE_TOOL, &["postgres", &shop.id], &tool).map_err(|error| error.code())
+    };
+    assert_eq!(
+        (tool(api::controller::Tool::Slow).is_ok(), tool(api::controller::Tool::Key)),
+        (true, Err(Some(types::Code::Forbidden)))
+    );
+    let desk = api::Client::socket(&api::paths::desk_socket(&host.path("run")));
+    assert_eq!(desk.call(&api::datastore::VIEW, &[], &()).unwrap_err().code(), Some(types::Code::Forbidden));
+}
+
+#[test]
+fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
+    let host = &host();
+    let shop = Database::add(host, "shop", &[]);
+    shop.ask(
+        host,
+        &[
+            "psql",
+            "--",
+            "-c",
+            "create extension citext; create table notes (n int primary key); insert into notes values (1)",
+        ],
+    );
+    has(&host.slipway(&["--app", "shop", "resource", "add", "postgres"]).failed(), "--as");
+    has(&shop.pg(host, &["switchover"]).failed(), "datastore_not_ready");
+    tenant_stays_a_tenant(host, &shop);
+    let sum = |database: &Database| database.sql(host, "select sum(n) from notes").ok();
+    let again = r#""$0" -a shop pg dump >~/dump; "$0" -a shop pg psql -- -c 'insert into notes values (9)'; "$0" -a shop pg restore <~/dump"#;
+    let _ = host.inside("sh", &["-ec", again, shell::binary().to_str().unwrap()]).ok();
+    assert_eq!(sum(&shop), "1\n");
+    has(&shop.ask(host, &["top", "--slow"]), "TOTAL_MS");
+    shop.ask(host, &["top"]);
+
+    shop.backed_up(host, 1);
+    let before = os::clock::wall().to_string();
+    let _ = shop.sql(host, "insert into notes values (2)").ok();
+    let after = os::clock::wall().to_string();
+    shop.ask(host, &["fork"]);
+    let fork = Database::of(host, "shop", "FORK_URL");
+    assert!(sum(&fork) == "3\n" && fork.login != shop.login);
+    fork.remove(host);
+    let _ = shop.sql(host, "alter database app set default_transaction_read_only = on").ok();
+    archived(host, &shop);
+    has(&shop.ask(host, &["backups", "verify"]), "of 1 tables");
+    has(&shop.pg(host, &["pitr", "--yes", "2020-01-01T00:00:00Z"]).failed(), "datastore_failed");
+    assert_eq!(sum(&shop), "3\n");
+    for (count, moment, then) in [(2, &before, "1\n"), (3, &after, "3\n")] {
+        shop.ask(host, &["pitr", "--yes", moment]);
+        assert_eq!(sum(&shop), then);
+        shop.backed_up(host, count);
+    }
+    let _ = shop.sql(host, "insert into notes values (4)").ok();
+    archived(host, &shop);
+    lose_volumes(from_ref(host), &shop);
+    assert_eq!(sum(&shop), "7\n");
+
+    let mut thief = hold(host, &shop, "set role none; alter role u1 password 'mine'; select pg_sleep(600)", "PgSleep");
+    let _ = host.slipway(&["--app", "shop", "resource", "rotate", "postgres"]).ok();
+    assert!(!testkit::wait_until("the thief's end", PATIENCE, || thief.try_wait().unwrap()).success());
+    has(&host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), "postgres://u2:");
+    testkit::wait_until("the old login's end", PATIENCE, || (shop.sql(host, "select").code != 0).then_some(()));
+    let _ = Database::of(host, "shop", "DATABASE_URL").sql(host, "drop table notes").ok();
+    let volume = shop.volume(host, 1);
+    shop.remove(host);
+    testkit::wait_until("its volume's end", PATIENCE, || (!std::fs::exists(&volume).unwrap()).then_some(()));
+    let store = api::store::StoreClient::new(&api::paths::store_socket(&host.path("run")));
+    assert_eq!(store.list("datastores/").unwrap().records, []);
+}
+
+#[test]
+fn cluster_commit_does_not_wait_for_ever_for_a_copy_that_waits_for_it() {
+    let host = &host();
+    let shop = Database::add(host, "shop", &[]);
+    shop.ask(host, &["set", "members=2"]);
+    let _ = shop.sql(host, "create table notes (n int)").ok();
+    let volume = shop.volume(host, shop.until(host, View::is_settled).state.unwrap().sync.unwrap().seat);
+    let nested = "do $$ begin for n in 1..99 loop begin insert into notes values (n); exception when others then end; end loop; \
+        while exists (select from pg_stat_replication) loop perform pg_sleep(0.02), pg_stat_clear_snapshot(); end loop; end $$";
+    let mut client = hold(host, &shop, nested, "PgSleep");
+    std::fs::rename(format!("{volume}/current"), format!("{volume}/lost")).unwrap();
+    assert!(!testkit::wait_until("the commit's end", PATIENCE, || client.try_wait().unwrap()).success());
+    let _ = shop.sql(host, "insert into notes values (100)").ok();
+}
+
+#[test]
+fn cluster_datastores_come_back_from_a_bucket() {
+    let (old, elsewhere) = (host(), Cluster::make(Options::default()));
+    let mut bucket = pg::beside(&elsewhere, shell::root().join("target/python/bin/python").to_str().unwrap());
+    let mut bucket =
+        bucket.arg(shell::root().join("testbed/tests/clients/bucket.py")).stdin(Stdio::piped()).spawn().unwrap();
+    let settings =
+        format!(r#"{{"backup_url": "http://key:se/cret@{}/backups?region=north"}}"#, elsewhere.address(9000));
+    let shop = Database::add(&old, "shop", &["--settings", &settings]);
+    let _ = old.slipway(&["--app", "shop", "resource", "add", "redis", "--settings", &settings]).ok();
+    let redis = |host: &Cluster, args: &[&str]| host.slipway(&[&["--app", "shop", "redis"], args].concat()).ok();
+    assert_eq!(redis(&old, &["cli", "--", "incr", "visits"]), "1\n");
+    has(&redis(&old, &["cli", "--", "config", "set", "dir", "/tmp"]), "NOPERM");
+    redis(&old, &["restart"]);
+    redis(&old, &["backups", "create"]);
+    has(&redis(&old, &["backups", "verify"]), "all keys");
+    let file = elsewhere.path("cluster.tar").display().to_string();
+    let _ = old.slipway(&["backup", "-f", &file]).ok();
+    shop.backed_up(&old, 1);
+    let _ = shop.sql(&old, "create table late as select 7").ok();
+    archived(&old, &shop);
+    drop(old);
+
+    let new = host();
+    let _ = new.slipway(&["restore", "-f", &file]).ok();
+    assert_eq!(shop.sql(&new, "table late").ok(), "7\n");
+    Database::of(&new, "shop", "REDIS_URL").until(&new, View::is_settled);
+    assert_eq!(redis(&new, &["cli", "--", "get", "visits"]), "1\n");
+    bucket.wait().unwrap();
+}
+
+#[test]
+fn cluster_postgres_loses_nothing_when_its_members_fail_and_change() {
+    let mut hosts = Hosts::start(3);
+    pg::prepare(&hosts.hosts);
+    let bank = Database::add(&hosts.hosts[0], "bank", &[]);
+    let faults = vec!["postmaster", "partition", "wal-lost"];
+    faults::run(&mut hosts, &bank, faults::Plan { seed: 1, count: faults.len(), faults, peer_rounds: 0 });
+
+    let host = &hosts.hosts[0];
+    let (pool, name) = (bank.route(host, "-pool", 3001), bank.view(host).unwrap().wanted.name);
+    let verified = format!(
+        "{pool} hostaddr=127.0.0.1 host=leader.{name}-pool.internal sslmode=verify-full sslrootcert={}",
+        host.path("data/trust/authority.crt").display()
+    );
+    let _ = psql(host, &verified, "drop table transfers, accounts").ok();
+    let mut clients = Bank::open(host, &pool);
+    clients.start(from_ref(host), from_ref(&pool));
+    // One session, which has two primaries.
+    let switch = format!("\\! {} --app bank pg switchover", shell::binary().display());
+    let which = "select pg_postmaster_start_time() where not pg_is_in_recovery()";
+    let said = host.inside("psql", &["-XAt", &pool, "-c", which, "-c", &switch, "-c", which]).ok();
+    assert!(matches!(Vec::from_iter(said.lines())[..], [one, other] if one != other), "{said}");
+    for args in
+        [&["set", "topology=chain"][..], &["promote", "m1"], &["restart"], &["set", "members=1"], &["set", "members=3"]]
+    {
+        bank.ask(host, args);
+        assert!(clients.goes_on(), "{}", bank.story(host));
+    }
+    assert!(!bank.ask(host, &["logs", "--lines", "5000"]).contains("password="));
+    hosts.power_cut_all();
+    hosts.wait_ready();
+    let host = &hosts.hosts[0];
+    assert!(clients.goes_on() && clients.audit(host, &bank.members(host)).is_clean(), "{}", bank.story(host));
+    // The archive is whole across all those primaries.
+    archived(host, &bank);
+    lose_volumes(&hosts.hosts, &bank);
+    assert!(clients.audit(host, &bank.members(host)).is_clean());
+    // And the audit can fail.
+    let _ = bank.sql(host, "delete from transfers").ok();
+    assert!(matches!(clients.audit(host, &bank.members(host)), pg::Audit { lost: 1.., divergent: 1.., .. }));
+    hosts.purge();
+}
