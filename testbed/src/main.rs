@@ -45,8 +45,9 @@ cargo xtask testbed VERB
                               `careless` is etcd asked wrongly, and must be found out
   soak [--minutes N] [--hosts N] [--faults N] [--seed S] [--only FAULT,..]
                               N minutes (30) of faults on a cluster of 5 hosts under an app, and a check of every promise
-  pg-faults [--faults N] [--seed S] [--only FAULT,..] [--peer-rounds N]
-                              N faults (200) on a Postgres of three members under clients that check it; some in turns with Patroni (3)
+  pg-faults [--faults N] [--seed S] [--only FAULT,..] [--peer-rounds N] [--restores N]
+                              N faults (200) on a Postgres of three members under clients that check it; some in turns with Patroni (3);
+                              then restores (10) to random seconds of that time
   losses [N]                  N hosts (50) die, one after the other: how long an app with one job is silent
   news [N]                    N instances (200) come and go on 5 hosts: how soon all know, by watch and by DNS
   scan                        what a job reaches, of all ports of all hosts and jobs
@@ -115,11 +116,12 @@ fn pg_faults(args: &[String]) -> Result<()> {
         count: number_flag(args, "--faults")?.unwrap_or(200).try_into()?,
         faults: flag(args, "--only")?.map_or(faults::FAULTS.into(), |names| names.split(',').collect()),
         peer_rounds: number_flag(args, "--peer-rounds")?.unwrap_or(3).try_into()?,
+        restores: number_flag(args, "--restores")?.unwrap_or(10).try_into()?,
     };
     let mut hosts = testbed::Hosts::start_on_disks(&faults::DISKS);
     pg::prepare(&hosts.hosts);
     let database = pg::Database::add(&hosts.hosts[0], "bank", &[]);
-    print!("{}", faults::run(&mut hosts, &database, plan));
+    faults::run(&mut hosts, &database, plan);
     hosts.purge();
     Ok(())
 }

@@ -279,10 +279,8 @@ fn scheduler_started_again_takes_its_seat_back_and_adopts_what_bootstrap_placed(
     let mut cell = Cell::new();
     cell.host("h1", 10);
     let host: HostId = "h1".parse().unwrap();
-    let system = vec![
-        spec("controller", Some("r1"), "web", Lifecycle::System),
-        spec("scheduler", Some("r1"), "web", Lifecycle::System),
-    ];
+    let platform = |app| JobSpec { priority: 0, ..spec(app, Some("r1"), "web", Lifecycle::System) };
+    let system = vec![platform("controller"), platform("scheduler")];
     let jobs = scheduler::place(&cell.client, &host, system.clone()).unwrap();
     assert_eq!(scheduler::place(&cell.client, &host, system).unwrap(), jobs, "done again, it does nothing");
     let me = jobs[1].to_string();

@@ -184,11 +184,17 @@ pub struct Audit {
     pub lost: u64,
     /// Transfers that it has twice.
     pub duplicated: u64,
-    /// Accounts that do not fit the transfers, and members that differ from the primary.
+    /// Accounts that do not fit the transfers, transfers from after the moment of a restore, and members that differ from the primary.
     pub divergent: u64,
 }
 
 impl Audit {
+    fn of(script: &mut Command) -> Audit {
+        let out = shell::run(script);
+        out.stderr.lines().for_each(say);
+        serde_json::from_str(&out.ok()).unwrap()
+    }
+
     /// Whether there was something to check, and all is well.
     #[must_use]
     pub fn is_clean(self) -> bool {
@@ -200,7 +206,7 @@ impl Bank {
     /// Make its tables.
     #[must_use]
     pub fn open(host: &Cluster, primary: &str) -> Bank {
-        let tables = "create table transfers (id bigint, payer int, payee int, amount int); \
+        let tables = "create table transfers (id bigint, payer int, payee int, amount int, at timestamptz default clock_timestamp()); \
             create table accounts (id int primary key, balance bigint); insert into accounts select generate_series(1, 500), 0";
         let _ = psql(host, primary, tables).ok();
         let history = host.path(&os::entropy::uuid());
@@ -251,8 +257,16 @@ impl Bank {
     pub fn audit(&mut self, host: &Cluster, members: &[String]) -> Audit {
         self.clients.iter_mut().for_each(|client| drop(client.stdin.take()));
         self.clients.drain(..).for_each(|mut client| drop(client.wait()));
-        let out = shell::run(&mut self.script(host, "audit", members));
-        out.stderr.lines().for_each(say);
-        serde_json::from_str(&out.ok()).unwrap()
+        Audit::of(&mut self.script(host, "audit", members))
+    }
+
+    /// Fork the database as it was at a moment, and compare that with the history up to then.
+    #[must_use]
+    pub fn audit_at(&self, host: &Cluster, database: &Database, moment_ms: u64) -> Audit {
+        database.ask(host, &["fork", "--at", &os::clock::WallTime::from_unix_millis(moment_ms).to_string()]);
+        let fork = Database::of(host, &database.app, "FORK_URL");
+        let audit = Audit::of(self.script(host, "audit", &fork.members(host)).env("UNTIL_MS", moment_ms.to_string()));
+        fork.remove(host);
+        audit
     }
 }

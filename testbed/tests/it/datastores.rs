@@ -166,8 +166,10 @@ fn cluster_commit_does_not_wait_for_ever_for_a_copy_that_waits_for_it() {
     shop.ask(host, &["set", "members=2"]);
     let _ = shop.sql(host, "create table notes (n int)").ok();
     let volume = shop.volume(host, shop.until(host, View::is_settled).state.unwrap().sync.unwrap().seat);
-    let nested = "do $$ begin for n in 1..99 loop begin insert into notes values (n); exception when others then end; end loop; \
-        while exists (select from pg_stat_replication) loop perform pg_sleep(0.02), pg_stat_clear_snapshot(); end loop; end $$";
+    // It commits when the sync has gone.
+    let nested = "do $$ declare sync int := pid from pg_stat_replication where application_name like 'm%'; \
+        begin for n in 1..99 loop begin insert into notes values (n); exception when others then end; end loop; \
+        while exists (select from pg_stat_replication where pid = sync) loop perform pg_sleep(0.02), pg_stat_clear_snapshot(); end loop; end $$";
     let mut client = hold(host, &shop, nested, "PgSleep");
     std::fs::rename(format!("{volume}/current"), format!("{volume}/lost")).unwrap();
     assert!(!testkit::wait_until("the commit's end", PATIENCE, || client.try_wait().unwrap()).success());
@@ -211,7 +213,7 @@ fn cluster_postgres_loses_nothing_when_its_members_fail_and_change() {
     pg::prepare(&hosts.hosts);
     let bank = Database::add(&hosts.hosts[0], "bank", &[]);
     let faults = vec!["postmaster", "partition", "wal-lost"];
-    faults::run(&mut hosts, &bank, faults::Plan { seed: 1, count: faults.len(), faults, peer_rounds: 0 });
+    faults::run(&mut hosts, &bank, faults::Plan { seed: 1, count: faults.len(), faults, peer_rounds: 0, restores: 1 });
 
     let host = &hosts.hosts[0];
     let (pool, name) = (bank.route(host, "-pool", 3001), bank.view(host).unwrap().wanted.name);

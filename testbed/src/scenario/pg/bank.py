@@ -1,4 +1,5 @@
-"""write HISTORY WAY...: make transfers until the input ends. audit HISTORY MEMBER...: compare."""
+"""write HISTORY WAY...: make transfers until the input ends. audit HISTORY MEMBER...: compare;
+with UNTIL_MS in the environment, for a database that was restored to that moment."""
 
 import json, os, random, sys, threading, time
 
@@ -53,7 +54,10 @@ def audit():
     sums = "select sum(hashtext(t::text)) from transfers t union all select sum(hashtext(a::text)) from accounts a"
     while (differ := sum(ask(one, sums) != ask(members[0], sums) for one in members[1:])) and time.time() < end:
         ended.wait(0.05)
-    told, kept = {int(line.split()[1]) for line in open(history)}, ask(members[0], "select id from transfers")
+    until = int(os.environ.get("UNTIL_MS", time.time() * 1000 + 1000))
+    told = {int(name) for at, name in map(str.split, open(history)) if int(at) < until}
+    kept = ask(members[0], "select id from transfers")
+    differ += ask(members[0], f"select count(*) from transfers where at > to_timestamp({until / 1000})")[0]
     wrong = ask(members[0], """select id from (select id, -balance from accounts union all select payee, amount from transfers
         union all select payer, -amount from transfers) moves (id, amount) group by id having sum(amount) <> 0""")
     return dict(acknowledged=len(told), lost=len(told - set(kept)), duplicated=len(kept) - len(set(kept)), divergent=differ + len(wrong))

@@ -173,13 +173,15 @@ pub struct Plan<'a> {
     pub faults: Vec<&'a str>,
     /// How often Patroni gets each kind that it can get, in each of its two settings.
     pub peer_rounds: usize,
+    /// To how many seconds of the last hour of all that it is restored afterwards.
+    pub restores: usize,
 }
 
-/// Gives the table of outages.
+/// Tells each outage, and then their table.
 ///
 /// # Panics
 /// If ours loses anything, or does not come back by itself.
-pub fn run(hosts: &mut Hosts, database: &Database, mut plan: Plan<'_>) -> String {
+pub fn run(hosts: &mut Hosts, database: &Database, mut plan: Plan<'_>) {
     let way = database.route(&hosts.hosts[0], "", 3000);
     let mut subjects: Vec<(&str, Box<dyn Subject + '_>)> =
         vec![("slipway", Box::new(Ours { hosts, database: database.clone(), way }))];
@@ -194,6 +196,7 @@ pub fn run(hosts: &mut Hosts, database: &Database, mut plan: Plan<'_>) -> String
     let mut banks = Vec::from_iter(subjects.iter_mut().map(|(_, subject)| open(&mut **subject)));
     let (mut rng, mut outages, mut audits) =
         (Rng::new(plan.seed), BTreeMap::<_, Vec<Duration>>::new(), BTreeMap::new());
+    let mut first_ms = None;
     for number in 0..plan.count {
         let (lap, at) = (number / plan.faults.len(), number % plan.faults.len());
         if at == 0 {
@@ -214,6 +217,7 @@ pub fn run(hosts: &mut Hosts, database: &Database, mut plan: Plan<'_>) -> String
             assert!(audit.is_clean() || *name != "slipway", "seed {}\n{}", plan.seed, subject.story(0));
             outages.entry((role, whom, fault, *name)).or_default().push(outage);
             audits.insert(*name, audit);
+            first_ms.get_or_insert(os::clock::wall().unix_millis());
         }
     }
     let mut table = format!("{:<38} {:>5} {:>7} {:>7}\n", "seconds without writes", "times", "p50", "longest");
@@ -222,5 +226,12 @@ pub fn run(hosts: &mut Hosts, database: &Database, mut plan: Plan<'_>) -> String
         writeln!(table, "{whom:<8} {fault:<13} {name:<15} {:>5} {middle:>7.2} {longest:>7.2}", all.len()).unwrap();
     }
     audits.iter().for_each(|(name, audit)| writeln!(table, "{name}: {audit:?}").unwrap());
-    table
+    say(&table);
+    let (host, last) = (&subjects[0].1.hosts().hosts[0], os::clock::wall().unix_millis() / 1_000);
+    let span = last.saturating_sub(first_ms.unwrap_or_default() / 1_000).clamp(1, 3_600);
+    for ago in (0..plan.restores).map(|_| rng.below(span)) {
+        let audit = banks[0].audit_at(host, database, (last - ago) * 1_000);
+        say(&format!("restored to {ago} s before the end: {audit:?}"));
+        assert!(audit.is_clean(), "seed {}", plan.seed);
+    }
 }
