@@ -180,6 +180,7 @@ pub(crate) fn remove(config: &Config) -> Result<()> {
     }
     remove_tree(&paths::services_dir(run))?;
     remove_tree(&paths::hosts_dir(run))?;
+    remove_tree(&paths::desk_dir(run))?;
     // One with files of others stays.
     let _ = fs::remove_dir(run);
     os::file::remove_if_exists(&config.file)?;

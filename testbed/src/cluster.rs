@@ -535,7 +535,9 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             say(&format!("the cluster of a failed test: {:?}", self.describe()));
         }
-        if !self.purged && self.first.is_some() {
+        // The last hosts of several have no quorum, and would wait a minute for it.
+        let is_alone = !self.options.is_open && self.options.joins.is_none();
+        if !self.purged && self.first.is_some() && is_alone {
             let _ = self.slipway(&["host", "stop"]);
         }
         // The end of its input is the janitor's sign.
