@@ -148,10 +148,13 @@ impl Archive {
     /// Keep what `write` writes as a backup, and then remove what is not needed for so many days any more.
     pub(crate) fn back_up(
         &self,
+        site: &Site,
         epoch: u64,
         keep_days: u16,
         write: impl FnOnce(&mut dyn Write) -> Result<u64>,
     ) -> Result<Backup> {
+        // One that ends would take the parts of an earlier one, which is still under way, for those of a failed one.
+        let _alone = site.lock("backup")?;
         let backup = Backup { epoch, begun_ms: os::clock::wall().unix_millis(), ended_ms: 0, segment: 0, bytes: 0 };
         let mut parts = Parts { archive: self, backup, waiting: buffer() };
         let segment = write(&mut parts).and_then(|segment| parts.send().map(|()| segment)).inspect_err(|_| {

@@ -37,7 +37,7 @@ pub enum Error {
     #[error("there is no backup from before that moment")]
     NoBackup,
     /// What would be replaced could not be restored.
-    #[error("what it holds now is in no backup yet, so this could not be undone: `backups create` makes one")]
+    #[error("what it holds now is in no backup yet, so this could not be undone; wait for the next, or make one")]
     NoWayBack,
     /// A second copy does not fit.
     #[error("the disk has no room for {} MB more", .0 >> 20)]

@@ -1,5 +1,6 @@
 //! Where a member runs, and what it was given.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,7 @@ use api::ring::Confidential;
 use os::file::Durability;
 
 use crate::archive::Place;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, Tried as _};
 use crate::limits::RESERVE_BYTES;
 
 /// What a member's job is told.
@@ -63,6 +64,12 @@ impl Site {
     /// Where it is noted why the log, or a base backup, was not archived the last time.
     pub(crate) fn troubles(&self) -> [PathBuf; 2] {
         ["log.trouble", "backup.trouble"].map(|name| self.options.memory.join(name))
+    }
+
+    /// Wait until nobody else in the job does this, and keep them from it.
+    pub(crate) fn lock(&self, what: &str) -> Result<File> {
+        let file = File::create(self.options.memory.join(format!("{what}.lock")));
+        file.and_then(|file| file.lock().map(|()| file)).tried("take a lock")
     }
 
     /// The password of a user.

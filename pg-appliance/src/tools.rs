@@ -1,6 +1,5 @@
 //! What operators ask a member for. Each is a process of its own in the member's job.
 
-use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use pg_appliance_core::archive::Backup;
 
 use crate::appliance::Appliance;
 use crate::archive::{Archive, Whose};
-use crate::error::{Error, Result, Tried as _};
+use crate::error::{Error, Result};
 use crate::site::{Options, Site};
 use crate::volume::clear;
 
@@ -54,15 +53,14 @@ pub fn run_tool<A: Appliance>(options: Options, tool: Tool) -> Result<Rows> {
                 .and_then(|own| own.report.position)
                 .ok_or(Error::Unsupported("be backed up but on its primary"))?
                 .epoch;
-            Ok(listed(&[archive.back_up(epoch, view.wanted.keep_days, |out| appliance.backup(out))?]))
+            Ok(listed(&[archive.back_up(&site, epoch, view.wanted.keep_days, |out| appliance.backup(out))?]))
         }
         Tool::Key => {
             let place = site.options.archive.clone();
             Ok(Rows::named(place.url.map(|url| ("fork_url", url.0)).into_iter().chain([("fork_key", place.key.0)])))
         }
         Tool::Verify | Tool::Rehearse => {
-            let lock = File::create(site.options.memory.join("sandbox.lock")).tried("lock the sandbox")?;
-            lock.lock().tried("lock the sandbox")?;
+            let _alone = site.lock("sandbox")?;
             let sandbox = site.options.volume.join("sandbox");
             let found = clear(&sandbox).and_then(|()| try_out(&site, &mut appliance, &archive, tool, &sandbox));
             clear(&sandbox).and(found)

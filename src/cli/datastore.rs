@@ -4,8 +4,9 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use api::Client;
-use api::controller::{self as endpoints, DatastoreChange, NewDatastore, NewJob, Tool};
+use api::controller::{self as endpoints, DatastoreChange, NewDatastore, NewJob, Rows, Tool};
 use clap::{Args, Subcommand};
+use os::clock::WallTime;
 use types::app::App;
 use types::datastore::Kind;
 use types::provider::{Provider, Resource};
@@ -59,7 +60,7 @@ enum Verb {
     Logs(log::Log),
     /// Show its figures
     Metrics,
-    /// Change members, memory or settings: docs/postgres.md has them all
+    /// Change memory or settings, and of Postgres the members: docs/postgres.md has them all
     Set {
         /// What to change
         #[arg(required = true, value_name = "NAME=VALUE")]
@@ -102,7 +103,7 @@ enum RedisVerb {
 
 #[derive(Debug, Subcommand)]
 enum PgVerb {
-    /// Run psql, logged in as the app
+    /// Run psql, logged in as the app. It runs in the cluster: give it files on standard input
     Psql(Passed),
     /// Write a dump to standard output, in the custom format of `pg_dump`
     Dump(Passed),
@@ -194,7 +195,13 @@ pub(super) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
             chosen.change("Going on with what is left", &DatastoreChange::Abandon)
         }
         PgVerb::Pitr { time, yes } => {
+            let latest_ms = chosen.reaches(&time)?;
             ask(yes, &format!("undoing all commits since {time}"))?;
+            let view = chosen.controller.call(&endpoints::DATASTORE, &path(&chosen.resource), &())?.view;
+            if view.serving().is_some() && view.state.is_some_and(|state| latest_ms < state.epoch) {
+                term::step("Making a backup, so that this can be undone");
+                chosen.tool(Tool::Backup)?;
+            }
             let now = os::clock::wall();
             chosen
                 .change(&format!("Going back to {time}"), &DatastoreChange::Restore(time))
@@ -231,10 +238,8 @@ impl<'a> Chosen<'a> {
             bail!(error.hint(format!("`slipway resource add {name}` makes one")));
         }
         let alias = which.resource.as_deref().unwrap_or(if kind == Kind::Postgres { "DATABASE" } else { "REDIS" });
-        let resource = match all.iter().find(|one| one.env.contains_key(&format!("{alias}_URL"))) {
-            Some(one) => one.clone(),
-            None => resource::one_of(all, std::slice::from_ref(&provider), which.resource.as_deref().unwrap_or(name))?,
-        };
+        let find = |text| resource::one_of(all.clone(), std::slice::from_ref(&provider), text);
+        let resource = find(alias).or_else(|_| find(which.resource.as_deref().unwrap_or(name)))?;
         Ok(Chosen { context, controller, app, provider, resource })
     }
 
@@ -263,6 +268,7 @@ impl<'a> Chosen<'a> {
                 _ => Tool::Backups,
             }),
             Verb::Fork { at, alias, to, plan } => {
+                at.as_deref().map(|time| self.reaches(time)).transpose()?;
                 let alias = alias.or_else(|| to.is_none().then(|| "FORK".to_owned()));
                 let app =
                     self.controller.call(&endpoints::APP, &[to.as_deref().unwrap_or(self.app.name.as_str())], &())?;
@@ -275,6 +281,22 @@ impl<'a> Chosen<'a> {
                 };
                 resource::add(self.context, &self.controller, &app, &self.provider, serde_json::to_value(new)?)
             }
+        }
+    }
+
+    /// Refuse a time before all backups, while nothing is stopped or made for it yet. Gives when the latest ended, in milliseconds since 1970.
+    fn reaches(&self, time: &str) -> Result<u64> {
+        let millis = |text: &str| WallTime::parse(text).map(WallTime::unix_millis);
+        let asked = millis(time)
+            .ok_or_else(|| ApiError::invalid("the time", "must be in UTC, such as 2026-03-01T14:30:00Z"))?;
+        // Without a member to ask, the restore finds out.
+        let Ok(Rows { rows, .. }) = self.tool(Tool::Backups) else { return Ok(u64::MAX) };
+        let ends = Vec::from_iter(rows.iter().filter_map(|row| millis(row.first()?)));
+        let error = Fault::DatastoreFailed.error(format!("there is no backup from before {time}"));
+        match ends.iter().min() {
+            Some(first) if *first <= asked => Ok(ends.into_iter().max().unwrap_or_default()),
+            Some(first) => bail!(error.hint(format!("the earliest time is {}", WallTime::from_unix_millis(*first)))),
+            None => bail!(error.hint("the first is made soon after the start; `logs` tells if it fails")),
         }
     }
 

@@ -44,7 +44,7 @@ enum Verb {
     },
     /// Give a resource new credentials, deploy its apps with them, and end the old ones
     Rotate {
-        /// Its id, or the first characters of it; or its provider's name, if the app has one of it
+        /// The NAME of its `NAME_URL`, the first characters of its id, or its provider's name if the app has one of it
         resource: String,
     },
     /// Remove a resource with all that it holds, and what the app was given: makes a new release
@@ -52,7 +52,7 @@ enum Verb {
         /// Do not ask before a database is removed
         #[arg(short, long)]
         yes: bool,
-        /// Its id, or the first characters of it; or its provider's name, if the app has one of it
+        /// The NAME of its `NAME_URL`, the first characters of its id, or its provider's name if the app has one of it
         resource: String,
     },
     /// Give the app a resource that another one uses: makes a new release
@@ -62,7 +62,7 @@ enum Verb {
     },
     /// Take from the app what it was given. The resource stays as it is: makes a new release
     Detach {
-        /// Its id, or the first characters of it; or its provider's name, if the app has one of it
+        /// The NAME of its `NAME_URL`, the first characters of its id, or its provider's name if the app has one of it
         resource: String,
     },
 }
@@ -147,7 +147,11 @@ pub(super) fn resource(context: &Context, args: Resources) -> Result<()> {
         }
         Verb::Rotate { resource } => rotate(context, &controller, &find(&controller, &app, &providers, &resource)?),
         Verb::Remove { resource, yes } => {
-            let found = find(&controller, &app, &providers, &resource)?;
+            let found = find(&controller, &app, &providers, &resource).or_else(|error| {
+                let mut all = controller.call(&endpoints::ALL_RESOURCES, &[], &())?;
+                all.retain(|one| one.apps.is_empty() && one.id.as_str().starts_with(&resource));
+                one_of(all, &providers, &resource).or(Err(error))
+            })?;
             if !yes && providers.iter().any(|one| one.id == found.provider && one.built_in().is_some()) {
                 super::app::confirm(&format!("removing {} with its backups", found.id), app.name.as_str())?;
             }
@@ -170,6 +174,7 @@ pub(super) fn resource(context: &Context, args: Resources) -> Result<()> {
             let [provider, id] = path(&found);
             controller.call(&endpoints::RESOURCE_DETACH, &[provider, id, app.id.as_str()], &())?;
             term::out(&format!("Detached {}; it stays as it is", found.id));
+            term::note(&format!("`slipway resource remove {:.8}` removes it once no app has it", found.id.as_str()));
             Ok(())
         }
     }
@@ -205,17 +210,26 @@ fn find(controller: &Client, app: &App, providers: &[Provider], text: &str) -> R
     one_of(controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?, providers, text)
 }
 
-/// The one that is meant by an id, what it begins with, or the name of its provider.
+/// The one that is meant by its variable, its id or what that begins with, the name of its app, or the name of its provider.
 pub(super) fn one_of(mut resources: Vec<Resource>, providers: &[Provider], text: &str) -> Result<Resource> {
-    let is_meant = |one: &Resource| one.id.as_str().starts_with(text) || provider_of(providers, one) == text;
+    let variable = format!("{}_URL", text.trim_end_matches("_URL"));
+    let is_meant = |one: &Resource| {
+        let (id, provider) = (one.id.as_str(), provider_of(providers, one));
+        id.starts_with(text)
+            || provider == text
+            || format!("{provider}-{id:.8}") == text
+            || one.env.contains_key(&variable)
+    };
     resources.retain(|one| !text.is_empty() && is_meant(one));
-    match (resources.pop(), resources.len()) {
-        (Some(one), 0) => Ok(one),
-        (None, _) => Err(ApiError::not_found("resource", text).into()),
-        (Some(_), more) => {
-            bail!(Fault::Validation.error(format!("{text} names {} resources", more + 1)).hint("give more of the id"))
-        }
+    if resources.len() > 1 {
+        let ids = Vec::from_iter(resources.iter().map(|one| one.id.as_str())).join(", ");
+        bail!(
+            Fault::Validation
+                .error(format!("{text} names {} resources", resources.len()))
+                .hint(format!("give one of {ids}"))
+        );
     }
+    Ok(resources.pop().ok_or_else(|| ApiError::not_found("resource", text))?)
 }
 
 pub(super) fn add(
@@ -261,6 +275,20 @@ fn rotate(context: &Context, controller: &Client, resource: &Resource) -> Result
     controller.call_query(&endpoints::RESOURCE_ROTATE, &path(resource), &[("retire", "true")], &())?;
     term::note("the old credentials work no more, nor do releases from before: roll back code by a push");
     Ok(())
+}
+
+/// Warn if an app that goes from one set of variables to another loses what leads to a resource.
+pub(super) fn mind(controller: &Client, app: &App, from: &Map, to: &Map) {
+    // Only a warning depends on it.
+    for one in controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &()).unwrap_or_default() {
+        let lost = one.env.iter().find(|(name, value)| from.get(*name) == Some(value) && to.get(*name) != Some(value));
+        if let Some((name, _)) = lost {
+            term::note(&format!(
+                "that release has no working {name}: `slipway resource attach {:.8}` gives it one",
+                one.id.as_str()
+            ));
+        }
+    }
 }
 
 /// Give the app what it needs to use a resource.

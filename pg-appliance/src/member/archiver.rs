@@ -67,7 +67,7 @@ fn back_up<A: Appliance>(site: &Site, view: &View, epoch: u64, gap_ms: u64) -> R
     let archive = Archive::open(site, Whose::Own)?;
     let last = archive.backups()?.into_iter().rfind(|backup| backup.epoch == epoch && backup.begun_ms >= gap_ms);
     if last.is_none_or(|last| os::clock::wall().since(WallTime::from_unix_millis(last.begun_ms)) >= BACKUP_EVERY) {
-        let backup = archive.back_up(epoch, view.wanted.keep_days, |out| A::new(site.clone()).backup(out))?;
+        let backup = archive.back_up(site, epoch, view.wanted.keep_days, |out| A::new(site.clone()).backup(out))?;
         log::info!(bytes = backup.bytes, millis = backup.ended_ms.saturating_sub(backup.begun_ms); "backup made");
     }
     Ok(())

@@ -157,6 +157,7 @@ impl Chosen<'_> {
         let mut facts = vec![("name", wanted.name.to_string()), ("status", how.to_owned())];
         facts.push(("generation", format!("{}, by {}", state.generation, word(state.cause))));
         facts.extend(wanted.settings.iter().map(|(name, value)| ("setting", format!("{name}={value}"))));
+        facts.extend(wanted.extensions.iter().map(|name| ("extension", name.clone())));
         let host = |seat| wanted.seats.get(&seat).map(|seat| &seat.host);
         let warnings = [
             (wanted.frozen, "it is frozen: nothing fails over"),

@@ -130,17 +130,25 @@ fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
     shop.ask(host, &["fork"]);
     let fork = Database::of(host, "shop", "FORK_URL");
     assert!(sum(&fork) == "3\n" && fork.login != shop.login);
+    let _ = host.slipway(&["--app", "shop", "resource", "detach", "FORK"]).ok();
     fork.remove(host);
     let _ = shop.sql(host, "alter database app set default_transaction_read_only = on").ok();
     archived(host, &shop);
     has(&shop.ask(host, &["backups", "verify"]), "of 1 tables");
-    has(&shop.pg(host, &["pitr", "--yes", "2020-01-01T00:00:00Z"]).failed(), "datastore_failed");
+    for verb in [["pitr", "--yes"], ["fork", "--at"]] {
+        has(&shop.pg(host, &[verb[0], verb[1], "2020-01-01T00:00:00Z"]).failed(), "the earliest time is");
+    }
+    assert_eq!(shop.view(host).unwrap().state.unwrap().generation, 1);
+    // Who does not ask first is refused by the member, which goes on with what it has.
+    let early = api::controller::DatastoreChange::Restore("2020-01-01T00:00:00Z".to_owned());
+    host.controller().call(&api::controller::DATASTORE_CHANGE, &["postgres", &shop.id], &early).unwrap();
+    shop.until(host, |view| view.state.as_ref().is_some_and(|state| state.refusal.is_some()));
     assert_eq!(sum(&shop), "3\n");
-    for (count, moment, then) in [(2, &before, "1\n"), (3, &after, "3\n")] {
+    for (moment, then) in [(&before, "1\n"), (&after, "3\n")] {
         shop.ask(host, &["pitr", "--yes", moment]);
         assert_eq!(sum(&shop), then);
-        shop.backed_up(host, count);
     }
+    shop.ask(host, &["backups", "create"]);
     let _ = shop.sql(host, "insert into notes values (4)").ok();
     archived(host, &shop);
     lose_volumes(from_ref(host), &shop);
@@ -152,6 +160,7 @@ fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
     has(&host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), "postgres://u2:");
     testkit::wait_until("the old login's end", PATIENCE, || (shop.sql(host, "select").code != 0).then_some(()));
     let _ = Database::of(host, "shop", "DATABASE_URL").sql(host, "drop table notes").ok();
+    has(&host.slipway(&["--app", "shop", "rollback"]).to_string(), "has no working DATABASE_");
     let volume = shop.volume(host, 1);
     shop.remove(host);
     testkit::wait_until("its volume's end", PATIENCE, || (!std::fs::exists(&volume).unwrap()).then_some(()));

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::faults::{DISKS, Subject};
 use super::{PATIENCE, psql};
-use crate::Hosts;
 use crate::cluster::Held;
+use crate::{Hosts, say};
 
 /// Seconds of `ttl`, `loop_wait`, `retry_timeout`, `master_start_timeout`, and the timeouts of replication.
 pub(super) const USUAL: [u32; 5] = [30, 10, 10, 300, 60];
@@ -58,7 +58,7 @@ impl Subject for Patroni {
 
     fn settled(&mut self) -> Vec<(usize, String)> {
         let (ways, host) = (self.ways(), &self.hosts.hosts[0]);
-        let found = os::clock::wait_for(PATIENCE, || {
+        let look = || {
             os::clock::pause(std::time::Duration::from_millis(250));
             let told: Value = serde_json::from_str(
                 &host.inside("curl", &["-sm3", &format!("{}/cluster", host.address(8008))]).stdout,
@@ -73,6 +73,15 @@ impl Subject for Patroni {
             let streams =
                 psql(host, &ways[places[0]], "select count(*) from pg_stat_replication where state = 'streaming'");
             (streams.stdout == "2\n").then(|| places.map(|at| (at, ways[at].clone())).into())
+        };
+        let found = os::clock::wait_for(PATIENCE / 2, look).or_else(|| {
+            say("a member of Patroni does not follow, and is made anew by hand");
+            for each in &self.hosts.hosts {
+                let url = format!("{}/reinitialize", each.address(8008));
+                // The leader refuses.
+                let _ = host.inside("curl", &["-sm9", "-d", r#"{"force": true}"#, &url]);
+            }
+            os::clock::wait_for(PATIENCE, look)
         });
         found.unwrap_or_else(|| {
             panic!("Patroni does not come back\n{}", String::from_iter((0..3).map(|at| self.story(at))))
