@@ -121,9 +121,10 @@ fn overhead(hosts: &[Cluster], database: &Database) {
         ("route and pool", database.route(host, "-pool", 3002)),
     ];
     let _ = shell::run(&mut pgbench(host, &direct, "-i -s 10")).ok();
-    for flags in ["-c 8", "-c 100", "-c 8 -C"] {
+    // By number and not by time, which a hundred logins can use up.
+    for flags in ["-c 8 -t 250", "-c 100 -t 15", "-c 8 -t 10 -C"] {
         let rate = |way: &str| -> f64 {
-            let said = shell::run(&mut pgbench(host, way, &format!("-n -T 3 {flags}"))).ok();
+            let said = shell::run(&mut pgbench(host, way, &format!("-n {flags}"))).ok();
             said.split("tps = ").nth(1).and_then(|rest| rest.split(' ').next()?.parse().ok()).unwrap()
         };
         let mut ratios = BTreeMap::<_, Vec<f64>>::new();
