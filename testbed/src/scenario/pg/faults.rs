@@ -13,7 +13,7 @@ use crate::cluster::AfterCut;
 use crate::scenario::percentile;
 use crate::{Hosts, say};
 
-/// All faults. Peers get the first [`FOR_PEERS`].
+/// All faults. Peers get the first three.
 pub const FAULTS: [&str; 11] = [
     "postmaster",
     "host",
