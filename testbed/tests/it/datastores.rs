@@ -136,7 +136,8 @@ fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
     archived(host, &shop);
     has(&shop.ask(host, &["backups", "verify"]), "of 1 tables");
     for verb in [["pitr", "--yes"], ["fork", "--at"]] {
-        has(&shop.pg(host, &[verb[0], verb[1], "2020-01-01T00:00:00Z"]).failed(), "the earliest time is");
+        let said = shop.pg(host, &[verb[0], verb[1], "2020-01-01T00:00:00Z"]).failed();
+        ["datastore_failed", "the earliest time is"].iter().for_each(|part| has(&said, part));
     }
     assert_eq!(shop.view(host).unwrap().state.unwrap().generation, 1);
     // Who does not ask first is refused by the member, which goes on with what it has.

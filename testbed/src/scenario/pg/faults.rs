@@ -182,6 +182,8 @@ pub struct Plan<'a> {
 /// # Panics
 /// If ours loses anything, or does not come back by itself.
 pub fn run(hosts: &mut Hosts, database: &Database, mut plan: Plan<'_>) {
+    // A fault would cut the first one short, and no moment before the next could be restored.
+    database.backed_up(&hosts.hosts[0], 1);
     let way = database.route(&hosts.hosts[0], "", 3000);
     let mut subjects: Vec<(&str, Box<dyn Subject + '_>)> =
         vec![("slipway", Box::new(Ours { hosts, database: database.clone(), way }))];
