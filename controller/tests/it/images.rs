@@ -128,8 +128,9 @@ fn jobs_of_an_image_run_as_it_says() {
     assert_eq!(web.service.unwrap().port, 8000, "the first port that it offers");
     let run = |args: &[&str]| {
         let args = args.iter().map(ToString::to_string).collect();
-        let new =
-            NewJob { artifacts: vec![image.id.to_string()], args, process_type: "once".into(), ..NewJob::default() };
+        // A job that has ended has no claim to look at.
+        let (artifacts, env) = (vec![image.id.to_string()], map(&[("BEHAVE", "never")]));
+        let new = NewJob { artifacts, args, env, process_type: "once".into(), ..NewJob::default() };
         world.client.call(&endpoints::JOB_RUN, &["blog"], &new).unwrap().args
     };
     assert_eq!((run(&["sh"]), run(&[])), (vec!["sh".to_owned()], vec!["/entry".into(), "serve".into()]));
