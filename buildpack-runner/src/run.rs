@@ -260,7 +260,11 @@ fn discover(
     }
     types.extend(declared.clone().unwrap_or_default());
     let without = request.env.get("SLIPWAY_NO_WEB").is_some_and(|value| !matches!(value.as_str(), "" | "0" | "false"));
-    if !types.contains_key("web") && (types.is_empty() || !without) {
+    if without && types.is_empty() {
+        let todo = "add a line to the Procfile for each thing that runs, e.g.\n  worker: python worker.py";
+        return Err(Failure::new(FailureCode::NoWeb, "neither a Procfile nor the buildpack names a command", todo));
+    }
+    if !without && !types.contains_key("web") {
         let what = match &declared {
             None => "there is no Procfile, and the buildpack proposes no command for web".to_owned(),
             Some(types) if types.is_empty() => "the Procfile is empty".to_owned(),

@@ -143,7 +143,9 @@ pub(super) fn resource(context: &Context, args: Resources) -> Result<()> {
                 .filter(|(_, value)| value.is_some())
                 .for_each(|(name, value)| config[name] = value.into());
             let found = providers.iter().find(|one| one.name == provider || one.id.as_str() == provider);
-            add(context, &controller, &app, found.ok_or_else(|| ApiError::not_found("provider", &provider))?, config)
+            let known = Vec::from_iter(providers.iter().map(|one| one.name.as_str())).join(", ");
+            let absent = || ApiError::not_found("provider", &provider).hint(format!("there are: {known}"));
+            add(context, &controller, &app, found.ok_or_else(absent)?, config)
         }
         Verb::Rotate { resource } => rotate(context, &controller, &find(&controller, &app, &providers, &resource)?),
         Verb::Remove { resource, yes } => {

@@ -111,6 +111,12 @@ impl Hosts {
         made.trim().to_owned()
     }
 
+    /// The place of a host by its name: the first founded the cluster, the others are called as their networks are.
+    #[must_use]
+    pub fn place(&self, name: &str) -> usize {
+        self.hosts.iter().position(|host| host.net.name == name).unwrap_or(0)
+    }
+
     /// Wait until every host takes jobs and all system apps are up.
     pub fn wait_ready(&self) {
         for host in &self.hosts {

@@ -91,6 +91,8 @@ fn root_app_without_web_is_refused_unless_it_says_so() {
     refused(&outcome, "no-web", 72, &["has no web, only worker", "SLIPWAY_NO_WEB=1"]);
     let outcome = bench.build(app.path(), &request(&[("SLIPWAY_NO_WEB", "1")]));
     assert_eq!(outcome.built().process_types.keys().collect::<Vec<_>>(), ["worker"]);
+    std::fs::remove_file(app.path().join("Procfile")).unwrap();
+    refused(&bench.build(app.path(), &request(&[("SLIPWAY_NO_WEB", "1")])), "no-web", 72, &["worker: python"]);
 }
 
 #[test]

@@ -76,7 +76,9 @@ fn amount<T: TryFrom<u64>>((name, units, least, most): Setting, text: &str) -> R
 /// # Errors
 /// When it is no size that a member can have.
 pub fn memory(text: &str) -> Result<u64, ApiError> {
-    amount(("memory", SIZES, 256 << 20, 1 << 40), text)
+    // Postgres does not read this one, so it can also be written as other limits are.
+    const UNITS: &[(&str, u64)] = &[SIZES[0], SIZES[1], ("M", 1 << 20), ("G", 1 << 30)];
+    amount(("memory", UNITS, 256 << 20, 1 << 40), text)
 }
 
 /// Change a setting that members take while they run.
@@ -211,6 +213,10 @@ mod tests {
         ] {
             assert!(!takes(bad), "{bad}");
         }
+        assert_eq!(
+            ["1G", "1GB", "1024M", "1M"].map(|text| memory(text).ok() == Some(1 << 30)),
+            [true, true, true, false]
+        );
     }
 
     #[test]

@@ -65,10 +65,15 @@ pub(crate) fn change(
     call: &Call,
     asked: &DatastoreChange,
 ) -> Result<DatastoreStatus, ApiError> {
-    let found = find(controller, call, Role::AppAdmin)?.wanted;
-    let (id, mut newer) = (found.app.as_str(), Vec::new());
+    let found = find(controller, call, Role::AppAdmin)?;
+    let (id, mut newer) = (found.wanted.app.as_str(), Vec::new());
+    if let DatastoreChange::Set(settings) = asked
+        && let Some(url) = settings.get("backup_url").filter(|url| !url.is_empty())
+    {
+        try_bucket(controller, call, &found, url)?;
+    }
     if let DatastoreChange::Update(image) = asked {
-        newer.push(release::stack(controller, found.kind)?);
+        newer.push(release::stack(controller, found.wanted.kind)?);
         if let Some(image) = image {
             access::need_cluster_admin(call.by(), "an image for a datastore")?;
             let row = ARTIFACTS.get(&controller.store, &[image.as_str()])?.filter(|row| row.value.image.is_some());
@@ -116,6 +121,16 @@ pub(crate) fn change(
     })?;
     seats::tend(controller, id, &[].into())?;
     status(controller, call)
+}
+
+/// Have a member list a bucket before the backups are moved to it: a mistyped one would leave commits unarchived.
+fn try_bucket(controller: &Controller, call: &Call, view: &View, url: &str) -> Result<(), ApiError> {
+    let url = super::bucket(call, "backup_url", url, view.wanted.name.as_str())?;
+    // Without a member nobody can try, and another bucket may be just what they need to start.
+    let Ok(member) = runner(view, Tool::Backups) else { return Ok(()) };
+    run(controller, view, member, Tool::Backups, [(BACKUP_URL.to_owned(), url)].into())?
+        .map(drop)
+        .map_err(|why| ApiError::invalid("backup_url", &format!("cannot be used: {why}")).hint("nothing was changed"))
 }
 
 fn is_idle(controller: &Controller, view: &View) -> Result<(), ApiError> {
@@ -209,10 +224,21 @@ pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<R
     if role == Role::AppAdmin {
         audit::note(controller, call, Some(&view.wanted.app), format!("tool {}", json(&tool)));
     }
-    let member = runner(&view, tool)?;
+    run(controller, &view, runner(&view, tool)?, tool, Map::new())?
+        .map_err(|why| Fault::DatastoreFailed.error(format!("{}: {why}", view.wanted.name)))
+}
+
+/// Run a tool with these variables on top of the member's; gives what it has found, or why it has failed.
+fn run(
+    controller: &Controller,
+    view: &View,
+    member: &Member,
+    tool: Tool,
+    env: Map,
+) -> Result<Result<Rows, String>, ApiError> {
     let host = &view.wanted.seats[&member.report.id.seat].host;
     let args = [template::BINARY, "member", "tool", &json(&tool)].map(str::to_owned).into();
-    let wish = Exec { args, env: Map::new(), tty: false, rows: 0, columns: 0 };
+    let wish = Exec { args, env, tty: false, rows: 0, columns: 0 };
     let begun = hosts::client(controller, host).upgrade(&api::host::EXEC, &[member.job.as_str()], &[], PROTOCOL, &wish);
     let (stream, early) = begun.map_err(|error| hosts::told(host, error))?;
     let (mut frames, mut answer) = (Cursor::new(early).chain(stream), Vec::new());
@@ -223,7 +249,5 @@ pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<R
             Ok(Some(_)) => {}
         }
     }
-    let answer =
-        serde_json::from_slice(&answer).unwrap_or_else(|_| Err("its member ended before it had an answer".to_owned()));
-    answer.map_err(|why| Fault::DatastoreFailed.error(format!("{}: {why}", view.wanted.name)))
+    Ok(serde_json::from_slice(&answer).unwrap_or_else(|_| Err("its member ended before it had an answer".to_owned())))
 }

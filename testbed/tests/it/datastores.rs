@@ -3,7 +3,7 @@
 use std::process::{Child, Stdio};
 use std::slice::from_ref;
 
-use testbed::cluster::{Cluster, Options};
+use testbed::cluster::{AfterCut, Cluster, Options};
 use testbed::scenario::pg::{self, Bank, Database, PATIENCE, faults, psql};
 use testbed::{Hosts, shell};
 use types::datastore::{Cause, View};
@@ -202,6 +202,8 @@ fn cluster_datastores_come_back_from_a_bucket() {
     redis(&old, &["restart"]);
     redis(&old, &["backups", "create"]);
     has(&redis(&old, &["backups", "verify"]), "all keys");
+    let wrong = format!("backup_url=http://key:guess@{}/backups?region=north", elsewhere.address(9000));
+    has(&shop.pg(&old, &["set", &wrong]).failed(), "SignatureDoesNotMatch");
     let file = elsewhere.path("cluster.tar").display().to_string();
     let _ = old.slipway(&["backup", "-f", &file]).ok();
     shop.backed_up(&old, 1);
@@ -214,7 +216,70 @@ fn cluster_datastores_come_back_from_a_bucket() {
     assert_eq!(shop.sql(&new, "table late").ok(), "7\n");
     Database::of(&new, "shop", "REDIS_URL").until(&new, View::is_settled);
     assert_eq!(redis(&new, &["cli", "--", "get", "visits"]), "1\n");
+
+    // Without its bucket it goes on and says so, and catches up in the next place.
     bucket.wait().unwrap();
+    let _ = shop.sql(&new, "insert into late values (8)").ok();
+    has(&shop.ask(&new, &["info"]), "backups fail");
+    shop.ask(&new, &["set", "backup_url="]);
+    shop.backed_up(&new, 1);
+    std::thread::scope(|scope| [(); 2].map(|()| scope.spawn(|| shop.ask(&new, &["backups", "create"]))).len());
+    has(&shop.ask(&new, &["backups", "verify"]), "of 1 tables");
+    assert!(!shop.ask(&new, &["info"]).contains("warning"), "{}", shop.story(&new));
+}
+
+#[test]
+fn cluster_postgres_stays_when_frozen_leaves_a_drained_host_and_gives_up_a_dead_one() {
+    let mut hosts = Hosts::start(3);
+    pg::prepare(&hosts.hosts);
+    let bank = Database::add(&hosts.hosts[0], "bank", &[]);
+    bank.backed_up(&hosts.hosts[0], 1);
+    let way = bank.route(&hosts.hosts[0], "", 3000);
+    let mut clients = Bank::open(&hosts.hosts[0], &way);
+    let settled = |host: &Cluster| {
+        let view = bank.until(host, View::is_settled);
+        let state = view.state.unwrap();
+        (view.wanted.seats[&state.primary.seat].host.to_string(), state)
+    };
+
+    // A frozen primary that crashes comes back as the primary.
+    let host = &hosts.hosts[0];
+    clients.start(from_ref(host), from_ref(&way));
+    bank.ask(host, &["set", "frozen=on"]);
+    has(&bank.pg(host, &["switchover"]).failed(), "is frozen");
+    let ((name, before), started) = (settled(host), || bank.sql(host, "select pg_postmaster_start_time()"));
+    let first = started().ok();
+    let _ = hosts.hosts[hosts.place(&name)].inside("sh", &["-c", "kill -9 $(pgrep -ox postgres)"]).ok();
+    testkit::wait_until("its restart", PATIENCE, || Some(started()).filter(|now| now.code == 0 && now.stdout != first));
+    assert!(clients.goes_on() && settled(host).1.primary == before.primary, "{}", bank.story(host));
+
+    // Of two members the primary moves to the third host.
+    bank.ask(host, &["set", "frozen=off", "members=2"]);
+    let name = settled(host).0;
+    let _ = host.slipway(&["host", "drain", &name]).ok();
+    bank.until(host, |view| view.is_settled() && view.wanted.seats.values().all(|seat| seat.host.as_str() != name));
+    let _ = host.slipway(&["host", "undrain", &name]).ok();
+    assert!(clients.goes_on() && clients.audit(host, &bank.members(host)).is_clean(), "{}", bank.story(host));
+    has(&bank.pg(host, &["promote", "--force", "--yes"]).failed(), "nothing needs to be forced");
+
+    // First the sync has all that the dead primary had, and then only the archive.
+    for members in ["members=2", "members=1"] {
+        bank.ask(&hosts.hosts[0], &["set", members]);
+        archived(&hosts.hosts[0], &bank);
+        let dead = hosts.place(&settled(&hosts.hosts[0]).0);
+        hosts.hosts[dead].power_cut(AfterCut::Remains);
+        let host = &hosts.hosts[(dead + 1) % 3];
+        bank.until(host, |view| view.members.len() < view.wanted.seats.len());
+        testkit::wait_until("a controller", PATIENCE, || (bank.pg(host, &["info"]).code == 0).then_some(()));
+        bank.ask(host, &["promote", "--force", "--yes"]);
+        hosts.hosts[dead].boot();
+        hosts.wait_ready();
+        let host = &hosts.hosts[dead];
+        clients.start(from_ref(host), from_ref(&way));
+        assert!(clients.audit(host, &bank.members(host)).is_clean(), "{}", bank.story(host));
+    }
+    has(&bank.ask(&hosts.hosts[0], &["info"]), "may be missing");
+    hosts.purge();
 }
 
 #[test]

@@ -51,11 +51,6 @@ struct Ours<'a> {
     way: String,
 }
 
-/// The place of a host by its name: the first founded the cluster, the others are called as their networks are.
-fn place(hosts: &Hosts, name: &str) -> usize {
-    hosts.hosts.iter().position(|host| host.net.name == name).unwrap_or(0)
-}
-
 impl Subject for Ours<'_> {
     fn hosts(&mut self) -> &mut Hosts {
         self.hosts
@@ -69,7 +64,7 @@ impl Subject for Ours<'_> {
         let state = view.state.clone().unwrap();
         let seats = [state.primary].into_iter().chain(state.sync).chain(state.asyncs).map(|id| id.seat);
         let way = |seat| format!("host={} {}", view.members[&seat].address, self.database.login);
-        seats.map(|seat| (place(self.hosts, view.wanted.seats[&seat].host.as_str()), way(seat))).collect()
+        seats.map(|seat| (self.hosts.place(view.wanted.seats[&seat].host.as_str()), way(seat))).collect()
     }
 
     fn ways(&self) -> Vec<String> {
@@ -83,7 +78,7 @@ impl Subject for Ours<'_> {
     fn shunned(&self, host: usize) {
         self.database.until(&self.hosts.hosts[(host + 1) % 3], |view: &View| {
             let seat =
-                *view.wanted.seats.iter().find(|(_, seat)| place(self.hosts, seat.host.as_str()) == host).unwrap().0;
+                *view.wanted.seats.iter().find(|(_, seat)| self.hosts.place(seat.host.as_str()) == host).unwrap().0;
             let is_async = view.state.as_ref().unwrap().asyncs.iter().any(|id| id.seat == seat);
             !view.is_ready(seat) || (is_async && view.members[&seat].report.full)
         });
@@ -128,7 +123,7 @@ fn strike(hosts: &mut Hosts, fault: &str, host: usize) -> Option<usize> {
             return Some(host);
         }
         "store-leader" => {
-            let leader = place(hosts, hosts.hosts[0].json(&["status"])["store"]["leader"].as_str().unwrap());
+            let leader = hosts.place(hosts.hosts[0].json(&["status"])["store"]["leader"].as_str().unwrap());
             hosts.hosts[leader].kill_daemon();
             return Some(leader);
         }
