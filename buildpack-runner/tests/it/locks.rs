@@ -111,6 +111,39 @@ fn root_python_hooks_run_with_the_config_variables() {
 const SCRIPTS: &str =
     "\"scripts\": {\"heroku-prebuild\": \"echo first\", \"build\": \"echo built by $npm_config_user_agent\"}";
 
+/// A pnpm-lock.yaml in which the last of these importers has one package.
+fn pnpm_lock(importers: &str) -> String {
+    format!(
+        "lockfileVersion: '9.0'\n\nimporters:\n\n  {importers}:\n    dependencies:\n      ms:\n        specifier: ^2.0.0\n        \
+         version: 2.1.2\n\npackages:\n\n  ms@2.1.2:\n    resolution: {{integrity: \
+         sha512-sGkPx+VjMtmA6MX27oA4FBFELFCZZ4S4XqeGOXCv68tT+jb3vk/RyaKWP0PTKyWtmLSM0b+adUTEvbs1PEaH2w==}}\n\n\
+         snapshots:\n\n  ms@2.1.2: {{}}\n"
+    )
+}
+
+#[test]
+fn root_packages_of_a_pnpm_workspace_keep_their_dependencies() {
+    if !testkit::root::granted("root_packages_of_a_pnpm_workspace_keep_their_dependencies") {
+        return;
+    }
+    let bench = Bench::new();
+    let files = [
+        ("package.json", "{\"scripts\": {\"build\": \"touch site/node_modules/ms/compiled\"}}"),
+        ("pnpm-workspace.yaml", "packages: [site]\n"),
+        ("pnpm-lock.yaml", &pnpm_lock(".: {}\n\n  site")),
+        ("site/package.json", "{\"name\": \"site\", \"dependencies\": {\"ms\": \"^2.0.0\"}}"),
+        ("Procfile", "web: true\n"),
+    ];
+    for round in ["without a cache", "with one"] {
+        let outcome = bench.build(app(&files).path(), &request(&[]));
+        let said = bench.command(
+            &outcome,
+            &["cd site && test -e node_modules/ms/compiled && node -p 'require(\"ms/package.json\").version'"],
+        );
+        assert_eq!(said.0, "2.1.2\n", "{round}: {}", outcome.told);
+    }
+}
+
 #[test]
 fn root_node_lock_files_choose_the_tool_and_the_versions() {
     if !testkit::root::granted("root_node_lock_files_choose_the_tool_and_the_versions") {
@@ -120,10 +153,7 @@ fn root_node_lock_files_choose_the_tool_and_the_versions() {
     let package = format!("{{\"dependencies\": {{\"ms\": \"^2.0.0\"}}, {SCRIPTS}}}");
     let yarn = "# yarn lockfile v1\n\n\nms@^2.0.0:\n  version \"2.1.1\"\n  \
                 resolved \"https://registry.npmjs.org/ms/-/ms-2.1.1.tgz\"\n";
-    let pnpm = "lockfileVersion: '9.0'\n\nimporters:\n\n  .:\n    dependencies:\n      ms:\n        specifier: ^2.0.0\n        \
-                version: 2.1.2\n\npackages:\n\n  ms@2.1.2:\n    resolution: {integrity: \
-                sha512-sGkPx+VjMtmA6MX27oA4FBFELFCZZ4S4XqeGOXCv68tT+jb3vk/RyaKWP0PTKyWtmLSM0b+adUTEvbs1PEaH2w==}\n\n\
-                snapshots:\n\n  ms@2.1.2: {}\n";
+    let pnpm = &pnpm_lock(".");
     for (tool, lock, text, version) in [("yarn", "yarn.lock", yarn, "2.1.1"), ("pnpm", "pnpm-lock.yaml", pnpm, "2.1.2")]
     {
         let web = format!("web: {tool} --version && true\n");
