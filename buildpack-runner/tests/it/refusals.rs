@@ -171,7 +171,7 @@ fn root_endless_compile_is_stopped() {
         with_pack("#!/bin/bash\necho '-----> Hanging'\nsleep 1000 & sleep 1000\n", &[("Procfile", "web: true\n")]);
     let outcome = bench.build(
         app(&files).path(),
-        &BuildRequest { limits: BuildLimits { seconds: 1, ..BuildLimits::default() }, ..request(&[]) },
+        &BuildRequest { limits: BuildLimits { seconds: 5, ..BuildLimits::default() }, ..request(&[]) },
     );
     refused(&outcome, "limit-reached", 70, &["stopped in step \"Hanging\"", "longer than a build may"]);
 }

@@ -43,7 +43,10 @@ fn program_is_added_to_a_job_by_who_may_run_some() {
     let plain = deployer.request(&http1::Method::Post, "/apps/blog/jobs/x/exec", &[], api::client::Body::None);
     assert_eq!(refusal(plain).code, Code::Validation);
     world.client.call(&endpoints::JOB_STOP, &to, &()).unwrap();
-    wait_until("the job ends", LIMIT, || (exec(&deployer, &job.uuid).fault == Some(Fault::JobDown)).then_some(()));
+    wait_until("the job ends", LIMIT, || {
+        world.client.call(&endpoints::JOB, &to, &()).ok().filter(|job| job.state == "down")
+    });
+    assert_eq!(exec(&deployer, &job.uuid).fault, Some(Fault::JobDown));
 }
 
 #[test]

@@ -63,6 +63,11 @@ pub(crate) fn start(run_dir: &Path, store: &StoreClient, shutdown: &Shutdown) ->
         .raw(&ATTACH, |host, call, exchange| {
             let job = call.param(0).to_owned();
             let (stream, early) = exchange.upgrade(PROTOCOL)?;
+            // Else the word that it is up could come after that of its end.
+            testkit::wait_until("the job's start", crate::world::LIMIT, || {
+                let state = STATUS.get(&host.store, &[HOST, &job]).ok()??.value.state;
+                (state != JobState::Starting).then_some(())
+            });
             echo(early.as_slice().chain(&stream), &stream);
             say(&host.store, &job, JobState::Down(DownReason::Exited { code: 7 }));
             Ok(())

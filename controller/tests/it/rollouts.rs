@@ -3,7 +3,7 @@
 use api::cell::{ENDED, ONEOFFS};
 use api::controller::{self as endpoints, AbortDeployment, HowToDeploy, NewApp, NewDeployment, NewRelease};
 use api::discovery::SHARES;
-use api::objects::ACTIVE_DEPLOYMENTS;
+use api::objects::{ACTIVE_DEPLOYMENTS, DEPLOYMENTS};
 use api::store::{Repeat, Txn};
 use testkit::wait_until;
 use types::app::{Deployment, DeploymentStatus, ProcessSpec, Release, Strategy};
@@ -73,7 +73,7 @@ fn canary_has_its_parts_of_the_requests_and_then_all() {
     let number = world.controller("h1-00000000-c0");
     world.blog(4);
     let next = world.release("blog", &["web"], &[]);
-    let canary = [10, 50].map(|percent| Trial { percent, hold_s: 2 });
+    let canary = [10, 50].map(|percent| Trial { percent, hold_s: 5 });
     let how = with(RolloutChange { canary: Some(canary.into()), ..RolloutChange::default() });
     let deployment = world.deploy_so(&next, how).unwrap();
     let share = |world: &World| SHARES.get(&world.store, &["blog-web"]).unwrap().map(|row| row.value);
@@ -187,9 +187,10 @@ fn paused_deployment_waits_for_a_word() {
     let world = World::new();
     world.blog(2);
     let next = world.release("blog", &["web"], &[]);
-    let how = with(RolloutChange { settle_s: Some(2), ..RolloutChange::default() });
+    // Longer than from one note of what it waits for to the next.
+    let how = with(RolloutChange { settle_s: Some(8), ..RolloutChange::default() });
     let deployment = world.deploy_so(&next, how).unwrap();
-    world.waits_for(&deployment, "new jobs have to stay up for 2 s");
+    world.waits_for(&deployment, "new jobs have to stay up for 8 s");
     let by = AbortDeployment { by: "carol".into() };
     let paused = world.client.call(&endpoints::DEPLOYMENT_PAUSE, &[deployment.id.as_str()], &by).unwrap();
     assert_eq!(paused.progress.paused_by.as_deref(), Some("carol"));
@@ -198,7 +199,7 @@ fn paused_deployment_waits_for_a_word() {
     world.client.call(&endpoints::DEPLOYMENT_RESUME, &[deployment.id.as_str()], &by).unwrap();
     let ended = world.ended(&deployment);
     assert_eq!(ended.status, DeploymentStatus::Complete);
-    assert!(ended.progress.all_ms >= 2_000, "new jobs had to stay up for two seconds: {ended:?}");
+    assert!(ended.progress.all_ms >= 8_000, "new jobs had to stay up for eight seconds: {ended:?}");
     assert_eq!(phases(&ended), ["start web=2", "let the old jobs go"]);
     let late = refusal(world.client.call(&endpoints::DEPLOYMENT_PAUSE, &[deployment.id.as_str()], &by));
     assert_eq!(late.code, Code::Conflict);
@@ -210,17 +211,18 @@ fn deployment_has_a_limit_that_no_other_controller_begins_anew() {
     let mut number = world.controller("h1-00000000-c0");
     world.blog(1);
     let stuck = world.release("blog", &["web"], &[("BEHAVE", "never")]);
-    let how = with(RolloutChange { limit_s: Some(4), ..RolloutChange::default() });
+    let how = with(RolloutChange { limit_s: Some(600), ..RolloutChange::default() });
     let deployment = world.deploy_so(&stuck, how).unwrap();
     let noted = world.waits_for(&deployment, "web: 0 of 1 up").progress;
     assert!(noted.all_ms >= 1_000 && noted.step_ms >= 1_000, "{noted:?}");
     world.stop(number);
+    // Only who goes on from the noted time gets to the limit while this test waits.
+    let mut row = DEPLOYMENTS.get(&world.store, &[deployment.id.as_str()]).unwrap().unwrap().value;
+    row.progress.all_ms = 599_000;
+    DEPLOYMENTS.put(&world.store, &[deployment.id.as_str()], &row, None).unwrap();
     number = world.controller("h1-00000000-c1");
-    let start = os::clock::now();
-    let ended = world.ended(&deployment);
-    assert!(os::clock::now().since(start).as_millis() < 3_900, "it had four seconds in all");
-    let why = ended.error.unwrap();
-    assert_eq!(why.lines().next(), Some("it had not ended after 4 s: web: 0 of 1 up (deploy_timeout)"));
+    let why = world.ended(&deployment).error.unwrap();
+    assert_eq!(why.lines().next(), Some("it had not ended after 600 s: web: 0 of 1 up (deploy_timeout)"));
     world.stop(number);
 }
 

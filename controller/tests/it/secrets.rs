@@ -202,9 +202,7 @@ fn plan_checks_everything_and_changes_nothing() {
     // Every change of the controller's counts events.
     let quiet = || SETTINGS.get(&world.store, &["events"]).unwrap().unwrap().revision;
     wait_until("the scale is complete", LIMIT, || {
-        let before = quiet();
-        os::clock::pause(std::time::Duration::from_millis(300));
-        (before == quiet()).then_some(())
+        api::objects::SCALES.list(&world.store, &[]).unwrap().0.is_empty().then_some(())
     });
     let before = quiet();
     let plan = |new: &NewPlan| world.client.call(&endpoints::PLAN, &["blog"], new);

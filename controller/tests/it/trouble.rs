@@ -66,16 +66,17 @@ fn release_too_large_to_deploy_is_refused() {
     };
     let error = refusal(world.client.call(&endpoints::RELEASE_CREATE, &[], &new(&["clock", "web", "worker"])));
     assert!(error.code == Code::OverLimit && error.hint.is_some(), "{error}");
-    let make = || world.client.call(&endpoints::RELEASE_CREATE, &[], &new(&["web", "worker"])).unwrap();
-    world.wait_up("blog", &make(), 1);
-    let last = make();
-    world.wait_up("blog", &last, 1);
+    let [_, last] = [(); 2].map(|()| {
+        let made = world.client.call(&endpoints::RELEASE_CREATE, &[], &new(&["web", "worker"])).unwrap();
+        world.wait_up("blog", &made, 1);
+        wait_until("all deployments have ended", LIMIT, || {
+            let all = world.client.call(&endpoints::DEPLOYMENTS, &["blog"], &()).ok()?;
+            all.iter().all(|one| one.status.is_final()).then_some(())
+        });
+        made
+    });
     // One that came into the store all the same is turned back with a reason, and not tried for ever. It is found out when jobs of
     // both process types are asked for.
-    wait_until("all deployments have ended", LIMIT, || {
-        let all = world.client.call(&endpoints::DEPLOYMENTS, &["blog"], &()).ok()?;
-        all.iter().all(|one| one.status.is_final()).then_some(())
-    });
     world.scale("blog", &last, &[("worker", 1)]);
     world.wait_up("blog", &last, 2);
     let change = NewApp { strategy: Some(Strategy::OneByOne), ..NewApp::default() };
