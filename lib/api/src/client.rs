@@ -28,6 +28,9 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait before a connection is tried again.
 const AGAIN: Duration = Duration::from_millis(20);
 
+/// So much of a request's body is written together with its head.
+const WITH_HEAD_BYTES_MAX: usize = 64 << 10;
+
 /// A JSON reply above this is refused rather than kept in memory.
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 
@@ -362,15 +365,19 @@ impl Client {
         }
         let mut bytes = Vec::with_capacity(256);
         http1::encode_request(&head, &mut bytes);
-        if let Body::Bytes(body) = &body {
-            bytes.extend_from_slice(body);
-        }
+        // A small body goes in one write with the head. The copy of a large one would stay with the allocator.
+        let content = if let Body::Bytes(content) = body { content } else { &[] };
+        let (first, rest) = content.split_at(content.len().min(WITH_HEAD_BYTES_MAX));
+        bytes.extend_from_slice(first);
         // Content is sent only when the server has asked for it, so up to then an upload can begin again, as a question can.
         let can_repeat = matches!(body, Body::Reader(_)) || *method == Method::Get;
         let deadline = os::clock::now().after(self.patience);
         let (mut wire, mut head) = loop {
             let mut wire = self.connection()?;
-            let sent = wire.stream.set_read_timeout(self.timeout).and_then(|()| wire.stream.write_all(&bytes));
+            let sent = wire
+                .stream
+                .set_read_timeout(self.timeout)
+                .and_then(|()| [&bytes[..], rest].into_iter().try_for_each(|part| wire.stream.write_all(part)));
             // A server may refuse before it has read everything: its reply says more than our broken pipe.
             match wire.any_response() {
                 Ok(head) => break (wire, head),
