@@ -4,20 +4,27 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+/// A line of /proc/net/tcp. To fill a larger buffer the kernel would search its table of all connections, for milliseconds.
+const LINE_BYTES: usize = 150;
 
 /// TCP sockets that listen in the network namespace of a process.
 #[must_use]
 pub fn listening(pid: i32) -> BTreeSet<SocketAddr> {
-    let read = |name: &str| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
-    parse(&read("tcp")).chain(parse(&read("tcp6"))).map(|(address, _)| address).collect()
+    listeners(pid.to_string()).map(|(address, _)| address).collect()
+}
+
+/// The same with their inodes, read as they are asked for.
+fn listeners(process: String) -> impl Iterator<Item = (SocketAddr, u64)> {
+    let open = move |name| fs::File::open(format!("/proc/{process}/net/{name}")).ok();
+    ["tcp", "tcp6"].into_iter().filter_map(open).flat_map(|file| parse(BufReader::with_capacity(LINE_BYTES, file)))
 }
 
 /// Inodes of the sockets that listen on `port` in this process's network namespace.
-fn inodes(port: u16) -> BTreeSet<u64> {
-    let read = |name: &str| fs::read_to_string(format!("/proc/self/net/{name}")).unwrap_or_default();
-    let (v4, v6) = (read("tcp"), read("tcp6"));
-    parse(&v4).chain(parse(&v6)).filter(|(address, _)| address.port() == port).map(|(_, inode)| inode).collect()
+fn inodes(port: u16) -> impl Iterator<Item = u64> {
+    listeners("self".to_owned()).filter(move |(address, _)| address.port() == port).map(|(_, inode)| inode)
 }
 
 /// Whether a process has one of these sockets open.
@@ -35,8 +42,7 @@ fn has_open(pid: i32, inodes: &BTreeSet<u64>) -> bool {
 /// # Errors
 /// Says who does instead, for people.
 pub fn must_hold(port: u16, pids: &[i32]) -> Result<(), String> {
-    let inodes = inodes(port);
-    if pids.iter().any(|pid| has_open(*pid, &inodes)) {
+    if inodes(port).any(|inode| pids.iter().any(|pid| has_open(*pid, &[inode].into()))) {
         return Ok(());
     }
     match holder(port) {
@@ -66,7 +72,7 @@ impl fmt::Display for Holder {
 /// Who listens on `port` of this host, if anybody does.
 #[must_use]
 pub fn holder(port: u16) -> Option<Holder> {
-    let inodes = inodes(port);
+    let inodes = BTreeSet::from_iter(inodes(port));
     if inodes.is_empty() {
         return None;
     }
@@ -76,11 +82,12 @@ pub fn holder(port: u16) -> Option<Holder> {
     Some(Holder { pid: found, name: found.and_then(name).unwrap_or_else(|| "another program".to_owned()) })
 }
 
-/// Listening addresses with the inodes of their sockets.
-fn parse(table: &str) -> impl Iterator<Item = (SocketAddr, u64)> {
+/// Listening addresses with the inodes of their sockets. They come first; a router's connections after them are megabytes.
+fn parse(table: impl BufRead) -> impl Iterator<Item = (SocketAddr, u64)> {
     /// TCP_LISTEN of the kernel's tcp_states.h.
     const LISTEN: &str = "0A";
-    table.lines().skip(1).filter_map(|line| {
+    table.lines().skip(1).map_while(|line| {
+        let line = line.ok()?;
         let mut fields = line.split_whitespace().skip(1);
         let local = fields.next()?;
         if fields.nth(1)? != LISTEN {
