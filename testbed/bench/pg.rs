@@ -1,6 +1,5 @@
 //! The Postgres appliance on three hosts. Its faults, beside Patroni, are `cargo xtask testbed pg-faults`.
 
-use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 use std::slice::from_ref;
 use std::time::Duration;
@@ -112,32 +111,49 @@ fn switchover(hosts: &[Cluster], database: &Database) {
     assert!(ended.status.success(), "{}", database.story(host));
 }
 
+/// Microseconds that a host's router and pool have run, and the whole machine.
+fn spent(host: &Cluster) -> [f64; 3] {
+    let line = r#"for name in 'slipway router$' ^pgbouncer; do
+            for pid in $(pgrep -f "$name"); do cat /proc/$pid/task/*/schedstat; done | awk '{ns += $1} END {printf "%f\n", ns / 1e3}'
+        done
+        awk '/^cpu / {printf "%f\n", ($2 + $3 + $4 + $7 + $8) * 1e4}' /proc/stat"#;
+    let said = host.inside("sh", &["-c", line]).ok();
+    Vec::from_iter(said.lines().map(|line| line.parse().unwrap())).try_into().unwrap()
+}
+
 fn overhead(hosts: &[Cluster], database: &Database) {
+    const ROUNDS: usize = 7;
     let host = primary(hosts, database).0;
     let direct = database.members(host).remove(0);
     let ways = [
+        ("direct", direct.clone()),
         ("pool", format!("{direct} port=6432")),
         ("route", database.route(host, "", 3001)),
         ("route and pool", database.route(host, "-pool", 3002)),
     ];
     let _ = shell::run(&mut pgbench(host, &direct, "-i -s 10")).ok();
     // By number and not by time, which a hundred logins can use up.
-    for flags in ["-c 8 -t 250", "-c 100 -t 15", "-c 8 -t 10 -C"] {
-        let rate = |way: &str| -> f64 {
-            let said = shell::run(&mut pgbench(host, way, &format!("-n {flags}"))).ok();
-            said.split("tps = ").nth(1).and_then(|rest| rest.split(' ').next()?.parse().ok()).unwrap()
+    for (clients, each, more) in [(8, 250, ""), (100, 15, ""), (8, 10, " -C")] {
+        let flags = format!("-c {clients} -t {each}{more}");
+        let measure = |way: &str| {
+            let (before, said, after) =
+                (spent(host), shell::run(&mut pgbench(host, way, &format!("-n {flags}"))).ok(), spent(host));
+            let rate: f64 = said.split("tps = ").nth(1).and_then(|rest| rest.split(' ').next()?.parse().ok()).unwrap();
+            let [router, pool, all] = [0, 1, 2].map(|at| (after[at] - before[at]) / f64::from(clients * each));
+            [rate, router, pool, all]
         };
-        let mut ratios = BTreeMap::<_, Vec<f64>>::new();
-        for _ in 0..3 {
-            let bare = rate(&direct);
-            ratios.entry("direct, tps").or_default().push(bare);
-            ways.iter().for_each(|(name, way)| ratios.entry(*name).or_default().push(rate(way) / bare));
+        let rounds = [(); ROUNDS].map(|()| ways.each_ref().map(|(_, way)| measure(way)));
+        println!("pgbench {flags:<14} tps  x direct; us for each in the router, the pool, the machine");
+        for (at, (name, _)) in ways.iter().enumerate() {
+            let median = |figure: &dyn Fn(&[[f64; 4]; 4]) -> f64| {
+                let mut all = rounds.each_ref().map(figure);
+                all.sort_by(f64::total_cmp);
+                all[ROUNDS / 2]
+            };
+            let [rate, router, pool, all] = [0, 1, 2, 3].map(|which| median(&|round| round[at][which]));
+            let ratio = median(&|round| round[at][0] / round[0][0]);
+            println!("  {name:<18} {rate:>5.0} {ratio:>5.2} {router:>8.0} {pool:>8.0} {all:>8.0}");
         }
-        ratios.values_mut().for_each(|all| all.sort_by(f64::total_cmp));
-        println!(
-            "pgbench {flags}: {}",
-            Vec::from_iter(ratios.iter().map(|(name, all)| format!("{name} {:.2}", all[1]))).join("; ")
-        );
     }
     os::clock::pause(Duration::from_secs(7));
     let look = "m=$(pgrep -of 'slipway member$'); for p in $m $(ps -o ppid= $m) $(ps -o ppid= $(ps -o ppid= $m)) $(pgrep -x pgbouncer); do echo $(grep -E '^(Rss|Pss):' /proc/$p/smaps_rollup); done";
