@@ -36,6 +36,17 @@ config() {
     return 0
 }
 
+# hook NAME ENV_DIR: run bin/NAME with the config variables, if the app has it.
+hook() {
+    [ -f "bin/$1" ] || return 0
+    step "Running bin/$1"
+    chmod +x "bin/$1"
+    (
+        config "$2" '*'
+        "bin/$1" 2>&1 | indent
+    ) || fail "bin/$1 failed" "the reason stands in the lines above"
+}
+
 digest() { sha256sum | cut -c1-32; }
 
 # A finished tree takes its place in the cache by one rename; others of its kind go.

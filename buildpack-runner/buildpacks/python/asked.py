@@ -71,10 +71,15 @@ def sources(uv):
     """Where uv has packages from that are in no index. pip would take a stranger's of the same name."""
     packages = load("uv.lock").get("package", []) if os.path.exists("uv.lock") else []
     locked = {package["name"]: package.get("source", {}) for package in packages}
-    for name, choices in uv.get("sources", {}).items():
-        source = locked.get(re.sub(r"[-_.]+", "-", name).lower(), {})
+    need_indexes({"url": source["registry"]} for source in locked.values() if "registry" in source)
+    # Members of a workspace name sources of their own.
+    members = (f"{source.get('editable') or source.get('virtual')}/pyproject.toml" for source in locked.values())
+    tables = [load(path).get("tool", {}).get("uv", {}) for path in members if os.path.exists(path)] + [uv]
+    named = {re.sub(r"[-_.]+", "-", name).lower(): choices for table in tables for name, choices in table.get("sources", {}).items()}
+    for name, choices in named.items():
+        source = locked.get(name, {})
         for wanted in choices if isinstance(choices, list) else [choices]:
-            path = wanted.get("path") or source.get("editable") or source.get("directory") or source.get("virtual")
+            path = next((source[kind] for kind in ("editable", "directory", "virtual", "path") if kind in source), wanted.get("path"))
             if "index" in wanted:
                 continue
             if "git" in wanted:

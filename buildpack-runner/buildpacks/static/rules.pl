@@ -31,7 +31,7 @@ my @unread = ((grep { !/^(root|pushstate|force_https)$/ } keys %file),
 die "static.json: basic_auth is not supported, and the site would be public\n" if $json{basic_auth};
 print STDERR " !     settings that are not read: @{[sort @unread]}\n" if @unread;
 
-my $root = $file{root} || $json{root} || (-f 'static.json' && -d 'public_html' && 'public_html')
+my $root = $ENV{NGINX_ROOT} || $file{root} || $json{root} || (-f 'static.json' && -d 'public_html' && 'public_html')
     || (grep { -f "$_/index.html" } qw(. public public_html www))[0] || '.';
 $root =~ s{/+$}{};
 die "root: $root is not a folder of the app: name one relative to the top of the repository, without spaces\n" if $root =~ m{^/|\.\.|[^\w./-]};
@@ -69,7 +69,8 @@ for my $path (longest_first($json{headers})) {
 }
 move(pattern($_, '[^/]*'), $json{redirects}{$_}{url}, $json{redirects}{$_}{status} || 301) for longest_first($json{redirects});
 move(pattern($_, '[^/]*'), $json{routes}{$_} =~ s{^/?}{/}r, 200) for longest_first($json{routes});
-push @fallbacks, 'default /index.html;' if ($file{pushstate} // '') eq 'enabled';
+my $page = $ENV{NGINX_DEFAULT_REQUEST} || (($file{pushstate} // '') eq 'enabled' && 'index.html');
+push @fallbacks, 'default ' . quoted($page =~ s{^/?}{/}r) . ';' if $page;
 # Without it browsers guess, and show old pages after a deployment. What is unchanged is not sent again.
 push @{ $headers{'cache-control'} }, 'default "public, max-age=0, must-revalidate";';
 

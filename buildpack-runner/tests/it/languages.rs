@@ -45,6 +45,8 @@ fn root_java_is_built_by_maven_or_by_its_wrapper() {
         built.told.contains("/cache/first-party/java/gradle stage")
             && built.built().process_types["web"].ends_with("build/libs/a.jar")
     );
+    let told = "DATABASE_URL=postgres://me:word@db/app; . .profile.d/*java.sh; echo $JDBC_DATABASE_URL $SPRING_DATASOURCE_USERNAME";
+    assert_eq!(bench.command(&built, &[told]).0, "jdbc:postgresql://db/app?user=me&password=word& me\n");
 }
 
 #[test]
@@ -86,8 +88,10 @@ fn root_php_is_served_with_the_rules_of_either_server() {
     }
     let bench = Bench::new();
     for web in ["web: vendor/bin/heroku-php-apache2", "web: heroku-php-nginx -C rules.conf ."] {
-        let rules =
-            [(".htaccess", "FallbackResource /index.php"), ("rules.conf", "location / { try_files $uri /index.php; }")];
+        let rules = [
+            (".htaccess", "FallbackResource /index.php"),
+            ("rules.conf", "location / { try_files $uri /index.php; include fastcgi_params; }"),
+        ];
         let files = [
             ("index.php", "<?php echo 'at ', $_SERVER['REQUEST_URI'];"),
             (".env", "A=1"),

@@ -75,6 +75,21 @@ fn root_python_installs_what_was_asked_for_and_from_there() {
         ("own/six.py", "__version__ = 'own'"),
     ];
     assert_eq!(version(&files), "own\n");
+    // So it is when only a member of the workspace says where it is.
+    let locked = lock("0.1", "source = { editable = 'own' }\n[[package]]\nname = 'api'\nsource = { editable = 'api' }");
+    let uses = |name: &str, other: &str| {
+        format!(
+            "[project]\nname = '{name}'\nversion = '1'\ndependencies = ['{other}']\n[tool.uv.sources]\n{other}.workspace = true\n"
+        )
+    };
+    let workspace = [
+        ("pyproject.toml", &*uses("blog", "api")),
+        ("api/pyproject.toml", &uses("api", "six")),
+        ("uv.lock", &locked),
+        files[1],
+        files[2],
+    ];
+    assert_eq!(version(&workspace), "own\n");
     for (name, text) in [
         ("pyproject.toml", format!("{project}[[tool.uv.index]]\nurl = \"https://own.test/simple\"\n")),
         ("Pipfile", "[[source]]\nurl = \"https://me:word@own.test/\"\n".to_owned()),

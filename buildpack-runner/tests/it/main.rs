@@ -10,6 +10,7 @@ mod agent {
 }
 mod fetched;
 mod fuzz;
+mod habits;
 mod job;
 mod languages;
 mod locks;

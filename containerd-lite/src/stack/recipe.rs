@@ -92,6 +92,7 @@ pub const fn recipe(layer: LayerName) -> Recipe {
             &[
                 "systemd-standalone-tmpfiles|systemd",
                 "php-fpm",
+                "php-bcmath",
                 "php-curl",
                 "php-gd",
                 "php-intl",

@@ -135,8 +135,7 @@ impl Pack {
     const fn layers_run(self) -> &'static [LayerName] {
         match self {
             Pack::Python => &[LayerName::Python],
-            Pack::Go => &[],
-            Pack::Rust => &[LayerName::Libraries],
+            Pack::Go | Pack::Rust => &[LayerName::Libraries],
             Pack::Ruby => &[LayerName::Ruby],
             Pack::Java => &[LayerName::Java],
             Pack::Php => &[LayerName::Static, LayerName::Php],

@@ -28,8 +28,8 @@ fn python_app_with_pages_is_python_and_needs_no_compiler() {
 }
 
 #[test]
-fn go_program_runs_on_the_base_alone() {
-    assert_eq!(layers(&["go.mod", "main.go"]).1, [LayerName::Run]);
+fn go_program_runs_without_its_compiler() {
+    assert_eq!(layers(&["go.mod", "main.go"]).1, [LayerName::Run, LayerName::Libraries]);
     assert_eq!(layers(&["public/index.html"]).1, [LayerName::Run, LayerName::Static]);
 }
 
