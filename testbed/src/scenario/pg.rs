@@ -253,10 +253,14 @@ impl Bank {
         )
     }
 
-    /// End the clients, and compare their history with these members, of which the first is the primary.
-    pub fn audit(&mut self, host: &Cluster, members: &[String]) -> Audit {
+    fn stop(&mut self) {
         self.clients.iter_mut().for_each(|client| drop(client.stdin.take()));
         self.clients.drain(..).for_each(|mut client| drop(client.wait()));
+    }
+
+    /// End the clients, and compare their history with these members, of which the first is the primary.
+    pub fn audit(&mut self, host: &Cluster, members: &[String]) -> Audit {
+        self.stop();
         Audit::of(&mut self.script(host, "audit", members))
     }
 

@@ -29,6 +29,8 @@ pub const FAULTS: [&str; 11] = [
 ];
 const FOR_PEERS: usize = 3;
 
+const PEERS: [(&str, [u32; 5]); 2] = [("patroni", super::patroni::USUAL), ("patroni, tight", super::patroni::TIGHT)];
+
 /// Large enough to be real file systems.
 pub const DISKS: [Option<u64>; 3] = [Some(3 << 30); 3];
 
@@ -36,7 +38,7 @@ pub const DISKS: [Option<u64>; 3] = [Some(3 << 30); 3];
 pub(super) trait Subject {
     fn hosts(&mut self) -> &mut Hosts;
     /// Wait until all is well; gives the host of each member and how it is reached: primary, sync, async.
-    fn settled(&mut self) -> Vec<(usize, String)>;
+    fn settled(&mut self) -> Result<Vec<(usize, String)>, &'static str>;
     /// What clients try.
     fn ways(&self) -> Vec<String>;
     fn boot(&mut self, host: usize);
@@ -56,7 +58,7 @@ impl Subject for Ours<'_> {
         self.hosts
     }
 
-    fn settled(&mut self) -> Vec<(usize, String)> {
+    fn settled(&mut self) -> Result<Vec<(usize, String)>, &'static str> {
         self.hosts.wait_ready();
         let view = self
             .database
@@ -64,7 +66,7 @@ impl Subject for Ours<'_> {
         let state = view.state.clone().unwrap();
         let seats = [state.primary].into_iter().chain(state.sync).chain(state.asyncs).map(|id| id.seat);
         let way = |seat| format!("host={} {}", view.members[&seat].address, self.database.login);
-        seats.map(|seat| (self.hosts.place(view.wanted.seats[&seat].host.as_str()), way(seat))).collect()
+        Ok(seats.map(|seat| (self.hosts.place(view.wanted.seats[&seat].host.as_str()), way(seat))).collect())
     }
 
     fn ways(&self) -> Vec<String> {
@@ -133,28 +135,38 @@ fn strike(hosts: &mut Hosts, fault: &str, host: usize) -> Option<usize> {
 }
 
 /// One fault on the member with that role. It lasts until writes go on; the outage is counted until all is well again.
-fn round(subject: &mut dyn Subject, bank: &mut Bank, fault: &str, role: usize) -> (Duration, Audit) {
-    let (host, ways) = (subject.settled()[role].0, subject.ways());
+fn round(
+    subject: &mut dyn Subject,
+    bank: &mut Bank,
+    fault: &str,
+    role: usize,
+) -> Result<(Duration, Audit), &'static str> {
+    let (host, ways) = (subject.settled()?[role].0, subject.ways());
     bank.start(&subject.hosts().hosts, &ways);
     let start = os::clock::wall().unix_millis();
     let down = strike(subject.hosts(), fault, host);
     if ["host", "partition", "pause", "disk-full", "hung", "store-leader"].contains(&fault) {
         subject.shunned(down.unwrap_or(host));
     }
-    assert!(bank.goes_on(), "writes do not go on after {fault}\n{}", subject.story((host + 1) % 3));
+    bank.goes_on().then_some(()).ok_or("writes do not go on")?;
     subject.hosts().heal();
     if fault == "controller" {
         (0..3).for_each(|each| on(subject.hosts(), each, "kill -9 $(pgrep -f 'slipway controller$') || true"));
     }
     down.into_iter().for_each(|host| subject.boot(host));
-    subject.settled();
-    assert!(bank.goes_on(), "writes do not go on after the end of {fault}\n{}", subject.story(host));
-    let members = Vec::from_iter(subject.settled().into_iter().map(|(_, way)| way));
+    subject.settled()?;
+    bank.goes_on().then_some(()).ok_or("writes do not go on after its end")?;
+    let members = Vec::from_iter(subject.settled()?.into_iter().map(|(_, way)| way));
     let outage = bank.outage(start);
     if outage > Duration::from_secs(if ["postmaster", "shim"].contains(&fault) { 5 } else { 10 }) && ways.len() == 1 {
         say(&subject.story(host));
     }
-    (outage, bank.audit(&subject.hosts().hosts[0], &members))
+    Ok((outage, bank.audit(&subject.hosts().hosts[0], &members)))
+}
+
+fn open(subject: &mut dyn Subject) -> Bank {
+    let primary = subject.settled().unwrap_or_else(|why| panic!("{why}\n{}", subject.story(0))).remove(0).1;
+    Bank::open(&subject.hosts().hosts[0], &primary)
 }
 
 /// What is to happen.
@@ -182,18 +194,12 @@ pub fn run(hosts: &mut Hosts, database: &Database, mut plan: Plan<'_>) {
     let way = database.route(&hosts.hosts[0], "", 3000);
     let mut subjects: Vec<(&str, Box<dyn Subject + '_>)> =
         vec![("slipway", Box::new(Ours { hosts, database: database.clone(), way }))];
-    if plan.peer_rounds > 0 {
-        subjects.push(("patroni", Box::new(Patroni::start(super::patroni::USUAL))));
-        subjects.push(("patroni, tight", Box::new(Patroni::start(super::patroni::TIGHT))));
+    for (name, timing) in PEERS.into_iter().filter(|_| plan.peer_rounds > 0) {
+        subjects.push((name, Box::new(Patroni::start(timing))));
     }
-    let open = |subject: &mut dyn Subject| {
-        let primary = subject.settled().remove(0).1;
-        Bank::open(&subject.hosts().hosts[0], &primary)
-    };
     let mut banks = Vec::from_iter(subjects.iter_mut().map(|(_, subject)| open(&mut **subject)));
-    let (mut rng, mut outages, mut audits) =
-        (Rng::new(plan.seed), BTreeMap::<_, Vec<Duration>>::new(), BTreeMap::new());
-    let mut first_ms = None;
+    let (mut rng, mut outages) = (Rng::new(plan.seed), BTreeMap::<_, Vec<Duration>>::new());
+    let (mut first_ms, mut harms) = (None, String::new());
     for number in 0..plan.count {
         let (lap, at) = (number / plan.faults.len(), number % plan.faults.len());
         if at == 0 {
@@ -205,15 +211,23 @@ pub fn run(hosts: &mut Hosts, database: &Database, mut plan: Plan<'_>) {
         let turns = if FAULTS[..FOR_PEERS].contains(&fault) { 3 } else { 1 };
         for ((name, subject), bank) in subjects.iter_mut().zip(&mut banks).take(turns) {
             let (start, whom) = (os::clock::now(), ["primary", "sync", "async"][role]);
-            let (outage, audit) = round(&mut **subject, bank, fault, role);
-            say(&format!(
-                "{} {name}: {fault} of the {whom}: no writes for {outage:.2?}, well after {:.1?}; {audit:?}",
-                number + 1,
-                os::clock::now().since(start)
-            ));
-            assert!(audit.is_clean() || *name != "slipway", "seed {}\n{}", plan.seed, subject.story(0));
-            outages.entry((role, whom, fault, *name)).or_default().push(outage);
-            audits.insert(*name, audit);
+            let (ended, took) = (round(&mut **subject, bank, fault, role), os::clock::now().since(start));
+            let how = ended.map_or_else(str::to_owned, |(outage, audit)| {
+                outages.entry((role, whom, fault, *name)).or_default().push(outage);
+                format!("no writes for {outage:.2?}, well after {took:.1?}; {audit:?}")
+            });
+            let line = format!("{} {name}: {fault} of the {whom}: {how}", number + 1);
+            say(&line);
+            if !ended.is_ok_and(|(_, audit)| audit.is_clean()) {
+                // A peer that has come to harm begins anew, so that each harm is told once and the run goes on.
+                let Some((_, timing)) = PEERS.into_iter().find(|peer| peer.0 == *name) else {
+                    panic!("seed {}: {line}\n{}", plan.seed, String::from_iter((0..3).map(|at| subject.story(at))));
+                };
+                writeln!(harms, "{line}").unwrap();
+                bank.stop();
+                *subject = Box::new(Patroni::start(timing));
+                *bank = open(&mut **subject);
+            }
             first_ms.get_or_insert(os::clock::wall().unix_millis());
         }
     }
@@ -222,8 +236,7 @@ pub fn run(hosts: &mut Hosts, database: &Database, mut plan: Plan<'_>) {
         let [middle, longest] = [50, 100].map(|percent| percentile(all.clone(), percent).as_secs_f64());
         writeln!(table, "{whom:<8} {fault:<13} {name:<15} {:>5} {middle:>7.2} {longest:>7.2}", all.len()).unwrap();
     }
-    audits.iter().for_each(|(name, audit)| writeln!(table, "{name}: {audit:?}").unwrap());
-    say(&table);
+    say(&(table + &harms));
     let (host, last) = (&subjects[0].1.hosts().hosts[0], os::clock::wall().unix_millis() / 1_000);
     let span = last.saturating_sub(first_ms.unwrap_or_default() / 1_000).clamp(1, 3_600);
     for ago in (0..plan.restores).map(|_| rng.below(span)) {

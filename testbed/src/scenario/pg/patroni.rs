@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::faults::{DISKS, Subject};
 use super::{PATIENCE, psql};
+use crate::Hosts;
 use crate::cluster::Held;
-use crate::{Hosts, say};
 
 /// Seconds of `ttl`, `loop_wait`, `retry_timeout`, `master_start_timeout`, and the timeouts of replication.
 pub(super) const USUAL: [u32; 5] = [30, 10, 10, 300, 60];
@@ -56,7 +56,7 @@ impl Subject for Patroni {
         &mut self.hosts
     }
 
-    fn settled(&mut self) -> Vec<(usize, String)> {
+    fn settled(&mut self) -> Result<Vec<(usize, String)>, &'static str> {
         let (ways, host) = (self.ways(), &self.hosts.hosts[0]);
         let look = || {
             os::clock::pause(std::time::Duration::from_millis(250));
@@ -74,18 +74,7 @@ impl Subject for Patroni {
                 psql(host, &ways[places[0]], "select count(*) from pg_stat_replication where state = 'streaming'");
             (streams.stdout == "2\n").then(|| places.map(|at| (at, ways[at].clone())).into())
         };
-        let found = os::clock::wait_for(PATIENCE / 2, look).or_else(|| {
-            say("a member of Patroni does not follow, and is made anew by hand");
-            for each in &self.hosts.hosts {
-                let url = format!("{}/reinitialize", each.address(8008));
-                // The leader refuses.
-                let _ = host.inside("curl", &["-sm9", "-d", r#"{"force": true}"#, &url]);
-            }
-            os::clock::wait_for(PATIENCE, look)
-        });
-        found.unwrap_or_else(|| {
-            panic!("Patroni does not come back\n{}", String::from_iter((0..3).map(|at| self.story(at))))
-        })
+        os::clock::wait_for(PATIENCE / 2, look).ok_or("not all members follow")
     }
 
     fn ways(&self) -> Vec<String> {
