@@ -12,14 +12,12 @@ use crate::http::Connection;
 use crate::leftovers::Snapshot;
 use crate::{App, Cluster, shell};
 
+const TOO_LONG: &str = "longer than a build may";
+
 /// Builds that take what they can, each within bounds of its own, and how the platform tells of their end.
 const GREEDY: [(&str, &str, &str); 9] = [
-    ("hangs", "trap '' TERM; exec >&- 2>&-; sleep 120", "longer than a build may"),
-    (
-        "spins",
-        "for _ in {1..32}; do setsid timeout 90 sh -c 'while :; do :; done' & done; sleep 120",
-        "longer than a build may",
-    ),
+    ("hangs", "trap '' TERM; exec >&- 2>&-; sleep 120", TOO_LONG),
+    ("spins", "for _ in {1..32}; do setsid timeout 90 sh -c 'while :; do :; done' & done; sleep 120", TOO_LONG),
     (
         "forks",
         "perl -e 'for (1..5000) { $p = fork // die qq(fork $_: $!); $p or sleep 60, exit }'",
@@ -120,14 +118,24 @@ pub fn run(cluster: &Cluster, depth: Depth) -> Report {
     assert_eq!(builds.len(), 6, "five with submodules and the honest one come as far as a build: {builds:?}");
     let _ = cluster.slipway(&["delete", "target", "--yes"]).ok();
     escapes(cluster, &mut report);
+    // Before time is made short: on a busy machine that limit would be reached first.
+    greed(cluster, depth, |told| told != TOO_LONG, &mut report);
     compare(cluster, &before, depth, &mut report);
 
     limit(&[if depth == Depth::Full { "BUILD_SECONDS=40" } else { "BUILD_SECONDS=8" }]);
     let before = host(cluster);
+    greed(cluster, depth, |told| told == TOO_LONG, &mut report);
+    compare(cluster, &before, depth, &mut report);
+    victim.change(&[("index.html", "still")]);
+    victim.deploy(&[]);
+    report
+}
+
+/// Push the greedy builds of whose end `is_due` holds.
+fn greed(cluster: &Cluster, depth: Depth, is_due: impl Fn(&str) -> bool, report: &mut Report) {
     let app = App::from_files(cluster, "greedy", &[(".buildpacks", "./pack"), ("Procfile", "web: true")]);
-    for (what, line, told) in
-        GREEDY.into_iter().filter(|(what, ..)| depth == Depth::Full || !["spins", "fills its memory"].contains(what))
-    {
+    let fits = |what: &str| depth == Depth::Full || !["spins", "fills its memory"].contains(&what);
+    for (what, line, told) in GREEDY.into_iter().filter(|(what, _, told)| is_due(told) && fits(what)) {
         app.change(&[("pack/bin/compile", &format!("#!/bin/bash\n{line}\n"))]);
         let end = os::clock::now().after(Duration::from_secs(if depth == Depth::Full { 5 } else { 0 }));
         let quiet = p99(cluster, || os::clock::now() >= end);
@@ -142,10 +150,6 @@ pub fn run(cluster: &Cluster, depth: Depth) -> Report {
         });
     }
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
-    compare(cluster, &before, depth, &mut report);
-    victim.change(&[("index.html", "still")]);
-    victim.deploy(&[]);
-    report
 }
 
 fn escapes(cluster: &Cluster, report: &mut Report) {

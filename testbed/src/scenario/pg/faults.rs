@@ -158,7 +158,9 @@ fn round(
     bank.goes_on().then_some(()).ok_or("writes do not go on after its end")?;
     let members = Vec::from_iter(subject.settled()?.into_iter().map(|(_, way)| way));
     let outage = bank.outage(start);
-    if outage > Duration::from_secs(if ["postmaster", "shim"].contains(&fault) { 5 } else { 10 }) && ways.len() == 1 {
+    if outage > Duration::from_secs(if ["postmaster", "shim", "store-leader"].contains(&fault) { 5 } else { 10 })
+        && ways.len() == 1
+    {
         say(&subject.story(host));
     }
     Ok((outage, bank.audit(&subject.hosts().hosts[0], &members)))
