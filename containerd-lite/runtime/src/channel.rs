@@ -79,11 +79,13 @@ impl Channel {
     /// None at the end of the stream.
     pub(crate) fn receive<T: DeserializeOwned>(&self) -> io::Result<Option<Received<T>>> {
         let mut header = [0; HEADER_BYTES];
-        match (&self.stream).read(&mut header[..1]) {
-            Ok(0) => return Ok(None),
-            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Ok(None),
+        // Not `read`: on a socket with a timeout the kernel never takes it up again after a signal (signal(7)).
+        match (&self.stream).read_exact(&mut header[..1]) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+                return Ok(None);
+            }
             Err(error) => return Err(error),
-            Ok(_) => (&self.stream).read_exact(&mut header[1..])?,
+            Ok(()) => (&self.stream).read_exact(&mut header[1..])?,
         }
         let mut lengths = header.as_chunks::<4>().0.iter().map(|bytes| u32::from_le_bytes(*bytes) as usize);
         let (json, blob, fds) = (lengths.next().unwrap_or(0), lengths.next().unwrap_or(0), lengths.next().unwrap_or(0));
@@ -122,7 +124,10 @@ impl Channel {
             let mut byte = [0];
             let mut parts = [IoSliceMut::new(&mut byte)];
             let flags = MsgFlags::MSG_CMSG_CLOEXEC;
-            let message = recvmsg::<()>(self.stream.as_raw_fd(), &mut parts, Some(&mut space), flags)?;
+            let message = match recvmsg::<()>(self.stream.as_raw_fd(), &mut parts, Some(&mut space), flags) {
+                Err(nix::errno::Errno::EINTR) => continue,
+                other => other?,
+            };
             if message.bytes == 0 || message.flags.contains(MsgFlags::MSG_CTRUNC) {
                 return Err(io::Error::from_raw_os_error(libc::EPROTO));
             }
@@ -133,5 +138,28 @@ impl Channel {
             }
         }
         Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn receive_with_patience_goes_on_after_a_signal() {
+        let (ours, theirs) = UnixStream::pair().unwrap();
+        let channel = Channel::new(ours);
+        channel.set_patience(Some(Duration::from_secs(60))).unwrap();
+        // A stop interrupts as a caught signal does. The other end closes when this has ended.
+        let interrupt = "is() { timeout 30 sh -c \"until grep -q ^State:.$1 /proc/$PPID/task/$0/status; do :; done\"; }; \
+                         is S; kill -STOP $PPID; is T; kill -CONT $PPID";
+        let thread = nix::unistd::gettid().to_string();
+        let mut child =
+            Command::new("sh").args(["-c", interrupt, &thread]).stdin(OwnedFd::from(theirs)).spawn().unwrap();
+        let received = channel.receive::<()>();
+        assert!(child.wait().unwrap().success());
+        assert!(received.unwrap().is_none());
     }
 }
