@@ -1,4 +1,4 @@
-//! The project's own chores: `cargo xtask ci | tidy | docs | golden | sim | fuzz | escapes | vm | bench | testbed`.
+//! The project's own chores: `cargo xtask ci | tidy | docs | dist | golden | sim | fuzz | escapes | vm | bench | testbed`.
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stderr, reason = "a tool for people at a terminal")]
 
@@ -7,6 +7,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result, bail};
 
 mod ci;
+mod dist;
 mod layers;
 mod tidy;
 mod vm;
@@ -17,6 +18,8 @@ cargo xtask <task>
   ci                                  everything CI runs: fmt, tidy, clippy, tests, docs
   tidy                                the rules that a machine can check
   docs                                write docs/cli.md and docs/errors.md anew from what they are declared by
+  dist [--binary PATH] [--target TRIPLE] [--out DIR] [--revision N]
+                                      make the .deb, the tarball, install.sh and SHA256SUMS in target/dist
   golden [CRATE]                      run the script tests and accept what they print
   sim CORE [--seed N] [--seeds N] [--steps N]   sweep a core's simulations, e.g. `sim raft --seed 0x2a`
   fuzz PARSER [--minutes N]           mutate a parser's inputs for longer than the tests do
@@ -38,6 +41,7 @@ fn main() -> ExitCode {
 
 fn run() -> Result<()> {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask lies in the workspace")?;
+    let caller = std::env::current_dir()?;
     std::env::set_current_dir(root)?;
     let args: Vec<String> = std::env::args().skip(1).collect();
     let rest = args.get(1..).unwrap_or_default();
@@ -45,6 +49,7 @@ fn run() -> Result<()> {
         Some("ci") => ci::run(),
         Some("tidy") => tidy::run(),
         Some("docs") => docs(),
+        Some("dist") => dist::run(rest, &caller),
         Some("golden") => golden(rest),
         Some("sim") => sim(rest),
         Some("fuzz") => fuzz(rest),

@@ -1,0 +1,203 @@
+//! `cargo xtask dist`: the files of a release. They are a Debian package, a tarball, `install.sh` and `SHA256SUMS`.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, bail};
+
+mod binary;
+mod deb;
+mod notices;
+#[cfg(test)]
+mod tests;
+
+use binary::Binary;
+
+const USAGE: &str = "dist takes --binary PATH, --target TRIPLE, --out DIR and --revision N";
+
+/// Settings of one run. The default builds the release binary for this machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Options {
+    /// A binary to package byte for byte, with quick compression, instead of building one.
+    pub binary: Option<PathBuf>,
+    /// The Rust target; by default this machine's, or that of `binary`.
+    pub target: Option<String>,
+    /// The output directory. Files of other versions and architectures in it stay.
+    pub out: PathBuf,
+    /// The Debian revision.
+    pub revision: u32,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options { binary: None, target: None, out: workspace().join("target/dist"), revision: 1 }
+    }
+}
+
+/// Paths of the files that a run has made.
+#[derive(Debug)]
+pub(crate) struct Release {
+    pub deb: PathBuf,
+    pub tarball: PathBuf,
+    pub installer: PathBuf,
+    pub checksums: PathBuf,
+}
+
+/// The task. Relative paths in `args` start at `caller`, the directory that the command was typed in.
+pub(crate) fn run(args: &[String], caller: &Path) -> Result<()> {
+    let release = build(&parse(args, caller)?)?;
+    for file in [release.deb, release.tarball, release.installer, release.checksums] {
+        eprintln!("{}", file.display());
+    }
+    Ok(())
+}
+
+fn parse(args: &[String], caller: &Path) -> Result<Options> {
+    let mut options = Options::default();
+    for pair in args.chunks(2) {
+        let [flag, value] = pair else { bail!("{USAGE}, not {} alone", pair[0]) };
+        match flag.as_str() {
+            "--binary" => options.binary = Some(caller.join(value)),
+            "--target" => options.target = Some(value.clone()),
+            "--out" => options.out = caller.join(value),
+            "--revision" => {
+                let revision = value.parse().ok().filter(|revision| *revision > 0);
+                options.revision = revision.with_context(|| format!("--revision takes 1 or more, not {value:?}"))?;
+            }
+            _ => bail!("{USAGE}, not {flag}"),
+        }
+    }
+    Ok(options)
+}
+
+/// Make a release.
+pub(crate) fn build(options: &Options) -> Result<Release> {
+    let target = options.target.as_deref();
+    let architecture = target.map(binary::Architecture::of_target).transpose()?;
+    output(Command::new("dpkg-deb").arg("--version")).context("the package dpkg is needed")?;
+    let path = match &options.binary {
+        Some(path) => path.clone(),
+        None => {
+            let mut args = vec!["--release", "--locked", "--package", "slipway"];
+            args.extend(target.into_iter().flat_map(|target| ["--target", target]));
+            crate::ci::build_binary(&args)?.into()
+        }
+    };
+    let binary = Binary::open(&path)?;
+    if let Some(wanted) = architecture.filter(|wanted| *wanted != binary.architecture) {
+        bail!("{} is for {}, and --target for {}", path.display(), binary.architecture.debian, wanted.debian);
+    }
+    package(&binary, options)
+}
+
+fn package(binary: &Binary, options: &Options) -> Result<Release> {
+    fs::create_dir_all(&options.out).with_context(|| format!("create {}", options.out.display()))?;
+    let out = options.out.canonicalize()?;
+    let stage = Stage::new(&out)?;
+    let notices = notices::text(binary.architecture.target)?;
+    let deb = deb::build(binary, options, &notices, &stage.0)?;
+    let tarball = tarball(binary, options, &notices, &stage.0)?;
+    // A file gets its name in the output directory only when it is whole.
+    let publish = |file: PathBuf| -> Result<PathBuf> {
+        let published = out.join(file.strip_prefix(&stage.0)?);
+        fs::rename(&file, &published).with_context(|| format!("write {}", published.display()))?;
+        Ok(published)
+    };
+    let release = Release {
+        deb: publish(deb)?,
+        tarball: publish(tarball)?,
+        installer: out.join("install.sh"),
+        checksums: out.join("SHA256SUMS"),
+    };
+    write(&release.installer, source("packaging/install.sh")?, 0o755)?;
+    write(&release.checksums, checksums(&out)?, 0o644)?;
+    Ok(release)
+}
+
+fn tarball(binary: &Binary, options: &Options, notices: &str, stage: &Path) -> Result<PathBuf> {
+    let name = format!("slipway-{}-linux-{}", binary.version, binary.architecture.debian);
+    let tree = stage.join(&name);
+    binary.install(&tree, "zsh/site-functions", "fish/vendor_completions.d")?;
+    write(&tree.join("share/doc/slipway/LICENSE"), source("LICENSE")?, 0o644)?;
+    write(&tree.join("share/doc/slipway/third-party-notices"), notices, 0o644)?;
+    let file = stage.join(format!("{name}.tar.gz"));
+    let gzip = if options.binary.is_some() { "gzip -n -1" } else { "gzip -n -9" };
+    let mut tar = Command::new("tar");
+    tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u=rwX,go=rX"]);
+    tar.arg(format!("--mtime=@{}", source_date()?)).args(["--use-compress-program", gzip]);
+    output(tar.arg("--force-local").arg("--file").arg(&file).arg("--directory").arg(stage).arg(&name))?;
+    Ok(file)
+}
+
+/// The text of SHA256SUMS for all release files in a directory.
+fn checksums(dir: &Path) -> Result<String> {
+    let is_release = |name: &str| name.starts_with("slipway") && (name.ends_with(".deb") || name.ends_with(".tar.gz"));
+    let names = fs::read_dir(dir)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let mut names: Vec<String> = names.filter(|name| is_release(name) || name == "install.sh").collect();
+    names.sort();
+    output(Command::new("sha256sum").args(names).current_dir(dir))
+}
+
+/// The time of all packaged files, in Unix seconds: `SOURCE_DATE_EPOCH`, else the last commit's, else now.
+fn source_date() -> Result<u64> {
+    let text = match std::env::var("SOURCE_DATE_EPOCH").ok().or_else(|| last_commit("%ct")) {
+        Some(text) => text,
+        None => output(Command::new("date").arg("+%s"))?,
+    };
+    text.trim().parse().with_context(|| format!("SOURCE_DATE_EPOCH must be a number of seconds, not {text:?}"))
+}
+
+/// Fields of the last commit in a format of `git log`, if the source is a git checkout.
+fn last_commit(format: &str) -> Option<String> {
+    let mut git = Command::new("git");
+    git.args(["log", "-1", &format!("--format={format}")]).current_dir(workspace());
+    workspace().join(".git").exists().then(|| output(&mut git).ok())?.map(|text| text.trim().to_owned())
+}
+
+/// A work directory that is removed when dropped.
+struct Stage(PathBuf);
+
+impl Stage {
+    fn new(out: &Path) -> Result<Stage> {
+        let path = out.join(format!(".stage-{}", std::process::id()));
+        fs::create_dir(&path).with_context(|| format!("create {}", path.display()))?;
+        Ok(Stage(path))
+    }
+}
+
+impl Drop for Stage {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+fn workspace() -> &'static Path {
+    let xtask = Path::new(env!("CARGO_MANIFEST_DIR"));
+    xtask.parent().unwrap_or(xtask)
+}
+
+/// A text file of the workspace.
+fn source(path: &str) -> Result<String> {
+    fs::read_to_string(workspace().join(path)).with_context(|| format!("read {path}"))
+}
+
+/// Write a file, and the directories above it.
+fn write(path: &Path, content: impl AsRef<[u8]>, mode: u32) -> Result<()> {
+    path.parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| fs::write(path, content))
+        .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(mode)))
+        .with_context(|| format!("write {}", path.display()))
+}
+
+/// Run a program and return its standard output. A failure includes its standard error.
+fn output(command: &mut Command) -> Result<String> {
+    let program = command.get_program().display().to_string();
+    let output = command.stdin(Stdio::null()).output().with_context(|| format!("run {program}"))?;
+    if !output.status.success() {
+        bail!("{program} failed ({}): {}", output.status, String::from_utf8_lossy(&output.stderr).trim());
+    }
+    String::from_utf8(output.stdout).with_context(|| format!("read the output of {program}"))
+}

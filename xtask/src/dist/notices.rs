@@ -1,0 +1,85 @@
+//! Licence notices of the third-party code in the binary, from the crates' own files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use serde::Deserialize;
+
+use super::{output, source, workspace};
+
+/// Prefixes of the names of licence files, in lower case.
+const LICENCE_FILES: [&str; 6] = ["license", "licence", "copying", "copyright", "notice", "unlicense"];
+
+#[derive(Deserialize)]
+struct Metadata {
+    packages: Vec<Package>,
+}
+
+#[derive(Deserialize)]
+struct Package {
+    name: String,
+    version: String,
+    license: Option<String>,
+    authors: Vec<String>,
+    /// None for the crates of this workspace.
+    source: Option<String>,
+    manifest_path: PathBuf,
+}
+
+/// A list of the crates that are linked for `target`, then each distinct licence text once.
+pub(super) fn text(target: &str) -> Result<String> {
+    let mut text = source("packaging/notices-header.txt")? + "\n";
+    let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for package in linked_crates(target)? {
+        let label = format!("{} {}", package.name, package.version);
+        let license = package.license.with_context(|| format!("the crate {label} names no licence"))?;
+        let files = licence_files(package.manifest_path.parent().unwrap_or(&package.manifest_path))?;
+        let _ = writeln!(text, "{label}: {license}");
+        if files.is_empty() && !package.authors.is_empty() {
+            let _ = writeln!(text, "  Authors: {}", package.authors.join(", "));
+        }
+        for file in files {
+            let content = fs::read(&file).with_context(|| format!("read {}", file.display()))?;
+            let content = String::from_utf8_lossy(&content).replace("\r\n", "\n");
+            users.entry(content.trim_end().to_owned()).or_default().insert(label.clone());
+        }
+    }
+    for (licence, crates) in users {
+        let rule = "-".repeat(78);
+        let _ = write!(text, "\n{rule}\n{}\n{rule}\n{licence}\n", Vec::from_iter(crates).join("\n"));
+    }
+    Ok(text)
+}
+
+fn linked_crates(target: &str) -> Result<Vec<Package>> {
+    let cargo = |args: &[&str]| output(crate::plain_cargo().args(args).arg("--locked").current_dir(workspace()));
+    let tree =
+        cargo(&["tree", "--package=slipway", "--edges=normal,no-proc-macro", "--prefix=none", "--target", target])?;
+    let linked: BTreeSet<(&str, &str)> = tree
+        .lines()
+        .filter_map(|line| line.split_once(" v"))
+        .map(|(name, rest)| (name, rest.split(' ').next().unwrap_or(rest)))
+        .collect();
+    let metadata = cargo(&["metadata", "--format-version=1", "--filter-platform", target])?;
+    let Metadata { mut packages } = serde_json::from_str(&metadata).context("read cargo metadata")?;
+    packages.retain(|package| package.source.is_some() && linked.contains(&(&package.name, &package.version)));
+    Ok(packages)
+}
+
+/// Licence files at any depth: a crate may bundle code of others.
+fn licence_files(dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir).with_context(|| format!("list {}", dir.display()))? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().to_lowercase();
+        if entry.file_type()?.is_dir() {
+            files.extend(licence_files(&entry.path())?);
+        } else if LICENCE_FILES.iter().any(|prefix| name.starts_with(prefix)) && !name.ends_with(".rs") {
+            files.push(entry.path());
+        }
+    }
+    Ok(files)
+}
