@@ -328,6 +328,11 @@ faults! {
         CompileFailed = "compile_failed", BuildFailed,
             "The buildpack ended with an error; its output stands above. The old release serves on.",
             ["correct the app, commit, and push again"];
+        /// The build could not reach the network.
+        NoNetwork = "no_network", BuildFailed,
+            "A download failed because DNS did not respond or the server was unreachable. The old release serves on.",
+            ["`slipway doctor` on a host tests the network of jobs; push again when it works",
+             "`slipway network` shows the ranges that are denied to jobs"];
         /// The build took too long or printed too much.
         LimitReached = "limit_reached", BuildFailed,
             "Builds are limited, so that one that never ends does not hold up the host.",
@@ -362,6 +367,14 @@ faults! {
         NoCluster = "no_cluster", Unavailable,
             "It has no configuration yet, or --config or SLIPWAY_CONFIG names another file.",
             ["`slipway init` makes a cluster of this machine, `slipway join TOKEN@ADDRESS` adds it to one"];
+        /// The machine cannot be a host.
+        MachineUnfit = "machine_unfit", Validation,
+            "`init` and `join` check the kernel, the distribution, the memory and the required programs before they create anything.",
+            ["fix what the message names, then run the command again"];
+        /// The subnet for jobs overlaps a route of this machine.
+        SubnetOverlaps = "subnet_overlaps", Conflict,
+            "Jobs would take addresses that already lead elsewhere, such as to a private network or a VPN.",
+            ["choose a free range with `slipway init --subnet`; `ip route show table all` lists the ranges in use"];
         /// The host's daemon does not run.
         HostNotRunning = "host_not_running", Unavailable,
             "It was stopped, has died, or was not started since the machine was. Jobs go on without it.",
@@ -526,6 +539,10 @@ faults! {
         HostsCutOff = "hosts_cut_off", Unavailable,
             "A firewall or a tunnel between them drops the packets that carry jobs' traffic.",
             ["let UDP and TCP to port 7400, and TCP to 7401, pass between all hosts"];
+        /// A probe from inside the network of jobs failed.
+        JobNetworkBlocked = "job_network_blocked", Unavailable,
+            "A firewall rule, a route or a kernel setting of the host blocks traffic that jobs need.",
+            ["change the rule or setting that the message names, then run `slipway doctor` again"];
         /// The host's address has changed.
         AddressChanged = "address_changed", Unavailable,
             "The others still look for it at the old one.",
