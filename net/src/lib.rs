@@ -42,6 +42,7 @@ mod options;
 mod overlay;
 mod owner;
 mod ping;
+mod routes;
 mod sysctl;
 
 pub use crate::core::overlay::Neighbour;
@@ -51,3 +52,4 @@ pub use netns::raise_loopback;
 pub use network::{Attachment, Network, Reach, Reconciled, own_addresses, uplink_address};
 pub use options::{Options, Overlay};
 pub use ping::ping;
+pub use routes::{HostRoute, routes};

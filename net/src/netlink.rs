@@ -74,6 +74,17 @@ pub(crate) struct Route {
     pub(crate) mtu: u32,
 }
 
+/// A route of any program, in any table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct AnyRoute {
+    pub(crate) to: Subnet,
+    /// None for blackhole and unreachable routes. The first hop's interface for a multipath route.
+    pub(crate) link: Option<u32>,
+    pub(crate) gateway: Option<Ipv4Addr>,
+    pub(crate) metric: u32,
+    pub(crate) is_main: bool,
+}
+
 /// An address on an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
@@ -192,6 +203,35 @@ impl Netlink {
             Some(Address { index: message.header.index, address: local, prefix: message.header.prefix_len })
         });
         Ok(known.collect())
+    }
+
+    /// The IPv4 routes of all tables.
+    pub(crate) fn routes(&self) -> Result<Vec<AnyRoute>, NetError> {
+        let every = RouteMessageBuilder::<Ipv4Addr>::new().build();
+        let found: Vec<RouteMessage> =
+            self.wait("list", "routes", self.handle.route().get(every).execute().try_collect())?;
+        let read = |message: RouteMessage| {
+            let prefix = message.header.destination_prefix_length;
+            let mut route = AnyRoute {
+                to: Subnet::of(Ipv4Addr::UNSPECIFIED, prefix)?,
+                link: None,
+                gateway: None,
+                metric: 0,
+                is_main: message.header.table == RouteHeader::RT_TABLE_MAIN,
+            };
+            for attribute in message.attributes {
+                match attribute {
+                    RouteAttribute::Destination(RouteAddress::Inet(address)) => route.to = Subnet::of(address, prefix)?,
+                    RouteAttribute::Oif(index) => route.link = Some(index),
+                    RouteAttribute::MultiPath(hops) => route.link = hops.first().map(|hop| hop.interface_index),
+                    RouteAttribute::Gateway(RouteAddress::Inet(address)) => route.gateway = Some(address),
+                    RouteAttribute::Priority(metric) => route.metric = metric,
+                    _ => {}
+                }
+            }
+            Some(route)
+        };
+        Ok(found.into_iter().filter_map(read).collect())
     }
 
     /// The interface of the preferred default route.

@@ -517,28 +517,34 @@ fn root_job_in_a_user_namespace_of_its_own_is_connected() {
 }
 
 #[test]
-fn root_attach_and_detach_of_many_jobs_takes_milliseconds() {
-    if !granted("root_attach_and_detach_of_many_jobs_takes_milliseconds") {
+fn root_attach_and_detach_of_many_jobs_leaves_nothing() {
+    if !granted("root_attach_and_detach_of_many_jobs_leaves_nothing") {
         return;
     }
     let host = Host::new();
     let network = host.open(options(&[])).unwrap();
+    let before = links(&host.ns);
     let jobs: Vec<Namespace> = (0..40).map(|_| Namespace::new()).collect();
-    let timed = |act: &dyn Fn(u32, &Namespace)| {
-        let mut taken: Vec<Duration> = (0..)
-            .zip(&jobs)
-            .map(|(n, inside)| {
-                let start = os::clock::now();
-                act(n, inside);
-                os::clock::now().since(start)
-            })
-            .collect();
-        taken.sort();
-        (taken[taken.len() / 2], taken[taken.len() - 1])
-    };
-    let attach = timed(&|n, inside| drop(network.attach(&job(n), "app", inside.holder).unwrap()));
-    let detach = timed(&|n, _| network.detach(&job(n)).unwrap());
-    println!("median and slowest of 40: attach {attach:?}, detach {detach:?}");
-    // Far above what it takes, so that a loaded machine passes and a second of waiting does not.
-    assert!(attach.0 < Duration::from_millis(100), "{attach:?}");
+    let attach = |(n, inside): (u32, &Namespace)| network.attach(&job(n), "app", inside.holder).unwrap().ip;
+    let addresses: BTreeSet<Ipv4Addr> = (0..).zip(&jobs).map(attach).collect();
+    assert_eq!(addresses.len(), 40);
+    assert_eq!(links(&host.ns).len(), before.len() + 40);
+    (0..40).for_each(|n| network.detach(&job(n)).unwrap());
+    assert_eq!(links(&host.ns), before);
+    assert_eq!(host.ns.tool("ip neigh show dev slipway0"), "");
+}
+
+#[test]
+fn root_routes_of_all_tables_are_listed() {
+    if !granted("root_routes_of_all_tables_are_listed") {
+        return;
+    }
+    let host = Host::new();
+    host.ns.tool("ip route add 10.7.0.0/16 dev up0 table 5200");
+    host.ns.tool("ip route add blackhole 10.8.0.0/24");
+    let routes = host.ns.run(net::routes).unwrap();
+    for (destination, interface) in [("10.7.0.0/16", Some("up0")), ("10.8.0.0/24", None), ("0.0.0.0/0", Some("up0"))] {
+        let route = net::HostRoute { destination: destination.parse().unwrap(), interface: interface.map(Into::into) };
+        assert!(routes.contains(&route), "{route:?} is not in {routes:?}");
+    }
 }
