@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use types::stack::LayerName;
 use crate::etcd::Etcd;
 use crate::http::{Answer, Connection};
 use crate::net::Net;
-use crate::say;
 use crate::shell::{self, Output};
+use crate::{gateway, say};
 
 /// The router's port and the receiver's, inside the cluster's own network.
 pub const HTTP_PORT: u16 = 80;
@@ -92,14 +92,8 @@ impl Cluster {
     /// If the machine does not let us.
     #[must_use]
     pub fn make(options: Options) -> Cluster {
-        let serial = SERIAL.fetch_add(1, Ordering::SeqCst);
-        let pid = std::process::id();
-        // Interface names are short, and a long scenario makes many.
-        let letter = |number| char::from(b'a' + number % 26);
-        let more = (serial >= 26).then(|| letter(serial / 26 - 1));
-        let instance = format!("swt{}{}{}", pid % 100_000, letter(serial), more.map(String::from).unwrap_or_default());
-        let number = u8::try_from((pid * 7 + u32::from(serial)) % 250).unwrap();
-        let net = Arc::new(Net::new(&instance, number));
+        let (instance, serial) = free_instance();
+        let net = Arc::new(Net::new(&instance, serial));
         let dir = TempDir::new("swt");
         let janitor = janitor(&net, dir.path(), &instance);
         std::fs::create_dir_all(dir.path().join("home/.ssh")).unwrap();
@@ -108,6 +102,10 @@ impl Cluster {
         let (first, daemon, etcd) = (None, None, None);
         let mut cluster = Cluster { net, dir, instance, options, first, disk, daemon, janitor, etcd, purged: false };
         cluster.power_on();
+        if gateway::outer_resolvers().iter().all(Ipv4Addr::is_loopback) {
+            // A local stub such as systemd-resolved's does not exist in the host's namespace.
+            cluster.set_resolv_conf(&format!("nameserver {}\n", gateway::RESOLVER));
+        }
         let (data, run) = (cluster.path("data"), cluster.path("run"));
         let name = cluster.instance.clone();
         let folders = ["--data-dir", data.to_str().unwrap(), "--run-dir", run.to_str().unwrap()];
@@ -284,6 +282,18 @@ impl Cluster {
         }
     }
 
+    /// The daemon's process id inside, found without its help: it may be paused or cut off.
+    pub(crate) fn daemon_pid(&self) -> Option<u32> {
+        let is_daemon = |entry: &std::fs::DirEntry| {
+            let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
+            let words: Vec<&[u8]> = line.split(|byte| *byte == 0).filter(|word| !word.is_empty()).collect();
+            matches!(words[..], [program, b"host"] | [program, b"--config", _, b"host"] if program.ends_with(b"slipway"))
+        };
+        let processes = std::fs::read_dir(format!("/proc/{}/root/proc", self.first_pid())).ok()?;
+        // A child that it has just forked looks the same, and is younger.
+        processes.flatten().filter(is_daemon).filter_map(|entry| entry.file_name().to_str()?.parse().ok()).min()
+    }
+
     /// kill -9 of the daemon alone, without waiting for its end.
     ///
     /// # Panics
@@ -312,6 +322,7 @@ impl Cluster {
         let first = self.first_pid();
         let pid = nix::unistd::Pid::from_raw(i32::try_from(first).unwrap());
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
+        self.wake();
         if let Some(mut daemon) = self.daemon.take() {
             let _ = daemon.wait();
         }
@@ -328,6 +339,25 @@ impl Cluster {
             }
         }
         self.power_on();
+        if self.path("resolv.conf").exists() {
+            self.mount_resolv_conf();
+        }
+    }
+
+    /// Give the host an `/etc/resolv.conf` of its own.
+    ///
+    /// # Panics
+    /// If it cannot be mounted.
+    pub fn set_resolv_conf(&self, text: &str) {
+        let is_mounted = self.path("resolv.conf").exists();
+        std::fs::write(self.path("resolv.conf"), text).unwrap();
+        if !is_mounted {
+            self.mount_resolv_conf();
+        }
+    }
+
+    fn mount_resolv_conf(&self) {
+        let _ = self.inside("mount", &["--bind", self.path("resolv.conf").to_str().unwrap(), "/etc/resolv.conf"]).ok();
     }
 
     /// What an app answers at `/`.
@@ -496,6 +526,20 @@ impl Cluster {
     #[must_use]
     pub fn describe(&self) -> BTreeMap<&'static str, String> {
         BTreeMap::from([("instance", self.instance.clone()), ("folder", self.dir.path().display().to_string())])
+    }
+}
+
+/// A name that no host on this machine has, and its number among the hosts of this process.
+fn free_instance() -> (String, u8) {
+    loop {
+        let serial = SERIAL.fetch_add(1, Ordering::SeqCst);
+        // Interface names are short, and a long scenario makes many.
+        let letter = |number| char::from(b'a' + number % 26);
+        let more = if serial >= 26 { letter(serial / 26 - 1).to_string() } else { String::new() };
+        let instance = format!("swt{}{}{more}", std::process::id() % 100_000, letter(serial));
+        if !Path::new("/run/netns").join(&instance).exists() {
+            return (instance, serial);
+        }
     }
 }
 

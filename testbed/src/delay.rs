@@ -1,11 +1,12 @@
-//! A network that is slow to one host, on kernels that cannot delay packets: they take a way through a program that holds them.
+//! Packet delay for one host, on kernels without netem: the gateway routes its packets through a program that holds them.
 
-use std::io::Write as _;
-use std::net::Ipv4Addr;
-use std::process::{Child, Command, Stdio};
+use std::io::Read as _;
+use std::process::{Child, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::shell::sh;
+use crate::gateway::Gateway;
+use crate::net::Net;
 
 /// Holds each packet for a while. It ends with its standard input.
 const HOLD: &str = r#"
@@ -30,47 +31,45 @@ while True:
 #[derive(Debug)]
 pub(crate) struct Delay {
     holder: Child,
-    rule: Vec<String>,
+    gateway: Arc<Gateway>,
+    rules: [String; 2],
     pub(crate) time: Duration,
 }
 
 impl Delay {
-    pub(crate) fn new(address: Ipv4Addr, time: Duration) -> Delay {
-        let serial = address.octets()[2].to_string();
-        let name = format!("swtslow{serial}");
-        let mut holder = Command::new("python3")
-            .args(["-c", HOLD, &name, &time.as_secs_f64().to_string()])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut ready = [0; 5];
-        std::io::Read::read_exact(holder.stdout.as_mut().unwrap(), &mut ready).unwrap();
+    pub(crate) fn new(net: &Net, time: Duration) -> Delay {
+        let address = net.address();
+        let serial = address.octets()[2];
+        let tun = format!("slow{serial}");
         let table = format!("52{serial:0>3}");
-        // What comes out again goes the usual way.
-        let rule = ["not", "iif", &name, "to", &format!("{address}/32"), "lookup", &table].map(str::to_owned).to_vec();
-        let _ = sh("ip", &["link", "set", &name, "up"]).ok();
-        for (key, value) in [("forwarding", "1"), ("rp_filter", "0")] {
-            std::fs::write(format!("/proc/sys/net/ipv4/conf/{name}/{key}"), value).unwrap();
+        let mut command = net.gateway.command("python3");
+        command.args(["-c", HOLD, &tun, &time.as_secs_f64().to_string()]);
+        let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        holder.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).unwrap();
+        // A packet that has been held takes the normal route.
+        let rules =
+            [format!("priority 100 iif {tun} lookup main"), format!("priority 101 to {address} lookup {table}")];
+        let delay = Delay { holder, gateway: Arc::clone(&net.gateway), rules, time };
+        let _ = delay.gateway.ip(&["link", "set", &tun, "up"]).ok();
+        let _ = delay.gateway.ip(&["route", "add", "default", "dev", &tun, "table", &table]).ok();
+        for rule in &delay.rules {
+            let _ = delay.change_rule("add", rule).ok();
         }
-        let _ = sh("ip", &["route", "add", "default", "dev", &name, "table", &table]).ok();
-        let delay = Delay { holder, rule, time };
-        let _ = delay.rule("add").ok();
         delay
     }
 
-    fn rule(&self, verb: &str) -> crate::shell::Output {
-        let rule: Vec<&str> = ["rule", verb].into_iter().chain(self.rule.iter().map(String::as_str)).collect();
-        sh("ip", &rule)
+    fn change_rule(&self, verb: &str, rule: &str) -> crate::shell::Output {
+        let words: Vec<&str> = ["rule", verb].into_iter().chain(rule.split(' ')).collect();
+        self.gateway.ip(&words)
     }
 }
 
 impl Drop for Delay {
     fn drop(&mut self) {
-        let _ = self.rule("del");
-        if let Some(mut input) = self.holder.stdin.take() {
-            let _ = input.write_all(b"\n");
+        for rule in self.rules.iter().rev() {
+            let _ = self.change_rule("del", rule);
         }
+        // `wait` closes its standard input, and the tun device goes with it.
         let _ = self.holder.wait();
     }
 }

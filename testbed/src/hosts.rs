@@ -13,6 +13,9 @@ use crate::{Cluster, disk, shell};
 /// How long hosts may take to be ready.
 const READY_MAX: Duration = Duration::from_secs(90);
 
+/// Seconds that a daemon has to report its state for the table of hosts.
+const STATUS_SECONDS: &str = "3";
+
 /// Hosts of one cluster. The first founded it.
 #[derive(Debug)]
 pub struct Hosts {
@@ -142,7 +145,28 @@ impl Hosts {
     pub fn delay(&mut self, host: usize, time: Duration) {
         // The one before goes first.
         self.weather.slow.remove(&host);
-        let _ = self.weather.slow.insert(host, Delay::new(self.hosts[host].net.address(), time));
+        let _ = self.weather.slow.insert(host, Delay::new(&self.hosts[host].net, time));
+    }
+
+    /// kill -9 of a host's daemon, which is then started again.
+    ///
+    /// # Errors
+    /// If no daemon runs there.
+    pub fn restart_daemon(&mut self, host: usize) -> Result<(), String> {
+        let cluster = &mut self.hosts[host];
+        let pid = cluster.daemon_pid().ok_or("no daemon runs on this host: `boot HOST` starts one")?;
+        let _ = cluster.inside("kill", &["-9", &pid.to_string()]);
+        cluster.wake();
+        cluster.boot();
+        Ok(())
+    }
+
+    /// Cut the power of a host and leave it off.
+    pub fn power_off(&mut self, host: usize) {
+        self.weather.still.remove(&host);
+        self.hosts[host].power_cut(AfterCut::NothingButDisk);
+        // The rules that cut it off or lose its packets went with its firewall.
+        self.set_weather();
     }
 
     /// Have all processes of a host stand still.
@@ -186,6 +210,7 @@ impl Hosts {
 
     /// Cut the power of all at once, and give it back.
     pub fn power_cut_all(&mut self) {
+        self.weather.still.clear();
         self.hosts.iter_mut().for_each(|host| host.power_cut(AfterCut::NothingButDisk));
         self.hosts.iter_mut().for_each(Cluster::boot);
     }
@@ -220,25 +245,50 @@ impl Hosts {
     }
 }
 
-impl fmt::Display for Hosts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, host) in self.hosts.iter().enumerate() {
-            let status = host.slipway(&["host", "status", "--json"]);
-            let status: serde_json::Value = serde_json::from_str(&status.stdout).unwrap_or_default();
-            let word = |value: &serde_json::Value| value.as_str().unwrap_or("does not answer").to_owned();
-            let mut troubles: Vec<String> = Vec::new();
+impl Hosts {
+    /// One line for each host, with the faults that it suffers. No daemon is asked, so this never waits.
+    #[must_use]
+    pub fn faults(&self) -> String {
+        self.table(&vec![String::new(); self.hosts.len()])
+    }
+
+    /// The state that a host's daemon reports.
+    fn state(&self, host: usize) -> String {
+        if self.weather.still.contains(&host) {
+            return "paused".to_owned();
+        }
+        let mut command = self.hosts[host].command("timeout".as_ref());
+        command.arg(STATUS_SECONDS).arg(shell::binary()).args(["host", "status", "--json"]);
+        let status: serde_json::Value = serde_json::from_str(&shell::run(&mut command).stdout).unwrap_or_default();
+        status["status"].as_str().unwrap_or("does not answer").to_owned()
+    }
+
+    fn table(&self, states: &[String]) -> String {
+        let mut table = String::new();
+        for (place, (host, state)) in self.hosts.iter().zip(states).enumerate() {
+            let mut faults: Vec<String> = Vec::new();
             for (one, other) in &self.weather.cut {
                 if [*one, *other].contains(&place) {
-                    troubles.push(format!("cut from {}", 1 + if *one == place { other } else { one }));
+                    faults.push(format!("cut from {}", 1 + if *one == place { other } else { one }));
                 }
             }
-            troubles.extend(self.weather.loss.get(&place).map(|percent| format!("loses {percent} %")));
-            troubles.extend(self.weather.slow.get(&place).map(|slow| format!("{} ms slower", slow.time.as_millis())));
-            troubles.extend(self.weather.still.contains(&place).then(|| "stands still".to_owned()));
-            let (number, address) = (place + 1, host.net.address());
+            faults.extend(self.weather.loss.get(&place).map(|percent| format!("loses {percent} %")));
+            faults.extend(self.weather.slow.get(&place).map(|slow| format!("{} ms slower", slow.time.as_millis())));
+            faults.extend(self.weather.still.contains(&place).then(|| "stands still".to_owned()));
+            let address = host.net.address();
             let folder = &host.describe()["folder"];
-            writeln!(f, "{number}  {address:<14} {:<16} {folder}  {}", word(&status["status"]), troubles.join(", "))?;
+            let _ = writeln!(table, "{}  {address:<14} {state:<16} {folder}  {}", place + 1, faults.join(", "));
         }
-        Ok(())
+        table
+    }
+}
+
+impl fmt::Display for Hosts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let states: Vec<String> = std::thread::scope(|scope| {
+            let asked: Vec<_> = (0..self.hosts.len()).map(|host| scope.spawn(move || self.state(host))).collect();
+            asked.into_iter().map(|thread| thread.join().unwrap()).collect()
+        });
+        f.write_str(&self.table(&states))
     }
 }

@@ -7,8 +7,8 @@
 //! The replicated store is tried by itself, as several members in a network of their own: see [`store`].
 //!
 //! A cluster has its own pid, mount and network namespace, cgroup and folder. Killing the first process of its pid
-//! namespace is a power cut: everything dies at once. Its network reaches the outside through one veth and one
-//! masquerade rule, both of which go with it.
+//! namespace is a power cut: everything dies at once. Its network is one veth to a gateway namespace, which leads
+//! to the other hosts of this process and to the package registries. The outer machine forwards nothing and cannot reach the hosts.
 #![expect(
     clippy::unwrap_used,
     clippy::print_stderr,
@@ -22,6 +22,7 @@ mod delay;
 mod disk;
 pub mod dns;
 pub mod etcd;
+mod gateway;
 pub mod hosts;
 pub mod http;
 pub mod leftovers;

@@ -1,13 +1,14 @@
-//! The network of a cluster: a namespace with one way out, through this machine.
+//! The network of a test host: a namespace with one link, to the gateway of this process.
 
 use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use crate::shell::sh;
+use crate::gateway::Gateway;
+use crate::shell::{self, Output, sh};
 
 /// The last part of a host's first address.
 const FIRST: u8 = 2;
@@ -20,51 +21,51 @@ pub struct Net {
     /// The last part of the host's own address, that of its end of the veth.
     last: AtomicU8,
     serial: u8,
-    outside: String,
-    /// What the forwarding switches were, to be put back.
-    switches: Vec<(PathBuf, String)>,
+    pub(crate) gateway: Arc<Gateway>,
 }
 
 impl Net {
-    /// Make one. `serial` tells apart those of one machine.
+    /// Create one at `198.18.SERIAL.2`, or at the next free number if this process uses that one.
     ///
     /// # Panics
     /// If the machine does not let us.
     #[must_use]
     pub fn new(name: &str, serial: u8) -> Net {
-        let outside = format!("{name}o");
+        let gateway = Gateway::shared();
+        let serial = gateway.reserve(serial);
+        let net = Net { name: name.to_owned(), last: AtomicU8::new(FIRST), serial, gateway };
+        let outside = net.gateway_link();
         let inside = format!("{name}i");
-        // 198.18.0.0/15 is for tests of network devices: nobody's real address.
-        let (gateway, address) = (format!("198.18.{serial}.1/29"), format!("198.18.{serial}.{FIRST}/29"));
+        let router = format!("198.18.{serial}.1");
         let _ = sh("ip", &["netns", "delete", name]);
-        let _ = sh("ip", &["link", "delete", &outside]);
-        let _ = sh("nft", &["delete", "table", "ip", name]);
-        let steps: [&[&str]; 8] = [
-            &["netns", "add", name],
+        let _ = sh("ip", &["netns", "add", name]).ok();
+        let at_gateway: [&[&str]; 3] = [
             &["link", "add", &outside, "type", "veth", "peer", "name", &inside, "netns", name],
-            &["addr", "add", &gateway, "dev", &outside],
+            &["addr", "add", &format!("{router}/29"), "dev", &outside],
             &["link", "set", &outside, "up"],
-            &["-n", name, "addr", "add", &address, "dev", &inside],
-            &["-n", name, "link", "set", &inside, "up"],
-            &["-n", name, "link", "set", "lo", "up"],
-            &["-n", name, "route", "add", "default", "via", gateway.trim_end_matches("/29")],
         ];
-        for step in steps {
-            let _ = sh("ip", step).ok();
+        for step in at_gateway {
+            let _ = net.gateway.ip(step).ok();
         }
-        let table = format!(
-            "table ip {name} {{ chain out {{ type nat hook postrouting priority 100; ip saddr 198.18.{serial}.0/29 ip daddr != 198.18.0.0/15 masquerade; }}; }}"
-        );
-        let _ = sh("nft", &[&table]).ok();
-        let mut switches = Vec::new();
-        // The veth goes with its switch; the uplink's is put back, unless another cluster found it on already.
-        for link in [uplink(), outside.clone()] {
-            let path = PathBuf::from(format!("/proc/sys/net/ipv4/conf/{link}/forwarding"));
-            let before = std::fs::read_to_string(&path).unwrap().trim().to_owned();
-            std::fs::write(&path, "1").unwrap();
-            switches.push((path, before));
+        let at_host: [&[&str]; 4] = [
+            &["addr", "add", &format!("{}/29", net.address()), "dev", &inside],
+            &["link", "set", &inside, "up"],
+            &["link", "set", "lo", "up"],
+            &["route", "add", "default", "via", &router],
+        ];
+        for step in at_host {
+            let _ = sh("ip", &[&["-n", name], step].concat()).ok();
         }
-        Net { name: name.to_owned(), last: AtomicU8::new(FIRST), serial, outside, switches }
+        net
+    }
+
+    fn gateway_link(&self) -> String {
+        format!("host{}", self.serial)
+    }
+
+    /// Run a program in the namespace of the gateway, which routes between hosts and owns `198.18.SERIAL.1`.
+    pub fn at_gateway(&self, program: &str, args: &[&str]) -> Output {
+        shell::run(self.gateway.command(program).args(args))
     }
 
     /// The host's own address.
@@ -129,21 +130,17 @@ impl Net {
     #[must_use]
     pub fn removal(&self) -> String {
         let name = &self.name;
-        let mut script = format!(
-            "for p in $(ip netns pids {name} 2>/dev/null); do kill -9 $p; done\n\
-             ip netns delete {name}\nip link delete {}\nnft delete table ip {name}\n",
-            self.outside
-        );
-        for (path, before) in &self.switches {
-            script.push_str(&format!("[ -e {0} ] && echo {before} > {0}\n", path.display()));
-        }
-        script
+        format!("for p in $(ip netns pids {name} 2>/dev/null); do kill -9 $p; done\nip netns delete {name}\n")
     }
 }
 
-/// The interface of this machine's default route.
-fn uplink() -> String {
-    let routes = sh("ip", &["-4", "route", "show", "default"]).ok();
-    let mut words = routes.split_whitespace();
-    words.find(|word| *word == "dev").and_then(|_| words.next()).unwrap_or("lo").to_owned()
+impl Drop for Net {
+    fn drop(&mut self) {
+        // The link has gone with the namespace, unless a socket still holds that.
+        let _ = self.gateway.ip(&["link", "delete", &self.gateway_link()]);
+        self.gateway.release(self.serial);
+    }
 }
+
+#[cfg(test)]
+mod tests;
