@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::cluster::AfterCut;
 use crate::hosts::Hosts;
 use crate::shell;
 
@@ -21,7 +20,7 @@ pub const USAGE: &str =
                               number from 1
   down                        end them; nothing of them stays
   status                      the hosts, and what is wrong with their network
-  exec HOST COMMAND ..        run a command on a host: `exec 1 slipway ps`, `exec 2 bash`
+  exec HOST COMMAND ..        run a command on a host: `exec 1 slipway ps`, `exec 2 bash`; hosts are reachable only from hosts
   kill HOST                   kill -9 of its daemon, and start it again
   pause HOST, resume HOST     all its processes stand still
   cut HOST [HOST]             no packet between the two, or between the first and all others
@@ -130,18 +129,19 @@ pub fn keep(count: usize, disks: bool) -> Result<()> {
         let mut line = String::new();
         BufReader::new(&stream).read_line(&mut line)?;
         let words: Vec<String> = serde_json::from_str(&line).unwrap_or_default();
-        let is_last = words.first().is_some_and(|verb| verb == "down");
-        if is_last {
+        // Whoever asked may have gone; what was asked is done.
+        let reply = |answer: std::result::Result<String, String>| {
+            let _ = writeln!(&stream, "{}", serde_json::json!(answer));
+        };
+        if words.first().is_some_and(|verb| verb == "down") {
             hosts.heal();
             hosts.purge();
+            drop(hosts);
             let _ = std::fs::remove_file(socket());
-        }
-        let answer = if is_last { Ok(String::new()) } else { obey(&mut hosts, &words) };
-        // Whoever asked may have gone; what was asked is done.
-        let _ = writeln!(&stream, "{}", serde_json::to_string(&answer)?);
-        if is_last {
+            reply(Ok(String::new()));
             break;
         }
+        reply(obey(&mut hosts, &words));
     }
     Ok(())
 }
@@ -162,11 +162,7 @@ fn obey(hosts: &mut Hosts, words: &[String]) -> std::result::Result<String, Stri
             command.args(args);
             return describe(&command);
         }
-        ["kill", at] => {
-            let cluster = &mut hosts.hosts[host(at)?];
-            cluster.kill_daemon();
-            cluster.boot();
-        }
+        ["kill", at] => hosts.restart_daemon(host(at)?)?,
         ["pause", at] => hosts.pause(host(at)?),
         ["resume", at] => hosts.resume(host(at)?),
         ["cut", at] => hosts.cut(host(at)?, None),
@@ -182,22 +178,25 @@ fn obey(hosts: &mut Hosts, words: &[String]) -> std::result::Result<String, Stri
         ["fill-disk", at] => hosts.fill_disk(host(at)?)?,
         ["tear", at] => {
             let at = host(at)?;
-            hosts.hosts[at].power_cut(AfterCut::NothingButDisk);
+            hosts.power_off(at);
             hosts.tear(at)?;
             hosts.hosts[at].boot();
         }
         ["powercut", "all"] => hosts.power_cut_all(),
         ["powercut", at] => {
             let at = host(at)?;
-            hosts.hosts[at].power_cut(AfterCut::NothingButDisk);
+            hosts.power_off(at);
             hosts.hosts[at].boot();
         }
-        ["powercut", at, "--off"] => hosts.hosts[host(at)?].power_cut(AfterCut::NothingButDisk),
+        ["powercut", at, "--off"] => hosts.power_off(host(at)?),
+        ["boot", at] if hosts.hosts[host(at)?].daemon_pid().is_some() => {
+            return Err(format!("the daemon of host {at} is running: `kill {at}` restarts it"));
+        }
         ["boot", at] => hosts.hosts[host(at)?].boot(),
         ["heal"] => hosts.heal(),
         _ => return Err(format!("{words:?} is none of these:\n{USAGE}")),
     }
-    Ok(hosts.to_string())
+    Ok(hosts.faults())
 }
 
 fn describe(command: &Command) -> std::result::Result<String, String> {
