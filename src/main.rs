@@ -10,8 +10,10 @@ mod cli;
 mod config;
 mod datadir;
 mod failure;
+mod linkage;
 mod role;
 mod term;
+mod version;
 
 /// How a command ended. `run` ends with its job's own code instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

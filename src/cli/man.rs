@@ -77,6 +77,7 @@ fn page(command: &Command, path: &str) -> String {
         }
     }
     if path == "slipway" {
+        let _ = writeln!(page, ".SH VERSION\n{}", text(crate::version::FULL));
         page.push_str(".SH EXIT STATUS\n");
         for (code, meaning) in super::docs::EXITS {
             let _ = writeln!(page, ".TP\n{code}\n{}", text(meaning));

@@ -41,6 +41,7 @@ const LOG_BYTES_MAX: u64 = 32 << 20;
 
 /// Run until SIGTERM, SIGINT or `slipway host stop`. Jobs go on without the daemon, except after the last.
 pub(crate) fn run(config: &Config) -> Result<ExitCode> {
+    crate::linkage::check_static()?;
     os::log::init(log::LevelFilter::Info);
     // Before anything is written below it: its disk may not be mounted.
     datadir::check_there(config)?;
