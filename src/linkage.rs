@@ -16,7 +16,7 @@ fn check(auxiliary_vector: &[u8]) -> Result<()> {
     if words.as_chunks().0.iter().any(|[key, value]| *key == AT_BASE && *value != 0) {
         let hint = "install the package or the tarball of a release, or build again with \
                     RUSTFLAGS='-C target-feature=+crt-static' and --target host-tuple";
-        bail!(Fault::CommandFailed.error("this binary is linked dynamically, so no job could start").hint(hint));
+        bail!(Fault::MachineUnfit.error("this binary is linked dynamically, so no job could start").hint(hint));
     }
     Ok(())
 }
