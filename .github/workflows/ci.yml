@@ -1,0 +1,62 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: "0"
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # The tests need Debian, root, namespaces and control groups. They mount overlays, which cannot live on the
+    # container's own overlay, so /tmp is a volume.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --cgroupns=host --init --volume /tmp
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$PWD"
+      - run: rustup component add clippy rustfmt
+      - run: script/test
+
+  # The release workflow builds for arm64. This finds code that would not compile there.
+  arm64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 30
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: cargo check --locked --package slipway
+
+  dependencies:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    container: rust:1.95-bookworm
+    steps:
+      - run: cargo install --locked cargo-deny@0.19.0
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: cargo deny --locked check licenses bans sources
+
+  workflows:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
