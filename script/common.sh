@@ -4,7 +4,9 @@ set -euo pipefail
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 LOG_DIR=${SLIPWAY_LOG_DIR:-/var/log/slipway}
-BINARY=/usr/local/bin/slipway
+BINARY=/usr/bin/slipway
+# Where script/up put the binary before there was a package.
+OLD_BINARY=/usr/local/bin/slipway
 
 if [ -t 2 ] && [ -z "${NO_COLOR:-}" ]; then BLUE=$'\e[1;34m' RED=$'\e[1;31m' PLAIN=$'\e[0m'; else BLUE='' RED='' PLAIN=''; fi
 
@@ -40,7 +42,7 @@ need_kernel() {
   local have
   have=$(uname -r)
   [ "$(printf '5.19\n%s\n' "$have" | sort -V | head -n 1)" = 5.19 ] \
-    || die "this needs Linux 5.19 or later, and this is $have" "on Ubuntu 22.04: apt install linux-generic-hwe-22.04, and restart"
+    || die "this needs Linux 5.19 or later, and this is $have" "the stock kernels of Debian 12 and 13 are new enough"
 }
 need_root() { [ "$(id -u)" = 0 ] || die "this needs root" "try: sudo $0 $*"; }
 
@@ -51,7 +53,7 @@ install_packages() {
     dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q 'ok installed' || missing+=("$package")
   done
   [ ${#missing[@]} = 0 ] && return 0
-  command -v apt-get >/dev/null || { echo "apt-get is not here: this needs Debian 12 or Ubuntu 22.04 or later"; return 1; }
+  command -v apt-get >/dev/null || { echo "apt-get is not here: this needs Debian 12 or 13"; return 1; }
   export DEBIAN_FRONTEND=noninteractive
   echo "installing ${missing[*]}"
   apt-get update -q
