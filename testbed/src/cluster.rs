@@ -168,8 +168,8 @@ impl Cluster {
         command
             .args([&net, "unshare", "--mount", "--pid", "--fork", "--mount-proc"])
             .arg("--kill-child=SIGKILL")
-            // It reaps what is left to it, as the first process of a machine does.
-            .args(["bash", "-c", "printf .; while :; do sleep 100000 & wait $!; done"])
+            // Like systemd, it makes all mounts shared and reaps orphans.
+            .args(["bash", "-c", "mount --make-rshared / && printf .; while :; do sleep 100000 & wait $!; done"])
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             // Its last word, that it has been killed, is no news.

@@ -234,7 +234,13 @@ impl Runtime {
 
     fn order(&self, spec: &Spec, stdio: Stdio, staged: &Staged) -> Result<Option<Console>, CreateError> {
         let stdio_plan = stdio.plan();
-        let facts = Facts { hierarchies: self.hierarchies.get() };
+        let covered = match spec.user_namespace {
+            UserNamespace::Host => Vec::new(),
+            UserNamespace::Private { .. } => {
+                plan::covered(&fs::read_to_string("/proc/thread-self/mountinfo").unwrap_or_default())
+            }
+        };
+        let facts = Facts { hierarchies: self.hierarchies.get(), covered };
         let (steps, wanted) = plan::plan(spec, stdio_plan, &facts);
         let mounts = mounts_for(spec, &wanted, staged)?;
         let launch = |step: &'static str| move |source| CreateError::Launch { step, source };

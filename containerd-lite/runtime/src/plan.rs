@@ -127,6 +127,11 @@ pub(crate) enum Step {
     /// Back to it, with the container's root.
     ReturnMounts,
     PrivateMounts,
+    /// Attach a mount on top of the host's `/proc` or `/sys`. It goes away with the old root.
+    Uncover {
+        target: PathBuf,
+        fd: usize,
+    },
     Hostname(String),
     Domainname(String),
     CgroupNamespace,
@@ -233,6 +238,34 @@ pub(crate) struct Device {
 /// What the plan must know of the host.
 pub(crate) struct Facts<'a> {
     pub(crate) hierarchies: Option<&'a Hierarchies>,
+    /// The result of [`covered`].
+    pub(crate) covered: Vec<&'static Path>,
+}
+
+/// Directories that the kernel keeps empty for mounts. A mount on one of them hides nothing.
+const MOUNT_POINTS: [&str; 12] = [
+    "/proc/fs/nfsd",
+    "/proc/sys/fs/binfmt_misc",
+    "/sys/firmware/efi/efivars",
+    "/sys/fs/bpf",
+    "/sys/fs/cgroup",
+    "/sys/fs/fuse/connections",
+    "/sys/fs/pstore",
+    "/sys/fs/selinux",
+    "/sys/kernel/config",
+    "/sys/kernel/debug",
+    "/sys/kernel/security",
+    "/sys/kernel/tracing",
+];
+
+/// Those of `/proc` and `/sys` that are partly hidden by other mounts, as lxcfs hides `/proc/meminfo`. The kernel lets a user
+/// namespace mount either only while a fully visible one is in its mount namespace.
+pub(crate) fn covered(mountinfo: &str) -> Vec<&'static Path> {
+    let points = mountinfo.lines().filter_map(|line| line.split(' ').nth(4)).map(Path::new);
+    let hiding: Vec<&Path> =
+        points.filter(|point| !MOUNT_POINTS.iter().any(|empty| point.starts_with(empty))).collect();
+    let is_covered = |top: &&Path| hiding.iter().any(|point| point.starts_with(top) && point != top);
+    [Path::new("/proc"), Path::new("/sys")].into_iter().filter(is_covered).collect()
 }
 
 /// A mount of the host to be sent along, in the order of `fd`.
@@ -241,6 +274,7 @@ pub(crate) enum Sent<'a> {
     Root,
     Bind { source: &'a Path, ownership: crate::Ownership },
     Text(&'a crate::TextFile),
+    Uncovered(&'a Path),
 }
 
 /// The steps for `spec`, and what they expect to be sent.
@@ -258,6 +292,10 @@ pub(crate) fn plan<'a>(spec: &'a Spec, stdio: StdioPlan, facts: &Facts<'_>) -> (
     } else {
         steps.push(Step::AttachRoot { fd: 0 });
         sent.push(Sent::Root);
+    }
+    for path in &facts.covered {
+        sent.push(Sent::Uncovered(path));
+        steps.push(Step::Uncover { target: path.to_path_buf(), fd: sent.len() - 1 });
     }
     for mount in &spec.mounts {
         let target = mount.target.clone();

@@ -56,9 +56,16 @@ pub(crate) fn detach_all(spec: &Spec, wanted: &[Sent<'_>], ids: &Ids<'_>) -> Res
         .map(|one| match one {
             Sent::Root => root(spec, ids),
             Sent::Bind { source, ownership } => bind(source, *ownership, ids),
+            Sent::Uncovered(path) => uncovered(path).map_err(step("mount an uncovered copy of /proc or /sys")),
             Sent::Text(_) => texts.next().ok_or_else(|| step("find a file in memory")(libc_error(libc::EBADF))),
         })
         .collect()
+}
+
+/// A new mount of the kernel file system that belongs at `path`, with nothing mounted on it.
+fn uncovered(path: &Path) -> io::Result<OwnedFd> {
+    let kind = if path == Path::new("/proc") { c"proc" } else { c"sysfs" };
+    sys::fsmount(sys::fsopen(kind)?.as_fd(), 0)
 }
 
 /// A mount for each file. All of them are in one tmpfs, which is nowhere to be seen and goes with the last of them.
@@ -107,6 +114,8 @@ fn bind(source: &Path, ownership: Ownership, ids: &Ids<'_>) -> Result<OwnedFd, C
     let fail = |source_error| CreateError::Open { path: source.to_owned(), source: source_error };
     let name = CString::new(source.as_os_str().as_bytes()).map_err(|_| fail(libc_error(libc::EINVAL)))?;
     let mount = sys::open_tree(nix::fcntl::AT_FDCWD, &name, Recursion::One).map_err(fail)?;
+    // The copy of a shared mount is its peer, and systemd shares every mount: the container's mounts would appear on the host.
+    sys::mount_private(mount.as_fd()).map_err(step("make a mount private"))?;
     if let (Ownership::Mapped, Some(user)) = (ownership, ids.user) {
         sys::mount_idmap(mount.as_fd(), user, Recursion::One)
             .map_err(|error| CreateError::IdmapUnsupported { path: source.to_owned(), source: error })?;

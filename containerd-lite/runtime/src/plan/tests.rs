@@ -35,7 +35,7 @@ fn spec() -> Spec {
 #[test]
 fn plan_hides_before_it_pivots_and_closes_the_root_last() {
     let spec = spec();
-    let (steps, sent) = plan(&spec, StdioPlan::Sent, &Facts { hierarchies: None });
+    let (steps, sent) = plan(&spec, StdioPlan::Sent, &Facts { hierarchies: None, covered: Vec::new() });
     let at = |wanted: &Step| steps.iter().position(|step| step == wanted).unwrap();
     let mask = at(&Step::MaskPath(PathBuf::from("/proc/kcore")));
     assert!(at(&Step::AttachRoot { fd: 0 }) < mask && mask < at(&Step::PivotRoot));
@@ -46,7 +46,7 @@ fn plan_hides_before_it_pivots_and_closes_the_root_last() {
 #[test]
 fn plan_binds_the_hosts_sysfs_where_the_network_is_not_owned() {
     let spec = Spec { network: Network::Host, ..spec() };
-    let (steps, sent) = plan(&spec, StdioPlan::Sent, &Facts { hierarchies: None });
+    let (steps, sent) = plan(&spec, StdioPlan::Sent, &Facts { hierarchies: None, covered: Vec::new() });
     let own = |step: &Step| matches!(step, Step::Fresh(fresh) if fresh.kind == "sysfs") || *step == Step::LoopbackUp;
     assert!(!steps.iter().any(own));
     assert_eq!(sent.len(), 2);
@@ -76,4 +76,14 @@ fn check_refuses_what_cannot_work() {
         refused(|spec| spec.user_namespace = UserNamespace::Private { host_base: 0, size: 2 })
             .contains("private range")
     );
+}
+
+#[test]
+fn only_mounts_that_hide_something_cover_proc_and_sys() {
+    let mountinfo =
+        |points: &[&str]| points.iter().map(|point| format!("1 0 0:1 / {point} rw - x x rw\n")).collect::<String>();
+    let stock = ["/", "/proc", "/sys", "/sys/fs/cgroup/memory", "/proc/sys/fs/binfmt_misc", "/processes"];
+    assert_eq!(covered(&mountinfo(&stock)), Vec::<&Path>::new());
+    assert_eq!(covered(&mountinfo(&["/proc", "/proc/meminfo"])), [Path::new("/proc")]);
+    assert_eq!(covered(&mountinfo(&["/sys/devices/system/cpu/online"])), [Path::new("/sys")]);
 }

@@ -72,6 +72,7 @@ fn describe(step: &Step) -> String {
         Step::BorrowMounts => String::from("make a mount namespace to work in"),
         Step::ReturnMounts => String::from("keep mounts without a mount namespace (add one to linux.namespaces)"),
         Step::PrivateMounts => String::from("make mounts private"),
+        Step::Uncover { target, .. } => format!("uncover {}", target.display()),
         Step::Hostname(name) => format!("set hostname {name}"),
         Step::Domainname(name) => format!("set domain name {name}"),
         Step::TimeNamespace(_) => String::from("unshare the time namespace"),
@@ -106,6 +107,7 @@ impl Work<'_> {
             }
             Step::ReturnMounts => self.return_mounts(),
             Step::PrivateMounts => sys::mount_private(host("/")?.as_fd()),
+            Step::Uncover { target, fd } => sys::move_mount(self.take(*fd)?.as_fd(), host(target)?.as_fd()),
             Step::Hostname(name) => Ok(sethostname(name)?),
             Step::Domainname(name) => sys::set_domainname(name),
             Step::TimeNamespace(offsets) => {

@@ -327,3 +327,59 @@ fn root_networks_are_private_joined_or_the_hosts() {
     first.running.kill().unwrap();
     assert_eq!(first.finish().0, Exit::Signaled(9));
 }
+
+/// Run `body` on a thread with mounts of its own, which the shell commands `setup` change first.
+fn with_own_mounts(setup: &str, body: impl FnOnce() + Send) {
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).unwrap();
+            let script = format!("mount --make-rprivate /; {setup}");
+            assert!(std::process::Command::new("sh").args(["-ec", &script]).status().unwrap().success());
+            body();
+        });
+    });
+}
+
+#[test]
+fn root_mounts_do_not_reach_a_host_whose_mounts_are_shared() {
+    if !granted("root_mounts_do_not_reach_a_host_whose_mounts_are_shared") {
+        return;
+    }
+    with_own_mounts("mount --make-rshared /", || {
+        let mounts = || fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
+        let before = mounts();
+        let bed = Bed::new("rt-shared");
+        fs::create_dir_all(bed.path("volume/inner")).unwrap();
+        for user_namespace in [UserNamespace::Host, UserNamespace::Private { host_base: BASE, size: 65_536 }] {
+            for is_overlay in [true, false] {
+                let mut spec = Spec { user_namespace, ..bed.spec("echo running; sleep 1000") };
+                if !is_overlay {
+                    spec.root = Root::Dir { path: bed.path("root"), ownership: runtime::Ownership::Mapped };
+                }
+                spec.mounts.push(bind(&bed.path("volume"), "/data", Access::ReadWrite));
+                spec.mounts.push(bind(&bed.path("root/etc"), "/data/inner", Access::ReadOnly));
+                let mut job = bed.start(&spec);
+                assert_eq!(job.line(), "running");
+                let during = mounts();
+                job.running.delete().unwrap();
+                assert_eq!(during, before);
+            }
+        }
+    });
+}
+
+#[test]
+fn root_container_starts_where_files_of_proc_and_sys_are_covered() {
+    if !granted("root_container_starts_where_files_of_proc_and_sys_are_covered") {
+        return;
+    }
+    let lxcfs = "mount --bind /dev/null /proc/meminfo; mount --bind /dev/null /sys/devices/system/cpu/online";
+    with_own_mounts(lxcfs, || {
+        let text =
+            Bed::new("rt-lxcfs").sh("grep -c MemTotal /proc/meminfo; ls /sys/class/net; ls -d /proc/[0-9]* | wc -l");
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(lines[..2], ["1", "lo"]);
+        // Its own processes, not the host's.
+        assert!(lines[2].parse::<u32>().unwrap() < 6, "{text}");
+    });
+}
