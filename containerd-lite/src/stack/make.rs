@@ -232,10 +232,8 @@ impl<'a> Maker<'a> {
             args.extend(recipe.packages.iter().map(Into::into));
             LAYER_SCRIPT
         };
-        let mut command = Command::new("setpriv");
-        // Nothing of it outlives this thread, whatever ends the thread; the mounts go with the namespace.
-        command.args(["--pdeathsig", "KILL", "unshare", "--mount", "--pid", "--fork", "--kill-child"]);
-        command.args(["--propagation", "private", "/bin/sh", "-c", script, "stack"]).args(args);
+        let mut command = contained("/bin/sh");
+        command.args(["-c", script, "stack"]).args(args);
         self.execute(&mut command, "installing packages", progress)?;
         let list = self.work.join("packages");
         fs::read_to_string(&list).map_err(at("read", &list))
@@ -346,7 +344,7 @@ impl<'a> Maker<'a> {
     /// apt on the shared lists alone.
     fn apt_get(&self) -> Command {
         let apt = self.apt.display();
-        let mut command = Command::new("apt-get");
+        let mut command = contained("apt-get");
         command.env("APT_CONFIG", self.apt.join("acquire.conf")).env("LC_ALL", "C.UTF-8");
         for option in [
             "Dir::Etc::Parts=/dev/null".to_owned(),
@@ -359,6 +357,8 @@ impl<'a> Maker<'a> {
             "Dir::Cache::pkgcache=".to_owned(),
             "APT::Sandbox::User=root".to_owned(),
             "Acquire::Languages=none".to_owned(),
+            // `lists.lock` serializes all users. apt's own lock could be held by the apt of a daemon that has just ended.
+            "Debug::NoLocking=true".to_owned(),
         ] {
             command.arg("-o").arg(option);
         }
@@ -454,6 +454,14 @@ impl<'a> Maker<'a> {
         }
         fs::remove_dir_all(&self.work).map_err(at("remove", &self.work))
     }
+}
+
+/// A command whose processes and mounts do not outlive this thread, however the thread ends.
+fn contained(program: &str) -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", "unshare", "--mount", "--pid", "--fork", "--kill-child"]);
+    command.args(["--propagation", "private", program]);
+    command
 }
 
 /// What a line of a script or of apt says about progress.
