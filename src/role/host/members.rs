@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, bail};
 use api::door::Caller;
 use api::store::StoreClient;
 use api::switchboard::{Peer, Switchboard};
@@ -115,9 +115,21 @@ impl Members {
     /// What was known last.
     pub(super) fn load(config: &Config) -> Result<Members> {
         let file = file(config);
-        let known = match os::file::read_if_exists(&file)? {
-            Some(text) => serde_json::from_slice(&text).with_context(|| format!("read {}", file.display()))?,
-            None => Known::default(),
+        let read = os::file::read_if_exists(&file)?.map(|text| serde_json::from_slice::<Known>(&text));
+        let known = match read.transpose() {
+            Ok(known) => known.unwrap_or_default(),
+            // With no store either, this host would found a new, empty cluster.
+            Err(error) if config.store.is_none() && consensus::is_new(&config.data_dir.join("store")) => {
+                bail!(
+                    "{} is damaged ({error}) and the store's directory is gone, so the other hosts are unknown; \
+                     copy that file from another host",
+                    file.display()
+                );
+            }
+            Err(error) => {
+                log::warn!(file:% = file.display(), error:% = error; "damaged file ignored; it is rebuilt from the store");
+                Known::default()
+            }
         };
         let belonged = Arc::new(AtomicBool::new(known.members.contains_key(&config.host)));
         let ever = Arc::new(Mutex::new(known.members.keys().cloned().collect()));
