@@ -223,7 +223,8 @@ fn in_front(config: &Config) -> impl Iterator<Item = (String, String)> {
 /// have a quarter of the host's memory at most. In steps, so that a new kernel is no new release.
 fn memory_bytes(name: &str, host_bytes: u64) -> u64 {
     const STEP: u64 = 16 << 20;
-    let share = (host_bytes / 32 / STEP * STEP).clamp(64 << 20, 256 << 20);
+    let least = if host_bytes < types::host::SMALL_HOST_BYTES { 32 << 20 } else { 64 << 20 };
+    let share = (host_bytes / 32 / STEP * STEP).clamp(least, 256 << 20);
     // Pushes run git inside the receiver.
     if name == "gitd" { share * 4 } else { share }
 }
@@ -258,7 +259,7 @@ mod tests {
     #[test]
     fn system_apps_hold_a_quarter_of_the_host_at_most() {
         let sum = |host| SYSTEM_APPS.iter().map(|name| memory_bytes(name, host)).sum::<u64>();
-        for gigabytes in [2_u64, 4, 8, 64] {
+        for gigabytes in [1_u64, 2, 4, 8, 64] {
             assert!(sum(gigabytes << 30) <= gigabytes << 28, "{gigabytes} GiB");
         }
         assert_eq!(memory_bytes("router", 8 << 30), 256 << 20);

@@ -147,8 +147,9 @@ pub(crate) fn make(
     }) {
         return Err(ApiError::invalid("alias", "must be 1 to 40 capital letters and underscores"));
     }
-    let (members, memory) =
-        controller_core::datastore::plan(kind, new.plan.as_deref(), api::cell::HOSTS.list(store, &[])?.0.len())?;
+    let hosts = Vec::from_iter(api::cell::HOSTS.list(store, &[])?.0.iter().map(|row| row.value.capacity.memory_bytes));
+    let (members, memory) = controller_core::datastore::plan(kind, new.plan.as_deref(), hosts.len())?;
+    let memory = if new.plan.is_none() { controller_core::datastore::fit(memory, &hosts) } else { memory };
     let mut wanted =
         Datastore { members, alias: new.alias.clone(), ..Datastore::new(app.id.clone(), app.name.clone(), kind) };
     let mut env = Map::from([SECRET, BACKUP_KEY].map(|name| (name.to_owned(), os::entropy::secret())));

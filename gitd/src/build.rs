@@ -32,7 +32,7 @@ const ATTEMPTS_MAX: usize = 3;
 /// A build's memory: linkers and bundlers need more than most apps. The scheduler keeps that much free for it, so on
 /// a small host it is a part of what there is, but no less than what the smallest builds need.
 const BUILD_MEMORY_MAX: u64 = 4 << 30;
-const BUILD_MEMORY_MIN: u64 = 512 << 20;
+const BUILD_MEMORY_MIN: u64 = 256 << 20;
 
 fn build_memory(of_host: u64) -> u64 {
     (of_host / 3).clamp(BUILD_MEMORY_MIN, BUILD_MEMORY_MAX)
@@ -348,7 +348,7 @@ mod tests {
 
     #[test]
     fn build_leaves_a_small_host_room_for_its_apps() {
-        for (host, build) in [(1 << 30, 512 << 20), (6 << 30, 2 << 30), (64 << 30, 4 << 30)] {
+        for (host, build) in [(600 << 20, 256 << 20), (960 << 20, 320 << 20), (6 << 30, 2 << 30), (64 << 30, 4 << 30)] {
             assert_eq!(build_memory(host), build);
         }
     }

@@ -60,6 +60,18 @@ pub fn plan(kind: Kind, name: Option<&str>, hosts: usize) -> Result<(u8, u64), A
     })
 }
 
+/// The least memory of a member.
+const MEMORY_BYTES_MIN: u64 = 256 << 20;
+
+/// The memory of a default plan, given the memory of each host. Where all are small it is the minimum, which leaves room for builds.
+#[must_use]
+pub fn fit(memory_bytes: u64, hosts: &[u64]) -> u64 {
+    match hosts.iter().max() {
+        Some(largest) if *largest < types::host::SMALL_HOST_BYTES => MEMORY_BYTES_MIN,
+        _ => memory_bytes,
+    }
+}
+
 fn amount<T: TryFrom<u64>>((name, units, least, most): Setting, text: &str) -> Result<T, ApiError> {
     let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     // Postgres reads what begins with 0 as octal.
@@ -78,7 +90,7 @@ fn amount<T: TryFrom<u64>>((name, units, least, most): Setting, text: &str) -> R
 pub fn memory(text: &str) -> Result<u64, ApiError> {
     // Postgres does not read this one, so it can also be written as other limits are.
     const UNITS: &[(&str, u64)] = &[SIZES[0], SIZES[1], ("M", 1 << 20), ("G", 1 << 30)];
-    amount(("memory", UNITS, 256 << 20, 1 << 40), text)
+    amount(("memory", UNITS, MEMORY_BYTES_MIN, 1 << 40), text)
 }
 
 /// Change a setting that members take while they run.

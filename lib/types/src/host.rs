@@ -43,7 +43,13 @@ pub struct Host {
     /// Milliseconds since 1970 when its daemon started.
     #[serde(default)]
     pub started_ms: u64,
+    /// Set while it drains only for a shutdown: datastores keep their data on it, and it takes jobs again when it starts.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub restarting: bool,
 }
+
+/// Hosts with less memory get smaller defaults, so that 1 GB holds the system apps, a database and a build.
+pub const SMALL_HOST_BYTES: u64 = 3 << 29;
 
 /// Whether a host takes jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
