@@ -4,7 +4,6 @@
 //! at any point costs nothing: the next look plans the rest.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -232,12 +231,6 @@ fn memory_bytes(name: &str, host_bytes: u64) -> u64 {
 /// All memory of this host; what a small one has when the kernel does not tell.
 fn host_memory_bytes() -> u64 {
     os::memory::total_bytes().unwrap_or(4 << 30)
-}
-
-/// Whether jobs or their traces may be left of a daemon that is gone.
-pub(crate) fn leftovers(config: &Config) -> bool {
-    let jobs = std::fs::read_dir(config.data_dir.join("jobs")).is_ok_and(|mut entries| entries.next().is_some());
-    jobs || Path::new("/sys/class/net").join(bridge(config)).exists()
 }
 
 /// The name of the bridge that jobs hang on.

@@ -12,7 +12,7 @@ use types::HostId;
 use crate::failure::invalid;
 
 /// Where the file is when nothing else is said.
-const CONFIG_PATH: &str = "/etc/slipway/host.json";
+pub(crate) const CONFIG_PATH: &str = "/etc/slipway/host.json";
 
 /// Where hosts usually come in.
 pub(crate) const PORT: u16 = 7400;

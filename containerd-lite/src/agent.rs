@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -280,8 +280,21 @@ impl Agent {
         let _one = self.shared.stopping.lock().unwrap_or_else(PoisonError::into_inner);
         let (steps, told) = sync_channel(256);
         if self.shared.sender.send(Message::Suspend(steps)).is_ok() {
-            for step in told {
-                progress(&step);
+            let store = self.shared.options.store.clone().patience(LOOK);
+            let mut is_reachable = true;
+            loop {
+                match told.recv_timeout(LOOK / 2) {
+                    Ok(step) => progress(&step),
+                    Err(RecvTimeoutError::Disconnected) => break,
+                    // Checked throughout: hosts that shut down together lose their quorum halfway.
+                    Err(RecvTimeoutError::Timeout) => {
+                        if is_reachable && HOSTS.get(&store, &[self.shared.options.host.as_str()]).is_err() {
+                            is_reachable = false;
+                            progress("the store is unreachable; not waiting for routers to drain");
+                            drop(self.shared.sender.send(Message::StoreUnreachable));
+                        }
+                    }
+                }
             }
         }
         if let Some(net) = &self.shared.options.net {
@@ -292,6 +305,12 @@ impl Agent {
         progress("the control groups are gone");
         self.shared.lease_end.ask();
         Ok(())
+    }
+
+    /// Whether the thread that owns the jobs answers.
+    #[must_use]
+    pub fn is_responsive(&self) -> bool {
+        self.jobs().is_ok()
     }
 
     /// Every job that this agent has.
@@ -340,7 +359,7 @@ fn tools(options: &Options) -> Result<Tools, AgentError> {
 
 /// What the cell is told of this host. Whether it takes jobs, its zone and its tags are the operator's word, which a restart keeps.
 fn host_record(options: &Options, known: Option<Host>) -> Host {
-    let drains = known.as_ref().is_some_and(|known| known.state == HostState::Draining);
+    let drains = known.as_ref().is_some_and(|known| known.state == HostState::Draining && !known.restarting);
     let (zone, tags) =
         known.map_or_else(|| (options.zone.clone(), options.tags.clone()), |known| (known.zone, known.tags));
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as u64;
@@ -363,6 +382,7 @@ fn host_record(options: &Options, known: Option<Host>) -> Host {
         },
         version: options.version.clone(),
         started_ms: os::clock::wall().unix_millis(),
+        restarting: false,
     }
 }
 

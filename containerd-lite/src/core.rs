@@ -6,4 +6,5 @@ pub mod job;
 pub mod lines;
 pub mod plan;
 pub mod scratch;
+pub mod shutdown;
 pub mod spare;

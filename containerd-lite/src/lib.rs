@@ -69,7 +69,7 @@ pub use agent::{Agent, AgentError, Options, StopError};
 pub use effects::CA_BUNDLES;
 pub use outline::Sight;
 pub use stack::clients::is_client_setting;
-pub use sweep::sweep;
+pub use sweep::{has_running_jobs, sweep};
 pub use visitor::Visitor;
 
 #[cfg(test)]

@@ -122,7 +122,7 @@ pub const SHIM_LEAVES: Duration = Duration::from_secs(1);
 /// Size of the root of a job without layers, and of its `/tmp`: the platform's own roles keep data in volumes.
 pub const EMPTY_ROOT_BYTES: u64 = 64 << 20;
 
-/// How long `slipway host stop` waits for jobs to end before it takes them down with their control groups.
+/// Time that each tier of jobs has to end during `slipway host stop`, before SIGKILL.
 pub const STOP_ALL_WAIT: Duration = Duration::from_secs(90);
 
 /// How often layers, logs, ranges of user ids and volumes that nobody needs are looked for.

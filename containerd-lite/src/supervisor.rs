@@ -73,6 +73,8 @@ pub(crate) enum Message {
     List(SyncSender<Vec<JobView>>),
     /// Stop everything, keep what was claimed, and say how it goes.
     Suspend(SyncSender<String>),
+    /// The store is unreachable while everything is being stopped.
+    StoreUnreachable,
 }
 
 /// A job as the host API shows it.
@@ -216,6 +218,7 @@ impl Supervisor {
             }
             Message::Hold(order) => self.hold(&order),
             Message::Suspend(progress) => self.suspend(progress),
+            Message::StoreUnreachable => self.skip_drains(),
         }
         self.drain_events();
     }

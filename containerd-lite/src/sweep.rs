@@ -10,19 +10,55 @@ use nix::unistd::Pid;
 use crate::agent::StopError;
 use crate::jobdir::{self, JobDir};
 use crate::process;
-use crate::stored::StoredProcess;
+use crate::shim::names;
+use crate::stored::{StoredProcess, StoredShim};
 
 /// How long killed programs may take to be gone.
 const GONE_WAIT: Duration = Duration::from_secs(10);
 
-/// Kill every shim and job that has a record below `data_dir`, and whatever else is in the control groups below
+/// Time between SIGTERM and SIGKILL: enough for a database to write its checkpoint.
+const TERM_WAIT: Duration = Duration::from_secs(30);
+
+/// Whether a shim or a job with a record below `data_dir` is running.
+#[must_use]
+pub fn has_running_jobs(data_dir: &Path) -> bool {
+    !running(&data_dir.join("jobs")).is_empty()
+}
+
+/// The directories and processes of jobs whose shim or program is alive.
+fn running(jobs: &Path) -> Vec<(JobDir, StoredShim)> {
+    let dirs = jobdir::all(jobs).unwrap_or_default().into_iter().map(|job| JobDir::of(jobs, &job));
+    let recorded = dirs.filter_map(|dir| dir.last_shim().ok().flatten().map(|stored| (dir, stored)));
+    recorded.filter(|(_, stored)| process::is_alive(stored.shim) || process::is_alive(stored.job)).collect()
+}
+
+/// Send SIGTERM to every job and wait for a while. Gives the directories of those that were running.
+fn terminate(jobs: &Path) -> Vec<JobDir> {
+    let mut running = running(jobs);
+    running.retain(|(_, stored)| process::is_alive(stored.job));
+    for (_, stored) in &running {
+        let _ = kill(Pid::from_raw(stored.job.pid), Signal::SIGTERM);
+    }
+    let _ = os::clock::wait_for(TERM_WAIT, || {
+        running.iter().all(|(_, stored)| !process::is_alive(stored.job)).then_some(())
+    });
+    running.into_iter().map(|(dir, _)| dir).collect()
+}
+
+/// End every shim and job that has a record below `data_dir`, and whatever else is in the control groups below
 /// `cgroup_root`; remove these, and the mounts below `data_dir`. To be called by the holder of the daemon's lock. How
 /// many programs were killed by their records.
 ///
 /// # Errors
 /// When something does not go; the call can be made again.
 pub fn sweep(data_dir: &Path, cgroup_root: &str) -> Result<usize, StopError> {
-    let killed = kill_recorded(&data_dir.join("jobs"));
+    let jobs = data_dir.join("jobs");
+    let terminated = terminate(&jobs);
+    let killed = kill_recorded(&jobs).max(terminated.len());
+    for dir in terminated {
+        // The job did not end by itself: the next daemon runs it again, as after a power cut.
+        let _ = dir.remove(names::EXIT);
+    }
     runtime::cgroup::remove_root(cgroup_root)?;
     let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     for mount in mounts_below(&mountinfo, data_dir) {
@@ -76,8 +112,7 @@ mod tests {
     use types::JobId;
 
     use super::*;
-    use crate::shim::names;
-    use crate::stored::{StoredShim, VERSION};
+    use crate::stored::VERSION;
 
     #[test]
     fn only_the_recorded_process_is_killed() {

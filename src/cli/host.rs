@@ -1,7 +1,7 @@
 //! `host`: the daemon of this machine. Without a verb it runs here, in the foreground.
 
 use std::io::{Read, Seek, SeekFrom};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -15,17 +15,19 @@ use super::context::named;
 use super::jobs::why;
 use super::{Context, exec, run};
 use crate::config::Config;
+use crate::role::host::log_file;
 use crate::term::{self, Format};
 use crate::{Exit, role};
 
 mod cell;
+mod handover;
 mod ports;
 mod start;
 mod stop;
 mod unit;
 
 pub(super) use ports::{check_door, check_ports, is_ours};
-pub(super) use start::restart;
+pub(super) use start::{restart, start};
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -39,7 +41,7 @@ pub(super) struct Host {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Start the daemon in the background
+    /// Start the daemon in the background; under systemd, also at every boot
     Start {
         /// Wait until every system app is up
         #[arg(long)]
@@ -47,15 +49,8 @@ enum Verb {
     },
     /// Replace the daemon by this binary's; jobs go on meanwhile
     Restart,
-    /// Stop all jobs in good order, then the daemon; only data stays
-    Stop {
-        /// Also remove all data and the configuration
-        #[arg(long)]
-        purge: bool,
-        /// Do not ask before a purge
-        #[arg(long, requires = "purge")]
-        yes: bool,
-    },
+    /// Stop all jobs in order, then the daemon; data stays, and the host starts again at boot
+    Stop(stop::Stop),
     /// Show how the host is
     Status,
     /// List the hosts of the cluster
@@ -135,9 +130,9 @@ pub(super) fn host(context: &Context, args: Host) -> Result<ExitCode> {
     match args.verb {
         None => return role::host::run(&Config { store: args.store.or(config.store.clone()), ..config }),
         Some(Verb::Exec { no_tty, job, command }) => return exec_here(&config, &job, command, !no_tty),
-        Some(Verb::Start { wait }) => start::start(&config, wait),
+        Some(Verb::Start { wait }) => start(&config, wait),
         Some(Verb::Restart) => restart(&config),
-        Some(Verb::Stop { purge, yes }) => stop::stop(&config, purge, yes),
+        Some(Verb::Stop(args)) => stop::stop(&config, &args),
         Some(Verb::Status) => status(context, &config),
         Some(Verb::List) => cell::list(context, &config),
         Some(Verb::Drain { host, no_wait }) => cell::drain(&config, &host, !no_wait),
@@ -158,10 +153,6 @@ fn client(config: &Config) -> Client {
 
 fn ask_status(config: &Config) -> Option<HostStatus> {
     client(config).timeout(Some(Duration::from_secs(2))).call(&endpoints::STATUS, &[], &()).ok()
-}
-
-fn log_file(config: &Config) -> PathBuf {
-    config.data_dir.join("host.log")
 }
 
 fn status(context: &Context, config: &Config) -> Result<()> {

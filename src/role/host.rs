@@ -31,6 +31,7 @@ mod rights;
 pub(crate) mod ring;
 mod sinks;
 pub(crate) mod store;
+mod systemd;
 pub(crate) mod trust;
 
 /// Names the file that the daemon logs to, instead of its standard error.
@@ -46,14 +47,13 @@ pub(crate) fn run(config: &Config) -> Result<ExitCode> {
     // Before anything is written below it: its disk may not be mounted.
     datadir::check_there(config)?;
     removal::check(config)?;
-    if let Some(path) = std::env::var_os(LOG_FILE) {
-        os::log::to_file(Path::new(&path), LOG_BYTES_MAX).context("open the log")?;
-    }
+    open_log(config).context("open the log")?;
     log::info!(host:% = config.host, version = env!("CARGO_PKG_VERSION"); "host starting");
     os::file::make_dir(&config.run_dir, 0o700)?;
     let _lock = datadir::lock(config)?;
     let shutdown = Shutdown::new();
     shutdown.on_signals().context("wait for signals")?;
+    let manager = systemd::Manager::connect(config, &shutdown).context("connect to systemd")?;
     if config.port.is_some() {
         trust::ensure(config).context("make this host's certificate")?;
     }
@@ -108,7 +108,9 @@ pub(crate) fn run(config: &Config) -> Result<ExitCode> {
     })
     .context("start the bootstrap")?;
     log::info!(host:% = config.host; "host started");
+    manager.ready(&agent);
     shutdown.wait();
+    manager.stopping();
     log::info!("host stopping");
     [listening, discovering, desk].into_iter().chain(ring).for_each(Listening::finish);
     drop(agent);
@@ -116,6 +118,19 @@ pub(crate) fn run(config: &Config) -> Result<ExitCode> {
     keeper.close();
     log::info!("host stopped");
     Ok(Exit::Success.into())
+}
+
+/// The file that `slipway host log` shows.
+pub(crate) fn log_file(config: &Config) -> PathBuf {
+    config.data_dir.join("host.log")
+}
+
+fn open_log(config: &Config) -> std::io::Result<()> {
+    match std::env::var_os(LOG_FILE) {
+        Some(path) => os::log::to_file(Path::new(&path), LOG_BYTES_MAX),
+        None if systemd::has_journal() => os::log::to_file_and_journal(&log_file(config), LOG_BYTES_MAX),
+        None => Ok(()),
+    }
 }
 
 /// This host, as the desk for datastores needs it.

@@ -5,83 +5,63 @@ use std::sync::mpsc::SyncSender;
 use stdx::Instant;
 use types::JobId;
 use types::host::StopOrder;
-use types::job::Isolation;
 
 use super::Supervisor;
 use crate::core::job::Event;
-use crate::limits::STOP_ALL_WAIT;
+use crate::core::shutdown::{Action, Sequence, Tier};
 use crate::shim::names;
 
 /// How far the stop of everything is.
 #[derive(Debug)]
 pub(crate) struct Suspension {
     progress: SyncSender<String>,
-    stage: Stage,
-    until: Instant,
+    sequence: Sequence,
+    /// Set once the store was found unreachable: no router can learn of a drain then.
+    skips_drains: bool,
     told: usize,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    /// Apps end while the platform still serves them.
-    Tenants,
-    /// Then the platform.
-    Platform,
-    /// Whatever does not end.
-    Killing,
 }
 
 impl Supervisor {
     pub(super) fn suspend(&mut self, progress: SyncSender<String>) {
-        let until = os::clock::now().after(STOP_ALL_WAIT);
-        self.suspension = Some(Suspension { progress, stage: Stage::Tenants, until, told: usize::MAX });
-        self.stop_those(|isolation| isolation == Isolation::Tenant, StopOrder::Drain);
+        let sequence = Sequence::default();
+        self.suspension = Some(Suspension { progress, sequence, skips_drains: false, told: usize::MAX });
     }
 
-    fn stop_those(&mut self, which: impl Fn(Isolation) -> bool, order: StopOrder) {
-        let chosen: Vec<JobId> = self
-            .entries
-            .iter()
-            .filter(|(_, entry)| which(entry.claim.spec.isolation) && !entry.job.is_down())
-            .map(|(id, _)| id.clone())
-            .collect();
-        for job in chosen {
-            self.feed(&job, Event::Stop(order));
+    pub(super) fn skip_drains(&mut self) {
+        if let Some(suspension) = &mut self.suspension {
+            suspension.skips_drains = true;
+        }
+    }
+
+    fn running(&self) -> impl Iterator<Item = (&JobId, Tier, u32)> {
+        let entries = self.entries.iter().filter(|(_, entry)| !entry.job.is_down());
+        entries.map(|(id, entry)| (id, Tier::of(&entry.claim.spec), entry.job.run()))
+    }
+
+    fn feed_tier(&mut self, tier: Tier, event: impl Fn(u32) -> Event) {
+        let of_tier = self.running().filter(|(_, own, _)| *own == tier);
+        let jobs: Vec<(JobId, u32)> = of_tier.map(|(id, _, run)| (id.clone(), run)).collect();
+        for (job, run) in jobs {
+            self.feed(&job, event(run));
         }
     }
 
     pub(super) fn go_on_suspending(&mut self, now: Instant) {
-        let Some(suspension) = &self.suspension else { return };
-        let (stage, until) = (suspension.stage, suspension.until);
-        let left = |isolation: Option<Isolation>| {
-            self.entries
-                .values()
-                .filter(|entry| !entry.job.is_down())
-                .filter(|entry| isolation.is_none_or(|wanted| entry.claim.spec.isolation == wanted))
-                .count()
-        };
-        let (tenants, all) = (left(Some(Isolation::Tenant)), left(None));
-        if all == 0 {
-            return self.suspended();
+        if self.suspension.is_none() {
+            return;
         }
-        self.tell(all);
-        if now >= until && stage != Stage::Killing {
-            self.set_stage(Stage::Killing);
-            self.stop_those(|_| true, StopOrder::Kill);
-        } else if stage == Stage::Tenants && tenants == 0 {
-            self.set_stage(Stage::Platform);
-            self.stop_those(|_| true, StopOrder::Drain);
-            // No router is left whose requests could be waited for.
-            let rest: Vec<(JobId, u32)> = self.entries.iter().map(|(id, e)| (id.clone(), e.job.run())).collect();
-            for (job, run) in rest {
-                self.feed(&job, Event::Drained { run });
-            }
+        let Some(first) = self.running().map(|(_, tier, _)| tier).min() else { return self.suspended() };
+        self.tell(self.running().count());
+        let Some(suspension) = &mut self.suspension else { return };
+        // The last tier has this host's router: nobody is left to report a drain.
+        let skips_drains = suspension.skips_drains || first == Tier::Platform;
+        match suspension.sequence.next(now, first) {
+            Some(Action::Stop(tier)) => self.feed_tier(tier, |_| Event::Stop(StopOrder::Drain)),
+            Some(Action::Kill(tier)) => self.feed_tier(tier, |_| Event::Stop(StopOrder::Kill)),
+            None => {}
         }
-    }
-
-    fn set_stage(&mut self, stage: Stage) {
-        if let Some(suspension) = &mut self.suspension {
-            suspension.stage = stage;
+        if skips_drains {
+            self.feed_tier(first, |run| Event::Drained { run });
         }
     }
 

@@ -79,10 +79,8 @@ pub(super) fn provide(
         let held = ledgers.iter().find(|row| row.id == host.id.as_str()).map_or(0, |row| row.value.held.memory_bytes);
         let is_open = host.state == HostState::Up && present.iter().any(|row| row.id == host.id.as_str());
         let room = if is_open { host.capacity.memory_bytes.saturating_sub(held) / need } else { 0 };
-        (
-            host.id.clone(),
-            Berth { zone: host.zone, room, is_left: host.state == HostState::Draining || lost.contains(&host.id) },
-        )
+        let is_left = (host.state == HostState::Draining && !host.restarting) || lost.contains(&host.id);
+        (host.id.clone(), Berth { zone: host.zone, room, is_left })
     };
     let hosts = HOSTS.list(store, &[])?.0.into_iter().map(|row| berth(row.value)).collect();
     let homes = BTreeMap::from_iter(VOLUMES.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)));

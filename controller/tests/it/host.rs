@@ -49,6 +49,7 @@ pub(crate) fn add(store: &StoreClient, name: &str, tags: &[(&str, &str)]) -> Hos
         subnet: String::new(),
         version: String::new(),
         started_ms: 0,
+        restarting: false,
     };
     PRESENCE.put(store, &[name], &Presence { host, run: 1 }, None).unwrap();
     HOSTS.put(store, &[name], &record, None).unwrap();

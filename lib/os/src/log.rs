@@ -5,15 +5,19 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use log::kv::{Error, Key, Value, VisitSource};
-use log::{LevelFilter, Log, Metadata, Record};
+use log::{Level, LevelFilter, Log, Metadata, Record};
 
 struct Sink;
 
 /// The file in use, if lines go to one.
 static FILE: Mutex<Option<Rotated>> = Mutex::new(None);
+
+/// Set when standard error gets the lines as well as the file.
+static JOURNAL: AtomicBool = AtomicBool::new(false);
 
 /// Install the sink. Records below `level` are dropped. A second call changes the level only.
 pub fn init(level: LevelFilter) {
@@ -32,6 +36,27 @@ pub fn to_file(path: &Path, bytes_max: u64) -> io::Result<()> {
     rotated.take_standard_streams()?;
     *FILE.lock().unwrap_or_else(PoisonError::into_inner) = Some(rotated);
     Ok(())
+}
+
+/// As [`to_file`], but standard error is systemd's journal and stays so: it gets every line too, with its priority.
+///
+/// # Errors
+/// When the file cannot be opened.
+pub fn to_file_and_journal(path: &Path, bytes_max: u64) -> io::Result<()> {
+    let rotated = Rotated::open(path, bytes_max)?;
+    JOURNAL.store(true, Ordering::Relaxed);
+    *FILE.lock().unwrap_or_else(PoisonError::into_inner) = Some(rotated);
+    Ok(())
+}
+
+/// The priority of syslog(3), which the journal reads from a `<N>` at the start of a line.
+fn priority(level: Level) -> u8 {
+    match level {
+        Level::Error => 3,
+        Level::Warn => 4,
+        Level::Info => 6,
+        Level::Debug | Level::Trace => 7,
+    }
 }
 
 /// A file that is put aside when it is large.
@@ -86,7 +111,10 @@ impl Log for Sink {
         let mut file = FILE.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(rotated) = file.as_mut() {
             // A disk without room takes no lines, and nothing waits for it.
-            if let Ok(true) = rotated.write(&line) {
+            let has_rotated = rotated.write(&line).unwrap_or(false);
+            if JOURNAL.load(Ordering::Relaxed) {
+                let _ = io::stderr().lock().write_all(format!("<{}>{line}", priority(record.level())).as_bytes());
+            } else if has_rotated {
                 let _ = rotated.take_standard_streams();
             }
             return;

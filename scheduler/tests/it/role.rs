@@ -72,6 +72,7 @@ impl Cell {
             subnet: String::new(),
             version: String::new(),
             started_ms: 0,
+            restarting: false,
         };
         PRESENCE.put(&self.client, &[id], &Presence { host, run: 1 }, None).unwrap();
         HOSTS.put(&self.client, &[id], &record, None).unwrap();

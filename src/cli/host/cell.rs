@@ -29,7 +29,7 @@ const REST: Duration = Duration::from_secs(600);
 /// A change of a record is tried so often while others change it.
 const TRIES_MAX: u32 = 8;
 
-fn store(config: &Config) -> StoreClient {
+pub(super) fn store(config: &Config) -> StoreClient {
     StoreClient::new(&api::paths::store_socket(&config.run_dir)).patience(Duration::from_secs(3))
 }
 
@@ -82,7 +82,7 @@ pub(super) fn list(context: &Context, config: &Config) -> Result<()> {
 }
 
 /// Change what the cell knows of a host, whoever else does so too.
-fn change(store: &StoreClient, host: &str, act: impl Fn(&mut Host)) -> Result<Host> {
+pub(super) fn change(store: &StoreClient, host: &str, act: impl Fn(&mut Host)) -> Result<Host> {
     for _ in 0..TRIES_MAX {
         let row = known(store, host)?;
         let mut value = row.value;
@@ -95,8 +95,26 @@ fn change(store: &StoreClient, host: &str, act: impl Fn(&mut Host)) -> Result<Ho
     bail!(Fault::Conflict.error(format!("the record of {host} changes all the time")).hint("try again"))
 }
 
+/// An operator's choice outlasts a restart of the host.
+fn set_state(record: &mut Host, state: HostState) {
+    record.state = state;
+    record.restarting = false;
+}
+
+/// Whether a host other than `host` is present and takes jobs.
+pub(super) fn has_other_open(store: &StoreClient, host: &str) -> Result<bool> {
+    let present: BTreeSet<String> = PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.id).collect();
+    let is_open = |row: &Row<Host>| row.value.state == HostState::Up && present.contains(&row.id);
+    Ok(HOSTS.list(store, &[])?.0.iter().any(|row| row.id != host && is_open(row)))
+}
+
+/// Whether a drain moves the job to another host.
+pub(super) fn is_movable(claim: &Claim) -> bool {
+    !is_pinned(claim) && !is_door(claim)
+}
+
 pub(super) fn undrain(config: &Config, host: &str) -> Result<()> {
-    let _ = change(&store(config), host, |record| record.state = HostState::Up)?;
+    let _ = change(&store(config), host, |record| set_state(record, HostState::Up))?;
     term::out(&format!("{host} takes jobs again"));
     Ok(())
 }
@@ -105,14 +123,12 @@ pub(super) fn drain(config: &Config, host: &str, wait: bool) -> Result<()> {
     let store = store(config);
     let _ = known(&store, host)?;
     // One that is away takes nothing over, and with all others drained not even the schedulers would stay.
-    let present: BTreeSet<String> = PRESENCE.list(&store, &[])?.0.into_iter().map(|row| row.id).collect();
-    let is_open = |row: &Row<Host>| row.value.state == HostState::Up && present.contains(&row.id);
-    if !HOSTS.list(&store, &[])?.0.iter().any(|row| row.id != host && is_open(row)) {
+    if !has_other_open(&store, host)? {
         let text = format!("there is no other host that could take the jobs of {host}");
         return Err(Fault::NoOtherHost.error(text).into());
     }
     let start = os::clock::now();
-    let _ = change(&store, host, |record| record.state = HostState::Draining)?;
+    let _ = change(&store, host, |record| set_state(record, HostState::Draining))?;
     if !wait {
         term::out(&format!("{host} is being emptied"));
         return Ok(());
@@ -122,7 +138,7 @@ pub(super) fn drain(config: &Config, host: &str, wait: bool) -> Result<()> {
     let mut slow_at = start.after(SLOW);
     let done = os::clock::wait_for(DRAIN_MAX, || {
         os::clock::pause(Duration::from_millis(100));
-        left = claims(&store, host, |claim| !is_pinned(claim) && !is_door(claim)).ok()?;
+        left = claims(&store, host, is_movable).ok()?;
         if left.len() < told {
             told = left.len();
             term::note(&format!("{told} jobs left on {host}"));
@@ -164,7 +180,7 @@ fn is_door(claim: &Claim) -> bool {
     claim.spec.app_name.as_str() == "router" && claim.spec.lifecycle == Lifecycle::System
 }
 
-fn claims(store: &StoreClient, host: &str, is_meant: impl Fn(&Claim) -> bool) -> Result<Vec<String>> {
+pub(super) fn claims(store: &StoreClient, host: &str, is_meant: impl Fn(&Claim) -> bool) -> Result<Vec<String>> {
     let claims = CLAIMS.list(store, &[host])?.0.into_iter().map(|row| row.value);
     Ok(claims.filter(is_meant).map(|claim| name(&claim)).collect())
 }

@@ -21,20 +21,23 @@ use crate::config::Config;
 use crate::{datadir, role, term};
 
 /// How long the daemon may take to answer after its start.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the system apps may take: the first start makes stack layers from packages.
 const SYSTEM_TIMEOUT: Duration = Duration::from_secs(900);
 
-pub(super) fn start(config: &Config, wait: bool) -> Result<()> {
+pub(in crate::cli) fn start(config: &Config, wait: bool) -> Result<()> {
     let began = os::clock::now();
+    if unit::is_used() {
+        unit::enable(config)?;
+    }
     if let Some(status) = ask_status(config) {
         term::note(&format!("host {} is running already (pid {})", status.host.id, status.pid));
     } else {
         let free = check_ports(config);
         let status = if datadir::is_locked(config) {
             // It is just starting, and may hold the ports already.
-            wait_for_answer(config, None)?
+            wait_for_answer(config, None, START_TIMEOUT)?
         } else {
             free?;
             bring_up(config)?
@@ -69,11 +72,11 @@ pub(in crate::cli) fn restart(config: &Config) -> Result<()> {
 fn bring_up(config: &Config) -> Result<HostStatus> {
     let mut child = None;
     if unit::is_used() {
-        unit::start(config)?;
+        unit::restart(config)?;
     } else {
         child = Some(spawn(config)?);
     }
-    wait_for_answer(config, child.as_mut())
+    wait_for_answer(config, child.as_mut(), START_TIMEOUT)
 }
 
 /// Start the daemon as a child that outlives this command.
@@ -93,6 +96,7 @@ pub(super) fn spawn(config: &Config) -> Result<Child> {
         .arg(&config.file)
         .arg("host")
         .env(role::host::LOG_FILE, &path)
+        .env_remove("NOTIFY_SOCKET")
         .current_dir("/")
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
@@ -103,9 +107,9 @@ pub(super) fn spawn(config: &Config) -> Result<Child> {
 }
 
 /// Until the daemon answers, has ended, or took too long.
-pub(super) fn wait_for_answer(config: &Config, mut child: Option<&mut Child>) -> Result<HostStatus> {
+pub(super) fn wait_for_answer(config: &Config, mut child: Option<&mut Child>, timeout: Duration) -> Result<HostStatus> {
     let mut ended = None;
-    let up = os::clock::wait_for(START_TIMEOUT, || {
+    let up = os::clock::wait_for(timeout, || {
         if let Some(status) = ask_status(config) {
             return Some(Some(status));
         }
@@ -119,7 +123,7 @@ pub(super) fn wait_for_answer(config: &Config, mut child: Option<&mut Child>) ->
     }
     let what = match ended {
         Some(status) => format!("the daemon ended at once ({status})"),
-        None => format!("the host does not answer after {}", term::duration(START_TIMEOUT)),
+        None => format!("the host does not answer after {}", term::duration(timeout)),
     };
     let log = log_file(config);
     let tail = last_lines(&log, 15).unwrap_or_default();

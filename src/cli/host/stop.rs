@@ -6,30 +6,63 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use api::host as endpoints;
+use clap::Args;
 use types::Fault;
 
-use super::{ask_status, client, log_file, start, unit};
+use super::{client, handover, log_file, start, unit};
 use crate::config::Config;
 use crate::{bootstrap, datadir, role, term};
 
-/// How long an orderly stop may take.
+/// Longest wait for the next step of an orderly stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(180);
 
-pub(super) fn stop(config: &Config, purge: bool, yes: bool) -> Result<()> {
-    if purge {
+/// Time for a running daemon to report its status. Generous: a machine that shuts down is busy.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time for a starting daemon to answer where it may be waiting for other hosts, which can take for ever.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Args)]
+pub(super) struct Stop {
+    /// Hand jobs over to other hosts first, as a shutdown does; the host takes jobs again when it starts
+    #[arg(long)]
+    drain: bool,
+    /// Do not start at boot until the next `slipway host start`
+    #[arg(long)]
+    disable: bool,
+    /// Also remove all data and the configuration
+    #[arg(long)]
+    purge: bool,
+    /// Do not ask before a purge
+    #[arg(long, requires = "purge")]
+    yes: bool,
+}
+
+pub(super) fn stop(config: &Config, args: &Stop) -> Result<()> {
+    if args.purge {
         // Nothing is stopped for a purge that would be refused.
         datadir::check_ours(config)?;
-        if !yes {
+        if !args.yes {
             confirm(config)?;
         }
     }
-    match ask_status(config) {
-        Some(status) => stop_daemon(config, status.pid)?,
-        None if bootstrap::leftovers(config) => stop_leftovers(config)?,
-        None => term::note("the host is not running"),
+    if args.disable || args.purge {
+        unit::disable(config)?;
     }
-    unit::remove(config)?;
-    if purge {
+    match daemon_pid(config) {
+        Some(pid) => {
+            if args.drain {
+                handover::hand_over(config);
+            }
+            stop_daemon(config, pid)?;
+        }
+        None => stop_without_daemon(config)?,
+    }
+    if !args.purge && unit::is_enabled(config) {
+        term::note("it starts again at boot; `slipway host stop --disable` prevents that");
+    }
+    if args.purge {
+        unit::remove(config)?;
         // A daemon that starts meanwhile waits for nobody: it is refused, or this is.
         let lock = config.data_dir.exists().then(|| datadir::lock(config)).transpose()?;
         // Also what an orderly stop could not know of.
@@ -63,21 +96,41 @@ fn confirm(config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Jobs without a daemon: one that takes them back ends them in good order. If none comes up, they end all the same.
-fn stop_leftovers(config: &Config) -> Result<()> {
-    // A unit would start another one beside ours.
-    unit::remove(config)?;
-    term::note("the daemon is not running and jobs of it may be; starting it to take them back");
-    let mut child = start::spawn(config)?;
-    match start::wait_for_answer(config, Some(&mut child)) {
-        Ok(status) => return stop_daemon(config, status.pid),
-        Err(error) => term::note(&format!("{error:#}")),
+/// The daemon, once it answers. One that holds the data directory and has no socket yet is starting.
+fn daemon_pid(config: &Config) -> Option<u32> {
+    let status = client(config).timeout(Some(STATUS_TIMEOUT)).call(&endpoints::STATUS, &[], &()).ok();
+    let starting =
+        || datadir::is_locked(config).then(|| start::wait_for_answer(config, None, start_timeout(config)).ok());
+    status.or_else(|| starting().flatten()).map(|status| status.pid)
+}
+
+fn start_timeout(config: &Config) -> Duration {
+    if config.port.is_some() || config.store.is_some() { QUORUM_TIMEOUT } else { start::START_TIMEOUT }
+}
+
+/// A daemon that takes the jobs back stops them in order. If none comes up, they are signalled directly.
+fn stop_without_daemon(config: &Config) -> Result<()> {
+    // systemd would start another one beside ours.
+    unit::stop_daemon(config)?;
+    let is_locked = datadir::is_locked(config);
+    let has_jobs = containerd_lite::has_running_jobs(&config.data_dir);
+    if has_jobs && !is_locked {
+        term::note("the daemon is not running but its jobs are; starting it to take them back");
+        let mut child = start::spawn(config)?;
+        match start::wait_for_answer(config, Some(&mut child), start_timeout(config)) {
+            Ok(status) => return stop_daemon(config, status.pid),
+            Err(error) => term::note(&format!("{error:#}")),
+        }
+        // It is this command's own child, and of no use.
+        let _ = child.kill();
+        let _ = child.wait();
     }
-    term::note("no daemon comes up; ending what is left of it without one");
-    // It is this command's own child, and of no use.
-    let _ = child.kill();
-    let _ = child.wait();
-    let _lock = datadir::seize(config)?;
+    if has_jobs || is_locked {
+        term::note("no daemon comes up; ending what is left of it without one");
+    } else {
+        term::note("the host is not running");
+    }
+    let _lock = datadir::check_there(config).is_ok().then(|| datadir::seize(config)).transpose()?;
     sweep(config)
 }
 

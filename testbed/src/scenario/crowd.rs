@@ -269,6 +269,7 @@ fn pretend(store: &StoreClient, count: usize, shutdown: &Shutdown) {
             subnet: String::new(),
             version: String::new(),
             started_ms: 0,
+            restarting: false,
         };
         PRESENCE.put(store, &[host.as_str()], &Presence { host: host.clone(), run: 1 }, None).unwrap();
         HOSTS.put(store, &[host.as_str()], &record, None).unwrap();

@@ -202,6 +202,7 @@ pub(crate) fn host(id: &str, zone: &str, capacity: Capacity) -> Host {
         subnet: String::new(),
         version: String::new(),
         started_ms: 0,
+        restarting: false,
     }
 }
 

@@ -16,6 +16,7 @@ fn host(id: &str) -> Host {
         subnet: String::new(),
         version: "1.0.0".to_owned(),
         started_ms: 0,
+        restarting: false,
     };
     let status = HostStatus {
         host: record,
