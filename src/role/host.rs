@@ -21,7 +21,8 @@ use crate::config::Config;
 use crate::{Exit, bootstrap, datadir};
 
 mod admission;
-mod certificates;
+mod api_certificate;
+pub(crate) mod certificates;
 mod links;
 pub(crate) mod members;
 mod pushes;

@@ -45,6 +45,15 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// What those ask for who know HTTP and nothing of us; also those who ask for nothing.
 pub const HTTP: &str = "http/1.1";
 
+/// The parts of a TLS ClientHello that choose a certificate.
+#[derive(Clone, Copy, Debug)]
+pub struct Hello<'a> {
+    /// The name that the client connects to (SNI), in lower case.
+    pub server_name: Option<&'a str>,
+    /// Whether it offers any application protocol.
+    pub has_alpn: bool,
+}
+
 /// What gRPC clients ask for. It leads where [`HTTP`] does.
 const HTTP2: &str = "h2";
 
@@ -97,7 +106,7 @@ pub trait Porter: Send + Sync {
     fn sockets(&self, target: &str) -> Vec<PathBuf>;
 
     /// What is shown to those who want to go there, where it is not what is shown to everyone.
-    fn face(&self, target: &str) -> Option<Arc<ServerConfig>>;
+    fn face(&self, target: &str, hello: &Hello<'_>) -> Option<Arc<ServerConfig>>;
 
     /// Whether somebody who belongs here has that address: strangers must not take the places of those.
     fn expects(&self, address: IpAddr) -> bool {
@@ -305,7 +314,9 @@ fn greet(mut stream: Hasty<'_>, config: &ServerConfig, porter: &dyn Porter) -> i
     let first = asked.iter().flatten().next().map(|name| String::from_utf8_lossy(name).into_owned());
     let target = first.filter(|_| !plain).unwrap_or_else(|| HTTP.to_owned());
     let is_here = plain || connect_first(&porter.sockets(&target)).is_ok();
-    let mut config = porter.face(&target).map_or_else(|| config.clone(), |face| (*face).clone());
+    let hello = accepted.client_hello();
+    let hello = Hello { server_name: hello.server_name(), has_alpn: asked.is_some() };
+    let mut config = porter.face(&target, &hello).map_or_else(|| config.clone(), |face| (*face).clone());
     if asked.is_some() {
         let agreed = version.unwrap_or(&target);
         config.alpn_protocols = vec![if is_here { agreed.as_bytes().to_vec() } else { NOT_HERE.to_vec() }];
@@ -351,7 +362,7 @@ mod tests {
             if target == "absent" { Vec::new() } else { vec![self.0.clone()] }
         }
 
-        fn face(&self, _: &str) -> Option<Arc<ServerConfig>> {
+        fn face(&self, _: &str, _: &Hello<'_>) -> Option<Arc<ServerConfig>> {
             None
         }
 

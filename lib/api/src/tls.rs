@@ -147,6 +147,14 @@ pub fn for_names(keys: Arc<dyn ResolvesServerCert>) -> Result<ServerConfig, TlsE
     Ok(config)
 }
 
+/// For a server with one certificate and no client certificates; both arguments are PEM.
+///
+/// # Errors
+/// As [`certified`].
+pub fn for_certificate(certificate: &[u8], key: &[u8]) -> Result<ServerConfig, TlsError> {
+    for_names(Arc::new(rustls::sign::SingleCertAndKey::from(certified(certificate, key)?.0)))
+}
+
 /// What changes when a file is replaced: its number, and when it was written in seconds and the rest of them.
 pub type Written = (u64, i64, i64);
 

@@ -3,20 +3,21 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use api::controller::OUTSIDE;
-use api::door::{self, Caller, Porter};
+use api::door::{self, Caller, Hello, Porter};
 use api::ring::KEYS_TARGET;
 use api::store::{Repeat, StoreClient, Txn, upkeep};
-use api::tls::{ServerConfig, TlsFiles};
+use api::tls::ServerConfig;
 use api::trust::{HOSTS, HostRecord, JOIN, JOIN_TARGET, JoinReply, JoinRequest, RESTING, SUBNETS, TOKENS};
 use api::{Client, Service, paths, switchboard};
 use os::signal::Shutdown;
 use trust::Token;
 use types::{ApiError, Code, Fault, HostId};
 
+use super::api_certificate::ApiCertificates;
 use super::members::Members;
 use super::{ring, trust as own};
 use crate::bootstrap::SYSTEM_APPS;
@@ -63,8 +64,7 @@ pub(super) fn start(
         run_dir: config.run_dir.clone(),
         join: socket,
         members: members.clone(),
-        outside: own::outside(config),
-        face: OnceLock::new(),
+        api: ApiCertificates::follow(config, store, shutdown)?,
     };
     Ok(door::open(listener, &tls, shutdown, Arc::new(rooms))?)
 }
@@ -75,9 +75,7 @@ struct Rooms {
     run_dir: PathBuf,
     join: PathBuf,
     members: Members,
-    /// What those see who come for the API of the controller.
-    outside: TlsFiles,
-    face: OnceLock<Arc<ServerConfig>>,
+    api: Arc<ApiCertificates>,
 }
 
 impl Porter for Rooms {
@@ -98,15 +96,8 @@ impl Porter for Rooms {
         }
     }
 
-    fn face(&self, target: &str) -> Option<Arc<ServerConfig>> {
-        if target != door::HTTP {
-            return None;
-        }
-        // The files come with the store's first word; until then callers see a certificate that they do not know.
-        if let (None, Ok(face)) = (self.face.get(), self.outside.server()) {
-            let _ = self.face.set(face);
-        }
-        self.face.get().cloned()
+    fn face(&self, target: &str, hello: &Hello<'_>) -> Option<Arc<ServerConfig>> {
+        (target == door::HTTP).then(|| self.api.choose(hello)).flatten()
     }
 
     fn expects(&self, address: IpAddr) -> bool {

@@ -29,7 +29,7 @@ const LASTS: Duration = Duration::from_secs(365 * 24 * 3600);
 const RENEWED_AFTER: Duration = Duration::from_secs(10 * 24 * 3600);
 
 /// How long the certificate for those outside is valid. It is known by its digest, so a new one is a new cluster to them.
-const OUTSIDE_LASTS: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+pub(super) const OUTSIDE_LASTS: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 
 /// How often its age is looked at.
 const LOOK: Duration = Duration::from_secs(10);
