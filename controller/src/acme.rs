@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 
 use api::acme::{AcmeFailure, AcmeSettings, AcmeStatus, Binding, ORDERS, OWN, OWNER, SETTINGS, split_url};
+use api::objects::ROUTES;
 use api::serve::Call;
+use api::store::StoreClient;
 use api::tls::Connector;
 use os::clock::WallTime;
 use types::access::Role;
-use types::route::Route;
+use types::route::{Route, RouteKind};
 use types::{ApiError, Fault};
 
 use crate::limits::{ACME_AUTHORITIES_BYTES_MAX, ACME_TEXT_BYTES_MAX};
-use crate::persist::Change;
+use crate::persist::{Change, now_text};
 use crate::routes;
 use crate::secrets::seal_texts;
 use crate::state::Controller;
@@ -38,7 +40,11 @@ pub(crate) fn status(controller: &Controller, call: &Call) -> Result<AcmeStatus,
     Ok(AcmeStatus { settings: Some(settings.value), failures })
 }
 
-pub(crate) fn enable(controller: &Controller, call: &Call, new: &AcmeSettings) -> Result<AcmeStatus, ApiError> {
+/// Validate settings for automatic certificates.
+///
+/// # Errors
+/// Names the field that is wrong.
+pub fn check_acme(new: &AcmeSettings) -> Result<(), ApiError> {
     let AcmeSettings { directory, email, authorities, .. } = new;
     if directory.len() > ACME_TEXT_BYTES_MAX || split_url(directory).is_none() {
         return Err(ApiError::invalid("directory", "must be a URL like https://HOST/directory"));
@@ -57,14 +63,44 @@ pub(crate) fn enable(controller: &Controller, call: &Call, new: &AcmeSettings) -
         let error = ApiError::invalid("agree_terms", "must be true");
         return Err(error.hint(format!("read the terms of service that {directory} links to, then pass --agree-terms")));
     }
+    Ok(())
+}
+
+pub(crate) fn enable(controller: &Controller, call: &Call, new: &AcmeSettings) -> Result<AcmeStatus, ApiError> {
+    check_acme(new)?;
     if controller.https_port.is_none() {
         let error = Fault::Validation.error("the routers of this cluster have no port for HTTPS");
         return Err(error.hint("on each host: `slipway init --https-port 443`, then `slipway host restart`"));
     }
     let binding = new.binding.clone().map(|binding| sealed(controller, binding)).transpose()?;
     let new = AcmeSettings { binding, ..new.clone() };
-    controller.writer.commit(call, || Ok((Change::new().with(|txn| SETTINGS.put_in(txn, &[OWN], &new)), ())))?;
+    // Only when it is turned on, so that routes which opted out since then stay as they are. The settings are written together
+    // with the last check, so a call that is cut short is completed by the next one.
+    let turns_on = new.redirect && !current(&controller.store)?.redirect;
+    let step = || match turns_on.then(|| redirect_one(controller, &new)).transpose()?.flatten() {
+        Some(change) => Ok((change, true)),
+        None => Ok((Change::new().with(|txn| SETTINGS.put_in(txn, &[OWN], &new)), false)),
+    };
+    while controller.writer.commit(call, step)?.0 {}
     status(controller, call)
+}
+
+/// The settings in force; the defaults while it is off.
+pub(crate) fn current(store: &StoreClient) -> Result<AcmeSettings, ApiError> {
+    Ok(SETTINGS.get(store, &[OWN])?.map(|row| row.value).unwrap_or_default())
+}
+
+/// The change that makes one more route redirect, if any is left. A policy can be large, so a transaction has one.
+fn redirect_one(controller: &Controller, settings: &AcmeSettings) -> Result<Option<Change>, ApiError> {
+    let all = ROUTES.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
+    let mut plain = all
+        .filter(|route| route.kind == RouteKind::Http && !route.policy.https_only && settings.redirects(&route.domain));
+    Ok(plain.find_map(|mut route| {
+        let app = routes::owner(controller, &route)?;
+        route.policy.https_only = true;
+        route.updated_at = Some(now_text());
+        Some(routes::put(Change::new(), &app, &route))
+    }))
 }
 
 fn sealed(controller: &Controller, mut binding: Binding) -> Result<Binding, ApiError> {

@@ -49,7 +49,7 @@ pub(crate) fn migrate(
     }
     let before = show(controller)?;
     let old_domain = if before.domain == domain { before.old_domain } else { before.domain };
-    // The API shows the certificate that it had, by which clients know it.
+    // Clients that pin the API's certificate are still shown that one. All others get one for the new domain from each host.
     let certificate = TlsCertificate {
         ca_cert: controller.setting(AUTHORITY_SETTING)?,
         pin: controller.setting(PIN_SETTING)?,
@@ -94,13 +94,16 @@ pub(crate) fn some_routes(controller: &Controller, migration: &DomainMigration) 
     let mut rows = ROUTES.list(&controller.store, &[])?.0;
     // Those of a path need that of their domain.
     rows.sort_by(|a, b| (&a.value.domain, &a.value.path).cmp(&(&b.value.domain, &b.value.path)));
+    let acme = crate::acme::current(&controller.store)?;
     let mut owners = BTreeMap::new();
     for route in rows.iter().map(|row| &row.value) {
         owners.entry(&route.domain).or_insert(&route.parent_ref);
     }
     for route in rows.iter().map(|row| &row.value) {
         let Some(name) = route.domain.strip_suffix(&below).filter(|_| !is_twin(&route.domain)) else { continue };
-        let twin = routes::twin(route, format!("{name}.{}", migration.domain));
+        let mut twin = routes::twin(route, format!("{name}.{}", migration.domain));
+        // A route that could have redirected and does not has opted out.
+        twin.policy.https_only |= acme.redirects(&twin.domain) && !acme.can_certify(&route.domain);
         let is_anothers = owners.get(&twin.domain).is_some_and(|owner| Some(owner) != owners.get(&route.domain));
         if is_anothers || ROUTE_NAMES.get(&controller.store, &[&routes::name_key(&twin)])?.is_some() {
             continue;

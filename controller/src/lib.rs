@@ -76,6 +76,7 @@ mod volumes;
 mod waiting;
 mod why;
 
+pub use acme::check_acme;
 pub use backup::{BackupIndex, BackupPart};
 pub use controller_core::retention::{of_app as kept_of, rollback_target};
 pub use datastores::install_providers;

@@ -83,7 +83,9 @@ pub(crate) fn add_default(controller: &Controller, change: Change, app: &App) ->
         return Ok(change);
     }
     let Some(service) = service_name(app, "web") else { return Ok(change) };
-    Ok(put(change, app, &new_route(app, service, &domain)))
+    let mut route = new_route(app, service, &domain);
+    route.policy.https_only = crate::acme::current(&controller.store)?.redirects(&domain);
+    Ok(put(change, app, &route))
 }
 
 fn new_id() -> RouteId {

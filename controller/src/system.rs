@@ -96,6 +96,7 @@ pub fn install_system_route(store: &StoreClient, service: &ServiceName, domain: 
             return Ok((Change::new(), ()));
         }
         let mut route = routes::new_route(&app, service.clone(), domain);
+        route.policy.https_only = crate::acme::current(store)?.redirects(domain);
         route.policy.response_headers.insert("Cache-Control".to_owned(), "no-store".to_owned());
         Ok((routes::put(Change::new(), &app, &route), ()))
     });

@@ -144,16 +144,11 @@ impl Push<'_> {
             release.processes.keys().find(|kind| kind.as_str() != "release").filter(|_| !counts.keys().any(running));
         let mut lines = Vec::new();
         if offers.clone().any(running) {
-            let port = receiver.options.http_port;
-            let port = if port == 80 { String::new() } else { format!(":{port}") };
+            let https_port =
+                receiver.controller.call(&endpoints::STATUS, &[], &()).ok().and_then(|status| status.data.https_port);
             let routes = receiver.controller.call(&endpoints::ROUTES, &[app.id.as_str()], &()).unwrap_or_default();
-            for route in routes.iter().filter(|route| route.kind == RouteKind::Http) {
-                lines.push(format!(
-                    "http://{}{port}{}",
-                    route.domain,
-                    if route.path == "/" { "" } else { &route.path }
-                ));
-            }
+            let pages = routes.iter().filter(|route| route.kind == RouteKind::Http);
+            lines.extend(pages.map(|route| route.url(receiver.options.http_port, https_port)));
         } else if let Some(kind) = offers.next().or(any) {
             lines.push(format!("not running: slipway scale {kind}=1 --app {}", app.name));
         }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
+use api::Client;
 use api::acme::{AcmeSettings, Binding, LETS_ENCRYPT};
 use api::controller as endpoints;
 use api::ring::Confidential;
@@ -27,6 +28,9 @@ enum Verb {
         /// Agree to the server's terms of service
         #[arg(long)]
         agree_terms: bool,
+        /// Redirect HTTP to HTTPS on all routes, also on new ones
+        #[arg(long)]
+        redirect: bool,
         /// Whom the server may write to
         #[arg(long, value_name = "ADDRESS")]
         email: Option<String>,
@@ -52,15 +56,33 @@ enum Verb {
     Off,
 }
 
+/// The settings, if automatic certificates are on and the caller may see that.
+pub(super) fn settings(controller: &Client) -> Option<AcmeSettings> {
+    controller.call(&endpoints::ACME, &[], &()).ok()?.settings
+}
+
+/// The commands that give apps below `domain` HTTPS with a redirect; none if they have it.
+pub(super) fn way_to_https(domain: &str, settings: Option<&AcmeSettings>) -> Option<String> {
+    const ON: &str = "slipway acme on --agree-terms --redirect";
+    let is_public = AcmeSettings::default().can_certify(&format!("app.{domain}"));
+    match (is_public, settings) {
+        (true, Some(_)) => None,
+        (true, None) => Some(format!("for HTTPS, point *.{domain} at the hosts, then: {ON}")),
+        (false, Some(_)) => Some("for HTTPS, apps need a public domain: slipway domain set DOMAIN".to_owned()),
+        (false, None) => Some(format!("for a public URL with HTTPS: slipway domain set DOMAIN && {ON}")),
+    }
+}
+
 pub(super) fn acme(context: &Context, args: Acme) -> Result<()> {
     let controller = context.controller()?;
     let status = match args.verb.unwrap_or(Verb::Status) {
         Verb::Status => controller.call(&endpoints::ACME, &[], &())?,
-        Verb::On { agree_terms, email, directory, challenge, ca, eab_id, eab_key } => {
+        Verb::On { agree_terms, redirect, email, directory, challenge, ca, eab_id, eab_key } => {
             let key = eab_key.as_deref().map(super::route::read).transpose()?;
             let settings = AcmeSettings {
                 directory,
                 agree_terms,
+                redirect,
                 binding: eab_id.zip(key).map(|(id, key)| Binding { id, key: Confidential(key.trim().to_owned()) }),
                 email: email.unwrap_or_default(),
                 challenge: serde_json::from_value(challenge.into())?,
@@ -80,7 +102,12 @@ pub(super) fn acme(context: &Context, args: Acme) -> Result<()> {
         return term::json(&status);
     }
     match status.settings {
-        Some(on) => term::out(&format!("Certificates come from {}, by {}", on.directory, on.challenge.as_str())),
+        Some(on) => {
+            term::out(&format!("Certificates come from {}, by {}", on.directory, on.challenge.as_str()));
+            if on.redirect {
+                term::out("HTTP is redirected to HTTPS");
+            }
+        }
         None => term::out("Automatic certificates are off"),
     }
     let rows: Vec<_> = status.failures.into_iter().map(|one| vec![one.domain, one.retry_at, one.error]).collect();

@@ -4,7 +4,7 @@ use anyhow::Result;
 use api::controller::{self as endpoints, DomainMigration};
 use clap::{Args, Subcommand};
 
-use super::Context;
+use super::{Context, acme};
 use crate::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -28,8 +28,11 @@ pub(super) fn domain(context: &Context, args: Domain) -> Result<()> {
         None => controller.call(&endpoints::DOMAIN, &[], &())?,
         Some(Verb::Set { domain }) => {
             let asked = DomainMigration { domain, ..DomainMigration::default() };
-            let now = controller.repeating().call(&endpoints::DOMAIN_SET, &[], &asked)?;
+            let now = controller.clone().repeating().call(&endpoints::DOMAIN_SET, &[], &asked)?;
             term::note(&format!("apps answer at NAME.{} now, and where they did before", now.domain));
+            if let Some(way) = acme::way_to_https(&now.domain, acme::settings(&controller).as_ref()) {
+                term::note(&way);
+            }
             term::note("next: slipway doctor     # does it lead here?");
             now
         }

@@ -157,9 +157,13 @@ pub(super) fn routes(context: &Context, args: Routes) -> Result<()> {
         Verb::Watch { route, count } => {
             return traffic::watch(context, controller.clone(), &app, &find(&controller, &app, &route)?, count);
         }
-        Verb::Add { route, settings } => {
-            let route =
-                controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &settings.apply(parse(&route)?)?)?;
+        Verb::Add { route, mut settings } => {
+            let new = parse(&route)?;
+            if super::acme::settings(&controller).is_some_and(|acme| acme.redirects(&new.domain)) {
+                // First, so that a typed `https_only=off` wins.
+                settings.policy.insert(0, "https_only=on".to_owned());
+            }
+            let route = controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &settings.apply(new)?)?;
             if route.path != "/"
                 && !route.policy.https_only
                 && find(&controller, &app, &route.domain).is_ok_and(|whole| whole.policy.https_only)

@@ -45,6 +45,26 @@ pub struct AcmeSettings {
     /// For a server that knows its customers beforehand.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub binding: Option<Binding>,
+    /// Redirect HTTP to HTTPS. Turning it on sets `https_only` on every route that can get a certificate, and from then on
+    /// the routes that the platform creates have it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub redirect: bool,
+}
+
+impl AcmeSettings {
+    /// Whether a certificate can be ordered for a route's domain.
+    #[must_use]
+    pub fn can_certify(&self, domain: &str) -> bool {
+        let Some((_, top)) = domain.trim_start_matches("*.").rsplit_once('.') else { return false };
+        let is_name = top != "localhost" && top.parse::<u8>().is_err() && !domain.contains('_');
+        is_name && (!domain.starts_with('*') || self.challenge == ChallengeKind::Dns)
+    }
+
+    /// Whether a new route for the domain redirects to HTTPS.
+    #[must_use]
+    pub fn redirects(&self, domain: &str) -> bool {
+        self.redirect && self.can_certify(domain)
+    }
 }
 
 /// An external account binding (RFC 8555, 7.3.4), as the server's operator hands it out.

@@ -122,6 +122,18 @@ impl Route {
     pub fn owns_domain(&self) -> bool {
         self.kind == RouteKind::Http && self.path == "/"
     }
+
+    /// The URL of an HTTP route, given the routers' ports: HTTPS if it has a certificate or redirects.
+    #[must_use]
+    pub fn url(&self, http_port: u16, https_port: Option<u16>) -> String {
+        let (scheme, port, default) = match https_port.filter(|_| self.certificate.is_some() || self.policy.https_only)
+        {
+            Some(port) => ("https", port, 443),
+            None => ("http", http_port, 80),
+        };
+        let port = if port == default { String::new() } else { alloc::format!(":{port}") };
+        alloc::format!("{scheme}://{}{port}{}", self.domain, if self.path == "/" { "" } else { &self.path })
+    }
 }
 
 /// As people name it: `example.com/api/`, `tcp:3000`.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::acme::{AcmeSettings, ChallengeKind, Order};
+use api::acme::{AcmeSettings, Order};
 use api::certificates::CertificateRecord;
 
 use crate::limits::{APP_ORDERS_MAX, BACKOFF_MS, BACKOFF_MS_MAX, HOUR_MS, MINUTE_MS, RETRY_AFTER_MS_MAX};
@@ -86,9 +86,7 @@ pub(crate) fn plan(seen: &Seen, now_ms: u64) -> Plan<'_> {
 impl Seen {
     /// From when on a domain needs a new certificate; none if it is not ours to get.
     fn wanted_ms(&self, domain: &str) -> Option<u64> {
-        let (_, top) = domain.trim_start_matches("*.").rsplit_once('.')?;
-        let is_name = top != "localhost" && top.parse::<u8>().is_err() && !domain.contains('_');
-        if !is_name || (domain.starts_with('*') && self.settings.challenge != ChallengeKind::Dns) {
+        if !self.settings.can_certify(domain) {
             return None;
         }
         let Some(has) = self.certificates.get(domain) else { return Some(self.covered_ms(domain).unwrap_or(0)) };

@@ -190,6 +190,7 @@ impl World {
         let settings = AcmeSettings {
             directory: format!("https://{}/dir", self.server),
             agree_terms: true,
+            redirect: false,
             email: "ops@example.org".into(),
             challenge,
             binding: None,

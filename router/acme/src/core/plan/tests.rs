@@ -1,3 +1,5 @@
+use api::acme::ChallengeKind;
+
 use super::*;
 
 const NOW: u64 = 1_000 * HOUR_MS;
