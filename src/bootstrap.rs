@@ -101,6 +101,10 @@ fn execute(config: &Config, store: &StoreClient, step: &Step, observed: &mut Obs
             scheduler::place(store, &config.host, specs.collect())?;
             observed.placed = true;
         }
+        Step::ApplySettings => {
+            role::host::certificates::apply_initial(config)?;
+            observed.has_settings = true;
+        }
         Step::MakeLayers => {
             observed.generation = stack_generation(store)?;
             observed.git_layers = make_layers(config, observed.generation, &[LayerName::Run, LayerName::Git])?;

@@ -54,7 +54,7 @@ pub(crate) struct Raw {
     /// Balancers that begin each connection to a router with the PROXY protocol.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub proxy_protocol_from: Vec<String>,
-    /// The addresses of this host's jobs, e.g. 100.100.0.0/24.
+    /// The addresses of this host's jobs, e.g. 10.213.0.0/24.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subnet: Option<String>,
     /// The name of the bridge, the nftables table and the cgroup of this host's jobs.
@@ -147,6 +147,7 @@ impl Raw {
         self.run_dir.get_or_insert_with(|| PathBuf::from(api::paths::RUN_DIR));
         self.http_port.get_or_insert(80);
         self.ssh_port.get_or_insert(2222);
+        // For files that name none. `init` chooses the subnet of a new cluster.
         self.subnet.get_or_insert_with(|| "100.100.0.0/24".to_owned());
         self.instance.get_or_insert_with(|| "slipway".to_owned());
         self
@@ -225,6 +226,11 @@ pub(crate) fn url(http_port: u16, domain: &str) -> String {
     if http_port == 80 { format!("http://{domain}") } else { format!("http://{domain}:{http_port}") }
 }
 
+/// The same for HTTPS.
+pub(crate) fn https_url(https_port: u16, domain: &str) -> String {
+    if https_port == HTTPS_PORT { format!("https://{domain}") } else { format!("https://{domain}:{https_port}") }
+}
+
 impl Subnet {
     fn parse(text: &str) -> Result<Subnet> {
         let parsed = text.split_once('/').and_then(|(address, prefix)| {
@@ -233,7 +239,7 @@ impl Subnet {
         match parsed {
             Some(subnet) if (16..=28).contains(&subnet.prefix) => Ok(subnet),
             _ => bail!(invalid(format!(
-                "subnet {text:?} is not valid: write it as 100.100.0.0/24, with a prefix of 16 to 28"
+                "subnet {text:?} is not valid: write it as 10.213.0.0/24, with a prefix of 16 to 28"
             ))),
         }
     }

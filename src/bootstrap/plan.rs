@@ -15,6 +15,8 @@ pub(super) struct Observed {
     pub formations: BTreeMap<&'static str, FormationSpec>,
     /// A scheduler is placed; it places the rest.
     pub placed: bool,
+    /// The settings of `slipway init --acme` are applied, or there are none.
+    pub has_settings: bool,
     /// The layers of the git receiver's root.
     pub git_layers: Vec<Digest>,
     /// The generation of the stack that they are of.
@@ -28,6 +30,8 @@ pub(super) enum Step {
     Install(&'static str),
     /// Commit an app's jobs to this host, without a scheduler.
     Place(&'static str),
+    /// Apply the settings of `slipway init --acme`.
+    ApplySettings,
     /// Make the stack layers that the git receiver runs on.
     MakeLayers,
 }
@@ -37,6 +41,7 @@ impl fmt::Display for Step {
         match self {
             Step::Install(name) => write!(f, "install {name}"),
             Step::Place(name) => write!(f, "place {name}"),
+            Step::ApplySettings => f.write_str("apply the settings of init"),
             Step::MakeLayers => f.write_str("make stack layers"),
         }
     }
@@ -51,6 +56,9 @@ pub(super) fn next(observed: &Observed) -> Option<Step> {
                 return Some(Step::Place(name));
             }
             continue;
+        }
+        if name == "gitd" && !observed.has_settings {
+            return Some(Step::ApplySettings);
         }
         if name == "gitd" && observed.git_layers.is_empty() {
             return Some(Step::MakeLayers);
@@ -79,6 +87,7 @@ mod tests {
             match &step {
                 Step::Install(name) => drop(observed.formations.insert(name, formation(name))),
                 Step::Place(_) => observed.placed = true,
+                Step::ApplySettings => observed.has_settings = true,
                 Step::MakeLayers => observed.git_layers = vec![Digest::parse(&"a".repeat(64)).unwrap()],
             }
             steps.push(step.to_string());
@@ -89,6 +98,7 @@ mod tests {
             "install controller",
             "install blobs",
             "install router",
+            "apply the settings of init",
             "make stack layers",
             "install gitd",
         ];

@@ -1,15 +1,18 @@
 //! `init`: make this machine a cluster of one host. Writes the configuration; the daemon does the rest.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use api::acme::{AcmeSettings, LETS_ENCRYPT};
 use clap::Args;
 use nix::sys::statfs::statfs;
 use types::Fault;
 
-use super::Context;
-use crate::config::{self, HTTPS_PORT, Raw};
+use super::{Context, preflight};
+use crate::config::{self, Config, HTTPS_PORT, Raw};
+use crate::failure::invalid;
+use crate::role::host::certificates;
 use crate::term::{self, Format};
 use crate::{datadir, role};
 
@@ -18,6 +21,21 @@ pub(super) struct Init {
     /// Apps answer at NAME.DOMAIN; the default needs no DNS on this machine
     #[arg(long, value_name = "DOMAIN")]
     domain: Option<String>,
+    /// Serve apps over HTTPS, with a redirect and certificates from Let's Encrypt; agrees to its terms of service
+    #[arg(long, value_name = "EMAIL", num_args = 0..=1, default_missing_value = "")]
+    acme: Option<String>,
+    /// Directory URL of another ACME server
+    #[arg(long, value_name = "URL", requires = "acme")]
+    acme_directory: Option<String>,
+    /// CA certificate of a private ACME server (PEM)
+    #[arg(long, value_name = "FILE", requires = "acme")]
+    acme_ca: Option<PathBuf>,
+    /// Also start the host, and wait until it is ready
+    #[arg(long)]
+    start: bool,
+    /// Go on although the machine fails a check
+    #[arg(long)]
+    skip_checks: bool,
     /// This host's id; else its name
     #[arg(long, value_name = "ID")]
     host: Option<String>,
@@ -42,7 +60,7 @@ pub(super) struct Init {
     /// Where sockets are
     #[arg(long, value_name = "DIR")]
     run_dir: Option<PathBuf>,
-    /// The addresses of this host's jobs
+    /// The addresses of this host's jobs; by default a /24 that overlaps no route
     #[arg(long, value_name = "ADDRESS/PREFIX")]
     subnet: Option<String>,
     /// Names the bridge, the nftables table and the cgroup, where several hosts share a machine
@@ -82,27 +100,108 @@ pub(super) fn init(context: &Context, args: &Init) -> Result<()> {
         address: args.address.or(there.address),
         port: args.port.or(there.port),
         store: choose("store", args.store.clone(), there.store, fresh)?,
+    };
+    if fresh {
+        raw.subnet = Some(check_machine(args, &raw, &file)?);
     }
-    .complete();
+    let mut raw = raw.complete();
     if fresh && raw.https_port.is_none() && ![raw.http_port, raw.ssh_port].contains(&Some(HTTPS_PORT)) {
         raw.https_port = containerd_lite::ports::holder(HTTPS_PORT).is_none().then_some(HTTPS_PORT);
     }
     let checked = raw.clone().check(&file)?;
+    let acme = acme_settings(args, &checked, fresh)?;
     super::host::check_ports(&checked)?;
-    datadir::claim(&checked)?;
     check_disk(&checked.data_dir)?;
+    datadir::claim(&checked)?;
+    if let Some(settings) = &acme {
+        certificates::set_initial(&checked, settings)?;
+    }
     config::write(&file, &raw)?;
-    if context.format == Format::Json {
-        return term::json(&raw);
+    if acme.is_some() && datadir::is_locked(&checked) {
+        certificates::apply_initial(&checked)?;
     }
-    let what = if fresh { "Made" } else { "Kept" };
-    term::out(&format!("{what} cluster {} with host {}", checked.cluster, checked.host));
-    term::out(&format!("Apps answer at {}", checked.url(&format!("NAME.{}", checked.domain))));
-    if fresh && raw.https_port.is_none() {
-        term::note("port 443 is taken, so there is no HTTPS; `slipway init --https-port PORT` chooses another");
+    match context.format {
+        Format::Json => term::json(&raw)?,
+        Format::Table => report(&checked, acme.as_ref(), fresh),
     }
-    term::note("next: slipway host start");
+    if args.start {
+        super::host::start(&checked, true)?;
+    }
+    if context.format == Format::Table {
+        term::note(if args.start {
+            "next, in an app's repository: slipway create NAME --push"
+        } else {
+            "next: slipway host start"
+        });
+    }
     Ok(())
+}
+
+/// Check the machine of a new cluster; gives the subnet of its jobs.
+fn check_machine(args: &Init, raw: &Raw, file: &Path) -> Result<String> {
+    let planned = raw.clone().check(file)?;
+    if !args.skip_checks {
+        preflight::check(&planned, preflight::Purpose::Init)?;
+    }
+    let routes = preflight::routes(&planned)?;
+    let Some(chosen) = &raw.subnet else { return Ok(preflight::choose_subnet(&routes)?.to_string()) };
+    let subnet: net::Subnet = chosen.parse().map_err(|error| invalid(format!("--subnet: {error}")))?;
+    if !args.skip_checks {
+        preflight::refuse_overlap(subnet, &routes)?;
+    }
+    Ok(chosen.clone())
+}
+
+fn acme_settings(args: &Init, config: &Config, fresh: bool) -> Result<Option<AcmeSettings>> {
+    let Some(email) = args.acme.clone() else { return Ok(None) };
+    let settings = AcmeSettings {
+        directory: args.acme_directory.clone().unwrap_or_else(|| LETS_ENCRYPT.to_owned()),
+        agree_terms: true,
+        email,
+        authorities: args.acme_ca.as_deref().map(super::route::read).transpose()?.unwrap_or_default(),
+        redirect: true,
+        ..AcmeSettings::default()
+    };
+    controller::check_acme(&settings).context("--acme")?;
+    // The domain of an existing cluster may have been changed since.
+    if fresh && !settings.can_certify(&format!("app.{}", config.domain)) {
+        let error =
+            invalid(format!("--acme needs a public domain, and no certificate can be had below {}", config.domain));
+        return Err(error.hint("add --domain DOMAIN, and point *.DOMAIN at this machine").into());
+    }
+    if config.https_port.is_none() {
+        return Err(match containerd_lite::ports::holder(HTTPS_PORT).filter(|_| args.https_port.is_none()) {
+            Some(holder) => {
+                Fault::PortInUse.error(format!("--acme needs port {HTTPS_PORT}, which is taken by {holder}"))
+            }
+            None => invalid("--acme needs a port for HTTPS"),
+        }
+        .hint(format!("free port {HTTPS_PORT} and add --https-port {HTTPS_PORT}, or choose another"))
+        .into());
+    }
+    Ok(Some(settings))
+}
+
+fn report(config: &Config, acme: Option<&AcmeSettings>, fresh: bool) {
+    let what = if fresh { "Made" } else { "Kept" };
+    term::out(&format!("{what} cluster {} with host {}", config.cluster, config.host));
+    let name = format!("NAME.{}", config.domain);
+    match acme.zip(config.https_port) {
+        Some((settings, port)) => {
+            term::out(&format!("Apps answer at {}", config::https_url(port, &name)));
+            term::note(&format!(
+                "certificates come from {}, whose terms of service --acme agrees to",
+                settings.directory
+            ));
+            term::note(&format!("*.{} must lead to this machine, on ports 80 and 443", config.domain));
+        }
+        None => term::out(&format!("Apps answer at {}", config.url(&name))),
+    }
+    if fresh && config.https_port.is_none() {
+        term::note("this host has no port for HTTPS; `slipway init --https-port PORT` chooses one");
+    } else if let Some(way) = super::acme::way_to_https(&config.domain, acme).filter(|_| fresh) {
+        term::note(&way);
+    }
 }
 
 /// What a cluster was made with stays: its state depends on it.
@@ -124,8 +223,10 @@ fn choose<T: PartialEq + std::fmt::Debug>(
 /// The stack, layers and logs of even one app need this much.
 const DISK_BYTES_MIN: u64 = 1 << 30;
 
-fn check_disk(dir: &std::path::Path) -> Result<()> {
-    let stat = statfs(dir).with_context(|| format!("look at the disk of {}", dir.display()))?;
+fn check_disk(dir: &Path) -> Result<()> {
+    // The directory is created only after all checks.
+    let stat = statfs(dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir))
+        .with_context(|| format!("look at the disk of {}", dir.display()))?;
     let free = stat.blocks_available().saturating_mul(u64::try_from(stat.block_size()).unwrap_or(4096));
     if free < DISK_BYTES_MIN {
         let text = format!("{} has {} MiB free; at least 1 GiB is needed", dir.display(), free >> 20);

@@ -13,7 +13,7 @@ use clap::Args;
 use trust::{Secret, Token};
 use types::{Fault, HostId};
 
-use super::Context;
+use super::{Context, preflight};
 use crate::config::{self, PORT, Raw};
 use crate::term::{self, Format};
 use crate::{datadir, role};
@@ -47,6 +47,12 @@ pub(super) struct Join {
     /// Names the bridge, the nftables table and the cgroup, where several hosts share a machine
     #[arg(long, value_name = "NAME")]
     instance: Option<String>,
+    /// Go on although the machine fails a check
+    #[arg(long)]
+    skip_checks: bool,
+    /// Also start the host, and wait until it is ready
+    #[arg(long)]
+    start: bool,
 }
 
 pub(super) fn join(context: &Context, args: Join) -> Result<()> {
@@ -73,6 +79,10 @@ pub(super) fn join(context: &Context, args: Join) -> Result<()> {
     }
     .complete();
     let planned = raw.clone().check(&file)?;
+    let routes = if args.skip_checks { Vec::new() } else { preflight::routes(&planned)? };
+    if !args.skip_checks {
+        preflight::check(&planned, preflight::Purpose::Join)?;
+    }
     super::host::check_ports(&planned)?;
     // Whatever is in the way must be so before the token is used.
     let _ = datadir::is_ours(&planned)?;
@@ -84,6 +94,7 @@ pub(super) fn join(context: &Context, args: Join) -> Result<()> {
         http_port: planned.http_port,
         ssh_port: planned.ssh_port,
         opens_seals: true,
+        routes: routes.iter().map(|route| route.destination.to_string()).collect(),
     };
     let is_right = |certificate: &[u8], digest: &[u8]| trust::digest_of(certificate)[..16] == *digest;
     // The cluster's name is learned from it; its authority is known by the token.
@@ -108,9 +119,15 @@ pub(super) fn join(context: &Context, args: Join) -> Result<()> {
     consensus::invite(&joined.data_dir.join("store"), &reply.members)?;
     config::write(&file, &raw)?;
     if context.format == Format::Json {
-        return term::json(&raw);
+        term::json(&raw)?;
+    } else {
+        term::out(&format!("Joined cluster {} as host {}", joined.cluster, joined.host));
     }
-    term::out(&format!("Joined cluster {} as host {}", joined.cluster, joined.host));
-    term::note("next: slipway host start");
+    if args.start {
+        return super::host::start(&joined, true);
+    }
+    if context.format != Format::Json {
+        term::note("next: slipway host start");
+    }
     Ok(())
 }

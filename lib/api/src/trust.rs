@@ -99,6 +99,9 @@ pub struct JoinRequest {
     /// Whether it can open what is sealed. Versions that cannot do not say so.
     #[serde(default)]
     pub opens_seals: bool,
+    /// Address ranges that are in use on the machine, as `ADDRESS/PREFIX`. No host's subnet may overlap one.
+    #[serde(default)]
+    pub routes: Vec<String>,
 }
 
 /// What a host needs to be one of the cluster's.

@@ -123,6 +123,16 @@ fn subnet(like: &Subnet, number: u32) -> String {
     format!("{}/{}", Ipv4Addr::from((first + number) << size), like.prefix)
 }
 
+/// The refusal for a machine that has a route into `subnet`.
+fn overlap(subnet: &str, routes: &[String]) -> Option<ApiError> {
+    let subnet: net::Subnet = subnet.parse().ok()?;
+    let route = routes.iter().find(|route| route.parse().is_ok_and(|route| subnet.overlaps(route)))?;
+    let text = format!("jobs of the cluster use {subnet}, which overlaps this machine's route to {route}");
+    Some(Fault::SubnetOverlaps.error(text).hint(format!(
+        "remove that route or move its network; if nothing in {subnet} must be reached from here, join with --skip-checks"
+    )))
+}
+
 fn internal(error: impl Into<anyhow::Error>) -> ApiError {
     ApiError::new(Code::Internal, format!("{:#}", error.into()))
 }
@@ -169,7 +179,12 @@ impl State {
                 return Err(Fault::HostIdTaken.error(format!("the cluster has a host {} already", request.host)));
             }
             let (taken, _) = SUBNETS.list(&self.store, &[])?;
-            let is_free = |number: &u32| !taken.iter().any(|row| row.id == number.to_string());
+            let overlap = |number: u32| overlap(&subnet(&self.config.subnet, number), &request.routes);
+            if let Some(error) = taken.iter().filter_map(|row| row.id.parse().ok()).find_map(overlap) {
+                return Err(error);
+            }
+            let is_free =
+                |number: &u32| !taken.iter().any(|row| row.id == number.to_string()) && overlap(*number).is_none();
             let now = os::clock::wall().unix_millis();
             let (resting, _) = RESTING.list(&self.store, &[])?;
             let rests = |number: &u32| resting.iter().any(|row| row.id == number.to_string() && row.value > now);

@@ -1,17 +1,24 @@
 //! This host's part in ordering certificates: it lends its key ring, its authorities and the operator's hook.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use api::Client;
+use api::acme::AcmeSettings;
 use api::store::StoreClient;
 use containerd_lite::CA_BUNDLES;
 use containerd_lite::secrets::{ring, ring_file};
+use os::file::Durability;
 use os::signal::Shutdown;
 
 use crate::config::Config;
 
 /// Beside the configuration. It runs as root, so no API may name it.
 const DNS_HOOK: &str = "acme-dns-hook";
+
+/// Time for the first controller to come up.
+const CONTROLLER_WAIT: Duration = Duration::from_secs(10);
 
 struct Keys {
     config: Config,
@@ -40,4 +47,29 @@ pub(super) fn order(config: &Config, store: &StoreClient, shutdown: &Shutdown) -
     let until = shutdown.clone();
     os::thread::spawn("acme", move || acme::run(&options, &until))?;
     Ok(())
+}
+
+/// The settings that `slipway init --acme` leaves for the first controller.
+fn initial_file(config: &Config) -> PathBuf {
+    config.data_dir.join("acme-initial.json")
+}
+
+/// Have the next daemon turn automatic certificates on.
+pub(crate) fn set_initial(config: &Config, settings: &AcmeSettings) -> Result<()> {
+    Ok(os::file::replace(&initial_file(config), &serde_json::to_vec(settings)?, 0o600, Durability::Synced)?)
+}
+
+/// Hand those settings to the controller, once: a later `slipway acme off` must stand.
+pub(crate) fn apply_initial(config: &Config) -> Result<()> {
+    let file = initial_file(config);
+    let Some(text) = os::file::read_if_exists(&file)? else { return Ok(()) };
+    let settings = serde_json::from_slice(&text).with_context(|| format!("read {}", file.display()))?;
+    let controller = Client::service(&config.run_dir, api::controller::SERVICE).patience(CONTROLLER_WAIT);
+    let _ = controller.header(api::controller::BY, format!("root@{}", config.host)).call(
+        &api::controller::ACME_SET,
+        &[],
+        &settings,
+    )?;
+    os::file::remove_if_exists(&file)?;
+    Ok(os::file::sync_dir(&config.data_dir)?)
 }

@@ -366,7 +366,7 @@ faults! {
         /// This machine is in no cluster.
         NoCluster = "no_cluster", Unavailable,
             "It has no configuration yet, or --config or SLIPWAY_CONFIG names another file.",
-            ["`slipway init` makes a cluster of this machine, `slipway join TOKEN@ADDRESS` adds it to one"];
+            ["`slipway cluster add` connects to a cluster on other machines; on a server, `slipway init` or `slipway join` makes it a host"];
         /// The machine cannot be a host.
         MachineUnfit = "machine_unfit", Validation,
             "`init` and `join` check the kernel, the distribution, the memory and the required programs before they create anything.",
