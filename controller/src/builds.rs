@@ -98,6 +98,27 @@ pub(crate) fn held(store: &StoreClient) -> Result<BTreeSet<Digest>, ApiError> {
     Ok(held)
 }
 
+/// `GET /ssh-host-key`
+pub(crate) fn host_key(controller: &Controller) -> Result<String, ApiError> {
+    let mut private = HOST_KEYS.get(&controller.store, &[LATEST])?.map(|row| row.value.0);
+    secrets::open_texts(controller, receiver::SERVICE, private.iter_mut())?;
+    let public = private.as_deref().and_then(public_half);
+    public.ok_or_else(|| ApiError::retryable(types::Code::Unavailable, "the git receiver has not started yet"))
+}
+
+/// The public key in an OpenSSH private key (PROTOCOL.key): after the magic come cipher, KDF, its options, a count and that key.
+fn public_half(private: &str) -> Option<String> {
+    fn string(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+        let (length, rest) = bytes.split_first_chunk()?;
+        rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)
+    }
+    let text: String = private.lines().filter(|line| !line.starts_with("-----")).collect();
+    let bytes = data_encoding::BASE64.decode(text.as_bytes()).ok()?;
+    let rest = (0..3).try_fold(bytes.strip_prefix(b"openssh-key-v1\0")?, |rest, _| Some(string(rest)?.1))?;
+    let (key, _) = string(rest.get(4..)?)?;
+    Some(format!("{} {}", std::str::from_utf8(string(key)?.0).ok()?, data_encoding::BASE64.encode(key)))
+}
+
 /// `POST /receiver`
 pub(crate) fn receiver_starts(controller: &Controller, offered: &Confidential) -> Result<Confidential, ApiError> {
     if !offered.0.contains("PRIVATE KEY") {

@@ -45,6 +45,7 @@ pub(crate) fn service(controller: Arc<Controller>, door: Door) -> Service<Contro
         .on(&endpoints::EVENT, |c, call, ()| events::one(c, call))
         .on(&endpoints::KEYS, |c, call, ()| keys::list(c, call))
         .on(&endpoints::KEY_CREATE, |c, call, body| keys::create(c, call, &body))
+        .on(&endpoints::SSH_HOST_KEY, |c, _, ()| builds::host_key(c))
         .on(&endpoints::KEY, |c, call, ()| keys::one(c, call))
         .on(&endpoints::KEY_DELETE, |c, call, ()| keys::delete(c, call))
         .on(&endpoints::TOKENS, |c, call, ()| tokens::list(c, call))

@@ -1,8 +1,6 @@
 //! `create`, `delete`, `apps`, `info`.
 
-use std::process::Command;
-
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use api::Client;
 use api::controller::{self as endpoints, NewApp};
 use clap::Args;
@@ -10,8 +8,9 @@ use types::Fault;
 use types::app::{App, META_SYSTEM_APP};
 use types::route::{Route, RouteKind};
 
-use super::Context;
 use super::context::{Front, REMOTE, no_app};
+use super::remote::{self, Receiver};
+use super::{Context, acme, key};
 use crate::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -24,6 +23,9 @@ pub(super) struct Create {
     /// Replace a git remote of that name
     #[arg(short, long)]
     force: bool,
+    /// Also push the current commit; registers your SSH key if the cluster has none
+    #[arg(long, conflicts_with = "no_remote")]
+    push: bool,
 }
 
 #[derive(Debug, Args)]
@@ -51,8 +53,11 @@ pub(super) struct Apps {
 pub(super) fn create(context: &Context, args: &Create) -> Result<()> {
     let front = context.front()?;
     let controller = context.controller()?;
-    let in_repository = !args.no_remote && git(&["rev-parse", "--git-dir"]).is_some();
-    if in_repository && !args.force && git(&["remote", "get-url", REMOTE]).is_some() {
+    if args.push {
+        remote::check_pushable()?;
+    }
+    let in_repository = !args.no_remote && remote::is_in_repository();
+    if in_repository && !args.force && remote::exists() {
         bail!(
             Fault::ObjectExists
                 .error(format!("this repository has a remote named {REMOTE} already"))
@@ -61,61 +66,59 @@ pub(super) fn create(context: &Context, args: &Create) -> Result<()> {
     }
     let request = NewApp { name: args.name.clone(), ..NewApp::default() };
     let app = controller.call(&endpoints::APP_CREATE, &[], &request)?;
-    let remote = git_url(&front, app.name.as_str());
-    let url = front.url(&format!("{}.{}", app.name, front.domain));
+    let receiver = Receiver::of(&front);
+    let git = receiver.url(app.name.as_str());
+    let routes = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &()).unwrap_or_default();
+    let url = routes
+        .first()
+        .map_or_else(|| front.url(&format!("{}.{}", app.name, front.domain)), |route| route_url(&front, route));
     if context.format == Format::Json {
-        term::json(&serde_json::json!({ "app": app, "url": url, "git": remote }))?;
+        term::json(&serde_json::json!({ "app": app, "url": url, "git": git }))?;
     } else {
         term::out(&format!("Created {}", app.name));
         term::out(&format!("URL     {url}"));
-        term::out(&format!("Git     {remote}"));
+        term::out(&format!("Git     {git}"));
+        if let Some(way) = acme::way_to_https(&front.domain, acme::settings(&controller).as_ref()) {
+            term::note(&way);
+        }
     }
     if in_repository {
-        add_remote(context, &front, &remote)?;
-    } else {
-        term::note(&format!("next, in the app's repository: slipway remote {}", app.name));
+        remote::add(context, &receiver, app.name.as_str())?;
     }
     // Found out now, not by a push that is refused without a reason.
-    if controller.call(&endpoints::KEYS, &[], &()).is_ok_and(|keys| keys.is_empty()) {
+    let has_no_key = controller.call(&endpoints::KEYS, &[], &()).is_ok_and(|keys| keys.is_empty());
+    if args.push {
+        if has_no_key {
+            key::add_own(&controller)?;
+        }
+        return remote::push(app.name.as_str());
+    }
+    if has_no_key {
         term::note("no SSH key may push yet; `slipway key add` adds yours");
+    }
+    if in_repository {
+        term::note(&format!("next: git push {REMOTE} main"));
+    } else {
+        term::note(&format!("next, in the app's repository: slipway remote {}", app.name));
     }
     Ok(())
 }
 
 pub(super) fn remote(context: &Context, args: &Remote) -> Result<()> {
-    let front = context.front()?;
-    let controller = context.controller()?;
-    let app = find(&controller, &args.name)?;
-    let remote = git_url(&front, app.name.as_str());
-    if git(&["rev-parse", "--git-dir"]).is_none() {
+    let receiver = Receiver::of(&context.front()?);
+    let app = find(&context.controller()?, &args.name)?;
+    if !remote::is_in_repository() {
         bail!(Fault::Validation.error("this folder is in no git repository").hint("`git init` makes one"));
     }
-    term::out(&format!("Git     {remote}"));
-    add_remote(context, &front, &remote)
+    term::out(&format!("Git     {}", receiver.url(app.name.as_str())));
+    remote::add(context, &receiver, app.name.as_str())?;
+    term::note(&format!("next: git push {REMOTE} main"));
+    Ok(())
 }
 
 fn find(controller: &Client, name: &str) -> Result<App> {
     let found = controller.call(&endpoints::APP, &[name], &());
     found.map_err(|error| if error.is_not_found() { no_app(controller, name).into() } else { error.into() })
-}
-
-/// Name the address in the repository that this is in, and let ssh know the receiver.
-fn add_remote(context: &Context, front: &Front, remote: &str) -> Result<()> {
-    let verb = if git(&["remote", "get-url", REMOTE]).is_some() { "set-url" } else { "add" };
-    git(&["remote", verb, REMOTE, remote]).context("add the git remote")?;
-    super::key::trust_host_key(context, front);
-    term::note(&format!("next: git push {REMOTE} main"));
-    Ok(())
-}
-
-/// The address to push to.
-fn git_url(front: &Front, app: &str) -> String {
-    format!("ssh://git@{}:{}/{app}.git", front.ssh_host(), front.ssh_port)
-}
-
-fn git(args: &[&str]) -> Option<String> {
-    let output = Command::new("git").args(args).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 pub(super) fn delete(context: &Context, args: &Delete) -> Result<()> {
@@ -185,7 +188,7 @@ pub(super) fn show(context: &Context) -> Result<()> {
     let routes = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?;
     let jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &())?;
     let urls: Vec<String> = routes.iter().map(|route| route_url(&front, route)).collect();
-    let git = git_url(&front, app.name.as_str());
+    let git = Receiver::of(&front).url(app.name.as_str());
     // A controller of an older version does not say.
     let kept = controller.call(&endpoints::KEEP, &[], &()).ok().map(|kept| controller::kept_of(&app, &kept));
     if context.format == Format::Json {
@@ -218,12 +221,9 @@ pub(super) fn show(context: &Context) -> Result<()> {
 
 /// The URL that a route answers at.
 pub(super) fn route_url(front: &Front, route: &Route) -> String {
-    let path = if route.path == "/" { "" } else { route.path.as_str() };
-    match (route.kind, front.https_port.filter(|_| route.certificate.is_some() || route.policy.https_only)) {
-        (RouteKind::Tcp, _) => route.to_string(),
-        (RouteKind::Http, None) => format!("{}{path}", front.url(&route.domain)),
-        (RouteKind::Http, Some(crate::config::HTTPS_PORT)) => format!("https://{}{path}", route.domain),
-        (RouteKind::Http, Some(port)) => format!("https://{}:{port}{path}", route.domain),
+    match route.kind {
+        RouteKind::Tcp => route.to_string(),
+        RouteKind::Http => route.url(front.http_port, front.https_port),
     }
 }
 

@@ -109,6 +109,14 @@ pub(super) fn find(name: Option<&str>) -> Result<Option<Cluster>> {
 }
 
 impl Cluster {
+    /// The names or addresses of its hosts, without ports and brackets.
+    pub(super) fn hosts(&self) -> Vec<String> {
+        let host = |address: &str| {
+            address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']).to_owned()
+        };
+        self.address.split(',').map(host).collect()
+    }
+
     /// Its controller.
     pub(super) fn controller(&self) -> Client {
         let is_right = |certificate: &[u8], pin: &[u8]| trust::pin_of(certificate).as_bytes() == pin;

@@ -28,18 +28,14 @@ pub(super) struct Front {
     pub(super) http_port: u16,
     pub(super) https_port: Option<u16>,
     pub(super) ssh_port: u16,
+    /// The hosts by which this machine reaches the cluster, without ports; empty on a host.
+    pub(super) added_by: Vec<String>,
 }
 
 impl Front {
     /// The URL of a host name.
     pub(super) fn url(&self, domain: &str) -> String {
         config::url(self.http_port, domain)
-    }
-
-    /// The name under which the git receiver is reached.
-    pub(super) fn ssh_host(&self) -> &str {
-        // Names below localhost are known to browsers and curl, not to every resolver.
-        if self.domain.ends_with("localhost") { "localhost" } else { &self.domain }
     }
 }
 
@@ -95,6 +91,7 @@ impl Context {
                 https_port: config.https_port,
                 ssh_port: config.ssh_port,
                 domain,
+                added_by: Vec::new(),
             });
         };
         let status = cluster.controller().call(&endpoints::STATUS, &[], &())?.data;
@@ -103,6 +100,7 @@ impl Context {
             https_port: status.https_port,
             ssh_port: status.ssh_port,
             domain: status.domain,
+            added_by: cluster.hosts(),
         })
     }
 

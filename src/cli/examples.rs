@@ -23,6 +23,7 @@ The app is --app, else SLIPWAY_APP, else the one the git remote names.";
 #[rustfmt::skip]
 pub(super) const ALL: &[(&str, &str)] = &[
     ("slipway create hello", "make an app, its URL, and the git remote `slipway` of this repository"),
+    ("slipway create hello --push", "the same, then deploy the current commit"),
     ("slipway create --no-remote", "let its name be made up, and leave the repository alone"),
     ("slipway remote hello", "push this repository to the app hello from now on"),
     ("slipway delete hello", "asks for the name first; --yes does not"),
@@ -239,7 +240,7 @@ pub(super) const ALL: &[(&str, &str)] = &[
     ("slipway store compact", "forget history"),
     ("slipway store move-leader", "let another member lead"),
     ("slipway init", "a cluster of this machine"),
-    ("slipway init --domain apps.example.com", "apps answer at NAME.apps.example.com"),
+    ("slipway init --domain apps.example.com --acme --start", "apps answer at https://NAME.apps.example.com"),
     ("slipway join sj1-...@10.0.0.1:7400", "this machine as a host of that cluster"),
     ("slipway invite", "let one host in, within an hour"),
     ("slipway invite list", "those that were not used"),

@@ -1,25 +1,21 @@
-//! `key`: the SSH keys that may push, and the receiver's own key, which pushers must know.
+//! `key`: the SSH keys that may push.
 
 use std::io::Read;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use api::Client;
 use api::controller::{self as endpoints, NewSshKey};
-use api::{Client, receiver};
 use clap::{Args, Subcommand};
 use types::Fault;
 use types::access::Role;
 use types::app::SshKey;
 
 use super::Context;
-use super::context::{Front, named};
+use super::context::named;
 use super::person::Person;
 use super::token::what;
 use crate::term::{self, Format};
-
-/// How long the git receiver may take to say its key: it may be starting.
-const KEY_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub(super) struct Key {
@@ -108,10 +104,9 @@ fn read_key(file: Option<PathBuf>) -> Result<String> {
         }
         Some(file) => file,
         None => {
-            let dir = Person::here()?.home.join(".ssh");
-            let usual = ["id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub"].map(|name| dir.join(name));
-            usual.into_iter().find(|path| path.exists()).with_context(|| {
-                format!("there is no public key in {}; `ssh-keygen -t ed25519` makes one", dir.display())
+            let person = Person::here()?;
+            default_key(&person).with_context(|| {
+                format!("there is no public key in {}/.ssh; `ssh-keygen -t ed25519` makes one", person.home.display())
             })?
         }
     };
@@ -122,35 +117,26 @@ fn read_key(file: Option<PathBuf>) -> Result<String> {
     Ok(text)
 }
 
-/// Tell ssh the receiver's key, which this command is told by the platform: nothing has to be trusted on first use.
-pub(super) fn trust_host_key(context: &Context, front: &Front) {
-    let known = || -> Result<Option<PathBuf>> {
-        // From elsewhere ssh asks by itself.
-        let gitd = Client::service(&context.config()?.run_dir, receiver::SERVICE).timeout(Some(KEY_WAIT));
-        let public = gitd.call(&receiver::HOST_KEY, &[], &())?;
-        let mut fields = public.split_whitespace();
-        let (Some(kind), Some(blob)) = (fields.next(), fields.next()) else { return Ok(None) };
-        let line = format!("[{}]:{} {kind} {blob}", front.ssh_host(), front.ssh_port);
-        let person = Person::here()?;
-        let file = person.home.join(".ssh/known_hosts");
-        let text = os::file::read_if_exists(&file)?.unwrap_or_default();
-        let text = String::from_utf8_lossy(&text);
-        if text.lines().any(|known| known == line) {
-            return Ok(None);
+/// Let this user's SSH key push, generating one if there is none.
+pub(super) fn add_own(controller: &Client) -> Result<()> {
+    let person = Person::here()?;
+    if default_key(&person).is_none() {
+        let file = person.home.join(".ssh/id_ed25519");
+        if !file.exists() {
+            let _ = person.command("mkdir").args(["-p", "-m", "700"]).arg(person.home.join(".ssh")).status()?;
+            let made = person.command("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&file).status();
+            ensure!(made.context("run ssh-keygen")?.success(), "ssh-keygen did not create {}", file.display());
+            term::note(&format!("created the SSH key {}", file.display()));
         }
-        // An older key of this very address would only make ssh refuse.
-        let name = format!("[{}]:{} ", front.ssh_host(), front.ssh_port);
-        let mut kept: String =
-            text.lines().filter(|old| !old.starts_with(&name)).map(|old| format!("{old}\n")).collect();
-        kept.push_str(&line);
-        kept.push('\n');
-        person.write(&file, kept.as_bytes())?;
-        Ok(Some(file))
-    };
-    match known() {
-        Ok(Some(file)) => term::note(&format!("added the git receiver's key to {}", file.display())),
-        Ok(None) => {}
-        // ssh will ask instead.
-        Err(error) => log::debug!(error:% = error; "host key not added to known_hosts"),
     }
+    let new = NewSshKey { key: read_key(None)?, role: Role::AppDeploy, apps: Vec::new(), expires_in_s: None };
+    let added = controller.call(&endpoints::KEY_CREATE, &[], &new)?;
+    term::note(&format!("added your SSH key {} {}", added.fingerprint, added.comment));
+    Ok(())
+}
+
+/// The first public key that ssh would offer.
+fn default_key(person: &Person) -> Option<PathBuf> {
+    let files = ["id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub"].map(|name| person.home.join(".ssh").join(name));
+    files.into_iter().find(|path| path.exists())
 }

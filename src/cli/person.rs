@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::os::unix::fs::{chown, lchown};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use os::file::Durability;
@@ -35,6 +37,15 @@ impl Person {
         let mut lines = users.lines().map(|line| line.split(':').collect::<Vec<_>>());
         let fields = lines.find(|fields| fields.len() == 7 && fields[2] == uid)?;
         Some(Person { home: fields[5].into(), ids: Some((uid.parse().ok()?, fields[3].parse().ok()?)) })
+    }
+
+    /// A command that runs as them, so that it uses their keys and the files it writes are theirs.
+    pub(super) fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        if let Some((uid, gid)) = self.ids {
+            command.uid(uid).gid(gid).env("HOME", &self.home);
+        }
+        command
     }
 
     /// Give them something that was made for them.

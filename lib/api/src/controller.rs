@@ -359,6 +359,8 @@ endpoints! {
     KEY: get "/keys/:key", Needs::Some(Role::AppAdmin), () => SshKey;
     /// Remove a key.
     KEY_DELETE: delete "/keys/:key", Needs::Some(Role::AppAdmin), () => Deleted;
+    /// The git receiver's public SSH host key, as `TYPE BASE64`.
+    SSH_HOST_KEY: get "/ssh-host-key", Needs::Some(Role::AppRead), () => String;
 
     /// Whether the controller can do its work.
     STATUS: get "/.well-known/status", Needs::Some(Role::AppRead), () => Status;
