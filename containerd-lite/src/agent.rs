@@ -224,6 +224,7 @@ impl Agent {
         let parts = Parts {
             address: options.address,
             host: options.host.clone(),
+            is_in_unit: options.operator_env.contains_key("NOTIFY_SOCKET"),
             store: options.store.clone().patience(Duration::from_secs(1)),
             tools: tools.clone(),
             slow,

@@ -90,6 +90,8 @@ pub(crate) struct Parts {
     /// Where jobs that use the host's own network are reached.
     pub(crate) address: IpAddr,
     pub(crate) host: HostId,
+    /// Whether systemd has started the daemon.
+    pub(crate) is_in_unit: bool,
     pub(crate) store: StoreClient,
     pub(crate) tools: Tools,
     pub(crate) slow: Workers,
@@ -362,6 +364,9 @@ impl Supervisor {
 
     fn done(&mut self, job: &JobId, done: Done) {
         if let Some(made) = done.made {
+            if self.parts.is_in_unit {
+                self.detach_shim(made.shim.id());
+            }
             self.shims.push(made.shim);
             if let Some(entry) = self.entries.get_mut(job) {
                 entry.pid = Some(made.pid);
@@ -377,6 +382,17 @@ impl Supervisor {
             self.parts.slow.push(move || tools.empty_trash());
         }
         self.feed(job, done.event);
+    }
+
+    /// Move a shim out of the daemon's unit, where systemd would report it as a leftover at each restart. The kernel takes
+    /// milliseconds for that, so the job does not wait.
+    fn detach_shim(&self, pid: u32) {
+        let tools = Arc::clone(&self.tools);
+        self.parts.quick.push(move || {
+            if let Err(error) = runtime::cgroup::move_process(&tools.cgroup_root, "shims", pid) {
+                log::debug!(pid, error:% = os::text::chain(&error); "shim stays in the daemon's cgroup");
+            }
+        });
     }
 
     /// Listen to the job's shim from now on.

@@ -465,6 +465,19 @@ pub fn remove_root(root: &str) -> Result<(), CgroupError> {
     Ok(())
 }
 
+/// Move a process into the group `name` below `root`, in the v2 tree, by which systemd tracks its units. Without that tree it stays.
+///
+/// # Errors
+/// When the group cannot be made, or the process has ended.
+pub fn move_process(root: &str, name: &str, pid: u32) -> Result<(), CgroupError> {
+    checked_name(root)?;
+    checked_name(name)?;
+    let Some(tree) = Hierarchies::detect()?.v2 else { return Ok(()) };
+    let dir = tree.join(root).join(name);
+    make_dirs(&dir)?;
+    write(&dir.join("cgroup.procs"), &pid.to_string())
+}
+
 /// Controllers to join, v1 or v2. Without v2 the freezer is joined for killing.
 fn wanted(hierarchies: &Hierarchies, limits: &Limits) -> BTreeSet<Controller> {
     let mut wanted = BTreeSet::new();
