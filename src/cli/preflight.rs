@@ -24,6 +24,7 @@ pub(super) fn check(config: &Config, purpose: Purpose) -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
         return Err(Fault::NotRoot.error("a host is set up by root").into());
     }
+    crate::linkage::check_static()?;
     let findings = core::check(&machine(config)?, purpose);
     let (errors, warnings): (Vec<_>, Vec<_>) = findings.iter().partition(|found| found.severity == Severity::Error);
     for warning in warnings {
