@@ -474,7 +474,8 @@ impl Cluster {
     }
 
     /// Stack layers take minutes to make and are the same for every cluster: keep them between runs.
-    pub(crate) fn stack_cache() -> PathBuf {
+    #[must_use]
+    pub fn stack_cache() -> PathBuf {
         shell::root().join("target/testbed-stack")
     }
 
@@ -596,7 +597,7 @@ impl Drop for Cluster {
 
 /// A program that waits until we are gone, in whatever way, and then removes what is left of a cluster.
 /// A test program that ends drops none of its statics, and one that aborts drops nothing at all.
-fn janitor(net: &Net, dir: &Path, instance: &str) -> Child {
+pub(crate) fn janitor(net: &Net, dir: &Path, instance: &str) -> Child {
     let script = format!(
         "exec >/dev/null 2>&1\ntrap '' INT TERM HUP\nread -r _\n{}\
          for d in /sys/fs/cgroup/*/{instance} /sys/fs/cgroup/{instance}; do \

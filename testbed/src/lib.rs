@@ -29,6 +29,7 @@ pub mod leftovers;
 pub mod load;
 pub mod net;
 pub mod scenario;
+pub mod server;
 pub mod shell;
 pub mod standing;
 pub mod store;

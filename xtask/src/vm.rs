@@ -24,6 +24,9 @@ const EARLY_MODULES: [&str; 6] =
 
 /// With names, only tests that contain one of them are run. `systemd` runs those that need it, on a small Debian.
 pub(crate) fn run(names: &[String]) -> Result<()> {
+    if let Some(args) = names.strip_prefix(&["journey".to_owned()]) {
+        return journey(args);
+    }
     let with_systemd = names == ["systemd"];
     let names = if with_systemd { &["root_oci_scope_is_systemds".to_owned()] } else { names };
     for (program, package) in
@@ -67,6 +70,15 @@ pub(crate) fn run(names: &[String]) -> Result<()> {
     drop(fs::File::create(&disk)?.set_len(4 << 30));
     do_it(Command::new("mkfs.ext4").args(["-q", "-F", "-d"]).arg(&root).arg(&disk))?;
     boot(&kernel, &early(place, &kernel)?, &disk)
+}
+
+/// Run `testbed/vm/journey.rs` on the release binary, or on the one that `SLIPWAY_BIN` names.
+fn journey(args: &[String]) -> Result<()> {
+    let binary =
+        std::env::var("SLIPWAY_BIN").or_else(|_| crate::ci::build_binary(&["--release", "--package", "slipway"]))?;
+    let mut command = vec!["run", "--quiet", "--package", "testbed", "--bin", "vm-journey", "--"];
+    command.extend(args.iter().map(String::as_str));
+    crate::cargo(&command, &[("SLIPWAY_BIN", &binary)])
 }
 
 /// Debian's kernel with its modules, unpacked.

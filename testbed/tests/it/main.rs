@@ -22,6 +22,7 @@ mod rights;
 mod rollouts;
 mod routes;
 mod secrets;
+mod server;
 mod services;
 mod sinks;
 mod store;

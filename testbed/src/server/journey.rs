@@ -1,0 +1,301 @@
+//! A server's whole life: install the package, push an app with a database from a laptop, restart, reboot, reset, upgrade, purge.
+//!
+//! The server has the output of [`super::stage_releases`] in `/srv`, and stack layers in `/srv/stack`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::laptop::{SERVER_V4, SERVER_V6};
+use super::{Laptop, Server};
+use crate::{say, shell};
+
+/// Longest wait for an app, which under emulation includes the start of the host and of Postgres.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The machine's state that a host changes. It must be the same before the installation and after the purge.
+const FOOTPRINT: &str =
+    "find /etc /run /usr/bin /usr/lib/systemd /usr/share/doc /usr/share/man /var/lib /var/log /srv /sys/fs/cgroup \
+    -maxdepth 4 -iname '*slipway*' ! -path '/srv/release-*' ! -path '/var/lib/dpkg/*'
+    ls /sys/class/net; grep slipway /proc/1/mountinfo || true; ls -l /proc/[0-9]*/exe 2>&1 | grep slipway || true
+    systemctl list-units --all --no-legend 'slipway*'; nft list tables; grep . /proc/sys/net/ipv4/conf/*/forwarding";
+
+/// The parts that differ between journeys.
+#[derive(Clone, Copy, Debug)]
+pub struct Options<'a> {
+    /// The host's data directory, on the file system of `/srv`.
+    pub data_dir: &'a str,
+    /// The directory of one more app, which is pushed unchanged with a database and must answer 200.
+    pub app: Option<&'a Path>,
+}
+
+struct Journey<'a> {
+    server: &'a mut dyn Server,
+    laptop: &'a Laptop,
+    options: Options<'a>,
+    footprint: String,
+}
+
+/// Make the journey, and report the time of each step.
+///
+/// # Panics
+/// At the first thing that is not as a user expects it, after printing the server's logs.
+pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<'a>) {
+    type Step<'a> = (&'static str, fn(&mut Journey<'a>));
+    let steps: [Step<'a>; 13] = [
+        ("install the package", Journey::install),
+        ("init and start", Journey::start),
+        ("push from the laptop", Journey::push),
+        ("add Postgres and push again", Journey::add_postgres),
+        ("hit a memory limit", Journey::hit_memory_limit),
+        ("systemctl restart", Journey::restart),
+        ("hang the daemon", Journey::hang),
+        ("reboot", Journey::reboot),
+        ("hard reset", Journey::reset),
+        ("upgrade the package", Journey::upgrade),
+        ("host stop and reboot", Journey::stop_and_reboot),
+        ("push the other app", Journey::push_other_app),
+        ("purge", Journey::purge),
+    ];
+    let mut journey = Journey { server, laptop, options, footprint: String::new() };
+    for (name, step) in steps {
+        let began = os::clock::now();
+        step(&mut journey);
+        say(&format!("{:>4} s  {name}", os::clock::now().since(began).as_secs()));
+    }
+}
+
+impl Drop for Journey<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let logs = "set +e; journalctl --no-pager -n 200 -u 'slipway*' -o cat | grep -v 'job moved' | tail -n 40; slipway host ps -A; slipway log -i -n 30 --app notes";
+            say(&self.server.sh(logs).to_string());
+        }
+    }
+}
+
+impl Journey<'_> {
+    #[track_caller]
+    fn root(&self, script: &str) -> String {
+        self.server.sh(script).ok().trim().to_owned()
+    }
+
+    /// Run a script in the app's repository on the laptop.
+    #[track_caller]
+    fn developer(&self, script: &str) -> String {
+        self.laptop.sh(&format!("cd notes; {script}")).ok()
+    }
+
+    fn get(&self, address: &str, app: &str, path: &str) -> Option<String> {
+        let curl = format!("curl -fsS -g --max-time 60 -H 'Host: {app}.slipway.localhost' 'http://{address}{path}'");
+        Some(self.laptop.sh(&curl)).filter(|out| out.code == 0).map(|out| out.stdout)
+    }
+
+    /// The app's response, as soon as it gives one.
+    fn wait_for(&self, path: &str) -> String {
+        testkit::wait_until(&format!("a response to {path}"), TIMEOUT, || {
+            self.get(SERVER_V4, "notes", path).or_else(|| {
+                os::clock::pause(Duration::from_millis(500));
+                None
+            })
+        })
+    }
+
+    /// The notes, once no replaced job is still about to write its last one.
+    fn settled_notes(&self) -> String {
+        let _ = self.jobs();
+        self.wait_for("/notes")
+    }
+
+    fn add_note(&self, note: &str) {
+        let _ = self.settled_notes();
+        assert_eq!(self.get(SERVER_V4, "notes", &format!("/add/{note}")).as_deref(), Some("added"));
+    }
+
+    fn daemon_pid(&self) -> String {
+        self.root("systemctl show --value --property MainPID slipway")
+    }
+
+    /// Id and process of every job, once all are up.
+    fn jobs(&self) -> Vec<(String, u64)> {
+        testkit::wait_until("all jobs to be up", TIMEOUT, || {
+            let jobs: Vec<Value> = serde_json::from_str(&self.server.sh("slipway host ps --json").stdout).ok()?;
+            let is_up = |job: &&Value| job["status"]["state"] == "up";
+            let job = |job: &Value| {
+                Some((job["id"].as_str()?.to_owned(), Some(job).filter(is_up)?["status"]["pid"].as_u64()?))
+            };
+            jobs.iter().map(job).collect()
+        })
+    }
+
+    /// Run a script that replaces the daemon, and check that no job notices.
+    fn replace_daemon(&self, script: &str) {
+        let jobs = self.jobs();
+        let daemon = self.daemon_pid();
+        let _ = self.root(script);
+        // Type=notify: the API is there when systemctl returns.
+        let _ = self.root("slipway host status");
+        assert_ne!(self.daemon_pid(), daemon);
+        assert_eq!(self.jobs(), jobs);
+        let _ = self.wait_for("/notes");
+    }
+
+    fn install(&mut self) {
+        self.footprint = self.root(FOOTPRINT);
+        let _ = self.root("bash /srv/provision.sh /srv/release-1 install");
+        assert_eq!(
+            self.root("systemctl is-enabled slipway || true; systemctl is-active slipway || true"),
+            "disabled\ninactive"
+        );
+    }
+
+    fn start(&mut self) {
+        let data = self.options.data_dir;
+        let _ = self
+            .root(&format!("slipway init --data-dir {data}; mv /srv/stack {data}/stack; slipway host start --wait"));
+        assert_eq!(
+            self.root("systemctl is-enabled slipway; systemctl is-active slipway slipway-jobs"),
+            "enabled\nactive\nactive"
+        );
+        assert!(
+            self.root("systemctl show --value --property FragmentPath slipway")
+                .ends_with("lib/systemd/system/slipway.service")
+        );
+        assert!(self.root("findmnt --noheadings --output PROPAGATION /run").contains("shared"));
+        for log in ["journalctl --unit slipway --priority info..info", "slipway host log -n 10000"] {
+            assert!(self.root(log).contains("host started"), "{log}");
+        }
+    }
+
+    fn push(&mut self) {
+        let made: Value =
+            serde_json::from_str(&self.root("slipway token create laptop --role app-admin --json")).unwrap();
+        let secret = made["token"]["secret"].as_str().unwrap();
+        let pin = made["pin"].as_str().unwrap();
+        let _ = self.laptop.sh(&format!("echo {secret} | slipway cluster add home {SERVER_V4} --pin {pin}")).ok();
+        self.make_repository("notes", &shell::root().join("testbed/tests/apps/journey"));
+        let _ = self.developer("slipway key add; slipway create notes; git push slipway main");
+        assert_eq!(self.get(SERVER_V4, "notes", "/").as_deref(), Some("hello 198.19.77.1"));
+        assert_eq!(self.get(&format!("[{SERVER_V6}]"), "notes", "/").as_deref(), Some("hello fd53:77::1"));
+        assert_eq!(self.root("grep slipway /proc/1/mountinfo || true"), "", "mounts of jobs are on the host");
+    }
+
+    fn make_repository(&self, name: &str, from: &Path) {
+        let copy = shell::run(self.laptop.command("cp").arg("-r").arg(from).arg(name));
+        let _ = copy.ok();
+        let _ = self
+            .laptop
+            .sh(&format!("cd {name}; rm -rf .git; git init -q -b main; git add -Af; git commit -qm first"))
+            .ok();
+    }
+
+    fn add_postgres(&mut self) {
+        let _ = self.developer("slipway resource add postgres");
+        self.add_note("first");
+        // On a small host the build must fit beside the database.
+        let _ = self.developer("echo two > version; git add version; git commit -qm second; git push slipway main");
+        assert!(self.wait_for("/notes").starts_with("first"));
+    }
+
+    fn hit_memory_limit(&mut self) {
+        let _ = self.developer("slipway limit set web memory=96M");
+        assert_eq!(self.get(SERVER_V4, "notes", "/eat/20").as_deref(), Some("20971520"));
+        assert_eq!(self.get(SERVER_V4, "notes", "/eat/200"), None);
+        let is_reported = || self.developer("slipway ps -A").contains("memory limit of 96 MB").then_some(());
+        testkit::wait_until("the kill to be reported", TIMEOUT, is_reported);
+        let _ = self.wait_for("/notes");
+    }
+
+    fn restart(&mut self) {
+        self.replace_daemon("systemctl daemon-reload; systemctl restart slipway");
+        let daemon = self.daemon_pid();
+        let in_unit = self.root("grep -l '^0::.*/slipway.service' /proc/[0-9]*/cgroup || true");
+        assert_eq!(in_unit, format!("/proc/{daemon}/cgroup"), "jobs are counted as leftovers of the unit");
+    }
+
+    /// The watchdog replaces a daemon that has stopped. Its period is shortened for the one that is stopped.
+    fn hang(&mut self) {
+        let jobs = self.jobs();
+        let _ = self.root(
+            "dir=/run/systemd/system/slipway.service.d; mkdir -p $dir; printf '[Service]\\nWatchdogSec=10\\n' >$dir/test.conf
+            systemctl daemon-reload; systemctl restart slipway; rm -r $dir; systemctl daemon-reload",
+        );
+        let daemon = self.daemon_pid();
+        let _ = self.root(&format!("kill -STOP {daemon}"));
+        let is_replaced = format!(
+            "systemctl is-active slipway; [ $(systemctl show --value --property MainPID slipway) != {daemon} ]"
+        );
+        testkit::wait_until("a new daemon", TIMEOUT, || (self.server.sh(&is_replaced).code == 0).then_some(()));
+        assert!(self.root("journalctl --unit slipway").contains("Watchdog timeout"));
+        assert_eq!(self.jobs(), jobs);
+    }
+
+    /// The lines of Postgres's last start about its previous shutdown.
+    fn previous_shutdown(&self) -> String {
+        let is_verdict = |line: &&str| {
+            line.contains("database system was shut down") || line.contains("database system was interrupted")
+        };
+        testkit::wait_until("Postgres's log", TIMEOUT, || {
+            let log = self.laptop.sh("cd notes; slipway pg logs -n 1000").stdout;
+            log.lines().rfind(is_verdict).map(str::to_owned)
+        })
+    }
+
+    fn reboot(&mut self) {
+        self.add_note("before-reboot");
+        let earlier = self.previous_shutdown();
+        self.server.reboot();
+        let notes = self.wait_for("/notes");
+        assert!(notes.starts_with("first") && notes.ends_with("before-reboot stopped"), "{notes}");
+        let verdict = self.previous_shutdown();
+        assert!(verdict != earlier && verdict.contains("database system was shut down"), "{verdict}");
+        say(&verdict);
+    }
+
+    fn reset(&mut self) {
+        let before = self.settled_notes();
+        self.add_note("before-reset");
+        self.server.reset();
+        assert_eq!(self.wait_for("/notes"), format!("{before} before-reset"));
+        // The check after the reboot can tell the difference.
+        assert!(self.previous_shutdown().contains("interrupted"));
+    }
+
+    fn upgrade(&mut self) {
+        self.replace_daemon("bash /srv/provision.sh /srv/release-2 init");
+        assert!(self.root("dpkg-query --show --showformat '${Version}' slipway").ends_with("-2"));
+        let exe = self.root(&format!("readlink /proc/{}/exe", self.daemon_pid()));
+        assert_eq!(exe, "/usr/bin/slipway", "the daemon runs a deleted file");
+        let _ = self.developer("slipway restart");
+        let _ = self.root("slipway doctor");
+    }
+
+    fn stop_and_reboot(&mut self) {
+        let before = self.settled_notes();
+        assert_eq!(self.root("slipway host stop >&2; ls -l /proc/[0-9]*/exe 2>&1 | grep slipway || true"), "");
+        self.server.reboot();
+        assert_eq!(self.wait_for("/notes"), format!("{before} stopped"));
+    }
+
+    fn push_other_app(&mut self) {
+        let Some(dir) = self.options.app else { return };
+        let _ = self.root("slipway host start --wait");
+        // A host of 1 GB has room for one database beside a build.
+        let _ = self.developer("slipway delete --yes");
+        self.make_repository("other", dir);
+        let pushed =
+            self.laptop.sh("cd other; slipway create other; slipway resource add postgres; git push slipway main");
+        say(&pushed.stderr);
+        let _ = pushed.ok();
+        for address in [SERVER_V4.to_owned(), format!("[{SERVER_V6}]")] {
+            let page = self.get(&address, "other", "/").unwrap_or_else(|| panic!("no page from {address}"));
+            say(&format!("{address} answers 200 with {} bytes", page.len()));
+        }
+    }
+
+    fn purge(&mut self) {
+        let _ = self.root("apt-get purge --yes slipway");
+        assert_eq!(self.root(FOOTPRINT), self.footprint);
+    }
+}

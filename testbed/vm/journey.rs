@@ -1,0 +1,32 @@
+//! `cargo xtask vm journey [--app DIR]`: the journey of [`testbed::server::journey`] on a stock Debian 13 in QEMU.
+#![forbid(unsafe_code)]
+
+use std::path::PathBuf;
+
+use anyhow::{Result, bail};
+use testbed::server::journey::{self, Options};
+use testbed::server::{Laptop, Vm};
+use testbed::shell;
+
+fn main() -> Result<()> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let app = match &args[..] {
+        [] => None,
+        [flag, dir] if flag == "--app" => Some(PathBuf::from(dir).canonicalize()?),
+        _ => bail!("the journey takes --app DIR or nothing"),
+    };
+    for (program, package) in
+        [("qemu-system-x86_64", "qemu-system-x86"), ("mmdebstrap", "mmdebstrap"), ("mkfs.ext4", "e2fsprogs")]
+    {
+        if testkit::program(program).is_none() {
+            bail!("{program} is missing: apt-get install --no-install-recommends {package}");
+        }
+    }
+    let began = os::clock::now();
+    let laptop = Laptop::default();
+    let mut vm = Vm::boot(&shell::root().join("target/vm/journey"), &shell::binary(), &laptop);
+    testbed::say(&format!("{:>4} s  image and boot", os::clock::now().since(began).as_secs()));
+    journey::run(&mut vm, &laptop, Options { data_dir: "/var/lib/slipway", app: app.as_deref() });
+    testbed::say(&format!("the journey passed in {} s", os::clock::now().since(began).as_secs()));
+    Ok(())
+}
