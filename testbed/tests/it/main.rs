@@ -11,6 +11,7 @@ mod deployments;
 mod disk_full;
 mod elsewhere;
 mod explained;
+mod first_run;
 mod hosts;
 mod images;
 mod journey;
