@@ -56,7 +56,8 @@ pub fn size(path: &Path) -> Result<u64, TreeError> {
         };
         let Ok(stat) = fstatat(&*dir, name.as_c_str(), AtFlags::AT_SYMLINK_NOFOLLOW) else { continue };
         // A file with several names is counted once if all of them are here.
-        let names = if is_dir(&stat) { 1 } else { stat.st_nlink.max(1) };
+        #[allow(clippy::useless_conversion, reason = "st_nlink has 32 bits on arm64")]
+        let names = if is_dir(&stat) { 1 } else { u64::from(stat.st_nlink.max(1)) };
         bytes += u64::try_from(stat.st_blocks).unwrap_or(0) * 512 / names;
         if is_dir(&stat)
             && let Some(below) = enter(dir, &name, depth)?

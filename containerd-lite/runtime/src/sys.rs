@@ -388,8 +388,8 @@ pub(crate) fn loopback_up() -> io::Result<()> {
     let socket = owned(unsafe { libc::socket(libc::AF_INET, libc::SOCK_DGRAM | libc::SOCK_CLOEXEC, 0) }.into())?;
     // SAFETY: ifreq is plain numbers, for which zero is valid.
     let mut request: libc::ifreq = unsafe { mem::zeroed() };
-    request.ifr_name[0] = b'l'.cast_signed();
-    request.ifr_name[1] = b'o'.cast_signed();
+    request.ifr_name[0] = libc::c_char::from_ne_bytes(*b"l");
+    request.ifr_name[1] = libc::c_char::from_ne_bytes(*b"o");
     request.ifr_ifru.ifru_flags = 1; // IFF_UP
     // SAFETY: SIOCSIFFLAGS reads one ifreq.
     check_int(unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS, &raw const request) }).map(drop)
