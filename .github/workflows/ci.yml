@@ -30,7 +30,7 @@ jobs:
       - run: rustup component add clippy rustfmt
       - run: script/test
 
-  # The release workflow builds for arm64. This finds code that would not compile there.
+  # The release workflow builds for arm64. This finds code that would not compile there, and checks its system call tables.
   arm64:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 30
@@ -40,6 +40,7 @@ jobs:
         with:
           persist-credentials: false
       - run: cargo check --locked --package slipway
+      - run: cargo test --locked --package runtime --lib -- seccomp syscalls
 
   dependencies:
     runs-on: ubuntu-24.04

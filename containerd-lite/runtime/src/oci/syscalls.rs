@@ -370,8 +370,11 @@ const HERE: &[(&str, i64)] = &[
     ("vfork", libc::SYS_vfork),
     ("vserver", libc::SYS_vserver),
 ];
-#[cfg(not(target_arch = "x86_64"))]
-const HERE: &[(&str, i64)] = &[];
+
+/// Calls of the list above that arm64 has too, but the libc crate does not name there. From `asm-generic/unistd.h`.
+#[cfg(target_arch = "aarch64")]
+const HERE: &[(&str, i64)] =
+    &[("fchmodat2", 452), ("getrlimit", 163), ("renameat", 38), ("setrlimit", 164), ("sync_file_range", 84)];
 
 /// The number of a call. None for one that this architecture or this version does not know.
 pub(super) fn number(name: &str) -> Option<u32> {
@@ -400,6 +403,14 @@ mod tests {
             assert_eq!(number(name).map(i64::from), Some(*call), "{name}");
         }
         assert_eq!(number("no_such_call"), None);
+    }
+
+    #[test]
+    fn calls_of_every_architecture_are_known_and_allowed() {
+        let allowed = crate::seccomp::default_filter().calls;
+        for name in ["fchmodat2", "getrlimit", "renameat", "setrlimit", "sync_file_range"] {
+            assert!(number(name).is_some_and(|number| allowed.contains_key(&number)), "{name}");
+        }
     }
 
     #[test]

@@ -303,8 +303,16 @@ const HERE: &[i64] = &[
     libc::SYS_utimes,
     libc::SYS_vfork,
 ];
-#[cfg(not(target_arch = "x86_64"))]
-const HERE: &[i64] = &[];
+
+/// Calls of the list above that arm64 has too, but the libc crate does not name there. glibc's `rename` needs the first.
+#[cfg(target_arch = "aarch64")]
+const HERE: &[i64] = &[
+    38,  // renameat
+    84,  // sync_file_range
+    163, // getrlimit
+    164, // setrlimit
+    452, // fchmodat2
+];
 
 /// The whole list.
 pub(super) fn allowed() -> impl Iterator<Item = i64> {

@@ -2,7 +2,8 @@ use super::*;
 
 /// What the kernel would answer: the part of its machine that filters use.
 fn run(code: &[sock_filter], call: i64, arguments: &[u64]) -> u32 {
-    run_as(0xc000_003e, code, call, arguments)
+    let native = if cfg!(target_arch = "x86_64") { 0xc000_003e } else { 0xc000_00b7 };
+    run_as(native, code, call, arguments)
 }
 
 fn run_as(architecture: u32, code: &[sock_filter], call: i64, arguments: &[u64]) -> u32 {
@@ -46,7 +47,6 @@ fn run_as(architecture: u32, code: &[sock_filter], call: i64, arguments: &[u64])
 const EPERM: u32 = 0x0005_0001;
 
 #[test]
-#[cfg(target_arch = "x86_64")]
 fn default_filter_answers_as_listed() {
     let code = default_filter().compile();
     assert!(code.len() < 1_000, "{} instructions", code.len());
@@ -68,7 +68,6 @@ fn default_filter_answers_as_listed() {
 }
 
 #[test]
-#[cfg(target_arch = "x86_64")]
 fn conditions_compare_all_64_bits() {
     let wide = |high: u64, low: u64| high << 32 | low;
     let values = [0, 1, 6, 7, 8, wide(1, 0), wide(1, 7), wide(1, 9), wide(2, 6), u64::MAX];
