@@ -23,6 +23,7 @@ pub mod job;
 pub mod keep;
 pub mod limit;
 pub mod manifest;
+pub mod network;
 pub mod provider;
 pub mod rollout;
 pub mod route;
