@@ -286,6 +286,7 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, app: &App) -> Result<D
                 .delete(&APPS.key(&[id]))
                 .delete(&ACTIVE_DEPLOYMENTS.key(&[id]))
                 .delete(&cell::LINKS.key(&[id]))
+                .delete(&api::objects::APP_NETWORKS.key(&[id]))
                 .delete_prefix(&FORMATIONS.key(&[id, ""]))
                 .delete_prefix(&cell::TASKS.key(&[id, ""]))
                 .delete_prefix(&cell::TASK_PROGRESS.key(&[id, ""]))

@@ -10,8 +10,8 @@ use api::cell::{LINKS, TASKS};
 use api::certificates::CERTIFICATES;
 use api::controller::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup};
 use api::objects::{
-    ACTIVE_DEPLOYMENTS, APP_DEPLOYMENTS, APP_RELEASES, APPS, ARTIFACTS, BACKUPS, DEPLOYMENTS, FORMATIONS, LATEST,
-    PROVIDERS, RELEASES, RESOURCES, ROUTES, SINKS, SSH_KEYS, TOKENS, chosen_domain,
+    ACTIVE_DEPLOYMENTS, APP_DEPLOYMENTS, APP_NETWORKS, APP_RELEASES, APPS, ARTIFACTS, BACKUPS, DEPLOYMENTS, FORMATIONS,
+    LATEST, NETWORK, PROVIDERS, RELEASES, RESOURCES, ROUTES, SINKS, SSH_KEYS, TOKENS, chosen_domain,
 };
 use api::serve::{Call, Exchange};
 use api::store::StoreClient;
@@ -137,6 +137,9 @@ impl<W: Write> Walk<'_, W> {
     /// Write each object after those that it refers to, and what starts jobs last. Gives the layers, each with one of its users.
     fn objects(&mut self) -> Result<BTreeMap<Digest, String>, ApiError> {
         self.add(&BackupObject::Keep(keep::told(self.store)?))?;
+        if let Some(row) = NETWORK.get(self.store, &[LATEST])? {
+            self.add(&BackupObject::Network(row.value))?;
+        }
         let mut apps = oldest_first(self.store, &APPS)?;
         let existing = apps.iter().map(|app| app.id.clone()).collect();
         apps.retain(|app| !app.is_system());
@@ -187,6 +190,9 @@ impl<W: Write> Walk<'_, W> {
         for app in apps {
             if let Some(row) = LINKS.get(self.store, &[app.id.as_str()])? {
                 self.add(&BackupObject::Links { app: app.id.clone(), to: &row.value & existing })?;
+            }
+            if let Some(row) = APP_NETWORKS.get(self.store, &[app.id.as_str()])? {
+                self.add(&BackupObject::AppNetwork { app: app.id.clone(), network: row.value })?;
             }
         }
         let parents: BTreeSet<String> = apps.iter().map(routes::parent_of).collect();

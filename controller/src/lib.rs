@@ -48,6 +48,7 @@ mod limits;
 mod links;
 mod logs;
 mod moving;
+mod network;
 mod persist;
 mod plans;
 mod provider;

@@ -11,8 +11,8 @@ use api::controller::{
     BackupFormation, BackupHead, BackupObject, ClusterRestore, DomainMigration, NewArtifact, NewSink, NewTask, Restored,
 };
 use api::objects::{
-    APP_NAMES, APPS, ARTIFACTS, DELETING, DEPLOYMENTS, FORMATIONS, KEEP_SETTING, LATEST, PROVIDERS, RELEASES,
-    RESOURCES, RESTORES, ROUTES, SETTINGS, SINKS, SSH_KEYS, TOKEN_NAMES, TOKENS, TokenRecord,
+    APP_NAMES, APP_NETWORKS, APPS, ARTIFACTS, DELETING, DEPLOYMENTS, FORMATIONS, KEEP_SETTING, LATEST, NETWORK,
+    PROVIDERS, RELEASES, RESOURCES, RESTORES, ROUTES, SETTINGS, SINKS, SSH_KEYS, TOKEN_NAMES, TOKENS, TokenRecord,
 };
 use api::serve::Call;
 use api::table::Table;
@@ -21,6 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use types::app::{App, Artifact, Deployment, Release, SshKey};
 use types::keep::ClusterKeep;
+use types::network::{AppNetwork, NetworkPolicy};
 use types::provider::{Provider, Resource};
 use types::route::{Route, RouteKind};
 use types::secret::HIDDEN;
@@ -32,8 +33,8 @@ use crate::limits::{LINKS_MAX, RESOURCES_MAX, RESTORE_MS_MAX, SINKS_MAX, TASKS_M
 use crate::persist::{Change, json, now_text};
 use crate::state::{Controller, find_app_by_id, new_id, no_such_app};
 use crate::{
-    apps, artifacts, deployments, domain, formations, images, keep, keys, releases, resources, routes, secrets,
-    services, sinks, system, tasks, template, tokens,
+    apps, artifacts, deployments, domain, formations, images, keep, keys, network, releases, resources, routes,
+    secrets, services, sinks, system, tasks, template, tokens,
 };
 
 /// `POST /restores`
@@ -111,6 +112,8 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
         BackupObject::Release(release) => target.release(release),
         BackupObject::Deployment(deployment) => target.deployment(deployment),
         BackupObject::Links { app, to } => target.links(app, to),
+        BackupObject::Network(policy) => target.network(policy),
+        BackupObject::AppNetwork { app, network } => target.app_network(app, network),
         BackupObject::Route(route) => target.route(route),
         BackupObject::Certificate { domain, certificate } => target.certificate(domain, certificate),
         BackupObject::Provider(provider) => target.provider(provider),
@@ -241,6 +244,22 @@ impl Target<'_> {
             return Err(ApiError::invalid("to", "names too many apps"));
         }
         self.if_absent(&LINKS, &[app.as_str()], || whole(crate::links::put(&self.owner(app)?, to)))
+    }
+
+    fn network(&self, policy: &NetworkPolicy) -> Result<Restored, ApiError> {
+        let policy = validate::network_policy(policy)?;
+        let step = || match NETWORK.get(&self.controller.store, &[LATEST])? {
+            None => whole(network::put_policy(&policy)),
+            Some(row) if row.value == policy => whole(Change::new()),
+            Some(_) => left_out("the network policy", "this cluster has its own"),
+        };
+        Ok(self.controller.writer.commit(self.call, step)?.0)
+    }
+
+    /// Hosts never open the cluster's own ports, so those need no check here.
+    fn app_network(&self, app: &AppId, access: &AppNetwork) -> Result<Restored, ApiError> {
+        let access = validate::app_network(access, &[])?;
+        self.if_absent(&APP_NETWORKS, &[app.as_str()], || whole(network::put_of_app(&self.owner(app)?, &access)))
     }
 
     fn route(&self, route: &Route) -> Result<Restored, ApiError> {

@@ -16,8 +16,8 @@ use crate::flynn::Door;
 use crate::state::Controller;
 use crate::{
     acme, apps, artifacts, attach, audit, autoscale, backup, builds, deployer, deployments, domain, events, expanded,
-    flynn, formations, garbage, history, hosts, images, jobs, keep, keys, links, logs, moving, plans, pushed, releases,
-    resources, restore, routes, secrets, sinks, stack, storage, tasks, tokens, traffic, usage, volumes, why,
+    flynn, formations, garbage, history, hosts, images, jobs, keep, keys, links, logs, moving, network, plans, pushed,
+    releases, resources, restore, routes, secrets, sinks, stack, storage, tasks, tokens, traffic, usage, volumes, why,
 };
 
 /// The controller behind its endpoints.
@@ -57,8 +57,18 @@ pub(crate) fn service(controller: Arc<Controller>, door: Door) -> Service<Contro
         .on(&endpoints::OPENAPI, |_, _, ()| {
             Ok(api::openapi::document("Slipway controller", env!("CARGO_PKG_VERSION"), endpoints::TABLE))
         });
-    let service = crate::grpc::with_methods(with_builds(service));
+    let service = crate::grpc::with_methods(with_network(with_builds(service)));
     with_flynns(with_storage(with_resources(with_releases(with_objects(service, door), door))), door)
+}
+
+fn with_network(service: Service<Controller>) -> Service<Controller> {
+    service
+        .on(&endpoints::NETWORK, |c, _, ()| network::policy(&c.store))
+        .on(&endpoints::NETWORK_SET, |c, call, body| network::set_policy(c, call, &body))
+        .on(&endpoints::APP_NETWORKS, |c, _, ()| network::of_apps(c))
+        .on(&endpoints::APP_NETWORK, |c, call, ()| network::of_app(c, call))
+        .on(&endpoints::APP_NETWORK_SET, |c, call, body| network::set_of_app(c, call, &body))
+        .on(&endpoints::NETWORK_PROBE, |c, _, ()| network::probe(c))
 }
 
 fn with_builds(service: Service<Controller>) -> Service<Controller> {

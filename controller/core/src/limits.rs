@@ -180,3 +180,9 @@ pub const AUTOSCALE_GROWTH_MAX: u32 = 2;
 
 /// Within so much of the target the count stays.
 pub const AUTOSCALE_SLACK_PERCENT: u32 = 10;
+
+/// Entries in each list of the cluster's network policy: each is a firewall rule.
+pub const NETWORK_ENTRIES_MAX: usize = 128;
+
+/// Entries in each list of an app's network access: each is a firewall rule for each of its jobs.
+pub const APP_NETWORK_ENTRIES_MAX: usize = 16;

@@ -1,5 +1,6 @@
 //! What input the controller accepts. Each failure names the field and says what is allowed.
 
+mod network;
 mod provider;
 mod rollout;
 mod route;
@@ -20,6 +21,7 @@ use crate::limits::{
     PROCESS_TYPES_MAX, SCRATCH_BYTES_MIN, STOP_MS_MAX, TAGS_MAX, USER_MAX, VOLUME_NAME_BYTES_MAX, VOLUMES_MAX,
 };
 
+pub use network::{app_network, network_policy};
 pub use provider::{ProviderAddress, provider_name, provider_url};
 pub use rollout::rollout;
 pub use route::{domain, path};

@@ -51,6 +51,8 @@ fn furnished() -> (Gallery, Release) {
     cluster.create("idle:1", &[cluster.store("an image")], &[]).unwrap();
     ask(world, Method::Put, "/keep", json!({ "releases": 77 }));
     ask(world, Method::Put, "/apps/blog/links", json!(["shop"]));
+    ask(world, Method::Put, "/network", json!({ "deny": ["private"], "allow": ["10.0.0.5"] }));
+    ask(world, Method::Put, "/apps/blog/network", json!({ "host_ports": ["5432"] }));
     let (cert, key) = crate::routes::certificate("www.example.com", os::clock::wall());
     ask(
         world,
@@ -129,8 +131,9 @@ fn restore_that_is_interrupted_after_each_object_gives_the_same_cluster() {
     }
     assert!(backup.restore(&new).is_empty());
     new.world.wait_up("blog", &current, 2);
-    let of_blog = ["release", "releases", "deployments", "links", "tasks"].map(|what| format!("/apps/blog/{what}"));
-    let of_all = ["/apps", "/routes", "/providers", "/resources", "/sinks", "/keys", "/tokens", "/keep"];
+    let of_blog =
+        ["release", "releases", "deployments", "links", "network", "tasks"].map(|what| format!("/apps/blog/{what}"));
+    let of_all = ["/apps", "/routes", "/providers", "/resources", "/sinks", "/keys", "/tokens", "/keep", "/network"];
     for path in of_blog.iter().map(String::as_str).chain(of_all) {
         assert_eq!(get(&new.world, path), get(&old.world, path), "{path}");
     }

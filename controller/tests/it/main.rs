@@ -12,6 +12,7 @@ mod host;
 mod images;
 mod jobs;
 mod layers;
+mod network;
 mod openapi;
 mod pushes;
 mod resources;

@@ -8,6 +8,7 @@ use types::AppName;
 use types::access::{Role, Token};
 use types::app::{App, Artifact, Autoscale, Deployment, Formation, Release, SshKey};
 use types::keep::{ClusterKeep, Kept};
+use types::network::{AppNetwork, NetworkPolicy};
 use types::provider::{Provider, Resource};
 use types::route::Route;
 
@@ -15,6 +16,7 @@ use crate::acme::{AcmeSettings, AcmeStatus};
 use crate::endpoint::{Endpoint, Lines, Needs, Raw, Upgrade, endpoints};
 use crate::host::{Exec, NewSnapshot, StackProgress, VolumeProgress};
 use crate::overview::ClusterStatus;
+use crate::probes::HostProbes;
 use crate::ring::{Confidential, RingStatus};
 
 mod backups;
@@ -88,6 +90,19 @@ endpoints! {
     LINKS: get "/apps/:app/links", Needs::App(Role::AppRead), () => Vec<AppName>;
     /// Replace them. Counts at once, for jobs that run as well.
     LINKS_SET: put "/apps/:app/links", Needs::App(Role::AppAdmin), Vec<AppName> => Vec<AppName>;
+
+    /// The destinations that are denied to jobs, the exceptions, and the target of the outbound probe.
+    NETWORK: get "/network", Needs::Cluster, () => NetworkPolicy;
+    /// Replace them. Applies to new connections at once, on every host.
+    NETWORK_SET: put "/network", Needs::Cluster, NetworkPolicy => NetworkPolicy;
+    /// The exceptions and open host ports of all apps that have any, by app name.
+    APP_NETWORKS: get "/network/apps", Needs::Cluster, () => std::collections::BTreeMap<String, AppNetwork>;
+    /// An app's exceptions and open host ports.
+    APP_NETWORK: get "/apps/:app/network", Needs::Cluster, () => AppNetwork;
+    /// Replace them. Applies to running jobs as well.
+    APP_NETWORK_SET: put "/apps/:app/network", Needs::Cluster, AppNetwork => AppNetwork;
+    /// Probe the network of jobs on every host, as `slipway doctor` does.
+    NETWORK_PROBE: post "/network/probe", Needs::Cluster, () => Vec<HostProbes>;
 
     /// The current release; 404 before the first. With the query `coming`, the one that it will be when all deployments are through:
     /// what a change must be made from that is to follow them.

@@ -3,8 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
 use types::host::Host;
 use types::job::{FileMount, JobSpec, JobStatus};
+use types::network::Probe;
 use types::stack::LayerName;
 use types::{AppId, Digest, HostId, JobId, SnapshotName, VolumeName};
 
@@ -59,9 +61,21 @@ pub const SNAPSHOT_DELETE: Endpoint<(), ()> = Endpoint::delete("/host/volumes/:v
 pub const CONNECT: Endpoint<(), Upgrade> = Endpoint::post("/host/services/:service/connect");
 /// The token of the `Upgrade` header of [`CONNECT`].
 pub const BYTES: &str = "slipway-bytes/0";
+/// Probe DNS, outbound, host-to-job and job-to-job traffic from a temporary network namespace that is wired like a job's.
+pub const PROBE: Endpoint<ProbeRequest, Vec<Probe>> = Endpoint::post("/host/network/probe");
+/// Listen in such a namespace for the probes of other hosts. The only line is the address; it lasts as long as the stream.
+pub const PROBE_LISTEN: Endpoint<(), Lines<SocketAddrV4>> = Endpoint::post("/host/network/listen");
 /// Stop every job in good order, then the daemon; nothing of it stays on the machine but its data.
 /// Lines of progress; the stream ends when all is gone.
 pub const STOP: Endpoint<(), Lines<StopProgress>> = Endpoint::post("/host/stop");
+
+/// The targets of a host's job-to-job probes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProbeRequest {
+    /// The address from [`PROBE_LISTEN`] of each host. The host ignores its own.
+    pub peers: BTreeMap<HostId, SocketAddrV4>,
+}
 
 /// How a host is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

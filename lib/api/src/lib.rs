@@ -27,6 +27,7 @@ pub mod openapi;
 pub mod overview;
 pub mod paths;
 pub mod phases;
+pub mod probes;
 pub mod receiver;
 pub mod remote;
 pub mod ring;

@@ -75,6 +75,10 @@ pub const SCALES: Table<ScaleRequest> = Table::new("objects/scales/");
 pub const PROVIDERS: Table<Provider> = Table::new("objects/providers/");
 /// What they made, by id.
 pub const RESOURCES: Table<Resource> = Table::new("objects/resources/");
+/// The cluster's network policy: one row, [`LATEST`]. Hosts follow this table.
+pub const NETWORK: Table<types::network::NetworkPolicy> = Table::new("objects/network/");
+/// Additional network access of apps, by app id. Hosts follow this table.
+pub const APP_NETWORKS: Table<types::network::AppNetwork> = Table::new("objects/app-networks/");
 /// Where logs are sent to, by id. Hosts follow this table.
 pub const SINKS: Table<Sink> = Table::new("objects/sinks/");
 /// How hosts fare with sinks, by sink and host. No row is no trouble yet.

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use types::app::{App, Artifact, Deployment, Release, SshKey};
 use types::keep::ClusterKeep;
+use types::network::{AppNetwork, NetworkPolicy};
 use types::provider::{Provider, Resource};
 use types::route::Route;
 use types::sink::Sink;
@@ -87,6 +88,15 @@ pub enum BackupObject {
         app: AppId,
         /// The others.
         to: BTreeSet<AppId>,
+    },
+    /// The cluster's network policy.
+    Network(NetworkPolicy),
+    /// Additional network access of an app.
+    AppNetwork {
+        /// Which app.
+        app: AppId,
+        /// Its exceptions and open host ports.
+        network: AppNetwork,
     },
     /// A route.
     Route(Box<Route>),

@@ -1,0 +1,49 @@
+//! Probing the network of jobs on all hosts of a cluster.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
+use std::path::Path;
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use types::HostId;
+use types::network::{Probe, ProbeOutcome};
+
+use crate::host::{PROBE, PROBE_LISTEN, ProbeRequest};
+use crate::overview::{ANSWER_MAX, ask_all};
+
+/// Timeout for one host's probes. Failing ones take about 10 s.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The probes of one host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HostProbes {
+    /// The host.
+    pub host: HostId,
+    /// Its results.
+    pub probes: Vec<Probe>,
+}
+
+/// Run the probes on these hosts at once. A host that cannot run them is reported as skipped.
+#[must_use]
+pub fn run(run_dir: &Path, hosts: &[HostId]) -> Vec<HostProbes> {
+    let listen = |host: &crate::Client| {
+        let mut stream = host.lines(&PROBE_LISTEN, &[], &[], &())?;
+        let address: Option<SocketAddrV4> = stream.next().transpose()?;
+        Ok(address.map(|address| (address, stream)))
+    };
+    // Each listener lasts as long as its stream.
+    let listeners = if hosts.len() > 1 { ask_all(run_dir, hosts.to_vec(), ANSWER_MAX, listen) } else { Vec::new() };
+    let address = |(host, answer): &(HostId, Result<Option<(SocketAddrV4, _)>, _>)| {
+        Some((host.clone(), answer.as_ref().ok()?.as_ref()?.0))
+    };
+    let peers: BTreeMap<HostId, SocketAddrV4> = listeners.iter().filter_map(address).collect();
+    let request = ProbeRequest { peers };
+    let answers = ask_all(run_dir, hosts.to_vec(), PROBE_TIMEOUT, |host| host.call(&PROBE, &[], &request));
+    let skipped = |error| {
+        let detail = format!("the host did not run the probes: {error}");
+        vec![Probe { name: "setup".to_owned(), outcome: ProbeOutcome::Skipped, detail, commands: Vec::new() }]
+    };
+    answers.into_iter().map(|(host, answer)| HostProbes { host, probes: answer.unwrap_or_else(skipped) }).collect()
+}
