@@ -1,20 +1,17 @@
-//! The bridge, its uplink, and the debt of settings that were changed on it.
+//! The bridge and its uplink.
 
-use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 use netlink_packet_route::link::InfoKind;
 
-use crate::core::name::{End, mac};
+use crate::core::name::{End, Mac, mac};
 use crate::core::overlay;
 use crate::core::subnet::Subnet;
 use crate::error::NetError;
 use crate::limits::{MTU_DEFAULT, OVERLAY_BYTES};
-use crate::netlink::{Link, Netlink};
+use crate::netlink::{Address, Link, Netlink};
 use crate::options::Options;
-use crate::sysctl::{self, Forwarding};
-
-/// The bridge's alias says which interfaces did not forward before we came; they are set back in the end.
-const DEBT: &str = "slipway, forwarding was off on:";
+use crate::sysctl;
 
 /// The interface towards the internet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,38 +38,65 @@ pub(crate) fn mtu(options: &Options, uplink: Option<&Uplink>) -> u32 {
     if options.overlay.is_some() { whole - OVERLAY_BYTES } else { whole }
 }
 
-/// Make or adopt the bridge with its address. Its index.
-pub(crate) fn ensure(netlink: &Netlink, options: &Options, mtu: u32) -> Result<u32, NetError> {
+/// Make, adopt or repair the bridge with its address and route. Returns its index, and adds what was missing to `made`.
+pub(crate) fn ensure(netlink: &Netlink, options: &Options, mtu: u32, made: &mut Vec<String>) -> Result<u32, NetError> {
     let name = &options.bridge;
     let gateway = options.gateway();
     let address = mac(End::Bridge, gateway);
-    let found = netlink.link(name)?;
-    let own = [found.clone(), netlink.link(&overlay::link(name))?];
-    refuse_overlap(netlink, options.subnet, &own.into_iter().flatten().collect::<Vec<Link>>())?;
-    let index = match found {
+    let link = match netlink.link(name)? {
         Some(link) if link.kind != Some(InfoKind::Bridge) => return Err(NetError::NotABridge { name: name.clone() }),
-        Some(link) => {
-            if link.mac != address || link.mtu != mtu {
-                netlink.set_mac_and_mtu(link.index, name, address, mtu)?;
-            }
-            link.index
-        }
+        Some(link) => link,
         None => {
             netlink.add_bridge(name, address, mtu)?;
-            let made = netlink.link(name)?.ok_or_else(|| NetError::NotABridge { name: name.clone() })?;
-            made.index
+            made.push(format!("the link {name}"));
+            netlink.link(name)?.ok_or_else(|| NetError::NotABridge { name: name.clone() })?
         }
     };
-    sysctl::disable_ipv6(name)?;
     sysctl::refuse_shortcuts(name)?;
-    sysctl::keep_connections();
-    netlink.add_address(index, gateway, options.subnet.prefix())?;
-    netlink.raise(index, name)?;
-    Ok(index)
+    configure(netlink, &link, address, mtu, (gateway, options.subnet.prefix()), made)?;
+    if !netlink
+        .routes()?
+        .iter()
+        .any(|route| route.is_main && route.to == options.subnet && route.link == Some(link.index))
+    {
+        netlink.add_subnet_route(link.index, options.subnet)?;
+        made.push(format!("the route to {}", options.subnet));
+    }
+    Ok(link.index)
 }
 
-fn refuse_overlap(netlink: &Netlink, subnet: Subnet, own: &[Link]) -> Result<(), NetError> {
-    let is_own = |index| own.iter().any(|link| link.index == index);
+/// Give the bridge or the VXLAN link its addresses and MTU, and bring it up. Changes only what differs.
+pub(crate) fn configure(
+    netlink: &Netlink,
+    link: &Link,
+    mac: Mac,
+    mtu: u32,
+    (address, prefix): (Ipv4Addr, u8),
+    made: &mut Vec<String>,
+) -> Result<(), NetError> {
+    let name = &link.name;
+    // The MTU follows the uplink and the bridge's ports, so a difference is no sign of another program.
+    if link.mac != mac || link.mtu != mtu {
+        netlink.set_mac_and_mtu(link.index, name, mac, mtu)?;
+        made.extend((link.mac != mac).then(|| format!("the hardware address of {name}")));
+    }
+    sysctl::disable_ipv6(name)?;
+    if !netlink.addresses()?.contains(&Address { index: link.index, address, prefix }) {
+        netlink.add_address(link.index, address, prefix)?;
+        made.push(format!("the address of {name}"));
+    }
+    if !link.is_up {
+        netlink.raise(link.index, name)?;
+        made.push(format!("the up state of {name}"));
+    }
+    Ok(())
+}
+
+/// Refuse a subnet that another interface has an address in.
+pub(crate) fn refuse_overlap(netlink: &Netlink, options: &Options) -> Result<(), NetError> {
+    let subnet = options.subnet;
+    let own = [netlink.link(&options.bridge)?, netlink.link(&overlay::link(&options.bridge))?];
+    let is_own = |index| own.iter().flatten().any(|link| link.index == index);
     for found in netlink.addresses()?.into_iter().filter(|found| !is_own(found.index)) {
         let Some(other) = Subnet::of(found.address, found.prefix) else { continue };
         if subnet.overlaps(other) {
@@ -82,45 +106,4 @@ fn refuse_overlap(netlink: &Netlink, subnet: Subnet, own: &[Link]) -> Result<(),
         }
     }
     Ok(())
-}
-
-/// Let packets pass between bridge and uplink. To be called once the rules are in force.
-pub(crate) fn forward(netlink: &Netlink, bridge: &str, uplink: Option<&Uplink>) -> Result<(), NetError> {
-    sysctl::set_forwarding(bridge, Forwarding::On)?;
-    let Some(Uplink { name: uplink, .. }) = uplink else { return Ok(()) };
-    let links = netlink.links()?;
-    // When another network of ours switched it on, whoever is torn down last switches it off.
-    let owed_by_other = links.iter().any(|link| link.name != bridge && debts(&link.alias).contains(uplink));
-    if (sysctl::forwarding(uplink) == Forwarding::Off || owed_by_other)
-        && let Some(own) = links.iter().find(|link| link.name == bridge)
-    {
-        let mut owed = debts(&own.alias);
-        if owed.insert(uplink.clone()) {
-            netlink.set_alias(own.index, bridge, &alias(&owed))?;
-        }
-    }
-    sysctl::set_forwarding(uplink, Forwarding::On)
-}
-
-/// Remove the bridge and set back what was changed for it.
-pub(crate) fn remove(netlink: &Netlink, bridge: &str) -> Result<(), NetError> {
-    let links = netlink.links()?;
-    let Some(own) = links.iter().find(|link| link.name == bridge) else { return Ok(()) };
-    let owed_by_others: BTreeSet<String> =
-        links.iter().filter(|link| link.name != bridge).flat_map(|link| debts(&link.alias)).collect();
-    for uplink in debts(&own.alias).difference(&owed_by_others) {
-        if links.iter().any(|link| link.name == *uplink) {
-            sysctl::set_forwarding(uplink, Forwarding::Off)?;
-        }
-    }
-    netlink.remove(bridge)
-}
-
-fn debts(alias: &str) -> BTreeSet<String> {
-    let listed = alias.strip_prefix(DEBT).unwrap_or_default();
-    listed.split_whitespace().map(str::to_owned).collect()
-}
-
-fn alias(owed: &BTreeSet<String>) -> String {
-    owed.iter().fold(DEBT.to_owned(), |text, link| format!("{text} {link}"))
 }

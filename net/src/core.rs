@@ -1,7 +1,11 @@
 //! What is decided without touching the kernel: addresses, names, rules.
 
 pub mod firewall;
+pub mod firewalld;
+pub mod foreign;
 pub mod ipam;
+pub mod iptables;
 pub mod name;
 pub mod overlay;
+pub mod ruleset;
 pub mod subnet;

@@ -40,6 +40,22 @@ pub enum NetError {
         /// What the kernel said.
         source: io::Error,
     },
+    /// Another firewall's program failed.
+    #[error("run `{command}`: {why}")]
+    Tool {
+        /// The command line.
+        command: String,
+        /// Its exit status and error output, or why it did not run.
+        why: String,
+        /// Its exit code.
+        code: Option<i32>,
+    },
+    /// The bridge's alias has no room to record more interfaces.
+    #[error("too many interfaces: jobs get no replies through {} until net.ipv4.ip_forward is set to 1", names.join(", "))]
+    TooManyInterfaces {
+        /// The interfaces whose forwarding stays off.
+        names: Vec<String>,
+    },
     /// A kernel setting could not be written.
     #[error("write {value} to {}", path.display())]
     Sysctl {

@@ -1,10 +1,11 @@
 //! The network of one host: an address for every job, a way out, and nothing else that it can reach.
 //!
 //! Knows no store, no HTTP and no runtime: a job is its id and the process id of whoever holds its network
-//! namespace. Everything is netlink; no tool is run and no output parsed.
+//! namespace. Our own state is netlink; programs are run only for firewalld, iptables-legacy and the text of a rule.
 //!
 //! Entry points: [`Network::open`] makes or adopts the bridge and the rules, [`Network::attach`] wires a job,
 //! [`Network::reconcile`] removes what no live job owns, [`Network::meet`] leads to other hosts, [`Network::link`] lets jobs reach others, [`Network::teardown`] leaves nothing.
+//! [`Network::restrict`] applies the operator's policy, and [`Network::probe`] tests the network from inside.
 //! [`raise_loopback`] is all that a job without a network needs.
 //!
 //! ```text
@@ -19,7 +20,9 @@
 //! - The rules are replaced in one transaction; there is no moment without them.
 //! - The kernel is the only record: names follow from job ids, addresses from hardware addresses. A daemon that
 //!   starts again adopts what it finds and interrupts no connection.
-//! - Rules match our bridge only. Other traffic of the host is neither opened nor closed.
+//! - Kernel state is compared with the desired state whenever it changes, and restored (`owner::repair`, `table`).
+//! - Other traffic of the host is neither opened nor closed. In other firewalls we add only rules that carry our name and
+//!   accept our own traffic (`exempt`); our table still filters that traffic.
 //!
 //! Failure model: an operation that fails undoes what it did and says which act failed on what. A link, table or
 //! address that is already gone counts as removed. The owner thread ends only when the last [`Network`] is dropped;
@@ -33,6 +36,9 @@
 mod bridge;
 pub mod core;
 mod error;
+mod events;
+mod exempt;
+mod forwarding;
 mod limits;
 mod netlink;
 mod netns;
@@ -42,14 +48,19 @@ mod options;
 mod overlay;
 mod owner;
 mod ping;
+mod probe;
 mod routes;
 mod sysctl;
+mod table;
+mod tool;
 
+pub use crate::core::firewall::{Access, Grants};
 pub use crate::core::overlay::Neighbour;
 pub use crate::core::subnet::Subnet;
 pub use error::NetError;
 pub use netns::raise_loopback;
-pub use network::{Attachment, Network, Reach, Reconciled, own_addresses, uplink_address};
+pub use network::{Attachment, Network, Reach, Reconciled, own_addresses, remove, uplink_address};
 pub use options::{Options, Overlay};
 pub use ping::ping;
+pub use probe::{ProbeListener, ProbeTargets};
 pub use routes::{HostRoute, routes};

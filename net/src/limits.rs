@@ -26,8 +26,42 @@ pub(crate) const NFT_REPLY_BYTES: usize = 64 * 1024;
 /// How long a netlink answer may take before we say so: the kernel answers at once or not at all.
 pub(crate) const NETLINK_WAIT: Duration = Duration::from_secs(10);
 
-/// How often the uplink is looked at again: a dump of the routes, some 50 us.
-pub(crate) const UPLINK_CHECK: Duration = Duration::from_secs(5);
+/// Interval for reading the ruleset's generation and the kernel's notifications. Jobs are unfiltered for this long after a flush.
+pub(crate) const TICK: Duration = Duration::from_millis(200);
+
+/// Minimum time between two checks of links and routes. Every start of a job causes one.
+pub(crate) const CHECK_GAP: Duration = Duration::from_millis(500);
+
+/// Interval of checks without a notification, for the settings that send none.
+pub(crate) const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Delay before a failed repair is tried again.
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Notifications read in one tick, so that a flood cannot starve calls.
+pub(crate) const EVENTS_PER_TICK_MAX: usize = 4_096;
+
+/// Attempts to write our table and read it back while other programs commit transactions. The next tick goes on.
+pub(crate) const REPLACE_TRIES: u32 = 3;
+
+/// Polling interval for iptables-legacy, on hosts that use it.
+pub(crate) const LEGACY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Timeout for another firewall's program. `firewall-cmd` waits while firewalld reloads.
+pub(crate) const TOOL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Failures in a row after which another firewall is tried only every [`TOOL_RETRY_INTERVAL`].
+pub(crate) const TOOL_TRIES_QUICK: u32 = 10;
+pub(crate) const TOOL_RETRY_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The kernel's limit for an interface alias.
+pub(crate) const ALIAS_BYTES_MAX: usize = 255;
+
+/// Timeout of one probe attempt. It includes one retransmission of a SYN.
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// Receive buffer for trace messages: a packet causes one for each rule that it matches.
+pub(crate) const TRACE_BUFFER_BYTES: usize = 4 << 20;
 
 /// How long the wire of a dead job may take to go with its namespace, before it is removed. To remove it at once makes the kernel
 /// wait twice, and with it every job that starts.

@@ -3,6 +3,7 @@
 //! A socket belongs to the network namespace of the thread that opened it, so a [`Netlink`] speaks for one
 //! namespace for good, from whatever thread it is used.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,13 +15,15 @@ use futures_util::future::{try_join, try_join5};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::AddressAttribute;
 use netlink_packet_route::link::{
-    AfSpecInet6, AfSpecUnspec, BridgeStpState, In6AddrGenMode, InfoBridgePort, InfoData, InfoKind, InfoVeth, InfoVxlan,
-    LinkAttribute, LinkInfo, LinkMessage, State,
+    AfSpecInet6, AfSpecUnspec, BridgeStpState, In6AddrGenMode, InfoBridgePort, InfoData, InfoKind, InfoPortData,
+    InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage, State,
 };
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteMetric};
+use netlink_packet_route::route::{
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
+};
 use nix::errno::Errno;
 use rtnetlink::{
     Handle, LinkBridge, LinkBridgePort, LinkGetRequest, LinkMessageBuilder, LinkUnspec, LinkVeth, LinkVxlan,
@@ -47,6 +50,10 @@ pub(crate) struct Link {
     pub(crate) alias: String,
     /// Whether packets pass: a link that was just raised loses them until the kernel has seen to it.
     pub(crate) is_live: bool,
+    /// Whether it is administratively up.
+    pub(crate) is_up: bool,
+    /// Whether it is a bridge port that is isolated and learns nothing.
+    pub(crate) is_sealed: bool,
     /// The UDP port of a VXLAN interface.
     pub(crate) overlay_port: Option<u16>,
 }
@@ -339,6 +346,41 @@ impl Netlink {
         self.runtime.block_on(batch).map(drop)
     }
 
+    fn neighbour_table(&self, family: AddressFamily) -> Result<Vec<NeighbourMessage>, NetError> {
+        let mut request = self.handle.neighbours().get();
+        request.message_mut().header.family = family;
+        self.wait("list", "neighbours", request.execute().try_collect())
+    }
+
+    /// The permanent ARP entries of a link.
+    pub(crate) fn neighbours(&self, link: u32) -> Result<BTreeMap<Ipv4Addr, Mac>, NetError> {
+        let mut entries = self.neighbour_table(AddressFamily::Inet)?;
+        entries.retain(|entry| entry.header.ifindex == link && entry.header.state == NeighbourState::Permanent);
+        Ok(entries.iter().filter_map(neighbour).filter_map(|(mac, address)| Some((address?, mac))).collect())
+    }
+
+    /// The forwarding entries of all bridges and VXLAN links, the latter with the host that they lead to.
+    pub(crate) fn forwarding_entries(&self) -> Result<BTreeMap<Mac, Option<Ipv4Addr>>, NetError> {
+        Ok(self.neighbour_table(AddressFamily::Bridge)?.iter().filter_map(neighbour).collect())
+    }
+
+    /// Make a link a port of the bridge.
+    pub(crate) fn set_controller(&self, link: &Link, bridge: u32) -> Result<(), NetError> {
+        let message = LinkUnspec::new_with_index(link.index).controller(bridge).build();
+        self.wait("put on the bridge", &link.name, self.handle.link().change(message).execute())
+    }
+
+    /// The route that the kernel adds by itself with the bridge's address.
+    pub(crate) fn add_subnet_route(&self, link: u32, subnet: Subnet) -> Result<(), NetError> {
+        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+            .destination_prefix(subnet.base(), subnet.prefix())
+            .output_interface(link)
+            .pref_source(subnet.gateway())
+            .scope(RouteScope::Link)
+            .protocol(RouteProtocol::Kernel);
+        self.wait("add route", subnet, self.handle.route().add(route.build()).replace().execute())
+    }
+
     /// Forget it; fine when there is none.
     pub(crate) fn remove_end(&self, end: FarEnd) -> Result<(), NetError> {
         self.remove_neighbour(end.link, end.address)?;
@@ -520,6 +562,8 @@ fn link(message: LinkMessage) -> Link {
         mtu: 0,
         alias: String::new(),
         is_live: false,
+        is_up: message.header.flags.contains(LinkFlags::Up),
+        is_sealed: false,
         overlay_port: None,
     };
     for attribute in message.attributes {
@@ -534,6 +578,10 @@ fn link(message: LinkMessage) -> Link {
                 for fact in facts {
                     match fact {
                         LinkInfo::Kind(kind) => link.kind = Some(kind),
+                        LinkInfo::PortData(InfoPortData::BridgePort(flags)) => {
+                            let sealed = [InfoBridgePort::Isolated(true), InfoBridgePort::Learning(false)];
+                            link.is_sealed = sealed.iter().all(|flag| flags.contains(flag));
+                        }
                         LinkInfo::Data(InfoData::Vxlan(data)) => {
                             link.overlay_port = data.into_iter().find_map(|datum| match datum {
                                 InfoVxlan::Port(port) => Some(port),
@@ -548,6 +596,23 @@ fn link(message: LinkMessage) -> Link {
         }
     }
     link
+}
+
+fn neighbour(entry: &NeighbourMessage) -> Option<(Mac, Option<Ipv4Addr>)> {
+    let mut mac = None;
+    let mut address = None;
+    for attribute in &entry.attributes {
+        match attribute {
+            NeighbourAttribute::LinkLayerAddress(bytes) => mac = Mac::try_from(bytes.as_slice()).ok(),
+            NeighbourAttribute::Destination(NeighbourAddress::Inet(found)) => address = Some(*found),
+            // In the bridge family the packet crate leaves the address undecoded.
+            NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
+                address = <[u8; 4]>::try_from(bytes.as_slice()).ok().map(Ipv4Addr::from);
+            }
+            _ => {}
+        }
+    }
+    Some((mac?, address))
 }
 
 fn kernel_error(error: rtnetlink::Error) -> io::Error {

@@ -8,6 +8,7 @@ use nix::unistd::Pid;
 use types::JobId;
 use types::job::PublishedPort;
 
+use crate::core::firewall::Access;
 use crate::core::overlay::{self, Neighbour};
 use crate::core::subnet::Subnet;
 use crate::error::NetError;
@@ -52,6 +53,15 @@ pub fn own_addresses(bridge: &str) -> Result<Vec<Ipv4Addr>, NetError> {
     let is_outer = |index| links.iter().any(|link| link.index == index && !inner.contains(&link.name));
     let found = netlink.addresses()?.into_iter().filter(|found| is_outer(found.index));
     Ok(found.map(|found| found.address).collect())
+}
+
+/// Remove whatever is left of the network with this bridge and table, including its rules in other firewalls. For use when
+/// no [`Network`] is open.
+///
+/// # Errors
+/// When the kernel or another firewall refuses; the call can be made again.
+pub fn remove(bridge: &str, table: &str) -> Result<(), NetError> {
+    crate::owner::remove(&Netlink::open()?, bridge, table, &BTreeSet::new())
 }
 
 /// What [`Network::reconcile`] found and did.
@@ -133,7 +143,8 @@ impl Network {
         published: &[PublishedPort],
         pid: Pid,
     ) -> Result<Attachment, NetError> {
-        let (job, as_known) = (job.clone(), Known { group: group.to_owned(), published: published.to_vec() });
+        let (job, as_known) =
+            (job.clone(), Known { group: group.to_owned(), published: published.to_vec(), ..Known::default() });
         self.call(|reply| Call::Attach { job, as_known, pid, reply })?
     }
 
@@ -144,6 +155,14 @@ impl Network {
     /// When the kernel refuses; the call can be made again.
     pub fn link(&self, reach: Reach) -> Result<(), NetError> {
         self.call(|reply| Call::Link { reach, reply })?
+    }
+
+    /// Replace the operator's policy. Connections to other machines that are open stay open.
+    ///
+    /// # Errors
+    /// When the kernel refuses; the network keeps trying.
+    pub fn restrict(&self, access: Access) -> Result<(), NetError> {
+        self.call(|reply| Call::Restrict { access, reply })?
     }
 
     /// Have these ports of the host lead to the job, and no others.
@@ -260,7 +279,7 @@ impl Network {
         self.call(|reply| Call::Teardown { reply })?
     }
 
-    fn call<T>(&self, make: impl FnOnce(SyncSender<T>) -> Call) -> Result<T, NetError> {
+    pub(crate) fn call<T>(&self, make: impl FnOnce(SyncSender<T>) -> Call) -> Result<T, NetError> {
         let (reply, answer) = sync_channel(1);
         self.calls.send(make(reply)).map_err(|_| NetError::Closed)?;
         answer.recv().map_err(|_| NetError::Closed)

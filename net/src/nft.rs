@@ -15,13 +15,25 @@ use netlink_packet_netfilter::nftables::{
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
-use nix::sys::socket::{setsockopt, sockopt::ReceiveTimeout};
+use nix::sys::socket::{
+    setsockopt,
+    sockopt::{ReceiveTimeout, SndBufForce},
+};
 use nix::sys::time::{TimeVal, TimeValLike};
 
-use crate::core::firewall::{Chain, Hook, LINKS, Link, Match, Op, Rule, Verdict, Written};
+use crate::core::firewall::{
+    Chain, Hook, LINKS, Link, MARK_MASK, MARK_PRIORITY, Match, Op, Path, Rule, Verdict, Written,
+};
+use crate::core::foreign::{self, Plan};
 use crate::core::subnet::Subnet;
 use crate::error::NetError;
 use crate::limits::{NETLINK_WAIT, NFT_REPLY_BYTES};
+
+mod read;
+mod trace;
+
+pub(crate) use read::{Family, Reader, TableInfo, messages};
+pub(crate) use trace::{Dropped, Tracer};
 
 // linux/netfilter.h, linux/netfilter/nf_tables.h: what the packet crate leaves to its callers.
 const NFNL_SUBSYS_NFTABLES: u16 = 10;
@@ -40,6 +52,8 @@ const NFTA_CT_DREG: u16 = 1;
 const NFTA_CT_KEY: u16 = 2;
 const NFT_CT_STATE: u32 = 0;
 const CT_ESTABLISHED_OR_RELATED: u32 = 0b110;
+const NFT_CT_DIRECTION: u32 = 1;
+const CT_DIRECTION_REPLY: u8 = 1;
 const NFT_CT_STATUS: u32 = 2;
 const CT_DESTINATION_TRANSLATED: u32 = 1 << 5;
 const NFTA_FIB_DREG: u16 = 1;
@@ -62,22 +76,63 @@ const PRIORITY_SOURCE_NAT: i32 = 100;
 const PRIORITY_DESTINATION_NAT: i32 = -100;
 const LINK_NAME_FIELD_BYTES: usize = 16;
 
+type Message = NetlinkMessage<NetfilterMessage>;
+
 /// Bring all of `ops` into force, or none.
 pub(crate) fn apply(table: &str, ops: &[Op]) -> Result<(), NetError> {
-    let refused = |index: usize, source| NetError::Rules {
+    let refused = |(index, source): (usize, io::Error)| NetError::Rules {
         table: table.to_owned(),
         op: ops.get(index).map_or_else(|| "the batch".to_owned(), |op| Written(table, op).to_string()),
         source,
     };
-    let whole = |source| refused(usize::MAX, source);
-    let mut socket = Socket::new(NETLINK_NETFILTER).map_err(whole)?;
-    socket.bind_auto().map_err(whole)?;
+    let socket = socket().map_err(|source| refused((usize::MAX, source)))?;
+    commit(&socket, ops.iter().map(|op| message(table, op)).collect()).map_err(refused)
+}
+
+/// Add and remove our rules in a chain of another program, in one transaction.
+pub(crate) fn edit_foreign(table: &TableInfo, chain: &str, owner: &str, plan: &Plan) -> Result<(), NetError> {
+    let mut batch = Vec::new();
+    for (mark, before) in &plan.add {
+        let counter = Expressions::Other { expression_type: "counter".to_owned(), attributes: Vec::new() };
+        let mut expressions = vec![meta(MetaKey::Mark), bitwise(MARK_MASK.to_ne_bytes().to_vec())];
+        expressions.extend([cmp(Operator::Equal, mark.bits().to_ne_bytes().to_vec()), counter]);
+        expressions.extend(verdict_expressions(Verdict::Accept));
+        let mut rule = rule_message(&table.name, chain, expressions);
+        // A comment as `nft` and `iptables` read it: type 0, length, text with its final zero.
+        let comment = foreign::comment(owner, *mark);
+        let head = [0, u8::try_from(comment.len() + 1).unwrap_or(0)];
+        rule.attributes.push(RuleAttribute::UserData([&head, comment.as_bytes(), &[0]].concat()));
+        rule.attributes.extend(before.map(RuleAttribute::Position));
+        let flags = if before.is_some() { NLM_F_CREATE } else { NLM_F_CREATE | NLM_F_APPEND };
+        batch.push(wrap(table.family, NfTablesMessage::NewRule(rule), flags));
+    }
+    for handle in &plan.remove {
+        let table_name = RuleAttribute::Table(table.name.clone());
+        let attributes = vec![table_name, RuleAttribute::Chain(chain.to_owned()), RuleAttribute::Handle(*handle)];
+        batch.push(wrap(table.family, NfTablesMessage::DeleteRule(RuleMessage { attributes }), 0));
+    }
+    let refused =
+        |source| NetError::Rules { table: table.name.clone(), op: format!("exemptions in chain {chain}"), source };
+    commit(&socket().map_err(refused)?, batch).map_err(|(_, source)| refused(source))
+}
+
+fn socket() -> io::Result<Socket> {
+    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+    socket.bind_auto()?;
     let wait = TimeVal::seconds(i64::try_from(NETLINK_WAIT.as_secs()).unwrap_or(i64::MAX));
-    setsockopt(&socket, ReceiveTimeout, &wait).map_err(|errno| whole(errno.into()))?;
-    let sent = socket.send_to(&batch(table, ops), &SocketAddr::new(0, 0), 0).map_err(whole)?;
-    debug_assert!(sent > 0);
+    setsockopt(&socket, ReceiveTimeout, &wait)?;
+    Ok(socket)
+}
+
+/// Send one transaction. A failure comes with the index of the refused message, or `usize::MAX` for the whole.
+fn commit(socket: &Socket, messages: Vec<Message>) -> Result<(), (usize, io::Error)> {
+    let whole = |source| (usize::MAX, source);
     // Sequence 0 begins the batch, so operation `n` is number `n + 1`; only the last one asks for an answer.
-    let last = u32::try_from(ops.len()).unwrap_or(u32::MAX);
+    let last = u32::try_from(messages.len()).unwrap_or(u32::MAX);
+    let batch = batch(messages);
+    // The batch must fit the send buffer. Where this is not permitted, the default size holds some 700 rules.
+    let _ = setsockopt(socket, SndBufForce, &(batch.len() + NFT_REPLY_BYTES));
+    socket.send_to(&batch, &SocketAddr::new(0, 0), 0).map_err(whole)?;
     let mut first_refused: Option<(u32, io::Error)> = None;
     loop {
         let mut bytes = Vec::with_capacity(NFT_REPLY_BYTES);
@@ -99,7 +154,7 @@ pub(crate) fn apply(table: &str, ops: &[Op]) -> Result<(), NetError> {
                     None => Ok(()),
                     Some((number, source)) => {
                         let index = usize::try_from(number).unwrap_or(usize::MAX).wrapping_sub(1);
-                        Err(refused(index, source))
+                        Err((index, source))
                     }
                 };
             }
@@ -107,16 +162,15 @@ pub(crate) fn apply(table: &str, ops: &[Op]) -> Result<(), NetError> {
     }
 }
 
-fn batch(table: &str, ops: &[Op]) -> Vec<u8> {
+fn batch(mut messages: Vec<Message>) -> Vec<u8> {
     let edge = |message| {
         let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, NFNL_SUBSYS_NFTABLES);
         NetlinkMessage::from(NetfilterMessage::new(header, message))
     };
-    let mut messages = vec![edge(ControlMessage::BatchBegin)];
-    messages.extend(ops.iter().map(|op| message(table, op)));
-    if let Some(last) = messages.last_mut().filter(|_| !ops.is_empty()) {
+    if let Some(last) = messages.last_mut() {
         last.header.flags |= NLM_F_ACK;
     }
+    messages.insert(0, edge(ControlMessage::BatchBegin));
     messages.push(edge(ControlMessage::BatchEnd));
     let mut bytes = Vec::new();
     for (number, mut message) in messages.into_iter().enumerate() {
@@ -146,25 +200,39 @@ fn message(table: &str, op: &Op) -> NetlinkMessage<NetfilterMessage> {
         Op::AddLinks(links) => (NfTablesMessage::NewSetElement(elements(table, links)), NLM_F_CREATE),
         Op::RemoveLinks(links) => (NfTablesMessage::DeleteSetElement(elements(table, links)), 0),
         Op::AddChain(chain) => (NfTablesMessage::NewChain(chain_message(table, *chain)), NLM_F_CREATE),
-        Op::AddRule(rule) => (NfTablesMessage::NewRule(rule_message(table, rule)), NLM_F_CREATE | NLM_F_APPEND),
+        Op::AddRule(Rule { chain, when, then }) => {
+            let expressions = when.iter().flat_map(match_expressions).chain(verdict_expressions(*then)).collect();
+            (NfTablesMessage::NewRule(rule_message(table, chain, expressions)), NLM_F_CREATE | NLM_F_APPEND)
+        }
     };
-    let header = NetfilterHeader::new(NetfilterProtoFamily::Inet, 0, 0);
+    wrap(Family::Inet, inner, flags)
+}
+
+fn wrap(family: Family, inner: NfTablesMessage, flags: u16) -> Message {
+    let header = NetfilterHeader::new(NetfilterProtoFamily::from(family as u8), 0, 0);
     let mut message = NetlinkMessage::from(NetfilterMessage::new(header, inner));
     message.header.flags = flags;
     message
 }
 
 fn chain_message(table: &str, chain: Chain) -> ChainMessage {
-    let mut attributes = vec![ChainAttribute::Table(table.to_owned()), ChainAttribute::Name(chain.name.to_owned())];
-    if let Some(hook) = chain.hook {
-        let (kind, number, priority) = match hook {
-            Hook::Prerouting => ("filter", InetHookNumber::PreRouting, PRIORITY_FILTER),
-            Hook::Input => ("filter", InetHookNumber::LocalIn, PRIORITY_FILTER),
-            Hook::Forward => ("filter", InetHookNumber::Forward, PRIORITY_FILTER),
-            Hook::DestinationNat => ("nat", InetHookNumber::PreRouting, PRIORITY_DESTINATION_NAT),
-            Hook::OwnDestinationNat => ("nat", InetHookNumber::LocalOut, PRIORITY_DESTINATION_NAT),
-            Hook::SourceNat => ("nat", InetHookNumber::PostRouting, PRIORITY_SOURCE_NAT),
-        };
+    let hook = chain.hook.map(|hook| match hook {
+        Hook::Prerouting => ("filter", InetHookNumber::PreRouting, PRIORITY_FILTER),
+        Hook::Input => ("filter", InetHookNumber::LocalIn, PRIORITY_FILTER),
+        Hook::Forward => ("filter", InetHookNumber::Forward, PRIORITY_FILTER),
+        Hook::DestinationNat => ("nat", InetHookNumber::PreRouting, PRIORITY_DESTINATION_NAT),
+        Hook::OwnDestinationNat => ("nat", InetHookNumber::LocalOut, PRIORITY_DESTINATION_NAT),
+        Hook::SourceNat => ("nat", InetHookNumber::PostRouting, PRIORITY_SOURCE_NAT),
+        Hook::Mark(Path::Input) => ("filter", InetHookNumber::LocalIn, MARK_PRIORITY),
+        Hook::Mark(Path::Forward) => ("filter", InetHookNumber::Forward, MARK_PRIORITY),
+        Hook::Mark(Path::Output) => ("filter", InetHookNumber::LocalOut, MARK_PRIORITY),
+    });
+    hooked_chain(table, chain.name, hook)
+}
+
+fn hooked_chain(table: &str, name: &str, hook: Option<(&str, InetHookNumber, i32)>) -> ChainMessage {
+    let mut attributes = vec![ChainAttribute::Table(table.to_owned()), ChainAttribute::Name(name.to_owned())];
+    if let Some((kind, number, priority)) = hook {
         attributes.push(ChainAttribute::Policy(NF_ACCEPT));
         attributes.push(ChainAttribute::Type(kind.to_owned()));
         attributes.push(ChainAttribute::Hook(vec![
@@ -208,9 +276,7 @@ fn elements(table: &str, links: &[Link]) -> SetElementMessage {
     }
 }
 
-fn rule_message(table: &str, rule: &Rule) -> RuleMessage {
-    let mut expressions: Vec<Expressions> = rule.when.iter().flat_map(match_expressions).collect();
-    expressions.extend(verdict_expressions(rule.then));
+fn rule_message(table: &str, chain: &str, expressions: Vec<Expressions>) -> RuleMessage {
     // An expression without attributes has a name only; the kernel refuses an empty nest.
     let list = expressions.into_iter().map(|expression| match expression {
         Expressions::Other { expression_type, attributes } if attributes.is_empty() => {
@@ -221,7 +287,7 @@ fn rule_message(table: &str, rule: &Rule) -> RuleMessage {
     RuleMessage {
         attributes: vec![
             RuleAttribute::Table(table.to_owned()),
-            RuleAttribute::Chain(rule.chain.to_owned()),
+            RuleAttribute::Chain(chain.to_owned()),
             RuleAttribute::Expressions(list.collect()),
         ],
     }
@@ -235,6 +301,7 @@ fn match_expressions(when: &Match) -> Vec<Expressions> {
         Match::To(link) => vec![meta(MetaKey::Oifname), cmp(Equal, link_name(link))],
         Match::NotTo(link) => vec![meta(MetaKey::Oifname), cmp(NotEqual, link_name(link))],
         Match::Established => tracked(NFT_CT_STATE, CT_ESTABLISHED_OR_RELATED),
+        Match::Reply => vec![conntrack(NFT_CT_DIRECTION), cmp(Equal, vec![CT_DIRECTION_REPLY])],
         Match::Translated => tracked(NFT_CT_STATUS, CT_DESTINATION_TRANSLATED),
         Match::ForHost => {
             let kind = Expressions::Other {
@@ -270,11 +337,14 @@ fn match_expressions(when: &Match) -> Vec<Expressions> {
 
 /// Whether the connection has any of these bits.
 fn tracked(key: u32, bits: u32) -> Vec<Expressions> {
-    let value = Expressions::Other {
+    vec![conntrack(key), bitwise(bits.to_ne_bytes().to_vec()), cmp(Operator::NotEqual, vec![0; 4])]
+}
+
+fn conntrack(key: u32) -> Expressions {
+    Expressions::Other {
         expression_type: "ct".to_owned(),
         attributes: vec![number(NFTA_CT_DREG, Register::Reg1.into()), number(NFTA_CT_KEY, key)],
-    };
-    vec![value, bitwise(bits.to_ne_bytes().to_vec()), cmp(Operator::NotEqual, vec![0; 4])]
+    }
 }
 
 /// In a table of family inet an IPv4 field means nothing until the packet is known to be IPv4.
@@ -297,14 +367,16 @@ fn destination_port(protocol: u8, port: u16) -> Vec<Expressions> {
     ]
 }
 
-fn verdict_expressions(verdict: Verdict) -> Vec<Expressions> {
-    let Verdict::SendTo(to) = verdict else { return vec![verdict_expression(verdict)] };
-    let load = |register, value| {
-        Expressions::Immediate(vec![
-            Immediate::DestinationRegister(register),
-            Immediate::Data(DataAttribute::Value(value)),
-        ])
-    };
+fn immediate(register: Register, value: DataAttribute) -> Expressions {
+    Expressions::Immediate(vec![Immediate::DestinationRegister(register), Immediate::Data(value)])
+}
+
+fn set_meta(key: MetaKey) -> Expressions {
+    Expressions::Meta(vec![Meta::Key(key), Meta::SourceRegister(Register::Reg1)])
+}
+
+fn destination_nat(to: std::net::SocketAddrV4) -> Vec<Expressions> {
+    let load = |register, value| immediate(register, DataAttribute::Value(value));
     let nat = Expressions::Other {
         expression_type: "nat".to_owned(),
         attributes: vec![
@@ -317,14 +389,9 @@ fn verdict_expressions(verdict: Verdict) -> Vec<Expressions> {
     vec![load(Register::Reg1, to.ip().octets().to_vec()), load(Register::Reg2, to.port().to_be_bytes().to_vec()), nat]
 }
 
-fn verdict_expression(verdict: Verdict) -> Expressions {
-    let code = |attributes| {
-        Expressions::Immediate(vec![
-            Immediate::DestinationRegister(Register::Verdict),
-            Immediate::Data(DataAttribute::Verdict(attributes)),
-        ])
-    };
-    match verdict {
+fn verdict_expressions(verdict: Verdict) -> Vec<Expressions> {
+    let code = |attributes| immediate(Register::Verdict, DataAttribute::Verdict(attributes));
+    let expression = match verdict {
         Verdict::Accept => code(vec![VerdictAttribute::Code(VerdictCode::Other(NF_ACCEPT))]),
         Verdict::Drop => code(vec![VerdictAttribute::Code(VerdictCode::Other(NF_DROP))]),
         Verdict::Jump(chain) => {
@@ -337,10 +404,14 @@ fn verdict_expression(verdict: Verdict) -> Expressions {
                 DefaultNla::new(NFTA_REJECT_ICMP_CODE, vec![NFT_REJECT_ICMPX_ADMIN_PROHIBITED]),
             ],
         },
-        Verdict::Masquerade | Verdict::SendTo(_) => {
-            Expressions::Other { expression_type: "masq".to_owned(), attributes: Vec::new() }
+        Verdict::Masquerade => Expressions::Other { expression_type: "masq".to_owned(), attributes: Vec::new() },
+        Verdict::SendTo(to) => return destination_nat(to),
+        Verdict::Mark(mark) => {
+            let replace = mask_and_xor((!MARK_MASK).to_ne_bytes().to_vec(), mark.bits().to_ne_bytes().to_vec());
+            return vec![meta(MetaKey::Mark), replace, set_meta(MetaKey::Mark)];
         }
-    }
+    };
+    vec![expression]
 }
 
 fn meta(key: MetaKey) -> Expressions {
@@ -361,13 +432,18 @@ fn load(register: Register, base: u32, offset: u32, bytes: u32) -> Expressions {
 }
 
 fn bitwise(mask: Vec<u8>) -> Expressions {
+    let zeros = vec![0; mask.len()];
+    mask_and_xor(mask, zeros)
+}
+
+fn mask_and_xor(mask: Vec<u8>, xor: Vec<u8>) -> Expressions {
     let length = mask.len();
     Expressions::Bitwise(vec![
         Bitwise::SourceRegister(Register::Reg1),
         Bitwise::DestinationRegister(Register::Reg1),
         Bitwise::Length(u32::try_from(length).unwrap_or(0)),
         Bitwise::Mask(DataAttribute::Value(mask)),
-        Bitwise::Xor(DataAttribute::Value(vec![0; length])),
+        Bitwise::Xor(DataAttribute::Value(xor)),
     ])
 }
 

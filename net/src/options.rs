@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use crate::core::firewall::{self, Policy};
+use crate::core::firewall::{self, Access, Interfaces, JobAccess, Policy};
 use crate::core::name::LINK_NAME_BYTES_MAX;
 use crate::core::overlay::{self, Neighbour};
 use crate::core::subnet::Subnet;
@@ -29,6 +29,8 @@ pub struct Options {
     pub overlay: Option<Overlay>,
     /// What jobs may reach of others until [`crate::Network::link`] says otherwise.
     pub reach: Reach,
+    /// The operator's policy until [`crate::Network::restrict`] replaces it.
+    pub access: Access,
 }
 
 /// A network between hosts: VXLAN, with every entry written by us and none learned.
@@ -61,6 +63,8 @@ impl Options {
                 near: firewall::Near::default(),
             }),
             published: Vec::new(),
+            interfaces: Interfaces::default(),
+            access: JobAccess::default(),
         }
     }
 

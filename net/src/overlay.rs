@@ -10,14 +10,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use crate::bridge::Uplink;
+use crate::bridge::{self, Uplink};
+use crate::core::firewall::single;
 use crate::core::name::{End, mac};
 use crate::core::overlay::{self, Neighbour, endpoint, link};
 use crate::core::subnet::Subnet;
 use crate::error::NetError;
-use crate::netlink::{FarEnd, Netlink, Route};
+use crate::netlink::{FarEnd, Link, Netlink, Route};
 use crate::options::Options;
-use crate::sysctl::{self, Forwarding};
+use crate::sysctl;
 
 /// The number of our network among those that may share the port. It is the same in every cluster, since each has its port.
 pub(crate) const NETWORK: u32 = 1;
@@ -36,30 +37,25 @@ pub(crate) struct Ways {
 const PLAIN_METRIC: u32 = 10;
 const OVERLAY_METRIC: u32 = 20;
 
-/// Make or adopt the interface, if there is to be one, and know the hosts that the options name.
-pub(crate) fn ensure(netlink: &Netlink, options: &Options, mtu: u32) -> Result<(), NetError> {
+/// Make, adopt or repair the interface, if there is to be one. Returns its index, and adds what was missing to `made`.
+pub(crate) fn ensure(
+    netlink: &Netlink,
+    options: &Options,
+    mtu: u32,
+    made: &mut Vec<String>,
+) -> Result<Option<u32>, NetError> {
     let name = link(&options.bridge);
-    let Some(overlay) = &options.overlay else { return netlink.remove(&name) };
+    let Some(overlay) = &options.overlay else { return netlink.remove(&name).map(|()| None) };
     let own = endpoint(options.subnet);
     let address = mac(End::Overlay, own);
-    let found = netlink.link(&name)?;
-    let index = match found.filter(|link| link.overlay_port == Some(overlay.port)) {
-        Some(link) => {
-            if link.mac != address || link.mtu != mtu {
-                netlink.set_mac_and_mtu(link.index, &name, address, mtu)?;
-            }
-            link.index
-        }
-        None => {
-            netlink.remove(&name)?;
-            netlink.add_overlay(&name, NETWORK, overlay.port, address, mtu)?;
-            index(netlink, &name)?
-        }
-    };
-    sysctl::disable_ipv6(&name)?;
-    netlink.add_address(index, own, 32)?;
-    netlink.raise(index, &name)?;
-    sysctl::set_forwarding(&name, Forwarding::On)
+    if netlink.link(&name)?.is_none_or(|link| link.overlay_port != Some(overlay.port)) {
+        netlink.remove(&name)?;
+        netlink.add_overlay(&name, NETWORK, overlay.port, address, mtu)?;
+        made.push(format!("the link {name}"));
+    }
+    let link = find(netlink, &name)?;
+    bridge::configure(netlink, &link, address, mtu, (own, 32), made)?;
+    Ok(Some(link.index))
 }
 
 /// The plain routes to jobs of hosts on the uplink's segment, as far as this host would take packets that come so itself.
@@ -69,7 +65,7 @@ pub(crate) fn near(netlink: &Netlink, options: &Options, uplink: Option<&Uplink>
     if sysctl::is_strict(&uplink.name) {
         return Ok(Vec::new());
     }
-    let link = index(netlink, &uplink.name)?;
+    let link = find(netlink, &uplink.name)?.index;
     let addresses = netlink.addresses()?.into_iter().filter(|address| address.index == link);
     let networks: Vec<Subnet> = addresses.filter_map(|address| Subnet::of(address.address, address.prefix)).collect();
     let own = endpoint(options.subnet);
@@ -90,14 +86,13 @@ fn question(route: Route, options: &Options) -> Route {
     Route { to: single(route.to.gateway()), own: options.gateway(), ..route }
 }
 
-fn single(address: Ipv4Addr) -> Subnet {
-    Subnet::of(address, 32).expect("32 bits name one address")
-}
-
-/// Have a way to each host in the options, and to no other.
-pub(crate) fn lead(netlink: &Netlink, options: &Options, ways: &Ways) -> Result<(), NetError> {
-    let Some(overlay) = &options.overlay else { return Ok(()) };
-    let link = index(netlink, &link(&options.bridge))?;
+/// Have a way to each host in the options, and to no other. Returns descriptions of the entries that were missing.
+pub(crate) fn lead(netlink: &Netlink, options: &Options, ways: &Ways) -> Result<Vec<String>, NetError> {
+    let mut made = Vec::new();
+    let Some(overlay) = &options.overlay else { return Ok(made) };
+    let link = find(netlink, &link(&options.bridge))?.index;
+    let arp = netlink.neighbours(link)?;
+    let entries = netlink.forwarding_entries()?;
     let own = endpoint(options.subnet);
     let far_end = |subnet| {
         let address = endpoint(subnet);
@@ -110,7 +105,11 @@ pub(crate) fn lead(netlink: &Netlink, options: &Options, ways: &Ways) -> Result<
     let mtu = |subnet| ways.narrow.get(&endpoint(subnet)).copied().unwrap_or(0);
     for neighbour in &overlay.neighbours {
         let Some(host) = neighbour.address() else { continue };
-        netlink.add_end(far_end(neighbour.subnet), host)?;
+        let far = far_end(neighbour.subnet);
+        if arp.get(&far.address) != Some(&far.mac) || entries.get(&far.mac) != Some(&Some(host)) {
+            netlink.add_end(far, host)?;
+            made.push(format!("the VXLAN entries for {host}"));
+        }
         let end = endpoint(neighbour.subnet);
         // It stays where there is a plain one, too: that goes whenever its interface does.
         want(Route { link, to: neighbour.subnet, host: end, own, metric: OVERLAY_METRIC, mtu: mtu(neighbour.subnet) });
@@ -131,6 +130,7 @@ pub(crate) fn lead(netlink: &Netlink, options: &Options, ways: &Ways) -> Result<
     // One that changes is replaced: there is no moment without it.
     for route in wanted.values().filter(|route| !known.contains(route)) {
         netlink.add_route(*route)?;
+        made.push(format!("the route to {}", route.to));
     }
     for route in known.into_iter().filter(|route| !wanted.contains_key(&(route.to, route.metric))) {
         netlink.remove_route(route)?;
@@ -139,18 +139,14 @@ pub(crate) fn lead(netlink: &Netlink, options: &Options, ways: &Ways) -> Result<
             netlink.remove_end(far_end(route.to))?;
         }
     }
-    Ok(())
+    Ok(made)
 }
 
-pub(crate) fn remove(netlink: &Netlink, bridge: &str) -> Result<(), NetError> {
-    netlink.remove(&link(bridge))
-}
-
-fn index(netlink: &Netlink, name: &str) -> Result<u32, NetError> {
+fn find(netlink: &Netlink, name: &str) -> Result<Link, NetError> {
     let gone = || NetError::Netlink {
         action: "find link",
         subject: name.to_owned(),
         source: nix::errno::Errno::ENODEV.into(),
     };
-    Ok(netlink.link(name)?.ok_or_else(gone)?.index)
+    netlink.link(name)?.ok_or_else(gone)
 }

@@ -12,18 +12,23 @@ use types::JobId;
 use types::job::PublishedPort;
 
 use crate::bridge::{self, Uplink};
-use crate::core::firewall::{self, Link, Near, Policy, Published};
+use crate::core::firewall::{self, Access, Grants, Interfaces, JobAccess, Link, Near, Policy, Published};
 use crate::core::ipam::Ipam;
 use crate::core::name::{End, JOB_LINK, VETH_PREFIX, address_of, mac, veth};
 use crate::core::overlay::Neighbour;
 use crate::error::NetError;
-use crate::limits::{ADDRESS_REST, BURIAL_WAIT, CALLS_MAX, LIVE_WAIT, REAPER_WAIT, UPLINK_CHECK};
+use crate::events::{Changes, Events};
+use crate::exempt::{self, Exemptions};
+use crate::limits::{ADDRESS_REST, BURIAL_WAIT, CALLS_MAX, LIVE_WAIT, REAPER_WAIT, TICK};
 use crate::netlink::{self, Inside, Link as Port, Netlink, Route, Wire, is};
 use crate::netns::Netns;
 use crate::network::{Attachment, Reach, Reconciled};
-use crate::nft;
 use crate::options::Options;
 use crate::overlay::{self, Ways};
+use crate::table::Table;
+use crate::{forwarding, nft, sysctl};
+
+mod repair;
 
 /// What the blocking face asks of the owner.
 pub(crate) enum Call {
@@ -39,6 +44,8 @@ pub(crate) enum Call {
     Narrow { narrow: BTreeMap<Ipv4Addr, u32>, reply: SyncSender<Result<(), NetError>> },
     Narrowed { reply: SyncSender<BTreeMap<Ipv4Addr, u32>> },
     Link { reach: Reach, reply: SyncSender<Result<(), NetError>> },
+    Restrict { access: Access, reply: SyncSender<Result<(), NetError>> },
+    Inspect { reply: SyncSender<Inspection> },
     Mtu { reply: SyncSender<usize> },
     Teardown { reply: SyncSender<Result<(), NetError>> },
 }
@@ -50,6 +57,17 @@ pub(crate) struct Known {
     pub(crate) group: String,
     /// Ports of the host that lead to it.
     pub(crate) published: Vec<PublishedPort>,
+    /// Services that it may connect to besides those of its group. For probes; not kept over a restart.
+    pub(crate) reach: BTreeSet<SocketAddrV4>,
+    /// Access in place of its group's. For probes; not kept over a restart.
+    pub(crate) grants: Option<Grants>,
+}
+
+/// The state after a full check.
+pub(crate) struct Inspection {
+    pub(crate) options: Options,
+    /// Why something could not be restored or exempted.
+    pub(crate) errors: Vec<String>,
 }
 
 /// Whether the owner goes on after a call.
@@ -84,8 +102,18 @@ pub(crate) struct Owner {
     ipam: Ipam,
     /// The jobs that are connected.
     jobs: BTreeMap<JobId, Known>,
-    /// What is in the kernel's set of links.
-    links: BTreeSet<Link>,
+    table: Table,
+    /// The index of the VXLAN link.
+    overlay: Option<u32>,
+    /// The interfaces that forward only because of us.
+    switched: BTreeSet<String>,
+    interfaces: Interfaces,
+    exemptions: Option<Exemptions>,
+    events: Events,
+    changes: Changes,
+    checked_at: Instant,
+    /// The failures of the last check.
+    errors: Vec<String>,
     /// Removing a link waits for the kernel's readers, some 20 ms; jobs that start do not wait with it.
     reaper: SyncSender<Reap>,
 }
@@ -96,25 +124,52 @@ impl Owner {
         let netlink = Netlink::open()?;
         let uplink = bridge::find_uplink(&netlink, &options)?;
         let mtu = bridge::mtu(&options, uplink.as_ref());
-        let index = bridge::ensure(&netlink, &options, mtu)?;
-        let (ipam, jobs, links) = adopt(&netlink, &options, index)?;
+        bridge::refuse_overlap(&netlink, &options)?;
+        let events = Events::open()?;
+        let index = bridge::ensure(&netlink, &options, mtu, &mut Vec::new())?;
+        sysctl::keep_connections();
+        let recorded = netlink.link_at(index)?.as_ref().map(forwarding::recorded).unwrap_or_default();
+        let interfaces = forwarding::survey(&netlink, &options.bridge, uplink.as_ref(), &recorded)?.interfaces;
+        let (ipam, jobs, links) = adopt(&netlink, &options)?;
         let near = overlay::near(&netlink, &options, uplink.as_ref())?;
         let ways = Ways { near, straight: BTreeSet::new(), narrow: overlay::narrowed(&netlink, &options)? };
-        let policy = policy(&options, uplink.as_ref(), &ways.near, &ipam, &jobs);
-        nft::apply(&options.table, &firewall::replace(&policy, &links))?;
-        overlay::ensure(&netlink, &options, mtu)?;
+        let policy = policy(&options, uplink.as_ref(), &ways.near, &ipam, &jobs, &interfaces);
+        let table = Table::open(policy, links)?;
+        let overlay = overlay::ensure(&netlink, &options, mtu, &mut Vec::new())?;
         overlay::lead(&netlink, &options, &ways)?;
-        bridge::forward(&netlink, &options.bridge, uplink.as_ref())?;
         if uplink.is_none() {
             log::warn!(bridge = options.bridge.as_str(); "no default route yet: jobs reach this host only");
         }
-        let reaper = start_reaper()?;
-        Ok(Owner { options, netlink, bridge: index, uplink, ways, ipam, jobs, links, reaper })
+        let mut owner = Owner {
+            exemptions: Some(Exemptions::start(&options)?),
+            reaper: start_reaper()?,
+            options,
+            netlink,
+            bridge: index,
+            uplink,
+            ways,
+            ipam,
+            jobs,
+            table,
+            overlay,
+            switched: recorded,
+            interfaces,
+            events,
+            // Wires may have been changed while no daemon ran.
+            changes: Changes { any: true, all_links: true, ..Changes::default() },
+            checked_at: os::clock::now(),
+            errors: Vec::new(),
+        };
+        match owner.check_forwarding(&mut Vec::new()) {
+            // The first check reports it.
+            Ok(()) | Err(NetError::TooManyInterfaces { .. }) => Ok(owner),
+            Err(error) => Err(error),
+        }
     }
 
     /// Serve calls until the network is torn down or nobody is left to call.
     pub(crate) fn run(mut self, inbox: &Receiver<Call>) {
-        let mut look_at = os::clock::now().after(UPLINK_CHECK);
+        let mut look_at = os::clock::now().after(TICK);
         loop {
             match inbox.recv_timeout(look_at.since(os::clock::now())) {
                 Ok(call) => {
@@ -126,8 +181,8 @@ impl Owner {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             if os::clock::now() >= look_at {
-                self.follow_uplink();
-                look_at = os::clock::now().after(UPLINK_CHECK);
+                self.tick();
+                look_at = os::clock::now().after(TICK);
             }
         }
     }
@@ -148,14 +203,25 @@ impl Owner {
             Call::Near { reply } => drop(reply.send(self.ways.near.clone())),
             Call::Straighten { routes, reply } => {
                 self.ways.straight = routes;
-                drop(reply.send(overlay::lead(&self.netlink, &self.options, &self.ways)));
+                drop(reply.send(overlay::lead(&self.netlink, &self.options, &self.ways).map(drop)));
             }
             Call::Narrow { narrow, reply } => {
                 self.ways.narrow = narrow;
-                drop(reply.send(overlay::lead(&self.netlink, &self.options, &self.ways)));
+                drop(reply.send(overlay::lead(&self.netlink, &self.options, &self.ways).map(drop)));
             }
             Call::Narrowed { reply } => drop(reply.send(self.ways.narrow.clone())),
             Call::Link { reach, reply } => drop(reply.send(self.link(reach))),
+            Call::Restrict { access, reply } => {
+                self.options.access = access;
+                drop(reply.send(self.replace_rules()));
+            }
+            Call::Inspect { reply } => {
+                self.changes.all_links = true;
+                self.check();
+                let exemptions = self.exemptions.iter().flat_map(Exemptions::errors);
+                let errors = self.errors.iter().cloned().chain(exemptions).collect();
+                drop(reply.send(Inspection { options: self.options.clone(), errors }));
+            }
             Call::Mtu { reply } => {
                 let mtu = bridge::mtu(&self.options, self.uplink.as_ref());
                 let _ = reply.send(usize::try_from(mtu).unwrap_or(usize::MAX));
@@ -170,99 +236,67 @@ impl Owner {
         Next::Go
     }
 
-    /// A machine may get its address, or another uplink, long after we started.
-    fn follow_uplink(&mut self) {
-        let found = match bridge::find_uplink(&self.netlink, &self.options) {
-            Ok(found) if found != self.uplink => found,
-            Ok(_) => return,
-            Err(error) => {
-                log::warn!(error:% = os::text::chain(&error); "cannot tell the uplink");
-                return;
-            }
-        };
-        match bridge::forward(&self.netlink, &self.options.bridge, found.as_ref()) {
-            Ok(()) => {
-                let name = found.as_ref().map_or("none", |uplink| uplink.name.as_str());
-                log::info!(uplink = name; "uplink changed");
-                self.uplink = found;
-                if let Err(error) = self.lead() {
-                    log::warn!(error:% = os::text::chain(&error); "cannot lead to other hosts by the new uplink");
-                }
-            }
-            Err(error) => log::warn!(error:% = os::text::chain(&error); "cannot use the new uplink"),
-        }
-    }
-
     fn place(&self, job: &JobId, address: Ipv4Addr) -> Attachment {
         let veth = veth(&self.options.bridge, job);
         Attachment { ip: address, prefix: 32, gateway: self.options.gateway(), veth }
     }
 
-    /// What a job may reach of others, by its address and group.
-    fn links_of(&self, address: Ipv4Addr, group: &str) -> impl Iterator<Item = Link> + use<'_> {
-        let reach = self.options.reach.get(group).into_iter().flatten();
-        reach.filter(move |to| *to.ip() != address).map(move |to| Link { from: address, to: *to })
-    }
-
     fn link(&mut self, reach: Reach) -> Result<(), NetError> {
         self.options.reach = reach;
         let held = self.ipam.held().filter_map(|(job, address)| Some((address, self.jobs.get(job)?)));
-        let wanted: BTreeSet<Link> = held.flat_map(|(address, known)| self.links_of(address, &known.group)).collect();
-        let mut ops = firewall::remove_links(self.links.difference(&wanted).copied());
-        ops.extend(firewall::add_links(wanted.difference(&self.links).copied()));
-        if !ops.is_empty() {
-            nft::apply(&self.options.table, &ops)?;
-            self.links = wanted;
-        }
-        Ok(())
+        let wanted: BTreeSet<Link> =
+            held.flat_map(|(address, known)| links_of(&self.options, address, known)).collect();
+        let gone: Vec<Link> = self.table.links().difference(&wanted).copied().collect();
+        let new: Vec<Link> = wanted.difference(self.table.links()).copied().collect();
+        self.table.change_links(&gone, &new)
     }
 
     /// Whoever gets the address next must not inherit what this job could reach.
     fn unlink(&mut self, job: &JobId) -> Result<(), NetError> {
-        if self.jobs.remove(job).is_some_and(|known| !known.published.is_empty()) {
+        if self.jobs.remove(job).is_some_and(|known| self.has_rules(&known)) {
             self.replace_rules()?;
         }
         let Some(from) = self.ipam.address(job) else { return Ok(()) };
         let first = Link { from, to: SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0) };
         let last = Link { from, to: SocketAddrV4::new(Ipv4Addr::BROADCAST, u16::MAX) };
-        let gone: Vec<Link> = self.links.range(first..=last).copied().collect();
-        if !gone.is_empty() {
-            nft::apply(&self.options.table, &firewall::remove_links(gone.iter().copied()))?;
-            self.links.retain(|link| link.from != from);
-        }
-        Ok(())
+        let gone: Vec<Link> = self.table.links().range(first..=last).copied().collect();
+        self.table.change_links(&gone, &[])
     }
 
     /// Let a job reach what its group may.
-    fn link_job(&mut self, address: Ipv4Addr, group: &str) -> Result<(), NetError> {
-        let new: Vec<Link> = self.links_of(address, group).filter(|link| !self.links.contains(link)).collect();
-        if !new.is_empty() {
-            nft::apply(&self.options.table, &firewall::add_links(new.iter().copied()))?;
-            self.links.extend(new);
-        }
-        Ok(())
+    fn link_job(&mut self, address: Ipv4Addr, known: &Known) -> Result<(), NetError> {
+        let mut new: Vec<Link> = links_of(&self.options, address, known).collect();
+        new.retain(|link| !self.table.links().contains(link));
+        self.table.change_links(&[], &new)
     }
 
-    fn replace_rules(&self) -> Result<(), NetError> {
-        let policy = policy(&self.options, self.uplink.as_ref(), &self.ways.near, &self.ipam, &self.jobs);
-        nft::apply(&self.options.table, &firewall::replace(&policy, &self.links))
+    /// Whether rules name this job's address.
+    fn has_rules(&self, known: &Known) -> bool {
+        !known.published.is_empty() || grants(&self.options, known).is_some()
+    }
+
+    fn replace_rules(&mut self) -> Result<(), NetError> {
+        let uplink = self.uplink.as_ref();
+        self.table.set_policy(policy(&self.options, uplink, &self.ways.near, &self.ipam, &self.jobs, &self.interfaces))
     }
 
     fn attach(&mut self, job: &JobId, as_known: Known, pid: Pid) -> Result<Attachment, NetError> {
         let netns = Netns::foreign(pid)?;
+        // The bridge may have been deleted since the last tick.
+        if self.netlink.link_at(self.bridge)?.is_none() {
+            self.check();
+        }
         let known = self.ipam.address(job).is_some();
         let address = self
             .ipam
             .allocate(os::clock::now(), job)
             .map_err(|source| NetError::Exhausted { job: job.clone(), source })?;
         let place = self.place(job, address);
-        let is_published = !as_known.published.is_empty();
-        let wired = self
-            .link_job(address, &as_known.group)
-            .and_then(|()| self.wire(job, &as_known, &place, &netns))
-            .and_then(|()| {
+        let has_rules = self.has_rules(&as_known);
+        let wired =
+            self.link_job(address, &as_known).and_then(|()| self.wire(job, &as_known, &place, &netns)).and_then(|()| {
                 self.jobs.insert(job.clone(), as_known);
-                if is_published { self.replace_rules() } else { Ok(()) }
+                if has_rules { self.replace_rules() } else { Ok(()) }
             });
         if wired.is_err() {
             // The first failure is the one to tell; a rest of the wire is removed by the next reconcile at the latest.
@@ -390,7 +424,7 @@ impl Owner {
     fn reconcile(&mut self, live: &BTreeSet<JobId>) -> Result<Reconciled, NetError> {
         let mut found = Reconciled::default();
         let mut found_ports: BTreeMap<String, Found> = BTreeMap::new();
-        for link in ports(&self.netlink, self.bridge)? {
+        for link in ports(&self.netlink, &self.options.bridge)? {
             let port = match read(&self.options.bridge, &link) {
                 Some((job, _, address)) if self.ipam.adopt(&job, address) => Found::Job(job),
                 _ => Found::Stray,
@@ -424,23 +458,51 @@ impl Owner {
     fn meet(&mut self, neighbours: Vec<Neighbour>) -> Result<(), NetError> {
         let Some(overlay) = &mut self.options.overlay else { return Err(NetError::NoOverlay) };
         overlay.neighbours = neighbours;
+        self.exemptions.iter().for_each(|exemptions| exemptions.update(&self.options));
         self.lead()
     }
 
     fn lead(&mut self) -> Result<(), NetError> {
         self.ways.near = overlay::near(&self.netlink, &self.options, self.uplink.as_ref())?;
         self.replace_rules()?;
-        overlay::lead(&self.netlink, &self.options, &self.ways)
+        overlay::lead(&self.netlink, &self.options, &self.ways).map(drop)
     }
 
     fn teardown(&mut self) -> Result<(), NetError> {
-        for link in ports(&self.netlink, self.bridge)? {
-            self.netlink.remove(&link.name)?;
-        }
-        overlay::remove(&self.netlink, &self.options.bridge)?;
-        bridge::remove(&self.netlink, &self.options.bridge)?;
-        nft::apply(&self.options.table, &firewall::remove())
+        self.exemptions.take().into_iter().for_each(Exemptions::stop);
+        remove(&self.netlink, &self.options.bridge, &self.options.table, &self.switched)
     }
+}
+
+/// Remove whatever exists of a network. Forwarding goes off before the rules that guard it.
+pub(crate) fn remove(
+    netlink: &Netlink,
+    bridge: &str,
+    table: &str,
+    switched: &BTreeSet<String>,
+) -> Result<(), NetError> {
+    for link in ports(netlink, bridge)? {
+        netlink.remove(&link.name)?;
+    }
+    let links = netlink.links()?;
+    forwarding::restore(&links, bridge, switched)?;
+    netlink.remove(&crate::core::overlay::link(bridge))?;
+    // A link of that name that is no bridge was never ours.
+    if links.iter().any(|link| link.name == bridge && address_of(End::Bridge, &link.mac).is_some()) {
+        netlink.remove(bridge)?;
+    }
+    nft::apply(table, &firewall::remove())?;
+    exempt::remove(table, bridge)
+}
+
+/// What a job may reach of others.
+fn links_of<'a>(options: &'a Options, address: Ipv4Addr, known: &'a Known) -> impl Iterator<Item = Link> + 'a {
+    let reach = options.reach.get(&known.group).into_iter().flatten().chain(&known.reach);
+    reach.filter(move |to| *to.ip() != address).map(move |to| Link { from: address, to: *to })
+}
+
+fn grants<'a>(options: &'a Options, known: &'a Known) -> Option<&'a Grants> {
+    known.grants.as_ref().or_else(|| options.access.groups.get(&known.group))
 }
 
 /// What must be in force for these jobs.
@@ -450,12 +512,17 @@ fn policy(
     near: &[Route],
     ipam: &Ipam,
     jobs: &BTreeMap<JobId, Known>,
+    interfaces: &Interfaces,
 ) -> Policy {
+    let granted = jobs.iter().filter_map(|(job, known)| Some((ipam.address(job)?, grants(options, known)?.clone())));
+    let access =
+        JobAccess { deny: options.access.deny.clone(), allow: options.access.allow.clone(), jobs: granted.collect() };
     let published = jobs.iter().filter_map(|(job, known)| Some((ipam.address(job)?, &known.published)));
     let published = published.flat_map(|(address, ports)| {
         ports.iter().map(move |port| Published { port: port.host, to: SocketAddrV4::new(address, port.job) })
     });
-    let mut policy = Policy { published: published.collect(), ..options.policy() };
+    let mut policy =
+        Policy { published: published.collect(), interfaces: interfaces.clone(), access, ..options.policy() };
     if let (Some(overlay), Some(uplink)) = (&mut policy.overlay, uplink) {
         overlay.near = Near { link: uplink.name.clone(), subnets: near.iter().map(|route| route.to).collect() };
     }
@@ -476,13 +543,15 @@ fn known(alias: &str) -> Option<(JobId, Known)> {
         let (host, job) = word.split_once(':')?;
         Some(PublishedPort { host: host.parse().ok()?, job: job.parse().ok()? })
     };
-    Some((job, Known { group, published: words.filter_map(port).collect() }))
+    Some((job, Known { group, published: words.filter_map(port).collect(), ..Known::default() }))
 }
 
-/// The interfaces on our bridge that bear our prefix.
-fn ports(netlink: &Netlink, bridge: u32) -> Result<Vec<Port>, NetError> {
+/// The interfaces on our bridge that bear our prefix, and wires of ours that were taken off it.
+fn ports(netlink: &Netlink, bridge: &str) -> Result<Vec<Port>, NetError> {
     let mut links = netlink.links()?;
-    links.retain(|link| link.controller == Some(bridge) && link.name.starts_with(VETH_PREFIX));
+    let index = links.iter().find(|link| link.name == bridge).map(|link| link.index);
+    let is_port = |link: &Port| index.is_some() && link.controller == index && link.name.starts_with(VETH_PREFIX);
+    links.retain(|link| is_port(link) || read(bridge, link).is_some());
     Ok(links)
 }
 
@@ -496,14 +565,13 @@ fn read(bridge: &str, port: &Port) -> Option<(JobId, Known, Ipv4Addr)> {
 type Adopted = (Ipam, BTreeMap<JobId, Known>, BTreeSet<Link>);
 
 /// What an earlier run has left, and what its jobs may reach.
-fn adopt(netlink: &Netlink, options: &Options, bridge: u32) -> Result<Adopted, NetError> {
+fn adopt(netlink: &Netlink, options: &Options) -> Result<Adopted, NetError> {
     let (mut ipam, mut jobs, mut links) = (Ipam::new(options.subnet, ADDRESS_REST), BTreeMap::new(), BTreeSet::new());
-    for port in ports(netlink, bridge)? {
+    for port in ports(netlink, &options.bridge)? {
         match read(&options.bridge, &port) {
             Some((job, known, address)) if ipam.adopt(&job, address) => {
                 log::debug!(job:% = job, address:% = address; "wire adopted");
-                let reach = options.reach.get(&known.group).into_iter().flatten().filter(|to| *to.ip() != address);
-                links.extend(reach.map(|to| Link { from: address, to: *to }));
+                links.extend(links_of(options, address, &known));
                 jobs.insert(job, known);
             }
             _ => log::warn!(link = port.name.as_str(); "wire of no job found: the next reconcile removes it"),

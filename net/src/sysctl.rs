@@ -17,7 +17,11 @@ fn path(family: &str, link: &str, setting: &str) -> PathBuf {
     PathBuf::from(format!("/proc/sys/net/{family}/conf/{link}/{setting}"))
 }
 
+/// A setting that has the value is not written: some writes have side effects even then.
 fn write(path: PathBuf, value: &str) -> Result<(), NetError> {
+    if fs::read_to_string(&path).is_ok_and(|text| text.trim() == value) {
+        return Ok(());
+    }
     fs::write(&path, value).map_err(|source| NetError::Sysctl { path, value: value.to_owned(), source })
 }
 

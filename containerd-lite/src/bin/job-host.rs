@@ -40,6 +40,7 @@ fn network() -> Result<net::Network, net::NetError> {
         host_ports: Vec::new(),
         overlay: None,
         reach: BTreeMap::new(),
+        access: net::Access::default(),
     })
 }
 

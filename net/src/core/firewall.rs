@@ -9,6 +9,12 @@ use std::collections::BTreeSet;
 use super::overlay::{Neighbour, endpoint};
 use super::subnet::Subnet;
 
+mod access;
+mod marks;
+
+pub use access::{Access, Grants, JobAccess};
+pub use marks::{MARK_MASK, MARK_PRIORITY, Mark};
+
 /// Link-local addresses: where clouds keep the credentials of the machine.
 const LINK_LOCAL: (Ipv4Addr, u8) = (Ipv4Addr::new(169, 254, 0, 0), 16);
 
@@ -29,6 +35,32 @@ pub struct Policy {
     pub overlay: Option<Overlay>,
     /// Ports of the host that lead to jobs. Of several for one port the first has it.
     pub published: Vec<Published>,
+    /// The host's other interfaces.
+    pub interfaces: Interfaces,
+    /// The operator's policy.
+    pub access: JobAccess,
+}
+
+/// Interfaces of the host that need rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Interfaces {
+    /// Those that forward only because we switched it on. They forward to jobs and nowhere else.
+    pub guarded: Vec<String>,
+    /// The bridges of other Slipway networks on this machine.
+    pub siblings: Vec<String>,
+    /// Docker's bridges.
+    pub docker: Vec<String>,
+}
+
+/// The way of a packet through the host, after routing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Path {
+    /// To the host.
+    Input,
+    /// Through the host.
+    Forward,
+    /// From the host.
+    Output,
 }
 
 /// A TCP port of the host that leads to a job.
@@ -123,6 +155,8 @@ pub enum Hook {
     DestinationNat,
     /// The same for those that the host sends itself.
     OwnDestinationNat,
+    /// Before the filters of that path, at [`MARK_PRIORITY`].
+    Mark(Path),
 }
 
 /// What a packet must be, all of it, and what is done with it.
@@ -149,6 +183,8 @@ pub enum Match {
     NotTo(String),
     /// It belongs to a connection that was let through, or is an error message about one.
     Established,
+    /// It travels towards the side that opened the connection.
+    Reply,
     /// It is not IPv4.
     NotIpv4,
     /// Its source is in the network.
@@ -188,6 +224,8 @@ pub enum Verdict {
     Masquerade,
     /// It goes there instead.
     SendTo(SocketAddrV4),
+    /// It is marked, and the next rule applies.
+    Mark(Mark),
 }
 
 /// Everything that must be in force, in place of whatever the table held. One transaction.
@@ -197,7 +235,7 @@ pub fn replace(policy: &Policy, links: &BTreeSet<Link>) -> Vec<Op> {
     let mut ops = vec![Op::AddTable, Op::DeleteTable, Op::AddTable, Op::AddLinkSet];
     ops.extend(add_links(links.iter().copied()));
     ops.extend(chains(policy).map(Op::AddChain));
-    ops.extend(rules(policy).into_iter().map(Op::AddRule));
+    ops.extend(rules(policy).into_iter().chain(marks::rules(policy)).map(Op::AddRule));
     ops
 }
 
@@ -231,9 +269,10 @@ fn chains(policy: &Policy) -> impl Iterator<Item = Chain> {
     let base = |name, hook| Chain { name, hook: Some(hook) };
     let inner = |name| Chain { name, hook: None };
     // Chains that are jumped to must exist before the jump.
-    let between_hosts = ["hosts", "host-to-host", "host-to-job", "job-to-hosts"];
+    let between_hosts = ["hosts", "host-to-host", "host-to-job", "job-to-hosts", "mark-from-hosts", "mark-to-hosts"];
     let between_hosts = between_hosts.into_iter().filter(|_| policy.overlay.is_some()).map(inner);
-    between_hosts.chain([
+    let transit = (!policy.interfaces.guarded.is_empty()).then(|| inner("transit"));
+    let always = [
         inner("job-to-job"),
         inner("job-to-host"),
         inner("job-out"),
@@ -244,7 +283,8 @@ fn chains(policy: &Policy) -> impl Iterator<Item = Chain> {
         base("postrouting", Hook::SourceNat),
         base("published", Hook::DestinationNat),
         base("published-here", Hook::OwnDestinationNat),
-    ])
+    ];
+    between_hosts.chain(transit).chain(always).chain(marks::chains())
 }
 
 fn rules(policy: &Policy) -> Vec<Rule> {
@@ -273,14 +313,15 @@ fn rules(policy: &Policy) -> Vec<Rule> {
             vec![Match::NotFrom(bridge.clone()), Match::NotFrom("lo".into()), Match::Destination(gateway)],
             Verdict::Drop,
         ),
-        // Answers to the router and to health checks.
-        rule("job-to-host", vec![Match::Established], Verdict::Accept),
+        // Replies to the router and to health checks. A connection that a job opened while the table was flushed ends here.
+        rule("job-to-host", vec![Match::Established, Match::Reply], Verdict::Accept),
         rule("job-to-host", vec![Match::NotIpv4], Verdict::Drop),
         rule("job-to-host", vec![Match::NotSource(*subnet)], Verdict::Drop),
         rule("job-to-host", vec![Match::Destination(gateway), Match::Udp(policy.dns_port)], Verdict::Accept),
         rule("job-to-host", vec![Match::Destination(gateway), Match::Tcp(policy.dns_port)], Verdict::Accept),
     ]);
     rules.extend(policy.host_ports.iter().map(|port| rule("job-to-host", vec![Match::Tcp(*port)], Verdict::Accept)));
+    rules.extend(access::host_ports(policy, "job-to-host"));
     rules.extend([
         rule("job-to-host", vec![], Verdict::Reject),
         rule("forward", vec![from()], Verdict::Jump("job-out")),
@@ -297,6 +338,8 @@ fn rules(policy: &Policy) -> Vec<Rule> {
         rules.extend(between_hosts(policy, overlay));
         leaves.push(Match::NotTo(overlay.link.clone()));
     }
+    rules.extend(access::outbound(&policy.access));
+    rules.extend(transit(&policy.interfaces));
     rules.extend([
         rule("job-out", vec![], Verdict::Accept),
         rule("job-in", vec![Match::Established], Verdict::Accept),
@@ -313,6 +356,21 @@ fn rules(policy: &Policy) -> Vec<Rule> {
         rules.push(rule("published-here", own, Verdict::SendTo(*to)));
     }
     rules
+}
+
+/// Switching forwarding on must not make the host a router. Packets for our bridge have had their verdict before these rules.
+fn transit(interfaces: &Interfaces) -> Vec<Rule> {
+    if interfaces.guarded.is_empty() {
+        return Vec::new();
+    }
+    let rule = |chain, when, then| Rule { chain, when, then };
+    // With br_netfilter, frames that a bridge only switches pass this hook too, with the bridge as both interfaces.
+    let routed = |link: &String| vec![Match::From(link.clone()), Match::NotTo(link.clone())];
+    let guards = interfaces.guarded.iter().map(|link| rule("forward", routed(link), Verdict::Jump("transit")));
+    let siblings =
+        interfaces.siblings.iter().map(|link| rule("transit", vec![Match::To(link.clone())], Verdict::Accept));
+    let rest = [rule("transit", vec![Match::NotIpv4], Verdict::Accept), rule("transit", vec![], Verdict::Drop)];
+    guards.chain(siblings).chain(rest).collect()
 }
 
 /// What hosts say to one another over the network of jobs: they look whether they reach one another, by echo and, where no
@@ -367,11 +425,12 @@ fn between_hosts(policy: &Policy, overlay: &Overlay) -> Vec<Rule> {
     rules.push(rule("hosts", vec![], Verdict::Drop));
     rules.push(rule("host-to-job", vec![], Verdict::Drop));
     rules.extend(policy.host_ports.iter().map(|port| rule("job-to-hosts", vec![Match::Tcp(*port)], Verdict::Accept)));
+    rules.extend(access::host_ports(policy, "job-to-hosts"));
     rules.push(rule("job-to-hosts", vec![], Verdict::Reject));
     rules
 }
 
-fn single(address: Ipv4Addr) -> Subnet {
+pub(crate) fn single(address: Ipv4Addr) -> Subnet {
     Subnet::of(address, 32).expect("32 bits name one address")
 }
 
@@ -426,6 +485,14 @@ impl fmt::Display for Chain {
             Some(Hook::Forward) => f.write_str(" { type filter hook forward priority filter; policy accept; }"),
             Some(Hook::DestinationNat) => f.write_str(" { type nat hook prerouting priority dstnat; policy accept; }"),
             Some(Hook::OwnDestinationNat) => f.write_str(" { type nat hook output priority -100; policy accept; }"),
+            Some(Hook::Mark(path)) => {
+                let hook = match path {
+                    Path::Input => "input",
+                    Path::Forward => "forward",
+                    Path::Output => "output",
+                };
+                write!(f, " {{ type filter hook {hook} priority {MARK_PRIORITY}; policy accept; }}")
+            }
             Some(Hook::SourceNat) => f.write_str(" { type nat hook postrouting priority srcnat; policy accept; }"),
         }
     }
@@ -449,6 +516,7 @@ impl fmt::Display for Match {
             Match::To(link) => write!(f, "oifname \"{link}\""),
             Match::NotTo(link) => write!(f, "oifname != \"{link}\""),
             Match::Established => f.write_str("ct state established,related"),
+            Match::Reply => f.write_str("ct direction reply"),
             Match::NotIpv4 => f.write_str("meta nfproto != ipv4"),
             Match::Source(net) => write!(f, "ip saddr {}", Bare(*net)),
             Match::NotSource(net) => write!(f, "ip saddr != {}", Bare(*net)),
@@ -480,6 +548,7 @@ impl fmt::Display for Verdict {
             Verdict::Drop => f.write_str("drop"),
             Verdict::Reject => f.write_str("reject with icmpx admin-prohibited"),
             Verdict::Jump(chain) => write!(f, "jump {chain}"),
+            Verdict::Mark(mark) => write!(f, "meta mark set meta mark & {:#010x} ^ {:#010x}", !MARK_MASK, mark.bits()),
             Verdict::Masquerade => f.write_str("masquerade"),
             Verdict::SendTo(to) => write!(f, "dnat ip to {to}"),
         }

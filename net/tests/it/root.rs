@@ -443,7 +443,13 @@ fn root_rules_in_the_kernel_are_the_written_ones() {
     let port = PublishedPort { host: 5432, job: 5000 };
     let place = network.attach_published(&job(1), "app", &[port], inside.holder).unwrap();
     // What `nft` makes of the text of the rules and what it reads back of our batch must be the same.
+    let to = |text: &str| vec![text.parse().unwrap()];
+    let grants = net::Grants { allow: to("10.0.0.5:5432"), host_ports: vec!["8125/udp".parse().unwrap()] };
+    let groups = [("app".to_owned(), grants.clone())].into();
+    network.restrict(net::Access { deny: to("10.0.0.0/8"), allow: to("10.1.0.0/16"), groups }).unwrap();
     let ours = host.ns.tool("nft -s list table inet slipway");
+    // It would put its own table back.
+    drop(network);
     let policy = net::core::firewall::Policy {
         table: "slipway".into(),
         bridge: "slipway0".into(),
@@ -457,6 +463,12 @@ fn root_rules_in_the_kernel_are_the_written_ones() {
             near: net::core::firewall::Near { link: "up0".into(), subnets: vec![neighbour().subnet] },
         }),
         published: vec![net::core::firewall::Published { port: 5432, to: SocketAddrV4::new(place.ip, 5000) }],
+        interfaces: net::core::firewall::Interfaces { guarded: vec!["up0".into()], ..Default::default() },
+        access: net::core::firewall::JobAccess {
+            deny: to("10.0.0.0/8"),
+            allow: to("10.1.0.0/16"),
+            jobs: [(place.ip, grants)].into(),
+        },
     };
     let text: String = net::core::firewall::replace(&policy, &BTreeSet::new())
         .iter()

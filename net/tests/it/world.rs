@@ -19,6 +19,12 @@ const REACH: Duration = Duration::from_secs(5);
 /// How long to knock where no answer may come.
 const KNOCK: Duration = Duration::from_millis(300);
 
+/// Timeout for a repair, on a loaded machine.
+pub(crate) const SOON: Duration = Duration::from_secs(20);
+
+/// The server of [`Namespace::second_interface`].
+pub(crate) const PRIVATE: Ipv4Addr = Ipv4Addr::new(10, 98, 0, 2);
+
 /// The host's address on its uplink, and the one beyond it.
 pub(crate) const HOST: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 2);
 pub(crate) const INTERNET: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
@@ -62,6 +68,28 @@ impl Namespace {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{line}: {error}");
         String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Run a shell script inside.
+    pub(crate) fn sh(&self, script: &str) -> String {
+        let line = script.to_owned();
+        let output = self.run(move || Command::new("sh").args(["-ec", &line]).output().unwrap());
+        assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Wait until a connection from here to `to` succeeds.
+    pub(crate) fn reach_soon(&self, to: SocketAddr) {
+        testkit::wait_until(&format!("a connection to {to}"), SOON, || self.connect(to, KNOCK).ok());
+    }
+
+    /// A server at 10.98.0.2 behind a new interface of this namespace, which is its default route.
+    pub(crate) fn second_interface(&self, name: &str) -> Namespace {
+        let private = Namespace::new();
+        self.tool(&format!("ip link add {name} type veth peer name eth0 netns {}", private.holder));
+        self.sh(&format!("ip addr add 10.98.0.1/24 dev {name}; ip link set {name} up"));
+        private.sh("ip addr add 10.98.0.2/24 dev eth0; ip link set eth0 up; ip route add default via 10.98.0.1");
+        private
     }
 
     pub(crate) fn write(&self, setting: &'static str, value: &'static str) {
@@ -227,6 +255,7 @@ pub(crate) fn options(host_ports: &[u16]) -> Options {
         host_ports: host_ports.to_vec(),
         overlay: None,
         reach: BTreeMap::new(),
+        access: net::Access::default(),
     }
 }
 

@@ -9,6 +9,8 @@ fn policy() -> Policy {
         host_ports: vec![80, 443],
         overlay: None,
         published: Vec::new(),
+        interfaces: Interfaces::default(),
+        access: JobAccess::default(),
     }
 }
 
@@ -17,8 +19,10 @@ fn links() -> BTreeSet<Link> {
     [5, 6].map(|last| Link { from, to: SocketAddrV4::new(Ipv4Addr::new(100, 100, 8, last), 8080) }).into()
 }
 
+/// Without the marking chains, which `marks_cover_our_interfaces_and_ports_only` shows.
 fn written(ops: &[Op]) -> String {
-    ops.iter().map(|op| format!("{}\n", Written("slipway", op))).collect()
+    let lines = ops.iter().map(|op| format!("{}\n", Written("slipway", op)));
+    lines.filter(|line| !line.contains(" mark-")).collect()
 }
 
 #[test]
@@ -44,7 +48,7 @@ add rule inet slipway job-to-job ip saddr . ip daddr . tcp dport @links accept
 add rule inet slipway job-to-job reject with icmpx admin-prohibited
 add rule inet slipway input iifname "slipway0" jump job-to-host
 add rule inet slipway input iifname != "slipway0" iifname != "lo" ip daddr 100.100.7.1 drop
-add rule inet slipway job-to-host ct state established,related accept
+add rule inet slipway job-to-host ct state established,related ct direction reply accept
 add rule inet slipway job-to-host meta nfproto != ipv4 drop
 add rule inet slipway job-to-host ip saddr != 100.100.7.0/24 drop
 add rule inet slipway job-to-host ip daddr 100.100.7.1 udp dport 53 accept
@@ -155,4 +159,44 @@ fn chains_for_jobs_end_with_a_verdict_for_every_packet() {
         let last = rules.iter().rfind(|rule| rule.chain == chain).unwrap();
         assert!(last.when.is_empty(), "{chain} falls through: {last}");
     }
+}
+
+fn with_overlay() -> Policy {
+    let neighbour =
+        Neighbour { subnet: "100.100.8.0/24".parse().unwrap(), addresses: vec![Ipv4Addr::new(10, 0, 0, 8)] };
+    let overlay = Overlay { link: "slipway0x".into(), port: 7400, neighbours: vec![neighbour], near: Near::default() };
+    Policy { overlay: Some(overlay), ..policy() }
+}
+
+#[test]
+fn marks_cover_our_interfaces_and_ports_only() {
+    let interfaces = Interfaces { docker: vec!["docker0".into()], ..Interfaces::default() };
+    let rules = marks::rules(&Policy { interfaces, ..with_overlay() });
+    let text: Vec<String> =
+        rules.iter().map(|rule| rule.to_string().replace("meta mark set meta mark & 0x00ffffff ^ ", "")).collect();
+    let expected = r#"mark-forward oifname "docker0" accept
+mark-forward iifname "slipway0" 0x53000000
+mark-forward oifname "slipway0" 0x53000000
+mark-input iifname "slipway0" 0x52000000
+mark-output oifname "slipway0" 0x52000000
+mark-input iifname "slipway0x" 0x52000000
+mark-output oifname "slipway0x" 0x52000000
+mark-input udp dport 7400 jump mark-from-hosts
+mark-output udp dport 7400 jump mark-to-hosts
+mark-input tcp dport 7400 jump mark-from-hosts
+mark-output tcp dport 7400 jump mark-to-hosts
+mark-input tcp dport 7401 jump mark-from-hosts
+mark-output tcp dport 7401 jump mark-to-hosts
+mark-from-hosts ip saddr 10.0.0.8 0x53000000
+mark-to-hosts ip daddr 10.0.0.8 0x53000000"#;
+    assert_eq!(text.join("\n"), expected);
+}
+
+#[test]
+fn the_ports_of_the_cluster_are_never_opened_to_a_job() {
+    let host_ports = ["7400/udp", "7400", "7401", "7402"].map(|port| port.parse().unwrap()).to_vec();
+    let jobs = [(Ipv4Addr::new(100, 100, 7, 2), Grants { host_ports, ..Grants::default() })].into();
+    let policy = Policy { access: JobAccess { jobs, ..JobAccess::default() }, ..with_overlay() };
+    let opened: Vec<String> = access::host_ports(&policy, "job-to-host").iter().map(Rule::to_string).collect();
+    assert_eq!(opened, ["job-to-host ip saddr 100.100.7.2 tcp dport 7402 accept"]);
 }

@@ -1,0 +1,166 @@
+//! Keeping our traffic exempt in the host's other firewalls.
+//!
+//! It has a thread of its own, because other firewalls' programs are slow and must not delay the start of a job.
+
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+
+use stdx::Instant;
+
+use crate::core::firewalld::Wanted;
+use crate::core::overlay;
+use crate::error::NetError;
+use crate::limits::{LEGACY_INTERVAL, RETRY_INTERVAL, TICK, TOOL_RETRY_INTERVAL, TOOL_TRIES_QUICK};
+use crate::nft::Reader;
+use crate::options::Options;
+
+mod firewalld;
+pub(crate) mod legacy;
+mod nftables;
+
+pub(crate) use self::firewalld::TABLE as FIREWALLD_TABLE;
+
+/// The running thread. It ends when this is dropped, and leaves the exemptions in place.
+pub(crate) struct Exemptions {
+    shared: Arc<Mutex<Shared>>,
+    running: SyncSender<()>,
+    thread: JoinHandle<()>,
+}
+
+struct Shared {
+    wanted: Wanted,
+    /// The last error of each kind of firewall.
+    errors: [Option<String>; 3],
+}
+
+fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn interfaces(bridge: &str) -> [String; 2] {
+    [bridge.to_owned(), overlay::link(bridge)]
+}
+
+fn wanted(options: &Options) -> Wanted {
+    let Some(overlay) = &options.overlay else {
+        return Wanted { interfaces: vec![options.bridge.clone()], ..Wanted::default() };
+    };
+    let peers = overlay.neighbours.iter().flat_map(|neighbour| neighbour.addresses.iter().copied()).collect();
+    Wanted { interfaces: interfaces(&options.bridge).to_vec(), peers, port: overlay.port }
+}
+
+impl Exemptions {
+    pub(crate) fn start(options: &Options) -> Result<Exemptions, NetError> {
+        let shared = Arc::new(Mutex::new(Shared { wanted: wanted(options), errors: Default::default() }));
+        let (running, ended) = sync_channel(0);
+        let worker = Worker {
+            reader: Reader::open()?,
+            owner: options.table.clone(),
+            bridge: options.bridge.clone(),
+            shared: Arc::clone(&shared),
+            generation: None,
+            firewalld: None,
+            firewalld_checked: None,
+        };
+        let thread = os::thread::spawn("net-exempt", move || worker.run(&ended));
+        Ok(Exemptions { shared, running, thread: thread.map_err(|source| NetError::Thread { source })? })
+    }
+
+    /// Follow a change of the other hosts.
+    pub(crate) fn update(&self, options: &Options) {
+        lock(&self.shared).wanted = wanted(options);
+    }
+
+    /// The errors that persist.
+    pub(crate) fn errors(&self) -> Vec<String> {
+        lock(&self.shared).errors.iter().flatten().cloned().collect()
+    }
+
+    /// Wait for the thread to end, so that it adds nothing after a removal.
+    pub(crate) fn stop(self) {
+        drop(self.running);
+        let _ = self.thread.join();
+    }
+}
+
+/// Remove all that the network of this table and bridge has added to other firewalls. Tries each before it reports a failure.
+pub(crate) fn remove(owner: &str, bridge: &str) -> Result<(), NetError> {
+    let mut reader = Reader::open()?;
+    let has_firewalld = reader.fingerprint(FIREWALLD_TABLE)?.is_some();
+    let firewalld = if has_firewalld { firewalld::remove(owner, &interfaces(bridge)) } else { Ok(()) };
+    nftables::remove(&mut reader, owner).and(legacy::remove(owner)).and(firewalld)
+}
+
+struct Worker {
+    reader: Reader,
+    owner: String,
+    bridge: String,
+    shared: Arc<Mutex<Shared>>,
+    /// The generation at which the nftables ruleset was last checked.
+    generation: Option<u32>,
+    /// The fingerprint of firewalld's table, with the generation at which it was taken.
+    firewalld: Option<(u32, Option<u64>)>,
+    /// The state for which firewalld was last found to be right.
+    firewalld_checked: Option<(u64, Wanted)>,
+}
+
+impl Worker {
+    fn run(mut self, ended: &Receiver<()>) {
+        type Step = fn(&mut Worker) -> Result<(), NetError>;
+        let steps: [(Step, _); 3] = [
+            (Worker::nftables, std::time::Duration::ZERO),
+            (|worker| legacy::ensure(&worker.owner), LEGACY_INTERVAL),
+            (Worker::firewalld, std::time::Duration::ZERO),
+        ];
+        let mut schedule: [(Instant, u32); 3] = [(os::clock::now(), 0); 3];
+        loop {
+            for (index, ((step, interval), (due, failures))) in steps.iter().zip(&mut schedule).enumerate() {
+                if os::clock::now() < *due {
+                    continue;
+                }
+                let error = step(&mut self).err().map(|error| os::text::chain(&error));
+                *failures = if error.is_some() { failures.saturating_add(1) } else { 0 };
+                let wait = match *failures {
+                    0 | 1 => *interval,
+                    2..=TOOL_TRIES_QUICK => RETRY_INTERVAL,
+                    _ => TOOL_RETRY_INTERVAL,
+                };
+                *due = os::clock::now().after(wait);
+                // A single failure is usual while the other firewall reloads.
+                let error = error.filter(|_| *failures > 1);
+                let previous = std::mem::replace(&mut lock(&self.shared).errors[index], error.clone());
+                if let Some(error) = error.filter(|error| previous.as_ref() != Some(error)) {
+                    log::warn!(error = error.as_str(); "cannot exempt jobs in the host's firewall");
+                }
+            }
+            if ended.recv_timeout(TICK) != Err(RecvTimeoutError::Timeout) {
+                return;
+            }
+        }
+    }
+
+    fn nftables(&mut self) -> Result<(), NetError> {
+        let generation = self.reader.generation()?;
+        if self.generation != Some(generation) {
+            nftables::ensure(&mut self.reader, &self.owner)?;
+            self.generation = Some(generation);
+        }
+        Ok(())
+    }
+
+    /// `firewall-cmd` takes a third of a second, so it runs only after firewalld's table or the other hosts have changed.
+    fn firewalld(&mut self) -> Result<(), NetError> {
+        let Some(generation) = self.generation else { return Ok(()) };
+        if self.firewalld.is_none_or(|(taken_at, _)| taken_at != generation) {
+            self.firewalld = Some((generation, self.reader.fingerprint(FIREWALLD_TABLE)?));
+        }
+        let Some((_, Some(fingerprint))) = self.firewalld else { return Ok(()) };
+        let state = (fingerprint, lock(&self.shared).wanted.clone());
+        if self.firewalld_checked.as_ref() != Some(&state) {
+            firewalld::ensure(&self.owner, &interfaces(&self.bridge), &state.1)?;
+            self.firewalld_checked = Some(state);
+        }
+        Ok(())
+    }
+}
