@@ -25,6 +25,7 @@ mod api_certificate;
 pub(crate) mod certificates;
 mod links;
 pub(crate) mod members;
+mod policy;
 mod pushes;
 mod reach;
 pub(crate) mod removal;
@@ -63,6 +64,7 @@ pub(crate) fn run(config: &Config) -> Result<ExitCode> {
     let keeper = Store::start(config, &members, &store_socket)?;
     let store = StoreClient::new(&store_socket);
     let network = network(config, members.neighbours()).context("set up the network of jobs")?;
+    policy::follow(config, &network, &store, &shutdown).context("follow the network policy")?;
     // Before the agent, which starts jobs that have its folder.
     let desk =
         pg_appliance::desk::serve(DeskHost(config.clone(), store.clone()), config.run_dir.clone(), &store, &shutdown)?;
@@ -159,7 +161,8 @@ pub(crate) fn network(config: &Config, neighbours: Vec<Neighbour>) -> Result<Net
         dns_port: 53,
         host_ports: std::iter::once(config.http_port).chain(config.https_port).collect(),
         overlay: config.port.map(|port| Overlay { port, neighbours }),
-        reach: links::load(config)?,
+        reach: links::load(config).unwrap_or_default(),
+        access: policy::load(config),
     };
     Ok(Network::open(options)?)
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use api::cell::LINKS;
 use api::store::StoreClient;
 use api::table::Row;
@@ -35,12 +35,16 @@ fn file(config: &Config) -> PathBuf {
     config.data_dir.join("links.json")
 }
 
-/// What was so last.
-pub(super) fn load(config: &Config) -> Result<Reach> {
-    match os::file::read_if_exists(&file(config))? {
-        Some(text) => serde_json::from_slice(&text).with_context(|| format!("read {}", file(config).display())),
-        None => Ok(Reach::new()),
-    }
+/// The links that were last in force. None if the file is damaged: it is then rebuilt from the store.
+pub(super) fn load(config: &Config) -> Option<Reach> {
+    let read = || -> Result<Reach> {
+        let text = os::file::read_if_exists(&file(config))?;
+        Ok(text.map(|text| serde_json::from_slice(&text)).transpose()?.unwrap_or_default())
+    };
+    let warn = |error: &anyhow::Error| {
+        log::warn!(error:% = format_args!("{error:#}"); "links.json is damaged: jobs reach no other jobs until the store responds");
+    };
+    read().inspect_err(warn).ok()
 }
 
 /// Keep the network true to the services in `view` and to the links of apps, until `shutdown`.
@@ -51,7 +55,7 @@ pub(super) fn follow(
     store: &StoreClient,
     shutdown: &Shutdown,
 ) -> Result<()> {
-    let mut told = load(config)?;
+    let mut told = load(config);
     let (tell, news) = sync_channel(NEWS_MAX);
     let (links, tell_links) = (LINKS.watch(store, &[], shutdown), tell.clone());
     os::thread::spawn("links-watch", move || {
@@ -85,7 +89,7 @@ pub(super) fn follow(
             // Before all is known, jobs keep what they had.
             let Some(rows) = rows.as_ref().filter(|_| view.revision() > 0) else { continue };
             let reach = reach(&view, rows);
-            if reach == told {
+            if told.as_ref() == Some(&reach) {
                 continue;
             }
             while let Err(error) = network.link(reach.clone()) {
@@ -96,7 +100,7 @@ pub(super) fn follow(
             if let Err(error) = os::file::replace(&file, &text, 0o600, Durability::Atomic) {
                 log::warn!(error:% = os::text::chain(&error); "what jobs may reach of one another is not kept");
             }
-            told = reach;
+            told = Some(reach);
         }
     })?;
     Ok(())
