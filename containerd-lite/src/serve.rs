@@ -26,6 +26,7 @@ use crate::stack::{self, StackOptions, clients};
 use crate::supervisor::JobView;
 
 mod log;
+mod probes;
 mod services;
 mod streams;
 mod volumes;
@@ -55,6 +56,8 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .lines(&endpoints::SNAPSHOT_CREATE, volumes::snapshot)
         .on(&endpoints::SNAPSHOT_DELETE, |agent, call, ()| volumes::delete_snapshot(agent, call))
         .raw(&endpoints::CONNECT, services::connect)
+        .on(&endpoints::PROBE, |agent, _, request| probes::run(agent, &request))
+        .lines(&endpoints::PROBE_LISTEN, |agent, _, (), out| probes::listen(agent, out))
         .lines(&endpoints::STOP, |agent, _, (), out| stop(agent, out))
 }
 

@@ -19,11 +19,14 @@ struct Report {
     findings: Vec<Finding>,
     /// What was looked at and is as it should be.
     fine: Vec<String>,
+    /// The probes that could not be run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    skipped: Vec<String>,
 }
 
 pub(super) fn doctor(context: &Context) -> Result<ExitCode> {
     let seen = look::look(context)?;
-    let report = Report { findings: judge::judge(&seen), fine: judge::fine(&seen) };
+    let report = Report { findings: judge::judge(&seen), fine: judge::fine(&seen), skipped: judge::skipped(&seen) };
     let wrong = report.findings.iter().filter(|finding| finding.weight == Weight::Wrong).count();
     match context.format {
         Format::Json => term::json(&report)?,
@@ -39,7 +42,7 @@ fn print(report: &Report, wrong: usize) {
     for finding in &report.findings {
         let mark = if finding.weight == Weight::Wrong { term::paint("1;31", " !") } else { "  ".to_owned() };
         term::out(&format!("{mark} {}", finding.code.stamp(&finding.what)));
-        for todo in finding.todo {
+        for todo in &finding.todo {
             term::out(&format!("     {todo}"));
         }
     }
@@ -48,6 +51,9 @@ fn print(report: &Report, wrong: usize) {
     }
     for fine in &report.fine {
         term::out(&format!("ok {fine}"));
+    }
+    for skipped in &report.skipped {
+        term::out(&format!("-- not tested on {skipped}"));
     }
     term::note(&match wrong {
         0 => "nothing is wrong".to_owned(),

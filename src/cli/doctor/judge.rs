@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::host::HostStatus;
+use api::probes::HostProbes;
 use serde::Serialize;
 use types::cell::ProcessTrouble;
+use types::network::{Probe, ProbeOutcome};
 use types::{Fault, HostId};
 
 /// The oldest kernel that has all that jobs need.
@@ -50,6 +52,8 @@ pub(super) struct Seen {
     pub(super) routers_behind: Vec<String>,
     /// The cluster's domain, and why no name below it is found; none where names need no DNS.
     pub(super) domain: Option<(String, Result<(), String>)>,
+    /// The probes from inside the network of jobs, on each host that responds.
+    pub(super) probes: Vec<HostProbes>,
     /// The version of this command.
     pub(super) version: String,
 }
@@ -88,11 +92,36 @@ pub(super) struct Finding {
     pub(super) weight: Weight,
     pub(super) what: String,
     #[serde(rename = "do")]
-    pub(super) todo: &'static [&'static str],
+    pub(super) todo: Vec<String>,
+    /// The shell commands among `todo`, to be run as root on the host that `what` names.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) commands: Vec<String>,
 }
 
 fn found(code: Fault, what: impl Into<String>) -> Finding {
-    Finding { code, weight: Weight::Wrong, what: what.into(), todo: code.entry().todo }
+    let todo = code.entry().todo.iter().map(|todo| (*todo).to_owned()).collect();
+    Finding { code, weight: Weight::Wrong, what: what.into(), todo, commands: Vec::new() }
+}
+
+fn probes(seen: &Seen, outcome: ProbeOutcome) -> impl Iterator<Item = (&HostId, &Probe)> {
+    let all = seen.probes.iter().flat_map(|host| host.probes.iter().map(|probe| (&host.host, probe)));
+    all.filter(move |(_, probe)| probe.outcome == outcome)
+}
+
+/// One rule often blocks several probes; its commands are given once.
+fn of_probes(seen: &Seen) -> Vec<Finding> {
+    let mut given = BTreeSet::new();
+    let mut all = Vec::new();
+    for (host, probe) in probes(seen, ProbeOutcome::Failed) {
+        let mut finding = found(Fault::JobNetworkBlocked, format!("{host}: {}", probe.detail));
+        finding.commands = probe.commands.iter().filter(|command| given.insert((host, *command))).cloned().collect();
+        if !finding.commands.is_empty() {
+            finding.todo.push(format!("or let jobs pass until that firewall is reloaded; as root on {host}:"));
+            finding.todo.extend(finding.commands.iter().cloned());
+        }
+        all.push(finding);
+    }
+    all
 }
 
 /// All that is wrong, what others follow from first.
@@ -113,6 +142,7 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
     }
     all.extend(seen.store.as_ref().and_then(of_store));
     seen.hosts.iter().for_each(|host| of_host(host, &mut all));
+    all.extend(of_probes(seen));
     let versions: BTreeSet<&str> = statuses(seen).map(|status| status.host.version.as_str()).collect();
     let differ = versions.len() > 1 || versions.first().is_some_and(|version| *version != seen.version);
     if differ {
@@ -201,6 +231,13 @@ fn of_host(host: &Host, all: &mut Vec<Finding>) {
     }
 }
 
+/// The probes that could not be run, in a line each.
+pub(super) fn skipped(seen: &Seen) -> Vec<String> {
+    probes(seen, ProbeOutcome::Skipped)
+        .map(|(host, probe)| format!("{host}: {}: {}", probe.name, probe.detail))
+        .collect()
+}
+
 /// What was looked at and is as it should be, in a line each.
 pub(super) fn fine(seen: &Seen) -> Vec<String> {
     let mut all = Vec::new();
@@ -222,6 +259,12 @@ pub(super) fn fine(seen: &Seen) -> Vec<String> {
     }
     if matches!(seen.router, Some(Ok(()))) {
         all.push("router     answers".to_owned());
+    }
+    let failed: BTreeSet<&str> = probes(seen, ProbeOutcome::Failed).map(|(_, probe)| probe.name.as_str()).collect();
+    let passed: BTreeSet<&str> = probes(seen, ProbeOutcome::Passed).map(|(_, probe)| probe.name.as_str()).collect();
+    let passed: Vec<&str> = passed.difference(&failed).copied().collect();
+    if !passed.is_empty() {
+        all.push(format!("network    {}", passed.join(", ")));
     }
     if let Some((domain, Ok(()))) = &seen.domain {
         all.push(format!("domain     *.{domain} is known"));

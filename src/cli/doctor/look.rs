@@ -38,7 +38,13 @@ pub(super) fn look(context: &Context) -> Result<Seen> {
             context.controller()?.call(&endpoints::CLUSTER, &[], &())?;
         let store = Store { leader: store.leader, voters: store.voters, read_ms: None };
         let hosts = hosts.into_iter().map(|host| judged(host, &draining)).collect();
-        return Ok(Seen { store: Some(store), hosts, trouble, version, ..Seen::default() });
+        let controller = context.controller()?.timeout(Some(api::probes::PROBE_TIMEOUT * 2));
+        let probes = controller.call(&endpoints::NETWORK_PROBE, &[], &()).unwrap_or_else(|error| {
+            // An older controller lacks the endpoint, and one without a quorum cannot list the hosts.
+            crate::term::note(&format!("the network of jobs was not tested: {error}"));
+            Vec::new()
+        });
+        return Ok(Seen { store: Some(store), hosts, trouble, probes, version, ..Seen::default() });
     }
     let mut seen = Seen { kernel: kernel(), lacks: lacks(), version, ..Seen::default() };
     let config = match context.config() {
@@ -149,6 +155,9 @@ fn cluster(config: &Config, seen: &mut Seen) {
     let draining = if is_led { overview::draining(&config.run_dir).unwrap_or_default() } else { Default::default() };
     let known = role::host::members::last_known(config).unwrap_or_default();
     seen.hosts = overview::hosts(&config.run_dir, known).into_iter().map(|host| judged(host, &draining)).collect();
+    let responding: Vec<HostId> =
+        seen.hosts.iter().filter(|host| host.status.is_some()).map(|host| host.id.clone()).collect();
+    seen.probes = api::probes::run(&config.run_dir, &responding);
     seen.router = Some(router(config.http_port));
     if is_led {
         seen.trouble = overview::trouble(&config.run_dir).unwrap_or_default();

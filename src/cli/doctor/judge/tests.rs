@@ -98,3 +98,22 @@ fn doctor_finds_each_trouble_by_its_code() {
         assert!(!all[0].todo.is_empty());
     }
 }
+
+#[test]
+fn failed_probes_are_findings_with_their_commands_once_and_skipped_ones_are_not() {
+    let probe = |name: &str, outcome| Probe {
+        name: name.to_owned(),
+        outcome,
+        detail: "why".to_owned(),
+        commands: vec!["nft 'insert rule'".to_owned()],
+    };
+    let probes = vec![
+        probe("dns", ProbeOutcome::Failed),
+        probe("host-to-job", ProbeOutcome::Failed),
+        probe("outbound", ProbeOutcome::Skipped),
+    ];
+    let seen = Seen { probes: vec![HostProbes { host: HostId::parse("one").unwrap(), probes }], ..well() };
+    let found: Vec<_> = judge(&seen).into_iter().map(|finding| (finding.code, finding.commands.len())).collect();
+    assert_eq!(found, [(Fault::JobNetworkBlocked, 1), (Fault::JobNetworkBlocked, 0)]);
+    assert_eq!(skipped(&seen), ["one: outbound: why"]);
+}

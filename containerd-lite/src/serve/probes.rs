@@ -1,0 +1,44 @@
+//! Endpoints that probe the network of jobs.
+
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use api::host::ProbeRequest;
+use api::objects::{LATEST, NETWORK};
+use api::probes::PROBE_TIMEOUT;
+use api::serve::LineWriter;
+use net::{NetError, Network, ProbeTargets};
+use types::network::Probe;
+use types::{ApiError, Fault};
+
+use crate::agent::Agent;
+
+/// How long to wait for the configured outbound target. Without a quorum the default one is probed.
+const STORE_TIMEOUT: Duration = Duration::from_secs(1);
+
+fn network(agent: &Agent) -> Result<&Network, ApiError> {
+    agent.shared.options.net.as_ref().ok_or_else(|| Fault::Unavailable.error("this host has no network of jobs"))
+}
+
+fn failed(error: &NetError) -> ApiError {
+    Fault::Unavailable.error(os::text::chain(error))
+}
+
+pub(super) fn run(agent: &Agent, request: &ProbeRequest) -> Result<Vec<Probe>, ApiError> {
+    let options = &agent.shared.options;
+    let policy = NETWORK.get(&options.store.clone().patience(STORE_TIMEOUT), &[LATEST]).ok().flatten();
+    let peers = request.peers.iter().filter(|(host, _)| **host != options.host);
+    let targets = ProbeTargets {
+        outbound: policy.and_then(|row| row.value.probe),
+        peers: peers.map(|(host, address)| (host.to_string(), *address)).collect(),
+    };
+    network(agent)?.probe(&targets).map_err(|error| failed(&error))
+}
+
+pub(super) fn listen(agent: &Agent, out: &mut LineWriter<'_, '_, SocketAddrV4>) -> Result<(), ApiError> {
+    let listener = network(agent)?.probe_listener().map_err(|error| failed(&error))?;
+    out.send(&listener.address())?;
+    let is_over = || out.client_gone() || agent.shared.options.shutdown.asked();
+    let _ = os::clock::wait_for(PROBE_TIMEOUT, || is_over().then_some(()));
+    Ok(())
+}
