@@ -50,6 +50,7 @@ mod maintenance;
 mod man;
 mod meta;
 mod nearest;
+mod network;
 mod open;
 mod past;
 mod patch;
@@ -193,6 +194,8 @@ enum Command {
     /// Which other apps this app's jobs may connect to
     #[command(name = "link")]
     Links(link::Links),
+    /// Deny jobs private networks, add exceptions, and open host ports to apps
+    Network(network::Network),
     /// What an app needs beside itself, a database say: have it made, and remove it
     Resource(resource::Resources),
     /// The app's PostgreSQL: console, dumps, members, backups, upgrades
@@ -339,6 +342,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Acme(args) => acme::acme(context, args),
         Command::Domain(args) => domain::domain(context, args),
         Command::Links(args) => link::links(context, args),
+        Command::Network(args) => network::network(context, args),
         Command::Resource(args) => resource::resource(context, args),
         Command::Pg(args) => return datastore::pg(context, args),
         Command::Redis(args) => return datastore::redis(context, args),
