@@ -2,6 +2,7 @@
 
 pub mod ignore;
 pub mod line;
+pub mod offline;
 pub mod procfile;
 pub mod reference;
 pub mod release;

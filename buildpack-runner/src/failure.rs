@@ -1,9 +1,12 @@
 //! Failures of a build: what kind, what happened, why, and what to do.
 
 use std::io;
+use std::net::ToSocketAddrs as _;
 use std::path::Path;
 
 use types::stack::{BuildFailure, LayerName};
+
+use crate::core::offline::Tail;
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $code:ident = $number:literal, $text:literal;)*) => {
@@ -62,6 +65,8 @@ codes! {
     WantsLayers = 76, "wants-layers";
     /// The commit refers to content that is elsewhere and cannot be had.
     SourceIncomplete = 77, "source-incomplete";
+    /// A download failed for lack of DNS or of a route.
+    NoNetwork = 78, "no-network";
 }
 
 /// Why there is no slug.
@@ -87,6 +92,22 @@ impl Failure {
             return Failure::new(FailureCode::DiskFull, what, "free some room on the host, then push again");
         }
         Failure::new(FailureCode::Io, what, "push again; if it stays, the operator should look at the host's disk")
+    }
+
+    /// The same failure, blamed on the network if its message or the end of the output shows that.
+    pub(crate) fn or_offline(self, mut tail: Tail) -> Failure {
+        use FailureCode::{BuildpackUnavailable, CompileFailed, LimitReached, SourceIncomplete};
+        if !matches!(self.code, CompileFailed | BuildpackUnavailable | SourceIncomplete | LimitReached) {
+            return self;
+        }
+        self.what.lines().for_each(|line| tail.push(line.as_bytes()));
+        // The resolver's own error tells missing DNS from a name that does not exist.
+        if let Some(Err(error)) = tail.unresolved().map(|name| (name, 0).to_socket_addrs()) {
+            tail.push(error.to_string().as_bytes());
+        }
+        let Some(sign) = tail.sign() else { return self };
+        let what = format!("the build could not reach the network: {sign}\n{}", self.what);
+        Failure::new(FailureCode::NoNetwork, what, "")
     }
 
     pub(crate) fn reply(&self) -> BuildFailure {

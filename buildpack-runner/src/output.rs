@@ -5,26 +5,29 @@ use std::io::Write;
 use types::stack::BuildPhase;
 
 use crate::core::line::{self, Line};
+use crate::core::offline::Tail;
 use api::phases::Phases;
 
-/// Longest part of a line that is looked at for an arrow.
-const LINE_BYTES_MAX: usize = 400;
+/// Longest part of a line that is searched for an arrow or a network error.
+const LINE_BYTES_MAX: usize = 1_000;
 
 pub(crate) struct Output<'a> {
     out: &'a mut dyn Write,
     phases: Phases,
     partial: Vec<u8>,
+    tail: Tail,
 }
 
 // A reader that went away must not fail a build halfway: the reply says how it ended.
 impl<'a> Output<'a> {
     pub(crate) fn new(out: &'a mut dyn Write, first: &str) -> Output<'a> {
-        Output { out, phases: Phases::begin(os::clock::now(), first), partial: Vec::new() }
+        Output { out, phases: Phases::begin(os::clock::now(), first), partial: Vec::new(), tail: Tail::default() }
     }
 
     /// `-----> step`, which begins a step of this name.
     pub(crate) fn step(&mut self, name: &str, text: &str) {
         self.phases.enter(os::clock::now(), name);
+        self.tail = Tail::default();
         let _ = writeln!(self.out, "-----> {text}");
         let _ = self.out.flush();
     }
@@ -51,9 +54,12 @@ impl<'a> Output<'a> {
             if byte == b'\n' {
                 let line = std::mem::take(&mut self.partial);
                 match line::parse(&line) {
-                    Line::Step(name) => self.phases.enter(os::clock::now(), &name),
+                    Line::Step(name) => {
+                        self.phases.enter(os::clock::now(), &name);
+                        self.tail = Tail::default();
+                    }
                     Line::Cache(said) => self.phases.cache(&said),
-                    Line::Other => {}
+                    Line::Other => self.tail.push(&line),
                 }
             } else if self.partial.len() < LINE_BYTES_MAX {
                 self.partial.push(byte);
@@ -66,6 +72,11 @@ impl<'a> Output<'a> {
         if !self.partial.is_empty() {
             self.pass(b"\n");
         }
+    }
+
+    /// The last lines of the current step.
+    pub(crate) fn into_tail(self) -> Tail {
+        self.tail
     }
 
     pub(crate) fn current(&self) -> &str {

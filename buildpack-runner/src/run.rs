@@ -39,6 +39,7 @@ pub fn run(input: &mut dyn BufRead, reply: &mut dyn Write, people: &mut dyn Writ
             FailureCode::Io
         }),
         Err(failure) => {
+            let failure = failure.or_offline(output.into_tail());
             // The exit code tells it too, if nobody reads this.
             let _ = line(reply, &BuildReply::Failed(failure.reply()));
             Err(failure.code)
