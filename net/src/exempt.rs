@@ -1,12 +1,11 @@
 //! Keeping our traffic exempt in the host's other firewalls.
 //!
-//! It has a thread of its own, because other firewalls' programs are slow and must not delay the start of a job.
+//! Each kind of firewall has a thread: their programs are slow, and must delay neither each other nor the start of a job.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-
-use stdx::Instant;
+use std::time::Duration;
 
 use crate::core::firewalld::Wanted;
 use crate::core::overlay;
@@ -21,11 +20,11 @@ mod nftables;
 
 pub(crate) use self::firewalld::TABLE as FIREWALLD_TABLE;
 
-/// The running thread. It ends when this is dropped, and leaves the exemptions in place.
+/// The running threads. They end when this is dropped, and leave the exemptions in place.
 pub(crate) struct Exemptions {
     shared: Arc<Mutex<Shared>>,
-    running: SyncSender<()>,
-    thread: JoinHandle<()>,
+    /// Each thread runs until its sender is dropped.
+    threads: Vec<(SyncSender<()>, JoinHandle<()>)>,
 }
 
 struct Shared {
@@ -53,18 +52,27 @@ fn wanted(options: &Options) -> Wanted {
 impl Exemptions {
     pub(crate) fn start(options: &Options) -> Result<Exemptions, NetError> {
         let shared = Arc::new(Mutex::new(Shared { wanted: wanted(options), errors: Default::default() }));
-        let (running, ended) = sync_channel(0);
-        let worker = Worker {
-            reader: Reader::open()?,
-            owner: options.table.clone(),
-            bridge: options.bridge.clone(),
-            shared: Arc::clone(&shared),
-            generation: None,
-            firewalld: None,
-            firewalld_checked: None,
-        };
-        let thread = os::thread::spawn("net-exempt", move || worker.run(&ended));
-        Ok(Exemptions { shared, running, thread: thread.map_err(|source| NetError::Thread { source })? })
+        let steps: [(&str, Step, Duration); 3] = [
+            ("net-nftables", Worker::nftables, TICK),
+            ("net-iptables", |worker| legacy::ensure(&worker.owner), LEGACY_INTERVAL),
+            ("net-firewalld", Worker::firewalld, TICK),
+        ];
+        let mut threads = Vec::new();
+        for (index, (name, step, interval)) in steps.into_iter().enumerate() {
+            let (running, ended) = sync_channel(0);
+            let worker = Worker {
+                reader: Reader::open()?,
+                owner: options.table.clone(),
+                bridge: options.bridge.clone(),
+                shared: Arc::clone(&shared),
+                generation: None,
+                fingerprint: None,
+                checked: None,
+            };
+            let thread = os::thread::spawn(name, move || worker.run(index, step, interval, &ended));
+            threads.push((running, thread.map_err(|source| NetError::Thread { source })?));
+        }
+        Ok(Exemptions { shared, threads })
     }
 
     /// Follow a change of the other hosts.
@@ -77,10 +85,12 @@ impl Exemptions {
         lock(&self.shared).errors.iter().flatten().cloned().collect()
     }
 
-    /// Wait for the thread to end, so that it adds nothing after a removal.
+    /// Wait for the threads to end, so that they add nothing after a removal.
     pub(crate) fn stop(self) {
-        drop(self.running);
-        let _ = self.thread.join();
+        for (running, thread) in self.threads {
+            drop(running);
+            let _ = thread.join();
+        }
     }
 }
 
@@ -92,6 +102,8 @@ pub(crate) fn remove(owner: &str, bridge: &str) -> Result<(), NetError> {
     nftables::remove(&mut reader, owner).and(legacy::remove(owner)).and(firewalld)
 }
 
+type Step = fn(&mut Worker) -> Result<(), NetError>;
+
 struct Worker {
     reader: Reader,
     owner: String,
@@ -99,42 +111,30 @@ struct Worker {
     shared: Arc<Mutex<Shared>>,
     /// The generation at which the nftables ruleset was last checked.
     generation: Option<u32>,
-    /// The fingerprint of firewalld's table, with the generation at which it was taken.
-    firewalld: Option<(u32, Option<u64>)>,
+    /// The fingerprint of firewalld's table at that generation.
+    fingerprint: Option<u64>,
     /// The state for which firewalld was last found to be right.
-    firewalld_checked: Option<(u64, Wanted)>,
+    checked: Option<(u64, Wanted)>,
 }
 
 impl Worker {
-    fn run(mut self, ended: &Receiver<()>) {
-        type Step = fn(&mut Worker) -> Result<(), NetError>;
-        let steps: [(Step, _); 3] = [
-            (Worker::nftables, std::time::Duration::ZERO),
-            (|worker| legacy::ensure(&worker.owner), LEGACY_INTERVAL),
-            (Worker::firewalld, std::time::Duration::ZERO),
-        ];
-        let mut schedule: [(Instant, u32); 3] = [(os::clock::now(), 0); 3];
+    fn run(mut self, index: usize, step: Step, interval: Duration, ended: &Receiver<()>) {
+        let mut failures = 0u32;
         loop {
-            for (index, ((step, interval), (due, failures))) in steps.iter().zip(&mut schedule).enumerate() {
-                if os::clock::now() < *due {
-                    continue;
-                }
-                let error = step(&mut self).err().map(|error| os::text::chain(&error));
-                *failures = if error.is_some() { failures.saturating_add(1) } else { 0 };
-                let wait = match *failures {
-                    0 | 1 => *interval,
-                    2..=TOOL_TRIES_QUICK => RETRY_INTERVAL,
-                    _ => TOOL_RETRY_INTERVAL,
-                };
-                *due = os::clock::now().after(wait);
-                // A single failure is usual while the other firewall reloads.
-                let error = error.filter(|_| *failures > 1);
-                let previous = std::mem::replace(&mut lock(&self.shared).errors[index], error.clone());
-                if let Some(error) = error.filter(|error| previous.as_ref() != Some(error)) {
-                    log::warn!(error = error.as_str(); "cannot exempt jobs in the host's firewall");
-                }
+            let error = step(&mut self).err().map(|error| os::text::chain(&error));
+            failures = if error.is_some() { failures.saturating_add(1) } else { 0 };
+            // A single failure is usual while the other firewall reloads.
+            let error = error.filter(|_| failures > 1);
+            let previous = std::mem::replace(&mut lock(&self.shared).errors[index], error.clone());
+            if let Some(error) = error.filter(|error| previous.as_ref() != Some(error)) {
+                log::warn!(error = error.as_str(); "cannot exempt jobs in the host's firewall");
             }
-            if ended.recv_timeout(TICK) != Err(RecvTimeoutError::Timeout) {
+            let wait = match failures {
+                0 | 1 => interval,
+                2..=TOOL_TRIES_QUICK => RETRY_INTERVAL,
+                _ => TOOL_RETRY_INTERVAL,
+            };
+            if ended.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                 return;
             }
         }
@@ -151,15 +151,16 @@ impl Worker {
 
     /// `firewall-cmd` takes a third of a second, so it runs only after firewalld's table or the other hosts have changed.
     fn firewalld(&mut self) -> Result<(), NetError> {
-        let Some(generation) = self.generation else { return Ok(()) };
-        if self.firewalld.is_none_or(|(taken_at, _)| taken_at != generation) {
-            self.firewalld = Some((generation, self.reader.fingerprint(FIREWALLD_TABLE)?));
+        let generation = self.reader.generation()?;
+        if self.generation != Some(generation) {
+            self.fingerprint = self.reader.fingerprint(FIREWALLD_TABLE)?;
+            self.generation = Some(generation);
         }
-        let Some((_, Some(fingerprint))) = self.firewalld else { return Ok(()) };
+        let Some(fingerprint) = self.fingerprint else { return Ok(()) };
         let state = (fingerprint, lock(&self.shared).wanted.clone());
-        if self.firewalld_checked.as_ref() != Some(&state) {
+        if self.checked.as_ref() != Some(&state) {
             firewalld::ensure(&self.owner, &interfaces(&self.bridge), &state.1)?;
-            self.firewalld_checked = Some(state);
+            self.checked = Some(state);
         }
         Ok(())
     }

@@ -64,7 +64,7 @@ pub fn plan(listing: &str, default_zone: &str, owner: &str, own: &[String], want
     let rule = |peer: &Ipv4Addr, (port, protocol): (u16, &str)| {
         format!(
             "rule family=\"ipv4\" source address=\"{peer}\" port port=\"{port}\" protocol=\"{protocol}\" {tag} \
-             level=\"debug\" limit value=\"1/d\" accept"
+             level=\"debug\" limit value=\"1/h\" accept"
         )
     };
     let rules: Vec<String> = wanted.peers.iter().flat_map(|peer| ports.map(|port| rule(peer, port))).collect();

@@ -24,10 +24,9 @@ impl Owner {
             (false, _) => RETRY_INTERVAL,
             _ => FULL_CHECK_INTERVAL,
         };
-        if os::clock::now().since(self.checked_at) >= interval {
-            self.check();
-        } else if self.errors.is_empty() && self.table.repair().is_err() {
-            // The full check tries again and reports the error.
+        // A new failure is tried again and reported by the full check.
+        let has_failed = self.table.repair().is_err() && self.errors.is_empty();
+        if has_failed || os::clock::now().since(self.checked_at) >= interval {
             self.check();
         }
     }
@@ -35,13 +34,12 @@ impl Owner {
     /// Check everything. A step that fails does not keep the others from running.
     pub(super) fn check(&mut self) {
         let mut changes = std::mem::take(&mut self.changes);
-        changes.all_links |= !self.errors.is_empty();
         let mut restored = Restored::new();
         let outcomes = [
             self.table.repair(),
             self.check_uplink(),
             self.check_links(&mut changes, &mut restored),
-            self.check_wires(&changes, &mut restored),
+            self.check_wires(&changes, &mut restored).inspect_err(|_| self.changes.all_links = true),
             self.check_routes(&mut restored),
             self.check_forwarding(&mut restored),
             self.check_exemptions(),
