@@ -151,7 +151,7 @@ impl pg_appliance::desk::Host for DeskHost {
 }
 
 /// The network of this host's jobs, made or found.
-pub(crate) fn network(config: &Config, neighbours: Vec<Neighbour>) -> Result<Network> {
+fn network(config: &Config, neighbours: Vec<Neighbour>) -> Result<Network> {
     let subnet = format!("{}/{}", config.subnet.address, config.subnet.prefix);
     let options = net::Options {
         bridge: bootstrap::bridge(config),

@@ -11,7 +11,7 @@ use types::Fault;
 
 use super::{client, handover, log_file, start, unit};
 use crate::config::Config;
-use crate::{bootstrap, datadir, role, term};
+use crate::{bootstrap, datadir, term};
 
 /// Longest wait for the next step of an orderly stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(180);
@@ -140,11 +140,7 @@ fn sweep(config: &Config) -> Result<()> {
     if killed > 0 {
         term::note(&format!("ended {killed} programs"));
     }
-    let bridge = std::path::Path::new("/sys/class/net").join(bootstrap::bridge(config));
-    if bridge.exists() {
-        role::host::network(config, Vec::new())?.teardown().context("remove the network of jobs")?;
-    }
-    Ok(())
+    net::remove(&bootstrap::bridge(config), &config.instance).context("remove the network of jobs")
 }
 
 fn stop_daemon(config: &Config, pid: u32) -> Result<()> {
