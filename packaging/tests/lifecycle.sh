@@ -155,7 +155,8 @@ real_purge() {
   sh release/install.sh release
   [ -z "$(dpkg --verify slipway)" ]
   dpkg --listfiles slipway | grep 'slipway' >/files
-  slipway init --instance "$instance" --address 127.0.0.1
+  # The checks would refuse a data directory on this overlay.
+  slipway init --instance "$instance" --address 127.0.0.1 --skip-checks
   mkdir -p /run/slipway/services "$UNITS/multi-user.target.wants" "$UNITS/slipway-$instance.service.d"
   echo 'ExecStart="/usr/bin/slipway" host' >"$UNITS/slipway-$instance.service"
   touch "$UNITS/slipway-$instance.jobs.service"
