@@ -166,6 +166,7 @@ fn documents(cluster: &Cluster, app: &App<'_>) -> BTreeMap<String, Output> {
         "route",
         "acme",
         "link",
+        "network",
         "key",
         "host status",
         "host list",

@@ -1,0 +1,69 @@
+//! The operator denies jobs private networks, makes exceptions, and opens ports of the hosts.
+
+use testbed::app::App;
+use testkit::wait_until;
+
+use crate::firewalls::{PRIVATE, SOON, Site, listener, site};
+
+fn network(site: &Site, args: &[&str]) -> String {
+    site.host().slipway(&[&["--app", "probe", "network"], args].concat()).ok()
+}
+
+fn wait_refused(site: &Site, to: &str) {
+    wait_until(&format!("{to} to be refused"), SOON, || {
+        site.in_job(&format!("exec 3<>/dev/tcp/{}", to.replace(':', "/")))
+            .stderr
+            .contains("No route to host")
+            .then_some(())
+    });
+}
+
+#[test]
+fn cluster_network_policy_is_enforced_also_after_a_restart_without_a_quorum() {
+    let mut site = site();
+    let _servers: Vec<_> =
+        site.hosts.hosts.iter().map(|host| host.hold(&["python3", "-c", &listener("9000")])).collect();
+    let on_hosts: Vec<String> = site.hosts.hosts.iter().map(|host| host.address(9000).to_string()).collect();
+    site.wait_connects(PRIVATE);
+    network(&site, &["deny", "private"]);
+    wait_refused(&site, PRIVATE);
+    network(&site, &["allow", PRIVATE, "--for", "probe"]);
+    site.wait_connects(PRIVATE);
+
+    // The exception is not the other app's, and its build says why it fails.
+    let manifest = r#"{"scripts": {"dokku": {"predeploy": "exec 3<>/dev/tcp/10.98.0.2/5432"}}}"#;
+    let pushed = App::from_files(site.host(), "offline", &[("index.html", ""), ("app.json", manifest)]).push().failed();
+    assert!(pushed.contains("(no_network)") && !pushed.contains("correct the app"), "{pushed}");
+
+    on_hosts.iter().for_each(|to| wait_refused(&site, to));
+    network(&site, &["open", "9000"]);
+    on_hosts.iter().for_each(|to| site.wait_connects(to));
+    let refused = site.host().slipway(&["--app", "probe", "network", "open", "7400/udp"]).failed();
+    assert!(refused.contains("a port of the cluster itself"), "{refused}");
+
+    // Killing both daemons leaves no quorum, however many of them vote.
+    site.hosts.hosts.iter_mut().for_each(testbed::Cluster::kill_daemon);
+    let links = site.host().path("data/links.json");
+    std::fs::write(&links, "").unwrap();
+    crate::firewalls::sh(site.host(), "nft flush ruleset");
+    site.hosts.hosts[0].boot();
+    let rules = wait_until("the table", SOON, || {
+        let listed = site.host().inside("nft", &["list", "table", "inet", &site.host().net.name]);
+        (listed.code == 0).then_some(listed.stdout)
+    });
+    for rule in ["ip daddr 10.0.0.0/8 reject", "ip daddr 10.98.0.2 tcp dport 5432 accept", "tcp dport 9000 accept"] {
+        assert!(rules.contains(rule), "{rule} is not in {rules}");
+    }
+    site.hosts.hosts[1].boot();
+    site.hosts.wait_ready();
+    wait_until("links.json to be rebuilt", SOON, || {
+        std::fs::read_to_string(&links).unwrap().contains(":8080").then_some(())
+    });
+
+    network(&site, &["close", "9000"]);
+    wait_refused(&site, &on_hosts[0]);
+    network(&site, &["remove", PRIVATE, "--for", "probe"]);
+    wait_refused(&site, PRIVATE);
+    network(&site, &["remove", "private"]);
+    site.wait_connects(PRIVATE);
+}
