@@ -93,13 +93,7 @@ pub(crate) fn run(config: &Config) -> Result<ExitCode> {
     let discovering = discovering.context("serve the API of discovery")?;
     if let Some(port) = config.port {
         admission::start(config, port, &members, &store, &shutdown).context("let other hosts in")?;
-        members.follow(config, &network, &store, &shutdown).context("follow the other hosts")?;
-        let (known, jobs, telling, until) = (members.clone(), network.clone(), agent.clone(), shutdown.clone());
-        let own = config.clone();
-        os::thread::spawn("reach", move || reach::watch(&own, &known, &jobs, &telling, &until))?;
-        let (own, members, known) = (config.clone(), members.clone(), store.clone());
-        let (agent, until) = (agent.clone(), shutdown.clone());
-        os::thread::spawn("removal", move || removal::watch(&own, &members, &known, &agent, &until))?;
+        follow_hosts(config, &members, &network, &agent, &store, &shutdown)?;
     }
     let (for_bootstrap, telling, until) = (config.clone(), agent.clone(), shutdown.clone());
     let known = store.clone();
@@ -121,6 +115,25 @@ pub(crate) fn run(config: &Config) -> Result<ExitCode> {
     keeper.close();
     log::info!("host stopped");
     Ok(Exit::Success.into())
+}
+
+/// Follow the other hosts, whether jobs reach them, and whether they have removed this one.
+fn follow_hosts(
+    config: &Config,
+    members: &Members,
+    network: &Network,
+    agent: &Agent,
+    store: &StoreClient,
+    shutdown: &Shutdown,
+) -> Result<()> {
+    members.follow(config, network, store, shutdown).context("follow the other hosts")?;
+    let (known, jobs, telling, until) = (members.clone(), network.clone(), agent.clone(), shutdown.clone());
+    let own = config.clone();
+    os::thread::spawn("reach", move || reach::watch(&own, &known, &jobs, &telling, &until))?;
+    let (own, members, known) = (config.clone(), members.clone(), store.clone());
+    let (agent, until) = (agent.clone(), shutdown.clone());
+    os::thread::spawn("removal", move || removal::watch(&own, &members, &known, &agent, &until))?;
+    Ok(())
 }
 
 /// The file that `slipway host log` shows.
