@@ -254,6 +254,11 @@ fn cluster_doctor_names_an_operators_rule_and_its_advice_works() {
     site.wait_connects(PRIVATE);
     let _ = host.slipway(&["network", "probe", PRIVATE]).ok();
     sh(host, "nft 'table ip mine { chain out { type filter hook forward priority 0; ip daddr 10.98.0.0/24 drop; }; }'");
+    let printed = host.slipway(&["doctor"]).failed();
+    assert!(
+        printed.contains("(job_network_blocked)") && printed.contains("nft 'insert rule ip mine out "),
+        "{printed}"
+    );
     follow_advice(&site, "`ip daddr 10.98.0.0/24 drop`");
     let _ = host.slipway(&["network", "probe", "gateway"]).ok();
 }
