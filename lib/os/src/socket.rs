@@ -3,16 +3,16 @@
 use std::fmt;
 use std::fs;
 use std::io;
-use std::net::{TcpListener, ToSocketAddrs};
-use std::os::fd::AsFd;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::socket::getsockopt;
-use nix::sys::socket::sockopt::PeerCredentials;
+use nix::sys::socket::sockopt::{Ipv6V6Only, PeerCredentials, ReuseAddr};
+use nix::sys::socket::{AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, getsockopt, setsockopt};
 
 /// How long a process that was killed may hold its ports: the more memory it had, the longer.
 const PORT_WAIT: Duration = Duration::from_secs(2);
@@ -114,8 +114,64 @@ impl fmt::Debug for Visitors {
 /// # Errors
 /// As the kernel's, if the port is still taken in the end.
 pub fn listen_tcp(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
+    when_free(|| TcpListener::bind(&address))
+}
+
+/// Listen on a port at every address of the machine: IPv4, and IPv6 where the kernel has it. Take connections with [`accept`].
+///
+/// # Errors
+/// As the kernel's, if the port cannot be had for IPv4.
+pub fn listen_on_all(port: u16) -> io::Result<TcpListener> {
+    let ipv4 = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
+    listen_dual_stack(port).or_else(|_| {
+        // If IPv4 is free, the port has just been released, or only IPv6 is missing.
+        drop(ipv4()?);
+        listen_dual_stack(port).or_else(|error| {
+            if error.raw_os_error() != Some(libc::EAFNOSUPPORT) {
+                log::warn!(port, error:% = error; "listening for IPv4 clients only");
+            }
+            ipv4()
+        })
+    })
+}
+
+fn listen_dual_stack(port: u16) -> io::Result<TcpListener> {
+    let socket = nix::sys::socket::socket(AddressFamily::Inet6, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
+    setsockopt(&socket, ReuseAddr, &true)?;
+    // The default is the machine's net.ipv6.bindv6only.
+    setsockopt(&socket, Ipv6V6Only, &false)?;
+    let address = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
+    nix::sys::socket::bind(socket.as_raw_fd(), &SockaddrStorage::from(address))?;
+    nix::sys::socket::listen(&socket, Backlog::MAXCONN)?;
+    Ok(TcpListener::from(socket))
+}
+
+/// Accept a connection. An IPv4 client has its IPv4 address, never `::ffff:a.b.c.d`.
+///
+/// # Errors
+/// As the kernel's.
+pub fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let (stream, mut peer) = listener.accept()?;
+    peer.set_ip(peer.ip().to_canonical());
+    Ok((stream, peer))
+}
+
+/// The key for per-client limits: an IPv4 address, or the /64 of an IPv6 address, since one subscriber has all of that.
+#[must_use]
+pub fn client_prefix(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        ipv4 => ipv4,
+    }
+}
+
+/// Call `listen` until a predecessor has released the port.
+///
+/// # Errors
+/// As `listen`, if the port is still taken in the end.
+pub fn when_free(mut listen: impl FnMut() -> io::Result<TcpListener>) -> io::Result<TcpListener> {
     let mut last = io::Error::from(io::ErrorKind::AddrInUse);
-    let done = crate::clock::wait_for(PORT_WAIT, || match TcpListener::bind(&address) {
+    let done = crate::clock::wait_for(PORT_WAIT, || match listen() {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             last = error;
             None
@@ -129,3 +185,6 @@ pub fn listen_tcp(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
 fn identity(path: &Path) -> io::Result<(u64, u64)> {
     fs::symlink_metadata(path).map(|found| (found.dev(), found.ino()))
 }
+
+#[cfg(test)]
+mod tests;
