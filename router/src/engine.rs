@@ -35,11 +35,23 @@ pub struct Listen {
     pub proto: Proto,
 }
 
+/// The clients that a listener on `0.0.0.0` takes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Families {
+    /// IPv4 clients, as the address says.
+    #[default]
+    AsWritten,
+    /// IPv6 clients too, where the machine has IPv6.
+    Both,
+}
+
 /// What the data plane is told when it starts.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
     /// Where clients connect.
     pub listen: Vec<Listen>,
+    /// Whether `0.0.0.0` also stands for `[::]`, for these listeners and for TCP routes.
+    pub families: Families,
     /// Worker threads; zero for one per core.
     pub workers: usize,
     /// Waits and limits of sessions.
@@ -134,7 +146,7 @@ impl Engine {
             0 => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
             count => count,
         };
-        let mut ports = Ports::new(count, inherited);
+        let mut ports = Ports::new(count, options.families, inherited);
         ports.tell(&options.listen)?;
         let certificates = Arc::new(Shelf::default());
         let mut tls = api::tls::for_names(certificates.clone())?;

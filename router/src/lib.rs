@@ -58,13 +58,13 @@ use types::JobId;
 pub use access::AccessLog;
 pub use alone::{AloneError, run_alone};
 pub use certificates::Certificates;
-pub use engine::{Engine, EngineError, EngineOptions, Listen};
+pub use engine::{Engine, EngineError, EngineOptions, Families, Listen};
 pub use metrics::BackendView;
 
 /// What the router is told when it starts.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where clients connect.
+    /// Where clients connect. `0.0.0.0` stands for every address, IPv6 included.
     pub listen: Vec<SocketAddr>,
     /// Where they connect with TLS. A router that cannot have this port runs without it.
     pub listen_tls: Option<SocketAddr>,
@@ -131,6 +131,7 @@ fn start_engine(options: &Options) -> Result<Engine, EngineError> {
         let plain = options.listen.iter().map(|addr| Listen { addr: *addr, proto: Proto::Http });
         Engine::start(&EngineOptions {
             listen: plain.chain(tls.map(|addr| Listen { addr, proto: Proto::Https })).collect(),
+            families: Families::Both,
             workers: options.workers,
             settings: options.settings.clone(),
             access_log: options.access_log,

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::os::fd::AsRawFd;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 
 use nix::sys::socket::{
@@ -14,7 +14,7 @@ use nix::sys::socket::{
 use router_core::session::Proto;
 
 use crate::limits::{BACKLOG, KEEPALIVE_SECONDS};
-use crate::{EngineError, Listen};
+use crate::{EngineError, Families, Listen};
 
 /// A socket at which one worker lets clients in.
 #[derive(Clone, Debug)]
@@ -31,6 +31,7 @@ type Port = (Listen, Vec<Door>);
 #[derive(Debug, Default)]
 pub(crate) struct Ports {
     workers: usize,
+    families: Families,
     /// Those that it is told, and those of TCP routes.
     told: Vec<Port>,
     routed: Vec<Port>,
@@ -41,8 +42,8 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    pub(crate) fn new(workers: usize, inherited: Vec<TcpListener>) -> Ports {
-        Ports { workers, inherited, ..Ports::default() }
+    pub(crate) fn new(workers: usize, families: Families, inherited: Vec<TcpListener>) -> Ports {
+        Ports { workers, families, inherited, ..Ports::default() }
     }
 
     /// Have these in place of those that were told before: all of them, or nothing changes.
@@ -107,13 +108,19 @@ impl Ports {
             sockets.push(bound(listen.addr)?);
             listen.addr = sockets[0].local_addr()?;
         }
-        Ok((
-            asked,
-            sockets
-                .into_iter()
-                .map(|socket| Door { socket: Arc::new(mio::net::TcpListener::from_std(socket)), listen })
-                .collect(),
-        ))
+        let door = |socket, listen| Door { socket: Arc::new(mio::net::TcpListener::from_std(socket)), listen };
+        let mut doors: Vec<Door> = sockets.into_iter().map(|socket| door(socket, listen)).collect();
+        if self.families == Families::Both && asked.addr.ip() == Ipv4Addr::UNSPECIFIED {
+            // Sockets of their own, not dual-stack ones: the kernel hands waiting IPv4 connections from a predecessor's IPv4
+            // sockets to IPv4 sockets only.
+            listen.addr.set_ip(Ipv6Addr::UNSPECIFIED.into());
+            match (0..self.workers).map(|_| bound_ipv6_only(listen.addr)).collect::<io::Result<Vec<_>>>() {
+                Ok(sockets) => doors.extend(sockets.into_iter().map(|socket| door(socket, listen))),
+                Err(error) if error.raw_os_error() == Some(nix::libc::EAFNOSUPPORT) => {}
+                Err(error) => log::warn!(port = listen.addr.port(), error:% = error; "listening for IPv4 clients only"),
+            }
+        }
+        Ok((asked, doors))
     }
 }
 
@@ -125,6 +132,16 @@ pub(crate) fn route_addr(first: Option<&Listen>, port: u16) -> SocketAddr {
 /// Have `addr` beside others that do so with the same option.
 pub(crate) fn bound(addr: SocketAddr) -> io::Result<TcpListener> {
     let family = if addr.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    bind_to(shared_socket(family)?, addr)
+}
+
+fn bound_ipv6_only(addr: SocketAddr) -> io::Result<TcpListener> {
+    let fd = shared_socket(AddressFamily::Inet6)?;
+    setsockopt(&fd, sockopt::Ipv6V6Only, &true)?;
+    bind_to(fd, addr)
+}
+
+fn shared_socket(family: AddressFamily) -> io::Result<OwnedFd> {
     let fd = socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
     setsockopt(&fd, sockopt::ReuseAddr, &true)?;
     setsockopt(&fd, sockopt::ReusePort, &true)?;
@@ -132,6 +149,10 @@ pub(crate) fn bound(addr: SocketAddr) -> io::Result<TcpListener> {
     setsockopt(&fd, sockopt::TcpNoDelay, &true)?;
     setsockopt(&fd, sockopt::KeepAlive, &true)?;
     setsockopt(&fd, sockopt::TcpKeepIdle, &KEEPALIVE_SECONDS)?;
+    Ok(fd)
+}
+
+fn bind_to(fd: OwnedFd, addr: SocketAddr) -> io::Result<TcpListener> {
     bind(fd.as_raw_fd(), &SockaddrStorage::from(addr))?;
     Ok(TcpListener::from(fd))
 }

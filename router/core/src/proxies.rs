@@ -17,6 +17,8 @@ impl Proxies {
     /// The client behind a row of proxies: the last address that is none of them. What stands before it is only its own word.
     pub(crate) fn client(&self, forwarded: &str) -> Option<IpAddr> {
         let row = forwarded.rsplit(',').map_while(|text| text.trim().parse::<IpAddr>().ok());
+        // A proxy with a dual-stack socket may write IPv4 addresses as `::ffff:a.b.c.d`.
+        let row = row.map(|address| address.to_canonical());
         row.clone().find(|address| !self.contains(*address)).or_else(|| row.last())
     }
 
@@ -101,6 +103,7 @@ mod tests {
         assert!(has("10.1.255.1") && has("192.0.2.7") && has("2001:db8:1::1"));
         assert!(!has("10.2.0.1") && !has("192.0.2.8") && !has("2001:db9::1") && !has("::ffff:10.1.0.1"));
         assert_eq!(proxies.client("1.1.1.1, 203.0.113.9, 10.1.0.1"), "203.0.113.9".parse().ok());
+        assert_eq!(proxies.client("::ffff:203.0.113.9, ::ffff:10.1.0.1"), "203.0.113.9".parse().ok());
         assert_eq!(proxies.client("1.1.1.1, unknown"), None);
         let mut all = Proxies::default();
         assert!(all.add("0.0.0.0/0") && all.add("::/0"));

@@ -112,6 +112,7 @@ impl Plan {
             .map(|door| Listen { addr: door.address, proto: if door.tls { Proto::Https } else { Proto::Http } });
         Ok(EngineOptions {
             listen: listen.collect(),
+            families: crate::Families::AsWritten,
             workers: self.workers,
             settings: Settings { proxies, balancers, ..Settings::STANDARD },
             access_log: self.access_log,

@@ -223,6 +223,7 @@ fn rfc9113_9_2_tls_is_modern_and_has_the_suite_that_all_must_have() {
 fn handshake_that_drips_is_cut_off() {
     let engine = Engine::start(&EngineOptions {
         listen: vec![Listen { addr: ([127, 0, 0, 1], 0).into(), proto: Proto::Https }],
+        families: router::Families::AsWritten,
         workers: 1,
         settings: Settings { head_wait: Duration::from_millis(300), linger_wait: Duration::ZERO, ..Settings::STANDARD },
         access_log: AccessLog::Off,

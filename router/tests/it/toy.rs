@@ -23,7 +23,8 @@ pub(crate) fn engine_within(memory_bytes: Option<u64>, workers: usize) -> Engine
     let listen = vec![Listen { addr: SocketAddr::from(([127, 0, 0, 1], 0)), proto: Proto::Http }];
     let (connect_wait, held_wait) = (Duration::from_millis(500), Duration::from_secs(1));
     let settings = Settings { connect_wait, held_wait, ..Settings::STANDARD };
-    let options = EngineOptions { listen, workers, settings, access_log: AccessLog::Off, memory_bytes };
+    let families = router::Families::AsWritten;
+    let options = EngineOptions { listen, families, workers, settings, access_log: AccessLog::Off, memory_bytes };
     let engine = Engine::start(&options).unwrap();
     engine.apply(vec![Change::route(route("r1", "toy.example"))]);
     engine.open();
