@@ -1,7 +1,7 @@
 //! The receiver's one port. Who begins with `G` or `P` is a router and speaks HTTP; everybody else gets an sshd.
 
 use std::io::{self, ErrorKind, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl Drop for Ticket {
 }
 
 fn listen(port: u16) -> Result<TcpListener, ApiError> {
-    os::socket::listen_tcp((Ipv4Addr::UNSPECIFIED, port)).map_err(|why| {
+    os::socket::when_free(|| os::socket::listen_on_all(port)).map_err(|why| {
         ApiError::new(Code::Unavailable, format!("the git receiver cannot listen on port {port}: {why}")).hint(
             "stop what has the port (ss -ltnp shows it), or give the host another as ssh_port in its configuration",
         )
@@ -67,11 +67,11 @@ pub(crate) fn serve(receiver: &Arc<Receiver>, shutdown: &Shutdown) -> Result<(),
     log::info!(port = receiver.options.ssh_port; "git receiver started");
     while !shutdown.asked() {
         let _ = shutdown.wait_readable(listener.as_fd(), Duration::from_secs(3_600));
-        let Ok((stream, peer)) = listener.accept() else {
+        let Ok((stream, peer)) = os::socket::accept(&listener) else {
             shutdown.wait_for(PAUSE);
             continue;
         };
-        let Some(ticket) = all.admit(peer.ip().to_string()) else { continue };
+        let Some(ticket) = all.admit(os::socket::client_prefix(peer.ip()).to_string()) else { continue };
         let (receiver, ssh, http, shutdown) = (Arc::clone(receiver), ssh.clone(), Arc::clone(&http), shutdown.clone());
         let serve = move || match first_byte(&stream) {
             // A health check.

@@ -131,6 +131,9 @@ impl Cluster {
 fn with_port(address: &str) -> String {
     let one = |address: &str| {
         let address = address.trim().trim_start_matches("https://").trim_end_matches('/');
+        if address.parse::<std::net::Ipv6Addr>().is_ok() {
+            return format!("[{address}]:{PORT}");
+        }
         let has_port = address
             .rsplit_once(':')
             .is_some_and(|(host, port)| port.parse::<u16>().is_ok() && (!host.contains(':') || host.ends_with(']')));
@@ -216,5 +219,7 @@ mod tests {
         assert_eq!(with_port("https://example.com/"), "example.com:7400");
         assert_eq!(with_port("10.0.0.1:443,10.0.0.2"), "10.0.0.1:443,10.0.0.2:7400");
         assert_eq!(with_port("[fd00::1]"), "[fd00::1]:7400");
+        assert_eq!(with_port("fd00::1,::1"), "[fd00::1]:7400,[::1]:7400");
+        assert_eq!(with_port("https://[fd00::1]:443/"), "[fd00::1]:443");
     }
 }

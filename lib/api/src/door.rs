@@ -33,7 +33,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections at once. Each costs two small threads and a TLS session.
 const CONNECTIONS_MAX: usize = 1_024;
 
-/// ... and of those from one address that have not said yet who they are, or are strangers.
+/// ... and of those from one address (IPv6: one /64) that have not said yet who they are, or are strangers.
 const UNKNOWN_MAX: u32 = 128;
 
 /// Names that a caller may offer.
@@ -152,6 +152,7 @@ impl Guest {
         if is_full && !porter.expects(from) {
             return None;
         }
+        let from = os::socket::client_prefix(from);
         let mut unknown = all.lock().unwrap_or_else(PoisonError::into_inner);
         let count = unknown.entry(from).or_default();
         if *count >= UNKNOWN_MAX {
@@ -181,7 +182,7 @@ fn accept(listener: &TcpListener, config: &Arc<ServerConfig>, shutdown: &Shutdow
         if !shutdown.wait_readable(listener.as_fd(), Duration::from_secs(3_600)) {
             continue;
         }
-        let (stream, from) = match listener.accept() {
+        let (stream, from) = match os::socket::accept(listener) {
             Ok(accepted) => accepted,
             Err(error) if error.kind() == ErrorKind::WouldBlock => continue,
             Err(error) => {
@@ -369,6 +370,18 @@ mod tests {
         fn admits(&self, caller: &Caller<'_>, target: &str) -> bool {
             target == "known" && !caller.has_name("127.0.0.1")
         }
+    }
+
+    #[test]
+    fn unauthenticated_clients_of_one_ipv6_prefix_share_a_limit() {
+        let all = Unknown::default();
+        let porter = One(PathBuf::new());
+        let come = |address: String| Guest::come(&all, address.parse().unwrap(), &porter);
+        let mut held: Vec<Guest> = (0..2 * UNKNOWN_MAX).filter_map(|n| come(format!("2001:db8::{n:x}"))).collect();
+        assert_eq!(held.len(), UNKNOWN_MAX as usize);
+        assert!(come("2001:db8:0:1::1".into()).is_some() && come("192.0.2.1".into()).is_some());
+        held.pop();
+        assert!(come("2001:db8::ffff".into()).is_some());
     }
 
     #[test]

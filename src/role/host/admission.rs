@@ -1,7 +1,7 @@
 //! Letting hosts in: the door that other machines come to, and what a token buys there.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -57,8 +57,7 @@ pub(super) fn start(
     let state = State { config: config.clone(), store: store.clone() };
     let service = Service::new(Arc::new(state)).on(&JOIN, |state: &State, _, request| state.join(&request));
     service.listen(&socket, shutdown)?;
-    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))
-        .with_context(|| format!("listen for other hosts on port {port}"))?;
+    let listener = os::socket::listen_on_all(port).with_context(|| format!("listen for other hosts on port {port}"))?;
     let tls = own::files(config).server_for_all()?;
     let rooms = Rooms {
         run_dir: config.run_dir.clone(),

@@ -2,7 +2,7 @@
 //! where it does. SSH goes through untouched.
 
 use std::io;
-use std::net::{Ipv4Addr, Shutdown as Side, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown as Side, SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
@@ -87,7 +87,7 @@ fn elsewhere(registry: &Registry, receiver: &ServiceName, own: &HostId) -> Optio
 }
 
 fn open(port: u16, to: SocketAddr) -> io::Result<Relay> {
-    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
+    let listener = os::socket::listen_on_all(port)?;
     listener.set_nonblocking(true)?;
     let end = Shutdown::new();
     let until = end.clone();
