@@ -219,9 +219,10 @@ impl Tools {
     }
 
     fn resolv_conf(&self, spec: &JobSpec) -> String {
+        let of_host = || String::from_utf8_lossy(&fs::read("/etc/resolv.conf").unwrap_or_default()).into_owned();
         match (spec.network, &self.net) {
-            (NetworkMode::Bridge, Some(net)) => Resolver::client_config(net.gateway().into()),
-            (NetworkMode::Host, _) => fs::read_to_string("/etc/resolv.conf").unwrap_or_default(),
+            (NetworkMode::Bridge, Some(net)) => Resolver::client_config(net.gateway().into(), &of_host()),
+            (NetworkMode::Host, _) => of_host(),
             (NetworkMode::Bridge | NetworkMode::Loopback, _) => String::new(),
         }
     }

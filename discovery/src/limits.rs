@@ -31,6 +31,13 @@ pub(crate) const FORWARD_TRY: Duration = Duration::from_secs(2);
 /// Tries over all resolvers before the client is told of the failure; libc gives up after 10 s.
 pub(crate) const FORWARD_TRIES_MAX: u32 = 4;
 
+/// The timeout of each try for `NAME.internal`. All tries end before libc's first timeout of 5 s, so that the client goes on with its
+/// search list while the host's resolvers are unreachable.
+pub(crate) const FORWARD_TRY_SEARCHED: Duration = Duration::from_secs(1);
+
+/// The `search` line of a job's `resolv.conf`, with its newline: musl ignores a longer line altogether.
+pub(crate) const SEARCH_LINE_BYTES_MAX: usize = 255;
+
 /// TCP connections to the resolver at once, and of one client. Each holds a thread.
 pub(crate) const TCP_CONNECTIONS_MAX: usize = 64;
 /// See [`TCP_CONNECTIONS_MAX`].

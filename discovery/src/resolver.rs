@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use os::signal::Shutdown;
 
-use crate::core::dns::ZONE;
+use crate::core::upstream::search_line;
 use crate::watch::View;
 
 mod forward;
@@ -80,11 +80,15 @@ impl Resolver {
         Ok(Resolver { address })
     }
 
-    /// What a job that is to use the resolver at `address` has as its `/etc/resolv.conf`. A name without a dot is
-    /// one of ours first, so that `http://blog-web` works; the times leave room for our own tries.
+    /// The `/etc/resolv.conf` of a job that uses the resolver at `address`, given the text of the host's. A name without a dot is
+    /// one of ours first, so that `http://blog-web` works; the timeouts leave room for our own tries.
     #[must_use]
-    pub fn client_config(address: IpAddr) -> String {
-        format!("nameserver {address}\nsearch {ZONE}\noptions timeout:5 attempts:2\n")
+    pub fn client_config(address: IpAddr, host_config: &str) -> String {
+        let (search, left_out) = search_line(host_config);
+        if !left_out.is_empty() {
+            log::warn!(domains = left_out.join(" "); "search domains of the host are invalid or too long for a job's resolv.conf");
+        }
+        format!("nameserver {address}\n{search}\noptions timeout:5 attempts:2\n")
     }
 
     /// Where it listens.

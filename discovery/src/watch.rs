@@ -1,13 +1,15 @@
 //! Following services: the current state first, then every change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use api::cell::FORMATIONS;
 use api::discovery::{INSTANCES, Instance, SERVICES, ServiceRecord};
 use api::store::StoreClient;
 use api::table::{Row, RowChange, TableEvent, TableWatch};
 use os::signal::Shutdown;
+use types::cell::FormationSpec;
 use types::{JobId, ServiceName};
 
 use crate::core::registry::{Entry, Event, Registry};
@@ -118,6 +120,9 @@ impl View {
                 }
             }
         })?;
+        let shown = view.clone();
+        let formations = FORMATIONS.watch(store, &[], shutdown);
+        os::thread::spawn("service-names", move || shown.follow_formations(formations))?;
         let (shown, rows) = (view.clone(), INSTANCES.watch(store, &[], shutdown));
         os::thread::spawn("discovery", move || {
             for event in rows {
@@ -126,6 +131,30 @@ impl View {
             }
         })?;
         Ok(view)
+    }
+
+    /// Track the services that formations offer. Only their names are retained.
+    fn follow_formations(&self, formations: TableWatch<FormationSpec>) {
+        let offered = |row: Row<FormationSpec>| {
+            let services = row.value.processes.into_values().filter_map(|process| process.template.spec.service);
+            (row.id, services.map(|service| service.name).collect::<Vec<_>>())
+        };
+        let mut by_formation = BTreeMap::new();
+        for event in formations {
+            match event {
+                TableEvent::Reset { rows, .. } => by_formation = rows.into_values().map(offered).collect(),
+                TableEvent::Changes { changes, .. } => {
+                    for change in changes {
+                        match change {
+                            RowChange::Put(row) => by_formation.extend([offered(row)]),
+                            RowChange::Deleted { id, .. } => drop(by_formation.remove(&id)),
+                        }
+                    }
+                }
+            }
+            let services: BTreeSet<ServiceName> = by_formation.values().flatten().cloned().collect();
+            self.shared.state.lock().unwrap_or_else(PoisonError::into_inner).registry.declare(services);
+        }
     }
 
     /// Take in events that are complete up to `revision`.

@@ -6,6 +6,9 @@
 //! | `leader.SERVICE.internal` | the oldest of them | it |
 //! | `INSTANCE.SERVICE.internal` | that one, draining or not | it |
 //!
+//! Other names under `.internal` are forwarded, since clouds and companies name their machines there. Everything under the name of one
+//! of our services is ours, also while the service has no instance.
+//!
 //! Questions are read here and not by the packet crate, which writes the replies: a name that is not ours goes on
 //! whatever its type, a type we never heard of has a right answer, too, and the crate (0.13) looks for the version and
 //! the extended code of EDNS in the wrong bits.
@@ -51,9 +54,20 @@ pub enum Outcome {
     /// Send this back.
     Reply(Vec<u8>),
     /// The name is not ours: ask the host's resolvers.
-    Forward,
+    Forward(Scope),
     /// Say nothing.
     Drop(&'static str),
+}
+
+/// Where a forwarded name lies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Outside `.internal`.
+    Outside,
+    /// Several labels under `.internal`, such as `db.corp.internal`.
+    Internal,
+    /// `NAME.internal`: mostly a client's first guess for `NAME`, with the rest of its search list still to try.
+    Searched,
 }
 
 /// Answer one datagram.
@@ -75,7 +89,10 @@ pub fn answer(registry: &Registry, datagram: &[u8], transport: Transport) -> Out
     if !matches!(asked.class, CLASS_IN | CLASS_ANY) || matches!(asked.kind, TYPE_AXFR | TYPE_IXFR) {
         return header_only(header, RCODE::Refused);
     }
-    let Some(labels) = asked.inside_zone() else { return Outcome::Forward };
+    let Some(labels) = asked.inside_zone() else { return Outcome::Forward(Scope::Outside) };
+    if !is_ours(registry, &labels) {
+        return Outcome::Forward(if labels.len() == 1 { Scope::Searched } else { Scope::Internal });
+    }
     let Ok(edns) = Edns::read(datagram, asked.end, header.records) else {
         return header_only(header, RCODE::FormatError);
     };
@@ -94,6 +111,49 @@ pub fn answer(registry: &Registry, datagram: &[u8], transport: Transport) -> Out
             reply.add(&asked, &entries);
             reply.finish(transport)
         }
+    }
+}
+
+/// The reply to a forwarded `query`, given the last reply of the host's resolvers, if there was one.
+///
+/// A name under `.internal` that they do not know or refuse gets our own `NXDOMAIN`: theirs may be cached for a day, though a service of
+/// that name may start at any moment, and musl abandons its search list at any other error.
+#[must_use]
+pub fn conclude(query: &[u8], scope: Scope, upstream: Option<Vec<u8>>) -> Option<Vec<u8>> {
+    const NO_ERROR: u8 = 0;
+    const NAME_ERROR: u8 = 3;
+    const REFUSED: u8 = 5;
+    let code = upstream.as_ref().and_then(|reply| reply.get(3)).map(|flags| flags & 0x0f);
+    match (scope, code) {
+        (Scope::Outside, _) | (_, Some(NO_ERROR)) => upstream.or_else(|| server_failure(query)),
+        (Scope::Searched, _) | (_, Some(NAME_ERROR | REFUSED)) => name_error(query),
+        (Scope::Internal, _) => server_failure(query),
+    }
+}
+
+/// Our own `NXDOMAIN` for a query.
+#[must_use]
+pub fn name_error(query: &[u8]) -> Option<Vec<u8>> {
+    let header = Header::read(query)?;
+    let asked = Asked::read(query)?;
+    let edns = Edns::read(query, asked.end, header.records).ok().flatten();
+    match Reply::new(header, &asked, edns).refuse(RCODE::NameError, Transport::Udp) {
+        Outcome::Reply(bytes) => Some(bytes),
+        Outcome::Forward(_) | Outcome::Drop(_) => None,
+    }
+}
+
+/// Whether we are the authority for a name, given its labels before the zone.
+fn is_ours(registry: &Registry, labels: &[String]) -> bool {
+    let is_service = |text: &str| ServiceName::parse(text).is_ok_and(|service| registry.owns(&service));
+    match labels {
+        [] => true,
+        [protocol] if protocol == "_tcp" => true,
+        // A name that was not found, tried again with our search domain.
+        [.., last] if last == ZONE => true,
+        [word, _] if word == "leader" => true,
+        [.., name, protocol] if protocol == "_tcp" => is_service(name.strip_prefix('_').unwrap_or(name)),
+        [.., name] => is_service(name),
     }
 }
 

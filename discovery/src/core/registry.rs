@@ -1,6 +1,6 @@
 //! Services and their instances, as the store last told.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::discovery::{Instance, InstanceState};
 use types::{JobId, ServiceName};
@@ -36,6 +36,8 @@ pub struct Registry {
     services: BTreeMap<ServiceName, BTreeMap<JobId, Entry>>,
     /// Who leads because somebody said so.
     chosen: BTreeMap<ServiceName, JobId>,
+    /// The services that formations offer, with or without instances.
+    declared: BTreeSet<ServiceName>,
 }
 
 impl Registry {
@@ -70,6 +72,17 @@ impl Registry {
             Some(leader) => drop(self.chosen.insert(service, leader)),
             None => drop(self.chosen.remove(&service)),
         }
+    }
+
+    /// Replace the set of services that formations offer.
+    pub fn declare(&mut self, services: BTreeSet<ServiceName>) {
+        self.declared = services;
+    }
+
+    /// Whether the name belongs to a service of this cluster, even one without an instance at the moment.
+    #[must_use]
+    pub fn owns(&self, service: &ServiceName) -> bool {
+        self.knows(service) || self.declared.contains(service) || self.chosen.contains_key(service)
     }
 
     fn put(&mut self, entry: Entry) {

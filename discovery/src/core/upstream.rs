@@ -1,9 +1,10 @@
 //! The host's own resolvers: which they are, and whether an answer is theirs.
 
 use core::net::{IpAddr, SocketAddr};
+use core::time::Duration;
 
-use crate::core::dns::question_bytes;
-use crate::limits::UPSTREAMS_MAX;
+use crate::core::dns::{Scope, ZONE, question_bytes};
+use crate::limits::{FORWARD_TRY, FORWARD_TRY_SEARCHED, SEARCH_LINE_BYTES_MAX, UPSTREAMS_MAX};
 
 /// The port of DNS.
 const DNS_PORT: u16 = 53;
@@ -28,6 +29,44 @@ pub fn parse_resolv_conf(text: &str, ourselves: IpAddr) -> Vec<SocketAddr> {
         }
     }
     found
+}
+
+/// The `search` line for a job: our zone, then the search list in the text of the host's `resolv.conf`. Also gives the domains that
+/// were left out, because they are no names or the line is full.
+#[must_use]
+pub fn search_line(text: &str) -> (String, Vec<&str>) {
+    // The last `search` or `domain` line counts (resolv.conf(5)).
+    let listed = text.lines().rev().find_map(|line| {
+        let mut words = line.split(['#', ';']).next()?.split_whitespace();
+        let count = match words.next()? {
+            "search" => usize::MAX,
+            "domain" => 1,
+            _ => return None,
+        };
+        Some(words.take(count))
+    });
+    let mut line = format!("search {ZONE}");
+    let mut left_out = Vec::new();
+    for domain in listed.into_iter().flatten().map(|domain| domain.trim_end_matches('.')) {
+        // systemd-resolved writes `search .` for an empty list.
+        if domain.is_empty() || line.split(' ').skip(1).any(|known| known.eq_ignore_ascii_case(domain)) {
+            continue;
+        }
+        let is_name = domain.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+        if is_name && line.len() + 1 + domain.len() < SEARCH_LINE_BYTES_MAX {
+            line.push(' ');
+            line.push_str(domain);
+        } else {
+            left_out.push(domain);
+        }
+    }
+    (line, left_out)
+}
+
+/// How long one of the host's resolvers may take for a name.
+#[must_use]
+pub fn timeout(scope: Scope) -> Duration {
+    if scope == Scope::Searched { FORWARD_TRY_SEARCHED } else { FORWARD_TRY }
 }
 
 /// Whether `reply` answers `query`: same number, same question, and a reply at all. Whoever guesses the port must

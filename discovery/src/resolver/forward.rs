@@ -5,14 +5,16 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use stdx::Instant;
 
-use crate::core::upstream::{answers, is_refusal};
-use crate::limits::{FORWARD_TRIES_MAX, FORWARD_TRY};
+use crate::core::dns::Scope;
+use crate::core::upstream::{answers, is_refusal, timeout};
+use crate::limits::FORWARD_TRIES_MAX;
 
 /// The kernel picks a random port for each, the number is random, and the socket hears one peer only: an answer
 /// that is not the resolver's has to guess all of it.
 #[derive(Debug)]
 pub(super) struct Forward {
     pub(super) client: SocketAddr,
+    pub(super) scope: Scope,
     /// The question as the client sent it.
     query: Vec<u8>,
     /// The question as it was sent on, under a number of our own.
@@ -34,12 +36,12 @@ pub(super) enum Progress {
 }
 
 impl Forward {
-    pub(super) fn new(client: SocketAddr, query: Vec<u8>, now: Instant) -> Forward {
+    pub(super) fn new(client: SocketAddr, query: Vec<u8>, scope: Scope, now: Instant) -> Forward {
         let mut number = [0; 2];
         os::entropy::fill(&mut number);
         let mut sent = query.clone();
         sent[..2].copy_from_slice(&number);
-        Forward { client, query, sent, socket: None, tries: 0, deadline: now }
+        Forward { client, scope, query, sent, socket: None, tries: 0, deadline: now }
     }
 
     /// Ask the next resolver; false when all were asked often enough.
@@ -50,7 +52,7 @@ impl Forward {
             match ask(upstreams[index], &self.sent) {
                 Ok(socket) => {
                     self.socket = Some(socket);
-                    self.deadline = now.after(FORWARD_TRY);
+                    self.deadline = now.after(timeout(self.scope));
                     return true;
                 }
                 Err(error) => {

@@ -5,16 +5,15 @@ use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use os::signal::Shutdown;
 
 use super::upstreams::Upstreams;
-use crate::core::dns::{Outcome, Transport, answer, server_failure};
-use crate::core::upstream::{answers, is_refusal};
-use crate::limits::{
-    FORWARD_TRY, SHUTDOWN_CHECK, TCP_CONNECTIONS_MAX, TCP_CONNECTIONS_PER_CLIENT_MAX, TCP_IDLE, TCP_QUESTIONS_MAX,
-};
+use crate::core::dns::{Outcome, Scope, Transport, answer, conclude};
+use crate::core::upstream::{answers, is_refusal, timeout};
+use crate::limits::{SHUTDOWN_CHECK, TCP_CONNECTIONS_MAX, TCP_CONNECTIONS_PER_CLIENT_MAX, TCP_IDLE, TCP_QUESTIONS_MAX};
 use crate::watch::View;
 
 pub(super) struct Server {
@@ -80,7 +79,7 @@ impl Connection {
             let reply = match self.view.with(|registry| answer(registry, &query, Transport::Tcp)) {
                 Outcome::Reply(bytes) => Some(bytes),
                 Outcome::Drop(_) => None,
-                Outcome::Forward => self.forward(&query).or_else(|| server_failure(&query)),
+                Outcome::Forward(scope) => conclude(&query, scope, self.forward(&query, scope)),
             };
             let Some(reply) = reply else { return Ok(()) };
             write_message(&mut stream, &reply)?;
@@ -88,10 +87,10 @@ impl Connection {
         Ok(())
     }
 
-    fn forward(&mut self, query: &[u8]) -> Option<Vec<u8>> {
+    fn forward(&mut self, query: &[u8], scope: Scope) -> Option<Vec<u8>> {
         let mut refusal = None;
         for upstream in self.upstreams.list().to_vec() {
-            match ask(upstream, query) {
+            match ask(upstream, query, timeout(scope)) {
                 Ok(reply) if !is_refusal(&reply) => return Some(reply),
                 Ok(reply) => refusal = Some(reply),
                 Err(error) => log::debug!(upstream:% = upstream, error:% = error; "resolver did not answer"),
@@ -101,10 +100,10 @@ impl Connection {
     }
 }
 
-fn ask(upstream: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect_timeout(&upstream, FORWARD_TRY)?;
-    stream.set_read_timeout(Some(FORWARD_TRY))?;
-    stream.set_write_timeout(Some(FORWARD_TRY))?;
+fn ask(upstream: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect_timeout(&upstream, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
     write_message(&mut stream, query)?;
     let reply = read_message(&mut stream)?.ok_or(io::ErrorKind::UnexpectedEof)?;
     if !answers(query, &reply) {

@@ -9,7 +9,7 @@ use os::signal::Shutdown;
 
 use super::forward::{Forward, Progress};
 use super::upstreams::Upstreams;
-use crate::core::dns::{Outcome, Transport, answer, server_failure};
+use crate::core::dns::{Outcome, Scope, Transport, answer, conclude, name_error, question_bytes, server_failure};
 use crate::limits::{FORWARDS_MAX, FORWARDS_PER_CLIENT_MAX, SHUTDOWN_CHECK};
 use crate::watch::View;
 
@@ -71,24 +71,34 @@ impl Server {
         match self.view.with(|registry| answer(registry, datagram, Transport::Udp)) {
             Outcome::Reply(bytes) => self.reply(&bytes, client),
             Outcome::Drop(why) => log::debug!(client:% = client, why; "packet dropped"),
-            Outcome::Forward => self.forward(datagram.to_vec(), client),
+            Outcome::Forward(scope) => self.forward(datagram.to_vec(), scope, client),
         }
     }
 
-    fn forward(&mut self, query: Vec<u8>, client: SocketAddr) {
+    fn forward(&mut self, query: Vec<u8>, scope: Scope, client: SocketAddr) {
+        if scope != Scope::Outside && self.has_come_back(&query, client) {
+            self.send(name_error(&query), client);
+            return;
+        }
         let of_client = self.forwards.iter().filter(|forward| forward.client.ip() == client.ip()).count();
         if self.forwards.len() >= FORWARDS_MAX || of_client >= FORWARDS_PER_CLIENT_MAX {
             // Told at once, the client can do better than wait.
-            self.fail(&query, client);
+            self.send(server_failure(&query), client);
             return;
         }
         let now = os::clock::now();
-        let mut forward = Forward::new(client, query, now);
+        let mut forward = Forward::new(client, query, scope, now);
         if forward.try_next(self.upstreams.list(), now) {
             self.forwards.push(forward);
         } else {
-            self.fail(forward.query(), client);
+            self.finish(&forward, None);
         }
+    }
+
+    /// Whether the host itself asks a question that we are forwarding: its resolver may be set up to send `.internal` to us.
+    fn has_come_back(&self, query: &[u8], client: SocketAddr) -> bool {
+        let is_same = |forward: &Forward| question_bytes(forward.query()) == question_bytes(query);
+        self.forwards.iter().any(is_same) && self.socket.local_addr().is_ok_and(|own| own.ip() == client.ip())
     }
 
     /// `ready` says of each forward, in their order, whether its socket has something.
@@ -106,16 +116,20 @@ impl Server {
             }
             match progress {
                 Progress::Waits => kept.push(forward),
-                Progress::Done(reply) => self.reply(&reply, forward.client),
+                Progress::Done(reply) => self.finish(&forward, Some(reply)),
                 Progress::Next if forward.try_next(&upstreams, now) => kept.push(forward),
-                Progress::Next => self.fail(forward.query(), forward.client),
+                Progress::Next => self.finish(&forward, None),
             }
         }
         self.forwards = kept;
     }
 
-    fn fail(&self, query: &[u8], client: SocketAddr) {
-        if let Some(bytes) = server_failure(query) {
+    fn finish(&self, forward: &Forward, upstream: Option<Vec<u8>>) {
+        self.send(conclude(forward.query(), forward.scope, upstream), forward.client);
+    }
+
+    fn send(&self, reply: Option<Vec<u8>>, client: SocketAddr) {
+        if let Some(bytes) = reply {
             self.reply(&bytes, client);
         }
     }

@@ -45,7 +45,11 @@ fn mutate(rng: &mut Rng, packet: &mut Vec<u8>, other: &[u8]) {
 
 /// What must hold of any reply to any packet.
 fn check(packet: &[u8], outcome: &Outcome, transport: Transport) -> Result<(), String> {
-    let Outcome::Reply(reply) = outcome else { return Ok(()) };
+    let reply = match outcome {
+        Outcome::Reply(reply) => reply,
+        Outcome::Forward(scope) => &discovery::core::dns::conclude(packet, *scope, None).unwrap_or_default(),
+        Outcome::Drop(_) => return Ok(()),
+    };
     let require = |holds: bool, what: &str| if holds { Ok(()) } else { Err(what.to_owned()) };
     require(reply.len() >= 12, "shorter than a header")?;
     require(reply[..2] == packet[..2], "another number")?;

@@ -211,8 +211,37 @@ fn silent_tcp_connections_of_one_client_are_few() {
 
 #[test]
 fn a_jobs_configuration_names_the_resolver_and_searches_our_zone() {
-    let text = Resolver::client_config("100.100.7.1".parse().unwrap());
+    let text = Resolver::client_config("100.100.7.1".parse().unwrap(), "nameserver 10.0.0.1\nsearch corp.test\n");
     let parsed = discovery::core::upstream::parse_resolv_conf(&text, loopback().ip());
     assert_eq!(parsed, ["100.100.7.1:53".parse().unwrap()]);
-    assert!(text.lines().any(|line| line == "search internal"));
+    assert!(text.lines().any(|line| line == "search internal corp.test"));
+}
+
+#[test]
+fn foreign_internal_names_are_forwarded_and_ours_are_not() {
+    let upstream = socket();
+    let world = World::start(vec![upstream.local_addr().unwrap()]);
+    world.view.apply([Event::Put(Entry { instance: instance("blog-web", "h1-a"), since: 1 })], 1);
+    assert_eq!(code(&world.ask(&query(1, "blog-web.internal"))), 0);
+    assert_eq!(code(&world.ask(&query(2, "gone.blog-web.internal"))), 3);
+    let asked = query(3, "db.corp.internal");
+    world.client.send_to(&asked, world.resolver.address()).unwrap();
+    let (seen, from) = receive(&upstream);
+    assert_eq!(seen[2..], asked[2..], "the first question that leaves");
+    upstream.send_to(&reply(&seen, 0), from).unwrap();
+    assert_eq!(receive(&world.client).0, reply(&asked, 0));
+}
+
+#[test]
+fn question_that_the_hosts_resolver_sends_back_ends_there() {
+    let upstream = socket();
+    let world = World::start(vec![upstream.local_addr().unwrap()]);
+    world.client.send_to(&query(1, "db.corp.internal"), world.resolver.address()).unwrap();
+    let (seen, from) = receive(&upstream);
+    let relay = socket();
+    relay.send_to(&seen, world.resolver.address()).unwrap();
+    let (answer, _) = receive(&relay);
+    assert_eq!(code(&answer), 3);
+    upstream.send_to(&answer, from).unwrap();
+    assert_eq!(code(&receive(&world.client).0), 3);
 }

@@ -21,6 +21,7 @@ fn registry() -> Registry {
         entry("six", "h1-e", "[fd00::5]:5000", Up, 3),
         entry("odd", "h1-f", "nowhere", Up, 3),
     ]));
+    registry.declare(["idle-web".parse().unwrap()].into());
     registry
 }
 
@@ -46,7 +47,8 @@ fn with_edns(mut query: Vec<u8>, bytes: u16, version: u8) -> Vec<u8> {
 
 fn show(outcome: &Outcome) -> String {
     let bytes = match outcome {
-        Outcome::Forward => return "forward".into(),
+        Outcome::Forward(Scope::Outside) => return "forward".into(),
+        Outcome::Forward(scope) => return format!("forward {scope:?}"),
         Outcome::Drop(why) => return format!("drop: {why}"),
         Outcome::Reply(bytes) => bytes,
     };
@@ -116,13 +118,20 @@ fn names_stand_for_the_instances_they_say() {
         ("internal", A_RECORD, "NoError soa"),
         ("_tcp.internal", A_RECORD, "NoError soa"),
         // There is no such name.
-        ("shop-web.internal", A_RECORD, "NameError soa"),
+        ("shop-web.internal", A_RECORD, "forward Searched"),
+        ("db.corp.internal", A_RECORD, "forward Internal"),
+        ("metadata.google.INTERNAL", AAAA_RECORD, "forward Internal"),
+        ("_ldap._tcp.corp.internal", SRV_RECORD, "forward Internal"),
+        ("shop-web.internal.internal", A_RECORD, "NameError soa"),
+        ("idle-web.internal", A_RECORD, "NameError soa"),
+        ("h1-a.idle-web.internal", A_RECORD, "NameError soa"),
+        ("_idle-web._tcp.internal", SRV_RECORD, "NameError soa"),
         ("leader.shop-web.internal", A_RECORD, "NameError soa"),
         ("h1-z.blog-web.internal", A_RECORD, "NameError soa"),
         ("h1-d.blog-web.internal", A_RECORD, "NameError soa"),
         ("a.leader.blog-web.internal", A_RECORD, "NameError soa"),
         ("blog-web._tcp.internal", A_RECORD, "NameError soa"),
-        ("blog web.internal", UNHEARD_OF, "NameError soa"),
+        ("blog web.internal", UNHEARD_OF, "forward Searched"),
         // Not ours.
         ("example.org", A_RECORD, "forward"),
         ("example.org", UNHEARD_OF, "forward"),
@@ -207,4 +216,19 @@ fn failure_repeats_the_question() {
     assert_eq!(question_bytes(&reply), question_bytes(&datagram));
     assert_eq!(reply[3] & 0xf, 2);
     assert_eq!(server_failure(&datagram[..14]), None);
+}
+
+#[test]
+fn forwarded_name_under_our_zone_fails_so_that_the_search_goes_on() {
+    let asked = query("db.internal", A_RECORD, CLASS_IN);
+    let outcome = |scope, code: Option<u8>| {
+        let upstream = code.map(|code| [&asked[..2], &[0x81, code], &asked[4..]].concat());
+        show(&Outcome::Reply(conclude(&asked, scope, upstream).unwrap()))
+    };
+    // Found, failed, not there, refused, no reply.
+    let all = |scope| [Some(0), Some(2), Some(3), Some(5), None].map(|code| outcome(scope, code));
+    let ours = "NameError soa";
+    assert_eq!(all(Scope::Outside), ["NoError", "ServerFailure", "NameError", "Refused", "ServerFailure"]);
+    assert_eq!(all(Scope::Internal), ["NoError", "ServerFailure", ours, ours, "ServerFailure"]);
+    assert_eq!(all(Scope::Searched), ["NoError", ours, ours, ours, ours]);
 }

@@ -29,3 +29,34 @@ fn reply_must_repeat_number_and_question() {
     assert!(!answers(query, &reply[..3]));
     assert!(!answers(&[], &[]));
 }
+
+#[test]
+fn search_list_of_the_host_follows_ours() {
+    for (text, line) in [
+        ("", "search internal"),
+        ("nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch .\n", "search internal"),
+        ("search corp.test\tec2.internal. # office\r\n", "search internal corp.test ec2.internal"),
+        ("search a.test\ndomain b.test c.test\n#search d.test\n", "search internal b.test"),
+        ("domain b.test\nsearch INTERNAL a.test A.test. search\n", "search internal a.test search"),
+    ] {
+        assert_eq!(search_line(text), (line.to_owned(), Vec::new()), "{text:?}");
+    }
+    assert_eq!(search_line("search a\0b c.test"), ("search internal c.test".to_owned(), vec!["a\0b"]));
+}
+
+#[test]
+fn fuzz_search_line_starts_with_our_zone_and_fits_musl() {
+    let long = "x".repeat(60);
+    let pieces = ["search ", "domain ", " ", " ", "\n", ".", "#", "a", "b.test", "\u{e9}", "\0", &long, &long];
+    testkit::sweep("fuzz_search_line", |seed| {
+        let mut rng = stdx::Rng::new(seed);
+        let tail: String = (0..rng.below(40)).map(|_| pieces[rng.index(pieces.len())]).collect();
+        let (line, _) = search_line(&format!("search {tail}"));
+        let is_plain = line.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
+        if is_plain && line.len() < 255 && line.split(' ').take(2).eq(["search", "internal"]) {
+            Ok(())
+        } else {
+            Err(line)
+        }
+    });
+}
