@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use testbed::cluster::{AfterCut, Options};
 use testbed::{App, Cluster};
 
 use crate::{ANSWER, shared};
@@ -117,4 +118,82 @@ fn orders_certificates(cluster: &Cluster) {
     curl(cluster, &["--cacert", &root, "https://auto.example.org"], "job ");
     assert!(slipway("route show auto.example.org --app routed").contains("automatic"));
     slipway("acme off");
+}
+
+/// Answers with the client's address as the router gave it.
+const ECHO_CLIENT: &str = r#"
+import http.server, os
+class Echo(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(f"client={self.headers['X-Forwarded-For']};".encode())
+http.server.ThreadingHTTPServer(("", int(os.environ["PORT"])), Echo).serve_forever()
+"#;
+
+/// A host on which IPv6 sockets take no IPv4 clients unless they ask for them.
+fn host_with_bindv6only(options: Options) -> Cluster {
+    let mut host = Cluster::make(options);
+    let _ = host.inside("sh", &["-c", "echo 1 >/proc/sys/net/ipv6/bindv6only"]).ok();
+    host.boot();
+    let _ = host.slipway(&["host", "start", "--wait"]).ok();
+    host
+}
+
+/// Use every listener of a host from one of its loopback addresses.
+fn every_listener_answers(host: &Cluster, address: &str, token: &serde_json::Value) {
+    let literal = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
+    let connect_to = format!("::{literal}:");
+    let answers = |args: &[&str], wanted: &str| {
+        let args = [&["-sSk", "-m", "10", "--noproxy", "*", "--connect-to", &connect_to], args].concat();
+        let said = os::clock::wait_for(ANSWER, || host.inside("curl", &args).stdout.contains(wanted).then_some(()));
+        assert!(said.is_some(), "{wanted:?} is not in {}", host.inside("curl", &args));
+    };
+    answers(&["http://six.slipway.localhost/"], &format!("client={address};"));
+    answers(&["https://six.slipway.localhost/"], &format!("client={address};"));
+    answers(&["http://tcp-route:3000/"], "client=None;");
+    let secret = token["token"]["secret"].as_str().unwrap();
+    let refs = "https://git.slipway.localhost/six.git/info/refs?service=git-upload-pack";
+    answers(&["--user", &format!("git:{secret}"), refs], "refs/heads/main");
+    let add = r#"echo "$1" | "$0" cluster add --force here "$2" --pin "$3" && "$0" --cluster here apps"#;
+    let binary = testbed::shell::binary();
+    let apps =
+        host.inside("sh", &["-c", add, binary.to_str().unwrap(), secret, address, token["pin"].as_str().unwrap()]);
+    assert!(apps.ok().contains("six"));
+    let _ = host.slipway(&["cluster", "remove", "here"]).ok();
+    // The host key is recorded under the name `localhost`.
+    let remote = format!("ssh://git@{literal}:2222/six.git");
+    let list = r#"GIT_SSH_COMMAND="$GIT_SSH_COMMAND -o HostKeyAlias=[localhost]:2222" git ls-remote "$0""#;
+    testkit::wait_until(&format!("{remote} to answer"), ANSWER, || {
+        host.inside("sh", &["-c", list, &remote]).stdout.contains("refs/heads/main").then_some(())
+    });
+}
+
+#[test]
+fn cluster_listeners_take_ipv6_clients_and_start_without_ipv6() {
+    let first = host_with_bindv6only(Options { is_open: true, ..Options::default() });
+    first.make_key();
+    let files = [("requirements.txt", ""), ("echo.py", ECHO_CLIENT), ("Procfile", "web: python3 echo.py\n")];
+    let app = App::from_files(&first, "six", &files);
+    let _ = app.push().ok();
+    assert!(app.slipway_here(&["route", "add", "tcp"]).ok().contains("tcp:3000"));
+    let token = first.json(&["token", "create", "laptop", "--role", "cluster-admin"]);
+    // The git receiver stays on the first host; the second relays to it.
+    let joins = Some(first.slipway(&["invite"]).ok().trim().to_owned());
+    let mut second = host_with_bindv6only(Options { joins, ..Options::default() });
+    for file in ["home/.ssh/id_ed25519", "home/.ssh/known_hosts"] {
+        std::fs::copy(first.path(file), second.path(file)).unwrap();
+    }
+    for host in [&first, &second] {
+        every_listener_answers(host, "::1", &token);
+        every_listener_answers(host, "127.0.0.1", &token);
+    }
+    let requests = app.slipway_here(&["log", "--requests", "--raw"]).ok();
+    assert!(requests.contains("::1") && !requests.contains("::ffff:"), "{requests}");
+
+    second.power_cut(AfterCut::NothingButDisk);
+    let _ = second.inside("sh", &["-c", "echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6"]).ok();
+    second.boot();
+    let _ = second.slipway(&["host", "start", "--wait"]).ok();
+    every_listener_answers(&second, "127.0.0.1", &token);
 }

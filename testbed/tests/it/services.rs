@@ -120,6 +120,9 @@ fn etcd(dir: &Path) -> (Running, Place) {
 
 #[test]
 fn services_are_the_same_in_etcd_and_zookeeper() {
+    if testkit::program("etcd").is_none() || testkit::program("../share/java/zookeeper.jar").is_none() {
+        return;
+    }
     let dir = TempDir::new("services");
     for (_server, place) in [etcd(dir.path()), zookeeper(dir.path())] {
         place.wait(&[], |said| said.contains("(exit code 0)"));
@@ -129,6 +132,9 @@ fn services_are_the_same_in_etcd_and_zookeeper() {
 
 #[test]
 fn services_become_the_configuration_of_haproxy() {
+    if testkit::program("etcd").is_none() || testkit::program("haproxy").is_none() {
+        return;
+    }
     let dir = TempDir::new("haproxy");
     let (_server, place) = etcd(dir.path());
     place.wait(&[], |said| said.contains("(exit code 0)"));
@@ -257,4 +263,50 @@ fn cluster_leader_of_a_service_is_replaced_last() {
     assert!(followers.len() == 2 && followers.iter().all(|job| ended(job) < ended(&leader)), "{all}");
     let _ = cluster.slipway(&["discover", "leader", "herd-web", "-"]).ok();
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
+}
+
+#[test]
+fn cluster_jobs_resolve_the_hosts_internal_names_and_search_list() {
+    let mut cluster = testbed::Cluster::start(testbed::cluster::Options::default());
+    let app = testbed::App::from_files(&cluster, "blog", &[("index.html", "x\n")]);
+    let _ = app.push().ok();
+    let log = cluster.path("dnsmasq.log");
+    // On the address of systemd-resolved's stub, and with a record that must never hide our service.
+    let options = format!(
+        "dnsmasq --no-daemon --conf-file=/dev/null --no-resolv --no-hosts --bind-interfaces --listen-address=127.0.0.53 \
+         --host-record=db.corp.internal,192.0.2.7 --host-record=nas.internal,192.0.2.8 --host-record=db.corp.test,192.0.2.9 \
+         --host-record=blog-web.internal,192.0.2.66 --log-queries --log-facility={}",
+        log.display()
+    );
+    let dnsmasq = cluster.hold(&options.split(' ').collect::<Vec<_>>());
+    cluster.set_resolv_conf("nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch corp.test\n");
+    let in_job = |script: &str| app.slipway_here(&["run", "--no-tty", "--", "sh", "-c", script]).stdout;
+    let resolve = |names: &str| {
+        in_job(&format!("for name in {names}; do set -- $(getent ahostsv4 $name); echo ${{1:-none}}; done"))
+    };
+    testkit::wait_until("the host's resolver", crate::ANSWER, || {
+        (resolve("db.corp.internal") == "192.0.2.7\n").then_some(())
+    });
+    assert!(in_job("cat /etc/resolv.conf").contains("\nsearch internal corp.test\n"));
+    assert_eq!(resolve("db nas.internal nothing.corp.internal"), "192.0.2.9\n192.0.2.8\nnone\n");
+    let own = resolve("blog-web");
+    assert!(own.starts_with("100.100."), "{own}");
+
+    // Without an instance the name is still ours, also for a daemon that never saw one.
+    let _ = app.slipway_here(&["scale", "web=0"]).ok();
+    drop(app);
+    cluster.kill_daemon();
+    cluster.boot();
+    let _ = cluster.slipway(&["host", "start", "--wait"]).ok();
+    let lookup = |name| cluster.slipway(&["run", "--app", "blog", "--no-tty", "--", "getent", "hosts", name]);
+    assert_eq!(lookup("blog-web.internal.").code, 2);
+    assert!(lookup("db.corp.internal").ok().starts_with("192.0.2.7"));
+    let asked = fs::read_to_string(&log).unwrap();
+    assert!(asked.contains("db.corp.internal") && !asked.contains("] blog-web"), "{asked}");
+
+    drop(dnsmasq);
+    let _ = cluster.slipway(&["scale", "--app", "blog", "web=1"]).ok();
+    assert!(lookup("blog-web").ok().starts_with("100.100."), "our names need no other resolver");
+    assert_eq!(lookup("db.corp.internal").code, 2);
+    cluster.purge();
 }
