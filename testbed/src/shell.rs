@@ -88,13 +88,19 @@ pub fn run_with_input(command: &mut Command, input: &[u8]) -> Output {
     let mut stdout = Vec::new();
     let _ = child.stdout.take().unwrap().read_to_end(&mut stdout);
     let status = child.wait().unwrap();
-    Output {
+    let output = Output {
         command: words.join(" "),
         code: status.code().unwrap_or(-1),
         stdout: String::from_utf8_lossy(&stdout).into_owned(),
         stderr: String::from_utf8_lossy(&stderr.join().unwrap()).into_owned(),
         took: os::clock::now().since(start),
+    };
+    // Documentation names codes without anything having failed.
+    if !output.command.split(' ').any(|word| ["explain", "docs", "help", "--help", "man"].contains(&word)) {
+        testkit::codes::record_in(&output.stdout);
+        testkit::codes::record_in(&output.stderr);
     }
+    output
 }
 
 /// Run a program with words as its arguments.

@@ -8,12 +8,14 @@
 //!   `SIM_STEPS=n` sets the length of each run ([`steps`]); a failure prints the line that replays it.
 //! - [`find`]: the reverse, for a seeded bug that a sweep must find.
 //! - [`World`]: virtual time and a network that loses, delays, doubles, reorders and parts.
+//! - [`codes`]: which error codes the product was seen to give.
 //! - [`TempDir`], [`wait_until`], [`root`]: a folder that goes away, waiting with a deadline, privileges.
 //!
 //! Invariant: the same seed gives the same run, on every machine.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+pub mod codes;
 mod cpu;
 mod program;
 pub mod root;
@@ -23,7 +25,7 @@ mod temp;
 mod wait;
 mod world;
 
-pub use cpu::cpu;
+pub use cpu::{cpu, thread_cpu};
 pub use program::{program, python};
 pub use sweep::{Verdict, find, seed_count, steps, sweep, sweep_wide};
 pub use temp::TempDir;

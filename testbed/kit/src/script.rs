@@ -58,7 +58,7 @@ fn check(file: &Path, execute: &mut dyn FnMut(&str) -> String) {
     let update = std::env::var("UPDATE_GOLDEN").is_ok_and(|value| value == "1");
     let mut rewritten = Vec::new();
     for block in parse(&text) {
-        let trace = escape(&execute(&block.commands));
+        let trace = escape(&crate::codes::record_in(execute(&block.commands)));
         assert!(
             update || trace == block.trace,
             "{}:{}: the trace differs (UPDATE_GOLDEN=1 accepts it)\n{}\n--- expected\n{}\n--- got\n{trace}\n",
