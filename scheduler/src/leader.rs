@@ -69,6 +69,13 @@ impl Leadership {
         Ok(outcome.succeeded)
     }
 
+    /// Lead without a store.
+    #[cfg(test)]
+    pub(crate) fn assume(&mut self, revision: u64) {
+        self.taken = Some(revision);
+        self.holder = Some((self.job.clone(), revision));
+    }
+
     /// The lease is gone, and the key with it.
     pub(crate) fn lose(&mut self) {
         self.taken = None;

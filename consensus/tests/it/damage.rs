@@ -239,10 +239,10 @@ fn wal_damaged_in_a_large_frame_is_told_at_once() {
     let mut bytes = std::fs::read(path).unwrap();
     bytes[1000] ^= 1;
     std::fs::write(path, bytes).unwrap();
-    let start = os::clock::now();
+    let before = testkit::thread_cpu();
     assert!(matches!(read_log(dir.path()), Err(WalError::Corrupt { .. })));
-    // A minute, if each of them were believed.
-    assert!(os::clock::now().since(start).as_secs() < 10);
+    // A minute of CPU time, if each of them were believed.
+    assert!((testkit::thread_cpu() - before).as_secs() < 10);
 }
 
 /// After an election everything that waited for it is written at once.

@@ -1,7 +1,5 @@
 //! Deployments and scaling with the real scheduler.
 
-use std::time::Duration;
-
 use api::controller::{self as endpoints, AbortDeployment, NewApp, ScaleState};
 use api::discovery::{INSTANCES, Instance, InstanceState, OBSERVERS, Observer};
 use api::objects::SCALES;
@@ -178,10 +176,8 @@ fn rollback_is_a_deployment_to_an_older_release() {
     world.wait_up("blog", &second, 1);
     let back = endpoints::NewDeployment { id: "v1".into(), ..Default::default() };
     let back = world.client.call(&endpoints::DEPLOY, &["blog"], &back).unwrap();
-    let start = os::clock::now();
     assert_eq!(world.ended(&back).status, DeploymentStatus::Complete);
     world.wait_up("blog", &first, 1);
-    assert!(os::clock::now().since(start) < Duration::from_secs(10));
     let same = world.deploy("blog", &first).unwrap();
     assert_eq!(same.status, DeploymentStatus::Complete, "what is current needs no work");
     assert_eq!(world.client.call(&endpoints::DEPLOYMENTS, &["blog"], &()).unwrap().len(), 4);

@@ -258,7 +258,7 @@ fn token_ends_with_the_one_that_made_it_and_so_does_what_it_reads() {
     let world = World::new();
     world.app("mine");
     let mut new =
-        NewToken { name: "short".into(), role: Role::AppAdmin, apps: vec!["mine".into()], expires_in_s: Some(60) };
+        NewToken { name: "short".into(), role: Role::AppAdmin, apps: vec!["mine".into()], expires_in_s: Some(3_600) };
     let short = world.client.call(&endpoints::TOKEN_CREATE, &[], &new).unwrap();
     let maker = outside(world.dir.path(), &short.secret);
     (new.name, new.expires_in_s) = ("long".into(), None);
@@ -267,9 +267,9 @@ fn token_ends_with_the_one_that_made_it_and_so_does_what_it_reads() {
     let reader = outside(world.dir.path(), &long.secret).timeout(Some(Duration::from_secs(60)));
     let mut lines = reader.lines(&endpoints::EVENT_LINES, &[], &[("stream", "lines")], &()).unwrap();
     world.client.call(&endpoints::TOKEN_DELETE, &["long"], &()).unwrap();
-    let begin = os::clock::now();
-    while lines.next().is_some_and(|line| line.is_ok()) {}
-    assert!(os::clock::now().since(begin) < Duration::from_secs(30), "the stream goes on");
+    testkit::wait_until("the stream to end", Duration::from_secs(60), || {
+        matches!(lines.next_within(Duration::from_secs(1)), Ok(api::client::Polled::End) | Err(_)).then_some(())
+    });
 }
 
 pub(crate) const KEY: &str =

@@ -8,7 +8,7 @@ use http1::Method;
 
 use router::Engine;
 
-use crate::toy::{Client, DRAIN, Toy, engine, engine_within, instance, service, tell, wait};
+use crate::toy::{Client, Toy, engine, engine_within, instance, service, tell, wait};
 
 #[test]
 fn requests_of_every_kind_come_through() {
@@ -121,7 +121,7 @@ fn web_socket_speaks_both_ways_until_it_is_closed() {
     engine.finish(Duration::from_secs(5));
 }
 
-/// It is told to come back only when its backend has not much time left, and between two frames.
+/// The close frame comes between two frames. The core's script `websocket_leaves.txt` fixes the moment, in virtual time.
 #[test]
 fn web_socket_of_a_draining_backend_ends_with_a_close_frame() {
     let engine = engine(1);
@@ -129,14 +129,11 @@ fn web_socket_of_a_draining_backend_ends_with_a_close_frame() {
     tell(&engine, instance(&toy, false), 1);
     let mut stream = web_socket(&engine);
     echo(&mut stream, &HELLO);
-    let start = os::clock::now();
     tell(&engine, instance(&toy, true), 2);
     assert_eq!(engine.progress().drained, 1, "an open web socket is waited for");
     let frames = wait_for_end(&mut stream);
     assert!(frames.chunks(HELLO.len()).rev().skip(1).all(|frame| frame == HELLO), "{frames:?}");
     assert!(frames.ends_with(&[0x88, 2, 0x03, 0xf4]), "1012, the service restarts: {frames:?}");
-    let took = os::clock::now().since(start);
-    assert!(took >= DRAIN * 3 / 4 && took < DRAIN, "after {took:?} of {DRAIN:?}");
     drop(stream);
     wait("the backend is drained", || engine.progress().drained == 2);
     engine.finish(Duration::from_secs(5));

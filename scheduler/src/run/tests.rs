@@ -31,3 +31,14 @@ fn scheduler_that_does_not_act_waits_for_events_alone() {
     assert!(scheduler.view.deadline().is_some(), "it once planned something for later");
     assert_eq!(scheduler.due(), None, "who acts now will do it");
 }
+
+#[test]
+fn scheduler_that_is_idle_has_no_timer() {
+    let options =
+        Options { run_dir: PathBuf::new(), job: "h1-00000001".parse().unwrap(), name: "scheduler".to_owned() };
+    let mut scheduler = Scheduler::new(&options, StoreClient::new(Path::new("none.sock")), LeaseId(1));
+    scheduler.take(Event::Watch(WatchEvent::Reset { records: Vec::new(), revision: 1 }));
+    scheduler.leadership.assume(1);
+    scheduler.view.plan(os::clock::now(), &mut scheduler.rng);
+    assert_eq!(scheduler.due(), None, "only the watch wakes it");
+}

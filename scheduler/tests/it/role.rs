@@ -213,7 +213,10 @@ fn blocked_formation_says_why_and_starts_when_there_is_room() {
     cell.formation("blog", 2);
     let trouble = wait_until("trouble", LIMIT, || TROUBLE.get(&cell.client, &["blog", "r1"]).unwrap());
     let process = &trouble.value.processes[&"web".parse().unwrap()];
-    assert_eq!(process.reason, "none of 1 hosts can take it: 1 with as many jobs as they take (no_capacity)");
+    assert_eq!(
+        testkit::codes::record_in(process.reason.as_str()),
+        "none of 1 hosts can take it: 1 with as many jobs as they take (no_capacity)"
+    );
     cell.host("h2", 1);
     cell.wait_claims(2);
     wait_until("trouble is over", LIMIT, || {
@@ -301,8 +304,9 @@ fn scheduler_started_again_takes_its_seat_back_and_adopts_what_bootstrap_placed(
     assert!(claims.iter().all(|claim| claim.stop.is_none()));
 }
 
+/// The scheduler has no timer for this: see `scheduler_that_is_idle_has_no_timer`.
 #[test]
-fn claim_follows_a_formation_within_milliseconds() {
+fn claim_follows_each_formation() {
     let mut cell = Cell::new();
     cell.host("h1", 1_000);
     cell.scheduler("h1-00000001");
@@ -310,15 +314,11 @@ fn claim_follows_a_formation_within_milliseconds() {
     cell.wait_claims(1);
     let mut watch = CLAIMS.watch(&cell.client, &[], &cell.shutdown);
     watch.next();
-    let mut took: Vec<Duration> = Vec::new();
     for n in 0..50 {
-        let start = os::clock::now();
-        cell.formation(&format!("app{n}"), 1);
-        watch.next();
-        took.push(os::clock::now().since(start));
+        let app = format!("app{n}");
+        cell.formation(&app, 1);
+        let Some(api::table::TableEvent::Changes { changes, .. }) = watch.next() else { panic!("no change for {app}") };
+        let [api::table::RowChange::Put(claim)] = &changes[..] else { panic!("not one claim: {changes:?}") };
+        assert_eq!(claim.value.spec.app_name.as_str(), app);
     }
-    took.sort();
-    println!("formation written to claim seen: p50 {:?}, p95 {:?}", took[25], took[47]);
-    // Far above what it takes, far below what any polling would.
-    assert!(took[25] < Duration::from_millis(100), "median {:?}", took[25]);
 }

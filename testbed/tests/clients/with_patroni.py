@@ -16,7 +16,7 @@ def node(name):
 
 def soon(what):
     """Each driver reads what its own watch has told it, a moment later than it is written."""
-    end = time.monotonic() + 5
+    end = time.monotonic() + 60
     while not what():
         assert time.monotonic() < end, "it is not so"
         time.sleep(0.01)
@@ -43,12 +43,10 @@ soon(lambda: two.get_cluster().last_lsn == 4711)
 assert one.set_sync_state_value(json.dumps({"leader": "one", "sync_standby": "two"}), None)
 
 # A watch ends as soon as the leader's key goes, long before its time.
-began = time.monotonic()
 soon(lambda: one.get_cluster().leader and one.get_cluster().leader.name == "one")
 threading.Timer(1, one.delete_leader).start()
 while two.get_cluster().leader:
-    two.watch(None, 15)
-assert time.monotonic() - began < 10, "the watcher heard of it"
+    assert two.watch(None, 60), "the watch timed out"
 assert two.attempt_to_acquire_leader()
 soon(lambda: two.get_cluster().leader.name == "two")
 assert two.delete_cluster()

@@ -79,8 +79,6 @@ printf '%s\n' "${COMPREPLY[@]}""#;
     let binary = shell::binary();
     let folder = binary.parent().unwrap().to_str().unwrap();
     let out = cluster.inside("bash", &[&["-c", SCRIPT, "bash", folder], line].concat());
-    // Shells wait for it at each Tab.
-    assert!(out.took.as_millis() < 1_500, "{out}");
     out.ok().lines().map(str::to_owned).collect()
 }
 

@@ -1,20 +1,14 @@
-//! What people see of a job that runs into its limits, and how soon.
-
-use std::time::Duration;
+//! What people see of a job that runs into its limits. The scripts of `containerd_lite::core::gauge` fix how soon, in virtual time.
 
 use api::Client;
 use api::controller::{self as endpoints, Job};
-use os::clock::WallTime;
 use testbed::App;
 use types::limit::LimitKind;
 
 use crate::{ANSWER, shared};
 
-/// Promised is a second; the rest is for a machine that does other things as well.
-const SOON: Duration = Duration::from_secs(2);
-
 #[test]
-fn cluster_limits_are_told_within_a_second() {
+fn cluster_limits_are_reported_in_events_ps_and_log() {
     let cluster = shared();
     let files = [("index.html", "x\n"), ("Procfile", "spin: sleep 1; while :; do :; done\n")];
     let app = App::from_files(&cluster, "limits", &files);
@@ -32,26 +26,19 @@ fn cluster_limits_are_told_within_a_second() {
         (!job.limits.is_empty()).then_some(job)
     };
     let job = events.into_iter().find_map(limited).unwrap();
-    let heard = os::clock::wall();
     let at = &job.limits[0];
     assert_eq!((at.kind, at.limit), (LimitKind::Cpu, 100));
-    // It sleeps for its first second, and is short of CPU time from then on.
-    let begun = WallTime::parse(job.started_at.as_ref().unwrap()).unwrap();
-    let took = heard.since(begun).saturating_sub(Duration::from_secs(1));
-    assert!(took < SOON, "the event came {took:?} after the job was short of CPU time");
 
     let ps = app.slipway_here(&["ps"]).ok();
     assert!(ps.contains("short of CPU time: it may have 0.1 CPUs"), "{ps}");
     let jobs = cluster.json(&["ps", "--app", "limits"]);
     assert_eq!(jobs[0]["limits"][0]["kind"], "cpu", "{jobs}");
-    let told = os::clock::wait_for(SOON, || {
+    let told = os::clock::wait_for(ANSWER, || {
         let log = app.slipway_here(&["log", "-i", "--json"]).ok();
         log.lines().find(|line| line.contains("short of CPU time")).map(str::to_owned)
     });
     let line: endpoints::LogMessage = serde_json::from_str(&told.expect("a line in the log")).unwrap();
     assert!(line.msg.contains("`slipway limit set spin cpu=0.2`"), "{line:?}");
-    let told = WallTime::parse(&line.timestamp).unwrap().since(begun).saturating_sub(Duration::from_secs(1));
-    assert!(told < SOON, "the line came {told:?} after the job was short of CPU time");
 
     let out =
         app.slipway_here(&["run", "--limit", "disk=50M", "--", "sh", "-c", "cat /dev/zero > /tmp/full; sleep 100"]);

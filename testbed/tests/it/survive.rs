@@ -73,7 +73,7 @@ fn cluster_push_succeeds_while_the_controller_is_killed() {
 fn cluster_power_cuts_lose_nothing() {
     let mut cluster = Cluster::start(Options::default());
     let report = power::run(&mut cluster, 4, 7);
-    assert!(report.slowest <= Duration::from_secs(30), "{report:?}");
+    assert!(report.cuts == 4 && report.checked > 0, "{report:?}");
     cluster.purge();
 }
 

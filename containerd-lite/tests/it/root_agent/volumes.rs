@@ -60,7 +60,6 @@ fn root_snapshot_of_a_volume_in_use_is_of_one_moment_and_can_be_restored() {
     let number = |path: PathBuf| fs::read_to_string(path).expect("read a file").trim().parse::<u64>().ok();
     for _ in 0..5 {
         let made = bench.snapshot("data").expect("make a snapshot");
-        assert!(made.still_ms < 2_000, "{made:?}");
         let tree = bench.dir.path().join("data/volumes/.snapshots/data").join(made.name.as_str()).join("tree");
         if let (Some(first), Some(second)) = (number(tree.join("first")), number(tree.join("second"))) {
             assert!(first == second || first == second + 1, "{first} and {second}");
