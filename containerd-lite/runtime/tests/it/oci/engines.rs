@@ -33,16 +33,10 @@ impl Drop for Engine {
 }
 
 impl Engine {
-    /// None without the engines, said so that it is seen.
+    /// None without the engines; with `CI=true` their absence fails the test.
     fn new(name: &str) -> Option<Engine> {
-        let missing =
-            ["podman", "buildah"].into_iter().find(|program| Command::new(program).arg("--version").output().is_err());
-        if let Some(program) = missing {
-            // Past the harness, which keeps back what a test that succeeds prints.
-            let text = format!("{name}: skipped, {program} is not installed (apt-get install {program})\n");
-            std::io::stderr().write_all(text.as_bytes()).unwrap();
-            return None;
-        }
+        testkit::program("podman")?;
+        testkit::program("buildah")?;
         let (dir, group) = (testkit::TempDir::new(name), format!("slipway-test-{name}-{}", std::process::id()));
         let at = dir.path();
         fs::create_dir(at.join("context")).unwrap();
