@@ -71,7 +71,10 @@ mod tests {
     #[test]
     fn part_without_an_end_is_refused() {
         let dir = testkit::TempDir::new("spool");
-        assert_eq!(part(dir.path(), &mut io::repeat(1), 1_000).unwrap_err().fault(), Fault::SlugTooLarge);
+        assert_eq!(
+            testkit::codes::record(part(dir.path(), &mut io::repeat(1), 1_000).unwrap_err().fault()),
+            Fault::SlugTooLarge
+        );
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 }

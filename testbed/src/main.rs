@@ -198,7 +198,7 @@ fn deploys(count: u32, rate: u32) -> Result<()> {
 fn explained(only: Option<&str>) -> Result<()> {
     let report = errors::run(only);
     print!("{report}");
-    match report.missed.len() {
+    match report.missed.len() + report.late.len() {
         0 if report.told.is_empty() => bail!("there is no such part: apps, machine and hosts are"),
         0 => Ok(()),
         missed => bail!("{missed} were not told"),

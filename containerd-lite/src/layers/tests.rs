@@ -266,7 +266,7 @@ fn blob_store_that_is_away_may_come_back() {
     let layers = Layers::open(dir.path(), Arc::new(Nowhere), TarLimits::STANDARD).unwrap();
     let error = layers.ensure(&digest(b"x"), PLAIN).unwrap_err();
     assert!(error.is_retryable());
-    assert_eq!(ApiError::from(error).code, Code::LayerFailed);
+    assert_eq!(testkit::codes::record(ApiError::from(error).fault()), types::Fault::LayerFailed);
 }
 
 #[test]

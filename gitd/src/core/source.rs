@@ -71,6 +71,9 @@ mod tests {
             tree.add(line).unwrap();
         }
         assert_eq!((tree.names.join(","), tree.submodules["lib/x"].as_str()), ("a\tb".to_owned(), "2"));
-        assert_eq!(tree.add("100644 blob 4 9999999999\tc\0").unwrap_err().fault(), Fault::SourceTooLarge);
+        assert_eq!(
+            testkit::codes::record(tree.add("100644 blob 4 9999999999\tc\0").unwrap_err().fault()),
+            Fault::SourceTooLarge
+        );
     }
 }

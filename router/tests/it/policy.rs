@@ -18,6 +18,10 @@ fn with(policy: Value) -> (Toy, TempDir, Alone) {
     (toy, dir, router)
 }
 
+fn has_code(answer: &str, code: &str) -> bool {
+    testkit::codes::record_in(answer).contains(&format!("code {code},"))
+}
+
 #[test]
 fn plain_http_is_redirected_and_https_is_told_to_stay() {
     let toy = Toy::start("toy");
@@ -60,7 +64,7 @@ fn maintenance_is_told_as_the_own_page_or_as_a_problem() {
     let (_toy, _dir, router) = with(json!({ "maintenance": true, "pages": { "503": "<p>soon: {{code}}" } }));
     assert!(router.client().ask("GET /", "", "").ends_with("||<p>soon: maintenance"));
     let answer = router.client().ask("GET /", "Accept: application/json|", "");
-    let (head, content) = answer.split_once("||").unwrap();
+    let (head, content) = testkit::codes::record_in(&answer).split_once("||").unwrap();
     let problem: Value = serde_json::from_str(content).unwrap();
     assert!(
         head.contains("application/problem+json") && problem["status"] == 503 && problem["code"] == "maintenance",
@@ -72,9 +76,10 @@ fn maintenance_is_told_as_the_own_page_or_as_a_problem() {
 fn content_beyond_the_limit_is_never_a_whole_request() {
     let (toy, _dir, router) = with(json!({ "body_bytes": 4 }));
     assert!(router.client().ask("POST /echo", "", "four").ends_with("four"));
-    assert!(
-        router.client().ask("POST /echo", "Content-Length: 5|Expect: 100-continue|", "").contains("content_too_large")
-    );
+    assert!(has_code(
+        &router.client().ask("POST /echo", "Content-Length: 5|Expect: 100-continue|", ""),
+        "content_too_large"
+    ));
     let chunked = "POST /echo HTTP/1.1|Host: h|Transfer-Encoding: chunked||3|abc|2|de|0||";
     assert!(router.client().say(chunked).contains("413 Content Too Large"));
     assert_eq!(toy.served.load(Ordering::Relaxed), 1);
@@ -85,7 +90,7 @@ fn rate_counts_for_each_real_client_over_all_workers() {
     let (_toy, _dir, router) = with(json!({ "rate": 1, "burst": 5 }));
     let begin = os::clock::now();
     let ask = |row: String| router.client().ask("GET /", &format!("X-Forwarded-For: {row}|"), "");
-    let passed = (0..40).filter(|lie| !ask(format!("10.0.0.{lie}, 192.0.2.1")).contains("route_rate")).count() as u64;
+    let passed = (0..40).filter(|lie| !has_code(&ask(format!("10.0.0.{lie}, 192.0.2.1")), "route_rate")).count() as u64;
     assert!((5..=5 + os::clock::now().since(begin).as_secs()).contains(&passed), "{passed}");
     assert!(ask("192.0.2.2".into()).ends_with("toy"));
 }
@@ -95,7 +100,7 @@ fn places_of_a_route_are_free_again_when_requests_end() {
     let (_toy, _dir, router) = with(json!({ "concurrency": 1 }));
     let mut holder = router.client();
     assert!(holder.ask("GET /upgrade", "Connection: upgrade|Upgrade: toy|", "").contains("101"));
-    assert!((0..10).all(|_| router.client().ask("GET /", "", "").contains("route_busy")));
+    assert!((0..10).all(|_| has_code(&router.client().ask("GET /", "", ""), "route_busy")));
     drop(holder);
     wait("the place is free", || router.client().ask("GET /", "", "").ends_with("toy"));
 }
@@ -105,7 +110,7 @@ fn circuit_opens_after_timeouts_and_closes_when_the_app_is_back() {
     let (_toy, _dir, router) = with(json!({ "breaker": 2, "response_timeout_ms": 200 }));
     let mut client = router.client();
     assert!((0..2).all(|_| client.ask("GET /hang", "", "").contains("backend_timeout")));
-    wait("the circuit is open", || client.ask("GET /hang", "", "").contains("circuit_open"));
+    wait("the circuit is open", || has_code(&client.ask("GET /hang", "", ""), "circuit_open"));
     wait("the circuit is closed", || (0..3).all(|_| client.ask("GET /", "", "").ends_with("toy")));
 }
 

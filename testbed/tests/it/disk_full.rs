@@ -24,6 +24,12 @@ fn cluster_full_disk_is_told_and_passes() {
     assert_eq!((answer.status, answer.body.as_str()), (200, "one\n"));
     let status = cluster.slipway(&["host", "status"]).ok();
     assert!(status.contains("Warning"), "the host's status warns:\n{status}");
+    // No longer full, but less than a tenth is free.
+    let _ = cluster.inside("truncate", &["--size=-200M", filler.to_str().unwrap()]).ok();
+    testkit::wait_until("doctor to find the disk low", ANSWER, || {
+        let found = cluster.slipway(&["doctor"]);
+        format!("{}{}", found.stdout, found.stderr).contains("(disk_low)").then_some(())
+    });
     let _ = cluster.inside("rm", &[filler.to_str().unwrap()]).ok();
     let pushed = os::clock::wait_for(ANSWER, || {
         let out = app.push();

@@ -67,6 +67,8 @@ fn cluster_provider_makes_resources_for_apps() {
     let listed = shop.slipway_here(&["resource"]).ok();
     assert!(listed.contains("DATABASE_URL PLAN"), "{listed}");
 
+    assert!(cluster.slipway(&["provider", "remove", "db"]).failed().contains("(provider_in_use)"));
+
     let out = shop.slipway_here(&["resource", "remove", "db"]);
     assert_eq!(out.code, 0, "{out}");
     assert_eq!(shop.slipway_here(&["env"]).ok(), "PLAN=mine\n", "what somebody has changed is theirs");

@@ -43,7 +43,8 @@ fn root_sealed_values_reach_their_program_alone() {
     // The key comes later than the claim, as on a host that was away when it was made.
     bench.wait(&job, "the job waits for the key", |status| {
         let why = status.last_exit.as_ref().map(ToString::to_string);
-        status.state == JobState::Starting && why.is_some_and(|why| why.contains("secret_key_missing"))
+        status.state == JobState::Starting
+            && why.is_some_and(|why| testkit::codes::record_in(why).contains("(secret_key_missing)"))
     });
     fs::create_dir_all(data.join("trust")).expect("make a folder");
     fs::write(ring_file(&data), ring.text()).expect("write the ring");
@@ -79,5 +80,8 @@ fn root_sealed_values_reach_their_program_alone() {
     stolen.env.insert("PASSWORD".to_owned(), ring.seal(ring.keys()[1].id(), "another", SECRET).expect("seal a value"));
     let stolen = bench.claim("stolen", stolen);
     let DownReason::Failed { reason } = bench.wait_down(&stolen) else { panic!("it was started") };
-    assert!(reason.contains("secret_damaged") && reason.contains("slipway env set"), "{reason}");
+    assert!(
+        testkit::codes::record_in(&reason).contains("(secret_damaged)") && reason.contains("slipway env set"),
+        "{reason}"
+    );
 }

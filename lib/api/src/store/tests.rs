@@ -14,7 +14,11 @@ fn refusals_of_the_store_are_told_apart() {
     ];
     for (code, message, fault, retryable) in cases {
         let error = StoreError::Refused { code, message: message.to_owned() }.told();
-        assert_eq!((error.fault(), error.code, error.retryable), (fault, fault.kind(), retryable), "{message}");
+        assert_eq!(
+            (testkit::codes::record(error.fault()), error.code, error.retryable),
+            (fault, fault.kind(), retryable),
+            "{message}"
+        );
         assert!(!error.advice().is_empty());
     }
 }

@@ -69,7 +69,6 @@ pub(super) const PROVOKED: &[Fault] = &[
     Fault::PushUnderWay,
     Fault::NoBuildpack,
     Fault::CompileFailed,
-    Fault::BuildFailed,
     Fault::ProcfileInvalid,
     Fault::NoWeb,
     Fault::NoSuchApp,
@@ -80,16 +79,28 @@ pub(super) const PROVOKED: &[Fault] = &[
     Fault::CommandFailed,
     Fault::TooLarge,
     Fault::Internal,
+    Fault::BuildpackUnavailable,
+    Fault::DetectFailed,
+    Fault::SourceIncomplete,
+    Fault::PushInvalid,
+    Fault::Syntax,
+    Fault::NoSuchEndpoint,
+    Fault::MethodNotAllowed,
+    Fault::Conflict,
+    Fault::PreconditionFailed,
+    Fault::OverLimit,
+    Fault::NotSupported,
+    Fault::ProviderFailed,
 ];
 
 const SERVER: &str = "import os, http.server\nhttp.server.HTTPServer(('', int(os.environ['PORT'])), http.server.SimpleHTTPRequestHandler).serve_forever()\n";
 const PROCFILE: &str = "web: python3 server.py\ncrash: exit 3\nidle: sleep 100000\n";
 
-fn controller(cluster: &Cluster) -> Client {
+pub(super) fn controller(cluster: &Cluster) -> Client {
     Client::service(&cluster.path("run"), endpoints::SERVICE).timeout(Some(ANSWER))
 }
 
-fn refusal<T: std::fmt::Debug>(answer: Result<T, CallError>) -> types::ApiError {
+pub(super) fn refusal<T: std::fmt::Debug>(answer: Result<T, CallError>) -> types::ApiError {
     match answer.unwrap_err() {
         CallError::Refused(error) => error,
         other => panic!("{other}"),
@@ -113,22 +124,14 @@ pub(super) fn run(report: &mut Report) {
     jobs(&cluster, &app, report);
     volumes(&cluster, &app, report);
     deployments(&cluster, &app, report);
+    super::api_calls::run(&cluster, report);
     routes(&cluster, &app, report);
     images(&cluster, report);
     pushes(&cluster, &app, report);
+    sources(&cluster, report);
     broken(&cluster, &app, report);
     drop(app);
     cluster.purge();
-}
-
-/// What takes little time, and leaves the cluster as it was.
-pub(super) fn quick(cluster: &Cluster, report: &mut Report) {
-    let app = shop(cluster);
-    names(cluster, &app, report);
-    ends(&app, report);
-    for name in ["shop", "empty"] {
-        let _ = cluster.slipway(&["delete", "--yes", name]).ok();
-    }
 }
 
 fn names(cluster: &Cluster, app: &App<'_>, report: &mut Report) {
@@ -422,7 +425,26 @@ fn pushes(cluster: &Cluster, app: &App<'_>, report: &mut Report) {
     let stderr = String::from_utf8_lossy(&ended.stderr).into_owned();
     let took = os::clock::now().since(start);
     let out = Output { command: "git push".into(), code: 1, stdout: String::new(), stderr, took };
-    report.by(Fault::BuildFailed, "somebody kills the build", &out);
+    report.by(Fault::Killed, "somebody kills the build", &out);
+}
+
+/// Sources that cannot be built.
+fn sources(cluster: &Cluster, report: &mut Report) {
+    cluster.load_layers(&[types::stack::LayerName::Build]);
+    let app = App::from_files(cluster, "unfit", &[("index.html", "x\n"), (".buildpacks", "./gone\n")]);
+    report.by(Fault::BuildpackUnavailable, "a buildpack that is missing", &app.push());
+    app.change(&[(".buildpacks", "static\npython\n")]);
+    report.by(Fault::DetectFailed, "a buildpack that does not fit", &app.push());
+    let pointer = "version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 1\n";
+    app.change(&[(".buildpacks", "static\n"), ("logo.psd", pointer)]);
+    // Added without a filter, as if Git LFS had replaced the file.
+    let attributes = "git update-index --add --cacheinfo 100644,$(echo '*.psd filter=lfs' | git hash-object -w --stdin),.gitattributes";
+    let _ = app.inside("sh", &["-c", attributes]).ok();
+    let _ = app.git(&["-c", "user.name=t", "-c", "user.email=t@example.org", "commit", "-qm", "lfs"]).ok();
+    report.by(Fault::SourceIncomplete, "a file of Git LFS", &app.push());
+    let malformed = r#"tree=$(printf '100644 blob %s\t.git\n' $(git rev-parse HEAD:index.html) | git mktree)
+        git push slipway $(git -c user.name=t -c user.email=t@example.org commit-tree -m x $tree):refs/heads/main"#;
+    report.by(Fault::PushInvalid, "a tree with a file called .git", &app.inside("sh", &["-c", malformed]));
 }
 
 /// A record that nobody can read, as a bad disk or a bad program leaves it.

@@ -1,8 +1,9 @@
 //! What goes wrong with one machine: its configuration, its ports, its disk, its daemon, and who is let in.
 
-use types::Fault;
+use api::controller::{NewToken, TOKEN_CREATE};
+use types::{ApiError, Fault};
 
-use super::Report;
+use super::{ANSWER, Report};
 use crate::cluster::Options;
 use crate::shell::{self, Output};
 use crate::{App, Cluster};
@@ -26,6 +27,9 @@ pub(super) const PROVOKED: &[Fault] = &[
     Fault::AppsAreGiven,
     Fault::TokenNotFound,
     Fault::TokenUnknown,
+    Fault::TokenMissing,
+    Fault::TokenExpired,
+    Fault::DomainNotResolved,
     Fault::HostNotFound,
     Fault::CertificateExpired,
     Fault::RouterSilent,
@@ -37,7 +41,9 @@ pub(super) fn run(report: &mut Report) {
     configuration(&cluster, report);
     invitations(&cluster, report);
     access(&cluster, report);
+    tokens(&cluster, report);
     router(&cluster, report);
+    domain(&cluster, report);
     cluster.purge();
 }
 
@@ -141,6 +147,28 @@ fn access(cluster: &Cluster, report: &mut Report) {
     report.by(Fault::TokenNotFound, "a token that there is not", &cluster.slipway(&["token", "remove", "nothing"]));
     let _ = cluster.slipway(&["token", "remove", "reader"]).ok();
     report.by(Fault::TokenUnknown, "a token that was removed", &by("reader", &["apps"]));
+}
+
+/// Requests to the API's port without a valid token.
+fn tokens(cluster: &Cluster, report: &mut Report) {
+    let refusal = |headers: &[&str]| {
+        let args = [&["-sk", "--noproxy", "*", "https://127.0.0.1:7400/apps"], headers].concat();
+        serde_json::from_str::<ApiError>(&cluster.inside("curl", &args).ok()).ok()
+    };
+    report.in_api(Fault::TokenMissing, "a request without a token", &refusal(&[]).unwrap());
+    let role = "app-read".parse().unwrap();
+    let new = NewToken { name: "brief".to_owned(), role, apps: Vec::new(), expires_in_s: Some(1) };
+    let header =
+        format!("Authorization: Bearer {}", cluster.controller().call(&TOKEN_CREATE, &[], &new).unwrap().secret);
+    let expired = testkit::wait_until("the token to expire", ANSWER, || refusal(&["-H", &header]));
+    report.in_api(Fault::TokenExpired, "a token for one second", &expired);
+}
+
+fn domain(cluster: &Cluster, report: &mut Report) {
+    // Nothing listens there, so no query leaves the host.
+    cluster.set_resolv_conf("nameserver 127.0.0.1\n");
+    let _ = cluster.slipway(&["domain", "set", "apps.test"]).ok();
+    report.soon(Fault::DomainNotResolved, "a domain without records", || cluster.slipway(&["doctor"]));
 }
 
 fn router(cluster: &Cluster, report: &mut Report) {
