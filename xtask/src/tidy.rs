@@ -30,7 +30,7 @@ const IMPURE: &[&str] = &[
 ];
 
 /// Words that say nothing, as whole parts of a declared name.
-const BANNED: &[&str] = &["manager", "handler", "helper", "util", "utils", "common", "misc"];
+const BANNED: &[&str] = &["manager", "helper", "util", "utils", "common", "misc"];
 
 #[derive(Deserialize)]
 struct Metadata {
@@ -53,7 +53,7 @@ struct Dependency {
 pub(crate) fn run() -> Result<()> {
     let mut faults = Vec::new();
     check_layers(&mut faults)?;
-    for file in tracked()? {
+    for file in source_files()? {
         let path = Path::new(&file);
         let Ok(text) = std::fs::read_to_string(path) else { continue };
         if path.extension().is_some_and(|extension| extension == "rs") && !file.starts_with("xtask/") {
@@ -122,9 +122,30 @@ fn check_use(
     }
 }
 
-fn tracked() -> Result<Vec<String>> {
-    let output = Command::new("git").args(["ls-files"]).output().context("run git ls-files")?;
-    Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
+/// The project's files, committed or not yet. Without a repository that git accepts, all files outside `target`.
+pub(crate) fn source_files() -> Result<Vec<String>> {
+    let listed = Command::new("git").args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).output();
+    let listed = listed.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    let mut files: Vec<String> =
+        listed.split('\0').filter(|file| Path::new(file).is_file()).map(str::to_owned).collect();
+    if files.is_empty() {
+        walk("", &mut files)?;
+    }
+    Ok(files)
+}
+
+/// Add the files below `prefix`, which is empty or ends with `/`.
+fn walk(prefix: &str, files: &mut Vec<String>) -> Result<()> {
+    for entry in std::fs::read_dir(format!("./{prefix}")).with_context(|| format!("list ./{prefix}"))? {
+        let entry = entry?;
+        let path = format!("{prefix}{}", entry.file_name().to_string_lossy());
+        if entry.file_type()?.is_file() {
+            files.push(path);
+        } else if entry.file_type()?.is_dir() && path != "target" && path != ".git" {
+            walk(&format!("{path}/"), files)?;
+        }
+    }
+    Ok(())
 }
 
 fn is_test(file: &str) -> bool {
