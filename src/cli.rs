@@ -79,7 +79,7 @@ pub(crate) use context::Context;
 
 /// Run apps on your own hosts.
 #[derive(Debug, Parser)]
-#[command(name = "slipway", version, disable_version_flag = false, max_term_width = 100)]
+#[command(name = "slipway", version = crate::version::FULL, disable_version_flag = false, max_term_width = 100)]
 struct Cli {
     /// The app, by name
     #[arg(short, long, global = true, env = "SLIPWAY_APP", value_name = "NAME")]
@@ -362,7 +362,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
             Ok(())
         }
         Command::Man(args) => man::man(&args),
-        Command::Version => version(context.format),
+        Command::Version => crate::version::print(context.format),
         Command::Docs { page } => {
             term::out(docs::page(page).trim_end());
             Ok(())
@@ -371,15 +371,4 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Role(role) => return role::run(role, context),
     }?;
     Ok(Exit::Success.into())
-}
-
-fn version(format: Format) -> Result<()> {
-    let version = env!("CARGO_PKG_VERSION");
-    match format {
-        Format::Json => term::json(&serde_json::json!({ "version": version })),
-        Format::Table => {
-            term::out(&format!("slipway {version}"));
-            Ok(())
-        }
-    }
 }

@@ -2,5 +2,22 @@
 //!
 //! `build.rs` finds the commit. It ends in `-dirty` if sources differed from it, and is `unknown` outside a git checkout.
 
+use anyhow::Result;
+
+use crate::term::{self, Format};
+
 /// Version and commit, as people read them.
 pub(crate) const FULL: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("SLIPWAY_COMMIT"), ")");
+
+/// `slipway version`.
+pub(crate) fn print(format: Format) -> Result<()> {
+    match format {
+        Format::Json => {
+            term::json(&serde_json::json!({ "version": env!("CARGO_PKG_VERSION"), "commit": env!("SLIPWAY_COMMIT") }))
+        }
+        Format::Table => {
+            term::out(&format!("slipway {FULL}"));
+            Ok(())
+        }
+    }
+}
