@@ -1,4 +1,4 @@
-//! The project's own chores: `cargo xtask ci | tidy | docs | dist | golden | sim | fuzz | escapes | vm | bench | testbed`.
+//! The project's own chores: `cargo xtask check | ci | tidy | docs | dist | golden | sim | fuzz | escapes | vm | bench | testbed`.
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stderr, reason = "a tool for people at a terminal")]
 
@@ -15,6 +15,7 @@ mod vm;
 const USAGE: &str = "\
 cargo xtask <task>
 
+  check                               format, tidy, lints, and the tests that need neither root nor network
   ci                                  everything CI runs: fmt, tidy, clippy, tests, docs
   tidy                                the rules that a machine can check
   docs                                write docs/cli.md and docs/errors.md anew from what they are declared by
@@ -47,6 +48,7 @@ fn run() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let rest = args.get(1..).unwrap_or_default();
     match args.first().map(String::as_str) {
+        Some("check") => ci::check(),
         Some("ci") => ci::run(),
         Some("tidy") => tidy::run(),
         Some("docs") => docs(),
