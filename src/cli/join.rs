@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use api::Client;
 use api::remote::Remote;
 use api::tls::Connector;
-use api::trust::{JOIN, JOIN_TARGET, JoinRequest};
+use api::trust::{JOIN, JOIN_TARGET, JoinReply, JoinRequest};
 use clap::Args;
 use trust::{Secret, Token};
 use types::{Fault, HostId};
@@ -96,18 +96,7 @@ pub(super) fn join(context: &Context, args: Join) -> Result<()> {
         opens_seals: true,
         routes: routes.iter().map(|route| route.destination.to_string()).collect(),
     };
-    let is_right = |certificate: &[u8], digest: &[u8]| trust::digest_of(certificate)[..16] == *digest;
-    // The cluster's name is learned from it; its authority is known by the token.
-    let connector = Connector::pinned(is_right, token.authority.to_vec()).to(JOIN_TARGET);
-    let client = Client::remote(&Remote::new(vec![place.clone()], connector)).timeout(Some(Duration::from_secs(30)));
-    let reply = client.call(&JOIN, &[], &request);
-    if let Err(error) = &reply
-        && os::text::chain(error).contains("UnknownIssuer")
-    {
-        let text = format!("{place} is not the cluster that this token is for, or the token is mistyped");
-        return Err(Fault::InvitationInvalid.error(text).into());
-    }
-    let reply = reply.with_context(|| format!("join the cluster at {place}"))?;
+    let reply = ask(&place, &token, &request)?;
     let raw = Raw { cluster: Some(reply.cluster), domain: Some(reply.domain), subnet: Some(reply.subnet), ..raw };
     let raw = Raw { trusted_proxies: reply.trusted_proxies, https_port: reply.https_port, ..raw };
     let raw = Raw { proxy_protocol_from: reply.proxy_protocol_from, ..raw };
@@ -130,4 +119,19 @@ pub(super) fn join(context: &Context, args: Join) -> Result<()> {
         term::note("next: slipway host start");
     }
     Ok(())
+}
+
+fn ask(place: &str, token: &Token, request: &JoinRequest) -> Result<JoinReply> {
+    let is_right = |certificate: &[u8], digest: &[u8]| trust::digest_of(certificate)[..16] == *digest;
+    // The cluster's name is learned from it; its authority is known by the token.
+    let connector = Connector::pinned(is_right, token.authority.to_vec()).to(JOIN_TARGET);
+    let client = Client::remote(&Remote::new(vec![place.to_owned()], connector)).timeout(Some(Duration::from_secs(30)));
+    let reply = client.call(&JOIN, &[], request);
+    if let Err(error) = &reply
+        && os::text::chain(error).contains("UnknownIssuer")
+    {
+        let text = format!("{place} is not the cluster that this token is for, or the token is mistyped");
+        return Err(Fault::InvitationInvalid.error(text).into());
+    }
+    reply.with_context(|| format!("join the cluster at {place}"))
 }

@@ -95,7 +95,10 @@ pub(super) fn add(context: &Context, receiver: &Receiver, app: &str) -> Result<(
     let verb = if exists() { "set-url" } else { "add" };
     let output = git().args(["remote", verb, REMOTE, &receiver.url(app)]).output().context("run git")?;
     if !output.status.success() {
-        bail!("add the git remote: {}", String::from_utf8_lossy(&output.stderr).trim());
+        bail!(
+            Fault::CommandFailed
+                .error(format!("add the git remote: {}", String::from_utf8_lossy(&output.stderr).trim()))
+        );
     }
     match record_host_key(context, receiver) {
         Ok(Some(file)) => term::note(&format!("added the git receiver's key to {}", file.display())),
@@ -131,7 +134,9 @@ fn host_key(context: &Context) -> Result<String> {
 fn record_host_key(context: &Context, receiver: &Receiver) -> Result<Option<PathBuf>> {
     let public = host_key(context)?;
     let mut fields = public.split_whitespace();
-    let (Some(kind), Some(blob)) = (fields.next(), fields.next()) else { bail!("{public:?} is not a public key") };
+    let (Some(kind), Some(blob)) = (fields.next(), fields.next()) else {
+        bail!(Fault::Internal.error(format!("{public:?} is not a public key")))
+    };
     let name = format!("{} ", receiver.known_as());
     let line = format!("{name}{kind} {blob}");
     let person = Person::here()?;

@@ -255,7 +255,12 @@ pub(super) fn remove(config: &Config) -> Result<()> {
 fn systemctl(args: &[&str]) -> Result<()> {
     let out = Command::new("systemctl").args(args).output().context("run systemctl")?;
     if !out.status.success() {
-        bail!("systemctl {}: {}", args.join(" "), String::from_utf8_lossy(&out.stderr).trim());
+        let text = format!("systemctl {}: {}", args.join(" "), String::from_utf8_lossy(&out.stderr).trim());
+        bail!(
+            Fault::CommandFailed
+                .error(text)
+                .hint("`systemctl status slipway` shows its state; the command can be run again")
+        );
     }
     Ok(())
 }
