@@ -157,14 +157,23 @@ fn may_drop<'a>(table: &'a Table, rule: &'a Rule, seen: &mut BTreeSet<&'a str>) 
     }
 }
 
-/// Whether every packet that gets to the rule and is not accepted by it is dropped.
+/// Whether the rule is a default deny: it drops every packet that it does not accept, and singles none out.
 fn drops_all<'a>(table: &'a Table, rule: &'a Rule, seen: &mut BTreeSet<&'a str>) -> bool {
     match &rule.action {
         _ if rule.scope != Scope::All => false,
         Action::Drop => true,
         Action::Jump(to) | Action::Goto(to) if seen.insert(to) => {
-            let rules = table.get(to).into_iter().flat_map(|chain| &chain.rules);
-            rules.take_while(|rule| rule.action != Action::Return).any(|rule| drops_all(table, rule, seen))
+            for inner in table.get(to).into_iter().flat_map(|chain| &chain.rules) {
+                if drops_all(table, inner, seen) {
+                    return true;
+                }
+                // An accept before the jump would bypass a drop that the operator aimed at particular packets.
+                let is_aimed = inner.scope == Scope::Specific || inner.action != Action::Drop;
+                if inner.action == Action::Return || (is_aimed && may_drop(table, inner, &mut BTreeSet::new())) {
+                    break;
+                }
+            }
+            false
         }
         _ => false,
     }

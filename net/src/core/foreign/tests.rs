@@ -31,6 +31,13 @@ fn transit_goes_after_specific_rules_and_before_the_default_deny() {
 }
 
 #[test]
+fn transit_does_not_bypass_a_specific_drop_in_a_chain_that_ends_in_a_drop() {
+    let rules = "-A FORWARD -j DOCKER-USER\n-A DOCKER-USER -d 10.0.0.0/8 -j DROP\n-A DOCKER-USER -j DROP";
+    assert_eq!(planned("FORWARD", &format!(":FORWARD DROP [0:0]\n{rules}")), [(Mark::Transit, None)]);
+    assert_eq!(planned("FORWARD", &format!(":FORWARD ACCEPT [0:0]\n{rules}")), []);
+}
+
+#[test]
 fn local_goes_before_the_first_rule_that_may_drop() {
     let save = ":INPUT ACCEPT [0:0]\n-A INPUT -i lo -j ACCEPT\n-A INPUT -j ts-input\n\
                 -A ts-input -s 100.64.0.0/10 ! -i tailscale0 -j DROP";
