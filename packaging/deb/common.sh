@@ -25,11 +25,18 @@ if [ -f "$CONFIG" ]; then
 fi
 
 # Succeeds if this machine's host runs from a binary that is not the package's, such as /usr/local/bin/slipway.
-# That binary has written its own unit, which hides the packaged one. Sets OTHER_BINARY.
+# That binary has usually written its own unit, which hides the packaged one. A host that is stopped, or has no
+# systemd, may have none: it counts as the package's only once the packaged unit is enabled or the old binary is gone.
+# Sets OTHER_BINARY.
 uses_other_binary() {
-  [ -f "$UNITS/$DAEMON" ] || return 1
-  OTHER_BINARY=$(sed -n -e 's/^ExecStart="\([^"]*\)".*/\1/p' -e 's/^ExecStart=\([^" ][^ ]*\).*/\1/p' \
-    "$UNITS/$DAEMON" | tail -n 1)
+  if [ -f "$UNITS/$DAEMON" ]; then
+    OTHER_BINARY=$(sed -n -e 's/^ExecStart="\([^"]*\)".*/\1/p' -e 's/^ExecStart=\([^" ][^ ]*\).*/\1/p' \
+      "$UNITS/$DAEMON" | tail -n 1)
+  elif [ -f "$CONFIG" ] && [ ! -L "$UNITS/multi-user.target.wants/$DAEMON" ]; then
+    OTHER_BINARY=/usr/local/bin/slipway
+  else
+    return 1
+  fi
   [ -x "$OTHER_BINARY" ] && [ "$(readlink -f "$OTHER_BINARY")" != /usr/bin/slipway ]
 }
 

@@ -109,7 +109,9 @@ foreign_data() {
 
   host /srv/unmarked ours
   rm /srv/unmarked/.slipway
+  touch /etc/slipway/second.json
   reinstall_and_purge
+  rm /etc/slipway/second.json
   [ -d /srv/unmarked/store ]
 
   host /srv/busy ours
@@ -147,6 +149,11 @@ other_binary() {
   [ -d /var/lib/slipway/store ]
   [ -f /etc/slipway/host.json ]
   [ -f "$UNITS/slipway.service" ]
+
+  # Stopped by a version that removed its unit then.
+  rm "$UNITS/slipway.service"
+  reinstall_and_purge
+  [ -d /var/lib/slipway/store ]
 }
 
 # With the real binary, which writes the configuration and the mark that purge must understand.

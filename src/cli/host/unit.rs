@@ -69,6 +69,7 @@ impl Unit {
                 format!("{key}={}", value.split(' ').map(rename).collect::<Vec<_>>().join(" "))
             }
             Some((key @ "ConditionPathExists", _)) => format!("{key}={}", literal(&config.file)),
+            Some((key @ "ConditionFileIsExecutable", _)) => format!("{key}={}", literal(binary)),
             Some((key @ "RequiresMountsFor", _)) => format!("{key}={}", quoted(&config.data_dir)),
             Some((key @ "EnvironmentFile", _)) => format!("{key}=-{}", literal(&environment_file(config))),
             _ => line.to_owned(),
