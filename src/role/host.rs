@@ -50,7 +50,7 @@ pub(crate) fn run(config: &Config) -> Result<ExitCode> {
     datadir::check_there(config)?;
     removal::check(config)?;
     open_log(config).context("open the log")?;
-    log::info!(host:% = config.host, version = env!("CARGO_PKG_VERSION"); "host starting");
+    log::info!(host:% = config.host, version = crate::version::BUILD; "host starting");
     os::file::make_dir(&config.run_dir, 0o700)?;
     let _lock = datadir::lock(config)?;
     let shutdown = Shutdown::new();
@@ -188,7 +188,7 @@ fn agent_options(
 ) -> Result<containerd_lite::Options> {
     Ok(containerd_lite::Options {
         host: config.host.clone(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: crate::version::BUILD.to_owned(),
         zone: String::new(),
         tags: BTreeMap::new(),
         address: match config.port {

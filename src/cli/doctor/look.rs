@@ -32,7 +32,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 pub(super) fn look(context: &Context) -> Result<Seen> {
-    let version = env!("CARGO_PKG_VERSION").to_owned();
+    let version = crate::version::BUILD.to_owned();
     if context.is_remote()? {
         let ClusterStatus { store, hosts, draining, trouble } =
             context.controller()?.call(&endpoints::CLUSTER, &[], &())?;

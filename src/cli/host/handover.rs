@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use api::{Client, controller as endpoints};
 use types::host::{Claim, HostState};
 use types::job::Lifecycle;
 
@@ -15,6 +16,8 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The handover is given up when no job has left for this long: the other hosts have no room, or the app does not start there.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -31,6 +34,14 @@ fn drain(config: &Config) -> Result<()> {
     let store = cell::store(config);
     let host = config.host.as_str();
     if !cell::has_other_open(&store, host)? {
+        return Ok(());
+    }
+    // A controller from before this endpoint takes every drain for a final one, and would copy databases to other hosts.
+    let controller = Client::service(&config.run_dir, endpoints::SERVICE).timeout(Some(CONTROLLER_TIMEOUT));
+    if controller.call(&endpoints::NETWORK, &[], &()).is_err_and(|error| error.is_not_found()) {
+        term::note(
+            "jobs are not handed over: the controller is of an older version (`slipway restart --app controller`)",
+        );
         return Ok(());
     }
     term::note("handing jobs over to other hosts");

@@ -28,10 +28,12 @@ const SYSTEM_TIMEOUT: Duration = Duration::from_secs(900);
 
 pub(in crate::cli) fn start(config: &Config, wait: bool) -> Result<()> {
     let began = os::clock::now();
-    if unit::is_used() {
+    let running = ask_status(config);
+    // Units that name another binary stay as they are while its daemon runs: `host restart` is what moves a host.
+    if unit::is_used() && running.as_ref().is_none_or(|status| runs_this_binary(status.pid)) {
         unit::enable(config)?;
     }
-    if let Some(status) = ask_status(config) {
+    if let Some(status) = running {
         term::note(&format!("host {} is running already (pid {})", status.host.id, status.pid));
     } else {
         let free = check_ports(config);
@@ -46,6 +48,12 @@ pub(in crate::cli) fn start(config: &Config, wait: bool) -> Result<()> {
         term::note(&format!("host {} started in {took} (pid {})", status.host.id, status.pid));
     }
     if wait { wait_for_system(config) } else { Ok(()) }
+}
+
+/// Whether a process runs the same file as this command, and not one that an upgrade has replaced.
+fn runs_this_binary(pid: u32) -> bool {
+    std::fs::read_link(format!("/proc/{pid}/exe"))
+        .is_ok_and(|theirs| std::env::current_exe().is_ok_and(|ours| ours == theirs))
 }
 
 /// Replace the daemon by one of this binary, as after an upgrade. Jobs go on under their shims.

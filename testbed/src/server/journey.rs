@@ -276,11 +276,13 @@ impl Journey<'_> {
         assert_eq!(self.root("slipway host stop >&2; ls -l /proc/[0-9]*/exe 2>&1 | grep slipway || true"), "");
         self.server.reboot();
         assert_eq!(self.wait_for("/notes"), format!("{before} stopped"));
+        let state = "systemctl is-enabled slipway || true";
+        assert_eq!(self.root(&format!("slipway host stop --disable >&2; {state}")), "disabled");
+        assert_eq!(self.root(&format!("slipway host start --wait >&2; {state}")), "enabled");
     }
 
     fn push_other_app(&mut self) {
         let Some(dir) = self.options.app else { return };
-        let _ = self.root("slipway host start --wait");
         // A host of 1 GB has room for one database beside a build.
         let _ = self.developer("slipway delete --yes");
         self.make_repository("other", dir);

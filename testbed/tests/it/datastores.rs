@@ -253,8 +253,16 @@ fn cluster_postgres_stays_when_frozen_leaves_a_drained_host_and_gives_up_a_dead_
     testkit::wait_until("its restart", PATIENCE, || Some(started()).filter(|now| now.code == 0 && now.stdout != first));
     assert!(clients.goes_on() && settled(host).1.primary == before.primary, "{}", bank.story(host));
 
-    // Of two members the primary moves to the third host.
+    // A host that reboots keeps its member, although the third host has room for it.
     bank.ask(host, &["set", "frozen=off", "members=2"]);
+    let seats = || bank.until(host, |view| view.is_settled() && view.wanted.seats.len() == 2).wanted.seats;
+    let before = seats();
+    let rebooting = before.values().map(|seat| hosts.place(seat.host.as_str())).max().unwrap();
+    let _ = hosts.hosts[rebooting].slipway(&["host", "stop", "--drain"]).ok();
+    let _ = hosts.hosts[rebooting].slipway(&["host", "start", "--wait"]).ok();
+    assert_eq!(seats(), before);
+
+    // Of two members the primary moves to the third host.
     let name = settled(host).0;
     let _ = host.slipway(&["host", "drain", &name]).ok();
     bank.until(host, |view| view.is_settled() && view.wanted.seats.values().all(|seat| seat.host.as_str() != name));
