@@ -103,7 +103,7 @@ pub(crate) fn host_key(controller: &Controller) -> Result<String, ApiError> {
     let mut private = HOST_KEYS.get(&controller.store, &[LATEST])?.map(|row| row.value.0);
     secrets::open_texts(controller, receiver::SERVICE, private.iter_mut())?;
     let public = private.as_deref().and_then(public_half);
-    public.ok_or_else(|| ApiError::retryable(types::Code::Unavailable, "the git receiver has not started yet"))
+    public.ok_or_else(|| ApiError::not_found("SSH host key", receiver::SERVICE))
 }
 
 /// The public key in an OpenSSH private key (PROTOCOL.key): after the magic come cipher, KDF, its options, a count and that key.

@@ -124,7 +124,8 @@ pub(super) fn push(app: &str) -> Result<()> {
 /// The key comes from the host's own socket or over the pinned connection, so nothing is trusted on first use.
 fn host_key(context: &Context) -> Result<String> {
     if context.is_remote()? {
-        return Ok(context.controller()?.call(&endpoints::SSH_HOST_KEY, &[], &())?);
+        let key = context.controller()?.call(&endpoints::SSH_HOST_KEY, &[], &());
+        return key.context("the git receiver has not started yet, or the controller is of an older version");
     }
     let gitd = Client::service(&context.config()?.run_dir, receiver::SERVICE).timeout(Some(KEY_TIMEOUT));
     Ok(gitd.call(&receiver::HOST_KEY, &[], &())?)
