@@ -16,6 +16,10 @@ use crate::shell::{self, Output, sh};
 /// Time for a boot or a shutdown.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Clears the network state that a real reboot loses.
+const FORGET: &str = "nft flush ruleset; ip link delete slipway0; ip link delete slipway0x
+    for switch in /proc/sys/net/ipv4/conf/*/forwarding; do echo 0 >$switch; done";
+
 /// The first process of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Init {
@@ -106,17 +110,7 @@ impl Container {
         let mut unshare = self.unshare.take().unwrap();
         let _ = testkit::wait_until("the end of the shutdown", BOOT_TIMEOUT, || unshare.try_wait().unwrap());
         let name = &self.net.name;
-        let _ = sh(
-            "ip",
-            &[
-                "netns",
-                "exec",
-                name,
-                "sh",
-                "-c",
-                "nft flush ruleset; ip link delete slipway0; ip link delete slipway0x",
-            ],
-        );
+        let _ = sh("ip", &["netns", "exec", name, "sh", "-c", FORGET]);
         let remove = format!(
             "find /sys/fs/cgroup/*/{name} /sys/fs/cgroup/{name} -depth -type d -delete; ! ls -d /sys/fs/cgroup/*/{name} /sys/fs/cgroup/{name} | grep ."
         );
