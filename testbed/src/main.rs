@@ -52,6 +52,7 @@ cargo xtask testbed VERB
   news [N]                    N instances (200) come and go on 5 hosts: how soon all know, by watch and by DNS
   scan                        what a job reaches, of all ports of all hosts and jobs
   overlay [N]                 N rounds (7) of traffic between jobs of two hosts, beside a VXLAN made by hand (needs iperf3)
+  first-url                   seconds from the package file to a static site's URL, under systemd and without stack layers
   machine                     script/up twice and script/down --purge on this machine; nothing may stay
   shell                       a cluster to look around in, until the input ends
 ";
@@ -101,6 +102,7 @@ fn run() -> Result<()> {
         }
         Some("overlay") => print!("{}", overlay::run(number(1, 7))),
         Some("pg-faults") => return pg_faults(&args),
+        Some("first-url") => print!("{}", testbed::server::first_url::run()),
         Some("machine") => return machine(),
         Some("shell") => look_around(),
         None | Some("help" | "--help" | "-h") => print!("{USAGE}\n{}", standing::USAGE),

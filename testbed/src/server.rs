@@ -8,6 +8,7 @@ use std::path::Path;
 use crate::shell::Output;
 
 mod container;
+pub mod first_url;
 pub mod journey;
 mod laptop;
 mod vm;
