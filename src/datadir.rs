@@ -51,6 +51,7 @@ pub(crate) fn claim(config: &Config) -> Result<()> {
     if is_ours(config)? {
         return Ok(());
     }
+    os::file::make_dir(dir, 0o711)?;
     let mark = Mark { cluster: config.cluster.clone(), host: config.host.to_string() };
     let text = serde_json::to_vec(&mark).context("write the mark as JSON")?;
     Ok(os::file::replace(&dir.join(MARK), &text, 0o600, Durability::Synced)?)
@@ -62,7 +63,12 @@ pub(crate) fn claim(config: &Config) -> Result<()> {
 /// When it is somebody else's.
 pub(crate) fn is_ours(config: &Config) -> Result<bool> {
     let dir = &config.data_dir;
-    os::file::make_dir(dir, 0o711)?;
+    if !dir.exists() {
+        // Find out now whether it can be created, and leave nothing if the command is refused later.
+        os::file::make_dir(dir, 0o711)?;
+        fs::remove_dir(dir).with_context(|| format!("remove {}", dir.display()))?;
+        return Ok(false);
+    }
     match mark(dir)? {
         Some(mark) if mark.cluster == config.cluster => return Ok(true),
         Some(mark) => {

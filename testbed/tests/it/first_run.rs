@@ -33,7 +33,7 @@ fn cluster_init_and_join_check_the_machine_before_they_create_anything() {
     let refused = |script: &str, expected: &[&str]| {
         let said = sh(&machine, script).failed();
         assert!(expected.iter().all(|text| said.contains(text)), "{said}");
-        assert!(!machine.path("host.json").exists() && !machine.path("data/.slipway").exists(), "{script}");
+        assert!(!machine.path("host.json").exists() && !machine.path("data").exists(), "{script}");
     };
     let unfit = "fake() { printf \"$2\" >fake$3; mount --bind fake$3 $1; }
         fake /proc/meminfo 'MemTotal: 480000 kB\\n' 1; fake /proc/sys/kernel/osrelease '5.15.0-91-generic\\n' 2
