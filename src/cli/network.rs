@@ -23,12 +23,12 @@ enum Verb {
     List,
     /// Deny all jobs and builds a destination
     Deny {
-        /// `private` for all private ranges, or ADDRESS[/BITS][:TCP_PORT]
+        /// `private` for all private ranges, or `ADDRESS[/BITS][:TCP_PORT]`
         destination: String,
     },
     /// Add an exception to the denied destinations
     Allow {
-        /// ADDRESS[/BITS][:TCP_PORT]
+        /// `ADDRESS[/BITS][:TCP_PORT]`
         destination: Destination,
         /// Only for this app; default: all apps
         #[arg(long = "for", value_name = "APP")]
