@@ -48,7 +48,7 @@ fn root_layer_is_made_once_and_a_crash_leaves_nothing_half() {
     assert_eq!(layer.manifest.on, [base.digest]);
     assert!(all(&options).contains(layer));
     // Neither the addresses of packages nor what apt keeps is a part of a layer.
-    for gone in ["etc/apt", "var/lib/apt", "usr/sbin/policy-rc.d", "etc/ld.so.cache", "dev", "proc"] {
+    for gone in ["etc/apt", "var/lib/apt", "usr/sbin/policy-rc.d", "dev", "proc"] {
         assert!(!layer.dir.join(gone).exists(), "{gone}");
     }
 }

@@ -70,8 +70,8 @@ umount -R "$root"
 upper=$work/upper
 rm -rf "$upper/usr/sbin/policy-rc.d" "$upper"/var/cache/* "$upper"/var/log/* "$upper/var/lib/apt" "$upper"/tmp/* "$upper"/run/* \
     "$upper"/dev "$upper"/proc "$upper"/var/lib/dpkg/*-old "$upper"/etc/*- "$upper"/etc/dpkg/dpkg.cfg.d/slipway-layer
-# The list of libraries of one layer would hide those of another above or below it; the loader knows the folders anyway.
-rm -f "$upper/etc/ld.so.cache"
+# etc/ld.so.cache stays: Python's ctypes finds libraries only by it. It hides the list of a sibling layer below, whose
+# libraries the loader still finds in their folders.
 
 # overlayfs marks a new folder as opaque, which hides the folder of that name in every layer below, also in those that
 # this one was not made on. Folders made anew carry no marks; files are linked, not copied. No package removes a folder
