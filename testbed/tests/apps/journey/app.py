@@ -1,5 +1,6 @@
 """Keeps notes in Postgres, eats memory on request, and writes a last note when it is told to stop."""
 
+import ctypes.util
 import os
 import signal
 import time
@@ -43,5 +44,7 @@ def stop(*_):
     os._exit(0)
 
 
+# psycopg without its binary wheel looks for the library in this way.
+assert ctypes.util.find_library("pq"), "libpq is not found"
 signal.signal(signal.SIGTERM, stop)
 ThreadingHTTPServer(("", int(os.environ["PORT"])), Handler).serve_forever()
