@@ -16,7 +16,7 @@ const RTM_NEWNEIGH: u16 = 28;
 const RTM_DELNEIGH: u16 = 29;
 const AF_BRIDGE: u8 = 7;
 
-/// What has changed since the last check.
+/// Changes since the last check.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub(crate) any: bool,

@@ -495,7 +495,7 @@ pub(crate) fn remove(
     exempt::remove(table, bridge)
 }
 
-/// What a job may reach of others.
+/// The services of other jobs that a job may reach.
 fn links_of<'a>(options: &'a Options, address: Ipv4Addr, known: &'a Known) -> impl Iterator<Item = Link> + 'a {
     let reach = options.reach.get(&known.group).into_iter().flatten().chain(&known.reach);
     reach.filter(move |to| *to.ip() != address).map(move |to| Link { from: address, to: *to })

@@ -32,7 +32,7 @@ const DNS_STATUS: [u8; 12] = [0x53, 0x57, 0x10, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
-/// What [`Network::probe`] connects to.
+/// The targets of [`Network::probe`].
 #[derive(Clone, Debug, Default)]
 pub struct ProbeTargets {
     /// `HOST:PORT` outside this host. Default: the gateway of the default route.

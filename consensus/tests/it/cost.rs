@@ -1,4 +1,4 @@
-//! What a write costs, end to end. Times are printed only; `cargo xtask bench store` measures them.
+//! The cost of a write, end to end. Times are printed only; `cargo xtask bench store` measures them.
 
 use crate::cluster::Member;
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// The zone that accepts everything.
 pub const TRUSTED: &str = "trusted";
 
-/// What firewalld is to let through. Empty lists remove it.
+/// The traffic that firewalld must allow. Empty lists remove it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
     /// Our interfaces.

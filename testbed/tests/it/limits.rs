@@ -1,4 +1,4 @@
-//! What people see of a job that runs into its limits. The scripts of `containerd_lite::core::gauge` fix how soon, in virtual time.
+//! Reports about a job that reaches its limits. The scripts of `containerd_lite::core::gauge` fix how soon, in virtual time.
 
 use api::Client;
 use api::controller::{self as endpoints, Job};
