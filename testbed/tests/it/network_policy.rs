@@ -47,12 +47,12 @@ fn cluster_network_policy_is_enforced_also_after_a_restart_without_a_quorum() {
     std::fs::write(&links, "").unwrap();
     crate::firewalls::sh(site.host(), "nft flush ruleset");
     site.hosts.hosts[0].boot();
-    let rules = wait_until("the table", SOON, || {
-        let listed = site.host().inside("nft", &["list", "table", "inet", &site.host().net.name]);
-        (listed.code == 0).then_some(listed.stdout)
-    });
+    // `nft list` can show a table without its chains while the kernel commits the transaction that creates both.
     for rule in ["ip daddr 10.0.0.0/8 reject", "ip daddr 10.98.0.2 tcp dport 5432 accept", "tcp dport 9000 accept"] {
-        assert!(rules.contains(rule), "{rule} is not in {rules}");
+        wait_until(rule, SOON, || {
+            let listed = site.host().inside("nft", &["list", "table", "inet", &site.host().net.name]);
+            listed.stdout.contains(rule).then_some(())
+        });
     }
     site.hosts.hosts[1].boot();
     site.hosts.wait_ready();
