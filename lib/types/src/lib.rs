@@ -30,6 +30,7 @@ pub mod route;
 pub mod secret;
 pub mod sink;
 pub mod stack;
+pub mod text;
 pub mod traffic;
 
 pub use error::{ApiError, Code};
