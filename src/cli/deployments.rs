@@ -8,7 +8,7 @@ use api::controller::{self as endpoints, AbortDeployment, HowToDeploy, NewApp};
 use api::following::{Following, News};
 use clap::{Args, Subcommand};
 use types::app::{App, Deployment, DeploymentStatus, Release, Strategy};
-use types::rollout::{RolloutChange, Trial, WhenBusy, seconds};
+use types::rollout::{RolloutChange, Trial, WhenBusy};
 use types::{ApiError, Fault, ReleaseId};
 
 use super::Context;
@@ -57,17 +57,13 @@ pub(super) struct Care {
     #[arg(long, value_name = "STEPS", value_delimiter = ',')]
     canary: Option<Vec<Trial>>,
     /// How long new jobs must stay up before old ones go: 10s
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = types::units::seconds)]
     settle: Option<u32>,
 }
 
 fn strategy(text: &str) -> Result<Strategy, String> {
     let parsed = serde_json::from_value(text.into());
     parsed.map_err(|_| "use all-at-once, one-by-one, one-down-one-up, in-batches or leader-last".to_owned())
-}
-
-fn time(text: &str) -> Result<u32, String> {
-    seconds(text).ok_or_else(|| format!("{text:?} is no time: write 90s, 5m or 2h"))
 }
 
 fn name_of(strategy: Strategy) -> String {
@@ -331,14 +327,15 @@ fn set(context: &Context, controller: &Client, mut app: App, pairs: &[String]) -
 fn apply(new: &mut NewApp, rollout: &mut RolloutChange, pair: &str) -> Result<()> {
     let (name, value) = crate::cli::context::pair(pair)?;
     let value = (value != "off").then_some(value);
-    let or_zero = |value: Option<&str>| value.map_or(Ok(0), time).map_err(invalid);
+    let time = |text| types::units::seconds(text).map_err(|error| invalid(format!("{name}: {error}")));
+    let or_zero = |value| Option::map_or(value, Ok(0), time);
     match (name, value) {
         // The rest of a canary is all at once unless something else is said.
         ("strategy", Some("canary")) => rollout.canary = Some(CANARY.into()),
         ("strategy", value) => {
             new.strategy = Some(strategy(value.unwrap_or("all-at-once")).map_err(invalid)?);
         }
-        ("timeout", value) => new.deploy_timeout = Some(value.map_or(Ok(120), time).map_err(invalid)?),
+        ("timeout", value) => new.deploy_timeout = Some(value.map_or(Ok(120), time)?),
         ("batch", value) => {
             let wrong = || invalid(format!("{} is no number of jobs", value.unwrap_or_default()));
             rollout.batch_size = Some(value.map_or(Ok(0), str::parse).map_err(|_| wrong())?);
@@ -456,7 +453,7 @@ mod tests {
         assert_eq!(read(&["strategy=canary"]).unwrap().1.canary, Some(CANARY.into()));
         assert_eq!(read(&["canary=off"]).unwrap().1.canary, Some(Vec::new()));
         assert_eq!(read(&["canary=5%:1m"]).unwrap().1.canary, Some(vec![Trial { percent: 5, hold_s: 60 }]));
-        for bad in ["strategy=quick", "batch=x", "settle=1d", "canary=10%", "speed=1", "batch"] {
+        for bad in ["strategy=quick", "batch=x", "settle=1x", "canary=10%", "speed=1", "batch"] {
             assert!(read(&[bad]).is_err(), "{bad}");
         }
     }

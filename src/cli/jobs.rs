@@ -36,7 +36,7 @@ pub(super) struct Scale {
     #[arg(long)]
     wake: bool,
     /// With --wake: how long without a request
-    #[arg(long, value_name = "TIME", default_value = "15m", requires = "wake", value_parser = idle)]
+    #[arg(long, value_name = "TIME", default_value = "15m", requires = "wake", value_parser = types::units::seconds)]
     idle: u32,
     /// If a deployment of the app is under way: change the counts when it has ended
     #[arg(long)]
@@ -48,7 +48,7 @@ pub(super) struct Scale {
     #[arg(long)]
     dry_run: bool,
     /// Wait no longer than this; what was asked for stays so
-    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = timeout)]
     timeout: u64,
 }
 
@@ -110,10 +110,8 @@ pub(super) fn why(reason: Option<&str>, limits: &[AtLimit]) -> String {
     reason.into_iter().chain(limits.iter().map(|at| at.message.as_str())).collect::<Vec<_>>().join("; ")
 }
 
-fn idle(text: &str) -> Result<u32, String> {
-    let millis = limit::millis(text).filter(|millis| millis.is_multiple_of(1_000));
-    let seconds = millis.and_then(|millis| u32::try_from(millis / 1_000).ok());
-    seconds.ok_or_else(|| "use whole seconds: 90s, 15m or 2h".to_owned())
+fn timeout(text: &str) -> Result<u64, types::units::UnitError> {
+    text.parse().or_else(|_| types::units::seconds(text).map(u64::from))
 }
 
 pub(super) fn scale(context: &Context, args: &Scale) -> Result<()> {

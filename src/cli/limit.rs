@@ -6,7 +6,8 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use types::app::{ProcessSpec, Stopping};
 use types::job::Resources;
-use types::{Fault, ProcessType};
+use types::units::{self, UnitError};
+use types::{ApiError, Fault, ProcessType};
 
 use super::deployments::Turn;
 use super::{Context, release};
@@ -15,7 +16,7 @@ use crate::term::{self, Format};
 
 mod stopping;
 
-pub(super) use stopping::{millis, time};
+pub(super) use stopping::time;
 
 #[derive(Debug, Args)]
 pub(super) struct Limit {
@@ -111,20 +112,22 @@ pub(super) fn sizes() -> PossibleValuesParser {
 /// Read a limit as people type it.
 pub(super) fn apply(limits: &mut Resources, pair: &str) -> Result<()> {
     let (name, value) = crate::cli::context::pair(pair)?;
-    let wrong = || invalid(format!("{value:?} is no value for {name}"));
+    let wrong = |expected: &str| invalid(format!("{name}: {value:?} is not {expected}"));
+    let not_a_count = |_| wrong("a whole number");
     let value = (value != "default").then_some(value);
     match name {
         "size" => {
-            let known =
-                value.map(|value| SIZES.iter().find(|(name, ..)| *name == value).ok_or_else(wrong)).transpose()?;
+            let find = |value: &str| SIZES.iter().find(|(name, ..)| name.eq_ignore_ascii_case(value));
+            let unknown = || wrong(&format!("one of {}", SIZES.map(|(name, ..)| name).join(", ")));
+            let known = value.map(|value| find(value).ok_or_else(unknown)).transpose()?;
             limits.memory_bytes = known.map(|(_, bytes, _)| *bytes);
             limits.cpu_milli = known.map(|(.., milli)| *milli);
         }
-        "memory" => limits.memory_bytes = value.map(|text| bytes(text).ok_or_else(wrong)).transpose()?,
-        "cpu" => limits.cpu_milli = value.map(|text| milli(text).ok_or_else(wrong)).transpose()?,
-        "processes" => limits.pids = value.map(|text| text.parse().map_err(|_| wrong())).transpose()?,
-        "files" => limits.open_files = value.map(|text| text.parse().map_err(|_| wrong())).transpose()?,
-        "disk" => limits.scratch_bytes = value.map(|text| bytes(text).ok_or_else(wrong)).transpose()?,
+        "memory" => limits.memory_bytes = read(name, value, units::bytes)?,
+        "cpu" => limits.cpu_milli = read(name, value, units::millicores)?,
+        "processes" => limits.pids = value.map(str::parse).transpose().map_err(not_a_count)?,
+        "files" => limits.open_files = value.map(str::parse).transpose().map_err(not_a_count)?,
+        "disk" => limits.scratch_bytes = read(name, value, units::bytes)?,
         other => bail!(
             Fault::Validation
                 .error(format!("there is no limit {other:?}: memory, cpu, size, processes, files and disk are"))
@@ -133,29 +136,16 @@ pub(super) fn apply(limits: &mut Resources, pair: &str) -> Result<()> {
     Ok(())
 }
 
-const UNITS: [(&str, u32); 3] = [("G", 30), ("M", 20), ("K", 10)];
-
-/// Bytes, with K, M or G as powers of 1,024; `512MB` and `512MiB` are the same.
-pub(super) fn bytes(text: &str) -> Option<u64> {
-    let upper = text.to_ascii_uppercase();
-    let bare = upper.strip_suffix("IB").or_else(|| upper.strip_suffix('B')).unwrap_or(&upper);
-    let unit = UNITS.iter().find_map(|(unit, shift)| Some((bare.strip_suffix(unit)?, *shift)));
-    let (number, shift) = unit.unwrap_or((bare, 0));
-    number.parse::<u64>().ok()?.checked_mul(1 << shift)
+/// Parse the value of the setting `name`, if there is one.
+fn read<T>(name: &str, value: Option<&str>, parse: fn(&str) -> Result<T, UnitError>) -> Result<Option<T>, ApiError> {
+    value.map(parse).transpose().map_err(|error| invalid(format!("{name}: {error}")))
 }
+
+const UNITS: [(&str, u32); 3] = [("G", 30), ("M", 20), ("K", 10)];
 
 pub(super) fn size(bytes: u64) -> String {
     let whole = UNITS.iter().find(|(_, shift)| bytes >> shift > 0 && bytes.trailing_zeros() >= *shift);
     whole.map_or_else(|| bytes.to_string(), |(unit, shift)| format!("{}{unit}", bytes >> shift))
-}
-
-/// Cores as people write them, in thousandths.
-fn milli(text: &str) -> Option<u32> {
-    let (whole, part) = text.split_once('.').unwrap_or((text, ""));
-    if part.len() > 3 || !part.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    whole.parse::<u32>().ok()?.checked_mul(1_000)?.checked_add(format!("{part:0<3}").parse().ok()?)
 }
 
 #[cfg(test)]
@@ -165,19 +155,16 @@ mod tests {
     #[test]
     fn limits_are_read_as_people_write_them() {
         let mut limits = Resources::default();
-        for pair in ["memory=1536M", "cpu=0.25", "processes=9", "files=64", "disk=2G"] {
+        for pair in ["memory=1.5G", "cpu=250m", "processes=9", "files=64", "disk=2G"] {
             apply(&mut limits, pair).unwrap();
         }
         assert_eq!((limits.memory_bytes, limits.cpu_milli), (Some(1536 << 20), Some(250)));
         assert_eq!((limits.pids, limits.open_files, limits.scratch_bytes), (Some(9), Some(64), Some(2 << 30)));
         apply(&mut limits, "memory=default").unwrap();
         assert_eq!(limits.memory_bytes, None);
-        for (text, wanted) in [("2G", 2 << 30), ("512MB", 512 << 20), ("64mib", 64 << 20), ("1000", 1000)] {
-            assert_eq!(bytes(text), Some(wanted), "{text}");
-        }
         apply(&mut limits, "size=large").unwrap();
         assert_eq!((limits.memory_bytes, limits.cpu_milli), (Some(2 << 30), Some(2_000)));
-        for bad in ["size=gigantic", "memory=1.5G", "memory=", "cpu=x", "cpu=1.2345", "disc=1G", "memory"] {
+        for bad in ["size=gigantic", "memory=1,5G", "memory=", "cpu=x", "cpu=1.2345", "disc=1G", "memory"] {
             assert!(apply(&mut limits, bad).is_err(), "{bad}");
         }
         assert_eq!((size(1536 << 20), size(2 << 30), size(1000)), ("1536M".into(), "2G".into(), "1000".into()));

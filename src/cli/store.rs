@@ -60,7 +60,7 @@ struct Member {
     #[arg(long, value_name = "N", default_value_t = 100)]
     heartbeat_ms: u64,
     /// With more bytes of keys and values only deletes are accepted [default: 8 GiB, or a quarter of the memory]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = types::units::bytes)]
     quota_bytes: Option<u64>,
     /// Its certificate, in PEM, for clients and other members
     #[arg(long, value_name = "FILE", requires = "key", requires = "ca")]

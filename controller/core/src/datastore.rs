@@ -8,7 +8,7 @@ use core::cmp::Reverse;
 use core::time::Duration;
 
 use types::datastore::{Datastore, Kind, Seat, Topology, View};
-use types::{ApiError, HostId};
+use types::{ApiError, HostId, units};
 
 /// Members of a datastore: each has a slot on every other.
 pub const MEMBERS_MAX: u8 = 7;
@@ -26,25 +26,30 @@ const PLANS: [(&str, u8, u64); 3] = [("single", 1, 512), ("standard", 3, 1_024),
 const EXTENSIONS: [&str; 6] =
     ["bloom", "insert_username", "moddatetime", "pg_prewarm", "pg_stat_statements", "sslinfo"];
 
-const TIMES: &[(&str, u64)] = &[("ms", 1), ("s", 1_000), ("min", 60_000), ("h", 3_600_000), ("", 1)];
-const SIZES: &[(&str, u64)] = &[("MB", 1 << 20), ("GB", 1 << 30)];
-const COUNTS: &[(&str, u64)] = &[("", 1)];
+/// The quantity that a setting has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Quantity {
+    Bytes,
+    /// A bare number is milliseconds, as in Postgres.
+    Millis,
+    Count,
+}
 
-/// A name, its units, and its least and greatest value.
-type Setting = (&'static str, &'static [(&'static str, u64)], u64, u64);
+/// A name, its quantity, and its least and greatest value.
+type Setting = (&'static str, Quantity, u64, u64);
 
 /// None of these needs a restart or touches durability, and with no value within them does Postgres refuse to start.
 const SETTINGS: [Setting; 10] = [
-    ("work_mem", SIZES, 1 << 20, 4 << 30),
-    ("maintenance_work_mem", SIZES, 1 << 20, 16 << 30),
-    ("max_wal_size", SIZES, 128 << 20, 256 << 30),
-    ("max_slot_wal_keep_size", SIZES, 32 << 20, 1 << 40),
-    ("statement_timeout", TIMES, 0, 86_400_000),
-    ("idle_in_transaction_session_timeout", TIMES, 0, 86_400_000),
-    ("log_min_duration_statement", TIMES, 0, 86_400_000),
-    ("default_statistics_target", COUNTS, 1, 10_000),
-    ("max_parallel_workers_per_gather", COUNTS, 0, 8),
-    ("pool_size", COUNTS, 1, 200),
+    ("work_mem", Quantity::Bytes, 1 << 20, 4 << 30),
+    ("maintenance_work_mem", Quantity::Bytes, 1 << 20, 16 << 30),
+    ("max_wal_size", Quantity::Bytes, 128 << 20, 256 << 30),
+    ("max_slot_wal_keep_size", Quantity::Bytes, 32 << 20, 1 << 40),
+    ("statement_timeout", Quantity::Millis, 0, 86_400_000),
+    ("idle_in_transaction_session_timeout", Quantity::Millis, 0, 86_400_000),
+    ("log_min_duration_statement", Quantity::Millis, 0, 86_400_000),
+    ("default_statistics_target", Quantity::Count, 1, 10_000),
+    ("max_parallel_workers_per_gather", Quantity::Count, 0, 8),
+    ("pool_size", Quantity::Count, 1, 200),
 ];
 
 /// The members of a plan, and the bytes of memory of each.
@@ -72,15 +77,37 @@ pub fn fit(memory_bytes: u64, hosts: &[u64]) -> u64 {
     }
 }
 
-fn amount<T: TryFrom<u64>>((name, units, least, most): Setting, text: &str) -> Result<T, ApiError> {
-    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    // Postgres reads what begins with 0 as octal.
-    let number = digits.parse::<u64>().ok().filter(|number| number.to_string() == digits);
-    let value = units.iter().find(|known| known.0 == unit).and_then(|(_, factor)| number?.checked_mul(*factor));
-    let (unit, factor) = units[0];
-    let wrong =
+fn amount<T: TryFrom<u64>>((name, quantity, least, most): Setting, text: &str) -> Result<T, ApiError> {
+    let (unit, factor) = match quantity {
+        Quantity::Bytes => ("MB", 1 << 20),
+        Quantity::Millis => ("ms", 1),
+        Quantity::Count => ("", 1),
+    };
+    let out_of_range =
         || ApiError::invalid(name, &format!("must be from {}{unit} to {}{unit}", least / factor, most / factor));
-    value.filter(|value| (least..=most).contains(value)).and_then(|value| value.try_into().ok()).ok_or_else(wrong)
+    let value = match quantity {
+        Quantity::Bytes => units::bytes(text),
+        Quantity::Millis if text.trim().ends_with(|c: char| c.is_ascii_digit()) => units::millis(&format!("{text}ms")),
+        Quantity::Millis => units::millis(text),
+        Quantity::Count => Ok(text.parse().map_err(|_| out_of_range())?),
+    };
+    let value = value.map_err(|error| ApiError::invalid(name, &error.to_string()))?;
+    Some(value)
+        .filter(|value| (least..=most).contains(value))
+        .and_then(|value| value.try_into().ok())
+        .ok_or_else(out_of_range)
+}
+
+/// A value in the one form that goes into the configuration of Postgres.
+fn canonical(setting: Setting, text: &str) -> Result<String, ApiError> {
+    let value: u64 = amount(setting, text)?;
+    let units: &[(&str, u64)] = match setting.1 {
+        Quantity::Bytes => &[("GB", 1 << 30), ("MB", 1 << 20), ("kB", 1 << 10), ("B", 1)],
+        Quantity::Millis => &[("h", 3_600_000), ("min", 60_000), ("s", 1_000), ("ms", 1)],
+        Quantity::Count => &[],
+    };
+    let whole = units.iter().find(|(_, factor)| value > 0 && value.is_multiple_of(*factor));
+    Ok(whole.map_or_else(|| value.to_string(), |(unit, factor)| format!("{}{unit}", value / factor)))
 }
 
 /// The setting `memory` in bytes.
@@ -88,9 +115,7 @@ fn amount<T: TryFrom<u64>>((name, units, least, most): Setting, text: &str) -> R
 /// # Errors
 /// When it is no size that a member can have.
 pub fn memory(text: &str) -> Result<u64, ApiError> {
-    // Postgres does not read this one, so it can also be written as other limits are.
-    const UNITS: &[(&str, u64)] = &[SIZES[0], SIZES[1], ("M", 1 << 20), ("G", 1 << 30)];
-    amount(("memory", UNITS, MEMORY_BYTES_MIN, 1 << 40), text)
+    amount(("memory", Quantity::Bytes, MEMORY_BYTES_MIN, 1 << 40), text)
 }
 
 /// Change a setting that members take while they run.
@@ -102,13 +127,14 @@ pub fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(), ApiErr
         true => Ok(value == other),
         false => Err(ApiError::invalid(name, &format!("must be {usual} or {other}"))),
     };
+    let switch = || units::switch(value).map_err(|error| ApiError::invalid(name, &error.to_string()));
     match (name, SETTINGS.into_iter().find(|known| known.0 == name)) {
-        ("keep_days", _) => wanted.keep_days = amount(("keep_days", COUNTS, 1, 365), value)?,
+        ("keep_days", _) => wanted.keep_days = amount(("keep_days", Quantity::Count, 1, 365), value)?,
         _ if wanted.kind != Kind::Postgres => {
             return Err(ApiError::invalid(name, "is no setting: there are memory, keep_days and backup_url"));
         }
-        ("members", _) => wanted.members = amount(("members", COUNTS, 1, MEMBERS_MAX.into()), value)?,
-        ("frozen", _) => wanted.frozen = either("off", "on")?,
+        ("members", _) => wanted.members = amount(("members", Quantity::Count, 1, MEMBERS_MAX.into()), value)?,
+        ("frozen", _) => wanted.frozen = !value.is_empty() && switch()?,
         ("topology", _) => wanted.topology = if either("star", "chain")? { Topology::Chain } else { Topology::Star },
         ("extensions", _) => {
             wanted.extensions = value.split_terminator(',').map(String::from).collect();
@@ -120,10 +146,8 @@ pub fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(), ApiErr
             }
         }
         ("require_tls", _) | (_, Some(_)) if value.is_empty() => drop(wanted.settings.remove(name)),
-        ("require_tls", known) | (_, known @ Some(_)) => {
-            known.map_or_else(|| either("off", "on").map(drop), |known| amount::<u64>(known, value).map(drop))?;
-            wanted.settings.insert(name.into(), value.into());
-        }
+        ("require_tls", _) => drop(wanted.settings.insert(name.into(), if switch()? { "on" } else { "off" }.into())),
+        (_, Some(setting)) => drop(wanted.settings.insert(name.into(), canonical(setting, value)?)),
         (_, None) => {
             let own = "members, memory, frozen, topology, extensions, require_tls, keep_days, backup_url";
             return Err(ApiError::invalid(name, "cannot be set")
@@ -216,12 +240,12 @@ mod tests {
         }
         for bad in [
             "fsync=off",
-            "work_mem=08MB",
+            "work_mem=1,5MB",
             "work_mem=1MB'\nfsync='off",
             "work_mem=99999999999GB",
             "members=0",
             "extensions=file_fdw",
-            "require_tls=1",
+            "require_tls=maybe",
         ] {
             assert!(!takes(bad), "{bad}");
         }
@@ -229,6 +253,25 @@ mod tests {
             ["1G", "1GB", "1024M", "1M"].map(|text| memory(text).ok() == Some(1 << 30)),
             [true, true, true, false]
         );
+    }
+
+    #[test]
+    fn settings_reach_postgres_in_its_own_units() {
+        for (name, typed, stored) in [
+            ("work_mem", "64mb", "64MB"),
+            ("work_mem", "08MB", "8MB"),
+            ("work_mem", "1.5Mi", "1536kB"),
+            ("statement_timeout", "1m30s", "90s"),
+            ("statement_timeout", "500", "500ms"),
+            ("pool_size", "010", "10"),
+            ("require_tls", "True", "on"),
+        ] {
+            let mut wanted = wanted();
+            set(&mut wanted, name, typed).unwrap();
+            assert_eq!(wanted.settings[name], stored);
+        }
+        assert_eq!(memory("1.5GB"), Ok(1536 << 20));
+        assert!(memory("lots").unwrap_err().message.contains("like 512M"));
     }
 
     #[test]

@@ -32,6 +32,7 @@ pub mod sink;
 pub mod stack;
 pub mod text;
 pub mod traffic;
+pub mod units;
 
 pub use error::{ApiError, Code};
 pub use fault::Fault;

@@ -96,17 +96,8 @@ impl FromStr for Trial {
         const RULE: &str = "a step is PERCENT%:TIME, as 10%:60s or 25%:5m";
         let (percent, hold) = text.split_once(':').ok_or(RULE)?;
         let percent = percent.trim_end_matches('%').parse().map_err(|_| RULE)?;
-        Ok(Trial { percent, hold_s: seconds(hold).ok_or(RULE)? })
+        Ok(Trial { percent, hold_s: crate::units::seconds(hold).map_err(|_| RULE)? })
     }
-}
-
-/// Seconds as people write them: `90`, `90s`, `5m`, `2h`.
-#[must_use]
-pub fn seconds(text: &str) -> Option<u32> {
-    let units = [("s", 1), ("m", 60), ("h", 3_600)];
-    let unit = units.iter().find_map(|(unit, length)| Some((text.strip_suffix(unit)?, *length)));
-    let (number, length) = unit.unwrap_or((text, 1));
-    number.parse::<u32>().ok()?.checked_mul(length)
 }
 
 /// What becomes of a change while another deployment of the app is under way.
@@ -216,7 +207,7 @@ mod tests {
             (read("10%:60s"), read("50:5m"), read("5%:1h")),
             (Some((10, 60)), Some((50, 300)), Some((5, 3_600)))
         );
-        for bad in ["10%", "10%:", "x:1s", "10%:1d", "300%:1s", "10%:9999999h"] {
+        for bad in ["10%", "10%:", "x:1s", "10%:1x", "300%:1s", "10%:9999999h"] {
             assert_eq!(read(bad), None, "{bad}");
         }
         assert_eq!(Trial { percent: 10, hold_s: 60 }.to_string(), "10%:60s");

@@ -1,8 +1,8 @@
 //! How the jobs of a process type are stopped, as people type it.
 
 use anyhow::{Result, bail};
-use types::Fault;
 use types::app::Stopping;
+use types::{Fault, units};
 
 use crate::cli::images;
 use crate::failure::invalid;
@@ -17,11 +17,9 @@ pub(super) fn is_meant(pair: &str) -> bool {
 pub(super) fn apply(stopping: &mut Stopping, pair: &str) -> Result<()> {
     let (name, value) = crate::cli::context::pair(pair)?;
     let value = (value != "default").then_some(value);
-    let span =
-        |text| millis(text).ok_or_else(|| invalid(format!("{text:?} is no time for {name}; use 500ms, 20s, 5m or 1h")));
     match name {
-        "drain" => stopping.drain_ms = value.map(span).transpose()?,
-        "grace" => stopping.grace_ms = value.map(span).transpose()?,
+        "drain" => stopping.drain_ms = super::read(name, value, units::millis)?,
+        "grace" => stopping.grace_ms = super::read(name, value, units::millis)?,
         "signal" => {
             let known = |text| {
                 images::signal(text).ok_or_else(|| invalid(format!("{text:?} is no signal; use TERM, INT or QUIT")))
@@ -38,14 +36,7 @@ pub(super) fn apply(stopping: &mut Stopping, pair: &str) -> Result<()> {
 
 const UNITS: [(&str, u64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
-/// A time with its unit; a number alone is seconds.
-pub(in crate::cli) fn millis(text: &str) -> Option<u64> {
-    let unit = UNITS.iter().find_map(|(unit, millis)| Some((text.strip_suffix(unit)?, *millis)));
-    let (number, unit) = unit.unwrap_or((text, 1_000));
-    number.parse::<u64>().ok()?.checked_mul(unit)
-}
-
-/// The same back, in the largest unit that has no fraction.
+/// A duration in the largest unit that has no fraction.
 pub(in crate::cli) fn time(millis: u64) -> String {
     let whole = UNITS.iter().rev().find(|(_, unit)| millis >= *unit && millis.is_multiple_of(*unit));
     whole.map_or_else(|| format!("{millis}ms"), |(name, unit)| format!("{}{name}", millis / unit))
@@ -58,14 +49,14 @@ mod tests {
     #[test]
     fn ways_to_stop_are_read_as_people_write_them() {
         let mut stopping = Stopping::default();
-        for pair in ["drain=5m", "grace=1500ms", "signal=int"] {
+        for pair in ["drain=5m", "grace=1.5s", "signal=int"] {
             assert!(is_meant(pair));
             apply(&mut stopping, pair).unwrap();
         }
         assert_eq!(stopping, Stopping { drain_ms: Some(300_000), signal: Some(2), grace_ms: Some(1_500) });
         apply(&mut stopping, "drain=default").unwrap();
         assert_eq!(stopping.drain_ms, None);
-        for bad in ["drain=soon", "drain=", "grace=1.5s", "signal=BYE", "grace=-1s"] {
+        for bad in ["drain=soon", "drain=", "grace=1m30", "signal=BYE", "grace=-1s"] {
             assert!(apply(&mut stopping, bad).is_err(), "{bad}");
         }
         assert!(!is_meant("memory=1G"));

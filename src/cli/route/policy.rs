@@ -5,10 +5,10 @@ use std::path::Path;
 use os::text::printable;
 use serde_json::{Value, json};
 use types::route::Policy;
-use types::{ApiError, Fault};
+use types::{ApiError, Fault, units};
 
 use crate::cli::context::pair;
-use crate::cli::limit::{bytes, millis, size, time};
+use crate::cli::limit::{size, time};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unit {
@@ -51,22 +51,23 @@ const SHOWN_CHARS: usize = 60;
 
 impl Unit {
     fn parse(self, text: &str) -> Result<Value, ApiError> {
-        let number = |text: &str| text.parse::<u64>().ok();
-        let (number, like) = match (self, text) {
-            (Unit::Switch, "on" | "true" | "yes") => return Ok(true.into()),
-            (Unit::Switch, "off" | "false" | "no") => return Ok(false.into()),
-            (Unit::Text, _) => {
+        let number = |digits: &str, like: &str| {
+            let refused = |_| Fault::Validation.error(format!("{text:?} is not {like}"));
+            digits.parse::<u64>().map(Value::from).map_err(refused)
+        };
+        let value = match self {
+            Unit::Text => {
                 let file = text.strip_prefix('@').map(|file| super::read(Path::new(file))).transpose()?;
                 return Ok(file.as_deref().map_or(text, str::trim_end).into());
             }
-            (Unit::Switch, _) => (None, "on or off"),
-            (Unit::Count, _) => (number(text), "a number"),
-            (Unit::Percent, _) => (number(text.trim_end_matches('%')), "a part like 10%"),
-            (Unit::Bytes, _) => (bytes(text), "a size like 512K or 10M"),
-            (Unit::Seconds, _) => (millis(text).map(|millis| millis.div_ceil(1_000)), "a time like 1h or 365d"),
-            (Unit::Millis, _) => (millis(text), "a time like 500ms, 20s or 5m"),
+            Unit::Count => return number(text, "a number"),
+            Unit::Percent => return number(text.trim_end_matches('%'), "a part like 10%"),
+            Unit::Switch => units::switch(text).map(Value::from),
+            Unit::Bytes => units::bytes(text).map(Value::from),
+            Unit::Seconds => units::millis(text).map(|millis| millis.div_ceil(1_000).into()),
+            Unit::Millis => units::millis(text).map(Value::from),
         };
-        number.map(Value::from).ok_or_else(|| Fault::Validation.error(format!("{text:?} is not {like}")))
+        value.map_err(|error| Fault::Validation.error(error.to_string()))
     }
 
     fn show(self, value: &Value) -> String {
