@@ -9,7 +9,6 @@ use api::datastore::{self, ARCHIVE, WANTED, WANTED_ID};
 use api::objects::{APP_NAMES, APPS, DELETING, GARBAGE, PROVIDERS};
 use api::serve::Call;
 use api::store::{Repeat, StoreClient, Txn};
-use os::clock::WallTime;
 use types::access::Role;
 use types::app::{App, Map, Release, Strategy};
 use types::datastore::{BucketUrl, Datastore, Kind, META_DATASTORE, Source, View};
@@ -90,9 +89,11 @@ fn want(change: Change, wanted: &Datastore) -> Change {
 
 /// A moment that has been, in milliseconds since 1970.
 fn moment(field: &str, text: &str) -> Result<u64, ApiError> {
-    let past =
-        WallTime::parse(text).map(WallTime::unix_millis).filter(|millis| *millis <= os::clock::wall().unix_millis());
-    past.ok_or_else(|| ApiError::invalid(field, "must be a time in the past, in UTC, such as 2026-03-01T14:30:00Z"))
+    let time = api::moment::parse(text).map_err(|error| ApiError::invalid(field, &error.to_string()))?.time;
+    if time > os::clock::wall() {
+        return Err(ApiError::invalid(field, &format!("must be a time in the past, and is {time}")));
+    }
+    Ok(time.unix_millis())
 }
 
 /// The URL of a folder in a bucket. Whoever can write backups can make a superuser, so tenants cannot choose where they are.

@@ -76,7 +76,7 @@ enum Verb {
     },
     /// Make a new one from its backups, and give it to the app
     Fork {
-        /// As it was then, in UTC
+        /// The time to restore, with an offset or a time zone; UTC without one
         #[arg(long, value_name = "TIME")]
         at: Option<String>,
         /// Call its variable `NAME_URL`; FORK unless it is for another app
@@ -133,7 +133,7 @@ enum PgVerb {
     },
     /// Take the database back to a moment. `fork --at` does that to a copy
     Pitr {
-        /// In UTC: 2026-03-01T14:30:00Z
+        /// The time to restore: 2026-03-01T14:30:00Z, or with an offset or a time zone
         time: String,
         /// Do not ask
         #[arg(short, long)]
@@ -195,7 +195,8 @@ pub(super) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
             chosen.change("Going on with what is left", &DatastoreChange::Abandon)
         }
         PgVerb::Pitr { time, yes } => {
-            let latest_ms = chosen.reaches(&time)?;
+            let time = moment(&time)?;
+            let latest_ms = chosen.reaches(time)?;
             ask(yes, &format!("undoing all commits since {time}"))?;
             let view = chosen.controller.call(&endpoints::DATASTORE, &path(&chosen.resource), &())?.view;
             if view.serving().is_some() && view.state.is_some_and(|state| latest_ms < state.epoch) {
@@ -204,7 +205,7 @@ pub(super) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
             }
             let now = os::clock::wall();
             chosen
-                .change(&format!("Going back to {time}"), &DatastoreChange::Restore(time))
+                .change(&format!("Going back to {time}"), &DatastoreChange::Restore(time.to_string()))
                 .inspect(|()| term::note(&format!("undo: slipway pg pitr {now}")))
         }
         PgVerb::Upgrade { image, major } => {
@@ -223,6 +224,15 @@ pub(super) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
         }
     }
     .map(|()| ExitCode::SUCCESS)
+}
+
+/// Parse a typed time, and say so if it is taken as UTC.
+fn moment(text: &str) -> Result<WallTime, ApiError> {
+    let moment = api::moment::parse(text).map_err(|error| ApiError::invalid("the time", &error.to_string()))?;
+    if !moment.has_zone {
+        term::note(&format!("the time has no offset or time zone, so it is read as UTC: {}", moment.time));
+    }
+    Ok(moment.time)
 }
 
 impl<'a> Chosen<'a> {
@@ -268,7 +278,8 @@ impl<'a> Chosen<'a> {
                 _ => Tool::Backups,
             }),
             Verb::Fork { at, alias, to, plan } => {
-                at.as_deref().map(|time| self.reaches(time)).transpose()?;
+                let at = at.as_deref().map(moment).transpose()?;
+                at.map(|time| self.reaches(time)).transpose()?;
                 let alias = alias.or_else(|| to.is_none().then(|| "FORK".to_owned()));
                 let app =
                     self.controller.call(&endpoints::APP, &[to.as_deref().unwrap_or(self.app.name.as_str())], &())?;
@@ -276,7 +287,7 @@ impl<'a> Chosen<'a> {
                     plan: Some(plan),
                     alias,
                     fork: Some(self.resource.id.to_string()),
-                    at,
+                    at: at.map(|time| time.to_string()),
                     ..NewDatastore::default()
                 };
                 resource::add(self.context, &self.controller, &app, &self.provider, serde_json::to_value(new)?)
@@ -285,10 +296,9 @@ impl<'a> Chosen<'a> {
     }
 
     /// Refuse a time before all backups, while nothing is stopped or made for it yet. Gives when the latest ended, in milliseconds since 1970.
-    fn reaches(&self, time: &str) -> Result<u64> {
+    fn reaches(&self, time: WallTime) -> Result<u64> {
         let millis = |text: &str| WallTime::parse(text).map(WallTime::unix_millis);
-        let asked = millis(time)
-            .ok_or_else(|| ApiError::invalid("the time", "must be in UTC, such as 2026-03-01T14:30:00Z"))?;
+        let asked = time.unix_millis();
         // Without a member to ask, the restore finds out.
         let Ok(Rows { rows, .. }) = self.tool(Tool::Backups) else { return Ok(u64::MAX) };
         let ends = Vec::from_iter(rows.iter().filter_map(|row| millis(row.first()?)));

@@ -22,6 +22,7 @@ pub mod door;
 pub mod endpoint;
 pub mod following;
 pub mod host;
+pub mod moment;
 pub mod objects;
 pub mod openapi;
 pub mod overview;

@@ -68,7 +68,9 @@ impl WallTime {
     /// Parse what [`fmt::Display`] writes.
     #[must_use]
     pub fn parse(text: &str) -> Option<WallTime> {
-        humantime::parse_rfc3339_weak(text).ok().map(WallTime)
+        // After a fraction the library would skip an offset.
+        let has_offset = text.get(19..).is_some_and(|end| end.contains(['+', '-']) && !end.ends_with("+00:00"));
+        humantime::parse_rfc3339_weak(text).ok().filter(|_| !has_offset).map(WallTime)
     }
 
     /// How long ago `earlier` was; zero if it is in the future.
