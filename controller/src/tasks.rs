@@ -91,7 +91,13 @@ pub(crate) fn check(new: &NewTask) -> Result<(), ApiError> {
 }
 
 pub(crate) fn set(controller: &Controller, call: &Call, new: &NewTask) -> Result<Shown, ApiError> {
+    let new = &NewTask { schedule: timetable::canonical(&new.schedule), ..new.clone() };
     check(new)?;
+    // Not in `check`: a backup that holds such a task must still be restored.
+    if timetable::is_never_due(&new.schedule) {
+        let error = ApiError::invalid("schedule", "names a date that does not exist, so it is never due");
+        return Err(error.hint("a task without a schedule runs only by `slipway task run`"));
+    }
     let name = TaskName::parse(call.param(1)).map_err(|error| ApiError::invalid("name", &error.to_string()))?;
     let (task, _) = controller.writer.commit(call, || {
         let app = controller.app(call.param(0))?.value;

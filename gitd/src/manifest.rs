@@ -101,12 +101,17 @@ impl Push<'_> {
         for (number, one) in (1..).zip(cron) {
             let process = release.processes.iter().find(|(kind, _)| kind.as_str() == one.command);
             let args = process.map_or_else(|| vec![one.command.clone()], |(_, process)| process.args.clone());
-            let (name, new) = (
-                format!("{prefix}{number}"),
-                NewTask { args, schedule: one.fields().to_owned(), ..NewTask::default() },
-            );
-            controller.call(&endpoints::TASK_SET, &[app.id.as_str(), &name], &new)?;
-            self.screen.detail(&format!("task {name} runs at {}", new.schedule));
+            let name = format!("{prefix}{number}");
+            let is_manual = api::timetable::is_never_due(&one.schedule);
+            let schedule = if is_manual { String::new() } else { one.schedule.clone() };
+            let new = NewTask { args, schedule, ..NewTask::default() };
+            match controller.call(&endpoints::TASK_SET, &[app.id.as_str(), &name], &new) {
+                Ok(_) if is_manual => {
+                    self.screen.warn(&format!("task {name} has no schedule: {} is never due", one.schedule))
+                }
+                Ok(task) => self.screen.detail(&format!("task {name} runs at {}", task.schedule)),
+                Err(error) => self.screen.warn(&format!("task {name} was not set: {}", ApiError::from(error).told())),
+            }
         }
         Ok(())
     }

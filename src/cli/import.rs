@@ -361,11 +361,16 @@ impl Target<'_> {
 
     fn tasks(&self, app: &App) {
         for task in &self.contents.tasks {
+            let mut schedule = task.schedule.clone();
+            if api::timetable::is_never_due(&schedule) {
+                term::note(&format!("task {} has no schedule here: {schedule} is never due", task.name));
+                schedule.clear();
+            }
             let new = NewTask {
                 args: task.args.clone(),
                 process_type: task.process_type.clone(),
                 resources: task.resources.clone(),
-                schedule: task.schedule.clone(),
+                schedule,
                 overlap: task.overlap,
                 parts: task.parts,
                 parallel: task.parallel,

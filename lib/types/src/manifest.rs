@@ -75,21 +75,6 @@ pub struct Cron {
     pub schedule: String,
 }
 
-impl Cron {
-    /// The schedule in five fields.
-    #[must_use]
-    pub fn fields(&self) -> &str {
-        match self.schedule.as_str() {
-            "@hourly" => "0 * * * *",
-            "@daily" | "@midnight" => "0 0 * * *",
-            "@weekly" => "0 0 * * 0",
-            "@monthly" => "0 0 1 * *",
-            "@yearly" | "@annually" => "0 0 1 1 *",
-            fields => fields,
-        }
-    }
-}
-
 /// Commands around a deployment.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]

@@ -189,7 +189,8 @@ pub(super) fn import(context: &Context, platform: &Platform, name: Option<&str>,
         Platform::Dokku { path } => dokku(&Files::of_folder(path)?)?,
         Platform::Flynn { path } => flynn(&Files::of_tar(path)?)?,
     };
-    cron.iter().try_for_each(|one| api::timetable::check(one.fields()).map_err(|why| unreadable("a schedule", why)))?;
+    cron.iter()
+        .try_for_each(|one| api::timetable::check(&one.schedule).map_err(|why| unreadable("a schedule", why)))?;
     let name = name
         .or(old.as_deref())
         .ok_or_else(|| Fault::Validation.error("the export does not name the app").hint("give --name"))?;
