@@ -233,7 +233,7 @@ fn tenant_can_neither_fence_another_in_nor_sit_below_its_name() {
 fn tenant_cannot_fill_the_routers_with_rates_or_certificates() {
     let (_world, tenant) = tenants();
     let (chain, key) = certificate("*.a.org", os::clock::wall());
-    let padded = json!({"tls_cert": chain.repeat(50), "tls_key": key + &"\n".repeat(32_000)});
+    let padded = json!({"tls_cert": chain.repeat(50), "tls_key": key + &"x\n".repeat(16_000)});
     for (name, mut body, allowed) in [("rate", json!({"policy": {"rate": 1}}), 64..65), ("key", padded, 20..40)] {
         let mut refused = (0..70).filter_map(|nth| {
             body["domain"] = json!(format!("{name}{nth}.a.org"));

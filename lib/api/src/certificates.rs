@@ -50,6 +50,9 @@ pub enum CertificateError {
     /// It cannot be read.
     #[error("must be X.509 in PEM, with an unencrypted key in PEM: RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")]
     Form,
+    /// A part of the chain cannot be read.
+    #[error("is damaged: {0}")]
+    Chain(TlsError),
     /// The key is another's.
     #[error("does not fit its key: the domain's own certificate must be the first of the chain")]
     Key,
@@ -77,6 +80,7 @@ impl CertificateRecord {
         }
         let (certified, names) = tls::certified(chain.as_bytes(), key.as_bytes()).map_err(|error| match error {
             TlsError::Unfit(rustls::Error::InconsistentKeys(_)) => CertificateError::Key,
+            skipped @ TlsError::Skipped { .. } => CertificateError::Chain(skipped),
             _ => CertificateError::Form,
         })?;
         let wildcard = domain.split_once('.').map(|(_, parent)| format!("*.{parent}"));
@@ -91,7 +95,7 @@ impl CertificateRecord {
         }
         // Written anew, because one file often holds chain and key, and the chain is shown to everybody.
         let chain = certified.cert.iter().map(|der| pem(der)).collect::<Vec<_>>().join("\n");
-        let key = Confidential(key.to_owned());
+        let key = Confidential(crate::pem::normalize(key.as_bytes()));
         Ok(CertificateRecord { chain, key, begins_ms, expires_ms, created_ms, directory: None, ocsp: None })
     }
 

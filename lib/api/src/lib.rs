@@ -27,6 +27,7 @@ pub mod objects;
 pub mod openapi;
 pub mod overview;
 pub mod paths;
+pub mod pem;
 pub mod phases;
 pub mod probes;
 pub mod receiver;

@@ -67,6 +67,16 @@ pub enum TlsError {
     /// It is no certificate or key in PEM.
     #[error("read it as PEM")]
     Pem(#[source] rustls::pki_types::pem::Error),
+    /// A certificate of a chain would be lost.
+    #[error(
+        "only {read} of {seen} certificates can be read: each must begin with the line -----BEGIN CERTIFICATE-----"
+    )]
+    Skipped {
+        /// Certificates that were read.
+        read: usize,
+        /// Certificates that the text appears to hold.
+        seen: usize,
+    },
     /// Key and certificate do not fit, or are of a kind that is not known.
     #[error("use key and certificate")]
     Unfit(#[source] rustls::Error),
@@ -95,7 +105,22 @@ impl TimeProvider for Clock {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let failed = |source| TlsError::File { what: "a certificate", path: path.to_path_buf(), source };
-    CertificateDer::pem_file_iter(path).map_err(failed)?.collect::<Result<_, _>>().map_err(failed)
+    let pem = read_pem(path).map_err(failed)?;
+    chain(&pem).map_err(|error| match error {
+        TlsError::Pem(source) => failed(source),
+        other => other,
+    })
+}
+
+fn read_pem(path: &Path) -> Result<String, rustls::pki_types::pem::Error> {
+    std::fs::read(path).map(|bytes| crate::pem::normalize(&bytes)).map_err(rustls::pki_types::pem::Error::Io)
+}
+
+/// Every certificate of a normalized text.
+fn chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let chain = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>().map_err(TlsError::Pem)?;
+    let seen = crate::pem::certificate_count(pem);
+    if seen > chain.len() { Err(TlsError::Skipped { read: chain.len(), seen }) } else { Ok(chain) }
 }
 
 fn roots(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
@@ -111,8 +136,8 @@ fn roots(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
 /// # Errors
 /// When they cannot be read, or do not fit.
 pub fn certified(certificate: &[u8], key: &[u8]) -> Result<(Arc<CertifiedKey>, Vec<String>), TlsError> {
-    let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<Vec<_>, _>>().map_err(TlsError::Pem)?;
-    let key = PrivateKeyDer::from_pem_slice(key).map_err(TlsError::Pem)?;
+    let chain = chain(&crate::pem::normalize(certificate))?;
+    let key = PrivateKeyDer::from_pem_slice(crate::pem::normalize(key).as_bytes()).map_err(TlsError::Pem)?;
     let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(TlsError::Unfit)?;
     let end = webpki::EndEntityCert::try_from(certified.end_entity_cert().map_err(TlsError::Unfit)?);
     let names = end.map_err(|_| TlsError::Unfit(rustls::CertificateError::BadEncoding.into()))?;
@@ -226,7 +251,7 @@ impl ResolvesClientCert for Own {
 impl TlsFiles {
     fn certified(&self) -> Result<Arc<CertifiedKey>, TlsError> {
         let failed = |source| TlsError::File { what: "a private key", path: self.key.clone(), source };
-        let key = PrivateKeyDer::from_pem_file(&self.key).map_err(failed)?;
+        let key = read_pem(&self.key).and_then(|pem| PrivateKeyDer::from_pem_slice(pem.as_bytes())).map_err(failed)?;
         let certified = CertifiedKey::from_der(certificates(&self.certificate)?, key, &provider());
         certified.map(Arc::new).map_err(|source| self.unusable(source))
     }
@@ -376,7 +401,11 @@ impl Connector {
     /// When the file is not there.
     pub fn public(authorities: &Path) -> Result<Connector, TlsError> {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates(authorities)?);
+        let failed = |source| TlsError::File { what: "a certificate", path: authorities.to_path_buf(), source };
+        // A system's bundle may hold blocks of other kinds.
+        let pem = read_pem(authorities).map_err(failed)?;
+        let all = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+        roots.add_parsable_certificates(all.map_err(failed)?);
         Ok(Connector::believing(roots))
     }
 
@@ -384,7 +413,8 @@ impl Connector {
     #[must_use]
     pub fn public_from_pem(authorities: &str) -> Option<Connector> {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(authorities.as_bytes()).map_while(Result::ok));
+        let pem = crate::pem::normalize(authorities.as_bytes());
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok));
         (!roots.is_empty()).then(|| Connector::believing(roots))
     }
 

@@ -100,8 +100,7 @@ fn authorities(registry: &str, named: Option<&Path>) -> Result<Vec<u8>> {
     let mut all = Vec::new();
     let mut add = |file: &Path, text: Vec<u8>| {
         log::debug!(file:% = file.display(); "authorities read");
-        all.extend_from_slice(&text);
-        all.push(b'\n');
+        all.extend_from_slice(api::pem::normalize(&text).as_bytes());
     };
     let bundle = variable(&["SSL_CERT_FILE"]).map(PathBuf::from);
     let bundles = bundle.into_iter().chain(CA_BUNDLES.map(PathBuf::from));
