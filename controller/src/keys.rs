@@ -37,16 +37,21 @@ fn invalid(why: &str) -> ApiError {
 }
 
 /// A line of a public key file as a key.
-pub(crate) fn parse(line: &str, grant: Grant) -> Result<SshKey, ApiError> {
-    let line = line.trim();
-    if line.contains("PRIVATE KEY") {
+pub(crate) fn parse(text: &str, grant: Grant) -> Result<SshKey, ApiError> {
+    if text.contains("PRIVATE KEY") || text.contains("PuTTY-User-Key-File") {
         return Err(invalid("is a private key: keep it to yourself and give the .pub file"));
     }
-    if line.is_empty() || line.len() > LINE_BYTES_MAX || line.chars().any(|c| c.is_control() && c != '\t') {
-        return Err(invalid("is not one line of a public key file"));
+    if text.contains("BEGIN SSH2 PUBLIC KEY") {
+        return Err(invalid("is in PuTTY's format: `ssh-keygen -i -f FILE` prints it as OpenSSH's"));
     }
-    let mut words = line.splitn(3, char::is_whitespace);
-    let (kind, text) = (words.next().unwrap_or(""), words.next().unwrap_or(""));
+    let text = types::text::decode(text.as_bytes()).unwrap_or_default();
+    let mut lines = types::text::content_lines(&text).map(|(_, line)| types::text::unquote(line));
+    let is_plain = |line: &&str| line.len() <= LINE_BYTES_MAX && !line.chars().any(|c| c.is_control() && c != '\t');
+    let Some(line) = lines.next().filter(is_plain).filter(|_| lines.next().is_none()) else {
+        return Err(invalid("is not one line of a public key file"));
+    };
+    let (kind, rest) = first_word(line);
+    let (text, comment) = first_word(rest);
     if !TYPES.contains(&kind) {
         return Err(invalid(&format!("has type {:?}, which is none of {}", shorten(kind), TYPES.join(", "))));
     }
@@ -58,12 +63,16 @@ pub(crate) fn parse(line: &str, grant: Grant) -> Result<SshKey, ApiError> {
         id: KeyId::parse(&HEXLOWER.encode(&digest)).expect("a digest in hexadecimal is an id"),
         fingerprint: format!("SHA256:{}", BASE64_NOPAD.encode(&digest)),
         public: format!("{kind} {}", BASE64.encode(&blob)),
-        comment: words.next().unwrap_or("").trim().chars().take(200).collect(),
+        comment: comment.chars().take(200).collect(),
         grant,
         created_at: Some(now_text()),
         expires_at: None,
         last_used_at: None,
     })
+}
+
+fn first_word(text: &str) -> (&str, &str) {
+    text.split_once(char::is_whitespace).map_or((text, ""), |(word, rest)| (word, rest.trim_start()))
 }
 
 fn shorten(text: &str) -> String {

@@ -48,3 +48,18 @@ fn parse_refuses_short_rsa_keys() {
     let line = format!("ssh-rsa {}", BASE64.encode(&blob));
     assert!(parse(&line).unwrap_err().message.contains("1024 bits"));
 }
+
+#[test]
+fn parse_takes_a_key_as_editors_and_people_save_it() {
+    let clean = parse(ED25519).unwrap();
+    for text in [
+        format!("\u{feff}{ED25519}\r\n"),
+        format!("# my laptop\n\n  {ED25519}\n"),
+        format!("\"{ED25519}\""),
+        ED25519.replace(' ', " \t "),
+    ] {
+        let key = parse(&text).unwrap();
+        assert_eq!((&key.public, &key.comment), (&clean.public, &clean.comment), "{text:?}");
+    }
+    assert!(parse("---- BEGIN SSH2 PUBLIC KEY ----").unwrap_err().message.contains("ssh-keygen -i"));
+}
