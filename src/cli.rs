@@ -39,6 +39,7 @@ mod host;
 mod images;
 mod import;
 mod init;
+mod input;
 mod invite;
 mod jobs;
 mod join;

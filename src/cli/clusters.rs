@@ -1,7 +1,6 @@
 //! `cluster`: the clusters that a person uses from elsewhere, kept in a file of theirs.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -152,8 +151,7 @@ pub(super) fn cluster(context: &Context, args: ClusterArgs) -> Result<()> {
                 let error = Fault::ObjectExists.error(format!("there is a cluster {name} already"));
                 return Err(error.hint("--force replaces it").into());
             }
-            let mut token = String::new();
-            std::io::stdin().take(1_000).read_to_string(&mut token)?;
+            let token = super::input::value()?;
             let cluster = Cluster { address: with_port(&address), pin, token: token.trim().to_owned() };
             let who = cluster
                 .controller()

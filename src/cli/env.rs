@@ -1,7 +1,7 @@
 //! `env`: the environment of an app, or of one of its process types. A change is a new release, and is deployed.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal as _, Read as _};
+use std::io::IsTerminal as _;
 
 use anyhow::{Context as _, Result};
 use api::controller::NewRelease;
@@ -157,9 +157,7 @@ pub(super) fn asked(name: &str) -> Result<String> {
     if stdin.is_terminal() {
         return typed(name);
     }
-    let mut text = String::new();
-    stdin.lock().read_to_string(&mut text).context("read the value from standard input")?;
-    Ok(text.trim_end_matches('\n').to_owned())
+    Ok(super::input::value()?)
 }
 
 fn typed(name: &str) -> Result<String> {

@@ -1,6 +1,5 @@
 //! `key`: the SSH keys that may push.
 
-use std::io::Read;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
@@ -11,10 +10,10 @@ use types::Fault;
 use types::access::Role;
 use types::app::SshKey;
 
-use super::Context;
 use super::context::named;
 use super::person::Person;
 use super::token::what;
+use super::{Context, input};
 use crate::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -97,11 +96,6 @@ pub(super) fn key(context: &Context, args: Key) -> Result<()> {
 
 fn read_key(file: Option<PathBuf>) -> Result<String> {
     let file = match file {
-        Some(file) if file.as_os_str() == "-" => {
-            let mut text = String::new();
-            std::io::stdin().read_to_string(&mut text)?;
-            return Ok(text);
-        }
         Some(file) => file,
         None => {
             let person = Person::here()?;
@@ -110,9 +104,9 @@ fn read_key(file: Option<PathBuf>) -> Result<String> {
             })?
         }
     };
-    let text = std::fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))?;
+    let text = input::text(&file)?;
     if text.contains("PRIVATE KEY") {
-        return Err(Fault::KeyIsPrivate.error(format!("{} is a private key", file.display())).into());
+        return Err(Fault::KeyIsPrivate.error(format!("{} is a private key", input::name(&file))).into());
     }
     Ok(text)
 }

@@ -1,9 +1,8 @@
 //! `releases update`: the next release out of the one that there is and a file with what is to be otherwise.
 
-use std::io::Read as _;
 use std::path::Path;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use api::controller::NewRelease;
 use serde_json::Value;
 use types::{ApiError, Fault};
@@ -16,7 +15,7 @@ use super::release::change;
 const FIELDS: [&str; 4] = ["env", "files", "meta", "processes"];
 
 pub(super) fn update(context: &Context, file: &Path, turn: &Turn) -> Result<()> {
-    let text = read(file)?;
+    let text = super::input::text(file)?;
     let patch: Value = serde_json::from_str(&text)
         .map_err(|error| Fault::Validation.error(format!("{} is no JSON: {error}", file.display())))?;
     let known = |name: &String| FIELDS.contains(&name.as_str());
@@ -32,15 +31,6 @@ pub(super) fn update(context: &Context, file: &Path, turn: &Turn) -> Result<()> 
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     change(context, &controller, &app, turn, "update", |new| patched(new, &patch))
-}
-
-fn read(file: &Path) -> Result<String> {
-    if file.as_os_str() != "-" {
-        return std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()));
-    }
-    let mut text = String::new();
-    std::io::stdin().read_to_string(&mut text).context("read standard input")?;
-    Ok(text)
 }
 
 fn patched(new: &mut NewRelease, patch: &Value) -> Result<(), ApiError> {

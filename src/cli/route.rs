@@ -1,19 +1,19 @@
 //! `route`: which host names, paths and ports lead to an app, and how.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Result;
 use api::controller::{self as endpoints, NewCertificate, NewRoute};
 use api::ring::Confidential;
 use api::{CallError, Client};
 use clap::{Args, Subcommand};
+use types::ApiError;
 use types::app::App;
 use types::route::{Route, RouteKind};
-use types::{ApiError, Fault};
 
-use super::Context;
 use super::app::route_url;
 use super::context::{Front, named};
+use super::{Context, input};
 use crate::term::{self, Format};
 
 mod policy;
@@ -115,8 +115,8 @@ impl Settings {
     fn apply(self, old: NewRoute) -> Result<NewRoute> {
         let certificate = match &self.tls_cert {
             Some(chain) => Some(NewCertificate {
-                cert: Confidential(read(chain)?),
-                key: Confidential(read(self.tls_key.as_ref().unwrap_or(chain))?),
+                cert: Confidential(input::text(chain)?),
+                key: Confidential(input::text(self.tls_key.as_ref().unwrap_or(chain))?),
             }),
             None => None,
         };
@@ -131,19 +131,10 @@ impl Settings {
                 false => Some(policy::apply(&old.policy.unwrap_or_default(), &self.policy)?),
             },
             certificate,
-            ocsp: self.ocsp.as_deref().map(read_bytes).transpose()?.map(|der| data_encoding::BASE64.encode(&der)),
+            ocsp: self.ocsp.as_deref().map(input::bytes).transpose()?.map(|der| data_encoding::BASE64.encode(&der)),
             ..old
         })
     }
-}
-
-/// A file that was named on the command line.
-pub(super) fn read(path: &Path) -> Result<String, ApiError> {
-    String::from_utf8(read_bytes(path)?).map_err(|_| Fault::Validation.error(format!("{} is not text", path.display())))
-}
-
-fn read_bytes(path: &Path) -> Result<Vec<u8>, ApiError> {
-    std::fs::read(path).map_err(|error| Fault::Validation.error(format!("read {}: {error}", path.display())))
 }
 
 pub(super) fn routes(context: &Context, args: Routes) -> Result<()> {

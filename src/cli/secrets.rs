@@ -111,7 +111,7 @@ fn values(names: &[String], file: Option<&Path>) -> Result<BTreeMap<String, Stri
         if name.contains('=') {
             bail!(Fault::Validation.error(format!("{name:?} has a value already")).hint("give NAME alone with --file"));
         }
-        let bytes = std::fs::read(file).with_context(|| format!("read {}", file.display()))?;
+        let bytes = super::input::bytes(file)?;
         let text = String::from_utf8(bytes).map_err(|_| {
             let why = format!("{} is not text in UTF-8", file.display());
             ApiError::invalid(name, &why).hint("encode it, for example with `base64`, and have the app decode it")

@@ -1,6 +1,5 @@
 //! What a registry is asked with: whose credentials, which authorities, which proxy. All of it is the caller's own.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
@@ -10,13 +9,11 @@ use image::Reference;
 use image::registry::{Credentials, Options, PlainHttp, in_file};
 use types::Fault;
 
+use crate::cli::input;
 use crate::cli::person::Person;
 
 /// Where other tools look for the authorities of single registries.
 const CERTS_DIRS: [&str; 2] = ["/etc/docker/certs.d", "/etc/containers/certs.d"];
-
-/// Longest password that is read.
-const PASSWORD_BYTES_MAX: u64 = 64 << 10;
 
 #[derive(Clone, Debug, Default, Args)]
 pub(in crate::cli) struct Access {
@@ -60,13 +57,11 @@ fn variable(names: &[&str]) -> Option<String> {
 }
 
 fn password() -> Result<String> {
-    let mut text = String::new();
-    std::io::stdin().take(PASSWORD_BYTES_MAX).read_to_string(&mut text).context("read the password")?;
-    let password = text.trim_end_matches(['\r', '\n']);
+    let password = input::value()?;
     if password.is_empty() {
         bail!(Fault::Validation.error("standard input has no password"));
     }
-    Ok(password.to_owned())
+    Ok(password)
 }
 
 /// What other tools have logged in with.
@@ -116,7 +111,7 @@ fn authorities(registry: &str, named: Option<&Path>) -> Result<Vec<u8>> {
         }
     }
     if let Some(file) = named {
-        let text = std::fs::read(file).with_context(|| format!("read {}", file.display()))?;
+        let text = api::pem::normalize(&input::bytes(file)?).into_bytes();
         if !text.windows(11).any(|part| part == b"CERTIFICATE") {
             bail!(Fault::Validation.error(format!("{} holds no certificate as PEM", file.display())));
         }
