@@ -67,6 +67,8 @@ codes! {
     SourceIncomplete = 77, "source-incomplete";
     /// A download failed for lack of DNS or of a route.
     NoNetwork = 78, "no-network";
+    /// A file of settings cannot be read.
+    SourceInvalid = 80, "source-invalid";
 }
 
 /// Why there is no slug.

@@ -22,6 +22,7 @@
 //! (`tests/it/root.rs`).
 #![forbid(unsafe_code)]
 
+mod app_files;
 mod buildpack;
 mod cache;
 mod child;

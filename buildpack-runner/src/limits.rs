@@ -23,8 +23,11 @@ pub const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 /// What `bin/detect` and `bin/release` may print: both are read into memory.
 pub const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
-/// A Procfile, `.buildpacks`, `.slugignore`.
+/// A Procfile, `app.json`, `.buildpacks`, `.slugignore`. A larger one is refused.
 pub const TEXT_BYTES_MAX: u64 = 256 << 10;
+
+/// A script whose line endings are converted; larger ones are usually archives with a script in front.
+pub const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
 /// Buildpacks of one app.
 pub const BUILDPACKS_MAX: usize = 20;

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, Read, Write};
+use std::io::{BufRead, Write};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::unistd::{Gid, Uid, geteuid, setgid, setgroups, setuid};
 use types::ProcessType;
-use types::manifest::{self, Manifest};
+use types::manifest::Manifest;
 use types::stack::{APP_DIR, APP_UID, BuildPlan, BuildReply, BuildRequest, Built, CACHE_DIR, Origin, Sources, plan};
 
 use crate::buildpack::{self, Buildpack, Place, Surroundings};
 use crate::cache::{self, Cache};
 use crate::core::{procfile, reference};
 use crate::failure::{Failure, FailureCode, at};
-use crate::limits::{BUILDPACKS_MAX, SOURCE_BYTES_MAX, TEXT_BYTES_MAX};
+use crate::limits::{BUILDPACKS_MAX, SOURCE_BYTES_MAX};
 use crate::output::Output;
-use crate::{files, launch, slug, source};
+use crate::{app_files, files, launch, slug, source};
 use api::phases::size;
 
 /// Where programs are looked for.
@@ -135,13 +135,8 @@ fn unpack(
     let build = &around.place.build;
     let source = source::unpack(input, build, SOURCE_BYTES_MAX)?;
     output.detail(&format!("{} in {} files", size(source.bytes), source.names.len()));
-    // Other tools have files of this name, too.
-    let manifest = text(&build.join(manifest::FILE))?.map(|text| api::build::parse_manifest(&text)).transpose();
-    let manifest = manifest
-        .inspect_err(|error| output.warn(&format!("app.json is not used: {error}")))
-        .ok()
-        .flatten()
-        .unwrap_or_default();
+    app_files::check_names(&source.names, output)?;
+    let manifest = app_files::manifest(build, output)?;
     let plan = choose(build, &source.names, around.request, &manifest)?;
     // Before minutes of compiling are spent on it.
     declared(build)?;
@@ -151,6 +146,7 @@ fn unpack(
     }
     source::check_pointers(build, &source.names)?;
     source::submodules(around, output)?;
+    app_files::normalize(build, &source.names, output)?;
     Ok((plan, manifest, source.bytes))
 }
 
@@ -186,7 +182,7 @@ fn prepare() -> Result<Place, Failure> {
 
 fn choose(build: &Path, names: &[String], request: &BuildRequest, manifest: &Manifest) -> Result<BuildPlan, Failure> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let listed = text(&build.join(".buildpacks"))?;
+    let listed = app_files::read(build, ".buildpacks")?;
     let url = request.env.get("BUILDPACK_URL").map(String::as_str);
     let sources =
         Sources { names: &names, buildpacks: listed.as_deref(), buildpack_url: url, manifest: Some(manifest) };
@@ -227,7 +223,7 @@ fn compile(
 
 /// The Procfile's process types.
 fn declared(build: &Path) -> Result<Option<BTreeMap<String, String>>, Failure> {
-    let Some(text) = text(&behind_links(build, "Procfile"))? else { return Ok(None) };
+    let Some(text) = app_files::read(build, "Procfile")? else { return Ok(None) };
     let todo = "write one process type in a line, e.g.\n  web: python app.py";
     let parsed = procfile::parse(&text);
     parsed.map(Some).map_err(|error| Failure::new(FailureCode::ProcfileInvalid, error.to_string(), todo))
@@ -283,25 +279,4 @@ fn write_types(build: &Path, types: &BTreeMap<String, String>) -> Result<(), Fai
     let text: String = types.iter().map(|(name, command)| format!("{name}: {command}\n")).collect();
     let written = fs::create_dir_all(path.parent().unwrap_or(build)).and_then(|()| fs::write(&path, text));
     written.map_err(at("write", &path))
-}
-
-/// A file of the app, or what a link of this name leads to if that is a part of the app too.
-fn behind_links(build: &Path, name: &str) -> PathBuf {
-    let path = build.join(name);
-    match (fs::canonicalize(build), fs::canonicalize(&path)) {
-        (Ok(top), Ok(real)) if real.starts_with(&top) => real,
-        _ => path,
-    }
-}
-
-/// A small text of the app, if it is there. What is not UTF-8 in it is replaced.
-pub(crate) fn text(path: &Path) -> Result<Option<String>, Failure> {
-    // A link could lead to what the reader may read and the app may not.
-    if !fs::symlink_metadata(path).is_ok_and(|meta| meta.is_file()) {
-        return Ok(None);
-    }
-    let mut bytes = Vec::new();
-    let file = fs::File::open(path).map_err(at("read", path))?;
-    file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes).map_err(at("read", path))?;
-    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }

@@ -12,7 +12,7 @@ use crate::core::reference::shown;
 use crate::failure::{Failure, FailureCode, at};
 use crate::limits::{FILES_MAX, REQUEST_BYTES_MAX};
 use crate::output::Output;
-use crate::{fetch, files};
+use crate::{app_files, fetch, files};
 use api::phases::size;
 
 /// What was unpacked.
@@ -79,7 +79,7 @@ pub(crate) fn unpack(input: &mut dyn Read, into: &Path, bytes_max: u64) -> Resul
 
 /// Remove what `.slugignore` names; gives how many entries that were.
 pub(crate) fn ignore(build: &Path) -> Result<usize, Failure> {
-    let Some(text) = crate::run::text(&build.join(".slugignore"))? else { return Ok(0) };
+    let Some(text) = app_files::read(build, ".slugignore")? else { return Ok(0) };
     let ignore = Ignore::parse(&text);
     let mut gone = Vec::new();
     let walked = files::walk(build, &mut |entry| {
@@ -137,7 +137,7 @@ fn submodule(path: &str, commit: &str, around: &Surroundings<'_>) -> Result<(), 
 /// Refuse an app that would run with the pointers of Git LFS in place of its files.
 pub(crate) fn check_pointers(build: &Path, names: &[String]) -> Result<(), Failure> {
     let says = |name: &str, test: fn(&str) -> bool| {
-        crate::run::text(&build.join(name)).ok().flatten().is_some_and(|text| test(&text))
+        app_files::read(build, name).ok().flatten().is_some_and(|text| test(&text))
     };
     if !names.iter().any(|name| name.ends_with(".gitattributes") && says(name, |text| text.contains("filter=lfs"))) {
         return Ok(());

@@ -17,7 +17,7 @@ use types::manifest::Manifest;
 use types::stack::{
     self, BuildReply, BuildRequest, Built, CacheStart, LayerName, META_CONTENTS, META_LAYERS, SLUG_LAYERS_MAX, Sources,
 };
-use types::{ApiError, ArtifactId, Code, Digest, VolumeName};
+use types::{ApiError, ArtifactId, Code, Digest, Fault, VolumeName};
 
 use crate::core::receive::PushOption;
 use crate::output::seconds;
@@ -85,7 +85,9 @@ impl<'a> Push<'a> {
         generation: u64,
     ) -> Result<(Slug, Option<Saving<'a>>), ApiError> {
         let Push { session, screen, .. } = *self;
-        let listed = self.workspace.text(&self.update.new, &self.tree, ".buildpacks")?;
+        let listed = self.workspace.file(&self.update.new, &self.tree, ".buildpacks")?;
+        let listed = listed.map(|bytes| types::text::decode(&bytes)).transpose();
+        let listed = listed.map_err(|error| Fault::SourceInvalid.error(format!(".buildpacks, {error}")))?;
         let names = std::mem::take(&mut self.tree.names);
         let names = &Vec::from_iter(names.iter().map(String::as_str));
         let sources = Sources {

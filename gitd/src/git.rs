@@ -99,13 +99,18 @@ impl Git {
 
     /// The beginning of an output that may be of any length.
     pub(crate) fn begin(&self, args: &[&str]) -> Result<String, ApiError> {
+        Ok(String::from_utf8_lossy(&self.first_bytes(args)?).into_owned())
+    }
+
+    /// The same as bytes.
+    pub(crate) fn first_bytes(&self, args: &[&str]) -> Result<Vec<u8>, ApiError> {
         let (mut run, mut text) = (self.start(self.command(args))?, Vec::new());
         if (run.output().take(TEXT_BYTES_MAX).read_to_end(&mut text).map_err(failed("hear git"))? as u64)
             < TEXT_BYTES_MAX
         {
             run.finish()?;
         }
-        Ok(String::from_utf8_lossy(&text).into_owned())
+        Ok(text)
     }
 
     /// Run it to its end; gives the beginning of its output.

@@ -47,11 +47,18 @@ impl Push<'_> {
         };
         if self.is_first() {
             let imported =
-                self.session.app.meta.get(META_IMPORTED).and_then(|text| api::build::parse_manifest(text).ok());
+                self.session.app.meta.get(META_IMPORTED).and_then(|text| api::manifest::parse(text.as_bytes()).ok());
             let mut imported = imported.unwrap_or_default();
             told("the counts were not set", self.scale(manifest.into_iter().chain([&imported]), release));
             // Dokku has its list from the same file.
-            imported.cron.retain(|one| manifest.is_none_or(|manifest| !manifest.cron.contains(one)));
+            imported.cron.retain(|one| {
+                manifest.is_none_or(|manifest| {
+                    !manifest
+                        .cron
+                        .iter()
+                        .any(|other| (&other.command, &other.schedule) == (&one.command, &one.schedule))
+                })
+            });
             told("imported tasks were not made", self.schedule(IMPORTED, &imported.cron, release));
         }
         let Some(Manifest { cron, scripts, .. }) = manifest else { return };
@@ -102,13 +109,13 @@ impl Push<'_> {
             let process = release.processes.iter().find(|(kind, _)| kind.as_str() == one.command);
             let args = process.map_or_else(|| vec![one.command.clone()], |(_, process)| process.args.clone());
             let name = format!("{prefix}{number}");
-            let is_manual = api::timetable::is_never_due(&one.schedule);
+            let is_manual = one.maintenance || api::timetable::is_never_due(&one.schedule);
             let schedule = if is_manual { String::new() } else { one.schedule.clone() };
             let new = NewTask { args, schedule, ..NewTask::default() };
             match controller.call(&endpoints::TASK_SET, &[app.id.as_str(), &name], &new) {
-                Ok(_) if is_manual => {
-                    self.screen.warn(&format!("task {name} has no schedule: {} is never due", one.schedule))
-                }
+                Ok(_) if is_manual => self
+                    .screen
+                    .warn(&format!("task {name} runs only on request: {} is suspended or never due", one.schedule)),
                 Ok(task) => self.screen.detail(&format!("task {name} runs at {}", task.schedule)),
                 Err(error) => self.screen.warn(&format!("task {name} was not set: {}", ApiError::from(error).told())),
             }

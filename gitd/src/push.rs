@@ -111,9 +111,8 @@ impl Push<'_> {
             build.id, build.commit
         ));
         // The build says what is wrong with it.
-        let manifest = self.workspace.text(&build.commit, &self.tree, manifest::FILE)?;
-        let manifest =
-            manifest.map_or_else(|| Some(Manifest::default()), |text| api::build::parse_manifest(&text).ok());
+        let manifest = self.workspace.file(&build.commit, &self.tree, manifest::FILE)?;
+        let manifest = manifest.map_or_else(|| Some(Manifest::default()), |bytes| api::manifest::parse(&bytes).ok());
         let defaults = self.defaults(manifest.as_ref(), env);
         env.extend(defaults.clone());
         let generation = session.receiver.controller.call(&endpoints::STACK, &[], &())?.generation;

@@ -220,8 +220,8 @@ false => error,
     }
 
     /// The beginning of a file, if the tree has it.
-    pub(crate) fn text(&self, commit: &str, tree: &Tree, name: &str) -> Result<Option<String>, ApiError> {
-        let read = |name| self.git.begin(&["cat-file", "blob", &format!("{commit}:{name}")]);
+    pub(crate) fn file(&self, commit: &str, tree: &Tree, name: &str) -> Result<Option<Vec<u8>>, ApiError> {
+        let read = |name| self.git.first_bytes(&["cat-file", "blob", &format!("{commit}:{name}")]);
         tree.names.iter().find(|other| *other == name).map(read).transpose()
     }
 }

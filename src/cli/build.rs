@@ -128,9 +128,10 @@ fn pack(folder: &Path, own: &Path, request: &BuildRequest) -> Result<(File, Buil
             _ => {}
         }
     }
-    let text = |name| fs::read_to_string(folder.join(name)).ok();
-    let (listed, manifest) =
-        (text(".buildpacks"), text(types::manifest::FILE).and_then(|text| api::build::parse_manifest(&text).ok()));
+    // The build reports a file that cannot be read.
+    let file = |name: &str| super::input::bytes(&folder.join(name)).ok();
+    let listed = file(".buildpacks").and_then(|bytes| types::text::decode(&bytes).ok());
+    let manifest = file(types::manifest::FILE).and_then(|bytes| api::manifest::parse(&bytes).ok());
     let sources = Sources {
         names: &Vec::from_iter(names.iter().map(String::as_str)),
         buildpacks: listed.as_deref(),

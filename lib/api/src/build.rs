@@ -4,7 +4,6 @@
 
 use std::io::{self, BufRead, Read, Write};
 
-use types::manifest::Manifest;
 use types::stack::BuildReply;
 
 /// What the reply's line may hold.
@@ -43,15 +42,6 @@ pub fn copy_part(input: &mut dyn Read, out: &mut dyn Write) -> io::Result<()> {
             length => io::copy(&mut input.take(length), out)?,
         };
     }
-}
-
-/// Parse an `app.json`. Dokku allows lines of comment in it.
-///
-/// # Errors
-/// Names line and column.
-pub fn parse_manifest(text: &str) -> Result<Manifest, serde_json::Error> {
-    let lines = text.lines().map(|line| if line.trim_start().starts_with("//") { "" } else { line });
-    serde_json::from_str(&lines.collect::<Vec<_>>().join("\n"))
 }
 
 #[cfg(test)]

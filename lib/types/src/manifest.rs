@@ -73,6 +73,9 @@ pub struct Cron {
     pub command: String,
     /// As in a crontab, also `@daily` and its kin.
     pub schedule: String,
+    /// Whether it is suspended: its task then runs only on request.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub maintenance: bool,
 }
 
 /// Commands around a deployment.

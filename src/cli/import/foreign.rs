@@ -145,7 +145,11 @@ fn heroku(files: &Files) -> Result<Foreign, ApiError> {
 fn cron(line: &str) -> Option<Cron> {
     let fields = if line.starts_with('@') { 1 } else { 5 };
     let command = (0..fields).try_fold(line, |rest, _| Some(rest.split_once(char::is_whitespace)?.1.trim_start()))?;
-    Some(Cron { schedule: Vec::from_iter(line.split_whitespace().take(fields)).join(" "), command: command.to_owned() })
+    Some(Cron {
+        schedule: Vec::from_iter(line.split_whitespace().take(fields)).join(" "),
+        command: command.to_owned(),
+        maintenance: false,
+    })
 }
 
 fn dokku(files: &Files) -> Result<Foreign, ApiError> {

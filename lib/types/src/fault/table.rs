@@ -349,6 +349,10 @@ faults! {
         NoWeb = "no_web", Procfile,
             "The Procfile names no `web`, and no buildpack has proposed one.",
             ["add a line to the Procfile: `web: COMMAND`"];
+        /// A file of the app that holds settings cannot be read.
+        SourceInvalid = "source_invalid", BuildFailed,
+            "The build stops rather than go on without the settings of `app.json`, `.buildpacks` or `.slugignore`.",
+            ["correct the file that the message names, commit, and push again"];
         /// The source is too large.
         SourceTooLarge = "source_too_large", OverLimit,
             "A repository holds code. Data, media and dependencies make every push and start slow.",

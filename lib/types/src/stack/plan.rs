@@ -7,6 +7,7 @@ use core::fmt;
 
 use super::LayerName;
 use crate::manifest::Manifest;
+use crate::text;
 
 /// What is known of an app before its build.
 #[derive(Clone, Copy, Debug, Default)]
@@ -87,7 +88,7 @@ impl Pack {
             None => text,
         };
         let short = if matches!(short, "gradle" | "jvm" | "jvm-common") { "java" } else { short };
-        Pack::ALL.into_iter().find(|pack| pack.as_str() == short)
+        Pack::ALL.into_iter().find(|pack| pack.as_str().eq_ignore_ascii_case(short))
     }
 
     /// The files at the top of an app that call for it; one is enough.
@@ -232,8 +233,8 @@ fn named(sources: &Sources<'_>) -> Vec<String> {
     if !urls.is_empty() {
         return urls;
     }
-    let lines = sources.buildpacks.unwrap_or_default().lines().map(str::trim);
-    let mut named: Vec<&str> = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+    let lines = text::content_lines(sources.buildpacks.unwrap_or_default());
+    let mut named: Vec<&str> = lines.map(|(_, line)| text::unquote(text::uncommented(line))).collect();
     if named.is_empty() {
         named.extend(sources.manifest.iter().flat_map(|manifest| &manifest.buildpacks).map(|one| one.url.as_str()));
     }

@@ -1,0 +1,144 @@
+//! Reads `app.json` into a [`Manifest`].
+
+use serde_json::{Value, json};
+use types::manifest::{FILE, Manifest};
+use types::{text, units};
+
+use crate::settings_json::{self, lowercase_fields};
+
+/// The fields that have an effect. Expo and other tools have files of the same name, without them.
+const FIELDS: [&str; 6] = ["buildpacks", "env", "formation", "cron", "scripts", "addons"];
+
+/// Why there is no manifest.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ManifestError {
+    /// The file is not a JSON object and names none of the fields, so nothing is lost without it.
+    #[error("{FILE} is not used: {0}")]
+    Unrelated(String),
+    /// The file has settings that would be lost.
+    #[error("{FILE} cannot be read: {0}")]
+    Invalid(String),
+}
+
+/// Parse the file.
+///
+/// # Errors
+/// Names the line or the field.
+pub fn parse(bytes: &[u8]) -> Result<Manifest, ManifestError> {
+    let unreadable = |why: String| {
+        let lossy = String::from_utf8_lossy(bytes).replace('\0', "").to_ascii_lowercase();
+        let is_ours = lossy.split(|c: char| !c.is_ascii_alphanumeric()).any(|word| FIELDS.contains(&word));
+        if is_ours { ManifestError::Invalid(why) } else { ManifestError::Unrelated(why) }
+    };
+    let text = text::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
+    let mut value = settings_json::parse(&text).map_err(unreadable)?;
+    if !value.is_object() {
+        return Err(unreadable("it is not a JSON object".to_owned()));
+    }
+    normalize(&mut value).and_then(|()| settings_json::typed(value)).map_err(ManifestError::Invalid)
+}
+
+/// Bring the other forms that Heroku and Dokku accept into the one that [`Manifest`] has.
+fn normalize(manifest: &mut Value) -> Result<(), String> {
+    lowercase_fields(manifest);
+    for buildpack in manifest.get_mut("buildpacks").and_then(Value::as_array_mut).into_iter().flatten() {
+        if buildpack.is_string() {
+            *buildpack = json!({ "url": buildpack });
+        }
+        lowercase_fields(buildpack);
+    }
+    for (name, variable) in manifest.get_mut("env").and_then(Value::as_object_mut).into_iter().flatten() {
+        lowercase_fields(variable);
+        let path = format!("env.{name}");
+        convert(variable, &path, "required", |text| units::switch(text).map_err(|error| error.to_string()))?;
+        convert(variable, &path, "value", |text| Ok(text.to_owned()))?;
+        convert(variable, &path, "generator", |text| Ok(text.to_owned()))?;
+        if variable.is_array() {
+            return Err(format!("{path}: a list is not a value; write it as a string"));
+        }
+    }
+    if let Some(formation) = manifest.get_mut("formation") {
+        normalize_formation(formation)?;
+    }
+    for (index, task) in manifest.get_mut("cron").and_then(Value::as_array_mut).into_iter().flatten().enumerate() {
+        lowercase_fields(task);
+        convert(task, &format!("cron[{index}]"), "maintenance", |text| {
+            units::switch(text).map_err(|error| error.to_string())
+        })?;
+    }
+    if let Some(scripts) = manifest.get_mut("scripts") {
+        lowercase_fields(scripts);
+        scripts.get_mut("dokku").into_iter().for_each(lowercase_fields);
+    }
+    Ok(())
+}
+
+fn normalize_formation(formation: &mut Value) -> Result<(), String> {
+    // Heroku's first form was a list.
+    if let Value::Array(list) = formation {
+        let named = |process: Value| Some((process.get("process")?.as_str()?.to_owned(), process));
+        let processes = list.drain(..).map(named).collect::<Option<_>>();
+        *formation = Value::Object(processes.ok_or("formation: an entry of the list has no \"process\"")?);
+    }
+    for (name, process) in formation.as_object_mut().into_iter().flatten() {
+        lowercase_fields(process);
+        let count = |text: &str| text.trim().parse::<u32>().map_err(|_| format!("{text:?} is not a number of jobs"));
+        convert(process, &format!("formation.{name}"), "quantity", count)?;
+    }
+    Ok(())
+}
+
+/// Replace the text of a field, if it is there, by its parsed value.
+fn convert<T: Into<Value>>(
+    object: &mut Value,
+    path: &str,
+    field: &str,
+    parse: impl Fn(&str) -> Result<T, String>,
+) -> Result<(), String> {
+    let Some(value) = object.get_mut(field) else { return Ok(()) };
+    let parsed = value.as_str().ok_or_else(|| "it must be a single value".to_owned()).and_then(parse);
+    *value = parsed.map_err(|why| format!("{path}.{field}: {why}"))?.into();
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_usual_form_gives_the_same_manifest() {
+        let clean = r#"{"buildpacks": [{"url": "python"}], "env": {"A": {"value": "3.10", "required": false}, "B": "false"},
+            "formation": {"web": {"quantity": 2}}, "cron": [{"command": "true", "schedule": "@daily"}],
+            "scripts": {"dokku": {"predeploy": "migrate"}}}"#;
+        let read = |text: &str| format!("{:?}", parse(text.as_bytes()).unwrap());
+        assert!(["python", "3.10", "Some(2)", "@daily", "migrate"].iter().all(|word| read(clean).contains(word)));
+        for (from, to) in [
+            ("{\"buildpacks\"", "\u{feff}// ours\r\n{\"Buildpacks\""),
+            ("{\"url\": \"python\"}", "\"python\","),
+            ("\"3.10\"", "3.10"),
+            ("\"false\"", "false"),
+            ("\"required\": false", "\"Required\": \"False\", \"generator\": null"),
+            ("2}", "\"2\", \"size\": \"eco\"}"),
+            ("{\"web\": {\"quantity\": 2}}", "[{\"process\": \"web\", \"quantity\": 2}]"),
+        ] {
+            assert!(clean.contains(from));
+            assert_eq!(read(&clean.replace(from, to)), read(clean), "{to}");
+        }
+    }
+
+    #[test]
+    fn settings_that_cannot_be_read_are_named_and_other_files_are_left_alone() {
+        for (text, cause) in [
+            (r#"{"env": {"A": {"value": []}}}"#, "env.A.value: "),
+            (r#"{"env": {"A": []}}"#, "env.A: "),
+            (r#"{"formation": {"web": {"quantity": "two"}}}"#, "formation.web.quantity: "),
+            (r#"{"cron": [{"command": "true"}]}"#, "cron[0]: missing field `schedule`"),
+            ("{\n\"env\": {\"A\" \"b\"}}", "line 2"),
+        ] {
+            let error = parse(text.as_bytes()).unwrap_err();
+            assert!(matches!(&error, ManifestError::Invalid(why) if why.contains(cause)), "{error}");
+        }
+        assert!(parse(br#"{"expo": {"name": "x"}}"#).is_ok());
+        assert!(matches!(parse(b"[1, 2]"), Err(ManifestError::Unrelated(_))));
+    }
+}
