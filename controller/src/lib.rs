@@ -79,6 +79,7 @@ mod why;
 
 pub use acme::check_acme;
 pub use backup::{BackupIndex, BackupPart};
+pub use controller_core::limits::DESCRIPTION_BYTES_MAX;
 pub use controller_core::retention::{of_app as kept_of, rollback_target};
 pub use datastores::install_providers;
 pub use limits::GRACE_MS;

@@ -1,20 +1,25 @@
 //! `env`: the environment of an app, or of one of its process types. A change is a new release, and is deployed.
 
-use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 
 use anyhow::{Context as _, Result};
+use api::Client;
 use api::controller::NewRelease;
 use clap::{Args, Subcommand};
 use nix::sys::termios::{self, LocalFlags, SetArg};
-use types::app::{Map, Release};
+use types::app::{App, Map, Release};
+use types::dotenv::is_name;
 use types::secret::HIDDEN;
-use types::{ApiError, Code, ProcessType};
+use types::{ApiError, Code, Fault, ProcessType};
 
 use super::Context;
 use super::deployments::Turn;
 use super::release;
 use crate::term::{self, Format};
+
+mod import;
+
+pub(super) use import::Import;
 
 #[derive(Debug, Args)]
 pub(super) struct Env {
@@ -49,6 +54,8 @@ enum Verb {
         #[command(flatten)]
         turn: Turn,
     },
+    /// Set the variables of a .env or JSON file
+    Import(Import),
     /// Remove variables
     Unset {
         /// Their names
@@ -116,23 +123,45 @@ pub(super) fn env(context: &Context, args: Env) -> Result<()> {
             None => Err(not_set(&name).into()),
         },
         Verb::Set { pairs, turn } => {
-            let mut given = BTreeMap::new();
-            for pair in &pairs {
-                let (name, value) = super::context::pair(pair)?;
-                given.insert(name.to_owned(), if value == "-" { asked(name)? } else { value.to_owned() });
-            }
-            let names: Vec<&str> = given.keys().map(String::as_str).collect();
-            let what = format!("set {}{}", names.join(", "), place.words());
-            release::change(context, &controller, &app, &turn, &what, |new| {
-                place.of(new)?.extend(given.clone());
-                Ok(())
-            })
+            let pairs = pairs.iter().map(|pair| super::context::pair(pair)).collect::<Result<Vec<_>, _>>()?;
+            set(context, &controller, &app, &place, &turn, &values(&pairs)?)
         }
+        Verb::Import(import) => import.run(context, &controller, &app, &place),
         Verb::Unset { names, turn } => {
             let what = format!("unset {}{}", names.join(", "), place.words());
             release::change(context, &controller, &app, &turn, &what, |new| unset(&place, new, &names))
         }
     }
+}
+
+fn set(context: &Context, controller: &Client, app: &App, place: &Place, turn: &Turn, given: &Map) -> Result<()> {
+    let names: Vec<&str> = given.keys().map(String::as_str).collect();
+    let what = format!("set {}{}", names.join(", "), place.words());
+    release::change(context, controller, app, turn, &what, |new| {
+        place.of(new)?.extend(given.clone());
+        Ok(())
+    })
+}
+
+/// The variables of typed `NAME=VALUE` pairs. The value `-` is read from standard input.
+pub(super) fn values(pairs: &[(&str, &str)]) -> Result<Map> {
+    if pairs.iter().filter(|(_, value)| *value == "-").count() > 1 && !std::io::stdin().is_terminal() {
+        let error = Fault::Validation.error("standard input has the value of one NAME");
+        return Err(error.hint("`slipway env import -` reads several from it").into());
+    }
+    let mut given = Map::new();
+    for &(name, value) in pairs {
+        let assigns = |line: &str| {
+            line.split_once('=').is_some_and(|(name, rest)| is_name(name) && !rest.trim_matches('=').is_empty())
+        };
+        if value.ends_with('\r') || value.lines().skip(1).any(assigns) {
+            term::note(&format!(
+                "the value of {name} is set as given, but looks like part of a .env file: `slipway env import FILE` reads those"
+            ));
+        }
+        given.insert(name.to_owned(), if value == "-" { asked(name)? } else { value.to_owned() });
+    }
+    Ok(given)
 }
 
 fn not_set(name: &str) -> ApiError {
@@ -152,7 +181,7 @@ pub(super) fn unset(place: &Place, new: &mut NewRelease, names: &[String]) -> Re
 }
 
 /// A value that should stand neither in a shell's history nor in the list of processes: from standard input, or typed unseen.
-pub(super) fn asked(name: &str) -> Result<String> {
+fn asked(name: &str) -> Result<String> {
     let stdin = std::io::stdin();
     if stdin.is_terminal() {
         return typed(name);

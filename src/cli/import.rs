@@ -111,7 +111,7 @@ pub(super) fn import(context: &Context, args: &Import) -> Result<()> {
 }
 
 fn variables(args: &Import) -> Result<Map> {
-    let mut all = Map::new();
+    let mut pairs = Vec::new();
     for pair in &args.variables {
         let (name, value) = super::context::pair(pair)?;
         if value == "-" && args.file.is_none() && args.from.is_none() {
@@ -121,9 +121,9 @@ fn variables(args: &Import) -> Result<Map> {
                     .hint("name the file with -f FILE")
             );
         }
-        all.insert(name.to_owned(), if value == "-" { env::asked(name)? } else { value.to_owned() });
+        pairs.push((name, value));
     }
-    Ok(all)
+    env::values(&pairs)
 }
 
 /// Set variables wherever they are, and those that are nowhere for the whole app.

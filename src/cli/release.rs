@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use api::controller::{self as endpoints, NewDeployment, NewPlan, NewRelease};
 use api::{CallError, Client};
 use clap::{Args, Subcommand};
-use controller::rollback_target;
+use controller::{DESCRIPTION_BYTES_MAX, rollback_target};
 use types::app::{App, ProcessSpec, Release};
 use types::{ApiError, Code, Fault, ProcessType};
 
@@ -229,6 +229,16 @@ pub(super) fn process<'a>(new: &'a mut NewRelease, kind: &ProcessType) -> Result
     new.processes.get_mut(kind).ok_or(missing)
 }
 
+/// A description that the controller takes, however many variables it names.
+fn shortened(description: &str) -> String {
+    const MORE: &str = " ...";
+    if description.len() <= DESCRIPTION_BYTES_MAX {
+        return description.to_owned();
+    }
+    let start = &description[..description.floor_char_boundary(DESCRIPTION_BYTES_MAX - MORE.len())];
+    format!("{}{MORE}", start.rsplit_once(' ').map_or(start, |(words, _)| words))
+}
+
 fn like(app: &App, release: Option<&Release>, description: &str) -> NewRelease {
     NewRelease {
         id: os::entropy::uuid(),
@@ -238,7 +248,7 @@ fn like(app: &App, release: Option<&Release>, description: &str) -> NewRelease {
         files: release.map(|r| r.files.clone()),
         meta: release.map(|r| r.meta.clone()).unwrap_or_default(),
         processes: release.map(|r| r.processes.clone()).unwrap_or_default(),
-        description: description.to_owned(),
+        description: shortened(description),
         expects: Some(release.map(|r| r.id.to_string()).unwrap_or_default()),
         deploy: true,
         ..NewRelease::default()

@@ -1,7 +1,6 @@
 //! `secrets`: variables without their values, variables as files, and the keys that seal them all.
 
 use std::collections::BTreeMap;
-use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -55,6 +54,8 @@ enum Verb {
         #[command(flatten)]
         turn: Turn,
     },
+    /// Set the variables of a .env or JSON file
+    Import(env::Import),
     /// Remove variables
     Unset {
         /// Their names
@@ -95,6 +96,7 @@ pub(super) fn secrets(context: &Context, args: Secrets) -> Result<()> {
                 Ok(())
             })
         }
+        Verb::Import(import) => import.run(context, &controller, &context.app(&controller)?, &place),
         Verb::Unset { names, turn } => {
             let app = context.app(&controller)?;
             let what = format!("unset {}{}", names.join(", "), place.words());
@@ -118,19 +120,7 @@ fn values(names: &[String], file: Option<&Path>) -> Result<BTreeMap<String, Stri
         })?;
         return Ok([(name.clone(), text)].into());
     }
-    let mut given = BTreeMap::new();
-    for word in names {
-        let (name, value) = word.split_once('=').unwrap_or((word, "-"));
-        if value == "-" && names.len() > 1 && !std::io::stdin().is_terminal() {
-            bail!(
-                Fault::Validation
-                    .error("standard input has the value of one NAME")
-                    .hint("set them one after the other")
-            );
-        }
-        given.insert(name.to_owned(), if value == "-" { env::asked(name)? } else { value.to_owned() });
-    }
-    Ok(given)
+    env::values(&Vec::from_iter(names.iter().map(|word| word.split_once('=').unwrap_or((word, "-")))))
 }
 
 fn list(context: &Context, controller: &Client) -> Result<()> {

@@ -14,6 +14,7 @@ pub mod access;
 pub mod app;
 pub mod cell;
 pub mod datastore;
+pub mod dotenv;
 pub mod error;
 pub mod fault;
 pub mod flynn;
