@@ -150,6 +150,9 @@ pub(super) fn routes(context: &Context, args: Routes) -> Result<()> {
         }
         Verb::Add { route, mut settings } => {
             let new = parse(&route)?;
+            if new.path.contains('*') {
+                term::note("the * in this path is no wildcard: a route takes all paths that begin with its own");
+            }
             if super::acme::settings(&controller).is_some_and(|acme| acme.redirects(&new.domain)) {
                 // First, so that a typed `https_only=off` wins.
                 settings.policy.insert(0, "https_only=on".to_owned());
@@ -236,13 +239,28 @@ pub(super) fn on_or_off(is_on: bool) -> String {
 /// The route that was typed as its id or its name.
 fn find(controller: &Client, app: &App, typed: &str) -> Result<Route> {
     let routes = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?;
+    if let Some(route) = routes.iter().find(|route| route.id.as_str() == typed) {
+        return Ok(route.clone());
+    }
     let meant = parse(typed)?;
-    let is_meant = |route: &Route| {
-        let same_path = route.path.trim_end_matches('/') == meant.path.trim_end_matches('/');
-        route.id.as_str() == typed
-            || (route.domain.eq_ignore_ascii_case(&meant.domain) && same_path && route.port == meant.port)
+    let with_path = |path: &str| {
+        let same_path = |route: &Route| route.path.trim_end_matches('/') == path.trim_end_matches('/');
+        routes.iter().find(|route| route.domain == meant.domain && same_path(route) && route.port == meant.port)
     };
-    Ok(routes.into_iter().find(is_meant).ok_or_else(|| ApiError::not_found("route", typed))?)
+    // The API takes a path that ends in a literal star.
+    let starred = typed.trim_end_matches('/').ends_with("/*").then(|| format!("{}*", meant.path));
+    let found = starred.and_then(|path| with_path(&path)).or_else(|| with_path(&meant.path));
+    Ok(found.cloned().ok_or_else(|| ApiError::not_found("route", typed))?)
+}
+
+/// A typed host name in the form that clients send: lower case, ASCII, without a final dot.
+pub(super) fn host_name(typed: &str) -> Result<String, ApiError> {
+    let name = typed.trim().trim_end_matches('.');
+    if name.is_ascii() {
+        return Ok(name.to_ascii_lowercase());
+    }
+    let refused = |_| ApiError::invalid("domain", &format!("{name:?} is not a valid international domain name"));
+    idna::domain_to_ascii(name).map_err(refused)
 }
 
 /// `DOMAIN[/PATH]`, `tcp` or `tcp:PORT`.
@@ -251,7 +269,31 @@ fn parse(text: &str) -> Result<NewRoute, ApiError> {
         let port = port.parse().map_err(|_| ApiError::invalid("port", "must be a number up to 65535"))?;
         return Ok(NewRoute { kind: "tcp".to_owned(), port, ..NewRoute::default() });
     }
-    let text = text.trim_start_matches("http://").trim_start_matches("https://");
-    let (domain, path) = text.split_at(text.find('/').unwrap_or(text.len()));
-    Ok(NewRoute { domain: domain.to_owned(), path: path.to_owned(), ..NewRoute::default() })
+    let is_web = |scheme: &str| ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
+    let text = text.split_once("://").filter(|(scheme, _)| is_web(scheme)).map_or(text, |(_, rest)| rest);
+    let (domain, mut path) = text.split_at(text.find('/').unwrap_or(text.len()));
+    // A path is a prefix already.
+    if path.trim_end_matches('/').trim_end_matches('*').ends_with('/') {
+        path = path.trim_end_matches('/').trim_end_matches('*');
+    }
+    Ok(NewRoute { domain: host_name(domain)?, path: path.to_owned(), ..NewRoute::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routes_are_read_as_people_write_them() {
+        for (typed, domain, path) in [
+            ("HTTPS://Example.com./api/*", "example.com", "/api/"),
+            ("example.com/**", "example.com", "/"),
+            ("*.B\u{dc}cher.example/a", "*.xn--bcher-kva.example", "/a"),
+            ("bu\u{308}cher.example", "xn--bcher-kva.example", ""),
+            ("*", "*", ""),
+        ] {
+            let route = parse(typed).unwrap();
+            assert_eq!((route.domain.as_str(), route.path.as_str()), (domain, path), "{typed}");
+        }
+    }
 }
