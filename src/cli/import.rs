@@ -27,7 +27,9 @@ use super::export::{QUIET_MAX, Watched};
 use super::{Context, app, deployments, env, jobs};
 use crate::term::{self, Format};
 
+mod files;
 mod foreign;
+mod platforms;
 
 /// How long jobs may take to come up when their counts are set.
 const SCALE_MAX: Duration = Duration::from_secs(120);
