@@ -1,93 +1,76 @@
 //! `.slugignore`: patterns of files that a build does not need, in the form of `.gitignore`.
+//!
+//! A pattern that matches nothing publishes the file that it was meant for. So indentation, quotes, `./` and a comment behind
+//! the pattern are understood, where git takes them literally, and forms with two readings are refused.
+
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use types::text::{LineError, content_lines, unquote};
 
 /// Patterns.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ignore {
-    patterns: Vec<Pattern>,
-}
+#[derive(Clone, Debug)]
+pub struct Ignore(Gitignore);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Pattern {
-    parts: Vec<String>,
-    anchored: bool,
-    folder_only: bool,
-    is_exception: bool,
-}
-
-/// What a path is.
+/// The kind of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A folder.
+    /// A directory.
     Folder,
     /// Anything else.
     File,
 }
 
 impl Ignore {
-    /// Read them. Empty lines and comments are skipped.
-    #[must_use]
-    pub fn parse(text: &str) -> Ignore {
-        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let patterns = lines.filter_map(|line| {
-            let (line, is_exception) = line.strip_prefix('!').map_or((line, false), |rest| (rest, true));
-            let bare = line.trim_end_matches('/');
-            let parts: Vec<String> = bare.trim_start_matches('/').split('/').map(str::to_owned).collect();
-            let empty = parts.iter().all(String::is_empty);
-            (!empty).then(|| Pattern {
-                anchored: bare.contains('/'),
-                folder_only: line.ends_with('/'),
-                is_exception,
-                parts,
-            })
-        });
-        Ignore { patterns: patterns.collect() }
+    /// Parse them. Empty lines and comments are skipped.
+    ///
+    /// # Errors
+    /// At the first line that is not a pattern.
+    pub fn parse(text: &str) -> Result<Ignore, LineError> {
+        let mut builder = GitignoreBuilder::new(".");
+        for (number, line) in content_lines(text) {
+            for pattern in patterns(line).map_err(|cause| LineError::new(number, cause))? {
+                builder.add_line(None, &pattern).map_err(|error| LineError::new(number, error.to_string()))?;
+            }
+        }
+        builder.build().map(Ignore).map_err(|error| LineError::new(1, error.to_string()))
     }
 
-    /// Whether this path, relative to the top, is to go: the last pattern that fits decides. What is below a folder that goes, goes with it.
+    /// Whether this path, relative to the top, is left out. The last pattern that matches decides.
     #[must_use]
     pub fn matches(&self, path: &str, kind: Kind) -> bool {
-        let parts: Vec<&str> = path.split('/').collect();
-        let last = self.patterns.iter().rfind(|pattern| {
-            if pattern.folder_only && kind == Kind::File {
-                return false;
-            }
-            if pattern.anchored {
-                return whole(&pattern.parts, &parts);
-            }
-            parts.last().is_some_and(|name| glob(pattern.parts[0].as_bytes(), name.as_bytes()))
-        });
-        last.is_some_and(|pattern| !pattern.is_exception)
+        self.0.matched(path, kind == Kind::Folder).is_ignore()
     }
 }
 
-fn whole(pattern: &[String], path: &[&str]) -> bool {
-    match pattern.split_first() {
-        None => path.is_empty(),
-        Some((first, rest)) if first == "**" => (0..=path.len()).any(|skipped| whole(rest, &path[skipped..])),
-        Some((first, rest)) => path
-            .split_first()
-            .is_some_and(|(name, below)| glob(first.as_bytes(), name.as_bytes()) && whole(rest, below)),
+/// The library's patterns for one line.
+fn patterns(line: &str) -> Result<Vec<String>, &'static str> {
+    let comment = line.match_indices(" # ").chain(line.match_indices("\t#")).map(|(at, _)| at).min();
+    let line = line[..comment.unwrap_or(line.len())].trim_end();
+    let (negation, line) = line.strip_prefix('!').map_or(("", line), |rest| ("!", rest));
+    let line = unquote(line);
+    let line = line.strip_prefix('.').filter(|rest| rest.starts_with('/')).unwrap_or(line);
+    if line.split('\\').skip(1).any(|rest| rest.starts_with(|c: char| c.is_alphanumeric() || c == '.')) {
+        return Err("a backslash escapes the next character; separate directories with /");
     }
+    if line.contains("[:") && line.contains(":]") {
+        return Err("named classes such as [:digit:] are not supported; write a range such as [0-9]");
+    }
+    if line.trim_matches('/').is_empty() {
+        return Ok(Vec::new());
+    }
+    // The library has alternatives in braces, and git has not.
+    let pattern = format!("{negation}{}", escape(line, &['{', '}']));
+    // Frameworks have directories such as `[id]`.
+    let literal = line.contains('[').then(|| escape(&pattern, &['[', ']']));
+    Ok([pattern].into_iter().chain(literal).collect())
 }
 
-/// `*` and `?` within one name. Takes at most the product of both lengths.
-fn glob(pattern: &[u8], name: &[u8]) -> bool {
-    let (mut p, mut n) = (0, 0);
-    let mut star: Option<(usize, usize)> = None;
-    while n < name.len() {
-        if p < pattern.len() && pattern[p] == b'*' {
-            star = Some((p, n));
-            p += 1;
-        } else if p < pattern.len() && (pattern[p] == b'?' || pattern[p] == name[n]) {
-            p += 1;
-            n += 1;
-        } else if let Some((at, taken)) = star {
-            star = Some((at, taken + 1));
-            p = at + 1;
-            n = taken + 1;
-        } else {
-            return false;
+fn escape(pattern: &str, special: &[char]) -> String {
+    let mut escaped = String::new();
+    for c in pattern.chars() {
+        if special.contains(&c) && !escaped.ends_with('\\') {
+            escaped.push('\\');
         }
+        escaped.push(c);
     }
-    pattern[p..].iter().all(|&byte| byte == b'*')
+    escaped
 }

@@ -62,13 +62,36 @@ fn release_with_tabs_quotes_and_lists_is_read() {
 
 #[test]
 fn ignore_patterns_match_as_in_git() {
-    let ignore = Ignore::parse("# c\n*.psd\n/test\ndocs/\na/**/z\n!keep.psd\n");
+    let ignore = Ignore::parse("# c\n*.psd\n/test\ndocs/\na/**/z\n!keep.psd\n").unwrap();
     assert!(ignore.matches("x/y.psd", Kind::File));
     assert!(ignore.matches("test", Kind::Folder) && !ignore.matches("x/test", Kind::Folder));
     assert!(ignore.matches("x/docs", Kind::Folder) && !ignore.matches("x/docs", Kind::File));
     assert!(ignore.matches("a/z", Kind::File) && ignore.matches("a/b/c/z", Kind::File));
     assert!(!ignore.matches("x/keep.psd", Kind::File));
-    assert!(!Ignore::parse("/\n//").matches("a", Kind::Folder));
+    assert!(!Ignore::parse("/\n//").unwrap().matches("a", Kind::Folder));
+}
+
+#[test]
+fn ignore_patterns_leave_out_what_their_author_meant_or_are_refused() {
+    for (pattern, path) in [
+        ("*.py[cod]", "a.pyc"),
+        ("*.[!a-b]", "x.c"),
+        ("\\#draft", "#draft"),
+        ("\\!a", "!a"),
+        ("a #1.txt", "a #1.txt"),
+        ("{a,b}", "{a,b}"),
+        ("app/[id]", "app/[id]"),
+        ("a[", "a["),
+        ("  secrets.txt  # private", "secrets.txt"),
+        ("\"my notes\"", "my notes"),
+        ("./docs/a", "docs/a"),
+    ] {
+        let ignore = Ignore::parse(pattern).unwrap();
+        assert!(ignore.matches(path, Kind::File) && !ignore.matches("a", Kind::File), "{pattern}");
+    }
+    for pattern in ["docs\\private", "[[:digit:]]*", "[z-a]"] {
+        assert_eq!(Ignore::parse(&format!("a\n\n{pattern}")).unwrap_err().line, 3, "{pattern}");
+    }
 }
 
 #[test]

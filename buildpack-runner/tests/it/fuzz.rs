@@ -53,9 +53,10 @@ fn fuzz_texts_of_buildpacks() {
     each("fuzz_texts_of_buildpacks", |text, bytes| {
         let _ = release::parse(text);
         let _ = line::parse(bytes);
-        let ignore = Ignore::parse(text);
-        let _ = ignore.matches("a/b/c/d.psd", Kind::File);
-        let _ = ignore.matches(text, Kind::Folder);
+        if let Ok(ignore) = Ignore::parse(text) {
+            let _ = ignore.matches("a/b/c/d.psd", Kind::File);
+            let _ = ignore.matches(text, Kind::Folder);
+        }
         for line in text.lines() {
             if let Ok(reference::Reference::InRepo(path)) = reference::parse(line)
                 && (path.starts_with('/') || path.split('/').any(|part| part == ".."))
