@@ -78,7 +78,12 @@ fn bytes(build: &Path, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Fa
 
 /// The decoded text of a file, if the app has it.
 pub(crate) fn read(build: &Path, name: &str) -> Result<Option<String>, Failure> {
-    let decoded = bytes(build, name, TEXT_BYTES_MAX)?.map(|bytes| text::decode(&bytes));
+    read_up_to(build, name, TEXT_BYTES_MAX)
+}
+
+/// The same with another size limit.
+pub(crate) fn read_up_to(build: &Path, name: &str, bytes_max: u64) -> Result<Option<String>, Failure> {
+    let decoded = bytes(build, name, bytes_max)?.map(|bytes| text::decode(&bytes));
     decoded.transpose().map_err(|error| invalid(format!("{name}, {error}")))
 }
 

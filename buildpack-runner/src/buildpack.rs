@@ -223,6 +223,10 @@ impl Buildpack {
         output: &mut Output<'_>,
     ) -> Result<(), Failure> {
         let place = around.place;
+        if self.first_party == Some(Pack::Static) {
+            let root = crate::static_site::configure(&place.build, &around.request.env, output)?;
+            fs::write(self.dir.join("root"), root).map_err(at("write", &self.dir))?;
+        }
         let mut command = around.command(&self.dir, "bin/compile", &[&place.build, cache, &place.env]);
         let ran = child::run(&mut command, around.bounds(OUTPUT_BYTES_MAX), &mut |bytes| output.pass(bytes));
         output.end_of_child();

@@ -6,6 +6,7 @@ pub mod offline;
 pub mod procfile;
 pub mod reference;
 pub mod release;
+pub mod site;
 
 #[cfg(test)]
 mod tests;

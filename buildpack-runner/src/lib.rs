@@ -38,6 +38,7 @@ mod packs;
 mod run;
 mod slug;
 mod source;
+mod static_site;
 
 pub use failure::FailureCode;
 pub use launch::{LaunchError, Target, launch};

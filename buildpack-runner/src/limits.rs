@@ -26,6 +26,9 @@ pub const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// A Procfile, `app.json`, `.buildpacks`, `.slugignore`. A larger one is refused.
 pub const TEXT_BYTES_MAX: u64 = 256 << 10;
 
+/// The settings of a static site; some have tens of thousands of redirects.
+pub const RULES_BYTES_MAX: u64 = 16 << 20;
+
 /// A script whose line endings are converted; larger ones are usually archives with a script in front.
 pub const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 

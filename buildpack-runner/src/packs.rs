@@ -32,7 +32,7 @@ pub(crate) fn unpack(pack: Pack, into: &Path) -> io::Result<()> {
         Pack::Java => pack!("java", "Trust.java"),
         Pack::Php => pack!("php", "serve"),
         Pack::Nodejs => pack!("nodejs", "version.js"),
-        Pack::Static => pack!("static", "rules.pl"),
+        Pack::Static => pack!("static"),
     };
     fs::create_dir_all(into.join("bin"))?;
     for (name, text) in files {

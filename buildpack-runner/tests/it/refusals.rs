@@ -51,12 +51,7 @@ fn root_apps_that_cannot_be_built_are_told_why() {
     let outcome = build(&[pages], &[("BUILDPACK_URL", "go")]);
     refused(&outcome, "detect-failed", 68, &["go does not fit", "none of these is there: go.mod"]);
     let outcome = build(&[pages, ("Staticfile", "root: gone\n")], &[]);
-    refused(
-        &outcome,
-        "compile-failed",
-        69,
-        &["the folder gone is not there", "\"Preparing the web server\" (exit code 1)"],
-    );
+    refused(&outcome, "compile-failed", 69, &["the folder gone is not there"]);
     for outcome in
         [build(&[pages], &[("BASIC_AUTH_USERNAME", "me")]), build(&[pages, ("Staticfile.auth", "me:x")], &[])]
     {

@@ -122,3 +122,45 @@ fn root_static_site_has_headers_redirects_and_fallbacks_in_both_forms() {
         );
     }
 }
+
+#[test]
+fn root_static_site_keeps_private_files_and_its_rules_as_people_write_them() {
+    if !testkit::root::granted("root_static_site_keeps_private_files_and_its_rules_as_people_write_them") {
+        return;
+    }
+    let policy = format!("default-src 'self'{}", " https://$cdn.test \"\\".repeat(300));
+    let headers = format!(
+        "/*\r\n  Link: </a.css>\r\n  Link: </b.css>\r\n  Content-Security-Policy: {policy}\r\n/a.*\r\nLink: <c>\r\n"
+    );
+    let files = [
+        ("Staticfile", "\u{feff}Root = \"my site\"\r\npushstate: True\r\n"),
+        (".slugignore", "\u{feff}secrets.txt\r\n*.py[cod]\r\n\\#draft\r\n"),
+        ("_redirects", "/über-uns /über 301\n/old/ /about#team # moved\n/blog/* /news/:splat\n"),
+        ("static.json", r#"{"redirects": {"/find": {"url": "/about?a=1\u0026b=2"}}}"#),
+        ("notes.txt", "private"),
+        ("my site/_headers", &headers),
+        ("my site/index.html", "top"),
+        ("my site/a.css", ""),
+        ("my site/secrets.txt", "private"),
+        ("my site/a.pyc", "private"),
+        ("my site/#draft", "private"),
+    ];
+    let bench = Bench::new();
+    let built = bench.build(app(&files).path(), &request(&[]));
+    let site = bench.start(&built);
+    answers(&site, "/", "", 200, &["Link: </a.css>\r\nLink: </b.css>\r\n", &format!("Policy: {policy}\r\n")]);
+    assert!(!answers(&site, "/a.css", "", 200, &["Link: <c>"]).contains("b.css"));
+    for path in ["/notes.txt", "/secrets.txt", "/a.pyc", "/%23draft"] {
+        answers(&site, path, "", 200, &["\r\n\r\ntop"]);
+    }
+    for (path, location) in [
+        ("/%C3%BCber-uns", "/%C3%BCber"),
+        ("/%c3%bcber-uns/", "/%C3%BCber"),
+        ("/old?a=b", "/about?a=b#team"),
+        ("/blog", "/news/"),
+        ("/blog/a/b", "/news/a/b"),
+        ("/find?c", "/about?a=1&b=2"),
+    ] {
+        answers(&site, path, "", 301, &[&format!("Location: {location}\r\n")]);
+    }
+}
