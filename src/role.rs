@@ -263,8 +263,7 @@ fn start(command: Vec<String>, what: Option<String>) -> Result<ExitCode> {
         Some(kind) => buildpack_runner::Target::Type(kind),
         None => buildpack_runner::Target::Command(command),
     };
-    // It comes back only when it could not become the command.
-    Err(buildpack_runner::launch(&target).into())
+    Ok(buildpack_runner::launch(&target)?.into())
 }
 
 fn begin(args: &JobArgs) -> Result<Shutdown> {

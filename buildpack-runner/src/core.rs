@@ -7,6 +7,7 @@ pub mod procfile;
 pub mod reference;
 pub mod release;
 pub mod site;
+pub mod stop;
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
-//! The start of a process type in a run job: the slug's profile scripts, then its command, as one program.
+//! The start of a process type in a run job: the slug's profile scripts, then its command.
 
-use std::io;
+use std::io::{self, IsTerminal as _};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -53,15 +53,17 @@ pub enum LaunchError {
     Bash(#[source] io::Error),
 }
 
-/// Become the command. Returns only when that failed.
-#[must_use]
-pub fn launch(target: &Target) -> LaunchError {
+/// The config variable that, set to `main`, has SIGTERM sent to the command alone.
+const SIGTERM_SETTING: &str = "SLIPWAY_SIGTERM";
+
+/// Run the command; gives its exit code.
+///
+/// # Errors
+/// When it cannot be started.
+pub fn launch(target: &Target) -> Result<u8, LaunchError> {
     let words = match target {
-        Target::Type(wanted) => match line_of(Path::new(APP_DIR), wanted) {
-            Ok(line) => vec![line],
-            Err(error) => return error,
-        },
-        Target::Command(words) if words.is_empty() => return LaunchError::NoCommand,
+        Target::Type(wanted) => vec![line_of(Path::new(APP_DIR), wanted)?],
+        Target::Command(words) if words.is_empty() => return Err(LaunchError::NoCommand),
         Target::Command(words) => words.clone(),
     };
     let how = if words.len() == 1 { "line" } else { "words" };
@@ -70,7 +72,12 @@ pub fn launch(target: &Target) -> LaunchError {
     if std::env::var_os("PATH").is_none() {
         command.env("PATH", crate::run::PATH);
     }
-    LaunchError::Bash(command.exec())
+    // A terminal signals its whole foreground group by itself, and a shell on it needs to be the group's leader.
+    if io::stdin().is_terminal() || std::env::var(SIGTERM_SETTING).is_ok_and(|value| value.eq_ignore_ascii_case("main"))
+    {
+        return Err(LaunchError::Bash(command.exec()));
+    }
+    crate::supervise::run(&mut command).map_err(LaunchError::Bash)
 }
 
 fn line_of(app: &Path, wanted: &str) -> Result<String, LaunchError> {

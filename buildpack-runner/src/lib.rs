@@ -39,6 +39,7 @@ mod run;
 mod slug;
 mod source;
 mod static_site;
+mod supervise;
 
 pub use failure::FailureCode;
 pub use launch::{LaunchError, Target, launch};

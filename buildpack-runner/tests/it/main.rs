@@ -18,4 +18,5 @@ mod refusals;
 mod root;
 mod stack;
 mod static_site;
+mod stopping;
 mod web;

@@ -20,9 +20,7 @@ fn main() -> ExitCode {
             } else {
                 Target::Type(words.join(" "))
             };
-            let error = launch(&target);
-            let _ = writeln!(io::stderr(), "{error}");
-            ExitCode::from(127)
+            launch(&target).inspect_err(|error| drop(writeln!(io::stderr(), "{error}"))).unwrap_or(127).into()
         }
         _ => ExitCode::from(2),
     }
