@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::unistd::{Gid, Uid, geteuid, setgid, setgroups, setuid};
-use types::ProcessType;
 use types::manifest::Manifest;
 use types::stack::{APP_DIR, APP_UID, BuildPlan, BuildReply, BuildRequest, Built, CACHE_DIR, Origin, Sources, plan};
+use types::{ProcessType, units};
 
 use crate::buildpack::{self, Buildpack, Place, Surroundings};
 use crate::cache::{self, Cache};
@@ -245,9 +245,8 @@ fn discover(
     let config_vars = releases.iter().flat_map(|release| release.config_vars.clone()).collect();
     let release = releases.pop().unwrap_or_default();
     let names = |types: &BTreeMap<String, String>| types.keys().cloned().collect::<Vec<_>>().join(", ");
-    match &declared {
-        Some(types) if !types.is_empty() => output.detail(&format!("Procfile declares types -> {}", names(types))),
-        _ => output.detail("Procfile declares types -> (none)"),
+    if let Some(types) = declared.as_ref().filter(|types| !types.is_empty()) {
+        output.detail(&format!("Procfile declares types -> {}", names(types)));
     }
     let mut types: BTreeMap<String, String> =
         release.process_types.into_iter().filter(|(name, _)| ProcessType::parse(name).is_ok()).collect();
@@ -256,19 +255,18 @@ fn discover(
         output.detail(&format!("Default types for the buildpack -> {}", names(&types)));
     }
     types.extend(declared.clone().unwrap_or_default());
-    let without = request.env.get("SLIPWAY_NO_WEB").is_some_and(|value| !matches!(value.as_str(), "" | "0" | "false"));
-    if without && types.is_empty() {
-        let todo = "add a line to the Procfile for each thing that runs, e.g.\n  worker: python worker.py";
-        return Err(Failure::new(FailureCode::NoWeb, "neither a Procfile nor the buildpack names a command", todo));
+    let without =
+        request.env.get("SLIPWAY_NO_WEB").is_some_and(|value| !value.is_empty() && units::switch(value) != Ok(false));
+    if let Some(name) = types.keys().find(|name| name.eq_ignore_ascii_case("web") && !types.contains_key("web")) {
+        output.warn(&format!("the process type {name} gets no requests: it must be called web"));
     }
-    if !without && !types.contains_key("web") {
+    if types.keys().all(|name| name == "release" && !without) {
         let what = match &declared {
-            None => "there is no Procfile, and the buildpack proposes no command for web".to_owned(),
-            Some(types) if types.is_empty() => "the Procfile is empty".to_owned(),
-            Some(types) => format!("the Procfile has no web, only {}: no request would be answered", names(types)),
+            None => "there is no Procfile, and the buildpack proposes no command",
+            Some(_) => "the Procfile names no process that keeps running",
         };
-        let todo = "add a line to the Procfile, with the command that listens on $PORT, e.g.\n  web: python app.py\n\
-                    an app that answers no requests needs: slipway env set SLIPWAY_NO_WEB=1";
+        let todo =
+            "add a line to the Procfile for each process, e.g.\n  web: python app.py\n  worker: python worker.py";
         return Err(Failure::new(FailureCode::NoWeb, what, todo));
     }
     Ok((types, config_vars))

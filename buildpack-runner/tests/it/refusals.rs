@@ -75,17 +75,16 @@ fn with_pack<'a>(compile: &'a str, more: &[(&'a str, &'a str)]) -> Vec<(&'a str,
 }
 
 #[test]
-fn root_app_without_web_is_refused_unless_it_says_so() {
-    if !testkit::root::granted("root_app_without_web_is_refused_unless_it_says_so") {
+fn root_app_needs_a_process_but_no_web() {
+    if !testkit::root::granted("root_app_needs_a_process_but_no_web") {
         return;
     }
     let bench = Bench::new();
     let files = with_pack("#!/bin/bash\n", &[("Procfile", "worker: sleep 1\n")]);
     let app = app(&files);
-    let outcome = bench.build(app.path(), &request(&[]));
-    refused(&outcome, "no-web", 72, &["has no web, only worker", "SLIPWAY_NO_WEB=1"]);
-    let outcome = bench.build(app.path(), &request(&[("SLIPWAY_NO_WEB", "1")]));
-    assert_eq!(outcome.built().process_types.keys().collect::<Vec<_>>(), ["worker"]);
+    for env in [&[][..], &[("SLIPWAY_NO_WEB", "1")]] {
+        assert_eq!(bench.build(app.path(), &request(env)).built().process_types.keys().collect::<Vec<_>>(), ["worker"]);
+    }
     std::fs::remove_file(app.path().join("Procfile")).unwrap();
     refused(&bench.build(app.path(), &request(&[("SLIPWAY_NO_WEB", "1")])), "no-web", 72, &["worker: python"]);
 }

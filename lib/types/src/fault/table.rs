@@ -345,9 +345,9 @@ faults! {
         ProcfileInvalid = "procfile_invalid", Procfile,
             "Each of its lines is TYPE: COMMAND, and types are lower-case letters, digits, - and _.",
             ["correct it, for instance to `web: node server.js`, commit, and push again"];
-        /// Nothing in the app answers requests.
+        /// The app has no process to run.
         NoWeb = "no_web", Procfile,
-            "The Procfile names no `web`, and no buildpack has proposed one.",
+            "The Procfile names no process that keeps running, and no buildpack has proposed one.",
             ["add a line to the Procfile: `web: COMMAND`"];
         /// A file of the app that holds settings cannot be read.
         SourceInvalid = "source_invalid", BuildFailed,
