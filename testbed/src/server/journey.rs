@@ -43,7 +43,7 @@ struct Journey<'a> {
 /// At the first thing that is not as a user expects it, after printing the server's logs.
 pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<'a>) {
     type Step<'a> = (&'static str, fn(&mut Journey<'a>));
-    let steps: [Step<'a>; 13] = [
+    let steps: [Step<'a>; 14] = [
         ("install the package", Journey::install),
         ("init and start", Journey::start),
         ("push from the laptop", Journey::push),
@@ -54,6 +54,7 @@ pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<
         ("reboot", Journey::reboot),
         ("hard reset", Journey::reset),
         ("upgrade the package", Journey::upgrade),
+        ("move to the package from an older unit", Journey::leave_older_unit),
         ("host stop and reboot", Journey::stop_and_reboot),
         ("push the other app", Journey::push_other_app),
         ("purge", Journey::purge),
@@ -269,6 +270,21 @@ impl Journey<'_> {
         assert_eq!(exe, "/usr/bin/slipway", "the daemon runs a deleted file");
         let _ = self.developer("slipway restart");
         let _ = self.root("slipway doctor");
+    }
+
+    /// Builds without the package ran from `/usr/local/bin` under one unit of this form.
+    fn leave_older_unit(&mut self) {
+        let unit = "[Service]\nType=exec\nExecStart=\"/usr/local/bin/slipway\" --config \"/etc/slipway/host.json\" host\n\
+            KillMode=process\nDelegate=yes\nRestart=always\n[Install]\nWantedBy=multi-user.target";
+        self.replace_daemon(&format!(
+            "cp /usr/bin/slipway /usr/local/bin/; echo '{unit}' >/etc/systemd/system/slipway.service
+            systemctl daemon-reload; systemctl reenable slipway; systemctl restart slipway; /usr/bin/slipway host start"
+        ));
+        assert_eq!(self.root(&format!("readlink /proc/{}/exe", self.daemon_pid())), "/usr/local/bin/slipway");
+        self.replace_daemon("/usr/bin/slipway host restart; rm /usr/local/bin/slipway");
+        assert_eq!(self.root(&format!("readlink /proc/{}/exe", self.daemon_pid())), "/usr/bin/slipway");
+        // The next step reboots, which shows that the packaged unit is the enabled one.
+        assert_eq!(self.root("systemctl show --value --property Type slipway"), "notify");
     }
 
     fn stop_and_reboot(&mut self) {
