@@ -159,7 +159,7 @@ fn sim(args: &[String]) -> Result<()> {
 
 fn fuzz(args: &[String]) -> Result<()> {
     let Some(parser) = args.first() else {
-        bail!("which parser? http1, http2, proxy, router, dns, git, procfile or raft")
+        bail!("which parser? http1, http2, proxy, router, dns, git, procfile, files or raft")
     };
     let minutes = match args.get(1..) {
         Some([flag, value]) if flag == "--minutes" => value.clone(),
@@ -172,6 +172,7 @@ fn fuzz(args: &[String]) -> Result<()> {
         "dns" => ("discovery", "fuzz_dns"),
         "git" => ("gitd", "fuzz_"),
         "procfile" => ("buildpack-runner", "fuzz_procfile"),
+        "files" => ("buildpack-runner", "fuzz_"),
         "raft" => ("consensus", "fuzz_"),
         other => bail!("no parser {other:?} has a fuzzer"),
     };

@@ -8,6 +8,7 @@
 mod agent {
     pub mod stack;
 }
+mod app_files;
 mod fetched;
 mod fuzz;
 mod habits;

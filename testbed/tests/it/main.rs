@@ -31,6 +31,7 @@ mod sinks;
 mod store;
 mod survive;
 mod tasks;
+mod user_input;
 mod volumes;
 
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};

@@ -1,0 +1,62 @@
+//! Files and values as people write them, given to the command line and in a push.
+
+use std::collections::BTreeMap;
+
+use testbed::App;
+use testkit::wait_until;
+
+use crate::{ANSWER, shared};
+
+#[test]
+fn cluster_variables_are_imported_from_files_as_people_save_them() {
+    let cluster = shared();
+    let fifty: String = (0..50).map(|number| format!("A_VARIABLE_WITH_A_LONG_NAME_{number}={number}\r\n")).collect();
+    let dotenv = format!("\u{feff}# mine\r\nexport GREETING=\"two\r\nlines\" # note\r\nPORT=3000\r\n{fifty}");
+    let files = [
+        (".env", &*dotenv),
+        ("broken.env", "A=1\nB='secret\n"),
+        ("token", "\u{feff}abc\r\n"),
+        ("config.json", r#"{"N": 3.10}"#),
+    ];
+    let app = App::from_files(&cluster, "dotenv", &files);
+    let sh = |line: &str| app.inside("sh", &["-c", line, testbed::shell::binary().to_str().unwrap()]);
+    assert!(sh("$0 env import").stderr.contains("not imported: PORT"));
+    let _ = sh("$0 secrets import - <config.json && $0 env set TOKEN=- <token").ok();
+    let refused = sh("$0 env import broken.env").failed();
+    assert!(refused.contains("broken.env, line 2") && !refused.contains("secret"), "{refused}");
+    assert!(sh("$0 env set A=- B=- <token").failed().contains("one NAME"));
+    let env: BTreeMap<String, String> = serde_json::from_value(cluster.json(&["env", "--app", "dotenv"])).unwrap();
+    assert_eq!((env.len(), [&*env["GREETING"], &env["N"], &env["TOKEN"]]), (53, ["two\nlines", "3.10", "abc"]));
+    let _ = app.slipway_here(&["delete", "--yes"]).ok();
+}
+
+#[test]
+fn cluster_workers_under_a_script_and_in_a_pipe_finish_when_stopped() {
+    let cluster = shared();
+    let work = "trap 'sleep 1; echo $1 finished; exit' TERM\r\necho $1 works\r\nwhile :; do sleep 0.2; done\r\n";
+    let manifest = r#"{"formation": {"web": {"quantity": "0"}, "wrap": {"quantity": 1}, "pipe": {"quantity": 1}},
+        "cron": [{"command": "true", "schedule": "0 3 * * * UTC+2"}, {"command": "true", "schedule": "0 3 30 2 *"}]}"#;
+    let procfile = "wrap: bash work.sh wrap; echo not reached\npipe: bash work.sh pipe 2>&1 | cat\n";
+    let app = App::from_files(
+        &cluster,
+        "finishing",
+        &[("index.html", ""), ("work.sh", work), ("Procfile", procfile), ("app.json", manifest)],
+    );
+    assert!(app.deploy(&[]).contains("app-json-2 runs only on request"));
+    assert!(app.slipway_here(&["task", "show", "app-json-1", "--json"]).ok().contains("T01:00:00"));
+    assert!(app.slipway_here(&["task", "set", "x", "--at", "0 3 30 2 *", "--", "true"]).failed().contains("never due"));
+    let wait_for = |word: &str| {
+        wait_until(word, ANSWER, || {
+            let log = app.slipway_here(&["log"]).ok();
+            ["wrap", "pipe"].iter().all(|kind| log.contains(&format!("{kind} {word}"))).then_some(())
+        });
+    };
+    wait_for("works");
+    let _ = app.slipway_here(&["scale", "wrap=0", "pipe=0"]).ok();
+    wait_for("finished");
+
+    app.change(&[("app.json", r#"{"env": {"A": []}}"#)]);
+    let refused = app.push().failed();
+    assert!(refused.contains("env.A") && refused.contains("(source_invalid)"), "{refused}");
+    let _ = app.slipway_here(&["delete", "--yes"]).ok();
+}
