@@ -50,6 +50,8 @@ pub(crate) struct Link {
     pub(crate) alias: String,
     /// Whether packets pass: a link that was just raised loses them until the kernel has seen to it.
     pub(crate) is_live: bool,
+    /// Whether the kernel has never reported a change of its carrier. Packets pass then too.
+    pub(crate) is_state_unknown: bool,
     /// Whether it is administratively up.
     pub(crate) is_up: bool,
     /// Whether it is a bridge port that is isolated and learns nothing.
@@ -562,6 +564,7 @@ fn link(message: LinkMessage) -> Link {
         mtu: 0,
         alias: String::new(),
         is_live: false,
+        is_state_unknown: false,
         is_up: message.header.flags.contains(LinkFlags::Up),
         is_sealed: false,
         overlay_port: None,
@@ -573,7 +576,10 @@ fn link(message: LinkMessage) -> Link {
             LinkAttribute::Controller(index) => link.controller = Some(index),
             LinkAttribute::Address(mac) => link.mac = mac,
             LinkAttribute::Mtu(mtu) => link.mtu = mtu,
-            LinkAttribute::OperState(state) => link.is_live = state == State::Up,
+            LinkAttribute::OperState(state) => {
+                link.is_live = state == State::Up;
+                link.is_state_unknown = state == State::Unknown;
+            }
             LinkAttribute::LinkInfo(facts) => {
                 for fact in facts {
                     match fact {

@@ -331,8 +331,10 @@ impl Owner {
         self.describe(job, as_known, place)?;
         let inside = netns.within(|| self.netlink.beside())??;
         inside.set_inside(Inside { address, prefix: place.prefix, gateway, gateway_mac: mac(End::Bridge, gateway) })?;
-        for (end, name) in [(&inside, JOB_LINK), (&self.netlink, name)] {
-            let is_live = || end.link(name).map(|link| link.is_some_and(|link| link.is_live));
+        // The bridge gets its carrier with its first port, and until the kernel has seen to that it drops replies to jobs.
+        for (end, name) in [(&inside, JOB_LINK), (&self.netlink, name), (&self.netlink, &self.options.bridge)] {
+            let passes = |link: netlink::Link| link.is_live || (link.is_state_unknown && name == self.options.bridge);
+            let is_live = || end.link(name).map(|link| link.is_some_and(passes));
             let live = os::clock::wait_for(LIVE_WAIT, || is_live().map(|live| live.then_some(())).transpose());
             match live {
                 Some(outcome) => outcome?,

@@ -12,7 +12,7 @@ use testkit::root::granted;
 use testkit::wait_until;
 use types::job::PublishedPort;
 
-use crate::world::{HOST, Host, INTERNET, Namespace, OVERLAY_PORT, at, job, options};
+use crate::world::{HOST, Host, INTERNET, Namespace, OVERLAY_PORT, SOON, at, job, options};
 
 /// The names of the interfaces: their states follow a little later.
 fn links(ns: &Namespace) -> Vec<String> {
@@ -133,15 +133,15 @@ fn root_resolver_port_answers_by_udp() {
 /// Nobody sends a datagram twice, and a resolver's second question comes after five seconds. The kernel connects links when
 /// it finds the time, which is late when many links come and go.
 #[test]
-fn root_first_packet_of_a_job_arrives() {
-    if !granted("root_first_packet_of_a_job_arrives") {
+fn root_first_packet_of_a_job_and_its_reply_arrive() {
+    if !granted("root_first_packet_of_a_job_and_its_reply_arrive") {
         return;
     }
     let host = Host::new();
     let network = host.open(options(&[])).unwrap();
     let gateway = network.gateway();
     let resolver = host.ns.run(move || UdpSocket::bind((gateway, 53)).unwrap());
-    resolver.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
+    resolver.set_read_timeout(Some(SOON)).unwrap();
     let busy = AtomicBool::new(true);
     std::thread::scope(|scope| {
         for _ in 0..4 {
@@ -151,17 +151,20 @@ fn root_first_packet_of_a_job_arrives() {
                 }
             });
         }
-        let lost = (0..100).filter(|&n| {
+        let lost = (0..100).find(|&n| {
             let inside = Namespace::new();
             network.attach(&job(n), "app", inside.holder).unwrap();
-            inside.run(move || UdpSocket::bind("0.0.0.0:0").unwrap().send_to(&n.to_be_bytes(), (gateway, 53)).unwrap());
-            let is_lost = resolver.recv(&mut [0; 4]).is_err();
+            let client = inside.run(|| UdpSocket::bind("0.0.0.0:0").unwrap());
+            client.set_read_timeout(Some(SOON)).unwrap();
+            client.send_to(&n.to_be_bytes(), (gateway, 53)).unwrap();
+            // The job is the bridge's only port, so the bridge has just got its carrier.
+            let answered = resolver.recv_from(&mut [0; 4]).and_then(|(_, from)| resolver.send_to(b"back", from));
+            let is_lost = answered.and_then(|_| client.recv(&mut [0; 4])).is_err();
             network.detach(&job(n)).unwrap();
             is_lost
         });
-        let lost = lost.count();
         busy.store(false, Ordering::Relaxed);
-        assert_eq!(lost, 0);
+        assert_eq!(lost, None);
     });
 }
 
