@@ -96,7 +96,16 @@ pub(super) fn acme(context: &Context, args: Acme) -> Result<()> {
             let settings = controller.call(&endpoints::ACME, &[], &())?.settings.ok_or_else(off)?;
             controller.call(&endpoints::ACME_SET, &[], &settings)?
         }
-        Verb::Off => controller.call(&endpoints::ACME_DELETE, &[], &())?,
+        Verb::Off => {
+            let redirected = settings(&controller).is_some_and(|settings| settings.redirect);
+            let status = controller.call(&endpoints::ACME_DELETE, &[], &())?;
+            if redirected {
+                term::note(
+                    "existing routes still redirect to HTTPS: `slipway route update DOMAIN https_only=off` ends that",
+                );
+            }
+            status
+        }
     };
     if context.format == Format::Json {
         return term::json(&status);

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use api::controller::{self as endpoints, DomainMigration};
 use clap::{Args, Subcommand};
+use types::ApiError;
 
 use super::{Context, acme};
 use crate::term::{self, Format};
@@ -22,12 +23,29 @@ enum Verb {
     },
 }
 
+/// A typed domain for apps, in the form that clients send.
+pub(super) fn typed(text: &str) -> Result<String, ApiError> {
+    if text.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok() {
+        let error = ApiError::invalid("domain", "is an IP address, and names below it do not resolve");
+        return Err(
+            error.hint("without DNS, keep the domain and name the app: curl -H 'Host: APP.DOMAIN' http://ADDRESS")
+        );
+    }
+    if text.contains(['/', '*']) {
+        return Err(ApiError::invalid(
+            "domain",
+            "must be a bare name such as apps.example.com, without a scheme, a path or *",
+        ));
+    }
+    super::route::host_name(text)
+}
+
 pub(super) fn domain(context: &Context, args: Domain) -> Result<()> {
     let controller = context.controller()?;
     let now = match args.verb {
         None => controller.call(&endpoints::DOMAIN, &[], &())?,
         Some(Verb::Set { domain }) => {
-            let asked = DomainMigration { domain, ..DomainMigration::default() };
+            let asked = DomainMigration { domain: typed(&domain)?, ..DomainMigration::default() };
             let now = controller.clone().repeating().call(&endpoints::DOMAIN_SET, &[], &asked)?;
             term::note(&format!("apps answer at NAME.{} now, and where they did before", now.domain));
             if let Some(way) = acme::way_to_https(&now.domain, acme::settings(&controller).as_ref()) {

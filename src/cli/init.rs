@@ -84,10 +84,13 @@ pub(super) fn init(context: &Context, args: &Init) -> Result<()> {
     let file = context.config_file();
     let there = config::read(&file)?;
     let fresh = there.cluster.is_none();
+    // `domain set` changes it in the store, and not in the configuration.
+    let current_domain =
+        if fresh { None } else { context.front().ok().map(|front| front.domain).or(there.domain.clone()) };
     let mut raw = Raw {
         cluster: there.cluster,
         host: choose("host", args.host.clone(), there.host, fresh)?,
-        domain: choose("domain", args.domain.clone(), there.domain, fresh)?,
+        domain: choose_domain(args.domain.as_deref(), there.domain, current_domain.as_deref())?,
         data_dir: choose("data-dir", args.data_dir.clone(), there.data_dir, fresh)?,
         run_dir: args.run_dir.clone().or(there.run_dir),
         http_port: args.http_port.or(there.http_port),
@@ -122,7 +125,7 @@ pub(super) fn init(context: &Context, args: &Init) -> Result<()> {
     }
     match context.format {
         Format::Json => term::json(&raw)?,
-        Format::Table => report(&checked, acme.as_ref(), fresh),
+        Format::Table => report(&checked, current_domain.as_ref().unwrap_or(&checked.domain), acme.as_ref(), fresh),
     }
     if args.start {
         super::host::start(&checked, true)?;
@@ -182,10 +185,10 @@ fn acme_settings(args: &Init, config: &Config, fresh: bool) -> Result<Option<Acm
     Ok(Some(settings))
 }
 
-fn report(config: &Config, acme: Option<&AcmeSettings>, fresh: bool) {
+fn report(config: &Config, domain: &str, acme: Option<&AcmeSettings>, fresh: bool) {
     let what = if fresh { "Made" } else { "Kept" };
     term::out(&format!("{what} cluster {} with host {}", config.cluster, config.host));
-    let name = format!("NAME.{}", config.domain);
+    let name = format!("NAME.{domain}");
     match acme.zip(config.https_port) {
         Some((settings, port)) => {
             term::out(&format!("Apps answer at {}", config::https_url(port, &name)));
@@ -193,7 +196,7 @@ fn report(config: &Config, acme: Option<&AcmeSettings>, fresh: bool) {
                 "certificates come from {}, whose terms of service --acme agrees to",
                 settings.directory
             ));
-            term::note(&format!("*.{} must lead to this machine, on ports 80 and 443", config.domain));
+            term::note(&format!("*.{domain} must lead to this machine, on ports 80 and 443"));
         }
         None => term::out(&format!("Apps answer at {}", config.url(&name))),
     }
@@ -201,6 +204,21 @@ fn report(config: &Config, acme: Option<&AcmeSettings>, fresh: bool) {
         term::note("this host has no port for HTTPS; `slipway init --https-port PORT` chooses one");
     } else if let Some(way) = super::acme::way_to_https(&config.domain, acme).filter(|_| fresh) {
         term::note(&way);
+    }
+}
+
+/// The domain for the configuration; `current` is that of an existing cluster.
+fn choose_domain(asked: Option<&str>, first: Option<String>, current: Option<&str>) -> Result<Option<String>> {
+    let Some(asked) = asked.filter(|asked| Some(*asked) != first.as_deref()) else { return Ok(first) };
+    let asked = super::domain::typed(asked)?;
+    match current {
+        None => Ok(Some(asked)),
+        Some(current) if current == asked => Ok(first),
+        Some(current) => {
+            let error = Fault::SettingIsFixed
+                .error(format!("this cluster has the domain {current}, which `init` does not change"));
+            Err(error.hint(format!("`slipway domain set {asked}` changes it, and keeps all apps")).into())
+        }
     }
 }
 
