@@ -26,11 +26,11 @@ enum Verb {
         /// `private` for all private ranges, or `ADDRESS[/BITS][:TCP_PORT]`
         destination: String,
     },
-    /// Add an exception to the denied destinations
+    /// Add an exception to the denied destinations; ports of the hosts need `open`
     Allow {
         /// `ADDRESS[/BITS][:TCP_PORT]`
         destination: Destination,
-        /// Only for this app; default: all apps
+        /// Only for this app, as with --app; default: all apps
         #[arg(long = "for", value_name = "APP")]
         only: Option<AppName>,
     },
@@ -46,11 +46,17 @@ enum Verb {
     Open {
         /// PORT, PORT/tcp or PORT/udp
         port: HostPort,
+        /// The app; else --app
+        #[arg(long = "for", value_name = "APP")]
+        only: Option<AppName>,
     },
     /// Close a port of the hosts to the app again
     Close {
         /// PORT, PORT/tcp or PORT/udp
         port: HostPort,
+        /// The app; else --app
+        #[arg(long = "for", value_name = "APP")]
+        only: Option<AppName>,
     },
     /// Set the target of doctor's outbound probe
     Probe {
@@ -75,28 +81,24 @@ pub(super) fn network(context: &Context, args: Network) -> Result<()> {
 /// Returns the line to print.
 fn change(context: &Context, controller: &Client, verb: Verb) -> Result<String> {
     let normal = |text: String| text.parse::<Destination>().map_or(text, |destination| destination.to_string());
-    let unused = |policy: NetworkPolicy| if policy.deny.is_empty() { "; nothing is denied yet" } else { "" };
+    let named_app =
+        |only: Option<AppName>| only.map(Ok).or(context.app_if_named().map(|name| name.parse())).transpose();
+    let port_app = |only: Option<AppName>| only.map_or_else(|| context.app(controller).map(|app| app.name), Ok);
     Ok(match verb {
         Verb::List => String::new(),
+        Verb::Deny { .. } if context.app_if_named().is_some() => {
+            let error = Fault::Validation.error("a destination is denied to all apps, and cannot be denied to one");
+            bail!(error.hint("leave out --app and SLIPWAY_APP; `slipway network allow --for APP` makes exceptions"))
+        }
         Verb::Deny { destination } => {
             let destination = normal(destination);
             edit_cluster(controller, |policy| add(policy, List::Deny, &destination))?;
             format!("Denied {destination} to all jobs; open connections stay open")
         }
-        Verb::Allow { destination, only: None } => {
-            let policy = edit_cluster(controller, |policy| add(policy, List::Allow, &destination.to_string()))?;
-            format!("Allowed {destination} for all apps{}", unused(policy))
-        }
-        Verb::Allow { destination, only: Some(app) } => {
-            edit_app(controller, &app, |network| {
-                network.allow.push(destination.to_string());
-                Ok(())
-            })?;
-            format!("Allowed {destination} for {app}{}", unused(controller.call(&endpoints::NETWORK, &[], &())?))
-        }
+        Verb::Allow { destination, only } => allow(controller, &destination.to_string(), named_app(only)?.as_ref())?,
         Verb::Remove { destination, only } => {
             let destination = normal(destination);
-            match only {
+            match named_app(only)? {
                 Some(app) => edit_app(controller, &app, |network| remove(&mut network.allow, &destination))?,
                 None => drop(edit_cluster(controller, |policy| {
                     remove(&mut policy.allow, &destination).or_else(|_| remove(&mut policy.deny, &destination))
@@ -104,16 +106,16 @@ fn change(context: &Context, controller: &Client, verb: Verb) -> Result<String> 
             }
             format!("Removed {destination}")
         }
-        Verb::Open { port } => {
-            let app = context.app(controller)?.name;
+        Verb::Open { port, only } => {
+            let app = port_app(only)?;
             edit_app(controller, &app, |network| {
                 network.host_ports.push(port.to_string());
                 Ok(())
             })?;
             format!("Opened {port} of the hosts to {app}, at any of their addresses except 127.0.0.1")
         }
-        Verb::Close { port } => {
-            let app = context.app(controller)?.name;
+        Verb::Close { port, only } => {
+            let app = port_app(only)?;
             edit_app(controller, &app, |network| remove(&mut network.host_ports, &port.to_string()))?;
             format!("Closed {port} of the hosts to {app}")
         }
@@ -125,6 +127,21 @@ fn change(context: &Context, controller: &Client, verb: Verb) -> Result<String> 
             format!("Set the outbound probe's target to {target}")
         }
     })
+}
+
+fn allow(controller: &Client, destination: &str, app: Option<&AppName>) -> Result<String> {
+    let policy = match app {
+        None => edit_cluster(controller, |policy| add(policy, List::Allow, destination))?,
+        Some(app) => {
+            edit_app(controller, app, |network| {
+                network.allow.push(destination.to_owned());
+                Ok(())
+            })?;
+            controller.call(&endpoints::NETWORK, &[], &())?
+        }
+    };
+    let unused = if policy.deny.is_empty() { "; nothing is denied yet" } else { "" };
+    Ok(format!("Allowed {destination} for {}{unused}", app.map_or("all apps", AppName::as_str)))
 }
 
 #[derive(Clone, Copy)]

@@ -6,7 +6,7 @@ use testkit::wait_until;
 use crate::firewalls::{PRIVATE, SOON, Site, listener, site};
 
 fn network(site: &Site, args: &[&str]) -> String {
-    site.host().slipway(&[&["--app", "probe", "network"], args].concat()).ok()
+    site.host().slipway(&[&["network"], args].concat()).ok()
 }
 
 fn wait_refused(site: &Site, to: &str) {
@@ -27,7 +27,8 @@ fn cluster_network_policy_is_enforced_also_after_a_restart_without_a_quorum() {
     site.wait_connects(PRIVATE);
     network(&site, &["deny", "private"]);
     wait_refused(&site, PRIVATE);
-    network(&site, &["allow", PRIVATE, "--for", "probe"]);
+    assert!(network(&site, &["allow", PRIVATE, "--app", "probe"]).contains("for probe"));
+    assert!(site.host().slipway(&["network", "deny", PRIVATE, "--app", "probe"]).failed().contains("to all apps"));
     site.wait_connects(PRIVATE);
 
     // The exception is not the other app's, and its build says why it fails.
@@ -36,7 +37,7 @@ fn cluster_network_policy_is_enforced_also_after_a_restart_without_a_quorum() {
     assert!(pushed.contains("(no_network)") && !pushed.contains("correct the app"), "{pushed}");
 
     on_hosts.iter().for_each(|to| wait_refused(&site, to));
-    network(&site, &["open", "9000"]);
+    network(&site, &["open", "9000", "--for", "probe"]);
     on_hosts.iter().for_each(|to| site.wait_connects(to));
     let refused = site.host().slipway(&["--app", "probe", "network", "open", "7400/udp"]).failed();
     assert!(refused.contains("a port of the cluster itself"), "{refused}");
@@ -60,7 +61,7 @@ fn cluster_network_policy_is_enforced_also_after_a_restart_without_a_quorum() {
         std::fs::read_to_string(&links).unwrap().contains(":8080").then_some(())
     });
 
-    network(&site, &["close", "9000"]);
+    network(&site, &["close", "9000", "--app", "probe"]);
     wait_refused(&site, &on_hosts[0]);
     network(&site, &["remove", PRIVATE, "--for", "probe"]);
     wait_refused(&site, PRIVATE);
