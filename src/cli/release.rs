@@ -178,7 +178,10 @@ pub(super) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
         );
     }
     term::step(&format!("Rolling back {} from v{} to v{}", app.name, current.version, target.version));
-    super::resource::mind(&controller, &app, &current.env, &target.env);
+    // The list of releases has no values. Only a warning depends on them.
+    if let Ok(target) = controller.call(&endpoints::RELEASE, &[target.id.as_str()], &()) {
+        super::resource::mind(&controller, &app, &current.env, &target.env);
+    }
     let turn = args.turn.with(&args.care);
     let request = NewDeployment { id: target.id.to_string(), deployment: os::entropy::uuid(), how: turn.how() };
     let start = os::clock::now();

@@ -155,6 +155,10 @@ fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
     lose_volumes(from_ref(host), &shop);
     assert_eq!(sum(&shop), "7\n");
 
+    let _ = host.slipway(&["--app", "shop", "env", "set", "UNRELATED=1"]).ok();
+    let rolled_back = host.slipway(&["--app", "shop", "rollback"]);
+    assert!(rolled_back.code == 0 && !rolled_back.stderr.contains("has no working"), "{rolled_back}");
+
     let mut thief = hold(host, &shop, "set role none; alter role u1 password 'mine'; select pg_sleep(600)", "PgSleep");
     let _ = host.slipway(&["--app", "shop", "resource", "rotate", "postgres"]).ok();
     assert!(!testkit::wait_until("the thief's end", PATIENCE, || thief.try_wait().unwrap()).success());
