@@ -51,6 +51,7 @@ parse_arguments() {
     shift
   done
   if [ -z "$source" ]; then
+    echo "install.sh: SOURCE is missing; for a release in this directory, give ." >&2
     usage >&2
     exit 2
   fi
@@ -122,7 +123,7 @@ choose_file() {
 verify() {
   actual=$(sha256sum <"$work/$file" | cut -d ' ' -f 1)
   [ "$actual" = "$digest" ] ||
-    die "checksum mismatch: $file has SHA-256 $actual, expected $digest. Nothing was installed."
+    die "checksum mismatch: $file has SHA-256 $actual, expected $digest. Nothing was installed; download it again."
   say "verified $file"
 }
 

@@ -58,7 +58,8 @@ pub(super) fn stop(config: &Config, args: &Stop) -> Result<()> {
         }
         None => stop_without_daemon(config)?,
     }
-    if !args.purge && unit::is_enabled(config) {
+    let is_uninstalling = std::env::var_os("DPKG_MAINTSCRIPT_NAME").is_some();
+    if !args.purge && !is_uninstalling && unit::is_enabled(config) {
         term::note("it starts again at boot; `slipway host stop --disable` prevents that");
     }
     if args.purge {
