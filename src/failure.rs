@@ -11,6 +11,9 @@ use crate::{Exit, config};
 /// How the store says that most of its members are away.
 const NO_LEADER: &str = "etcdserver: no leader";
 
+const WRONG_PIN: &str = "the host answers, but its certificate does not match the pin; `slipway token create` on the host prints \
+    the right one, and `slipway cluster add --force` replaces it";
+
 /// See the module.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
@@ -46,6 +49,12 @@ fn known(error: &anyhow::Error, text: &str) -> Option<ApiError> {
         return Some(Fault::StoreNoQuorum.error(text));
     }
     if let Some(refusal) = refusal(error) {
+        // The controller outlives the daemon, and then misses the store's socket.
+        if refusal.code == Code::StoreUnavailable && text.contains("store.sock: ") {
+            return Some(
+                refusal.clone().hint("the daemon is stopped or restarting; on the host: `slipway host start`"),
+            );
+        }
         return Some(refusal.clone());
     }
     let is_root = nix::unistd::geteuid().is_root();
@@ -56,6 +65,7 @@ fn known(error: &anyhow::Error, text: &str) -> Option<ApiError> {
                 // Others do not even see which sockets there are.
                 _ if target.is_absolute() && !is_root => Fault::NotRoot.error(text),
                 _ if target.is_absolute() => Fault::HostNotRunning.error(text),
+                _ if text.contains("UnknownIssuer") => Fault::Unavailable.error(text).hint(WRONG_PIN),
                 _ => Fault::Unavailable.error(text).hint("is that host on, and does its port let this one in?"),
             });
         }

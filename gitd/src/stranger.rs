@@ -26,6 +26,6 @@ pub fn explain() {
     let _ = fs::create_dir_all(TOLD);
     if fs::File::create_new(Path::new(TOLD).join(&connection)).is_ok() {
         println!("!     none of your SSH keys is registered here (key_not_found)");
-        println!("      on the host: slipway key add FILE, with the file of your public key");
+        println!("      `slipway key add` registers yours, on a host or after `slipway cluster add`");
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct Create {
     /// Replace a git remote of that name
     #[arg(short, long)]
     force: bool,
-    /// Also push the current commit; registers your SSH key if the cluster has none
+    /// Also push the current commit; registers your SSH key if the cluster has none, and creates one if you have none
     #[arg(long, conflicts_with = "no_remote")]
     push: bool,
 }
@@ -39,8 +39,8 @@ pub(super) struct Delete {
 
 #[derive(Debug, Args)]
 pub(super) struct Remote {
-    /// The app
-    name: String,
+    /// The app; else --app
+    name: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -88,7 +88,7 @@ pub(super) fn create(context: &Context, args: &Create) -> Result<()> {
     // Found out now, not by a push that is refused without a reason.
     let has_no_key = controller.call(&endpoints::KEYS, &[], &()).is_ok_and(|keys| keys.is_empty());
     if args.push {
-        if has_no_key {
+        if has_no_key || !key::has_own() {
             key::add_own(&controller)?;
         }
         return remote::push(app.name.as_str());
@@ -106,7 +106,9 @@ pub(super) fn create(context: &Context, args: &Create) -> Result<()> {
 
 pub(super) fn remote(context: &Context, args: &Remote) -> Result<()> {
     let receiver = Receiver::of(&context.front()?);
-    let app = find(&context.controller()?, &args.name)?;
+    let name = args.name.clone().or(context.app_if_named());
+    let name = name.ok_or_else(|| Fault::Validation.error("no app was named").hint("slipway remote NAME"))?;
+    let app = find(&context.controller()?, &name)?;
     if !remote::is_in_repository() {
         bail!(Fault::Validation.error("this folder is in no git repository").hint("`git init` makes one"));
     }

@@ -151,7 +151,11 @@ pub(super) fn cluster(context: &Context, args: ClusterArgs) -> Result<()> {
                 let error = Fault::ObjectExists.error(format!("there is a cluster {name} already"));
                 return Err(error.hint("--force replaces it").into());
             }
-            let token = super::input::value()?;
+            let token = super::env::asked("the token")?;
+            if token.trim().is_empty() || !token.trim().bytes().all(|byte| byte.is_ascii_graphic()) {
+                let error = Fault::Validation.error("standard input must have the token's secret, and nothing else");
+                return Err(error.hint("`slipway token create` prints it; type it when asked, or add `< FILE`").into());
+            }
             let cluster = Cluster { address: with_port(&address), pin, token: token.trim().to_owned() };
             let who = cluster
                 .controller()

@@ -62,8 +62,8 @@ impl Context {
     /// This host's configuration.
     pub(crate) fn config(&self) -> Result<Config> {
         if self.is_remote()? {
-            let name = self.cluster.as_deref().unwrap_or("the cluster that you use");
-            return Err(Fault::HostsOnly.error(format!("this command works on the hosts of {name} alone")).into());
+            let name = self.cluster.as_deref().unwrap_or("the cluster");
+            return Err(Fault::HostsOnly.error(format!("this command must be run on a host of {name}")).into());
         }
         Config::load(self.file.as_deref())
     }

@@ -181,7 +181,7 @@ pub(super) fn unset(place: &Place, new: &mut NewRelease, names: &[String]) -> Re
 }
 
 /// A value that should stand neither in a shell's history nor in the list of processes: from standard input, or typed unseen.
-fn asked(name: &str) -> Result<String> {
+pub(super) fn asked(name: &str) -> Result<String> {
     let stdin = std::io::stdin();
     if stdin.is_terminal() {
         return typed(name);

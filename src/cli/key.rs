@@ -129,6 +129,18 @@ pub(super) fn add_own(controller: &Client) -> Result<()> {
     Ok(())
 }
 
+/// Whether this user may have a key: a file for ssh, an agent, or an ssh command of their own.
+pub(super) fn has_own() -> bool {
+    let has_file = |person: Person| {
+        let files = std::fs::read_dir(person.home.join(".ssh")).into_iter().flatten().flatten();
+        files
+            .map(|file| file.file_name())
+            .any(|name| !name.to_string_lossy().starts_with("known_hosts") && name != "authorized_keys")
+    };
+    ["SSH_AUTH_SOCK", "GIT_SSH", "GIT_SSH_COMMAND"].iter().any(|name| std::env::var_os(name).is_some())
+        || Person::here().map_or(true, has_file)
+}
+
 /// The first public key that ssh would offer.
 fn default_key(person: &Person) -> Option<PathBuf> {
     let files = ["id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub"].map(|name| person.home.join(".ssh").join(name));

@@ -127,7 +127,7 @@ fn create(context: &Context, request: &NewToken) -> Result<()> {
     term::out(&made.secret);
     term::note(&format!("the secret of token {}: keep it, it is not shown again", made.token.name));
     if let Some((address, pin)) = place {
-        term::note("next, on another machine, with the secret on standard input:");
+        term::note("next, on another machine (any address of this host will do); it asks for the secret:");
         term::note(&format!("  slipway cluster add home {address} --pin {pin}"));
     }
     Ok(())

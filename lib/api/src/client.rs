@@ -429,7 +429,10 @@ impl Client {
 /// Connect to whichever socket in `dir` has a listener; those of dead jobs have none.
 fn connect_any(dir: &Path, name: &str) -> io::Result<UnixStream> {
     match paths::sockets_in(dir) {
-        none if none.is_empty() => Err(io::Error::new(io::ErrorKind::NotFound, format!("no job of {name} is running"))),
+        none if none.is_empty() => match std::fs::read_dir(dir) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(error),
+            _ => Err(io::Error::new(io::ErrorKind::NotFound, format!("no job of {name} is running"))),
+        },
         sockets => door::connect_first(&sockets),
     }
 }

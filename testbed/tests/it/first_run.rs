@@ -79,6 +79,19 @@ fn curl(machine: &Cluster, args: &str, wanted: &str) -> String {
     said.unwrap_or_else(|| panic!("{wanted:?} is not in {}", ask()))
 }
 
+fn assert_mistakes_are_explained(machine: &Cluster, secret: &str) {
+    let add = format!("slipway cluster add other 127.0.0.1 --pin {}=", "A".repeat(43));
+    for (script, words) in [
+        (&*format!("echo {secret} | {add}"), "does not match the pin"),
+        (&format!("true | {add}"), "must have the token's secret"),
+        ("slipway domain set 198.18.0.2", "is an IP address"),
+        ("slipway init --domain two.test", "`slipway domain set two.test` changes it"),
+    ] {
+        let said = sh(machine, script).failed();
+        assert!(said.contains(words), "{said}");
+    }
+}
+
 #[test]
 fn cluster_has_https_from_init_and_keeps_it_under_a_new_domain() {
     let machine = new_machine();
@@ -125,7 +138,9 @@ fn cluster_has_https_from_init_and_keeps_it_under_a_new_domain() {
     let _ = sh(&machine, &add).ok();
     std::fs::write(machine.path("ca.pem"), curl(&machine, "--insecure https://host:7400/ca-cert", "BEGIN")).unwrap();
 
+    assert_mistakes_are_explained(&machine, secret);
     let _ = machine.slipway(&["domain", "set", "two.test"]).ok();
+    assert!(machine.slipway(&["init", "--domain", "two.test"]).ok().contains("NAME.two.test"));
     curl(
         &machine,
         "--cacert root.pem --location -w '%{url_effective}' http://site.two.test/",
@@ -140,7 +155,7 @@ fn cluster_has_https_from_init_and_keeps_it_under_a_new_domain() {
     let _ = sh(&machine, "cd site; slipway route add plain.test https_only=off; slipway route add secure.test").ok();
     curl(&machine, "http://plain.test/", "hello");
     curl(&machine, "-w '%{redirect_url}' http://secure.test/", "https://secure.test/");
-    let _ = sh(&machine, "slipway acme off").ok();
+    assert!(sh(&machine, "slipway acme off 2>&1").ok().contains("https_only=off"));
     let _ = machine.slipway(&["host", "restart"]).ok();
     assert!(machine.slipway(&["acme"]).ok().contains("off"));
     let created = sh(&machine, "slipway create later 2>&1").ok();
