@@ -2,6 +2,7 @@
 #![expect(clippy::print_stderr, reason = "this file is where the command line prints")]
 
 use std::io::{IsTerminal, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -63,9 +64,10 @@ fn wants_colour() -> bool {
 
 /// How far something is, in place of what was said last; into a file or a pipe one line each ten seconds.
 pub(crate) fn passing(line: &str, since: Duration) {
+    static LAST_PERIOD: AtomicU64 = AtomicU64::new(u64::MAX);
     if std::io::stderr().is_terminal() {
         eprint!("\r\u{1b}[K{}", tame(line));
-    } else if since.as_secs().is_multiple_of(10) {
+    } else if LAST_PERIOD.swap(since.as_secs() / 10, Ordering::Relaxed) != since.as_secs() / 10 {
         eprintln!("{}", tame(line));
     }
 }
