@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 
 use api::manifest::ManifestError;
 use types::manifest::{self, Manifest};
+use types::stack::{BuildPlan, Origin, Pack};
 use types::text;
 
+use crate::core::ignore::{Ignore, Kind};
 use crate::failure::{Failure, FailureCode, at};
 use crate::limits::{SCRIPT_BYTES_MAX, TEXT_BYTES_MAX};
 use crate::output::Output;
@@ -47,7 +49,7 @@ const EXACT_NAMES: [&str; 9] = [
     "static.json",
 ];
 
-pub(crate) fn invalid(what: String) -> Failure {
+fn invalid(what: String) -> Failure {
     Failure::new(FailureCode::SourceInvalid, what, "")
 }
 
@@ -66,14 +68,17 @@ fn bytes(build: &Path, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Fa
             false => Ok(None),
         };
     };
-    let mut bytes = Vec::new();
-    fs::File::open(&path)
-        .and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes))
-        .map_err(at("read", &path))?;
+    let bytes = start_of(&path, bytes_max + 1)?;
     if bytes.len() as u64 > bytes_max {
         return Err(invalid(format!("{name} is larger than {} KiB", bytes_max >> 10)));
     }
     Ok(Some(bytes))
+}
+
+fn start_of(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    fs::File::open(path).and_then(|file| file.take(bytes_max).read_to_end(&mut bytes)).map_err(at("read", path))?;
+    Ok(bytes)
 }
 
 /// The decoded text of a file, if the app has it.
@@ -94,25 +99,47 @@ pub(crate) fn manifest(build: &Path, output: &mut Output<'_>) -> Result<Manifest
         output.warn("app.json is not used: it is a link");
         return Ok(Manifest::default());
     }
-    match bytes(build, manifest::FILE, TEXT_BYTES_MAX)?.map(|bytes| api::manifest::parse(&bytes)) {
-        None => Ok(Manifest::default()),
-        Some(Ok(manifest)) => Ok(manifest),
-        Some(Err(error @ ManifestError::Invalid(_))) => Err(invalid(error.to_string())),
-        Some(Err(error @ ManifestError::Unrelated(_))) => {
-            output.warn(&error.to_string());
-            Ok(Manifest::default())
-        }
+    let Some(path) = locate(build, manifest::FILE.as_ref()) else { return Ok(Manifest::default()) };
+    // The receiver reads no more either.
+    let bytes = start_of(&path, TEXT_BYTES_MAX)?;
+    let error = match api::manifest::parse(&bytes) {
+        Ok(manifest) => return Ok(manifest),
+        Err(error) => error,
+    };
+    let is_cut = bytes.len() as u64 == TEXT_BYTES_MAX;
+    let what =
+        if is_cut { format!("{error}; only {} KiB of it are read", TEXT_BYTES_MAX >> 10) } else { error.to_string() };
+    if matches!(error, ManifestError::Invalid(_))
+        && !ignore(build)?.is_some_and(|ignore| ignore.matches(manifest::FILE, Kind::File))
+    {
+        return Err(Failure::new(
+            FailureCode::SourceInvalid,
+            what,
+            "if it is another tool's file that the app does not need, name it in .slugignore",
+        ));
     }
+    output.warn(&what);
+    Ok(Manifest::default())
+}
+
+/// The patterns of `.slugignore`, if the app has one.
+pub(crate) fn ignore(build: &Path) -> Result<Option<Ignore>, Failure> {
+    let parsed = read(build, ".slugignore")?.map(|text| Ignore::parse(&text));
+    parsed.transpose().map_err(|error| invalid(format!(".slugignore, {error}")))
 }
 
 /// Warn of files such as `procfile` and `Procfile.txt`. Refuse those whose absence would publish private files.
-pub(crate) fn check_names(names: &[String], output: &mut Output<'_>) -> Result<(), Failure> {
+pub(crate) fn check_names(names: &[String], plan: &BuildPlan, output: &mut Output<'_>) -> Result<(), Failure> {
     let stem = |name: &str| name.to_ascii_lowercase().trim_end_matches(".txt").trim_start_matches('.').to_owned();
+    let is_site = match &plan.origin {
+        Origin::Detected(pack) => *pack == Pack::Static,
+        Origin::Named(named) => named.iter().any(|name| Pack::parse(name) == Some(Pack::Static)),
+    };
     for exact in EXACT_NAMES.into_iter().filter(|exact| !names.iter().any(|name| name == exact)) {
         let is_similar = |name: &&String| (name.contains('.') || !exact.ends_with(".txt")) && stem(name) == stem(exact);
         let Some(name) = names.iter().filter(|name| !name.contains('/')).find(is_similar) else { continue };
         let what = format!("{name} is not read: it must be called {exact} (git mv '{name}' {exact})");
-        if matches!(exact, ".slugignore" | "Staticfile") {
+        if exact == ".slugignore" || (exact == "Staticfile" && is_site) {
             return Err(invalid(what));
         }
         output.warn(&what);
@@ -160,8 +187,7 @@ fn is_script(build: &Path, name: &str) -> bool {
         || fs::symlink_metadata(build.join(name))
             .is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o100 != 0);
     let Some(path) = is_program.then(|| locate(build, name.as_ref())).flatten() else { return false };
-    let mut start = Vec::new();
-    let _ = fs::File::open(path).and_then(|file| file.take(6).read_to_end(&mut start));
+    let start = start_of(&path, 6).unwrap_or_default();
     [&b"#!"[..], b"\xef\xbb\xbf#!", b"\xff\xfe#\0!\0"].iter().any(|shebang| start.starts_with(shebang))
 }
 

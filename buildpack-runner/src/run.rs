@@ -135,9 +135,9 @@ fn unpack(
     let build = &around.place.build;
     let source = source::unpack(input, build, SOURCE_BYTES_MAX)?;
     output.detail(&format!("{} in {} files", size(source.bytes), source.names.len()));
-    app_files::check_names(&source.names, output)?;
     let manifest = app_files::manifest(build, output)?;
     let plan = choose(build, &source.names, around.request, &manifest)?;
+    app_files::check_names(&source.names, &plan, output)?;
     // Before minutes of compiling are spent on it.
     declared(build)?;
     let ignored = source::ignore(build)?;

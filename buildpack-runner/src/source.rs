@@ -7,7 +7,7 @@ use std::path::{Component, Path};
 use types::stack::{BuildRequest, LayerName};
 
 use crate::buildpack::Surroundings;
-use crate::core::ignore::{Ignore, Kind};
+use crate::core::ignore::Kind;
 use crate::core::reference::shown;
 use crate::failure::{Failure, FailureCode, at};
 use crate::limits::{FILES_MAX, REQUEST_BYTES_MAX};
@@ -79,8 +79,7 @@ pub(crate) fn unpack(input: &mut dyn Read, into: &Path, bytes_max: u64) -> Resul
 
 /// Remove what `.slugignore` names; gives how many entries that were.
 pub(crate) fn ignore(build: &Path) -> Result<usize, Failure> {
-    let Some(text) = app_files::read(build, ".slugignore")? else { return Ok(0) };
-    let ignore = Ignore::parse(&text).map_err(|error| app_files::invalid(format!(".slugignore, {error}")))?;
+    let Some(ignore) = app_files::ignore(build)? else { return Ok(0) };
     let mut gone = Vec::new();
     let walked = files::walk(build, &mut |entry| {
         let kind = if entry.meta.is_dir() { Kind::Folder } else { Kind::File };

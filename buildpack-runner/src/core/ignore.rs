@@ -27,8 +27,11 @@ impl Ignore {
     pub fn parse(text: &str) -> Result<Ignore, LineError> {
         let mut builder = GitignoreBuilder::new(".");
         for (number, line) in content_lines(text) {
-            for pattern in patterns(line).map_err(|cause| LineError::new(number, cause))? {
-                builder.add_line(None, &pattern).map_err(|error| LineError::new(number, error.to_string()))?;
+            let patterns = patterns(line).map_err(|cause| LineError::new(number, cause))?;
+            // `[user-id]` is no valid class, and counts in its literal form alone.
+            let errors: Vec<_> = patterns.iter().filter_map(|pattern| builder.add_line(None, pattern).err()).collect();
+            if let Some(error) = errors.first().filter(|_| errors.len() == patterns.len()) {
+                return Err(LineError::new(number, error.to_string()));
             }
         }
         builder.build().map(Ignore).map_err(|error| LineError::new(1, error.to_string()))

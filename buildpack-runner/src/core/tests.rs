@@ -81,6 +81,7 @@ fn ignore_patterns_leave_out_what_their_author_meant_or_are_refused() {
         ("a #1.txt", "a #1.txt"),
         ("{a,b}", "{a,b}"),
         ("app/[id]", "app/[id]"),
+        ("app/[user-id]", "app/[user-id]"),
         ("a[", "a["),
         ("  secrets.txt  # private", "secrets.txt"),
         ("\"my notes\"", "my notes"),
@@ -89,7 +90,7 @@ fn ignore_patterns_leave_out_what_their_author_meant_or_are_refused() {
         let ignore = Ignore::parse(pattern).unwrap();
         assert!(ignore.matches(path, Kind::File) && !ignore.matches("a", Kind::File), "{pattern}");
     }
-    for pattern in ["docs\\private", "[[:digit:]]*", "[z-a]"] {
+    for pattern in ["docs\\private", "[[:digit:]]*"] {
         assert_eq!(Ignore::parse(&format!("a\n\n{pattern}")).unwrap_err().line, 3, "{pattern}");
     }
 }

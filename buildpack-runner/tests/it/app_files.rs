@@ -54,6 +54,9 @@ fn root_settings_that_cannot_be_read_refuse_the_build() {
         let outcome = bench.build(app(&[("index.html", ""), (name, text)]).path(), &request(&[]));
         refused(&outcome, "source-invalid", 80, &[cause]);
     }
+    let of_another_tool =
+        app(&[("index.html", ""), ("app.json", r#"{"cron": "daily"}"#), (".slugignore", "/app.json")]);
+    let _ = bench.build(of_another_tool.path(), &request(&[])).built();
 }
 
 #[test]

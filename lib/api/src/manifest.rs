@@ -12,7 +12,7 @@ const FIELDS: [&str; 6] = ["buildpacks", "env", "formation", "cron", "scripts", 
 /// Why there is no manifest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
-    /// The file is not a JSON object and names none of the fields, so nothing is lost without it.
+    /// The file is JSON of another kind, or names none of the fields, so nothing is lost without it.
     #[error("{FILE} is not used: {0}")]
     Unrelated(String),
     /// The file has settings that would be lost.
@@ -33,7 +33,7 @@ pub fn parse(bytes: &[u8]) -> Result<Manifest, ManifestError> {
     let text = text::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
     let mut value = settings_json::parse(&text).map_err(unreadable)?;
     if !value.is_object() {
-        return Err(unreadable("it is not a JSON object".to_owned()));
+        return Err(ManifestError::Unrelated("it is not a JSON object".to_owned()));
     }
     normalize(&mut value).and_then(|()| settings_json::typed(value)).map_err(ManifestError::Invalid)
 }
@@ -139,6 +139,6 @@ mod tests {
             assert!(matches!(&error, ManifestError::Invalid(why) if why.contains(cause)), "{error}");
         }
         assert!(parse(br#"{"expo": {"name": "x"}}"#).is_ok());
-        assert!(matches!(parse(b"[1, 2]"), Err(ManifestError::Unrelated(_))));
+        assert!(matches!(parse(br#"[{"script": "pm2.js", "env": {}}]"#), Err(ManifestError::Unrelated(_))));
     }
 }

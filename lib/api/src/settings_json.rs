@@ -14,8 +14,7 @@ const DEPTH_MAX: usize = 64;
 /// Names the line and the column.
 pub fn parse(text: &str) -> Result<Value, String> {
     check_depth(text)?;
-    let options = ParseOptions { allow_missing_commas: false, ..ParseOptions::default() };
-    let value = jsonc_parser::parse_to_value(text, &options).map_err(|error| error.to_string())?;
+    let value = jsonc_parser::parse_to_value(text, &ParseOptions::default()).map_err(|error| error.to_string())?;
     Ok(value.map_or(Value::Null, convert))
 }
 
@@ -79,7 +78,7 @@ mod tests {
     fn scalars_keep_their_text_and_comments_are_skipped() {
         let text = "{ // one\n \"a\": 3.10, /* two */ \"b\": [false, \"\\u0027//\",], \"c\": null, }";
         assert_eq!(parse(text), Ok(json!({"a": "3.10", "b": ["false", "'//"]})));
-        assert!(parse("{\n\"a\": 1\n\"b\": 2}").unwrap_err().contains("on line"));
+        assert!(parse("{\n\"a\": 1,\n\"b\" 2}").unwrap_err().contains("on line"));
         assert!(parse(&"[".repeat(100_000)).unwrap_err().contains("nested"));
     }
 }
