@@ -17,7 +17,10 @@ use pattern::{Pattern, Syntax};
 
 const PUBLIC: &str = "is not supported, and the site would be public";
 
-/// Routers take a response head of 64 KiB.
+/// Keeps a target within one word of nginx's configuration.
+const PLACEHOLDERS_MAX: usize = 32;
+
+/// Keeps the variables of a value within one word of nginx's configuration.
 const VALUE_BYTES_MAX: usize = 32 << 10;
 
 /// The settings that have been read so far.
@@ -84,7 +87,10 @@ impl Site {
                 line.split_once([':', '=']).ok_or_else(|| error("this is not NAME: VALUE".to_owned()))?;
             let name = unquote(name.trim()).to_ascii_lowercase().replace('-', "_");
             let value = unquote(uncommented(value).trim());
-            let switch = || units::switch(value).map_err(|cause| error(format!("{name}: {cause}")));
+            let switch = || match value {
+                "" => Ok(false),
+                _ => units::switch(value).map_err(|cause| error(format!("{name}: {cause}"))),
+            };
             match name.as_str() {
                 "root" if value.is_empty() => return Err(error("root names no directory".to_owned())),
                 "root" => self.root = Some(value.to_owned()),
@@ -271,6 +277,9 @@ impl HeaderRule {
 impl Redirect {
     fn new(pattern: Pattern, target: String, status: &str) -> Result<Redirect, String> {
         check_value(&target)?;
+        if target.matches(':').count() > PLACEHOLDERS_MAX {
+            return Err(format!("a target may have {PLACEHOLDERS_MAX} placeholders"));
+        }
         if target.contains("${") {
             return Err("variables in a target are not supported".to_owned());
         }

@@ -45,10 +45,12 @@ impl Config {
     }
 
     /// `text` for use between double quotes.
-    fn literal(&mut self, mut text: &str) -> String {
-        if text.len() <= INLINE_BYTES_MAX && !text.contains('$') {
-            return escaped(text);
-        }
+    fn literal(&mut self, text: &str) -> String {
+        if text.len() <= INLINE_BYTES_MAX && !text.contains('$') { escaped(text) } else { self.variables(text) }
+    }
+
+    /// References to variables that hold `text`.
+    fn variables(&mut self, mut text: &str) -> String {
         let mut references = String::new();
         while !text.is_empty() {
             let (piece, rest) = text.split_at(text.floor_char_boundary(INLINE_BYTES_MAX));
@@ -121,17 +123,18 @@ impl Config {
 
     /// A part of a target, with the placeholders of the rule's pattern as variables.
     fn target(&mut self, redirect: &Redirect, text: &str) -> String {
+        let write = if text.len() > INLINE_BYTES_MAX / 2 { Config::variables } else { Config::literal };
         let mut target = String::new();
         let mut done = 0;
         for (at, _) in text.match_indices(':') {
             let end = at + 1 + name_length(&text.as_bytes()[at + 1..]);
             let name = text[at + 1..end].to_ascii_lowercase();
             if redirect.pattern.names.contains(&name) {
-                let _ = write!(target, "{}${{p_{name}}}", self.literal(&text[done..at]));
+                let _ = write!(target, "{}${{p_{name}}}", write(self, &text[done..at]));
                 done = end;
             }
         }
-        target + &self.literal(&text[done..])
+        target + &write(self, &text[done..])
     }
 }
 

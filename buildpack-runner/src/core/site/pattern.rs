@@ -32,7 +32,9 @@ impl Pattern {
         }
         let mut pattern = Pattern { regex: "^".to_owned(), names: Vec::new() };
         let base = path.strip_suffix("/*").unwrap_or(path).trim_end_matches('/');
-        let is_loose = matches!(syntax, Syntax::Redirects { target } if !base.is_empty() && base != base_of(target));
+        // With a placeholder it cannot be told whether the rule would match its own target.
+        let is_literal = !base.is_empty() && !base.contains([':', '*']);
+        let is_loose = matches!(syntax, Syntax::Redirects { target } if is_literal && base != base_of(target));
         pattern.append(if is_loose { base } else { path }, syntax);
         if is_loose && path.ends_with("/*") {
             pattern.regex.push_str("(?:/|$)");

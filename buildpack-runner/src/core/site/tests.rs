@@ -68,5 +68,6 @@ fn final_slash_is_optional_unless_that_would_loop() {
     let regex = |from, target| Pattern::new(from, Syntax::Redirects { target }).unwrap().regex;
     assert_eq!([regex("/old/", "/new"), regex("/old", "/new")], ["^/old/?$"; 2]);
     assert_eq!(regex("/old", "https://a.test/old/?a"), "^/old$");
+    assert_eq!(regex("/:slug", "/blog/"), "^/(?<p_slug>[^/]+)$");
     assert_eq!(regex("/old/*", "/old"), "^/old/(?<p_splat>.*)$");
 }
