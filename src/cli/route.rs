@@ -114,10 +114,13 @@ struct Settings {
 impl Settings {
     fn apply(self, old: NewRoute) -> Result<NewRoute> {
         let certificate = match &self.tls_cert {
-            Some(chain) => Some(NewCertificate {
-                cert: Confidential(input::text(chain)?),
-                key: Confidential(input::text(self.tls_key.as_ref().unwrap_or(chain))?),
-            }),
+            Some(chain) => {
+                let cert = input::text(chain)?;
+                // Standard input can be read only once.
+                let key_file = self.tls_key.as_ref().filter(|key| *key != chain);
+                let key = key_file.map_or_else(|| Ok(cert.clone()), |key| input::text(key))?;
+                Some(NewCertificate { cert: Confidential(cert), key: Confidential(key) })
+            }
             None => None,
         };
         Ok(NewRoute {

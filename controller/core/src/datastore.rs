@@ -87,7 +87,7 @@ fn amount<T: TryFrom<u64>>((name, quantity, least, most): Setting, text: &str) -
         || ApiError::invalid(name, &format!("must be from {}{unit} to {}{unit}", least / factor, most / factor));
     let value = match quantity {
         Quantity::Bytes => units::bytes(text),
-        Quantity::Millis if text.trim().ends_with(|c: char| c.is_ascii_digit()) => units::millis(&format!("{text}ms")),
+        Quantity::Millis if text.parse::<u64>().is_ok() => units::millis(&format!("{text}ms")),
         Quantity::Millis => units::millis(text),
         Quantity::Count => Ok(text.parse().map_err(|_| out_of_range())?),
     };
@@ -244,6 +244,7 @@ mod tests {
             "work_mem=1MB'\nfsync='off",
             "work_mem=99999999999GB",
             "members=0",
+            "statement_timeout=1m30",
             "extensions=file_fdw",
             "require_tls=maybe",
         ] {

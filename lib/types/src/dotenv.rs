@@ -83,12 +83,9 @@ fn value<'a>(text: &'a str, known: &Map) -> Result<(String, &'a str), String> {
     if !rest.starts_with(['"', '\'']) {
         let (line, after) = split_line(text);
         // `COLOR=#fff` has no comment, and `COLOR= # none` has no value.
-        let start = usize::from(line.starts_with('#') && !line[1..].starts_with('#'));
-        let end = if start == 1 && line[1..].starts_with([' ', '\t']) {
-            0
-        } else {
-            start + uncommented(&line[start..]).len()
-        };
+        let unmarked = line.trim_start_matches('#');
+        let start = line.len() - unmarked.len();
+        let end = if start > 0 && unmarked.starts_with([' ', '\t']) { 0 } else { start + uncommented(unmarked).len() };
         let mut bare = line[..end].trim();
         while let Some((before, reference)) = bare.split_once('$') {
             value.push_str(before);

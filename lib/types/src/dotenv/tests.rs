@@ -16,6 +16,7 @@ fn values_are_read_in_every_usual_form() {
         ("A = 'b # c'", "b # c"),
         ("A=b # note", "b"),
         ("A=#fff", "#fff"),
+        ("A=##b # note", "##b"),
         ("A=# note", ""),
         ("A= # note", ""),
         ("A=", ""),
