@@ -12,23 +12,13 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid};
+use signal_hook::consts::{SIGBUS, SIGCHLD, SIGFPE, SIGILL, SIGKILL, SIGPIPE, SIGSEGV, SIGSTOP, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::core::stop::{self, Process};
 
-const FORWARDED: [Signal; 11] = [
-    Signal::SIGHUP,
-    Signal::SIGINT,
-    Signal::SIGQUIT,
-    Signal::SIGABRT,
-    Signal::SIGUSR1,
-    Signal::SIGUSR2,
-    Signal::SIGALRM,
-    Signal::SIGTSTP,
-    Signal::SIGTTIN,
-    Signal::SIGTTOU,
-    Signal::SIGWINCH,
-];
+/// Signals that cannot be caught, that report a fault of this process, or that the C library keeps for itself.
+const UNWATCHED: [i32; 9] = [SIGKILL, SIGSTOP, SIGILL, SIGFPE, SIGSEGV, SIGBUS, SIGPIPE, 32, 33];
 
 /// Time between checks of the processes whose signal is held back.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -40,8 +30,7 @@ const FLUSH_TIME: Duration = Duration::from_secs(1);
 pub(crate) fn run(command: &mut Command) -> io::Result<u8> {
     // Orphans stay below this process, so that it can wait for them.
     nix::sys::prctl::set_child_subreaper(true)?;
-    let watched = FORWARDED.into_iter().chain([Signal::SIGTERM, Signal::SIGCHLD]);
-    let mut signals = Signals::new(watched.map(|signal| signal as i32))?;
+    let mut signals = Signals::new((1..=64).filter(|signal| !UNWATCHED.contains(signal)))?;
     let child = Pid::from_raw(command.spawn()?.id().cast_signed());
     let mut end = None;
     let mut stop: Option<Stop> = None;
@@ -52,11 +41,12 @@ pub(crate) fn run(command: &mut Command) -> io::Result<u8> {
         } else {
             signals.wait()
         };
-        for signal in pending.filter_map(|number| Signal::try_from(number).ok()) {
+        for signal in pending {
             match signal {
-                Signal::SIGTERM => stop = Some(Stop::begin()),
-                Signal::SIGCHLD => {}
-                _ if end.is_none() => drop(kill(child, signal)),
+                // A second one may be the app's own `kill 0`.
+                SIGTERM if stop.is_none() => stop = Some(Stop::begin()),
+                SIGTERM | SIGCHLD => {}
+                _ if end.is_none() => forward(child, signal),
                 _ => {}
             }
         }
@@ -69,16 +59,24 @@ pub(crate) fn run(command: &mut Command) -> io::Result<u8> {
     }
 }
 
+fn forward(child: Pid, number: i32) {
+    match Signal::try_from(number) {
+        Ok(signal) => drop(kill(child, signal)),
+        // The library has no names for real-time signals.
+        Err(_) => drop(Command::new("/bin/bash").args(["-c", &format!("kill -n {number} {child}")]).status()),
+    }
+}
+
 /// Collect the children that have ended; gives whether any are left.
 fn reap(child: Pid, end: &mut Option<WaitStatus>) -> bool {
     loop {
         match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::StillAlive) => return true,
             Ok(status) if status.pid() == Some(child) => *end = Some(status),
-            Err(Errno::ECHILD) => {
-                // A real-time signal has killed the command, and the library has no name for it.
-                end.get_or_insert(WaitStatus::Exited(child, 128));
-                return false;
+            Err(Errno::ECHILD) => return false,
+            // A child was collected that a real-time signal had killed.
+            Err(Errno::EINVAL) if end.is_none() && kill(child, None).is_err() => {
+                *end = Some(WaitStatus::Exited(child, 128))
             }
             Ok(_) | Err(_) => {}
         }
@@ -152,7 +150,7 @@ fn process(pid: i32) -> Option<Process> {
         pid,
         parent: field("PPid:")?.parse().ok()?,
         name: field("Name:")?.to_owned(),
-        has_handler: u64::from_str_radix(field("SigCgt:")?, 16).ok()? & (1 << (Signal::SIGTERM as i32 - 1)) != 0,
+        has_handler: u64::from_str_radix(field("SigCgt:")?, 16).ok()? & (1 << (SIGTERM - 1)) != 0,
         reads: pipe(0),
         writes: [1, 2].into_iter().filter_map(pipe).collect(),
     })

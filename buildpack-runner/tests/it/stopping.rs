@@ -43,5 +43,10 @@ fn root_worker_finishes_under_a_script_and_in_a_pipe() {
         assert!(output.starts_with(&format!("finished\nended {code}\n")), "{line}: {output}");
     }
     assert_eq!(stopped("sleep 600 & exit 7"), "ended 7\n");
-    assert!(stopped("trap 'echo hangup; exit' HUP; kill -HUP $SUPERVISOR; sleep 600 & wait").contains("hangup"));
+    assert_eq!(stopped("sleep 600 & kill -s RTMIN+3 $$"), "ended 128\n");
+    for signal in ["HUP", "PWR", "RTMIN+3"] {
+        let line =
+            format!("trap 'echo caught; exit 0' {signal}; kill -s {signal} $SUPERVISOR; while :; do sleep 0.05; done");
+        assert_eq!(stopped(&line), "caught\nended 0\n", "{signal}");
+    }
 }
