@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::unistd::{Gid, Uid, geteuid, setgid, setgroups, setuid};
+use types::ProcessType;
 use types::manifest::Manifest;
 use types::stack::{APP_DIR, APP_UID, BuildPlan, BuildReply, BuildRequest, Built, CACHE_DIR, Origin, Sources, plan};
-use types::{ProcessType, units};
 
 use crate::buildpack::{self, Buildpack, Place, Surroundings};
 use crate::cache::{self, Cache};
@@ -255,8 +255,7 @@ fn discover(
         output.detail(&format!("Default types for the buildpack -> {}", names(&types)));
     }
     types.extend(declared.clone().unwrap_or_default());
-    let without =
-        request.env.get("SLIPWAY_NO_WEB").is_some_and(|value| !value.is_empty() && units::switch(value) != Ok(false));
+    let without = types::stack::may_lack_web(&request.env);
     if let Some(name) = types.keys().find(|name| name.eq_ignore_ascii_case("web") && !types.contains_key("web")) {
         output.warn(&format!("the process type {name} gets no requests: it must be called web"));
     }

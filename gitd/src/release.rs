@@ -9,7 +9,7 @@ use os::clock;
 use types::app::{Deployment, DeploymentStatus, Port, ProcessSpec, Release};
 use types::job::{CheckKind, HealthCheck};
 use types::route::RouteKind;
-use types::{ApiError, Code, ProcessType, ServiceName};
+use types::{ApiError, Code, Fault, ProcessType, ServiceName};
 
 use crate::build::Slug;
 use crate::limits;
@@ -78,6 +78,16 @@ impl Push<'_> {
             let kind = ProcessType::parse(kind).map_err(|error| ApiError::new(Code::Procfile, error.to_string()))?;
             let spec = process(self.session, &kind, current.and_then(|release| release.processes.get(&kind)).cloned())?;
             processes.insert(kind, spec);
+        }
+        let has_web =
+            |processes: &BTreeMap<ProcessType, ProcessSpec>| processes.keys().any(|kind| kind.as_str() == "web");
+        let is_served = |release: &&Release| has_web(&release.processes) && !types::stack::may_lack_web(&release.env);
+        if let Some(current) = current.filter(is_served).filter(|_| !has_web(&processes)) {
+            let error =
+                Fault::NoWeb.error(format!("v{} has a process type web, and this commit has none", current.version));
+            return Err(error.hint(
+                "add `web: COMMAND` to the Procfile; if the app is to stop serving: slipway env set SLIPWAY_NO_WEB=1",
+            ));
         }
         let mut env = slug.default_env.clone();
         // The platform gives the port out.

@@ -41,6 +41,12 @@ pub const META_CONTENTS: &str = "slug.contents";
 /// Layers of a slug above those of the stack.
 pub const SLUG_LAYERS_MAX: usize = 4;
 
+/// Whether an app's config variables say that it is meant to have no `web`.
+#[must_use]
+pub fn may_lack_web(env: &Map) -> bool {
+    env.get("SLIPWAY_NO_WEB").is_some_and(|value| !value.is_empty() && crate::units::switch(value) != Ok(false))
+}
+
 macro_rules! layers {
     ($($(#[$doc:meta])* $layer:ident = $text:literal, $on:expr;)*) => {
         /// A layer of the stack.

@@ -55,6 +55,9 @@ fn cluster_workers_under_a_script_and_in_a_pipe_finish_when_stopped() {
     let _ = app.slipway_here(&["scale", "wrap=0", "pipe=0"]).ok();
     wait_for("finished");
 
+    app.change(&[(".buildpacks", "./pack"), ("pack/bin/compile", "#!/bin/sh\n")]);
+    let refused = app.push().failed();
+    assert!(refused.contains("this commit has none (no_web)"), "{refused}");
     app.change(&[("app.json", r#"{"env": {"A": []}}"#)]);
     let refused = app.push().failed();
     assert!(refused.contains("env.A") && refused.contains("(source_invalid)"), "{refused}");

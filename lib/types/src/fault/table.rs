@@ -345,9 +345,9 @@ faults! {
         ProcfileInvalid = "procfile_invalid", Procfile,
             "Each of its lines is TYPE: COMMAND, and types are lower-case letters, digits, - and _.",
             ["correct it, for instance to `web: node server.js`, commit, and push again"];
-        /// The app has no process to run.
+        /// The app has no process to run, or loses its `web`.
         NoWeb = "no_web", Procfile,
-            "The Procfile names no process that keeps running, and no buildpack has proposed one.",
+            "Neither the Procfile nor a buildpack names a process that keeps running, or the `web` of a running app would be lost.",
             ["add a line to the Procfile: `web: COMMAND`"];
         /// A file of the app that holds settings cannot be read.
         SourceInvalid = "source_invalid", BuildFailed,

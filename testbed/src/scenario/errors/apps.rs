@@ -394,7 +394,7 @@ fn pushes(cluster: &Cluster, app: &App<'_>, report: &mut Report) {
     report.by(Fault::GitBranchNotDeployed, "another branch", &app.git(&["push", "slipway", "main:feature"]));
     let cases: [(Fault, &str, Files); 4] = [
         (Fault::ProcfileInvalid, "a Procfile that is none", &[("Procfile", "this is no Procfile\n")]),
-        (Fault::NoWeb, "a Procfile without web", &[("Procfile", "worker: sleep 1\n")]),
+        (Fault::NoWeb, "a Procfile without a process", &[("Procfile", "release: true\n")]),
         (Fault::ReleaseCommandFailed, "a migration that fails", &[("Procfile", "web: true\nrelease: exit 3\n")]),
         (
             Fault::CompileFailed,
