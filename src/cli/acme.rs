@@ -78,7 +78,7 @@ pub(super) fn acme(context: &Context, args: Acme) -> Result<()> {
     let status = match args.verb.unwrap_or(Verb::Status) {
         Verb::Status => controller.call(&endpoints::ACME, &[], &())?,
         Verb::On { agree_terms, redirect, email, directory, challenge, ca, eab_id, eab_key } => {
-            let key = eab_key.as_deref().map(super::input::text).transpose()?;
+            let key = eab_key.as_deref().map(super::input::setting).transpose()?;
             let settings = AcmeSettings {
                 directory,
                 agree_terms,
@@ -86,7 +86,7 @@ pub(super) fn acme(context: &Context, args: Acme) -> Result<()> {
                 binding: eab_id.zip(key).map(|(id, key)| Binding { id, key: Confidential(key.trim().to_owned()) }),
                 email: email.unwrap_or_default(),
                 challenge: serde_json::from_value(challenge.into())?,
-                authorities: ca.as_deref().map(super::input::text).transpose()?.unwrap_or_default(),
+                authorities: ca.as_deref().map(super::input::setting).transpose()?.unwrap_or_default(),
             };
             controller.call(&endpoints::ACME_SET, &[], &settings)?
         }

@@ -186,7 +186,7 @@ pub(super) fn asked(name: &str) -> Result<String> {
     if stdin.is_terminal() {
         return typed(name);
     }
-    Ok(super::input::value()?)
+    super::input::value()
 }
 
 fn typed(name: &str) -> Result<String> {

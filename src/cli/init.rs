@@ -161,7 +161,7 @@ fn acme_settings(args: &Init, config: &Config, fresh: bool) -> Result<Option<Acm
         directory: args.acme_directory.clone().unwrap_or_else(|| LETS_ENCRYPT.to_owned()),
         agree_terms: true,
         email,
-        authorities: args.acme_ca.as_deref().map(super::input::text).transpose()?.unwrap_or_default(),
+        authorities: args.acme_ca.as_deref().map(super::input::setting).transpose()?.unwrap_or_default(),
         redirect: true,
         ..AcmeSettings::default()
     };

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use anyhow::{Context as _, Result};
 use types::text::{self, LineError};
 use types::{ApiError, Fault};
 
@@ -19,28 +20,44 @@ pub(super) fn name(path: &Path) -> String {
 }
 
 /// All bytes of a file, or of standard input for [`STDIN`].
-pub(super) fn bytes(path: &Path) -> Result<Vec<u8>, ApiError> {
+pub(super) fn bytes(path: &Path) -> Result<Vec<u8>> {
     let read = if path == STDIN { bounded(io::stdin().lock()) } else { File::open(path).and_then(bounded) };
-    read.map_err(|error| Fault::Validation.error(format!("read {}: {error}", name(path))))
+    let bytes = read.map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => Fault::TooLarge.error(error.to_string()).hint("is it the right file?").into(),
+        _ => anyhow::Error::from(error),
+    });
+    bytes.with_context(|| format!("read {}", name(path)))
 }
 
 /// All bytes of a reader, unless they are too many.
 pub(super) fn bounded(reader: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if reader.take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > INPUT_BYTES_MAX {
-        return Err(io::Error::other(format!("it is larger than {} MiB", INPUT_BYTES_MAX >> 20)));
+        return Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("it is larger than {} MiB", INPUT_BYTES_MAX >> 20),
+        ));
     }
     Ok(bytes)
 }
 
 /// A text file in its clean form.
-pub(super) fn text(path: &Path) -> Result<String, ApiError> {
-    text::decode(&bytes(path)?).map_err(|error| at_line(path, &error))
+pub(super) fn text(path: &Path) -> Result<String> {
+    Ok(text::decode(&bytes(path)?).map_err(|error| at_line(path, &error))?)
+}
+
+/// The same for a file that holds a setting of a route or of ACME: failing to read it makes that setting invalid.
+pub(super) fn setting(path: &Path) -> Result<String, ApiError> {
+    text(path).map_err(invalid_setting)
+}
+
+pub(super) fn invalid_setting(error: anyhow::Error) -> ApiError {
+    Fault::Validation.error(format!("{error:#}"))
 }
 
 /// One value, such as a password, from standard input.
-pub(super) fn value() -> Result<String, ApiError> {
-    text::decode_value(&bytes(STDIN.as_ref())?).map_err(|error| at_line(STDIN.as_ref(), &error))
+pub(super) fn value() -> Result<String> {
+    Ok(text::decode_value(&bytes(STDIN.as_ref())?).map_err(|error| at_line(STDIN.as_ref(), &error))?)
 }
 
 /// The refusal of a line of a file.
@@ -54,6 +71,6 @@ mod tests {
 
     #[test]
     fn endless_file_is_refused() {
-        assert_eq!(text("/dev/zero".as_ref()).unwrap_err().message, "read /dev/zero: it is larger than 4 MiB");
+        assert_eq!(setting("/dev/zero".as_ref()).unwrap_err().message, "read /dev/zero: it is larger than 4 MiB");
     }
 }

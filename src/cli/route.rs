@@ -115,10 +115,10 @@ impl Settings {
     fn apply(self, old: NewRoute) -> Result<NewRoute> {
         let certificate = match &self.tls_cert {
             Some(chain) => {
-                let cert = input::text(chain)?;
+                let cert = input::setting(chain)?;
                 // Standard input can be read only once.
                 let key_file = self.tls_key.as_ref().filter(|key| *key != chain);
-                let key = key_file.map_or_else(|| Ok(cert.clone()), |key| input::text(key))?;
+                let key = key_file.map_or_else(|| Ok(cert.clone()), |key| input::setting(key))?;
                 Some(NewCertificate { cert: Confidential(cert), key: Confidential(key) })
             }
             None => None,
@@ -134,7 +134,13 @@ impl Settings {
                 false => Some(policy::apply(&old.policy.unwrap_or_default(), &self.policy)?),
             },
             certificate,
-            ocsp: self.ocsp.as_deref().map(input::bytes).transpose()?.map(|der| data_encoding::BASE64.encode(&der)),
+            ocsp: self
+                .ocsp
+                .as_deref()
+                .map(input::bytes)
+                .transpose()
+                .map_err(input::invalid_setting)?
+                .map(|der| data_encoding::BASE64.encode(&der)),
             ..old
         })
     }

@@ -57,7 +57,8 @@ impl Unit {
         };
         let value = match self {
             Unit::Text => {
-                let file = text.strip_prefix('@').map(|file| crate::cli::input::text(Path::new(file))).transpose()?;
+                let file =
+                    text.strip_prefix('@').map(|file| crate::cli::input::setting(Path::new(file))).transpose()?;
                 return Ok(file.as_deref().map_or(text, str::trim_end).into());
             }
             Unit::Count => return number(text, "a number"),
