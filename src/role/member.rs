@@ -61,6 +61,7 @@ pub(super) fn run(args: Member) -> Result<ExitCode> {
     match Kind::parse(&args.kind).context("there is no such kind of datastore")? {
         Kind::Postgres => run_engine::<Postgres>(options, args.verb),
         Kind::Redis => run_engine::<Redis>(options, args.verb),
+        Kind::Mysql => anyhow::bail!("this version cannot run MariaDB"),
     }
 }
 

@@ -66,7 +66,7 @@ impl Recipe<'_> {
                 locales: wanted.locales().iter().map(String::as_str).collect(),
                 ..Recipe::default()
             },
-            Layer::Runtime(_) => Recipe::default(),
+            Layer::Runtime(_) | Layer::Postgres(_) => Recipe::default(),
         }
     }
 }
@@ -163,7 +163,10 @@ fn named(layer: LayerName) -> Recipe<'static> {
         LayerName::Static => (&["nginx-light"], &[]),
         LayerName::Git => (&["git", "openssh-server"], &[]),
         LayerName::Postgres => (&["libpq5", "less"], POSTGRES_NEVER_LOADS),
+        // The package itself is only unpacked: it depends on Perl, for scripts that are not used.
+        LayerName::Pgbouncer => (&["libcares2", "libevent-2.1-7t64|libevent-2.1-7", "less"], &[]),
         LayerName::Redis => (&["redis-tools"], &[]),
+        LayerName::Mysql => (&[], &["/usr/bin/innochecksum", "/usr/bin/mariadb-check", "/usr/bin/mariadb-upgrade"]),
         LayerName::Installer => (&[], &[]),
     };
     let unpacked: &[&str] = match layer {
@@ -171,10 +174,13 @@ fn named(layer: LayerName) -> Recipe<'static> {
         // Their scripts would make a database and a key that all datastores shared.
         LayerName::Postgres => &["postgresql", "pgbouncer"],
         LayerName::Redis => &["redis-server"],
+        LayerName::Mysql => &["mariadb-server-core", "mariadb-backup"],
         LayerName::Installer => &["python3", "python3-pip-whl"],
         _ => &[],
     };
-    Recipe { packages: packages.to_vec(), unpacked, exclude, ..Recipe::default() }
+    // For `mariadb-dump` and `mariadb-tzinfo-to-sql`. The package's other programs would bring Perl.
+    let bare: &[&str] = if layer == LayerName::Mysql { &["mariadb-client"] } else { &[] };
+    Recipe { packages: packages.to_vec(), unpacked, bare, exclude, ..Recipe::default() }
 }
 
 /// A runtime as packages of conda-forge.

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use types::datastore::{Datastore, Kind, Topology};
 use types::{ApiError, units};
 
+mod declared;
 mod placement;
 
 pub use placement::{CandidateHost, REPLACE_AFTER, seats};
@@ -129,9 +130,7 @@ pub fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(), ApiErr
     let switch = || units::switch(value).map_err(|error| ApiError::invalid(name, &error.to_string()));
     match (name, SETTINGS.into_iter().find(|known| known.0 == name)) {
         ("keep_days", _) => wanted.keep_days = amount(("keep_days", Quantity::Count, 1, 365), value)?,
-        _ if !wanted.kind.engine().has_settings => {
-            return Err(ApiError::invalid(name, "is not a setting; the settings are memory, keep_days and backup_url"));
-        }
+        _ if wanted.kind.engine().settings.is_some() => declared::set(wanted, name, value)?,
         ("members", _) => wanted.members = amount(("members", Quantity::Count, 1, MEMBERS_MAX.into()), value)?,
         ("frozen", _) => wanted.frozen = !value.is_empty() && switch()?,
         ("topology", _) => wanted.topology = if either("star", "chain")? { Topology::Chain } else { Topology::Star },

@@ -15,10 +15,12 @@ use crate::{AppId, AppName, HostId, ServiceName};
 
 mod engine;
 mod lsn;
+mod postgres;
 mod state;
 
-pub use engine::Engine;
+pub use engine::{Engine, EngineSetting, SettingValues};
 pub use lsn::{Lsn, ParseLsnError};
+pub use postgres::{Login, LoginAccess, PostgresSpec};
 pub use state::{Cause, ClusterState, Member, MemberId, Phase, Position, Report, Status, View};
 
 /// The metadata key of an app that is a datastore; its value is the [`Kind`].
@@ -32,11 +34,13 @@ pub enum Kind {
     Postgres,
     /// Redis.
     Redis,
+    /// MariaDB, for MySQL clients.
+    Mysql,
 }
 
 impl Kind {
     /// All engines.
-    pub const ALL: [Kind; 2] = [Kind::Postgres, Kind::Redis];
+    pub const ALL: [Kind; 3] = [Kind::Postgres, Kind::Redis, Kind::Mysql];
 
     /// Its row of the engine table.
     #[must_use]
@@ -44,6 +48,7 @@ impl Kind {
         match self {
             Kind::Postgres => &engine::POSTGRES,
             Kind::Redis => &engine::REDIS,
+            Kind::Mysql => &engine::MYSQL,
         }
     }
 
@@ -101,6 +106,9 @@ pub struct Datastore {
     pub keep_days: u16,
     /// The latest target time of a pending restore, in Unix milliseconds.
     pub mark_ms: u64,
+    /// The version, locale, connection limit and further logins of PostgreSQL.
+    #[serde(default, skip_serializing_if = "PostgresSpec::is_default")]
+    pub postgres: PostgresSpec,
 }
 
 impl Datastore {
@@ -124,6 +132,7 @@ impl Datastore {
             extensions: BTreeSet::new(),
             keep_days: 7,
             mark_ms: 0,
+            postgres: PostgresSpec::default(),
         }
     }
 

@@ -15,11 +15,13 @@ use serde::{Deserialize, Serialize};
 use crate::app::Map;
 
 mod layer;
+mod postgres;
 mod runtime;
 #[cfg(test)]
 mod tests;
 
 pub use layer::{Distribution, Layer, META_DISTRIBUTION, PACKAGES_MAX, Packages};
+pub use postgres::PostgresServer;
 pub use runtime::{Language, META_RUNTIMES, RUNTIMES_DIR, Runtime, Version};
 
 /// The user and the group that builds and apps run as, inside their user namespace; `app` in the `run` layer.
@@ -144,10 +146,14 @@ layers! {
     Php = "php", Some(Static);
     /// git and an SSH server, for the git receiver itself.
     Git = "git", Some(Run);
-    /// PostgreSQL and its pool, for datastores.
+    /// The distribution's own PostgreSQL and its pool, for datastores that were created on it.
     Postgres = "postgres", Some(Run);
+    /// The connection pool of a [`PostgresServer`].
+    Pgbouncer = "pgbouncer", Some(Run);
     /// Redis, for datastores.
     Redis = "redis", Some(Run);
+    /// MariaDB, for datastores.
+    Mysql = "mysql", Some(Run);
     /// Python and pip, for the client that installs runtimes.
     Installer = "installer", Some(Run);
 }
