@@ -56,7 +56,7 @@ fn written(record: &Record) -> Result<Option<Change>, StoreError> {
         Change::Trouble(Box::new(trouble))
     } else if let Some(home) = row(&cell::VOLUMES, record)? {
         let Some(volume) = parts.first().and_then(|text| text.parse().ok()) else { return Ok(None) };
-        Change::Volume { volume, host: home.host }
+        Change::Volume { volume, revision, home }
     } else {
         return Ok(None);
     }))

@@ -91,7 +91,7 @@ pub(crate) fn load(store: &StoreClient, host: &HostId, cell: &mut Cell) -> Resul
     let (volumes, _) = VOLUMES.list(store, &[])?;
     for row in volumes {
         if let Ok(volume) = row.id.parse() {
-            cell.put_volume(volume, row.value.host);
+            cell.put_volume(volume, row.revision, row.value);
         }
     }
     Ok((ledger, claims.into_iter().map(|row| row.value).collect()))

@@ -54,6 +54,7 @@ fn guarded(txn: Txn, leader: &str, guard: &Guard) -> Txn {
         }
         Guard::NoClaim { host, job } => txn.if_absent(&cell::CLAIMS.key(&[host.as_str(), job.as_str()])),
         Guard::Absent { host } => txn.if_absent(&cell::PRESENCE.key(&[host.as_str()])),
+        Guard::Volume { volume, revision } => txn.if_unchanged(&cell::VOLUMES.key(&[volume.as_str()]), *revision),
         Guard::VolumeUnplaced { volume } => txn.if_absent(&cell::VOLUMES.key(&[volume.as_str()])),
     }
 }
@@ -68,7 +69,7 @@ fn written(txn: Txn, write: &Write) -> Txn {
         Write::Volume { volume, host, each_host } => cell::VOLUMES.put_in(
             txn,
             &[volume.as_str()],
-            &VolumeHome { host: host.clone(), unwanted: false, each_host: *each_host },
+            &VolumeHome { each_host: *each_host, blank: true, ..VolumeHome::on(host.clone()) },
         ),
         Write::Request(one_off) => cell::ONEOFFS.put_in(txn, &[one_off.id.uuid()], one_off),
         Write::Progress(progress) => {

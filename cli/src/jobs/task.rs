@@ -4,12 +4,13 @@ use anyhow::Result;
 use api::controller::{self as endpoints, NewTask, Task as Shown};
 use clap::{Args, Subcommand, ValueEnum};
 use rpc::Client;
-use types::cell::{Outcome, Overlap};
+use types::cell::{Outcome, Overlap, TaskVolume};
 use types::job::Resources;
 use types::{ProcessType, TaskName};
 
 use crate::jobs::limit;
 use crate::support::context::{Context, named};
+use crate::support::failure::invalid;
 use crate::support::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -28,6 +29,7 @@ enum Verb {
         name: TaskName,
     },
     /// Create or replace a task
+    #[command(alias = "add")]
     Set(Box<Set>),
     /// Run a task now
     Run {
@@ -66,6 +68,9 @@ struct Set {
     /// Set a limit: memory=2G cpu=1.5 processes=200 files=4096 disk=2G
     #[arg(short, long = "limit", value_name = "NAME=VALUE")]
     limits: Vec<String>,
+    /// Mount a volume of the app; the task's jobs then run on the volume's host
+    #[arg(long = "volume", value_name = "NAME:PATH")]
+    volumes: Vec<String>,
     /// Also run it now
     #[arg(long)]
     now: bool,
@@ -146,6 +151,7 @@ fn make(context: &Context, controller: &Client, app: &str, set: Set) -> Result<(
         args: set.command,
         process_type: set.like,
         resources,
+        volumes: set.volumes.iter().map(|typed| volume(typed)).collect::<Result<_>>()?,
         schedule: set.at,
         overlap,
         parts: set.parts,
@@ -160,6 +166,11 @@ fn make(context: &Context, controller: &Client, app: &str, set: Set) -> Result<(
         None => format!("runs with `slipway task run {}`", task.name),
     };
     told(context, &task, &format!("Task {} {when}", task.name))
+}
+
+fn volume(typed: &str) -> Result<TaskVolume> {
+    let (name, path) = typed.split_once(':').ok_or_else(|| invalid(format!("{typed:?} is not NAME:PATH")))?;
+    Ok(TaskVolume { name: name.to_owned(), path: path.to_owned() })
 }
 
 fn told(context: &Context, task: &Shown, text: &str) -> Result<()> {
@@ -192,6 +203,9 @@ fn show(task: &Shown) {
     if !task.schedule.is_empty() {
         let next = task.next_at.as_deref().unwrap_or("never");
         term::out(&format!("At        {}; next {next}", task.schedule));
+    }
+    for volume in &task.volumes {
+        term::out(&format!("Volume    {} at {}", volume.name, term::field(&volume.path)));
     }
     term::out(&format!("Shards    {}, {} at a time, {} retries each", task.parts, task.parallel, task.retries));
     term::out("");

@@ -209,7 +209,7 @@ pub(super) fn create(
 /// Record the volume's host in the cell, so that its jobs are placed here and it is deleted with its app.
 fn claim_home(agent: &Agent, name: &VolumeName) -> Result<(), ApiError> {
     let options = &agent.shared.options;
-    let home = VolumeHome { host: options.host.clone(), unwanted: false, each_host: false };
+    let home = VolumeHome::on(options.host.clone());
     let txn = VOLUMES.put_in(Txn::new().if_absent(&VOLUMES.key(&[name.as_str()])), &[name.as_str()], &home);
     if options.store.txn(txn, Repeat::Harmless)?.succeeded {
         return Ok(());

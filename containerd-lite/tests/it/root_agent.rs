@@ -481,7 +481,7 @@ fn root_volume_of_a_deleted_app_goes_when_its_last_job_has() {
         return;
     }
     let mut bench = Bench::start("agent-unwanted");
-    let home = |host: &str| VolumeHome { host: HostId::parse(host).expect("an id"), unwanted: true, each_host: false };
+    let home = |host: &str| VolumeHome { unwanted: true, ..VolumeHome::on(HostId::parse(host).expect("an id")) };
     let is_there = |bench: &Bench, name: &str| bench.dir.path().join("data/volumes").join(name).exists();
     let mut jobs = Vec::new();
     for name in ["gone", "used", "elsewhere"] {

@@ -43,7 +43,7 @@ fn app_lives_from_its_name_to_its_end() {
     world.ended(&world.deploy("blog", &release).unwrap());
     world.wait_up("blog", &release, 1);
     let cache = VolumeName::build_cache(&app.id).unwrap();
-    let home = VolumeHome { host: "h1".parse().unwrap(), unwanted: false, each_host: false };
+    let home = VolumeHome::on("h1".parse().unwrap());
     for volume in [cache.as_str(), "somebody-elses"] {
         VOLUMES.put(&world.store, &[volume], &home, None).unwrap();
     }

@@ -80,7 +80,7 @@ pub(crate) fn with_storage<S: Send + Sync + 'static>(
         })
         .lines(&endpoints::VOLUME_CREATE, move |_, call, new, out| {
             let name: VolumeName = call.param(0).parse().unwrap();
-            let home = VolumeHome { host: HostId::parse(HOST).unwrap(), unwanted: false, each_host: false };
+            let home = VolumeHome::on(HostId::parse(HOST).unwrap());
             VOLUMES.put(&of_home, &[name.as_str()], &home, None)?;
             let is_new = made.lock().unwrap().volumes.insert(name.clone());
             if !is_new && !new.replace {

@@ -114,7 +114,7 @@ fn volumes_are_made_kept_and_removed_for_their_app_alone() {
     assert!(listed.volumes.iter().all(|volume| volume.name.is_of(&mine)));
 
     // One that is on a host which is gone is missed, and what is elsewhere is told all the same.
-    let lost = VolumeHome { host: "h9".parse().unwrap(), unwanted: false, each_host: false };
+    let lost = VolumeHome::on("h9".parse().unwrap());
     let row = types::VolumeName::of_app(&mine, "lost").unwrap();
     VOLUMES.put(&world.store, &[row.as_str()], &lost, None).unwrap();
     let partly = deployer.call(&endpoints::STORAGE, &["mine"], &()).unwrap();

@@ -56,7 +56,7 @@ pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
 pub use routes::{MaintenanceMode, NewCertificate, NewRoute};
 pub use running::{Decision, JobUsage, Traffic, Usage};
 pub use sinks::{KnownSink, NewSink, SinkState};
-pub use storage::{NewAppVolume, Storage};
+pub use storage::{NewAppVolume, NewVolumeMove, Storage, VolumeMove};
 
 /// The name of the service and of its socket directory.
 pub const SERVICE: &str = "controller";
@@ -340,6 +340,12 @@ endpoints! {
     VOLUME_CREATE: put "/apps/:app/volumes/:volume", Needs::App(Role::AppDeploy), NewAppVolume => Lines<VolumeProgress>;
     /// Delete a volume that no job uses.
     VOLUME_DELETE: delete "/apps/:app/volumes/:volume", Needs::App(Role::AppAdmin), () => Deleted;
+    /// Start to move a volume to another host, with its snapshots and the other volumes of its jobs. It continues without the client.
+    VOLUME_MOVE_START: post "/apps/:app/volumes/:volume/move", Needs::App(Role::AppAdmin), NewVolumeMove => VolumeMove;
+    /// Cancel the move of a volume, which then stays on its host.
+    VOLUME_MOVE_CANCEL: delete "/apps/:app/volumes/:volume/move", Needs::App(Role::AppAdmin), () => VolumeMove;
+    /// Get the running or latest move of a volume.
+    VOLUME_MOVE: get "/apps/:app/volumes/:volume/move", Needs::App(Role::AppRead), () => VolumeMove;
     /// Take a snapshot of a volume without stopping its jobs. Streams progress, then the snapshot.
     SNAPSHOT_CREATE: post "/apps/:app/volumes/:volume/snapshots", Needs::App(Role::AppDeploy), NewSnapshot => Lines<VolumeProgress>;
     /// Delete a snapshot.

@@ -7,10 +7,10 @@ use rpc::endpoint::{Endpoint, Lines, Raw, Upgrade};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use types::host::Host;
-use types::job::{FileMount, JobSpec, JobStatus};
+use types::job::{FileMount, JobSpec, JobStatus, LayerForm};
 use types::network::Probe;
 use types::stack::Layer;
-use types::{AppId, Digest, HostId, JobId, SnapshotName, VolumeName};
+use types::{ApiError, AppId, Digest, HostId, JobId, SnapshotName, VolumeName};
 
 use crate::controller::LogMessage;
 
@@ -46,6 +46,8 @@ pub const STACK_FILES: Endpoint<(), Raw> = Endpoint::get("/host/stack/:layer/fil
 pub const STACK_PRUNE: Endpoint<Vec<Digest>, ()> = Endpoint::post("/host/generations/:generation/prune");
 /// Fetch and unpack a layer of a slug that jobs here will need soon.
 pub const LAYER_FETCH: Endpoint<(), ()> = Endpoint::put("/host/layers/:sha256");
+/// Fetch and unpack all layers of a job that will run here soon.
+pub const LAYERS_FETCH: Endpoint<JobLayers, ()> = Endpoint::post("/host/layers");
 /// Get the variables and files that configure package clients in build jobs. Query: `distribution`.
 pub const BUILD_SETTINGS: Endpoint<(), BuildSettings> = Endpoint::get("/host/build-settings");
 /// List the host's volumes. The query `sizes` adds their disk usage, and `app` filters by app id.
@@ -61,6 +63,15 @@ pub const SNAPSHOT_CREATE: Endpoint<NewSnapshot, Lines<VolumeProgress>> =
     Endpoint::post("/host/volumes/:volume/snapshots");
 /// Remove a snapshot.
 pub const SNAPSHOT_DELETE: Endpoint<(), ()> = Endpoint::delete("/host/volumes/:volume/snapshots/:snapshot");
+/// Control the source of a move, by app id, move id and attempt: `Upgrade: slipway-move/0`. The caller writes a
+/// [`CopyPass`] for each pass and reads [`PassReport`]s, as lines of JSON. The transfer ends with the connection.
+pub const MOVE_SEND: Endpoint<(), Upgrade> = Endpoint::post("/host/moves/:app/:move/:attempt/send");
+/// Receive the volumes of a move from its source: `Upgrade: slipway-move/0`.
+pub const MOVE_RECEIVE: Endpoint<(), Upgrade> = Endpoint::post("/host/moves/:app/:move/:attempt/receive");
+/// Put the received volumes in place. The call can be repeated.
+pub const MOVE_INSTALL: Endpoint<(), ()> = Endpoint::post("/host/moves/:app/:move/:attempt/install");
+/// The token of the `Upgrade` header of [`MOVE_SEND`] and [`MOVE_RECEIVE`].
+pub const MOVE: &str = "slipway-move/0";
 /// Open a tunnel to an instance of a service on any host: `Upgrade: slipway-bytes/0`. The instance must be registered
 /// in discovery at a job's address. Only its own port is reachable; the query `port` states the expected one.
 pub const CONNECT: Endpoint<(), Upgrade> = Endpoint::post("/host/services/:service/connect");
@@ -269,6 +280,42 @@ pub enum VolumeProgress {
     Snapshot(Snapshot),
     /// The finished volume.
     Volume(Volume),
+}
+
+/// The layers of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobLayers {
+    /// Their digests.
+    pub layers: Vec<Digest>,
+    /// Their format.
+    pub form: LayerForm,
+}
+
+/// An order to the source of a move to send all changes since the previous pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CopyPass {
+    /// Jobs may be writing.
+    Live,
+    /// The last pass. It fails if a job uses a volume.
+    Final,
+}
+
+/// A report of the source of a move about a pass.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PassReport {
+    /// The pass is advancing.
+    Progress {
+        /// Bytes sent since the previous report.
+        sent_bytes: u64,
+        /// The disk usage of the volumes and their snapshots, in bytes.
+        total_bytes: u64,
+    },
+    /// The pass is complete, and the target has synced its copy.
+    Done,
+    /// The pass has failed, which ends the transfer.
+    Failed(ApiError),
 }
 
 /// The progress of a host's shutdown.

@@ -79,6 +79,8 @@ pub const RESOURCES: Table<Resource> = Table::new("objects/resources/");
 pub const IMPORTS: Table<crate::controller::ImportRecord> = Table::new("objects/imports/");
 /// Operations on resources, by app and ID.
 pub const RESOURCE_OPERATIONS: Table<OperationRecord> = Table::new("objects/resource-operations/");
+/// Moves of volumes between hosts, by app id and move id. Hosts read this table.
+pub const VOLUME_MOVES: Table<crate::controller::VolumeMove> = Table::new("objects/volume-moves/");
 /// The cluster's network policy: one row, [`LATEST`]. Hosts follow this table.
 pub const NETWORK: Table<types::network::NetworkPolicy> = Table::new("objects/network/");
 /// Additional network access of apps, by app id. Hosts follow this table.

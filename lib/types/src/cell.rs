@@ -262,6 +262,18 @@ pub struct Work {
     /// Limits that override those of the process type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<Resources>,
+    /// The volumes that the task's jobs mount.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<TaskVolume>,
+}
+
+/// A volume that a task mounts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TaskVolume {
+    /// The volume's name within the app.
+    pub name: String,
+    /// The mount path in the job.
+    pub path: String,
 }
 
 /// The policy for a run that is due while the previous run is still active.
@@ -396,4 +408,82 @@ pub struct VolumeHome {
     /// Whether every host has a separate volume for this purpose, so that losing this one loses no shared data.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub each_host: bool,
+    /// The reason why no job may use the volume, for people. While it is set, the scheduler stops the services that
+    /// mount the volume, and places no job that mounts it. Running one-off jobs are not stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<String>,
+    /// Whether the volume has no directory yet, or was deleted. Its host creates an empty one only while this is set.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub blank: bool,
+    /// Whether its host could not find its directory. No job that mounts it is placed until the host clears this.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub missing: bool,
+    /// Other hosts on which a move may have left a copy. Each removes its copy, and then itself from this list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale_copies: Vec<HostId>,
+}
+
+impl VolumeHome {
+    /// The record of a volume whose directory exists on `host`.
+    #[must_use]
+    pub fn on(host: HostId) -> VolumeHome {
+        VolumeHome {
+            host,
+            unwanted: false,
+            each_host: false,
+            held: None,
+            blank: false,
+            missing: false,
+            stale_copies: Vec::new(),
+        }
+    }
+
+    /// Whether the volume of this full name may be lost with its host: a build cache, a per-host volume, or one that
+    /// is being deleted.
+    #[must_use]
+    pub fn is_disposable(&self, name: &str) -> bool {
+        self.unwanted || self.each_host || name.starts_with("build-cache-")
+    }
+}
+
+/// The explanation of a volume that has lost its directory or its host. `name` is its name within its app, and `fate`
+/// completes the sentence "volume NAME ...".
+#[must_use]
+pub fn lost_volume_message(name: &str, fate: &str) -> String {
+    alloc::format!(
+        "volume {name} {fate}; `slipway volume restore {name} --from-backup` restores it, and `slipway volume \
+         decommission {name}` replaces it with an empty one"
+    )
+}
+
+/// The phase of a move of volumes to another host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum MovePhase {
+    /// The volumes are copied while their jobs run.
+    Copying,
+    /// The jobs are stopped, and the last changes are copied.
+    Stopping,
+    /// The copy is complete and durable, and the target puts it in place.
+    Installing,
+    /// The volumes are on the target, and their jobs start there.
+    Starting,
+    /// The volumes have moved.
+    Complete,
+    /// The move has ended without moving the volumes.
+    Failed,
+}
+
+impl MovePhase {
+    /// Whether the move has ended.
+    #[must_use]
+    pub fn is_final(self) -> bool {
+        matches!(self, MovePhase::Complete | MovePhase::Failed)
+    }
+
+    /// Whether the volumes are still on their way.
+    #[must_use]
+    pub fn is_in_transit(self) -> bool {
+        matches!(self, MovePhase::Copying | MovePhase::Stopping | MovePhase::Installing)
+    }
 }

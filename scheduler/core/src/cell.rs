@@ -10,7 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use stdx::{Instant, Rng};
-use types::cell::FormationCondition;
+use types::cell::{FormationCondition, VolumeHome};
 use types::host::{Capacity, Claim, EndedJob, Host};
 use types::job::{JobSpec, JobStatus, NetworkMode, Resources};
 use types::{AppId, HostId, JobId, ReleaseId, VolumeName};
@@ -33,7 +33,8 @@ pub struct Cell {
     ended: Ended,
     /// Statuses without a claim: left behind, or written by a host that had not seen the deletion yet.
     strays: BTreeMap<JobId, (HostId, JobStatus)>,
-    volumes: BTreeMap<VolumeName, HostId>,
+    /// Each record with the revision that it was written at.
+    volumes: BTreeMap<VolumeName, (u64, VolumeHome)>,
     troubles: BTreeMap<(AppId, ReleaseId), FormationCondition>,
     share: Option<Share>,
 }
@@ -146,9 +147,9 @@ impl Cell {
         self.ended.drop_record(app, job);
     }
 
-    /// A volume was assigned to a host.
-    pub fn put_volume(&mut self, volume: VolumeName, host: HostId) {
-        self.volumes.insert(volume, host);
+    /// A volume's record was written at `revision`.
+    pub fn put_volume(&mut self, volume: VolumeName, revision: u64, home: VolumeHome) {
+        self.volumes.insert(volume, (revision, home));
     }
 
     /// A volume was deleted.
@@ -180,7 +181,19 @@ impl Cell {
     /// The host of a volume, if it has been placed.
     #[must_use]
     pub fn volume_home(&self, volume: &VolumeName) -> Option<&HostId> {
-        self.volumes.get(volume)
+        self.volume(volume).map(|home| &home.host)
+    }
+
+    /// The record of a volume, if it has been placed.
+    #[must_use]
+    pub fn volume(&self, volume: &VolumeName) -> Option<&VolumeHome> {
+        self.volumes.get(volume).map(|(_, home)| home)
+    }
+
+    /// The revision of a volume's record, if it has one.
+    #[must_use]
+    pub fn volume_revision(&self, volume: &VolumeName) -> Option<u64> {
+        self.volumes.get(volume).map(|(revision, _)| *revision)
     }
 
     /// Apps with jobs that wait for capacity.

@@ -112,6 +112,13 @@ pub enum Guard {
         /// The volume.
         volume: VolumeName,
     },
+    /// A volume's record is at this revision, so the volume has been neither held nor moved since.
+    Volume {
+        /// The volume.
+        volume: VolumeName,
+        /// The revision.
+        revision: u64,
+    },
 }
 
 /// A write of a transaction.
@@ -191,7 +198,8 @@ pub struct Execution {
     /// The ledgers, including this execution's commits.
     ledgers: BTreeMap<HostId, (u64, Capacity)>,
     claims: BTreeMap<JobId, (u64, Capacity)>,
-    volumes: BTreeSet<VolumeName>,
+    /// The revisions of the records of placed volumes, including this execution's commits.
+    volumes: BTreeMap<VolumeName, u64>,
     committed: Vec<Proposal>,
     refused: Vec<Proposal>,
     revision: u64,
@@ -215,7 +223,7 @@ impl Execution {
             running: None,
             ledgers: BTreeMap::new(),
             claims: BTreeMap::new(),
-            volumes: BTreeSet::new(),
+            volumes: BTreeMap::new(),
             committed: Vec::new(),
             refused: Vec::new(),
             revision: 0,
@@ -241,8 +249,8 @@ impl Execution {
                 }
             }
             Action::Place { spec, .. } => {
-                let homes = spec.volumes.iter().filter(|mount| cell.volume_home(&mount.volume).is_some());
-                self.volumes.extend(homes.map(|mount| mount.volume.clone()));
+                let names = spec.volumes.iter().map(|mount| &mount.volume);
+                self.volumes.extend(names.filter_map(|name| Some((name.clone(), cell.volume_revision(name)?))));
             }
             _ => {}
         }
@@ -270,7 +278,7 @@ impl Execution {
                 for (host, held) in running.ledgers {
                     self.ledgers.insert(host, (revision, held));
                 }
-                self.volumes.extend(running.volumes);
+                self.volumes.extend(running.volumes.into_iter().map(|volume| (volume, revision)));
                 self.committed.extend(running.proposals);
             }
             Outcome::Refused => {
@@ -520,8 +528,9 @@ impl<'a> Building<'a> {
         let need = need(&spec.resources);
         self.ledger(host, |held| add(held, need));
         for mount in &spec.volumes {
-            let known = self.execution.volumes.contains(&mount.volume);
-            if !known && self.volumes.insert(mount.volume.clone()) {
+            if let Some(&revision) = self.execution.volumes.get(&mount.volume) {
+                self.guards.insert(Guard::Volume { volume: mount.volume.clone(), revision });
+            } else if self.volumes.insert(mount.volume.clone()) {
                 self.guards.insert(Guard::VolumeUnplaced { volume: mount.volume.clone() });
                 let (volume, host) = (mount.volume.clone(), host.clone());
                 self.writes.push(Write::Volume { volume, host, each_host: mount.each_host });

@@ -128,10 +128,8 @@ fn unplaced(draft: &mut Draft<'_>, request: &Request) {
             let action = Action::Place { source, spec, host, job };
             draft.propose(alloc::vec![Step { action, why: Why::Asked }]);
         }
-        Err(refusal) => {
-            placement::preempt(draft, &request.template, None);
+        Err(reason) => {
             let end = request.seen.after(Duration::from_millis(one_off.wait_ms));
-            let reason = refusal.to_string();
             if draft.now >= end {
                 give_up(draft, request, reason.clone(), Why::Blocked(reason));
                 return;

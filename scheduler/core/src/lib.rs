@@ -15,7 +15,8 @@
 //!   [`Action`] has a reason. After a commit, the shell plans again only once its view has reached the commit's
 //!   revision, so nothing is decided twice.
 //! - `service` maintains formations, `ephemeral` runs one-off requests, `tasks` creates requests when they are due,
-//!   `cleanup` turns ended claims into records, [`placement`] picks hosts, and [`commit`] builds transactions.
+//!   `cleanup` turns ended claims into records, [`placement`] picks hosts, `volumes` blocks jobs whose volume is held or
+//!   lost, and [`commit`] builds transactions.
 //!
 //! Invariants: a new claim is guarded by the planned revisions of its host's ledger and of its formation or request, so
 //! two schedulers can neither overfill a host nor place one request twice. The leading scheduler adds its leadership as
@@ -46,6 +47,7 @@ pub mod plan;
 mod service;
 mod tasks;
 mod view;
+mod volumes;
 
 pub use cell::Cell;
 pub use commit::{Execution, Guard, Mode, Outcome, Stamp, Transaction, Write};

@@ -2,7 +2,7 @@
 //! pick at random.
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -15,6 +15,7 @@ use crate::desired::Template;
 use crate::draft::Draft;
 use crate::limits::{CANDIDATES, CANDIDATES_MAX};
 use crate::plan::Why;
+use crate::volumes;
 
 /// The number of a group's jobs per host and zone. A new job goes where there are fewest.
 #[derive(Debug, Default)]
@@ -145,8 +146,11 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// The host for one more job, or why there is none.
-pub(crate) fn choose(draft: &mut Draft<'_>, template: &Template, counts: &Counts<'_>) -> Result<HostIx, Refusal> {
+/// The host for one more job, or why there is none. If capacity is the reason, lesser jobs are preempted.
+pub(crate) fn choose(draft: &mut Draft<'_>, template: &Template, counts: &Counts<'_>) -> Result<HostIx, String> {
+    if let Some(reason) = volumes::blockage(draft, &template.spec) {
+        return Err(reason);
+    }
     let cell = draft.cell;
     let mut zones: Vec<(u32, u64, &Vec<HostIx>)> = Vec::with_capacity(cell.zones().len());
     for (zone, hosts) in cell.zones() {
@@ -159,7 +163,8 @@ pub(crate) fn choose(draft: &mut Draft<'_>, template: &Template, counts: &Counts
             return Ok(host);
         }
     }
-    Err(refusal)
+    preempt(draft, template, None);
+    Err(refusal.to_string())
 }
 
 /// Whether that very host can take one more job.
@@ -264,7 +269,7 @@ fn obstacle(draft: &Draft<'_>, template: &Template, ix: HostIx) -> Option<Obstac
     let spec: &JobSpec = &template.spec;
     match host.availability(draft.now) {
         Availability::Open => {}
-        Availability::Draining if template.is_door => {}
+        Availability::Draining if template.is_door || volumes::pins(draft, spec, ix) => {}
         Availability::Draining => return Some(Obstacle::Draining),
         Availability::Doubtful { .. } | Availability::Lost => return Some(Obstacle::Absent),
     }

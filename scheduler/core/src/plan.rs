@@ -239,6 +239,8 @@ pub enum Why {
     },
     /// A job's host is draining or no longer eligible.
     Leaving(HostId),
+    /// A job's volume is held, for this reason.
+    VolumeHeld(String),
     /// There are more jobs than desired.
     Surplus {
         /// The current number of jobs.
@@ -300,7 +302,7 @@ impl fmt::Display for Why {
             Why::Preempted(app) => write!(f, "preempted by {app}, which has a higher priority"),
             Why::NotAttached => f.write_str("no client attached in time"),
             Why::Ended => f.write_str("it ended"),
-            Why::Blocked(reason) => f.write_str(reason),
+            Why::Blocked(reason) | Why::VolumeHeld(reason) => f.write_str(reason),
             Why::Stray => f.write_str("it has no claim"),
             Why::Old => f.write_str("over the retention limit"),
             Why::Changed => f.write_str("it changed"),

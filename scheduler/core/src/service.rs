@@ -16,8 +16,9 @@ use crate::crash;
 use crate::desired::{Spread, Want};
 use crate::draft::Draft;
 use crate::limits::REBALANCE_AFTER;
-use crate::placement::{self, Counts, Refusal};
+use crate::placement::{self, Counts};
 use crate::plan::{Action, Ending, Source, Step, Why};
+use crate::volumes;
 
 type Troubles = BTreeMap<(AppId, ReleaseId), BTreeMap<ProcessType, ProcessCondition>>;
 
@@ -99,11 +100,17 @@ fn members<'a>(draft: &mut Draft<'a>, target: &Target<'_>) -> Members<'a> {
             }
             continue;
         }
-        let is_door = target.want.is_some_and(|(_, want)| want.template.is_door);
+        if let Some(reason) = volumes::hold_on(draft, claim) {
+            stop(draft, claim, Why::VolumeHeld(reason));
+            continue;
+        }
+        let stays = |want: &Want| want.template.is_door || volumes::pins(draft, &want.template.spec, claim.host);
         let fits = target.want.is_none_or(|(_, want)| host.has_tags(&want.template.tags));
         match availability {
             Availability::Open if fits => members.active.push(claim),
-            Availability::Draining if fits && is_door => members.active.push(claim),
+            Availability::Draining if fits && target.want.is_some_and(|(_, want)| stays(want)) => {
+                members.active.push(claim);
+            }
             Availability::Open | Availability::Draining => members.leaving.push(claim),
             Availability::Doubtful { until } => {
                 draft.wake_at(until, &target.key.app);
@@ -148,7 +155,7 @@ fn unwanted(draft: &mut Draft<'_>, target: &Target<'_>, members: &Members<'_>) {
 #[derive(Default)]
 struct Gap {
     blocked: u32,
-    refusal: Option<Refusal>,
+    reason: String,
     waits: bool,
 }
 
@@ -221,6 +228,10 @@ fn fill(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, 
     if missing == 0 {
         return gap;
     }
+    // Before the backoff, which would hide the reason.
+    if let Some(reason) = volumes::blockage(draft, &want.template.spec) {
+        return Gap { blocked: small(missing), reason, waits: false };
+    }
     let due = crash::due(members.crashes, want.count);
     let moved = missing.min(members.lost.len() + members.leaving.len());
     let mut counts = Counts::default();
@@ -254,10 +265,9 @@ fn fill(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, 
                 steps.push(place(draft, target, want, revision, host, why));
                 draft.propose(steps);
             }
-            Err(refusal) => {
-                placement::preempt(draft, &want.template, None);
+            Err(reason) => {
                 gap.blocked = small(missing - n);
-                gap.refusal = Some(refusal);
+                gap.reason = reason;
                 break;
             }
         }
@@ -283,6 +293,7 @@ fn each_host(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
     }
     let due = crash::due(members.crashes, want.count);
     let cell = draft.cell;
+    let blockage = volumes::blockage(draft, &want.template.spec);
     for ix in cell.zones().values().flatten().copied() {
         let host = cell.host(ix);
         let here = by_host.remove(&ix).unwrap_or_default();
@@ -294,13 +305,16 @@ fn each_host(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
         };
         let open = open && host.has_tags(&want.template.tags);
         for have in small(here.len())..if open { want.count } else { 0 } {
-            if draft.now < due {
+            if let Some(reason) = &blockage {
+                gap.blocked += 1;
+                gap.reason.clone_from(reason);
+            } else if draft.now < due {
                 draft.wake_at(due, &target.key.app);
                 gap.waits = true;
             } else if let Err(refusal) = placement::accepts(draft, &want.template, ix) {
                 placement::preempt(draft, &want.template, Some(ix));
                 gap.blocked += 1;
-                gap.refusal = Some(refusal);
+                gap.reason = refusal.to_string();
             } else if !draft.full(&target.key.app) {
                 let step = place(draft, target, want, revision, ix, Why::Missing { have, want: want.count });
                 draft.propose(alloc::vec![step]);
@@ -393,7 +407,7 @@ fn trouble(target: &Target<'_>, want: &Want, members: &Members<'_>, gap: &Gap, t
     let wait = crash::wait(members.crashes, want.count);
     let trouble = ProcessCondition {
         blocked: gap.blocked,
-        reason: gap.refusal.map_or_else(String::new, |refusal| refusal.to_string()),
+        reason: gap.reason.clone(),
         crashes: members.crashes.count,
         crashed_ms: members.crashes.last_ms,
         backoff_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
 use stdx::{Instant, Rng};
-use types::cell::{FormationCondition, FormationSpec, OneOff, Task, TaskProgress};
+use types::cell::{FormationCondition, FormationSpec, OneOff, Task, TaskProgress, VolumeHome};
 use types::host::{Claim, EndedJob, Host};
 use types::job::JobStatus;
 use types::{AppId, HostId, JobId, ReleaseId, TaskName, VolumeName};
@@ -27,7 +27,7 @@ pub enum Change {
     StatusGone(JobId),
     Ended(Box<EndedJob>),
     EndedGone { app: AppId, job: JobId },
-    Volume { volume: VolumeName, host: HostId },
+    Volume { volume: VolumeName, revision: u64, home: VolumeHome },
     VolumeGone(VolumeName),
     Formation { revision: u64, spec: Box<FormationSpec> },
     FormationGone { app: AppId, release: ReleaseId },
@@ -138,8 +138,11 @@ impl View {
                 self.scope.add_app(&record.app);
             }
             Change::EndedGone { app, job } => cell.drop_ended(&app, &job),
-            Change::Volume { volume, host } => cell.put_volume(volume, host),
-            Change::VolumeGone(volume) => cell.drop_volume(&volume),
+            Change::Volume { volume, revision, home } => self.put_volume(volume, revision, home),
+            Change::VolumeGone(volume) => {
+                cell.drop_volume(&volume);
+                self.scope = Scope::All;
+            }
             Change::Trouble(trouble) => cell.put_trouble(*trouble),
             Change::TroubleGone { app, release } => cell.drop_trouble(&app, &release),
             Change::Formation { revision, spec } => {
@@ -163,6 +166,15 @@ impl View {
                 }
             }
         }
+    }
+
+    fn put_volume(&mut self, volume: VolumeName, revision: u64, home: VolumeHome) {
+        let is_same = |old: &VolumeHome| old.host == home.host && old.held == home.held && old.missing == home.missing;
+        // The record does not name its app.
+        if !self.cell.volume(&volume).map_or(home.held.is_none(), is_same) {
+            self.scope = Scope::All;
+        }
+        self.cell.put_volume(volume, revision, home);
     }
 
     fn apply_task(&mut self, change: Change) {

@@ -112,6 +112,7 @@ fn task(old: &Task, notes: &mut Vec<String>) -> NewTask {
         args: old.args.clone(),
         process_type: old.process_type.clone(),
         resources: old.resources.clone(),
+        volumes: old.volumes.clone(),
         schedule,
         overlap: old.overlap,
         parts: old.parts,

@@ -8,7 +8,8 @@ use rpc_server::serve::Call;
 use store_client::table::Row;
 use types::app::{App, Release};
 use types::cell::{Task, Work};
-use types::{ApiError, Code, Fault, ReleaseId, TaskName};
+use types::job::VolumeMount;
+use types::{ApiError, Code, Fault, ReleaseId, TaskName, VolumeName};
 
 use crate::limits::{TASK_PARALLEL_MAX, TASK_PARTS_MAX, TASK_RETRIES_MAX, TASKS_MAX};
 use crate::records::change::{Change, json};
@@ -64,6 +65,20 @@ pub(crate) fn check(new: &NewTask) -> Result<(), ApiError> {
     Ok(())
 }
 
+fn check_volumes(app: &App, new: &NewTask) -> Result<(), ApiError> {
+    let mut mounts: Vec<VolumeMount> = Vec::new();
+    for (at, wanted) in new.volumes.iter().enumerate() {
+        let volume = VolumeName::of_app(&app.id, &wanted.name)
+            .map_err(|error| ApiError::invalid(&format!("volumes[{at}].name"), error.rule))?;
+        if mounts.iter().any(|mount| mount.path == wanted.path) {
+            return Err(ApiError::invalid(&format!("volumes[{at}].path"), "is the mount path of another volume"));
+        }
+        mounts.push(VolumeMount { volume, path: wanted.path.clone(), each_host: false });
+        validate::mounts(&app.id, &mounts, &[])?;
+    }
+    Ok(())
+}
+
 pub(crate) fn set(controller: &Controller, call: &Call, new: &NewTask) -> Result<Shown, ApiError> {
     set_for(controller, call, new, None)
 }
@@ -115,8 +130,13 @@ pub(crate) fn build(
 ) -> Result<Task, ApiError> {
     let now = os::clock::wall().unix_millis();
     let goes_on = before.filter(|before| before.schedule == new.schedule);
-    let work =
-        Work { args: new.args.clone(), process_type: new.process_type.clone(), resources: new.resources.clone() };
+    check_volumes(app, new)?;
+    let work = Work {
+        args: new.args.clone(),
+        process_type: new.process_type.clone(),
+        resources: new.resources.clone(),
+        volumes: new.volumes.clone(),
+    };
     Ok(Task {
         app: app.id.clone(),
         name: name.clone(),
@@ -136,8 +156,8 @@ pub(crate) fn build(
 /// The request that would recreate this task.
 pub(crate) fn as_asked(task: Task) -> NewTask {
     let Task { work, schedule, overlap, parts, parallel, retries, .. } = task;
-    let Work { args, process_type, resources } = work;
-    NewTask { args, process_type, resources, schedule, overlap, parts, parallel, retries, now: false }
+    let Work { args, process_type, resources, volumes } = work;
+    NewTask { args, process_type, resources, volumes, schedule, overlap, parts, parallel, retries, now: false }
 }
 
 /// Start a run immediately.

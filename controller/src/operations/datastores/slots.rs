@@ -59,7 +59,7 @@ pub(super) fn provide(
         seats(view, &hosts, &Vec::from_iter((1..=SLOTS_MAX).filter(|seat| !homes.contains_key(&volume(*seat)))));
     for seat in 1..=SLOTS_MAX {
         let home = match (view.wanted.seats.get(&seat), homes.get(&volume(seat))) {
-            (Some(seat), None) => VolumeHome { host: seat.host.clone(), unwanted: false, each_host: false },
+            (Some(seat), None) => VolumeHome { blank: true, ..VolumeHome::on(seat.host.clone()) },
             (None, Some(home)) if !home.unwanted => VolumeHome { unwanted: true, ..home.clone() },
             _ => continue,
         };

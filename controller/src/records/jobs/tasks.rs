@@ -7,8 +7,9 @@ use os::clock::WallTime;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
 use types::app::{App, Artifact, Release};
-use types::cell::{JobTemplate, Task, TaskProgress, Work};
-use types::{ApiError, Code, TaskName};
+use types::cell::{JobTemplate, Task, TaskProgress, TaskVolume, Work};
+use types::job::VolumeMount;
+use types::{ApiError, Code, TaskName, VolumeName};
 
 use super::template;
 use crate::limits::COMMIT_TRIES_MAX;
@@ -27,6 +28,7 @@ pub(crate) fn shown(task: Task, progress: Option<TaskProgress>) -> Shown {
         args: task.work.args,
         process_type: task.work.process_type,
         resources: task.work.resources,
+        volumes: task.work.volumes,
         schedule: task.schedule,
         overlap: task.overlap,
         parts: task.parts,
@@ -57,6 +59,12 @@ pub(crate) fn template_of(
     if let Some(resources) = &work.resources {
         spec.resources = resources.clone();
     }
+    let mount = |volume: &TaskVolume| {
+        // A decommissioned volume has a successor.
+        let name = VolumeName::of_app(&app.id, app.volume_for(&volume.name)).ok()?;
+        Some(VolumeMount { volume: name, path: volume.path.clone(), each_host: false })
+    };
+    spec.volumes = work.volumes.iter().filter_map(mount).collect();
     JobTemplate { spec, omni: false, tags: std::collections::BTreeMap::new() }
 }
 

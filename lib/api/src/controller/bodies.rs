@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use types::access::{Grant, Role, Token};
 use types::app::{Artifact, ArtifactKind, Image, Map, ProcessSpec, Strategy};
-use types::cell::{EndedRun, Overlap, TaskRun};
+use types::cell::{EndedRun, Overlap, TaskRun, TaskVolume};
 use types::job::{FileMount, PlatformAccess, Resources, VolumeMount};
 use types::limit::AtLimit;
 use types::retention::Retention;
@@ -252,6 +252,9 @@ pub struct NewTask {
     pub process_type: Option<ProcessType>,
     /// Limits that override those of the process type.
     pub resources: Option<Resources>,
+    /// The volumes that the task's jobs mount.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "or_null")]
+    pub volumes: Vec<TaskVolume>,
     /// A five-field cron expression, optionally followed by a time zone (default: UTC). If empty, the task runs only on
     /// request.
     #[serde(deserialize_with = "or_null")]
@@ -274,6 +277,7 @@ impl Default for NewTask {
             args: Vec::new(),
             process_type: None,
             resources: None,
+            volumes: Vec::new(),
             schedule: String::new(),
             overlap: Overlap::Skip,
             parts: 1,
@@ -297,6 +301,9 @@ pub struct Task {
     /// Limits that override those of the process type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<Resources>,
+    /// The volumes that the task's jobs mount.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<TaskVolume>,
     /// The cron schedule. If empty, the task runs only on request.
     pub schedule: String,
     /// The policy for a run that is due while the previous run is still active.

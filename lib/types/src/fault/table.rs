@@ -91,6 +91,11 @@ faults! {
         VolumeInUse = "volume_in_use", Conflict,
             "A volume cannot be removed or replaced while a job can write to it.",
             ["first scale its process type to zero: `slipway scale TYPE=0`"];
+        /// A volume has lost its directory or its host.
+        VolumeMissing = "volume_missing", Conflict,
+            "The volume has existed, so its jobs do not start on an empty one. A disk may not be mounted, or the host was removed.",
+            ["put its directory back, and its jobs start; or restore it: `slipway volume restore NAME --from-backup`",
+             "`slipway volume decommission NAME` gives its jobs an empty volume"];
         /// The resource does not exist.
         ResourceNotFound = "resource_not_found", NotFound,
             "The name is mistyped, or the resource was removed or belongs to another app.",
@@ -263,8 +268,9 @@ faults! {
             ["use another port; `slipway port` shows an app's ports, and `ss -ltnp` the listeners on a host"];
         /// The host with the job's volume cannot run the job.
         VolumeElsewhere = "volume_elsewhere", NoCapacity,
-            "A volume is stored on one host, and its jobs must run there. That host is unreachable, draining or full.",
-            ["bring that host back (see `slipway status`); to start with an empty volume on another host, run `slipway host remove HOST`"];
+            "A volume is stored on one host, and its jobs must run there. That host is unreachable or full.",
+            ["if the host is full, run `slipway volume move NAME`; if it is unreachable, bring it back (see `slipway status`)",
+             "if it is lost, run `slipway volume restore NAME --from-backup`, or `slipway volume decommission NAME` for an empty volume"];
         /// No host is accepting jobs.
         NoHostOpen = "no_host_open", NoCapacity,
             "All hosts are unreachable or draining.",
@@ -432,7 +438,7 @@ faults! {
         /// The host has the only copy of some volumes.
         HostHasVolumes = "host_has_volumes", Conflict,
             "Removing the host would lose their data.",
-            ["copy the data out of the jobs that use the volumes with `slipway cp`; `--force` abandons the volumes"];
+            ["`slipway host drain HOST` moves them to other hosts; `slipway host remove --force HOST` abandons them, and blocks their jobs"];
         /// This host was removed from its cluster.
         HostRemoved = "host_removed", Forbidden,
             "Other hosts have taken over its jobs. It needs a new invitation to rejoin.",

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use stdx::Instant;
 use types::host::{Capacity, Claim, History, StopOrder};
 use types::job::{DownReason, JobSpec, JobState, JobStatus, Lifecycle, Stdio};
-use types::{AppId, AppName, JobId, ProcessType, ReleaseId};
+use types::{AppId, AppName, JobId, ProcessType, ReleaseId, VolumeName};
 
 use super::hosts::HostIx;
 use super::index::Index;
@@ -102,6 +102,7 @@ pub struct ClaimEntry {
 #[derive(Debug, Default)]
 struct Extras {
     ports: Vec<u16>,
+    volumes: Box<[VolumeName]>,
     history: History,
 }
 
@@ -110,6 +111,12 @@ impl ClaimEntry {
     #[must_use]
     pub fn ports(&self) -> &[u16] {
         &self.extras.ports
+    }
+
+    /// The volumes that it mounts.
+    #[must_use]
+    pub fn volumes(&self) -> &[VolumeName] {
+        &self.extras.volumes
     }
 
     /// The reasons for its placement and its stop.
@@ -199,6 +206,7 @@ impl Claims {
             .find_group(&spec.app, spec.release.as_ref(), &spec.process_type)
             .unwrap_or_else(|| self.add_group(spec));
         let ports = host_ports(spec);
+        let volumes = spec.volumes.iter().map(|mount| mount.volume.clone()).collect();
         let entry = ClaimEntry {
             job: claim.job,
             host,
@@ -216,7 +224,7 @@ impl Claims {
             started_ms: 0,
             ended_ms: 0,
             down: None,
-            extras: Box::new(Extras { ports, history: claim.history }),
+            extras: Box::new(Extras { ports, volumes, history: claim.history }),
         };
         let ix = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use scheduler_core::cell::Presence;
 use scheduler_core::{Change, Guard, Outcome, Transaction, View, Write};
 use types::cell::{
-    DesiredProcess, FormationCondition, FormationSpec, JobTemplate, OneOff, Overlap, Task, TaskProgress, Work,
+    DesiredProcess, FormationCondition, FormationSpec, JobTemplate, OneOff, Overlap, Task, TaskProgress, VolumeHome,
+    Work,
 };
 use types::host::{Capacity, Claim, EndedJob, Host, HostState};
 use types::job::{Isolation, JobSpec, JobState, JobStatus, Lifecycle, NetworkMode, PlatformAccess, Resources, Stdio};
@@ -19,7 +20,7 @@ pub(crate) enum Value {
     Claim(Claim),
     Status(JobStatus),
     Ended(EndedJob),
-    Volume(HostId),
+    Volume(VolumeHome),
     Formation(FormationSpec),
     OneOff(OneOff),
     Task(Task),
@@ -88,6 +89,7 @@ impl Store {
             Guard::Claim { host, job, revision } => self.revision_of(&format!("claim/{host}/{job}")) == *revision,
             Guard::NoClaim { host, job } => self.revision_of(&format!("claim/{host}/{job}")) == 0,
             Guard::Absent { host } => self.revision_of(&format!("presence/{host}")) == 0,
+            Guard::Volume { volume, revision } => self.revision_of(&format!("volume/{volume}")) == *revision,
             Guard::VolumeUnplaced { volume } => self.revision_of(&format!("volume/{volume}")) == 0,
         }
     }
@@ -121,7 +123,9 @@ impl Store {
             }
             Write::ClaimGone { host, job } => (format!("claim/{host}/{job}"), None),
             Write::StatusGone { host, job } => (format!("status/{host}/{job}"), None),
-            Write::Volume { volume, host, .. } => (format!("volume/{volume}"), Some(Value::Volume(host))),
+            Write::Volume { volume, host, .. } => {
+                (format!("volume/{volume}"), Some(Value::Volume(VolumeHome::on(host))))
+            }
             Write::Request(one_off) => (format!("oneoff/{}", one_off.id), Some(Value::OneOff(*one_off))),
             Write::Progress(progress) => {
                 (format!("progress/{}/{}", progress.app, progress.task), Some(Value::Progress(*progress)))
@@ -164,7 +168,7 @@ pub(crate) fn change(revision: u64, key: &str, value: Option<Value>) -> Option<C
         Some(Value::Claim(claim)) => Change::Claim { revision, claim: Box::new(claim) },
         Some(Value::Status(status)) => Change::Status { host: host(), status: Box::new(status) },
         Some(Value::Ended(record)) => Change::Ended(Box::new(record)),
-        Some(Value::Volume(home)) => Change::Volume { volume: parts[1].parse().unwrap(), host: home },
+        Some(Value::Volume(home)) => Change::Volume { volume: parts[1].parse().unwrap(), revision, home },
         Some(Value::Formation(spec)) => Change::Formation { revision, spec: Box::new(spec) },
         Some(Value::OneOff(one_off)) => Change::OneOff { revision, one_off: Box::new(one_off) },
         Some(Value::Task(task)) => Change::Task { revision, task: Box::new(task) },

@@ -186,6 +186,7 @@ impl Story {
             "formation" => self.formation(&words, &flag),
             "drop" => self.store.delete(&format!("formation/{}/{}", words[1], words[2])),
             "run" => self.one_off(&words, &flag),
+            "volume" => self.volume(&words, flag("held")),
             "task" => {
                 let key = format!("task/{}/{}", words[1], words[2]);
                 let number = |name, usual| flag(name).map_or(usual, |text| text.parse().unwrap());
@@ -252,6 +253,16 @@ impl Story {
             processes,
         };
         self.store.put(&format!("formation/{app}/{release}"), Value::Formation(formation));
+    }
+
+    /// `volume NAME HOST [held=REASON] [missing]`: a volume's record.
+    fn volume(&mut self, words: &[&str], held: Option<&str>) {
+        let home = types::cell::VolumeHome {
+            held: held.map(str::to_owned),
+            missing: words.contains(&"missing"),
+            ..types::cell::VolumeHome::on(words[2].parse().unwrap())
+        };
+        self.store.put(&format!("volume/{}", words[1]), Value::Volume(home));
     }
 
     fn one_off<'a>(&mut self, words: &[&'a str], flag: &dyn Fn(&str) -> Option<&'a str>) {
