@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use testkit::TempDir;
 
+use crate::disk::device::Device;
+pub use crate::disk::device::{EXT4_BYTES_MIN, Journal};
 use crate::etcd::Etcd;
 use crate::http::{Answer, Connection};
 use crate::net::Net;
@@ -25,13 +27,25 @@ pub const HTTPS_PORT: u16 = 443;
 /// See [`HTTP_PORT`].
 pub const SSH_PORT: u16 = 2222;
 
+/// The stack layers that most tests need.
+const DEFAULT_LAYERS: [&str; 5] = ["run", "git", "static", "python", "installer"];
+
+/// The same with only the default Python, for hosts whose disks get copies instead of hard links.
+pub const FEW_LAYERS: [&str; 5] = ["run", "git", "static", "python-3.13", "installer"];
+
+/// Timeout for the killed processes of a host to end.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(120);
+
 static SERIAL: AtomicU8 = AtomicU8::new(0);
 
 /// What a cluster is made with.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Size of a file system of its own for its data; none shares this machine's.
+    /// Size of a file system of its own for its data; none shares this machine's. From [`EXT4_BYTES_MIN`], a power cut drops its
+    /// unsynced writes.
     pub disk_bytes: Option<u64>,
+    /// The cached stack layers that it starts with; by default those that most tests need.
+    pub layers: Option<&'static [&'static str]>,
     /// Its store is a cluster of etcd. `TESTBED_STORE=etcd` in the environment says so for all.
     pub on_etcd: bool,
     /// Whether other hosts may come in.
@@ -61,8 +75,8 @@ pub struct Cluster {
     options: Options,
     /// The first process of its pid namespace: when it dies, all die.
     first: Option<Child>,
-    /// Who has its disk mounted, if it has one of its own: the power may go, the disk stays.
-    disk: Option<Child>,
+    /// Its own disk, if it has one.
+    disk: Option<Device>,
     daemon: Option<Child>,
     janitor: Child,
     /// Its store, if that is elsewhere.
@@ -97,7 +111,7 @@ impl Cluster {
         let janitor = janitor(&net, dir.path(), &instance);
         std::fs::create_dir_all(dir.path().join("home/.ssh")).unwrap();
         std::fs::create_dir_all(dir.path().join("data")).unwrap();
-        let disk = options.disk_bytes.map(|bytes| disk(&dir.path().join("data"), bytes));
+        let disk = options.disk_bytes.map(|bytes| Device::new(&dir.path().join("data"), bytes));
         let (first, daemon, etcd) = (None, None, None);
         let mut cluster = Cluster { net, dir, instance, options, first, disk, daemon, janitor, etcd, purged: false };
         cluster.power_on();
@@ -143,16 +157,23 @@ impl Cluster {
         self.options.disk_bytes
     }
 
+    /// The options of a new host that is equipped like this one.
+    pub(crate) fn equipment(&self) -> Options {
+        Options { disk_bytes: self.options.disk_bytes, layers: self.options.layers, ..Options::default() }
+    }
+
     /// Where its data are to be seen from here.
     #[must_use]
     pub fn data(&self) -> PathBuf {
-        let data = self.path("data");
-        match &self.disk {
-            None => data,
-            Some(disk) => {
-                let root = PathBuf::from(format!("/proc/{}/root", disk.id()));
-                root.join(data.strip_prefix("/").expect("the folder has a whole path"))
-            }
+        self.disk.as_ref().map_or_else(|| self.path("data"), Device::root)
+    }
+
+    /// The path of its configuration, below `data` if that is a disk which loses unsynced writes.
+    fn config(&self, data: &Path) -> PathBuf {
+        if self.disk.as_ref().is_some_and(Device::loses_writes) {
+            data.join("host.json")
+        } else {
+            self.path("host.json")
         }
     }
 
@@ -162,7 +183,7 @@ impl Cluster {
         let net = format!("--net=/run/netns/{}", self.net.name);
         let mut command = Command::new("nsenter");
         if let Some(disk) = &self.disk {
-            command.arg(format!("--mount=/proc/{}/ns/mnt", disk.id()));
+            command.arg(disk.namespace());
         }
         command
             .args([&net, "unshare", "--mount", "--pid", "--fork", "--mount-proc"])
@@ -179,12 +200,12 @@ impl Cluster {
         self.first = Some(first);
     }
 
-    /// The number, on this machine, of the first process in the cluster's pid namespace.
-    fn first_pid(&self) -> u32 {
-        let unshare = self.first.as_ref().unwrap().id();
+    /// The number, on this machine, of the first process in the cluster's pid namespace. None once all its processes have ended.
+    fn first_pid(&self) -> Option<i32> {
+        let unshare = self.first.as_ref()?.id();
         // `nsenter` becomes `unshare`, whose only child is the first process.
-        let children = std::fs::read_to_string(format!("/proc/{unshare}/task/{unshare}/children")).unwrap();
-        children.split_whitespace().next().unwrap().parse().unwrap()
+        let children = std::fs::read_to_string(format!("/proc/{unshare}/task/{unshare}/children")).ok()?;
+        children.split_whitespace().next()?.parse().ok()
     }
 
     /// A command that runs inside, with the cluster's home and configuration.
@@ -194,12 +215,14 @@ impl Cluster {
         let home = self.path("home");
         let known_hosts = self.path("home/.ssh/known_hosts");
         let key = self.path("home/.ssh/id_ed25519");
+        // `nsenter` rejects the word, so a command fails while the power is off.
+        let target = self.first_pid().map_or_else(|| "powered-off".to_owned(), |pid| pid.to_string());
         command
-            .args(["--target", &self.first_pid().to_string(), "--mount", "--pid", "--net", "--wd=."])
+            .args(["--target", &target, "--mount", "--pid", "--net", "--wd=."])
             .arg("--")
             .arg(program)
             .env("HOME", &home)
-            .env("SLIPWAY_CONFIG", self.path("host.json"))
+            .env("SLIPWAY_CONFIG", self.config(&self.path("data")))
             .env("NO_COLOR", "1")
             // A file of its own: git puts a new one in its place when it writes, and root's would take that of a device.
             .env("GIT_CONFIG_GLOBAL", self.path("home/.gitconfig"))
@@ -288,7 +311,7 @@ impl Cluster {
             let words: Vec<&[u8]> = line.split(|byte| *byte == 0).filter(|word| !word.is_empty()).collect();
             matches!(words[..], [program, b"host"] | [program, b"--config", _, b"host"] if program.ends_with(b"slipway"))
         };
-        let processes = std::fs::read_dir(format!("/proc/{}/root/proc", self.first_pid())).ok()?;
+        let processes = std::fs::read_dir(format!("/proc/{}/root/proc", self.first_pid()?)).ok()?;
         // A child that it has just forked looks the same, and is younger.
         processes.flatten().filter(is_daemon).filter_map(|entry| entry.file_name().to_str()?.parse().ok()).min()
     }
@@ -313,19 +336,40 @@ impl Cluster {
         let _ = daemon.wait();
     }
 
-    /// kill -9 of everything at once: daemon, shims, jobs. Then the power is on again, and nothing runs.
+    /// Cut the power of these hosts at the same instant, and leave it off until [`Cluster::power_cut`] restores it.
+    ///
+    /// No disk is shut down before every process of every host has ended, so nothing is acknowledged that a disk has refused.
+    /// Ending a process writes nothing back.
+    ///
+    /// # Panics
+    /// If processes stay.
+    pub fn cut_power(hosts: &[Cluster], journal: Journal) {
+        let firsts: Vec<i32> = hosts.iter().filter_map(Cluster::first_pid).collect();
+        for first in firsts {
+            nix::sys::signal::kill(nix::unistd::Pid::from_raw(first), nix::sys::signal::Signal::SIGKILL).unwrap();
+        }
+        for host in hosts {
+            testkit::wait_until("the processes of a host to end", EXIT_TIMEOUT, || {
+                host.wake();
+                thaw(&Path::new("/sys/fs/cgroup/freezer").join(&host.instance));
+                host.first_pid().is_none().then_some(())
+            });
+        }
+        hosts.iter().filter_map(|host| host.disk.as_ref()).for_each(|disk| disk.shut_down(journal));
+    }
+
+    /// kill -9 of everything at once: daemon, shims, jobs. An ext4 disk of its own loses its unsynced writes. Then the power is on
+    /// again, and nothing runs.
     ///
     /// # Panics
     /// If processes stay.
     pub fn power_cut(&mut self, after: AfterCut) {
-        let first = self.first_pid();
-        let pid = nix::unistd::Pid::from_raw(i32::try_from(first).unwrap());
-        nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
-        self.wake();
+        Cluster::cut_power(std::slice::from_ref(self), Journal::Lost);
         if let Some(mut daemon) = self.daemon.take() {
             let _ = daemon.wait();
         }
         let _ = self.first.take().unwrap().wait();
+        self.disk.iter().for_each(Device::remount);
         if after == AfterCut::NothingButDisk {
             let name = &self.net.name;
             let _ = shell::sh("ip", &["-n", name, "link", "delete", &format!("{}0", self.instance)]);
@@ -456,7 +500,7 @@ impl Cluster {
     /// If it fails.
     pub fn purge(&mut self) {
         // Somebody may have done so from inside.
-        if self.path("host.json").exists() {
+        if self.config(&self.data()).exists() {
             let _ = self.slipway(&["host", "stop", "--purge", "--yes"]).ok();
         }
         self.purged = true;
@@ -480,7 +524,7 @@ impl Cluster {
 
     /// Take over what other clusters have made of the layers that most tests need.
     fn load_stack(&self) {
-        self.load_layers(&["run", "git", "static", "python", "installer"]);
+        self.load_layers(self.options.layers.unwrap_or(&DEFAULT_LAYERS));
     }
 
     /// The same for these layers and all versions of these runtimes, by hard links where that can be.
@@ -499,6 +543,7 @@ impl Cluster {
                 let _ = shell::sh("cp", &[how, entry.path().to_str().unwrap(), to.to_str().unwrap()]);
             }
         }
+        self.disk.iter().for_each(Device::sync);
     }
 
     /// Keep what this cluster made.
@@ -543,15 +588,11 @@ fn hear(child: &mut Child) {
     child.stdout.as_mut().unwrap().read_exact(&mut ready).unwrap();
 }
 
-/// A program that has a disk mounted at `data`, for itself, until its input ends: in memory, or from 3 GiB on ext4 in a file.
-fn disk(data: &Path, bytes: u64) -> Child {
-    const MOUNT: &str = r#"if (($1 < 3 << 30)); then mount -t tmpfs -o "size=$1" none "$2"
-        else truncate -s "$1" "$2.img" && mkfs.ext4 -qm0 "$2.img" && mount -o loop "$2.img" "$2" && rmdir "$2/lost+found"; fi && printf . && read -r _"#;
-    let mut command = Command::new("unshare");
-    command.args(["--mount", "bash", "-c", MOUNT, "bash", &bytes.to_string()]).arg(data);
-    let mut disk = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    hear(&mut disk);
-    disk
+/// Thaw a control group of version 1 and those below it. A frozen process does not end even when it is killed.
+fn thaw(group: &Path) {
+    let Ok(entries) = std::fs::read_dir(group) else { return };
+    let _ = std::fs::write(group.join("freezer.state"), "THAWED");
+    entries.flatten().filter(|entry| entry.path().is_dir()).for_each(|entry| thaw(&entry.path()));
 }
 
 /// A program that ends with this.
@@ -581,10 +622,10 @@ impl Drop for Cluster {
         // The end of its input is the janitor's sign.
         drop(self.janitor.stdin.take());
         let _ = self.janitor.wait();
-        for mut child in [self.first.take(), self.daemon.take(), self.disk.take()].into_iter().flatten() {
-            // The disk goes when nobody has anything to say to it; `wait` sees to that.
+        for mut child in [self.first.take(), self.daemon.take()].into_iter().flatten() {
             let _ = child.wait();
         }
+        drop(self.disk.take());
     }
 }
 

@@ -1,4 +1,4 @@
-//! Disk corruption for the log of a stopped store member.
+//! Disk faults: a full disk, and corruption of the log of a stopped store member. [`device`] has the disks themselves.
 //!
 //! Relies only on the log's framing: a length and a checksum of 4 bytes each, then that many bytes; zeros follow the last frame.
 
@@ -8,6 +8,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use stdx::Rng;
+
+pub(crate) mod device;
 
 const HEADER_BYTES: usize = 8;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use stdx::Rng;
 
-use crate::cluster::{AfterCut, Options};
+use crate::cluster::{AfterCut, Journal, Options};
 use crate::delay::Delay;
 use crate::{Cluster, disk, shell};
 
@@ -64,15 +64,24 @@ impl Hosts {
     /// If they do not come up.
     #[must_use]
     pub fn start_on_disks(disks: &[Option<u64>]) -> Hosts {
-        let mut first = Cluster::make(Options { is_open: true, disk_bytes: disks[0], ..Options::default() });
+        Hosts::start_with(&Vec::from_iter(disks.iter().map(|disk| Options { disk_bytes: *disk, ..Options::default() })))
+    }
+
+    /// The same, with the options of each host.
+    ///
+    /// # Panics
+    /// If they do not come up.
+    #[must_use]
+    pub fn start_with(options: &[Options]) -> Hosts {
+        let mut first = Cluster::make(Options { is_open: true, ..options[0].clone() });
         first.boot();
         if !Cluster::stack_cache().exists() {
             // Else all of them would make it, and the git receiver may go to another than the first.
             let _ = first.slipway(&["host", "start", "--wait"]).ok();
         }
         let mut hosts = Hosts { hosts: vec![first], weather: Weather::default() };
-        for disk in &disks[1..] {
-            let host = hosts.join(*disk);
+        for options in &options[1..] {
+            let host = hosts.join(options.clone());
             hosts.hosts.push(host);
         }
         hosts.wait_ready();
@@ -89,15 +98,15 @@ impl Hosts {
     }
 
     /// Let one more host in, and start it.
-    fn join(&self, disk_bytes: Option<u64>) -> Cluster {
-        let mut host = Cluster::make(Options { joins: Some(self.token()), disk_bytes, ..Options::default() });
+    fn join(&self, options: Options) -> Cluster {
+        let mut host = Cluster::make(Options { joins: Some(self.token()), ..options });
         host.boot();
         host
     }
 
     /// A new host in the place of one that was removed from the cluster.
     pub fn replace(&mut self, host: usize) {
-        let new = self.join(self.hosts[host].disk_bytes());
+        let new = self.join(self.hosts[host].equipment());
         self.hosts[host] = new;
     }
 
@@ -211,6 +220,7 @@ impl Hosts {
     /// Cut the power of all at once, and give it back.
     pub fn power_cut_all(&mut self) {
         self.weather.still.clear();
+        Cluster::cut_power(&self.hosts, Journal::Lost);
         self.hosts.iter_mut().for_each(|host| host.power_cut(AfterCut::NothingButDisk));
         self.hosts.iter_mut().for_each(Cluster::boot);
     }

@@ -7,14 +7,15 @@
 //! The replicated store is tested separately, as several members in their own network: see [`store`].
 //!
 //! A cluster has its own pid, mount and network namespace, cgroup and directory. Killing the first process of its pid namespace
-//! is a power cut: everything dies at once. Its network is one veth to a gateway namespace, which leads to the other hosts of
-//! this process and to the package registries. The outer machine forwards nothing and cannot reach the hosts.
+//! is a power cut: everything dies at once, and a host with its own ext4 disk loses its unsynced writes. Its network is one veth
+//! to a gateway namespace, which leads to the other hosts of this process and to the package registries. The outer machine
+//! forwards nothing and cannot reach the hosts.
 #![expect(
     clippy::unwrap_used,
     clippy::print_stderr,
     reason = "a test bed stops at what it did not expect, and says so"
 )]
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 pub mod app;
 pub mod cluster;

@@ -28,11 +28,12 @@ pub const USAGE: &str =
   lose HOST PERCENT           drop PERCENT of its incoming packets
   fill-disk HOST              fill its data disk completely
   tear HOST                   cut its power, leave half a record at the end of its store's log, and start it
-  powercut HOST|all           cut the power and restore it; `--off` leaves it off, `boot HOST` starts it
+  powercut HOST|all           cut the power and restore it; `--off` leaves it off, `boot HOST` starts it; with --disks,
+                              unsynced writes are lost
   heal                        repair the network, free the disks and thaw paused hosts
 ";
 
-/// The disk of a host, in memory: only what is written takes any.
+/// The size of a host's disk, which is a sparse file.
 const DISK_BYTES: u64 = 4 << 30;
 
 fn socket() -> PathBuf {

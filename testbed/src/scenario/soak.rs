@@ -9,7 +9,7 @@ use stdx::{Instant, Rng};
 
 use super::deploys::release_app;
 use crate::app::App;
-use crate::cluster::AfterCut;
+use crate::cluster::{self, AfterCut, FEW_LAYERS, Journal};
 use crate::dns::Resolver;
 use crate::hosts::Hosts;
 use crate::http::Connection;
@@ -27,7 +27,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(90);
 /// Longer than a daemon asks a store that does not answer.
 const LONELY: Duration = Duration::from_secs(20);
 
-/// The disk of the host that has one of its own, in memory: a host's layers and some room.
+/// The size of a host's own disk: its layers and some free space.
 const DISK_BYTES: u64 = 4 << 30;
 
 /// A port of hosts that leads to the app.
@@ -196,12 +196,13 @@ struct Soak {
 #[must_use]
 pub fn run(options: &Options) -> Report {
     let kinds: Vec<Fault> = if options.only.is_empty() { Fault::ALL.to_vec() } else { options.only.clone() };
-    // It is the last: the first keeps repositories, which are to outlive everything.
-    let mut disks = vec![None; options.hosts];
-    if kinds.contains(&Fault::Full) {
-        disks[options.hosts - 1] = Some(DISK_BYTES);
-    }
-    let hosts = Hosts::start_on_disks(&disks);
+    let cuts_power = kinds.contains(&Fault::Power) || kinds.contains(&Fault::PowerOfAll);
+    let host_options = |host: usize| {
+        // Only the last host's disk is filled.
+        let has_disk = cuts_power || (kinds.contains(&Fault::Full) && host + 1 == options.hosts);
+        cluster::Options { disk_bytes: has_disk.then_some(DISK_BYTES), layers: Some(&FEW_LAYERS), ..Default::default() }
+    };
+    let hosts = Hosts::start_with(&Vec::from_iter((0..options.hosts).map(host_options)));
     let _ = release_app(&hosts.hosts[0], "web");
     for name in ["friend", "stranger"] {
         let files = [("ask.py", ASKER), ("requirements.txt", ""), ("Procfile", "web: python3 ask.py\n")];
@@ -339,6 +340,7 @@ impl Soak {
 
     /// All hosts lose their power; gives the moment at which most had it again.
     fn cut_all(&mut self, after: AfterCut) -> Instant {
+        Cluster::cut_power(&self.hosts.hosts, if self.rng.chance(1, 2) { Journal::Lost } else { Journal::Committed });
         self.hosts.hosts.iter_mut().for_each(|host| host.power_cut(after));
         let mut order: Vec<usize> = (0..self.hosts.hosts.len()).collect();
         let mut quorum = None;
