@@ -31,7 +31,9 @@ cargo xtask testbed VERB
                               the time of each step
   rollovers [N] [--seed S]    N deployments (50) of all strategies on 3 hosts, in each of which the acting controller, the scheduler
                               or a host's daemon is killed
-  powercuts [N] [--seed S]    N power cuts (50) at random moments
+  powercuts [N] [--hosts N] [--seed S] [--only WORKLOAD,..] [--plant COMPONENT,..|all]
+                              N power cuts (50) of all hosts (1) that drop unsynced writes, during changes of every kind; then one
+                              for each planted missing sync, which the checks must detect
   kills [N] [--seed S]        kill -9 of the daemon N times (200) while jobs write, start and end
   starts [N]                  N jobs (1000) one after the other: start latency and leaked resources
   density [N]                 memory overhead of each of N idle jobs (200)
@@ -81,7 +83,7 @@ fn run() -> Result<()> {
         Some(verb) if verb.starts_with("push-") => return pushes(&verb["push-".len()..], &args[1..]),
         Some("deploys") => return deploys(number(1, 20), number(2, 200)),
         Some("rollouts") => return rollouts(&args),
-        Some("powercuts") => return powercuts(number(1, 50), seed(&args)?),
+        Some("powercuts") => return powercuts(number(1, 50), &args),
         Some("kills") => kills(number(1, 200), seed(&args)?),
         Some("starts") => starts(number(1, 1_000)),
         Some("density") => density(number(1, 200)),
@@ -357,20 +359,38 @@ fn seed(args: &[String]) -> Result<u64> {
     Ok(seed)
 }
 
-fn powercuts(cuts: u32, seed: u64) -> Result<()> {
-    let mut cluster = Cluster::start(Options::default());
-    let report = power::run(&mut cluster, cuts, seed);
-    println!(
-        "{} power cuts {:?}: all apps answered each time, median {:.1} s, slowest {:.1} s; {} acknowledged changes checked, 0 lost; seed {seed}",
-        report.cuts,
-        report.during,
-        report.median.as_secs_f64(),
-        report.slowest.as_secs_f64(),
-        report.checked
-    );
-    cluster.purge();
-    if report.slowest > ANSWER_MAX {
-        bail!("the slowest answer took {:.1} s", report.slowest.as_secs_f64());
+/// The names that follow a flag, separated by commas. Each must be `known`.
+fn names_flag<'a>(args: &'a [String], name: &str, known: &[&str]) -> Result<Option<Vec<&'a str>>> {
+    let names: Option<Vec<&str>> = flag(args, name)?.map(|names| names.split(',').collect());
+    if let Some(unknown) = names.iter().flatten().find(|name| !known.contains(*name)) {
+        bail!("{name} takes some of {}, not {unknown:?}", known.join(","));
+    }
+    Ok(names)
+}
+
+fn powercuts(cuts: u32, args: &[String]) -> Result<()> {
+    let hosts = usize::try_from(number_flag(args, "--hosts")?.unwrap_or(1))?;
+    if hosts == 0 {
+        bail!("--hosts takes a number from 1");
+    }
+    let components = [&power::PLANTS.map(|plant| plant.name)[..], &["all"]].concat();
+    let planted = names_flag(args, "--plant", &components)?.unwrap_or_default();
+    let plants = power::PLANTS.iter().filter(|plant| planted.contains(&plant.name) || planted.contains(&"all"));
+    let all: Vec<&str> = power::workloads();
+    let mut workloads = names_flag(args, "--only", &all)?.unwrap_or(all);
+    workloads.extend(plants.clone().map(|plant| plant.workload));
+    let mut rig = power::Rig::start(hosts, &workloads, seed(args)?);
+    let mut slowest = Duration::ZERO;
+    if cuts > 0 {
+        let report = rig.cut(cuts).and_then(|()| rig.finish()).map_err(anyhow::Error::msg)?;
+        println!("{report}");
+        slowest = report.responses.into_iter().max().unwrap_or_default();
+    }
+    for plant in plants {
+        println!("planted in {}, and found: {}", plant.name, rig.find(plant).map_err(anyhow::Error::msg)?);
+    }
+    if slowest > ANSWER_MAX {
+        bail!("the slowest response took {:.1} s", slowest.as_secs_f64());
     }
     Ok(())
 }

@@ -1,234 +1,269 @@
-//! Power cuts at random moments: everything answers again, and nothing that was acknowledged is lost.
+//! Power cuts that drop unsynced writes: everything recovers with no manual step, and no acknowledged change is lost.
+//!
+//! In each round some [workloads](workload::WORKLOADS) make changes in a loop. All hosts lose their power at once, only their
+//! daemons are started, and every workload checks its changes. A [`Plant`] disables the syncs of one component, to prove that
+//! the checks can fail.
+//!
+//! ext4 commits all pending directory changes with any sync. A missing sync of a file's content is therefore found far more
+//! reliably than a missing sync of a directory.
 
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use stdx::Rng;
 
-use super::deploys::release_app;
-use crate::cluster::AfterCut;
-use crate::{App, Cluster, say};
+use self::workload::{Depth, Failure, WORKLOADS, Workload};
+use super::{percentile, seconds};
+use crate::cluster::{self, AfterCut, FEW_LAYERS, Journal};
+use crate::{App, Cluster, Hosts, say};
 
-/// How long an app may take to answer after the power came back.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+mod apps;
+mod data;
+mod plant;
+mod workload;
 
-/// What came of it.
+pub use plant::{PLANTS, Plant};
+
+/// Timeout for a change to succeed, and for a check to pass after the power is back.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
+
+/// Delay before a failed change or check is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The size of each host's disk, which is a sparse file.
+const DISK_BYTES: u64 = 8 << 30;
+
+/// Cuts in which a planted fault must be found. An unrelated sync of the whole disk can hide it in one.
+const PLANTED_CUTS_MAX: u32 = 3;
+
+/// A static app that every run has.
+const SITE: &str = "site";
+
+/// The names of all workloads.
+#[must_use]
+pub fn workloads() -> Vec<&'static str> {
+    WORKLOADS.iter().map(|(name, _)| *name).collect()
+}
+
+/// The figures of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Power cuts.
+    /// The number of power cuts.
     pub cuts: u32,
-    /// What was going on at each, counted.
-    pub during: std::collections::BTreeMap<&'static str, u32>,
-    /// From the daemon's start to the last app's answer: the slowest.
-    pub slowest: Duration,
-    /// The median of the same.
-    pub median: Duration,
-    /// Acknowledged changes that were looked for again.
-    pub checked: u32,
+    /// The number of cuts during which each workload was running.
+    pub during: BTreeMap<&'static str, u32>,
+    /// The number of acknowledged changes, by workload. One change of a datastore is a batch of commits.
+    pub acknowledged: BTreeMap<&'static str, u64>,
+    /// For each cut, the time from the start of the daemons to an app's first response.
+    pub responses: Vec<Duration>,
 }
 
-/// What is under way when the power goes.
-const ACTIONS: [&str; 7] = ["nothing", "push", "deploy", "scale", "create", "delete", "key"];
-
-/// How long an action takes at most, about: the power goes somewhere within.
-fn span_millis(action: &str) -> u64 {
-    match action {
-        "push" => 2_000,
-        "deploy" | "scale" => 700,
-        "create" | "delete" | "key" => 60,
-        _ => 300,
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{} power cuts, during {:?}", self.cuts, self.during)?;
+        let total: u64 = self.acknowledged.values().sum();
+        writeln!(f, "{total} acknowledged changes, 0 lost, 0 manual steps: {:?}", self.acknowledged)?;
+        let [median, slowest] = [50, 100].map(|percent| seconds(percentile(self.responses.clone(), percent)));
+        write!(f, "an app responded after {median} s (median), at most {slowest} s")
     }
 }
 
-/// What users were told is so.
-struct Acknowledged {
-    /// The value of `RELEASE`, last acknowledged; and the one that was asked for and may or may not be.
-    release: String,
-    maybe_release: Option<String>,
-    web: u32,
-    maybe_web: Option<u32>,
-    apps: Vec<String>,
-    deleted: Vec<String>,
-    keys: Vec<String>,
-    page: u32,
-    maybe_page: Option<u32>,
+/// Hosts on their own disks, with workloads.
+pub struct Rig {
+    hosts: Hosts,
+    workloads: Vec<(&'static str, Box<dyn Workload>)>,
+    rng: Rng,
+    report: Report,
 }
 
-/// Cut the power `cuts` times.
-///
-/// # Panics
-/// If an app does not come back or something acknowledged is gone.
-#[must_use]
-pub fn run(cluster: &mut Cluster, cuts: u32, seed: u64) -> Report {
-    let mut rng = Rng::new(seed);
-    let mut report = Report { cuts, ..Report::default() };
-    let mut known = prepare(cluster);
-    let mut times = Vec::new();
-    for cut in 1..=cuts {
-        let action = ACTIONS[rng.index(ACTIONS.len())];
-        let wait = Duration::from_millis(rng.below(span_millis(action)));
-        let after = if rng.chance(1, 2) { AfterCut::Remains } else { AfterCut::NothingButDisk };
-        act(cluster, action, cut, wait, after, &mut known);
-        let (took, checked) = come_back(cluster, &mut known, cut, seed);
-        *report.during.entry(action).or_default() += 1;
-        report.checked += checked;
-        times.push(took);
+impl Rig {
+    /// Start `hosts` hosts and set up the named workloads.
+    ///
+    /// # Panics
+    /// If the set-up fails.
+    #[must_use]
+    pub fn start(hosts: usize, names: &[&str], seed: u64) -> Rig {
+        let options =
+            cluster::Options { disk_bytes: Some(DISK_BYTES), layers: Some(&FEW_LAYERS), ..Default::default() };
+        let hosts = Hosts::start_with(&vec![options; hosts]);
+        App::from_files(&hosts.hosts[0], SITE, &[("index.html", "site\n")]).deploy(&[]);
+        let chosen = WORKLOADS.iter().filter(|(name, _)| names.contains(name));
+        let workloads = chosen.map(|(name, set_up)| (*name, set_up(&hosts.hosts))).collect();
+        Rig { hosts, workloads, rng: Rng::new(seed), report: Report::default() }
+    }
+
+    /// Cut the power `cuts` times. The workloads take turns to time the cut, and a random quarter of the others runs too.
+    ///
+    /// # Errors
+    /// The first acknowledged change that is lost or damaged, or the first workload that does not recover.
+    pub fn cut(&mut self, cuts: u32) -> Result<(), String> {
+        let mut turns = Vec::new();
+        for _ in 0..cuts {
+            if turns.is_empty() {
+                turns.extend(self.workloads.iter().map(|(name, _)| *name));
+            }
+            let mut running = vec![turns.swap_remove(self.rng.index(turns.len()))];
+            for (name, _) in &self.workloads {
+                if self.rng.chance(1, 4) && *name != running[0] {
+                    running.push(*name);
+                }
+            }
+            // The instant after an acknowledgement is the most likely to lose it.
+            let percent = if self.rng.chance(1, 4) { 0 } else { self.rng.below(100) };
+            let depth = |name: &str| Some(if running.contains(&name) { Depth::Full } else { Depth::Quick });
+            let round = self
+                .interrupt(&running, percent)
+                .and_then(|()| self.recover(&depth).map_err(|failure| failure.to_string()));
+            round.map_err(|error| self.explain(&error))?;
+        }
+        Ok(())
+    }
+
+    /// Check everything in full, and have every workload make one more change.
+    ///
+    /// # Errors
+    /// As [`Rig::cut`].
+    pub fn finish(&mut self) -> Result<Report, String> {
+        self.check(&|_| Some(Depth::Full)).map_err(|failure| self.explain(&failure.to_string()))?;
+        let host = &self.hosts.hosts[0];
+        let changed = self.workloads.iter_mut().try_for_each(|(name, workload)| {
+            retry(|| workload.change(host).map_err(Failure::Unavailable))
+                .map_err(|failure| format!("no change succeeds: {}", failure.of(name)))
+        });
+        changed.map_err(|error| self.explain(&error))?;
+        Ok(self.report.clone())
+    }
+
+    /// Cut the power while a component's syncs do nothing. Returns the loss that the checks found. The component may stay damaged.
+    ///
+    /// # Errors
+    /// If the checks find nothing.
+    pub fn find(&mut self, plant: &Plant) -> Result<String, String> {
+        for _ in 0..PLANTED_CUTS_MAX {
+            let tracers: Vec<_> = self.hosts.hosts.iter().filter_map(|host| plant.attach(host)).collect();
+            if tracers.is_empty() {
+                return Err(format!("no process of {} is running", plant.name));
+            }
+            self.interrupt(&[plant.workload], 0)?;
+            drop(tracers);
+            if let Err(failure) = self.recover(&|name| (name == plant.workload).then_some(Depth::Full)) {
+                return Ok(failure.to_string());
+            }
+        }
+        Err(format!("the missing syncs of {} were not found in {PLANTED_CUTS_MAX} cuts", plant.name))
+    }
+
+    /// Run workloads until the first has had a change acknowledged, then for `percent` of that change's duration, and cut the power.
+    fn interrupt(&mut self, running: &[&'static str], percent: u64) -> Result<(), String> {
+        let journal = if self.rng.chance(1, 2) { Journal::Lost } else { Journal::Committed };
+        let hosts = &self.hosts.hosts;
+        let is_cut = &AtomicBool::new(false);
+        let (sender, durations) = mpsc::sync_channel(1);
+        let (first, outcomes) = std::thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for (name, workload) in self.workloads.iter_mut().filter(|(name, _)| running.contains(name)) {
+                let sender = (*name == running[0]).then(|| sender.clone());
+                threads.push((*name, scope.spawn(move || repeat(&mut **workload, &hosts[0], is_cut, sender))));
+            }
+            let first: Option<Duration> = durations.recv_timeout(RECOVERY_TIMEOUT).ok();
+            os::clock::pause(first.unwrap_or_default() * u32::try_from(percent).unwrap() / 100);
+            is_cut.store(true, Ordering::SeqCst);
+            Cluster::cut_power(hosts, journal);
+            (first, Vec::from_iter(threads.into_iter().map(|(name, thread)| (name, thread.join().unwrap()))))
+        });
+        self.report.cuts += 1;
+        say(&format!("cut {} during {running:?}, {percent} % into a change, journal {journal:?}", self.report.cuts));
+        let after = if self.rng.chance(1, 4) { AfterCut::Remains } else { AfterCut::NothingButDisk };
+        self.hosts.hosts.iter_mut().for_each(|host| host.power_cut(after));
+        for (name, (count, error)) in outcomes {
+            *self.report.during.entry(name).or_default() += 1;
+            *self.report.acknowledged.entry(name).or_default() += count;
+            if name == running[0] && first.is_none() {
+                return Err(format!("{name}: no change succeeds: {error}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Start the daemons and nothing else, and run the checks.
+    fn recover(&mut self, depth: &dyn Fn(&str) -> Option<Depth>) -> Result<(), Failure> {
+        let start = os::clock::now();
+        self.hosts.hosts.iter_mut().for_each(Cluster::boot);
+        for host in &self.hosts.hosts {
+            retry(|| workload::page(host, SITE)).map_err(|failure| failure.of(SITE))?;
+        }
+        let response = os::clock::now().since(start);
+        self.report.responses.push(response);
+        self.check(depth)?;
         say(&format!(
-            "cut {cut} of {cuts} during {action} after {} ms: answers after {:.1} s",
-            wait.as_millis(),
-            took.as_secs_f64()
+            "an app responds after {} s, checks pass after {} s",
+            seconds(response),
+            seconds(os::clock::now().since(start))
         ));
+        Ok(())
     }
-    times.sort();
-    report.slowest = times.last().copied().unwrap_or_default();
-    report.median = times.get(times.len() / 2).copied().unwrap_or_default();
-    report
-}
 
-fn prepare(cluster: &Cluster) -> Acknowledged {
-    let _ = release_app(cluster, "state");
-    let pages = App::from_files(cluster, "pages", &[("index.html", "page 0\n")]);
-    let pushed = pages.push();
-    assert_eq!(pushed.code, 0, "{pushed}");
-    let _ = cluster.wait_answer("state", Duration::from_secs(30));
-    let _ = cluster.wait_answer("pages", Duration::from_secs(30));
-    Acknowledged {
-        release: "first".to_owned(),
-        maybe_release: None,
-        web: 1,
-        maybe_web: None,
-        apps: Vec::new(),
-        deleted: Vec::new(),
-        keys: Vec::new(),
-        page: 0,
-        maybe_page: None,
+    /// Run the checks in parallel. `depth` gives `None` for a workload that is left out.
+    fn check(&mut self, depth: &dyn Fn(&str) -> Option<Depth>) -> Result<(), Failure> {
+        let host = &self.hosts.hosts[0];
+        std::thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for (name, workload) in &mut self.workloads {
+                let Some(depth) = depth(name) else { continue };
+                threads.push(
+                    scope.spawn(move || retry(|| workload.check(host, depth)).map_err(|failure| failure.of(name))),
+                );
+            }
+            threads.into_iter().try_for_each(|thread| thread.join().unwrap())
+        })
+    }
+
+    /// Print the hosts' logs, and add the number of the cut to an error.
+    fn explain(&self, error: &str) -> String {
+        self.hosts.hosts.iter().for_each(Cluster::show_logs);
+        format!("after cut {}: {error}", self.report.cuts)
     }
 }
 
-/// Begin something in a thread, and cut the power `wait` later.
-fn act(cluster: &mut Cluster, action: &str, cut: u32, wait: Duration, after: AfterCut, known: &mut Acknowledged) {
-    let mut command = match action {
-        "push" => {
-            let dir = cluster.path("repos/pages");
-            known.maybe_page = Some(cut);
-            std::fs::write(dir.join("index.html"), format!("page {cut}\n")).unwrap();
-            let who = "-c user.name=testbed -c user.email=testbed@localhost";
-            let script = format!("git add -A && git {who} commit -q -m {cut} && git push slipway main");
-            let mut command = cluster.command("sh".as_ref());
-            command.args(["-c", &script]).current_dir(dir);
-            command
+/// Make changes until the power is cut, and send the duration of the first. Returns their number, and the last error.
+fn repeat(
+    workload: &mut dyn Workload,
+    host: &Cluster,
+    is_cut: &AtomicBool,
+    mut first: Option<mpsc::SyncSender<Duration>>,
+) -> (u64, String) {
+    let mut count = 0;
+    let mut last_error = String::new();
+    while !is_cut.load(Ordering::SeqCst) {
+        let start = os::clock::now();
+        match workload.change(host) {
+            Ok(()) => {
+                count += 1;
+                if let Some(first) = first.take() {
+                    let _ = first.send(os::clock::now().since(start));
+                }
+            }
+            // The cut itself fails the change that it interrupts.
+            Err(_) if is_cut.load(Ordering::SeqCst) => {}
+            Err(error) => {
+                last_error = error;
+                os::clock::pause(RETRY_DELAY);
+            }
         }
-        "deploy" => {
-            known.maybe_release = Some(cut.to_string());
-            slipway(cluster, &["env", "set", "--app", "state", &format!("RELEASE={cut}")])
-        }
-        "scale" => {
-            let web = 1 + cut % 3;
-            known.maybe_web = Some(web);
-            slipway(cluster, &["scale", "--app", "state", &format!("web={web}")])
-        }
-        "create" => slipway(cluster, &["create", "--no-remote", &format!("made-{cut}")]),
-        "delete" => match known.apps.last() {
-            Some(app) => slipway(cluster, &["delete", "--yes", app]),
-            None => cluster.command("true".as_ref()),
-        },
-        "key" => {
-            let file = cluster.path(&format!("home/key-{cut}"));
-            let args = ["-q", "-t", "ed25519", "-N", "", "-C", &format!("key-{cut}"), "-f", file.to_str().unwrap()];
-            let _ = crate::shell::sh("ssh-keygen", &args).ok();
-            slipway(cluster, &["key", "add", file.with_extension("pub").to_str().unwrap()])
-        }
-        _ => cluster.command("true".as_ref()),
-    };
-    let mut child = command
-        .stdin(std::process::Stdio::null())
-        .stdout(std::process::Stdio::null())
-        .stderr(std::process::Stdio::null())
-        .spawn()
-        .unwrap();
-    let mut ended = None;
-    let _ = os::clock::wait_for(wait, || {
-        if ended.is_none() {
-            ended = child.try_wait().unwrap();
-        }
-        None::<()>
-    });
-    cluster.power_cut(after);
-    let _ = child.wait();
-    // What said that it is done before the power went must be so for ever.
-    if ended.is_some_and(|status| status.success()) {
-        match action {
-            "push" => known.page = known.maybe_page.take().unwrap_or(known.page),
-            "deploy" => known.release = known.maybe_release.take().unwrap_or_default(),
-            "scale" => known.web = known.maybe_web.take().unwrap_or(known.web),
-            "create" => known.apps.push(format!("made-{cut}")),
-            "delete" => known.deleted.extend(known.apps.pop()),
-            "key" => known.keys.push(format!("key-{cut}")),
-            _ => {}
-        }
-    } else if action == "delete" {
-        // Asked for and not acknowledged: it may be there or not.
-        known.apps.pop();
     }
+    (count, last_error)
 }
 
-fn slipway(cluster: &Cluster, args: &[&str]) -> std::process::Command {
-    let mut command = cluster.command(&crate::shell::binary());
-    command.args(args);
-    command
-}
-
-/// Start the daemon and nothing else; every app answers with what was acknowledged.
-fn come_back(cluster: &mut Cluster, known: &mut Acknowledged, cut: u32, seed: u64) -> (Duration, u32) {
-    let start = os::clock::now();
-    cluster.boot();
-    let _ = cluster.wait_answer("state", ANSWER_MAX);
-    let _ = cluster.wait_answer("pages", ANSWER_MAX);
-    let took = os::clock::now().since(start);
-    settle(cluster);
-    let replay = format!("cut {cut}; replay with --seed {seed}");
-    let mut checked = 0;
-    let answer = cluster.get("state").unwrap().body.trim().trim_start_matches("release ").to_owned();
-    agree("release", &answer, &mut known.release, known.maybe_release.take(), &replay);
-    let page: u32 = cluster.get("pages").unwrap().body.trim().trim_start_matches("page ").parse().unwrap();
-    agree("page", &page, &mut known.page, known.maybe_page.take(), &replay);
-    let web: u32 = serde_json::from_value(cluster.json(&["scale", "--app", "state"])["web"].clone()).unwrap();
-    agree("scale", &web, &mut known.web, known.maybe_web.take(), &replay);
-    checked += 3;
-    let apps = cluster.slipway(&["apps"]).ok();
-    let has = |list: &str, word: &str| list.split_whitespace().any(|other| other == word);
-    for app in &known.apps {
-        assert!(has(&apps, app), "the app {app} was acknowledged and is gone ({replay})");
+/// Repeat an attempt while its object is unavailable, up to [`RECOVERY_TIMEOUT`].
+fn retry<T>(mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+    let deadline = os::clock::now().after(RECOVERY_TIMEOUT);
+    loop {
+        match attempt() {
+            Err(Failure::Unavailable(_)) if os::clock::now() < deadline => os::clock::pause(RETRY_DELAY),
+            outcome => return outcome,
+        }
     }
-    for app in &known.deleted {
-        assert!(!has(&apps, app), "the deletion of {app} was acknowledged and it is there ({replay})");
-    }
-    let keys = cluster.slipway(&["key", "list"]).ok();
-    for key in &known.keys {
-        assert!(has(&keys, key), "the key {key} was acknowledged and is gone ({replay})");
-    }
-    checked += u32::try_from(known.apps.len() + known.deleted.len() + known.keys.len()).unwrap();
-    (took, checked)
-}
-
-/// Wait until no deployment is under way: what was begun is finished or undone by itself.
-fn settle(cluster: &Cluster) {
-    let quiet = os::clock::wait_for(ANSWER_MAX, || {
-        ["state", "pages"]
-            .iter()
-            .all(|app| {
-                let out = cluster.slipway(&["deployments", "--app", app, "--json"]);
-                let Ok(list) = serde_json::from_str::<serde_json::Value>(&out.stdout) else { return false };
-                let open = |d: &serde_json::Value| !matches!(d["status"].as_str(), Some("complete" | "failed"));
-                !list.as_array().is_some_and(|all| all.iter().any(open))
-            })
-            .then_some(())
-    });
-    assert!(quiet.is_some(), "a deployment is still under way");
-}
-
-/// What is there is what was acknowledged, or what was asked for when the power went.
-fn agree<T: PartialEq + std::fmt::Debug + Clone>(what: &str, there: &T, known: &mut T, maybe: Option<T>, replay: &str) {
-    let fits = *there == *known || maybe.as_ref() == Some(there);
-    assert!(fits, "{what} is {there:?}; acknowledged was {known:?}, under way {maybe:?} ({replay})");
-    *known = there.clone();
 }

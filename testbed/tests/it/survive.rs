@@ -70,11 +70,16 @@ fn cluster_push_succeeds_while_the_controller_is_killed() {
 }
 
 #[test]
-fn cluster_power_cuts_lose_nothing() {
-    let mut cluster = Cluster::start(Options::default());
-    let report = power::run(&mut cluster, 4, 7);
-    assert!(report.cuts == 4 && report.checked > 0, "{report:?}");
-    cluster.purge();
+fn cluster_power_cuts_lose_nothing_unless_a_sync_is_missing() {
+    let workloads = ["push", "apps", "certificate", "blob", "snapshot"];
+    let mut rig = power::Rig::start(1, &workloads, 7);
+    rig.cut(5).unwrap();
+    let report = rig.finish().unwrap();
+    assert!(workloads.iter().all(|name| report.acknowledged[name] > 0), "{report}");
+    for plant in power::PLANTS.iter().filter(|plant| ["blobs", "store"].contains(&plant.name)) {
+        let found = rig.find(plant).unwrap();
+        assert!(found.starts_with(&format!("lost: {}: ", plant.workload)), "{found}");
+    }
 }
 
 #[test]
