@@ -1,5 +1,6 @@
 //! Crash-safe file updates: the new content is written to a temporary file in the same directory, synced, then renamed over the old file.
 
+use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -26,6 +27,9 @@ pub enum Durability {
     Atomic,
 }
 
+/// Follows the target's name in the name of a temporary file.
+const UNFINISHED: &str = ".new-";
+
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError {
     let path = path.to_path_buf();
     move |source| FileError { action, path, source }
@@ -39,7 +43,7 @@ pub fn replace(path: &Path, content: &[u8], mode: u32, durability: Durability) -
     /// Two threads may replace one file at a time: the last rename wins, and both contents are whole.
     static SERIAL: AtomicU64 = AtomicU64::new(0);
     let mut new = path.as_os_str().to_owned();
-    new.push(format!(".new-{}-{}", std::process::id(), SERIAL.fetch_add(1, Ordering::Relaxed)));
+    new.push(format!("{UNFINISHED}{}-{}", std::process::id(), SERIAL.fetch_add(1, Ordering::Relaxed)));
     let new = PathBuf::from(new);
     let placed = write_new(&new, content, mode, durability)
         .and_then(|()| fs::rename(&new, path).map_err(failed("rename over", path)));
@@ -51,6 +55,44 @@ pub fn replace(path: &Path, content: &[u8], mode: u32, durability: Durability) -
     match path.parent() {
         Some(parent) if durability == Durability::Synced => sync_dir(parent),
         _ => Ok(()),
+    }
+}
+
+/// Whether `name` is that of a temporary file with which [`replace`] writes the file named `target`. A crash can leave one behind.
+#[must_use]
+pub fn is_unfinished(name: &OsStr, target: &OsStr) -> bool {
+    let rest = name.as_encoded_bytes().strip_prefix(target.as_encoded_bytes());
+    rest.is_some_and(|rest| rest.starts_with(UNFINISHED.as_bytes()))
+}
+
+/// Remove the temporary files that interrupted replacements of `path` have left. The caller must be the file's only writer.
+///
+/// # Errors
+/// If the directory cannot be listed, or a file cannot be removed.
+pub fn remove_unfinished(path: &Path) -> Result<(), FileError> {
+    let dir = parent(path);
+    let target = path.file_name().unwrap_or_default();
+    let entries = fs::read_dir(dir).map_err(failed("list", dir))?.flatten();
+    entries
+        .filter(|entry| is_unfinished(&entry.file_name(), target))
+        .try_for_each(|entry| remove_if_exists(&entry.path()))
+}
+
+/// The directory that has `path` as an entry.
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Make the creation, renaming or removal of `path` survive a power failure. Does nothing where a directory cannot be synced: if
+/// the caller may write to it and not read it, or on some network file systems.
+///
+/// # Errors
+/// If the sync fails.
+pub fn sync_entry(path: &Path) -> Result<(), FileError> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    match sync_dir(parent(path)) {
+        Err(error) if matches!(error.source.kind(), PermissionDenied | InvalidInput | Unsupported) => Ok(()),
+        synced => synced,
     }
 }
 
@@ -116,11 +158,21 @@ pub fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, FileError> {
 }
 
 /// Create a directory and its parents, with permission bits `mode` on the last one. An existing directory keeps its permissions: it may
-/// belong to another program.
+/// belong to another program. New directories survive a power failure, as they must for a synced file in them to survive it.
 ///
 /// # Errors
 /// When it does not exist and cannot be created.
 pub fn make_dir(path: &Path, mode: u32) -> Result<(), FileError> {
+    let new: Vec<&Path> = path.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).collect();
+    make_dir_unsynced(path, mode)?;
+    new.into_iter().try_for_each(sync_entry)
+}
+
+/// Like [`make_dir`], for a directory that a power failure may remove.
+///
+/// # Errors
+/// When it does not exist and cannot be created.
+pub fn make_dir_unsynced(path: &Path, mode: u32) -> Result<(), FileError> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent).map_err(failed("make directory", parent))?;
     }

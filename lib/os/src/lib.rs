@@ -4,6 +4,7 @@
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
+pub mod boot;
 pub mod clock;
 pub mod entropy;
 pub mod file;

@@ -56,3 +56,12 @@ fn a_folder_that_is_there_keeps_its_mode() {
     make_dir(&there, 0o711).unwrap();
     assert_eq!((mode(&fresh), mode(&there)), (0o711, 0o750));
 }
+
+#[test]
+fn remove_unfinished_takes_only_the_temporary_files_of_its_target() {
+    let dir = testkit::TempDir::new("os-unfinished");
+    let names = ["ring", "ring.new-12-0", "ring.old", "other.new-12-1"];
+    names.iter().for_each(|name| fs::write(dir.path().join(name), "").unwrap());
+    remove_unfinished(&dir.path().join("ring")).unwrap();
+    assert_eq!(names.map(|name| dir.path().join(name).exists()), [true, false, true, true]);
+}
