@@ -11,7 +11,7 @@ use os::file::Durability;
 use sha2::{Digest as _, Sha256};
 use types::Digest;
 use types::job::FileSource;
-use types::stack::{Distribution, Layer, LayerName, Runtime};
+use types::stack::{Distribution, Layer, LayerName, PostgresServer, RUNTIMES_DIR, Runtime};
 
 use super::apt::{self, Apt, System};
 use super::error::{StackError, at, kept};
@@ -26,15 +26,24 @@ const UNPACK: (&str, &str) = ("unpack.sh", include_str!("unpack.sh"));
 const RUNTIME: (&str, &str) = ("runtime.sh", include_str!("runtime.sh"));
 const CONDA: (&str, &str) = ("conda.py", include_str!("conda.py"));
 
+/// `runtime.sh` runs the file named `conda.py`, and copies those in `files` to the root.
+const POSTGRES: [(&str, &str); 4] = [
+    RUNTIME,
+    ("conda.py", include_str!("postgres.py")),
+    ("files/runtimes.py", CONDA.1),
+    ("files/postgis.sql", include_str!("postgis.sql")),
+];
+
 /// The longest that a script may run, as timeout(1) reads it.
 const SCRIPT_TIME_MAX: &str = "45m";
 
 /// The scripts that make a layer, by name. The first is run.
-fn scripts(layer: &Layer) -> [(&'static str, &'static str); 2] {
+fn scripts(layer: &Layer) -> &'static [(&'static str, &'static str)] {
     match layer {
-        Layer::Runtime(_) => [RUNTIME, CONDA],
-        Layer::Named(LayerName::Run) => [BASE, UNPACK],
-        Layer::Named(_) | Layer::Packages(_) => [LAYER, UNPACK],
+        Layer::Runtime(_) => &[RUNTIME, CONDA],
+        Layer::Postgres(_) => &POSTGRES,
+        Layer::Named(LayerName::Run) => &[BASE, UNPACK],
+        Layer::Named(_) | Layer::Packages(_) => &[LAYER, UNPACK],
     }
 }
 
@@ -49,6 +58,9 @@ pub(super) fn ensure(
     layer: &Layer,
     progress: &mut dyn FnMut(&str),
 ) -> Result<StackLayer, StackError> {
+    if let Layer::Postgres(_) = layer {
+        return one(&StackOptions { distribution: Distribution::CURRENT, ..options.clone() }, layer, &[], progress);
+    }
     let Layer::Runtime(runtime) = layer else {
         let on = chain(options, layer.on(), progress)?;
         return one(options, layer, &on, progress);
@@ -110,8 +122,10 @@ fn one(
         progress(&format!("{label}: taken from another host"));
         return Ok(found);
     }
-    let tools =
-        if let Layer::Runtime(_) = layer { chain(options, Some(LayerName::Installer), progress)? } else { on.to_vec() };
+    let tools = match layer {
+        Layer::Runtime(_) | Layer::Postgres(_) => chain(options, Some(LayerName::Installer), progress)?,
+        Layer::Named(_) | Layer::Packages(_) => on.to_vec(),
+    };
     let started = os::clock::now();
     let maker = Maker::new(options, system, layer)?;
     let log = options.dir.join("log").join(format!("{label}.log"));
@@ -204,8 +218,10 @@ impl<'a> Maker<'a> {
             .arg(self.work.join(scripts(self.layer)[0].0))
             .env("STACK_WORK", &self.work)
             .env("STACK_BELOW", below.join(":"));
-        if let Layer::Runtime(runtime) = self.layer {
-            return self.install_runtime(*runtime, &mut command, steps);
+        match self.layer {
+            Layer::Runtime(runtime) => return self.install_runtime(*runtime, &mut command, steps),
+            Layer::Postgres(server) => return self.install_postgres(*server, &mut command, steps),
+            Layer::Named(_) | Layer::Packages(_) => {}
         }
         let apt = Apt { options: self.options, system: self.system, dir: apt::dir(self.options) };
         apt.refresh(steps)?;
@@ -225,12 +241,8 @@ impl<'a> Maker<'a> {
         }
     }
 
-    fn install_runtime(
-        &self,
-        runtime: Runtime,
-        command: &mut Command,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), StackError> {
+    /// Write the request for conda's client, with the host's package settings.
+    fn prepare_conda(&self, mut request: serde_json::Value, command: &mut Command) -> Result<(), StackError> {
         let settings = clients::choose(&clients::HostClients::read(self.options));
         for file in &settings.files {
             let text = match &file.source {
@@ -239,24 +251,54 @@ impl<'a> Maker<'a> {
             };
             self.write(&format!("files{}", file.path), &text)?;
         }
-        let recipe = recipe::runtime(runtime.language);
-        let request = serde_json::json!({
-            "recipe": recipe,
-            "version": runtime.version.to_string(),
-            "series_parts": runtime.language.series_parts(),
-            "prefix": runtime.prefix(),
-            "mirror": self.options.operator_env.get("CONDA_MIRROR"),
-            "env": settings.env,
-        });
+        request["mirror"] = serde_json::json!(self.options.operator_env.get("CONDA_MIRROR"));
+        request["env"] = serde_json::json!(settings.env);
         self.write("files/request.json", &request.to_string())?;
         let cache = self.options.dir.join("conda");
         os::file::make_dir(&cache, 0o755).map_err(|error| kept(error, &cache))?;
         command.env("STACK_CACHE", &cache);
+        Ok(())
+    }
+
+    fn install_runtime(
+        &self,
+        runtime: Runtime,
+        command: &mut Command,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), StackError> {
+        let request = serde_json::json!({
+            "recipe": recipe::runtime(runtime.language),
+            "version": runtime.version.to_string(),
+            "series_parts": runtime.language.series_parts(),
+            "prefix": runtime.prefix(),
+        });
+        self.prepare_conda(request, command)?;
         steps.report(&format!("installing {} {} from conda-forge", runtime.language.title(), runtime.version));
         match steps.execute(command, "installing from conda-forge")? {
             Outcome::Done => Ok(()),
             Outcome::Refused(available) => Err(StackError::Version { runtime, available }),
         }
+    }
+
+    fn install_postgres(
+        &self,
+        server: PostgresServer,
+        command: &mut Command,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), StackError> {
+        let PostgresServer { major, has_postgis } = server;
+        let prefix = format!("{RUNTIMES_DIR}/postgresql-{major}");
+        self.prepare_conda(serde_json::json!({ "major": major, "postgis": has_postgis, "prefix": prefix }), command)?;
+        steps.report(&format!("installing PostgreSQL {major} from conda-forge"));
+        if let Outcome::Refused(reason) = steps.execute(command, "installing from conda-forge")? {
+            return Err(StackError::Packages(reason));
+        }
+        // Members look for every version where Debian installs it.
+        let versions = self.work.join("upper/usr/lib/postgresql");
+        for dir in versions.ancestors().take(2).collect::<Vec<_>>().into_iter().rev() {
+            os::file::make_dir(dir, 0o755).map_err(|error| kept(error, dir))?;
+        }
+        std::os::unix::fs::symlink(prefix, versions.join(major.to_string())).map_err(at("link in", &versions))
     }
 
     /// Write the manifest, sync, and rename the directory into place.

@@ -163,7 +163,6 @@ fn named(layer: LayerName) -> Recipe<'static> {
         LayerName::Static => (&["nginx-light"], &[]),
         LayerName::Git => (&["git", "openssh-server"], &[]),
         LayerName::Postgres => (&["libpq5", "less"], POSTGRES_NEVER_LOADS),
-        // The package itself is only unpacked: it depends on Perl, for scripts that are not used.
         LayerName::Pgbouncer => (&["libcares2", "libevent-2.1-7t64|libevent-2.1-7", "less"], &[]),
         LayerName::Redis => (&["redis-tools"], &[]),
         LayerName::Mysql => (&[], &["/usr/bin/innochecksum", "/usr/bin/mariadb-check", "/usr/bin/mariadb-upgrade"]),
@@ -178,8 +177,13 @@ fn named(layer: LayerName) -> Recipe<'static> {
         LayerName::Installer => &["python3", "python3-pip-whl"],
         _ => &[],
     };
-    // For `mariadb-dump` and `mariadb-tzinfo-to-sql`. The package's other programs would bring Perl.
-    let bare: &[&str] = if layer == LayerName::Mysql { &["mariadb-client"] } else { &[] };
+    let bare: &[&str] = match layer {
+        // For `mariadb-dump` and `mariadb-tzinfo-to-sql`. The package's other programs would bring Perl.
+        LayerName::Mysql => &["mariadb-client"],
+        // Its dependencies would bring Perl, for scripts that are not used.
+        LayerName::Pgbouncer => &["pgbouncer"],
+        _ => &[],
+    };
     Recipe { packages: packages.to_vec(), unpacked, bare, exclude, ..Recipe::default() }
 }
 

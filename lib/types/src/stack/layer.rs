@@ -9,7 +9,7 @@ use core::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{LayerName, Runtime};
+use super::{LayerName, PostgresServer, Runtime};
 use crate::app::Map;
 
 /// The metadata key of an artifact that has the [`Distribution`] of its stack layers.
@@ -74,6 +74,8 @@ pub enum Layer {
     Runtime(Runtime),
     /// Packages and locales that an app requested.
     Packages(Packages),
+    /// A PostgreSQL server.
+    Postgres(PostgresServer),
 }
 
 /// The packages and locales that an app requested. All names are validated, because they become arguments of apt.
@@ -158,7 +160,9 @@ impl Layer {
     #[must_use]
     pub fn parse(text: &str) -> Option<Layer> {
         let Some((base, items)) = text.split_once(':') else {
-            return LayerName::parse(text).map(Layer::Named).or_else(|| Runtime::parse(text).map(Layer::Runtime));
+            let named = LayerName::parse(text).map(Layer::Named);
+            let server = || PostgresServer::parse(text).map(Layer::Postgres);
+            return named.or_else(server).or_else(|| Runtime::parse(text).map(Layer::Runtime));
         };
         let mut packages = Packages::on(LayerName::parse(base)?);
         for item in items.split(':') {
@@ -170,12 +174,12 @@ impl Layer {
         packages.into_layer()
     }
 
-    /// The layer whose files it changes. A runtime has a directory of its own, and fits on any.
+    /// The layer whose files it changes. A runtime or a server has a directory of its own, and fits on any.
     #[must_use]
     pub const fn on(&self) -> Option<LayerName> {
         match self {
             Layer::Named(name) => name.on(),
-            Layer::Runtime(_) => None,
+            Layer::Runtime(_) | Layer::Postgres(_) => None,
             Layer::Packages(packages) => Some(packages.base),
         }
     }
@@ -201,6 +205,7 @@ impl fmt::Display for Layer {
         match self {
             Layer::Named(name) => name.fmt(f),
             Layer::Runtime(runtime) => runtime.fmt(f),
+            Layer::Postgres(server) => server.fmt(f),
             Layer::Packages(packages) => {
                 packages.base.fmt(f)?;
                 packages.names.iter().try_for_each(|name| write!(f, ":{name}"))?;

@@ -8,7 +8,9 @@ fn names_parse_back_and_layers_stand_on_known_ones() {
         assert_eq!(Layer::parse(layer.as_str()), Some(layer.into()));
         assert_eq!(layer.on().is_none(), layer == LayerName::Run);
     }
-    for name in ["python-3.13", "nodejs-24.1.0", "run:ffmpeg:g++:@de_DE", "php:php-redis"] {
+    for name in
+        ["python-3.13", "nodejs-24.1.0", "run:ffmpeg:g++:@de_DE", "php:php-redis", "postgresql-15", "postgis-18"]
+    {
         assert_eq!(Layer::parse(name).map(|layer| layer.to_string()).as_deref(), Some(name));
     }
     assert_eq!(Layer::parse("run:zip:@DE-de.utf-8:file:zip"), Layer::parse("run:file:zip:@de_DE"));
@@ -16,7 +18,8 @@ fn names_parse_back_and_layers_stand_on_known_ones() {
 
 #[test]
 fn names_that_apt_or_a_path_would_misread_are_refused() {
-    let versions = ["perl", "python-", "python-3.", "python-3.13.1.1", "python-+3", "python-../x", "perl-5"];
+    let versions =
+        ["perl", "python-", "python-3.", "python-3.13.1.1", "python-+3", "python-../x", "perl-5", "postgis-9"];
     let packages =
         ["run:", "run:-o", "run:bash-", "run:a b", "run:./x.deb", "run:~i", "run:@../x", "run:@de_DE.latin1"];
     for name in versions.into_iter().chain(packages) {
