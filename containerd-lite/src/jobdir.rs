@@ -89,7 +89,7 @@ impl JobDir {
     /// If it cannot be written.
     pub fn create(jobs: &Path, claim: &Claim) -> Result<JobDir, JobDirError> {
         let dir = JobDir::of(jobs, &claim.job);
-        os::file::make_dir(&dir.path, 0o700)?;
+        os::file::make_dir_unsynced(&dir.path, 0o700)?;
         dir.save(names::SPEC, &StoredClaim { version: VERSION, claim: claim.clone() }, Durability::Atomic)?;
         Ok(dir)
     }
@@ -181,6 +181,18 @@ impl JobDir {
     /// As [`JobDir::claim`].
     pub fn exit(&self, run: u32) -> Result<Option<StoredExit>, JobDirError> {
         Ok(self.load::<StoredExit>(names::EXIT)?.filter(|exit| exit.run == run))
+    }
+
+    /// Remove the exit record if it is of a run after `run`. That record is synced and the state of a service is not, so after a
+    /// power failure a run number can be used a second time.
+    ///
+    /// # Errors
+    /// If it cannot be read or removed.
+    pub fn remove_exit_after(&self, run: u32) -> Result<(), JobDirError> {
+        match self.load::<StoredExit>(names::EXIT)? {
+            Some(exit) if exit.run > run => self.remove(names::EXIT),
+            _ => Ok(()),
+        }
     }
 
     /// The limit counters already reported for a run; zero if they cannot be read.
@@ -334,6 +346,18 @@ mod tests {
         }
         assert_eq!((dir.state().unwrap(), dir.exit(3).unwrap()), (None, None));
         assert!(dir.living_shim(3).unwrap().is_none() && dir.claim().unwrap().is_none());
+    }
+
+    #[test]
+    fn exit_of_a_run_that_the_state_has_lost_is_removed() {
+        let jobs = testkit::TempDir::new("jobdir");
+        let dir = made(jobs.path());
+        let exit = StoredExit { version: VERSION, run: 3, reason: DownReason::Lost, ended_ms: 0 };
+        dir.save(names::EXIT, &exit, Durability::Atomic).unwrap();
+        dir.remove_exit_after(3).unwrap();
+        assert_eq!(dir.exit(3).unwrap(), Some(exit));
+        dir.remove_exit_after(2).unwrap();
+        assert_eq!(dir.exit(3).unwrap(), None);
     }
 
     #[test]

@@ -331,6 +331,8 @@ impl Collection {
         }
         fs::rename(&path, &tmp).map_err(failed("remove", &tmp))?;
         drop(recent);
+        // Otherwise a power failure could undo the rename and not the removal of the files.
+        os::file::sync_dir(&layers.dir).map_err(|error| failed("sync", &layers.dir)(error.source))?;
         disk::remove_tree(&tmp).map_err(failed("remove", &tmp))?;
         Ok(true)
     }

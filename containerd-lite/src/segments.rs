@@ -5,7 +5,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -133,6 +133,14 @@ pub struct Position {
     pub offset: u64,
 }
 
+/// Whether the position's segment exists, and no record ends at its offset.
+fn is_displaced(dir: &Path, position: Position) -> bool {
+    let Some(last) = position.offset.checked_sub(1) else { return false };
+    let mut byte = [0];
+    File::open(path(dir, position.number))
+        .is_ok_and(|file| file.read_exact_at(&mut byte, last).is_err() || byte != *b"\n")
+}
+
 /// A log reader with its position.
 #[derive(Clone, Debug)]
 pub struct Reader {
@@ -155,10 +163,17 @@ impl Reader {
         Ok(Reader::at(dir, Position { number, offset: 0 }))
     }
 
-    /// A reader at a saved position.
+    /// A reader at a saved position. Logs are not synced, so a power failure can remove the records before that position, and new
+    /// ones then take their place. The reader then starts at the beginning of the segment, so as not to skip them.
     #[must_use]
     pub fn at(dir: &Path, position: Position) -> Reader {
-        Reader { dir: dir.to_path_buf(), number: position.number, offset: position.offset, lost: 0 }
+        let Position { number, offset } = match numbers(dir).unwrap_or_default().last() {
+            Some(last) if *last < position.number => Position { number: *last, offset: 0 },
+            None => Position { number: position.number.min(1), offset: 0 },
+            Some(_) if is_displaced(dir, position) => Position { offset: 0, ..position },
+            Some(_) => position,
+        };
+        Reader { dir: dir.to_path_buf(), number, offset, lost: 0 }
     }
 
     /// The position of the current end of the log.
@@ -194,7 +209,14 @@ impl Reader {
                 self.lost += ((*first - self.number) * LOG_SEGMENT_BYTES).saturating_sub(self.offset);
                 (self.number, self.offset) = (*first, 0);
             }
-            let records = self.read()?;
+            let mut records = self.read()?;
+            let whole = records.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            if whole == 0 && records.len() as u64 == READ_BYTES {
+                // No record is this long. On some file systems a power failure leaves zeros in place of unsynced records.
+                self.offset += READ_BYTES;
+                continue;
+            }
+            records.truncate(whole);
             if !records.is_empty() {
                 self.offset += records.len() as u64;
                 return Ok(records);
@@ -217,8 +239,6 @@ impl Reader {
         file.seek(SeekFrom::Start(self.offset))
             .and_then(|_| file.take(READ_BYTES).read_to_end(&mut content))
             .map_err(failed("read", &path))?;
-        let whole = content.iter().rposition(|b| *b == b'\n').map_or(0, |at| at + 1);
-        content.truncate(whole);
         Ok(content)
     }
 }

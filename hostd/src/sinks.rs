@@ -194,7 +194,7 @@ impl Sender {
 
     fn save(&self) {
         let text = serde_json::to_vec(&self.positions).expect("ids and numbers are plain JSON");
-        if let Err(error) = os::file::replace(&self.file, &text, 0o600, Durability::Atomic) {
+        if let Err(error) = os::file::replace(&self.file, &text, 0o600, Durability::Synced) {
             log::warn!(sink:% = self.id(), error:% = os::text::chain(&error); "cannot save the sink's positions");
         }
     }

@@ -1,6 +1,6 @@
 use std::fs;
 
-use super::{Reader, Writer, numbers, path};
+use super::{Position, READ_BYTES, Reader, Writer, numbers, path};
 use crate::limits::{LOG_SEGMENT_BYTES, LOG_SEGMENTS};
 
 fn all(reader: &mut Reader) -> String {
@@ -71,4 +71,23 @@ fn torn_record_is_cut_by_the_next_writer_and_not_shown_to_readers() {
     assert_eq!(all(&mut reader), "1 oF whole\n");
     Writer::open(dir.path()).unwrap().append(b"3 oF next\n").unwrap();
     assert_eq!(all(&mut reader), "3 oF next\n");
+}
+
+#[test]
+fn reader_at_a_position_that_a_power_cut_removed_skips_no_new_record() {
+    let dir = testkit::TempDir::new("segments");
+    Writer::open(dir.path()).unwrap().append(b"1 oF one\n2 oF two\n").unwrap();
+    let from = |number, offset| all(&mut Reader::at(dir.path(), Position { number, offset }));
+    assert_eq!(from(1, 9), "2 oF two\n");
+    for (number, offset) in [(1, 12), (1, 500), (2, 0)] {
+        assert_eq!(from(number, offset), "1 oF one\n2 oF two\n");
+    }
+}
+
+#[test]
+fn reader_passes_zeros_that_a_power_cut_left() {
+    let dir = testkit::TempDir::new("segments");
+    let zeros = "\0".repeat(usize::try_from(READ_BYTES).unwrap() * 2);
+    fs::write(path(dir.path(), 1), format!("1 oF one\n{zeros}2 oF two\n")).unwrap();
+    assert_eq!(all(&mut Reader::first(dir.path()).unwrap()), "1 oF one\n2 oF two\n");
 }

@@ -77,6 +77,7 @@ impl Supervisor {
             dir.retire()?;
             return Ok(None);
         }
+        dir.remove_exit_after(state.record.run)?;
         let network = claim.spec.network;
         let (found, living) = find(&dir, state.record.run)?;
         if living.is_some() && !state.record.paused {
