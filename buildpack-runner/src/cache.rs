@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use flate2::read::MultiGzDecoder;
 use nix::fcntl::{Flock, FlockArg};
+use os::boot::{self, Stamp};
 use types::stack::{BuildLimits, CacheStart};
 
 use crate::failure::{Failure, at};
@@ -18,6 +19,9 @@ use crate::{files, slug};
 
 /// An empty file that exists while no build has written to the cache since it was measured.
 const TRIMMED: &str = "trimmed";
+
+/// The stamp of the boot in which the cache was written. Nothing in it is synced, so a power failure can empty any of its files.
+const BOOT: &str = "boot";
 
 pub(crate) struct Cache {
     root: PathBuf,
@@ -31,7 +35,8 @@ impl Cache {
         let lock = |folder| Flock::lock(folder, FlockArg::LockExclusive).map_err(|(_, error)| error.into());
         let cache =
             Cache { root: root.to_path_buf(), _alone: fs::File::open(root).and_then(lock).map_err(at("lock", root))? };
-        if start != CacheStart::Local {
+        let stamp = cache.at(BOOT);
+        if start != CacheStart::Local || boot::read_stamp(&stamp) != Stamp::Current {
             cache.empty()?;
         }
         if let CacheStart::Saved(bytes) = start {
@@ -42,6 +47,7 @@ impl Cache {
             }
             io::copy(&mut saved, &mut io::sink()).map_err(at("receive", root))?;
         }
+        boot::write_stamp(&stamp).map_err(|error| at("write", &stamp)(error.source))?;
         let (good, old, work) = (cache.at("other/good"), cache.at("other/old"), cache.at("other/work"));
         if !good.exists() && old.exists() {
             fs::rename(&old, &good).map_err(at("rename", &old))?;
@@ -111,7 +117,7 @@ impl Cache {
 
     fn empty(&self) -> Result<(), Failure> {
         let paths = fs::read_dir(&self.root).map_err(at("read", &self.root))?.flatten().map(|entry| entry.path());
-        for path in paths {
+        for path in paths.filter(|path| !path.ends_with(BOOT)) {
             fs::remove_file(&path).or_else(|_| files::remove_tree(&path)).map_err(at("remove", &path))?;
         }
         Ok(())

@@ -19,6 +19,7 @@ use types::stack::{Distribution, Layer};
 
 mod apt;
 pub mod clients;
+mod downloads;
 mod error;
 mod make;
 mod manifest;
@@ -133,6 +134,7 @@ pub fn prune(options: &StackOptions, used: &[Digest]) -> Result<(), StackError> 
     // Renamed first, so that a layer is never there in part.
     for folder in all(options).iter().filter(|layer| is_old(layer)).filter_map(|layer| layer.dir.parent()) {
         std::fs::rename(folder, trash.join(os::entropy::uuid())).map_err(error::at("remove", folder))?;
+        os::file::sync_entry(folder).map_err(|error| error::kept(error, folder))?;
     }
     std::fs::remove_dir_all(&trash).map_err(error::at("remove", &trash))
 }

@@ -104,6 +104,8 @@ fn root_failed_compile_leaves_the_cache_of_the_last_good_one() {
     refused(&build(&[("FAIL", "1")]), "compile-failed", 69, &["kept", "step \"Breaking\"", "killed by SIGKILL"]);
     assert!(build(&[]).told.contains("kept\n"), "the cache is what the good build left");
     assert!(!bench.cache().join("other/work").exists());
+    std::fs::write(bench.cache().join("boot"), "another boot").unwrap();
+    assert!(!build(&[]).told.contains("kept"), "a power failure may have damaged the cache of an earlier boot");
 }
 
 #[test]

@@ -127,6 +127,7 @@ fn one(
         Layer::Named(_) | Layer::Packages(_) => on.to_vec(),
     };
     let started = os::clock::now();
+    lock(&locks.join("downloads")).and_then(|_held| super::downloads::discard_stale(&options.dir))?;
     let maker = Maker::new(options, system, layer)?;
     let log = options.dir.join("log").join(format!("{label}.log"));
     File::create(&log).map_err(at("create", &log))?;
