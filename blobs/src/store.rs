@@ -135,7 +135,10 @@ impl Store {
             log::info!(path:% = path.display(); "unfinished upload removed");
             fs::remove_file(&path).map_err(failed)?;
         }
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
+        // An earlier store may have been killed between creating a directory and syncing it.
+        for dir in [blobs.as_path(), dir] {
+            File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
+        }
         Ok(Store {
             blobs,
             uploads,
@@ -212,7 +215,7 @@ impl Store {
 
     fn touch(&self, digest: &Digest) -> Result<Option<Blob>, StoreBlobError> {
         let path = self.path(digest);
-        let _names = self.names();
+        let names = self.names();
         let file = match File::open(&path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -221,6 +224,9 @@ impl Store {
         let now = os::clock::wall().unix_millis();
         let times = fs::FileTimes::new().set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_millis(now));
         file.set_times(times).map_err(disk("touch", &path))?;
+        drop(names);
+        // The upload that named the blob may have failed or been killed before it synced the name.
+        sync(path.parent().unwrap_or(&self.blobs))?;
         let size = file.metadata().map_err(disk("stat", &path))?.len();
         Ok(Some(Blob { digest: digest.clone(), size, stored_ms: now }))
     }

@@ -77,7 +77,9 @@ pub fn is_ours(config: &Config) -> Result<bool> {
         }
         None => {}
     }
-    let has = |entry: fs::DirEntry| (entry.file_name() != "lost+found").then(|| entry.file_name());
+    let has = |entry: fs::DirEntry| {
+        Some(entry.file_name()).filter(|name| name != "lost+found" && !os::file::is_unfinished(name, MARK.as_ref()))
+    };
     let listed = fs::read_dir(dir).with_context(|| format!("list {}", dir.display()))?;
     if let Some(found) = listed.flatten().find_map(has) {
         let text = format!("{} is in use by something else: it has {}", dir.display(), found.display());

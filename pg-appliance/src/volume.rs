@@ -56,6 +56,8 @@ impl Volume {
     pub(crate) fn open(dir: &Path, vital: &'static str) -> Result<Volume> {
         let lock = File::open(dir).and_then(|lock| lock.lock().map(|()| lock)).tried("lock the volume")?;
         let mut volume = Volume { dir: dir.to_owned(), vital, copy: 0, epoch: None, _lock: lock };
+        // An earlier job may have been killed between exchanging the copies and syncing the directory.
+        os::file::sync_dir(dir)?;
         ["next", "sandbox"].iter().try_for_each(|name| clear(&dir.join(name)))?;
         let read = |name: &str| {
             os::file::read_if_exists(&dir.join(name))

@@ -54,7 +54,8 @@ pub fn write<T>(path: &Path, write: impl FnOnce(&File) -> Result<T>) -> Result<T
     file.sync_all().with_context(failed)?;
     drop(file);
     LocalUser::here()?.own(&partial.0)?;
-    fs::rename(&partial.0, target).with_context(failed)?;
+    fs::rename(&partial.0, &target).with_context(failed)?;
+    os::file::sync_entry(&target)?;
     Ok(written)
 }
 

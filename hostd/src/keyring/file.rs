@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::Result;
 use api::keyring::{Confidential, KeyRecord, RING, RING_ID};
@@ -46,7 +47,12 @@ pub(crate) fn seal_for(config: &Config, store: &StoreClient, owner: &str, text: 
 
 /// Opens one of the cluster's own private keys.
 pub(crate) fn open(config: &Config, text: &str) -> Result<String> {
-    Ok(ring(&ring_file(&config.data_dir))?.open(CLUSTER_OWNER, text)?)
+    open_for(config, CLUSTER_OWNER, text)
+}
+
+/// Like [`open`], for any owner.
+pub(crate) fn open_for(config: &Config, owner: &str, text: &str) -> Result<String> {
+    Ok(ring(&ring_file(&config.data_dir))?.open(owner, text)?)
 }
 
 /// The ids of this host's keys.
@@ -63,7 +69,11 @@ pub fn begin(config: &Config, text: &Confidential) -> Result<()> {
 }
 
 pub(super) fn save(path: &Path, ring: &Keyring) -> Result<()> {
+    static WRITER: Mutex<()> = Mutex::new(());
+    let _writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
     os::file::make_dir(path.parent().unwrap_or(path), 0o700)?;
+    // A copy that a power failure left behind would preserve keys that a rotation removes.
+    os::file::remove_unfinished(path)?;
     Ok(os::file::replace(path, ring.text().as_bytes(), 0o600, Durability::Synced)?)
 }
 

@@ -264,6 +264,7 @@ fn replace_with_snapshot(file: &Path, client: &Client) -> Result<u64> {
     let new = file.with_file_name(format!(".{}.{:x}.new", name.display(), os::entropy::seed()));
     let taken = take_snapshot(&new, client).and_then(|bytes| {
         std::fs::rename(&new, file).with_context(|| format!("write {}", file.display()))?;
+        os::file::sync_entry(file)?;
         Ok(bytes)
     });
     taken.inspect_err(|_| drop(std::fs::remove_file(&new)))
