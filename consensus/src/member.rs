@@ -10,7 +10,8 @@
 //! disks that drop unsynced data.
 //!
 //! Requests that need a leader wait for one. The member retries a proposal that was certainly not applied until the
-//! request times out, so clients see a leader change as a delay and not as an error.
+//! request times out, so clients see a leader change as a delay and not as an error. Once the member has had no
+//! leader for that long, the quorum is lost, and a request waits for only one election timeout.
 
 mod answer;
 mod apply;
@@ -149,6 +150,8 @@ pub struct Member {
     planned: Option<Instant>,
     /// When to check the voters next.
     check_voters_at: Instant,
+    /// Since when no leader has been known.
+    leaderless_since: Option<Instant>,
     /// When to query peers for a leader, if none is known.
     look_for_leader_at: Instant,
     /// Whether this member was removed from the cluster.

@@ -210,8 +210,10 @@ impl Member {
         }
         self.retry_at = now.after(RETRY);
         let led = self.raft.status().leader.is_some();
+        let is_quorum_lost = self.leaderless_since.is_some_and(|since| now.since(since) >= REQUEST_TIMEOUT);
         for waiting in std::mem::take(&mut self.parked) {
-            if now >= waiting.until {
+            // The short wait paces clients that retry at once.
+            if now >= waiting.until || (is_quorum_lost && now.since(waiting.since) >= self.settings.election) {
                 let changes = matches!(waiting.operation, Operation::Lead(LeaderRequest::Change(_)));
                 self.refuse(now, &waiting, if changes && led { Refusal::TooFew } else { Refusal::NoLeader });
             } else if led {

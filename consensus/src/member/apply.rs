@@ -52,6 +52,7 @@ impl Member {
 
     pub(super) fn leader_changed(&mut self, now: Instant, term: u64, leader: Option<MemberId>) {
         self.leader_changes += u64::from(leader.is_some());
+        self.leaderless_since = leader.is_none().then(|| self.leaderless_since.unwrap_or(now));
         match leader {
             Some(leader) if leader == self.id() => {
                 log::info!(term; "this member leads the store");

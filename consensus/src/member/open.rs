@@ -122,6 +122,7 @@ impl Member {
             planned: None,
             check_voters_at: now,
             look_for_leader_at: now.after(settings.election * LEADERLESS_ELECTIONS),
+            leaderless_since: Some(now),
             is_removed: false,
             reported_members: first.clone(),
             short: BTreeMap::new(),

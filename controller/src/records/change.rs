@@ -159,6 +159,10 @@ impl Writer {
         mut build: impl FnMut() -> Result<(Change, T), ApiError>,
     ) -> Result<(T, u64), ApiError> {
         let by = by.into();
+        if self.store.is_in_outage() {
+            // Without a quorum, changes fail here side by side instead of queueing for the lock.
+            SETTINGS.get(&self.store, &[COUNTER])?;
+        }
         let _turn = self.line.lock().unwrap_or_else(PoisonError::into_inner);
         for _ in 0..COMMIT_TRIES_MAX {
             let counter = SETTINGS.get(&self.store, &[COUNTER])?;

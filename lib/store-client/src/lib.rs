@@ -1,16 +1,19 @@
 //! The store's client: keys, transactions, leases and watches over the etcd v3 JSON dialect.
 //!
 //! Calls retry an unreachable store until a deadline, since the daemon that runs it may be restarting. A call that may have taken
-//! effect is repeated only if that is harmless.
+//! effect is repeated only if that is harmless. While the store has no leader, the deadline counts from the start of the outage, so
+//! that later calls fail promptly.
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
 use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rpc::client::{CallError, Client};
 use rpc::endpoint::{Endpoint, Lines};
 use rpc::remote::Remote;
+use stdx::Instant;
 use types::{ApiError, Code, Fault};
 
 pub mod lease;
@@ -33,6 +36,9 @@ use wire::{
 
 /// The default time for which a call is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Timeout for a check of the quorum: longer than a member waits for a leader.
+const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Records per page of a listing: a response is read into memory, and some records are large.
 const LIST_PAGE: i64 = 1_000;
@@ -142,6 +148,12 @@ impl StoreError {
         matches!(self, StoreError::Refused { message, .. } if message.contains("permanently removed"))
     }
 
+    /// Whether the member found no leader in time.
+    #[must_use]
+    pub fn is_no_quorum(&self) -> bool {
+        matches!(self, StoreError::Refused { code: 4 | 14, message } if message.contains(NO_LEADER))
+    }
+
     /// Whether the call may succeed once more members are reachable.
     #[must_use]
     pub fn is_transient(&self) -> bool {
@@ -171,7 +183,7 @@ impl StoreError {
             // The store's disk or its quota.
             StoreError::Refused { code: EXHAUSTED, message } => ApiError::new(Code::StoreDiskFull, message.clone())
                 .hint("free space on the disk under the data directory; reads and deletes still work"),
-            StoreError::Refused { code: 4 | 14, message } if message.contains(NO_LEADER) => {
+            StoreError::Refused { message, .. } if self.is_no_quorum() => {
                 ApiError { retryable: true, ..Fault::StoreNoQuorum.error(message.clone()) }
             }
             StoreError::Refused { code: 4 | 14, message } => {
@@ -206,27 +218,58 @@ pub struct StoreClient {
     retry_timeout: Duration,
     /// The revision to read at; 0 for the latest.
     revision: i64,
+    /// Whether reads come from the member's own copy.
+    is_stale: bool,
+    /// The start of the first call that found no leader, until a call succeeds. Clones share it.
+    outage: Arc<Mutex<Option<Instant>>>,
 }
 
 impl StoreClient {
     /// A client of the store behind `socket`.
     #[must_use]
     pub fn new(socket: &Path) -> StoreClient {
-        StoreClient {
-            client: Client::socket(socket).timeout(Some(Duration::from_secs(30))),
-            retry_timeout: RETRY_TIMEOUT,
-            revision: 0,
-        }
+        StoreClient::over(Client::socket(socket))
     }
 
     /// A client of a store on the network.
     #[must_use]
     pub fn remote(remote: &Remote) -> StoreClient {
+        StoreClient::over(Client::remote(remote))
+    }
+
+    fn over(client: Client) -> StoreClient {
         StoreClient {
-            client: Client::remote(remote).timeout(Some(Duration::from_secs(30))),
+            client: client.timeout(Some(Duration::from_secs(30))),
             retry_timeout: RETRY_TIMEOUT,
             revision: 0,
+            is_stale: false,
+            outage: Arc::default(),
         }
+    }
+
+    /// The same client, whose `get` and `list` read the member's own copy. They need no quorum, and may be out of date.
+    #[must_use]
+    pub fn stale(mut self) -> StoreClient {
+        self.is_stale = true;
+        self
+    }
+
+    /// Whether the member responds but has no leader. An election in progress is waited for.
+    #[must_use]
+    pub fn lacks_quorum(&self) -> bool {
+        let client = self.client.clone().timeout(Some(QUORUM_CHECK_TIMEOUT));
+        let once = StoreClient { client, retry_timeout: Duration::ZERO, is_stale: false, ..self.clone() };
+        once.get("quorum").is_err_and(|error| error.is_no_quorum())
+    }
+
+    /// Whether a call of this client or a clone has found no leader, and none has succeeded since.
+    #[must_use]
+    pub fn is_in_outage(&self) -> bool {
+        self.outage().is_some()
+    }
+
+    fn outage(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.outage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Set the time for which calls are retried while the store is unavailable. Default: 15 s.
@@ -248,7 +291,12 @@ impl StoreClient {
     /// # Errors
     /// See [`StoreError`].
     pub fn get(&self, key: &str) -> Result<Option<Record>, StoreError> {
-        let request = RangeRequest { key: key.into(), revision: Int(self.revision), ..RangeRequest::default() };
+        let request = RangeRequest {
+            key: key.into(),
+            revision: Int(self.revision),
+            serializable: self.is_stale,
+            ..RangeRequest::default()
+        };
         let reply = self.call(&endpoints::RANGE, &request, Repeat::Harmless)?;
         Ok(reply.kvs.into_iter().next().map(Record::from))
     }
@@ -274,6 +322,7 @@ impl StoreClient {
             range_end: prefix_end(prefix).into(),
             limit: Int(LIST_PAGE),
             revision: Int(self.revision),
+            serializable: self.is_stale,
             ..RangeRequest::default()
         };
         let mut records: Vec<Record> = Vec::new();
@@ -370,13 +419,17 @@ impl StoreClient {
         request: &Q,
         repeat: Repeat,
     ) -> Result<R, StoreError> {
-        let deadline = os::clock::now().after(self.retry_timeout);
+        let began = os::clock::now();
         let mut pause = Duration::from_millis(5);
         loop {
             let error = match self.client.call(endpoint, &[], request) {
-                Ok(reply) => return Ok(reply),
+                Ok(reply) => {
+                    self.outage().take_if(|_| !self.is_stale);
+                    return Ok(reply);
+                }
                 Err(error) => classify(error),
             };
+            let since = if error.is_no_quorum() { began.min(*self.outage().get_or_insert(began)) } else { began };
             let again = match &error {
                 StoreError::Unreachable(_) => true,
                 StoreError::Unknown(_) => repeat == Repeat::Harmless,
@@ -389,7 +442,7 @@ impl StoreClient {
                 StoreError::Refused { code, .. } => *code == UNAUTHENTICATED,
                 StoreError::Response(_) | StoreError::Decode { .. } => false,
             };
-            if !again || error.is_removed() || os::clock::now() >= deadline {
+            if !again || error.is_removed() || os::clock::now().since(since) >= self.retry_timeout {
                 return Err(error);
             }
             os::clock::pause(pause);
