@@ -19,6 +19,7 @@ use os::signal::Shutdown;
 use rpc::tls::Connector;
 use rpc_server::accept::{Connections, Limit};
 
+use crate::probe::PeerState;
 use crate::transport::dial;
 use crate::transport::frame::{self, Frame, PREFACE};
 
@@ -83,6 +84,15 @@ fn hear(stream: &mut dyn Duplex, input: &mut Vec<u8>) -> io::Result<Frame> {
 /// Send one request to the member at `address`.
 fn ask(address: &str, tls: Option<&PeerTls>, question: &Frame) -> io::Result<Frame> {
     let (socket, session) = dial(address, tls.map(|tls| &tls.client))?;
+    exchange(socket, session, question)
+}
+
+/// Send one request on a new connection, and read the response.
+pub(crate) fn exchange(
+    socket: TcpStream,
+    session: Option<rustls::ClientConnection>,
+    question: &Frame,
+) -> io::Result<Frame> {
     socket.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     socket.set_write_timeout(Some(ANSWER_TIMEOUT))?;
     let mut stream: Box<dyn Duplex> = match session {
@@ -120,6 +130,7 @@ fn answer_one(socket: TcpStream, tls: Option<&PeerTls>, here: &Frame) -> io::Res
     }
     match hear(&mut *stream, &mut Vec::new())? {
         Frame::Who { .. } => send(&mut *stream, here),
+        Frame::Probe => send(&mut *stream, &Frame::State(PeerState::default())),
         // The peer retries any other request once this member has started.
         _ => send(&mut *stream, &Frame::Refused { why: "this member has not started yet".to_owned() }),
     }
@@ -210,8 +221,8 @@ fn look(
                 log::info!(
                     missing:% = missing.join(", ");
                     "this member is waiting to join a cluster, which needs a majority of its voters. If they are \
-                     permanently lost, take a snapshot of a remaining member, restore it, and start the others \
-                     with empty directories"
+                     permanently lost, run `slipway host recover` on a host that has the data. For a standalone \
+                     store, restore a snapshot of a remaining member, and start the others with empty directories"
                 );
             } else {
                 log::info!(missing:% = missing.join(", "); "the first start of a cluster waits for all its members");

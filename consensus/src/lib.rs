@@ -35,6 +35,8 @@ pub mod limits;
 pub mod member;
 mod metrics;
 mod permissions;
+pub mod probe;
+pub mod recover;
 mod replica;
 pub mod restore;
 mod serve;

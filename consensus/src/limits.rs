@@ -17,6 +17,10 @@ pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Timeout for a request to reach a quorum: etcd's 5 s plus two election timeouts.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
+/// Revisions that a recovered cluster skips: more than the lost members can have issued since they last reached the
+/// survivor.
+pub const RECOVERY_REVISION_GAP: u64 = 1_000_000_000;
+
 /// Retry interval for requests that wait for a leader. They are also retried as soon as one is known.
 pub const RETRY: Duration = Duration::from_millis(10);
 

@@ -16,7 +16,7 @@ use rpc::tls::TlsFiles;
 
 use self::run::Run;
 pub use self::start::{StartError, invite, is_new};
-pub(crate) use self::start::{write_identity, write_whole};
+pub(crate) use self::start::{read_identity, write_identity, write_whole};
 use crate::access::Access;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::member::{ClientRequest, ClientResponse, Refusal, ResponseHeader, Settings};
@@ -49,6 +49,8 @@ pub struct Options {
     pub peer_tls: Option<TlsFiles>,
     /// Decides which certificates may connect as members. Without it, all valid ones may.
     pub peer_authorizer: Option<PeerAuthorizer>,
+    /// Bytes that the member returns to every [probe](crate::probe), also from peers that it does not authorize.
+    pub announcement: Vec<u8>,
     /// A member's timeouts and limits.
     pub settings: Settings,
 }
@@ -72,6 +74,7 @@ impl Options {
             peers: Vec::new(),
             peer_tls: None,
             peer_authorizer: None,
+            announcement: Vec::new(),
             settings,
         }
     }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use consensus_core::raft::{Member as Description, MemberId, MemberRole, Membership, SnapshotMeta};
+use consensus_core::store::Store;
 
 use crate::disk::{Directory, Disk};
 use crate::replica::{StartError, write_identity, write_whole};
@@ -49,6 +50,18 @@ pub fn check(file: &Path) -> Result<(), SnapshotError> {
 pub fn restore(file: &Path, data_dir: &Path, name: &str) -> Result<u64, RestoreError> {
     let (directory, file) = directory_of(file);
     let (_, store) = load_file(&directory, &file, None)?;
+    create(&store, data_dir, name, new_id())?;
+    Ok(store.revision())
+}
+
+/// A random id for a cluster or a member: never 0, and positive as a signed number.
+#[must_use]
+pub fn new_id() -> u64 {
+    (os::entropy::seed() >> 1).max(1)
+}
+
+/// Create the data directory of a cluster's only member.
+pub(crate) fn create(store: &Store, data_dir: &Path, name: &str, cluster_id: u64) -> Result<(), RestoreError> {
     let failed = |error: os::file::FileError| StartError::Directory {
         action: error.action,
         path: error.path,
@@ -59,14 +72,12 @@ pub fn restore(file: &Path, data_dir: &Path, name: &str) -> Result<u64, RestoreE
     if disk.list().map_or(true, |names| !names.is_empty()) {
         return Err(RestoreError::NotEmpty { path: data_dir.to_path_buf() });
     }
-    let fresh = || (os::entropy::seed() >> 1).max(1);
-    let identity = Identity { cluster_id: fresh(), member_id: fresh() };
+    let identity = Identity { cluster_id, member_id: new_id() };
     let own =
         Description { role: MemberRole::Voter, name: name.to_owned(), peer_urls: Vec::new(), client_urls: Vec::new() };
     let members = Membership { members: [(MemberId(identity.member_id), own)].into() };
     // Not the entry 0 that every log begins after: a member that joins must be given this snapshot.
     let meta = SnapshotMeta { index: RESTORED_INDEX, term: 1, membership: Arc::new(members) };
-    write_whole(&disk, identity.cluster_id, &meta, &store)?;
-    write_identity(data_dir, identity.cluster_id, identity.member_id)?;
-    Ok(store.revision())
+    write_whole(&disk, identity.cluster_id, &meta, store)?;
+    Ok(write_identity(data_dir, identity.cluster_id, identity.member_id)?)
 }

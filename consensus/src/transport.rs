@@ -85,8 +85,8 @@ pub(crate) struct Incoming {
     input: Vec<u8>,
     greeted: bool,
     from: Option<MemberId>,
-    /// Whether the peer has a valid certificate but is not authorized. It may only request the membership, to learn
-    /// that it is not in it.
+    /// Whether the peer has a valid certificate but is not authorized. It may only probe and request the
+    /// membership, to learn that it is not in it.
     is_unauthorized: bool,
 }
 
@@ -348,6 +348,7 @@ impl Incoming {
                 Frame::Message(PeerMessage::Request { from, ask: LeaderRequest::Members, .. }) => {
                     self.from == Some(*from)
                 }
+                Frame::Probe => true,
                 _ => false,
             };
             if self.is_unauthorized && !is_fit {
@@ -447,6 +448,7 @@ mod tests {
         }
         // A former member may connect to learn of its removal.
         assert_eq!(hear(true, &hello(3)), Ok(0));
+        assert_eq!(hear(true, &Frame::Probe), Ok(1));
         assert!(hear(true, &hello(2)).is_err() && hear(true, &hello(1)).is_err() && hear(false, &hello(2)).is_ok());
     }
 }

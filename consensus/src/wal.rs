@@ -164,6 +164,18 @@ pub struct Wal {
     space: Space,
 }
 
+/// Replay the whole log into `recovery` as if every entry were committed. Nothing is written.
+pub(crate) fn read_all(disk: &dyn Disk, recovery: &mut Recovery<'_>) -> Result<(), WalError> {
+    let names = segment::list(disk)?;
+    if names.is_empty() && recovery.last_index() != RESTORED_INDEX {
+        return Err(WalError::Missing { path: disk.path(&segment::name_of(1)) });
+    }
+    for (place, (_, name)) in names.iter().enumerate() {
+        scan::scan(disk, name, place + 1 == names.len(), recovery)?;
+    }
+    recovery.commit_all().map_err(|source| WalError::Decode { path: disk.path(""), offset: 0, source })
+}
+
 impl Wal {
     /// Open or create the log on `disk`, and replay it into `recovery`. Segments hold about `segment_bytes`.
     ///

@@ -132,6 +132,11 @@ impl Store {
         self.plain_txn(txn)
     }
 
+    /// Advance the revision by `count` without a change. Only for a store that no other member shares.
+    pub fn skip_revisions(&mut self, count: u64) {
+        self.keys.commit(self.keys.revision() + count);
+    }
+
     /// Free the memory of about `budget` compacted changes. Returns false when none remain.
     pub fn prune(&mut self, budget: usize) -> bool {
         self.keys.prune(budget)

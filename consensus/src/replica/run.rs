@@ -19,6 +19,7 @@ use crate::member::{
     ClientRequest, ClientResponse, LeaderRequest, Member, Output, ResponseHeader, SnapshotStep, Ticket,
 };
 use crate::metrics::Metrics;
+use crate::probe::PeerState;
 use crate::serve::Clients;
 use crate::snapshot::{SnapshotError, SnapshotWriter};
 use crate::stream::Listener;
@@ -88,13 +89,24 @@ struct Shell {
     dir: std::path::PathBuf,
     description: Description,
     peer_tls: Option<PeerTls>,
+    announcement: Vec<u8>,
     _lock: std::fs::File,
 }
 
 impl Run {
     pub(super) fn new(started: Started) -> io::Result<Run> {
-        let Started { identity, member, disk, dir, description, peer_listener, peer_tls, peer_authorizer, lock } =
-            started;
+        let Started {
+            identity,
+            member,
+            disk,
+            dir,
+            description,
+            peer_listener,
+            peer_tls,
+            peer_authorizer,
+            announcement,
+            lock,
+        } = started;
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKE)?);
         let (inputs, received) = sync_channel(QUEUE_MAX);
@@ -112,7 +124,7 @@ impl Run {
             frames: Vec::new(),
             members: Membership::default(),
             log_slow_at: Instant::START,
-            started: Shell { identity, disk, dir, description, peer_tls, _lock: lock },
+            started: Shell { identity, disk, dir, description, peer_tls, announcement, _lock: lock },
             poll,
         };
         if let Some(listener) = peer_listener {
@@ -224,6 +236,18 @@ impl Run {
                 let Identity { cluster_id, member_id } = self.started.identity;
                 let members = self.member.members();
                 self.peers.reply(key, &Frame::Here { cluster_id, id: MemberId(member_id), members });
+            }
+            Frame::Probe => {
+                let raft = self.member.raft();
+                let status = raft.status();
+                let state = PeerState {
+                    cluster_id: self.started.identity.cluster_id,
+                    last_term: raft.term_at(status.last_index).unwrap_or(0),
+                    last_index: status.last_index,
+                    has_leader: status.leader.is_some(),
+                    announcement: self.started.announcement.clone(),
+                };
+                self.peers.reply(key, &Frame::State(state));
             }
             // A joiner could never reply to this member unless the membership has its address.
             Frame::Join { .. } if !self.is_found() => {

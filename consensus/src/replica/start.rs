@@ -83,6 +83,7 @@ pub(super) struct Started {
     pub(super) peer_listener: Option<TcpListener>,
     pub(super) peer_tls: Option<PeerTls>,
     pub(super) peer_authorizer: Option<PeerAuthorizer>,
+    pub(super) announcement: Vec<u8>,
     /// Held for as long as the member runs.
     pub(super) lock: File,
 }
@@ -140,7 +141,19 @@ pub(super) fn start(options: Options, stop: &dyn Fn() -> bool) -> Result<Started
         opened => opened?,
     };
     let peer_authorizer = options.peer_authorizer.clone();
-    Ok(Started { identity, member, disk, dir, description, peer_listener, peer_tls, peer_authorizer, lock })
+    let announcement = options.announcement.clone();
+    Ok(Started {
+        identity,
+        member,
+        disk,
+        dir,
+        description,
+        peer_listener,
+        peer_tls,
+        peer_authorizer,
+        announcement,
+        lock,
+    })
 }
 
 /// Whether an existing member has neither log nor snapshot.
@@ -201,19 +214,11 @@ impl Others<'_> {
     /// This member's identity, from disk or new, and the initial membership. The identity has its own file, so that it
     /// is known before the log is read and can be checked against the log.
     fn identity(&self, own: &Description, disk: &Arc<dyn Disk>) -> Result<(Identity, Membership), StartError> {
-        let path = self.options.data_dir.join(IDENTITY_FILE);
         let told = |told: u64, otherwise: u64| if told == 0 { otherwise } else { told };
         let alone = |id: u64| Membership { members: [(MemberId(id), own.clone())].into() };
-        let mut known = None;
-        if let Some(text) = os::file::read_if_exists(&path).map_err(directory_error)? {
-            let text = String::from_utf8_lossy(&text).into_owned();
-            let mut ids = text.split_whitespace().map(|id| u64::from_str_radix(id, 16));
-            let (Some(Ok(cluster_id)), Some(Ok(member_id))) = (ids.next(), ids.next()) else {
-                let source = io::Error::new(io::ErrorKind::InvalidData, "not two hexadecimal numbers");
-                return Err(StartError::Directory { action: "read", path, source });
-            };
-            known = Some((told(self.options.cluster_id, cluster_id), told(self.options.member_id, member_id)));
-        }
+        let known = read_identity(&self.options.data_dir)?.map(|Identity { cluster_id, member_id }| {
+            (told(self.options.cluster_id, cluster_id), told(self.options.member_id, member_id))
+        });
         if let Some((cluster_id, member_id)) = known.filter(|(cluster_id, _)| *cluster_id != 0) {
             return Ok((Identity { cluster_id, member_id }, alone(member_id)));
         }
@@ -241,6 +246,19 @@ impl Others<'_> {
         keep(cluster_id, member_id)?;
         Ok((identity, members))
     }
+}
+
+/// The identity in `dir`, if a member was started there. Its cluster id is 0 until the member has joined.
+pub(crate) fn read_identity(dir: &Path) -> Result<Option<Identity>, StartError> {
+    let path = dir.join(IDENTITY_FILE);
+    let Some(text) = os::file::read_if_exists(&path).map_err(directory_error)? else { return Ok(None) };
+    let text = String::from_utf8_lossy(&text);
+    let mut ids = text.split_whitespace().map(|id| u64::from_str_radix(id, 16));
+    let (Some(Ok(cluster_id)), Some(Ok(member_id))) = (ids.next(), ids.next()) else {
+        let source = io::Error::new(io::ErrorKind::InvalidData, "not two hexadecimal numbers");
+        return Err(StartError::Directory { action: "read", path, source });
+    };
+    Ok(Some(Identity { cluster_id, member_id }))
 }
 
 pub(crate) fn write_identity(dir: &Path, cluster_id: u64, member_id: u64) -> Result<(), StartError> {
@@ -305,7 +323,7 @@ pub(super) fn remember_peers(dir: &Path, own: MemberId, members: &Membership) {
         .map(|url| url.rsplit_once("://").map_or(url.as_str(), |(_, address)| address))
         .collect();
     let text = addresses.iter().fold(String::new(), |text, address| text + address + "\n");
-    if let Err(error) = write_peers(dir, &text, os::file::Durability::Atomic) {
+    if let Err(error) = write_peers(dir, &text, os::file::Durability::Synced) {
         log::warn!(error:% = os::text::chain(&error); "failed to save the addresses of the other members");
     }
 }

@@ -8,6 +8,7 @@ use consensus_core::raft::{Member as Description, MemberId, Membership};
 use crate::limits::PEER_FRAME_BYTES_MAX;
 use crate::member::PeerMessage;
 use crate::member::message::{decode_answer, decode_ask, encode_answer, encode_ask};
+use crate::probe::PeerState;
 
 /// The start of every connection: the protocol's name and version.
 pub(crate) const PREFACE: &[u8; 8] = b"SLPEER 1";
@@ -31,6 +32,10 @@ pub(crate) enum Frame {
     Joined { members: Membership },
     /// The request was refused, perhaps temporarily.
     Refused { why: String },
+    /// A request for the peer's state.
+    Probe,
+    /// The response.
+    State(PeerState),
 }
 
 /// A protocol error that ends a connection.
@@ -95,12 +100,22 @@ pub(crate) fn encode(frame: &Frame, out: &mut Vec<u8>) {
             body.tag(9);
             body.bytes(why.as_bytes());
         }
+        Frame::Probe => body.tag(11),
+        Frame::State(state) => encode_state(state, &mut body),
     }
     let body = body.into_bytes();
     let length = u32::try_from(body.len()).expect("messages are bounded by the limits of requests and batches");
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
     out.extend_from_slice(&body);
+}
+
+fn encode_state(state: &PeerState, out: &mut Writer) {
+    out.tag(12);
+    for number in [state.cluster_id, state.last_term, state.last_index, u64::from(state.has_leader)] {
+        out.number(number);
+    }
+    out.bytes(&state.announcement);
 }
 
 fn one(id: MemberId, member: &Description, out: &mut Writer) {
@@ -165,6 +180,14 @@ fn read(body: &[u8]) -> Result<Frame, DecodeError> {
         8 => Frame::Joined { members: decode_membership(&mut reader)? },
         9 => Frame::Refused { why: reader.text()? },
         10 => Frame::Message(PeerMessage::Short { from: id(&mut reader)?, to: id(&mut reader)? }),
+        11 => Frame::Probe,
+        12 => Frame::State(PeerState {
+            cluster_id: reader.number()?,
+            last_term: reader.number()?,
+            last_index: reader.number()?,
+            has_leader: reader.number()? != 0,
+            announcement: reader.bytes()?.to_vec(),
+        }),
         tag => return Err(DecodeError::Tag(tag)),
     };
     reader.finish()?;

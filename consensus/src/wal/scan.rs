@@ -83,6 +83,12 @@ impl<'a> Recovery<'a> {
         self.applied
     }
 
+    /// Apply the remaining entries, although they are not known to be committed.
+    pub(super) fn commit_all(&mut self) -> Result<(), DecodeError> {
+        self.committed = self.last_index();
+        self.settle()
+    }
+
     /// Add an entry. Fails with the missing index if there is a gap.
     fn push(&mut self, entry: Entry) -> Result<(), u64> {
         // After a leader's snapshot, the log may still hold entries that the leader never had.

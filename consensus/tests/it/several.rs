@@ -8,6 +8,8 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use consensus::probe::{Probed, probe};
+use consensus::recover::MemberCopy;
 use consensus::{Access, Options, PeerAuthorizer, Replica};
 use http1::Method;
 use rpc::Client;
@@ -167,6 +169,49 @@ fn several_members_take_one_back_that_has_lost_its_data() {
         std::fs::write(&log, bytes).unwrap();
     });
     assert!(group.data_dir(leader).join("damaged").exists());
+}
+
+#[test]
+fn several_members_leave_every_acknowledged_write_in_a_recovered_copy() {
+    let mut group = Group::plain();
+    let leader = group.leader();
+    let survivor = (leader + 1) % 3;
+    group.close((leader + 2) % 3);
+    let lease = group.client(leader).lease_grant(SOON).unwrap();
+    group.client(leader).put("k/gone", b"", None).unwrap();
+    // A follower records a commit only with its next write, so the survivor's log does not show this one as committed.
+    let revision = group.client(leader).put("k/last", b"yes", Some(lease)).unwrap();
+    group.close(survivor);
+    group.close(leader);
+    group.open(&[survivor]);
+    let client = group.client(survivor);
+    assert!(client.lacks_quorum() && client.is_in_outage());
+    assert_eq!(client.clone().stale().get("k/last").unwrap(), None);
+    let Probed::State(state) = probe(&group.peers[survivor].to_string(), None, &|_| true) else { panic!("no state") };
+    assert!(matches!(probe(&group.peers[leader].to_string(), None, &|_| true), Probed::Unreachable(_)));
+    group.close(survivor);
+
+    let copy = MemberCopy::read(&group.data_dir(survivor)).unwrap();
+    assert_eq!(
+        (copy.cluster_id, copy.last_term, copy.last_index),
+        (state.cluster_id, state.last_term, state.last_index)
+    );
+    assert_eq!((copy.voters.len(), state.has_leader), (3, false));
+    let dir = group.dir.path().join("recovered");
+    copy.write(&dir, "alone", 77, vec![("k/gone".to_owned(), None)]).unwrap();
+    let replica = Replica::open(Options::new(&dir, "alone")).unwrap();
+    drop(replica.serve(&group.socket(survivor)).unwrap());
+    assert_eq!(replica.cluster_id(), 77);
+    group.running[survivor] = Some(replica);
+    let listing = client.list("k/").unwrap();
+    assert_eq!(Vec::from_iter(listing.records.iter().map(|record| record.key.as_str())), ["k/last"]);
+    assert!(listing.revision > revision + consensus::limits::RECOVERY_REVISION_GAP && !client.is_in_outage());
+    assert!(client.lease_keepalive(lease).unwrap());
+    let event = client.watch("k/", &os::signal::Shutdown::new()).after(revision).next();
+    assert!(
+        matches!(&event, Some(store_client::WatchEvent::Changes { changes, .. }) if changes.len() == 1),
+        "{event:?}"
+    );
 }
 
 #[test]

@@ -42,6 +42,8 @@ fn frames() -> Vec<Frame> {
         Frame::Join { cluster_id: 5, id: one, member: described() },
         Frame::Joined { members },
         Frame::Refused { why: "no".to_owned() },
+        Frame::Probe,
+        Frame::State(PeerState { cluster_id: 5, last_term: 2, last_index: 9, has_leader: true, announcement: vec![1] }),
     ]
 }
 
