@@ -1,0 +1,115 @@
+//! Records of deleted apps, resources and volumes.
+
+use api::objects::{TRASH, TRASH_PARTS};
+use controller_core::trash::expiry_ms;
+use os::clock::WallTime;
+use store_client::StoreClient;
+use store_client::table::Row;
+use types::app::App;
+use types::trash::{TrashEntry, TrashRecord, TrashState};
+use types::{ApiError, Code, ProviderId};
+
+use crate::records::change::{By, Change, json};
+use crate::records::cluster::retention;
+
+/// A record without content, deleted now.
+pub(crate) fn blank(id: String, name: String, by: By<'_>, owners: Vec<App>) -> TrashRecord {
+    let deleted_by = match by {
+        By::Call(call) => call.by().name.clone(),
+        By::Caller(caller) => caller.principal.name.clone(),
+        By::Platform => String::new(),
+    };
+    TrashRecord {
+        id,
+        name,
+        deleted_by,
+        deleted_ms: os::clock::wall().unix_millis(),
+        state: TrashState::Kept,
+        owners,
+        volumes: Vec::new(),
+        app: None,
+        resource: None,
+        follows_app: false,
+    }
+}
+
+/// All records, newest first.
+pub(crate) fn rows(store: &StoreClient) -> Result<Vec<Row<TrashRecord>>, ApiError> {
+    let mut rows = TRASH.list(store, &[])?.0;
+    rows.sort_by_key(|row| std::cmp::Reverse(row.created));
+    Ok(rows)
+}
+
+/// The record of the app or the resource with this id.
+pub(crate) fn of_object(store: &StoreClient, id: &str) -> Result<Option<Row<TrashRecord>>, ApiError> {
+    let is_resource =
+        |record: &TrashRecord| record.resource.as_ref().is_some_and(|resource| resource.id.as_str() == id);
+    Ok(rows(store)?.into_iter().find(|row| row.id == id || is_resource(&row.value)))
+}
+
+/// The records of a provider's resources.
+pub(crate) fn of_provider(store: &StoreClient, provider: &ProviderId) -> Result<Vec<Row<TrashRecord>>, ApiError> {
+    let mut rows = rows(store)?;
+    rows.retain(|row| row.value.resource.as_ref().is_some_and(|resource| resource.provider == *provider));
+    Ok(rows)
+}
+
+/// Refuse a new app or resource with the id of one in the trash, whose volumes and backups it would take over.
+pub(crate) fn check_absent(store: &StoreClient, id: &str) -> Result<(), ApiError> {
+    let Some(Row { value: record, .. }) = of_object(store, id)? else { return Ok(()) };
+    let text = format!("{} {} has the id {id} and is in the trash", record.kind().as_str(), record.name);
+    let hint =
+        format!("`slipway undelete {0:.8}` brings it back; `slipway trash purge {0:.8}` frees its id", record.id);
+    Err(ApiError::new(Code::ObjectExists, text).hint(hint))
+}
+
+/// The error for an entry that does not exist or that the caller may not see.
+pub(crate) fn missing(id: &str) -> ApiError {
+    ApiError::not_found("trash entry", id).hint("`slipway trash` lists the objects that can be undeleted")
+}
+
+/// A record as the API shows it.
+pub(crate) fn entry(record: &TrashRecord, trash_days: u32) -> TrashEntry {
+    TrashEntry {
+        id: record.id.clone(),
+        kind: record.kind(),
+        name: record.name.clone(),
+        apps: record.owners.iter().map(|app| app.id.clone()).collect(),
+        deleted_by: record.deleted_by.clone(),
+        deleted_at: WallTime::from_unix_millis(record.deleted_ms).to_string(),
+        expires_at: WallTime::from_unix_millis(expiry_ms(record.deleted_ms, trash_days)).to_string(),
+    }
+}
+
+/// Write a new record.
+pub(crate) fn add(change: Change, record: &TrashRecord) -> Change {
+    change.with(|txn| TRASH.put_in(txn.if_absent(&TRASH.key(&[&record.id])), &[&record.id], record))
+}
+
+/// Require that a record is unchanged. Hosts write evictions without the event counter, which orders all other changes.
+pub(crate) fn guard(change: Change, row: &Row<TrashRecord>) -> Change {
+    change.with(|txn| txn.if_unchanged(&TRASH.key(&[&row.id]), row.revision))
+}
+
+/// Change the state of a record.
+pub(crate) fn enter(change: Change, row: &Row<TrashRecord>, state: TrashState) -> Change {
+    guard(change, row).with(|txn| TRASH.put_in(txn, &[&row.id], &TrashRecord { state, ..row.value.clone() }))
+}
+
+/// Delete a record with its parts.
+pub(crate) fn remove(change: Change, row: &Row<TrashRecord>) -> Change {
+    guard(change, row).with(|txn| txn.delete(&TRASH.key(&[&row.id])).delete_prefix(&TRASH_PARTS.key(&[&row.id, ""])))
+}
+
+/// Add an event with the record's entry and a human-readable message.
+pub(crate) fn announce(
+    store: &StoreClient,
+    change: Change,
+    event: &str,
+    record: &TrashRecord,
+    message: &str,
+) -> Result<Change, ApiError> {
+    let mut data = serde_json::json!(entry(record, retention::of_cluster(store)?.trash_days));
+    data["message"] = message.into();
+    Ok(change.tell(record.owners.first().map(|app| &app.id), event, &record.id, json(&data)))
+}
