@@ -1,0 +1,167 @@
+//! Purges the trash when this host's disk is nearly full, before any running app is stopped.
+//!
+//! [`crate::core::disk_pressure`] chooses the entry. The host marks its record as evicted, which rules out an undelete and
+//! which a full store still accepts, and removes the local volumes itself. The controller then purges the rest.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use api::cell::VOLUMES;
+use api::objects::TRASH;
+use os::clock::WallTime;
+use store_client::table::Row;
+use store_client::{Repeat, StoreClient, Txn};
+use types::cell::VolumeHome;
+use types::trash::{TrashRecord, TrashState};
+use types::{ApiError, Fault, VolumeName};
+
+use crate::agent::Agent;
+use crate::core::disk_pressure::{DiskSpace, TrashUsage, trash_to_evict};
+use crate::limits::MONITOR_PERIOD;
+use crate::{disk, retain};
+
+/// The time for which the host's status warns of an eviction. The event stays longer.
+const WARNING_AGE: Duration = Duration::from_secs(24 * 3_600);
+
+/// The entries that the warning names.
+const NAMES_MAX: usize = 5;
+
+/// Timeout of a store request. Without the store, the app that fills the disk must be stopped soon.
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time that the controller gets to delete an entry's blobs, before the next entry is evicted.
+const BLOB_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The progress of the reclaim thread. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Reclaimer(Arc<Mutex<Progress>>);
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// Whether the last attempt found nothing to purge, or failed.
+    is_exhausted: bool,
+    /// The latest evictions, oldest first.
+    evicted: Vec<(WallTime, String)>,
+}
+
+impl Reclaimer {
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the eviction of an app must wait, because the trash may still free space. It never waits within the reserve.
+    pub(crate) fn goes_first(&self, space: DiskSpace) -> bool {
+        !self.progress().is_exhausted && space.free >= space.reserve()
+    }
+
+    /// A warning for the host's status, if entries were evicted recently.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let progress = self.progress();
+        let recent = progress.evicted.iter().filter(|(at, _)| os::clock::wall().since(*at) < WARNING_AGE);
+        let names = Vec::from_iter(recent.map(|(_, name)| name.as_str())).join(", ");
+        let text = format!("the disk was nearly full, so the trash was purged early, most recently: {names}");
+        (!names.is_empty()).then(|| Fault::DiskLow.stamp(&text))
+    }
+
+    fn record(&self, name: String) {
+        let mut progress = self.progress();
+        progress.evicted.push((os::clock::wall(), name));
+        if progress.evicted.len() > NAMES_MAX {
+            progress.evicted.remove(0);
+        }
+    }
+}
+
+/// Start the thread. It reads the store only while free space is short.
+pub(crate) fn start(agent: &Agent) -> io::Result<()> {
+    let agent = agent.clone();
+    let body = move || {
+        let tools = &agent.shared.tools;
+        while !agent.shared.options.shutdown.wait_for(MONITOR_PERIOD) {
+            let is_exhausted = loop {
+                if !is_short(&agent) {
+                    break false;
+                }
+                match reclaim(&agent) {
+                    Ok(true) => {}
+                    Ok(false) => break true,
+                    Err(error) => {
+                        log::debug!(error:% = error; "cannot purge the trash");
+                        break true;
+                    }
+                }
+            };
+            tools.reclaimer.progress().is_exhausted = is_exhausted;
+        }
+    };
+    os::thread::spawn("reclaim", body).map(drop)
+}
+
+fn is_short(agent: &Agent) -> bool {
+    disk::space(&agent.shared.tools.jobs).is_ok_and(DiskSpace::needs_trash)
+}
+
+/// Remove the volumes that are already purged, and evict one entry if that is not enough. Returns false if there is none.
+fn reclaim(agent: &Agent) -> Result<bool, ApiError> {
+    let options = &agent.shared.options;
+    let tools = &agent.shared.tools;
+    let store = options.store.clone().retry_timeout(STORE_TIMEOUT);
+    let jobs = agent.jobs()?;
+    let used: BTreeSet<VolumeName> =
+        jobs.iter().flat_map(|job| &job.claim.spec.volumes).map(|mount| mount.volume.clone()).collect();
+    retain::unwanted_volumes(&store, &options.host, &tools.volumes, &used)?;
+    if !is_short(agent) {
+        return Ok(true);
+    }
+    let mut rows = TRASH.list(&store, &[])?.0;
+    rows.retain(|row| matches!(row.value.state, TrashState::Kept | TrashState::Deleting));
+    // Volumes on a disk of their own free nothing here.
+    let is_local = |name: &&VolumeName| disk::is_same(&tools.volumes.path(name), &tools.jobs);
+    let stores_blobs = jobs.iter().any(|job| job.claim.spec.app_name.as_str() == api::blobs::SERVICE);
+    let usage = |record: &TrashRecord| TrashUsage {
+        deleted_ms: record.deleted_ms,
+        volumes: record.volumes.len(),
+        local_volumes: record.volumes.iter().filter(is_local).count(),
+        has_local_blobs: stores_blobs && record.app.as_ref().is_some_and(|deleted| deleted.app.release.is_some()),
+    };
+    let Some(row) = trash_to_evict(rows.iter().map(|row| (row, usage(&row.value)))) else { return Ok(false) };
+    tools.reclaimer.progress().is_exhausted = false;
+    if evict(agent, &store, row)? && usage(&row.value).local_volumes == 0 {
+        let _ = os::clock::wait_for(BLOB_TIMEOUT, || (!is_short(agent)).then_some(()));
+    }
+    // Its jobs may still be stopping. The next entry must not go while this one is about to free its space.
+    Ok(!row.value.volumes.iter().any(|name| used.contains(name)) || await_release(agent, &row.value))
+}
+
+/// Mark an entry as evicted, and its volumes for deletion. Returns false if the entry has changed since it was read.
+fn evict(agent: &Agent, store: &StoreClient, row: &Row<TrashRecord>) -> Result<bool, ApiError> {
+    let record =
+        TrashRecord { state: TrashState::Evicted { host: agent.shared.options.host.clone() }, ..row.value.clone() };
+    let txn = Txn::new().if_unchanged(&TRASH.key(&[&row.id]), row.revision);
+    if !store.txn(TRASH.put_in(txn, &[&row.id], &record), Repeat::Harmless)?.succeeded {
+        return Ok(false);
+    }
+    let name = format!("{} {}", record.kind().as_str(), record.name);
+    log::warn!(entry:% = name, id:% = row.id; "the disk is nearly full; purging an entry of the trash early");
+    agent.shared.tools.reclaimer.record(name);
+    for volume in &record.volumes {
+        let id = [volume.as_str()];
+        if let Some(home) = VOLUMES.get(store, &id)?.filter(|home| !home.value.unwanted) {
+            let txn = Txn::new().if_unchanged(&VOLUMES.key(&id), home.revision);
+            store.txn(VOLUMES.put_in(txn, &id, &VolumeHome { unwanted: true, ..home.value }), Repeat::Harmless)?;
+        }
+    }
+    Ok(true)
+}
+
+/// Wait briefly until no job uses the volumes of an entry. Returns whether none does.
+fn await_release(agent: &Agent, record: &TrashRecord) -> bool {
+    let is_released = || {
+        let jobs = agent.jobs().ok()?;
+        let mut mounts = jobs.iter().flat_map(|job| &job.claim.spec.volumes);
+        (!mounts.any(|mount| record.volumes.contains(&mount.volume))).then_some(())
+    };
+    os::clock::wait_for(BLOB_TIMEOUT * 2, is_released).is_some()
+}
