@@ -23,4 +23,4 @@ pub mod tls;
 
 pub use self::core::admission::EXTERNAL_STORE;
 pub use daemon::{LOG_FILE, log_file, run};
-pub use membership::{members, removal};
+pub use membership::{members, recovery, removal};

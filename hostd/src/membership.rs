@@ -1,6 +1,8 @@
-//! Cluster membership: admitting hosts, tracking the other hosts, and shutting down after this host is removed.
+//! Cluster membership: admitting hosts, tracking the other hosts, recovering from a lost quorum, and shutting down after this host
+//! is removed.
 
 pub(crate) mod admission;
 pub(crate) mod gateway;
 pub mod members;
+pub mod recovery;
 pub mod removal;

@@ -12,6 +12,8 @@ use rpc_server::gateway::Caller;
 
 use crate::config::Config;
 use crate::membership::members::Members;
+use crate::membership::recovery::files;
+use crate::membership::removal;
 use crate::permissions;
 use crate::tls::ca;
 
@@ -48,7 +50,7 @@ impl Store {
             log::info!(addresses:% = remote.addresses(); "using an external store");
             return Ok(Store { kind: Kind::External(until), socket: name });
         }
-        let dir = config.data_dir.join("store");
+        let dir = files::store(config);
         let others = members.store_addresses();
         if consensus::is_new(&dir) && !others.is_empty() {
             // Without peers the member would bootstrap a new, empty cluster.
@@ -64,8 +66,12 @@ impl Store {
             let members = members.clone();
             let admits = move |caller: &Caller<'_>, names: &[&str]| members.is_store_peer(caller, names);
             options.peer_authorizer = Some(PeerAuthorizer::new(admits));
+            options.announcement = serde_json::to_vec(&files::recoveries(config))?;
         }
-        let replica = Replica::open(options).context("open the store")?;
+        // A member without data waits for the others, which never admit it if a recovery has removed this host.
+        let opened = Replica::open_until(options, &|| removal::check(config).is_err());
+        let replica =
+            opened.context("open the store").map_err(|error| removal::check(config).err().unwrap_or(error))?;
         let name = replica.serve_authorized(socket, permissions::of_store(config)).context("serve the store")?;
         Ok(Store { kind: Kind::Member(replica), socket: name })
     }

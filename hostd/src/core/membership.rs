@@ -10,6 +10,8 @@ use trust::Subject;
 use types::HostId;
 use types::host::Host;
 
+pub(crate) mod recovery;
+
 /// A peer's verified certificate.
 pub(crate) trait PeerIdentity {
     /// Whether the certificate is valid for the DNS name.
@@ -62,6 +64,11 @@ impl Membership {
 
     pub(crate) fn roster(&self) -> &Roster {
         &self.roster
+    }
+
+    /// This host's public key in the roster; empty if it has not published one.
+    pub(crate) fn own_key(&self) -> &str {
+        self.roster.members.get(&self.own).map_or("", String::as_str)
     }
 
     /// Replaces the roster with a newer one.

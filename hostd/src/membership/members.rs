@@ -27,6 +27,7 @@ use types::HostId;
 use types::host::Host;
 
 use crate::config::Config;
+use crate::core::membership::recovery::Contact;
 use crate::core::membership::{Membership, PeerIdentity, Roster, leader};
 use crate::core::system_apps::{BY_HOST, SYSTEM_APPS};
 use crate::permissions::{self, Socket};
@@ -100,6 +101,21 @@ fn file(config: &Config) -> PathBuf {
 pub fn begin(config: &Config, members: BTreeMap<HostId, String>) -> Result<()> {
     let text = serde_json::to_vec(&Roster { members, ..Roster::default() })?;
     Ok(os::file::replace(&file(config), &text, 0o600, Durability::Synced)?)
+}
+
+/// Removes every host that is not `kept` from the cached roster.
+pub(crate) fn retain(config: &Config, kept: &BTreeSet<HostId>) -> Result<()> {
+    // A damaged cache is rebuilt from the store.
+    let text = os::file::read_if_exists(&file(config))?.unwrap_or_default();
+    let mut roster: Roster = serde_json::from_slice(&text).unwrap_or_default();
+    roster.members.retain(|host, _| kept.contains(host));
+    roster.hosts.retain(|host, _| kept.contains(host));
+    Ok(os::file::replace(&file(config), &serde_json::to_vec(&roster)?, 0o600, Durability::Synced)?)
+}
+
+/// The peer address of a host's store member.
+pub(crate) fn store_address(host: &Host) -> Option<String> {
+    Some(format!("{}:{}", host.address, host.port? + 1))
 }
 
 impl Members {
@@ -180,9 +196,19 @@ impl Members {
 
     /// The peer addresses of the store's other members.
     pub(crate) fn store_addresses(&self) -> Vec<String> {
+        self.state().others().filter_map(store_address).collect()
+    }
+
+    /// The peer addresses and keys of the other hosts.
+    pub(crate) fn contacts(&self) -> BTreeMap<HostId, Contact> {
         let state = self.state();
-        let address = |host: &Host| Some(format!("{}:{}", host.address, host.port? + 1));
-        state.others().filter_map(address).collect()
+        let key = |host: &Host| state.roster().members.get(&host.id).cloned().unwrap_or_default();
+        state.others().map(|host| (host.id.clone(), Contact { address: store_address(host), key: key(host) })).collect()
+    }
+
+    /// See [`Membership::own_key`].
+    pub(crate) fn own_key(&self) -> String {
+        self.state().own_key().to_owned()
     }
 
     /// The other hosts, for the peer proxy.

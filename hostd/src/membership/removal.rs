@@ -10,13 +10,15 @@ use containerd_lite::Agent;
 use os::file::Durability;
 use os::signal::Shutdown;
 use store_client::StoreClient;
-use types::Fault;
+use types::{ApiError, Fault};
 
 use crate::config::Config;
 use crate::membership::members::Members;
 
 /// Interval between checks of the member list.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+const REMOVED: &str = "this host was removed from its cluster";
 
 fn mark(config: &Config) -> PathBuf {
     config.data_dir.join("removed")
@@ -25,17 +27,43 @@ fn mark(config: &Config) -> PathBuf {
 /// Fails if this host was removed.
 pub fn check(config: &Config) -> Result<()> {
     if mark(config).exists() {
-        return Err(Fault::HostRemoved.error("this host was removed from its cluster").into());
+        return Err(error(&std::fs::read_to_string(mark(config)).unwrap_or_default()).into());
     }
     Ok(())
 }
 
-/// Writes the marker file.
+/// The error for this host's removal. `reason` is empty after `host remove`, and otherwise names a recovery.
+pub(crate) fn error(reason: &str) -> ApiError {
+    if reason.is_empty() {
+        return Fault::HostRemoved.error(REMOVED);
+    }
+    Fault::HostRemoved.error(format!("{REMOVED}: {reason}")).hint(
+        "its data is untouched: copy the volumes that you need from its data directory. To rejoin: `slipway host stop \
+         --purge`, then `slipway join TOKEN@ADDRESS`",
+    )
+}
+
+/// Writes the marker file, unless it exists.
 pub(crate) fn note(config: &Config) {
-    log::error!("this host was removed from its cluster; stopping all jobs");
-    if let Err(error) = os::file::replace(&mark(config), b"", 0o600, Durability::Synced) {
+    if !mark(config).exists() {
+        note_because(config, "");
+    }
+}
+
+/// Writes the marker file with the reason that [`check`] reports.
+pub(crate) fn note_because(config: &Config, reason: &str) {
+    log::error!("{}; stopping all jobs", error(reason).message);
+    if let Err(error) = os::file::replace(&mark(config), reason.as_bytes(), 0o600, Durability::Synced) {
         log::error!(error:% = os::text::chain(&error); "cannot record the removal of this host");
     }
+}
+
+/// Stops all jobs, if the agent has started, and then the daemon.
+pub(crate) fn stop(agent: Option<&Agent>, shutdown: &Shutdown) {
+    if let Some(Err(error)) = agent.map(|agent| agent.stop_all(&mut |step| log::info!("{step}"))) {
+        log::error!(error:% = os::text::chain(&error); "cannot stop all jobs of this host");
+    }
+    shutdown.ask();
 }
 
 /// Stops all jobs and the daemon once this host is removed.
@@ -50,9 +78,6 @@ pub(crate) fn watch(config: &Config, members: &Members, store: &StoreClient, age
             continue;
         }
         note(config);
-        if let Err(error) = agent.stop_all(&mut |step| log::info!("{step}")) {
-            log::error!(error:% = os::text::chain(&error); "cannot stop all jobs of this host");
-        }
-        shutdown.ask();
+        stop(Some(agent), shutdown);
     }
 }
