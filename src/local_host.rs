@@ -6,13 +6,17 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use api::controller::LogMessage;
 use clap::{ArgMatches, FromArgMatches as _, Subcommand as _};
 use cli::cluster::doctor::findings::Seen;
 use cli::{Context, HostSettings, LocalHost};
 use hostd::config::{self, Config};
-use types::HostId;
+use rpc::client::Query;
+use types::{AppId, HostId};
 
 use crate::commands::{self, Command};
+
+mod logs;
 
 #[derive(Debug)]
 pub(crate) struct ThisHost;
@@ -41,6 +45,10 @@ impl LocalHost for ThisHost {
 
     fn known_hosts(&self, file: Option<&Path>) -> Result<BTreeSet<HostId>> {
         hostd::members::last_known(&Config::load(file)?)
+    }
+
+    fn stored_log(&self, file: Option<&Path>, app: &AppId, query: Query<'_>) -> Result<Vec<LogMessage>> {
+        logs::read(&Config::load(file)?, app, query)
     }
 
     fn inspect(&self, context: &Context) -> Result<Seen> {

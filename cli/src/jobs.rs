@@ -4,6 +4,7 @@ pub(crate) mod autoscale;
 pub(crate) mod cp;
 pub mod exec;
 pub(crate) mod limit;
+pub(crate) mod local;
 pub(crate) mod log;
 pub(crate) mod place;
 pub(crate) mod port;

@@ -12,6 +12,7 @@ use rpc::attach::PROTOCOL;
 use rpc::{Client, Endpoint, Upgrade};
 use types::{AppId, JobId};
 
+use crate::jobs::local::LocalApp;
 use crate::jobs::run;
 use crate::support::context::{Context, named};
 
@@ -31,8 +32,9 @@ pub(crate) struct Exec {
 /// A running job, with the client that reaches it.
 #[derive(Debug)]
 pub(crate) struct Running {
-    controller: Client,
-    app: AppId,
+    client: Client,
+    /// The job's app if the client is the controller's; `None` if it is that of the job's host.
+    app: Option<AppId>,
     id: JobId,
 }
 
@@ -53,9 +55,17 @@ pub(crate) fn exec(context: &Context, args: Exec) -> Result<ExitCode> {
 }
 
 impl Running {
+    /// A job on this host, reached without the controller.
+    pub(crate) fn local(local: &LocalApp, id: JobId) -> Running {
+        Running { client: local.host.clone(), app: None, id }
+    }
+
     /// Start a program in it.
     pub(crate) fn start(&self, args: Vec<String>, tty: bool) -> Result<Program> {
-        start(&self.controller, &endpoints::JOB_EXEC, &[self.app.as_str(), self.id.as_str()], args, tty)
+        match &self.app {
+            Some(app) => start(&self.client, &endpoints::JOB_EXEC, &[app.as_str(), self.id.as_str()], args, tty),
+            None => start(&self.client, &api::host::EXEC, &[self.id.as_str()], args, tty),
+        }
     }
 }
 
@@ -86,6 +96,9 @@ impl Read for Program {
 
 /// Find a job by the id that `ps` prints, or any job of a process type.
 pub(crate) fn running(context: &Context, typed: &str) -> Result<Running> {
+    if let Some(local) = LocalApp::without_quorum(context)? {
+        return Ok(Running::local(&local, local.find(typed)?));
+    }
     let controller = context.controller()?;
     let app = context.app(&controller)?.id;
     let all = controller.call_query(&endpoints::JOBS, &[app.as_str()], &[("ended", "no")], &())?;
@@ -97,5 +110,5 @@ pub(crate) fn running(context: &Context, typed: &str) -> Result<Running> {
             found.map_err(|error| named(error, "job", typed))?.id
         }
     };
-    Ok(Running { controller, app, id })
+    Ok(Running { client: controller, app: Some(app), id })
 }

@@ -4,7 +4,11 @@ use anyhow::Result;
 use api::controller::{self as endpoints, LogMessage, LogStream};
 use clap::Args;
 use os::clock::WallTime;
+use rpc::CallError;
+use rpc::client::Query;
+use types::AppId;
 
+use crate::jobs::local::LocalApp;
 use crate::support::context::Context;
 use crate::support::term::{self, Format};
 
@@ -46,6 +50,9 @@ pub(crate) struct Log {
 }
 
 pub(crate) fn log(context: &Context, args: &Log) -> Result<()> {
+    if let Some(local) = LocalApp::without_quorum(context)? {
+        return show_local(context, &local, &local.app.id, args);
+    }
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     show(context, controller, &endpoints::LOG, &[app.id.as_str()], args)
@@ -59,6 +66,31 @@ pub(crate) fn show(
     path: &[&str],
     args: &Log,
 ) -> Result<()> {
+    // A quiet app is quiet for as long as it likes.
+    let controller = if args.follow { controller.timeout(None) } else { controller };
+    print_all(context, args, |query| Ok(Box::new(controller.lines(endpoint, path, query, &())?)))
+}
+
+/// Print the lines of an app's jobs on this host.
+pub(crate) fn show_local(context: &Context, local: &LocalApp, app: &AppId, args: &Log) -> Result<()> {
+    let host = if args.follow { local.host.clone().timeout(None) } else { local.host.clone() };
+    print_all(context, args, |query| match host.lines(&api::host::APP_LOG, &[app.as_str()], query, &()) {
+        Err(CallError::Connect { .. }) => {
+            if args.follow {
+                term::note("the daemon waits for a quorum, so new lines cannot be followed");
+            }
+            let stored = context.local_host()?.stored_log(context.config_flag(), app, query)?;
+            Ok(Box::new(stored.into_iter().map(Ok)))
+        }
+        lines => Ok(Box::new(lines?)),
+    })
+}
+
+/// The lines of a log.
+type Messages = Box<dyn Iterator<Item = Result<LogMessage, CallError>>>;
+
+/// Print the lines that `open` returns for the query that `args` describe.
+fn print_all(context: &Context, args: &Log, open: impl FnOnce(Query<'_>) -> Result<Messages>) -> Result<()> {
     let limit = args.lines.unwrap_or(if args.since.is_some() { LINES_MAX } else { LINES });
     let lines = limit.to_string();
     let mut query = vec![("lines", lines.as_str())];
@@ -75,12 +107,10 @@ pub(crate) fn show(
         query.push(("job_id", job.rsplit('.').next().unwrap_or(job)));
     }
     query.push(("stream_types", if args.init { "stdout,stderr,init" } else { "stdout,stderr" }));
-    // A quiet app is quiet for as long as it likes.
-    let controller = if args.follow { controller.timeout(None) } else { controller };
     let cutoff =
         args.since.map(|since| WallTime::from_unix_millis(os::clock::wall().unix_millis().saturating_sub(since)));
     let mut is_cut = cutoff.is_some() && args.lines.is_none();
-    for (count, message) in (1..).zip(controller.lines(endpoint, path, &query, &())?) {
+    for (count, message) in (1..).zip(open(&query)?) {
         let message = message?;
         if cutoff.zip(WallTime::parse(&message.timestamp)).is_some_and(|(cutoff, time)| time < cutoff) {
             is_cut = false;

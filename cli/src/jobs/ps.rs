@@ -14,6 +14,7 @@ use types::{Fault, ProcessType, ReleaseId};
 
 use crate::help::explain::advise;
 use crate::jobs::limit;
+use crate::jobs::local::LocalApp;
 use crate::releases::deployments;
 use crate::support::context::{Context, named};
 use crate::support::failure::invalid;
@@ -65,10 +66,25 @@ pub(crate) struct Kill {
 }
 
 pub(crate) fn ps(context: &Context, args: &Ps) -> Result<()> {
+    if let Some(local) = LocalApp::without_quorum(context)? {
+        let (mut jobs, releases) = local.listing()?;
+        jobs.retain(|job| args.all || job.state != "down");
+        return print(context, args, &local.app, &jobs, || Ok(releases));
+    }
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let ended = if args.all { "yes" } else { "no" };
     let jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", ended)], &())?;
+    print(context, args, &app, &jobs, || Ok(controller.call(&endpoints::APP_RELEASES, &[app.id.as_str()], &())?))
+}
+
+fn print(
+    context: &Context,
+    args: &Ps,
+    app: &App,
+    jobs: &[Job],
+    releases: impl FnOnce() -> Result<Vec<Release>>,
+) -> Result<()> {
     if context.format == Format::Json {
         return term::json(&jobs);
     }
@@ -76,7 +92,7 @@ pub(crate) fn ps(context: &Context, args: &Ps) -> Result<()> {
         jobs.iter().for_each(|job| term::out(job.id.as_str()));
         return Ok(());
     }
-    let releases = controller.call(&endpoints::APP_RELEASES, &[app.id.as_str()], &())?;
+    let releases = releases()?;
     if jobs.is_empty() {
         term::note(&format!("{} runs no jobs", app.name));
     }

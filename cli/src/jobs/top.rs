@@ -63,7 +63,8 @@ type Seen = BTreeMap<JobId, (Instant, u64)>;
 
 pub(crate) fn top(context: &Context, args: &Top) -> Result<()> {
     // One that is missing is not waited for: hosts can tell as well.
-    let mut controller = Some(context.controller()?.patience(Duration::ZERO).timeout(Some(CONTROLLER_MAX)));
+    let controller = if context.lacks_quorum()? { None } else { Some(context.controller()?) };
+    let mut controller = controller.map(|client| client.patience(Duration::ZERO).timeout(Some(CONTROLLER_MAX)));
     let app = if args.all { None } else { context.app_name().ok() };
     let is_once = args.once || context.format == Format::Json || !std::io::stdout().is_terminal();
     let mut seen = Seen::new();

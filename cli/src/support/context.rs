@@ -2,20 +2,22 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::Result;
 use api::controller as endpoints;
 use rpc::Client;
+use store_client::StoreClient;
 use types::app::{App, Release};
 use types::route::{Route, RouteKind};
 use types::{ApiError, Fault};
 
-use crate::support::local_user;
 use crate::support::logins::{self, CONTROLLER_PATIENCE, Cluster};
 use crate::support::nearest::nearest;
 use crate::support::program::{HostSettings, LocalHost, Program};
 use crate::support::term::Format;
+use crate::support::{failure, local_user};
 
 /// The name of the git remote that `create` adds.
 pub(crate) const REMOTE: &str = "slipway";
@@ -46,6 +48,8 @@ pub struct Context {
     file: Option<PathBuf>,
     app: Option<String>,
     cluster: Option<String>,
+    /// Set once a check has found no lack of quorum.
+    has_quorum: OnceLock<()>,
     /// The output format.
     pub format: Format,
 }
@@ -58,7 +62,7 @@ impl Context {
         cluster: Option<String>,
         format: Format,
     ) -> Context {
-        Context { program, file, app, cluster, format }
+        Context { program, file, app, cluster, has_quorum: OnceLock::new(), format }
     }
 
     /// The value of `--config`.
@@ -128,14 +132,32 @@ impl Context {
         })
     }
 
-    /// A client of the selected cluster's controller.
+    /// Whether the selected cluster is this host's, and its store has no quorum.
+    pub(crate) fn lacks_quorum(&self) -> Result<bool> {
+        if self.has_quorum.get().is_some() || self.is_remote()? {
+            return Ok(false);
+        }
+        let is_lacking = StoreClient::new(&api::paths::store_socket(&self.config()?.run_dir)).lacks_quorum();
+        if !is_lacking {
+            self.has_quorum.get_or_init(|| ());
+        }
+        Ok(is_lacking)
+    }
+
+    /// A client of the selected cluster's controller. On a host it fails without a quorum, since no controller can work then.
     pub fn controller(&self) -> Result<Client> {
         if let Some(cluster) = self.elsewhere()? {
             return Ok(cluster.controller());
         }
         let config = self.config()?;
+        if self.lacks_quorum()? {
+            return Err(failure::no_quorum(&api::overview::store(&config.run_dir)?).into());
+        }
         // With the daemon there, a controller that is missing is being replaced: that takes a moment.
         let host = os::stream::connect(&api::paths::host_socket(&config.run_dir));
+        if host.is_err() {
+            self.local_host()?.check_member(self.config_flag())?;
+        }
         let patience = if host.is_ok() { CONTROLLER_PATIENCE } else { Duration::ZERO };
         let who = std::env::var("SUDO_USER").ok().filter(|name| !name.is_empty()).unwrap_or_else(|| "root".to_owned());
         let who = format!("{who}@{}", config.host);

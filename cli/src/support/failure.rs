@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::process::ExitCode;
 
+use api::overview::StoreStatus;
 use rpc::CallError;
 use store_client::StoreError;
 use types::{ApiError, Code, Fault};
@@ -42,6 +43,12 @@ pub fn of(error: &anyhow::Error) -> Failure {
 /// A usage error.
 pub fn invalid(text: impl Into<String>) -> ApiError {
     Fault::Validation.error(text)
+}
+
+/// The error for a store without a leader.
+pub fn no_quorum(store: &StoreStatus) -> ApiError {
+    let needed = store.voters.len() / 2 + 1;
+    Fault::StoreNoQuorum.error(format!("the store has no quorum: it needs {needed} of {}", store.voters.join(", ")))
 }
 
 /// The failure as the catalogue knows it, if it does.

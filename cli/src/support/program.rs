@@ -7,8 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Result;
+use api::controller::LogMessage;
 use clap::{ArgMatches, Command};
-use types::HostId;
+use rpc::client::Query;
+use types::{AppId, HostId};
 
 use crate::cluster::doctor::findings::Seen;
 use crate::support::context::Context;
@@ -72,6 +74,9 @@ pub trait LocalHost: Debug + Sync {
 
     /// The cluster's hosts as last recorded on disk, which needs no quorum.
     fn known_hosts(&self, file: Option<&Path>) -> Result<BTreeSet<HostId>>;
+
+    /// The last lines of an app's jobs on this host, read from disk. `query` is that of the host API.
+    fn stored_log(&self, file: Option<&Path>, app: &AppId, query: Query<'_>) -> Result<Vec<LogMessage>>;
 
     /// Inspect this machine and its cluster for `doctor`.
     fn inspect(&self, context: &Context) -> Result<Seen>;
