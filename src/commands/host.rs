@@ -23,6 +23,7 @@ use crate::host_config::HostConfig as _;
 mod handover;
 mod members;
 mod ports;
+mod recover;
 mod start;
 mod stop;
 mod unit;
@@ -85,6 +86,8 @@ enum Verb {
         #[arg(long)]
         force: bool,
     },
+    /// Continue the cluster on this host after most hosts are lost permanently
+    Recover(recover::Recover),
     /// List the jobs of all apps on this host
     Ps {
         /// Include jobs that ended recently
@@ -140,6 +143,7 @@ pub(crate) fn host(context: &Context, args: Host) -> Result<ExitCode> {
         Some(Verb::Undrain { host }) => members::undrain(&config, &host),
         Some(Verb::Tags { host, tags }) => members::tags(context, &config, &host, &tags),
         Some(Verb::Remove { host, force }) => members::remove(&config, &host, force),
+        Some(Verb::Recover(args)) => recover::recover(&config, &args),
         Some(Verb::Ps { all }) => ps(context, &config, all),
         Some(Verb::Pause { job }) => set_paused(context, &config, &endpoints::PAUSE, &job),
         Some(Verb::Resume { job }) => set_paused(context, &config, &endpoints::RESUME, &job),
@@ -158,7 +162,10 @@ fn query_status(config: &Config) -> Option<HostStatus> {
 
 fn status(context: &Context, config: &Config) -> Result<()> {
     hostd::removal::check(config)?;
-    let status = client(config).call(&endpoints::STATUS, &[], &())?;
+    let status = client(config).call(&endpoints::STATUS, &[], &()).map_err(|error| match start::no_quorum(config) {
+        Some(waiting) => anyhow::Error::from(waiting).context("the daemon waits for a quorum"),
+        None => error.into(),
+    })?;
     if context.format == Format::Json {
         return term::json(&status);
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use api::controller as controller_api;
 use api::host::HostStatus;
-use cli::support::term;
+use cli::support::{failure, term};
 use hostd::bootstrap::is_everywhere;
 use hostd::config::Config;
 use hostd::datadir;
@@ -17,7 +17,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rpc::Client;
 use types::app::META_SYSTEM_APP;
-use types::{Fault, HostId};
+use types::{ApiError, Fault, HostId};
 
 use super::{check_ports, last_lines, log_file, query_status, unit};
 
@@ -27,7 +27,31 @@ pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the system apps: the first start builds stack layers from packages.
 const SYSTEM_TIMEOUT: Duration = Duration::from_secs(900);
 
+/// Time for which a start waits for a quorum. Other hosts may be starting too; the daemon itself waits without limit.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The error for a store member that runs without a leader.
+pub(super) fn no_quorum(config: &Config) -> Option<ApiError> {
+    api::overview::store(&config.run_dir).ok().filter(|store| store.leader.is_none()).as_ref().map(failure::no_quorum)
+}
+
+/// A check for a polling loop, which fails once the store has had no leader for [`QUORUM_TIMEOUT`].
+fn quorum_check(config: &Config) -> impl FnMut() -> Result<()> {
+    let mut led_at = os::clock::now();
+    move || match no_quorum(config) {
+        Some(error) if os::clock::now().since(led_at) >= QUORUM_TIMEOUT => {
+            Err(anyhow::Error::from(error).context("the daemon runs, and waits for a quorum"))
+        }
+        Some(_) => Ok(()),
+        None => {
+            led_at = os::clock::now();
+            Ok(())
+        }
+    }
+}
+
 pub(crate) fn start(config: &Config, wait: bool) -> Result<()> {
+    hostd::removal::check(config)?;
     let began = os::clock::now();
     let running = query_status(config);
     // Units that name another binary are left alone while its daemon runs: only `host restart` switches binaries.
@@ -81,7 +105,7 @@ pub(crate) fn restart(config: &Config) -> Result<()> {
 fn bring_up(config: &Config) -> Result<HostStatus> {
     let mut child = None;
     if unit::is_used() {
-        unit::restart(config)?;
+        unit::restart(config).or_else(|error| hostd::removal::check(config).and(Err(error)))?;
     } else {
         child = Some(spawn(config)?);
     }
@@ -118,9 +142,13 @@ pub(super) fn spawn(config: &Config) -> Result<Child> {
 /// Waits until the daemon responds, exits or times out.
 pub(super) fn wait_for_answer(config: &Config, mut child: Option<&mut Child>, timeout: Duration) -> Result<HostStatus> {
     let mut ended = None;
+    let mut check_quorum = quorum_check(config);
     let up = os::clock::wait_for(timeout, || {
         if let Some(status) = query_status(config) {
-            return Some(Some(status));
+            return Some(Some(Ok(status)));
+        }
+        if let Err(error) = hostd::removal::check(config).and_then(|()| check_quorum()) {
+            return Some(Some(Err(error)));
         }
         ended = child.as_mut().and_then(|child| child.try_wait().ok().flatten());
         // Our daemon lost the lock to one that started a moment earlier; wait for that one.
@@ -128,8 +156,9 @@ pub(super) fn wait_for_answer(config: &Config, mut child: Option<&mut Child>, ti
         (ended.is_some() && !other).then_some(None)
     });
     if let Some(Some(status)) = up {
-        return Ok(status);
+        return status;
     }
+    hostd::removal::check(config)?;
     let reason = match ended {
         Some(status) => format!("the daemon exited at startup ({status})"),
         None => format!("the host does not respond after {}", term::duration(timeout)),
@@ -143,13 +172,17 @@ pub(super) fn wait_for_answer(config: &Config, mut child: Option<&mut Child>, ti
 fn wait_for_system(config: &Config) -> Result<()> {
     let controller = Client::service(&config.run_dir, controller_api::SERVICE).timeout(Some(Duration::from_secs(5)));
     let mut printed = String::new();
+    let mut check_quorum = quorum_check(config);
     let done = os::clock::wait_for(SYSTEM_TIMEOUT, || {
-        let missing = match missing_apps(config, &controller) {
-            Ok(missing) => missing,
-            Err(_) => vec!["controller".to_owned()],
+        if let Err(error) = check_quorum() {
+            return Some(Err(error));
+        }
+        let missing = match no_quorum(config) {
+            Some(_) => vec!["a quorum".to_owned()],
+            None => missing_apps(config, &controller).unwrap_or_else(|_| vec!["controller".to_owned()]),
         };
         if missing.is_empty() {
-            return Some(());
+            return Some(Ok(()));
         }
         let mut line = format!("waiting for {}", missing.join(", "));
         // Why it takes long, if the host knows.
@@ -165,7 +198,7 @@ fn wait_for_system(config: &Config) -> Result<()> {
         None
     });
     match done {
-        Some(()) => Ok(()),
+        Some(result) => result,
         None => {
             bail!(
                 Fault::PlatformIncomplete

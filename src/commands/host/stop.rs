@@ -12,7 +12,7 @@ use hostd::config::Config;
 use hostd::{bootstrap, datadir};
 use types::Fault;
 
-use super::{client, handover, log_file, start, unit};
+use super::{client, handover, log_file, members, start, unit};
 
 /// Longest wait for the next step of an orderly stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(180);
@@ -104,8 +104,9 @@ fn confirm(config: &Config) -> Result<()> {
 /// The daemon, once it answers. One that holds the data directory and has no socket yet is starting.
 fn daemon_pid(config: &Config) -> Option<u32> {
     let status = client(config).timeout(Some(STATUS_TIMEOUT)).call(&endpoints::STATUS, &[], &()).ok();
-    let starting =
-        || datadir::is_locked(config).then(|| start::wait_for_answer(config, None, start_timeout(config)).ok());
+    // One that waits for a lost quorum will not answer.
+    let is_starting = || datadir::is_locked(config) && !members::store(config).lacks_quorum();
+    let starting = || is_starting().then(|| start::wait_for_answer(config, None, start_timeout(config)).ok());
     status.or_else(|| starting().flatten()).map(|status| status.pid)
 }
 
