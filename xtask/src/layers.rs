@@ -20,6 +20,7 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("rpc-server", 3),
     ("outbound", 3),
     ("trust", 3),
+    ("bucket", 4),
     ("runtime", 4),
     ("image", 4),
     ("net", 4),
