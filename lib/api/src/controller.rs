@@ -14,6 +14,7 @@ use types::provider::{Provider, Resource};
 use types::resource_operation::ResourceOperation;
 use types::retention::{ClusterRetention, EffectiveRetention};
 use types::route::Route;
+use types::trash::TrashEntry;
 
 use crate::acme::{AcmeSettings, AcmeStatus};
 use crate::host::{Exec, NewSnapshot, StackProgress, VolumeProgress};
@@ -33,8 +34,10 @@ mod resource_operations;
 mod resources;
 mod routes;
 mod running;
+mod scheduled_backups;
 mod sinks;
 mod storage;
+mod trash;
 
 pub use backups::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup, ClusterRestore, Restored};
 pub use bodies::{
@@ -47,7 +50,7 @@ pub use builds::{
     Build, BuildCache, BuildEvent, BuildResult, BuildStatus, BuiltTree, Content, NewBuild, Repository, Stack,
 };
 pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
-pub use datastores::{DatastoreChange, DatastoreStatus, NewDatastore, Rows, Tool};
+pub use datastores::{DatastoreChange, DatastoreLogin, DatastoreStatus, NewDatastore, Rows, Tool};
 pub use events::Event;
 pub use flynns::{Collected, DomainMigration, ExpandedFormation, TlsCertificate, WrittenJob, WrittenVolume};
 pub use imports::{ImportPart, ImportRecord, ImportState, ImportWarning, Imported, NewImport};
@@ -55,8 +58,13 @@ pub use resource_operations::{NewResourceOperation, OperationRecord};
 pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
 pub use routes::{MaintenanceMode, NewCertificate, NewRoute};
 pub use running::{Decision, JobUsage, Traffic, Usage};
+pub use scheduled_backups::{
+    BackupDestination, BackupEntry, BackupOperation, BackupProblem, BackupResults, BackupSchedule, BackupWork,
+    HostStep, NewBackupOperation, NewVolumeRestore, RestoreChoice, ScheduledBackups,
+};
 pub use sinks::{KnownSink, NewSink, SinkState};
 pub use storage::{NewAppVolume, NewVolumeMove, Storage, VolumeMove};
+pub use trash::{NewUndelete, TrashPart, Undeleted};
 
 /// The name of the service and of its socket directory.
 pub const SERVICE: &str = "controller";
@@ -88,13 +96,20 @@ endpoints! {
     APP_RENAME: post "/apps/:app/rename", Needs::App(Role::AppAdmin), AppRename => App;
     /// Create an app with its release, links, routes, tasks and job counts. If the import fails, the app is deleted.
     IMPORT: post "/imports", Needs::Some(Role::AppAdmin), NewImport => Imported;
-    /// Delete an app with its routes, formations, releases and jobs.
-    APP_DELETE: delete "/apps/:app", Needs::App(Role::AppAdmin), () => Deleted;
+    /// Delete an app with its routes, formations, releases and jobs. It stays in the trash, unless the query `purge` is set.
+    APP_DELETE: delete "/apps/:app" ["purge"], Needs::App(Role::AppAdmin), () => Deleted;
+
+    /// List the deleted apps, resources and volumes that the caller can undelete.
+    TRASH: get "/trash", Needs::Some(Role::AppAdmin), () => Vec<TrashEntry>;
+    /// Undelete an app, a resource or a volume. The error is retryable while jobs that use its volumes are still stopping.
+    TRASH_UNDELETE: post "/trash/:entry/undelete", Needs::Some(Role::AppAdmin), NewUndelete => Undeleted;
+    /// Delete an entry of the trash permanently. An app takes the entries of its resources and volumes with it.
+    TRASH_PURGE: delete "/trash/:entry", Needs::Some(Role::AppAdmin), () => TrashEntry;
 
     /// Delete an app's expired releases and their slugs immediately. The `app_garbage_collection` event lists the
     /// deleted releases.
     APP_COLLECT: post "/apps/:app/gc", Needs::App(Role::AppDeploy), () => Collected;
-    /// Get the cluster's retention settings for releases and events.
+    /// Get the cluster's retention settings for releases, events and the trash.
     KEEP: get "/keep", Needs::Some(Role::AppRead), () => EffectiveRetention;
     /// Update the cluster's retention settings. Absent fields are unchanged, and 0 restores the default.
     KEEP_SET: put "/keep", Needs::Cluster, ClusterRetention => EffectiveRetention;
@@ -295,8 +310,8 @@ endpoints! {
     RESOURCE: get "/providers/:provider/resources/:resource", Needs::Some(Role::AppRead), () => Resource;
     /// Register an existing resource without provisioning it.
     RESOURCE_SET: put "/providers/:provider/resources/:resource", Needs::Cluster, KnownResource => Resource;
-    /// Deprovision a resource and delete its data.
-    RESOURCE_DELETE: delete "/providers/:provider/resources/:resource", Needs::Some(Role::AppAdmin), () => Resource;
+    /// Move a resource to the trash. With the query `purge`, deprovision it and delete its data at once.
+    RESOURCE_DELETE: delete "/providers/:provider/resources/:resource" ["purge"], Needs::Some(Role::AppAdmin), () => Resource;
     /// Issue new credentials for a resource, in addition to the old ones. With the query `retire`, revoke the old ones.
     RESOURCE_ROTATE: post "/providers/:provider/resources/:resource/rotate" ["retire"], Needs::Some(Role::AppAdmin), () => Resource;
     /// Get the datastore behind a resource of a built-in provider.
@@ -306,6 +321,12 @@ endpoints! {
     /// Run a tool in a member of a datastore. All tools except `summary`, `metrics` and `backups` require the role
     /// `app-admin`.
     DATASTORE_TOOL: post "/providers/:provider/resources/:resource/datastore/tool", Needs::Some(Role::AppRead), Tool => Rows;
+    /// List the additional logins of a PostgreSQL datastore, with their URLs.
+    DATASTORE_LOGINS: get "/providers/:provider/resources/:resource/datastore/logins", Needs::Some(Role::AppAdmin), () => Vec<DatastoreLogin>;
+    /// Open a tunnel to the database port of a datastore's primary. Requires `Upgrade: slipway-bytes/0`.
+    DATASTORE_CONNECT: post "/providers/:provider/resources/:resource/datastore/connect", Needs::Some(Role::AppDeploy), () => Upgrade;
+    /// Download a datastore's latest backup without encryption. For PostgreSQL it is a tar of a base backup with its WAL.
+    DATASTORE_EXPORT: get "/providers/:provider/resources/:resource/datastore/export", Needs::Some(Role::AppAdmin), () => Raw;
     /// Read the log of a datastore's members.
     DATASTORE_LOG: get "/providers/:provider/resources/:resource/datastore/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types"], Needs::Some(Role::AppDeploy), () => Lines<LogMessage>;
     /// Attach a resource to another app.
@@ -313,7 +334,8 @@ endpoints! {
     /// Detach a resource from an app. The resource remains, even if no app uses it.
     RESOURCE_DETACH: delete "/providers/:provider/resources/:resource/apps/:app", Needs::Some(Role::AppAdmin), () => Resource;
     /// Start to add, rotate or remove a resource, including the deployments that this needs. It continues without the client.
-    RESOURCE_OPERATION_START: post "/apps/:app/resource-operations", Needs::App(Role::AppAdmin), NewResourceOperation => ResourceOperation;
+    /// A removed resource stays in the trash, unless the query `purge` is set.
+    RESOURCE_OPERATION_START: post "/apps/:app/resource-operations" ["purge"], Needs::App(Role::AppAdmin), NewResourceOperation => ResourceOperation;
     /// List an app's running and recent resource operations.
     RESOURCE_OPERATIONS: get "/apps/:app/resource-operations", Needs::App(Role::AppAdmin), () => Vec<ResourceOperation>;
     /// Get one resource operation.
@@ -338,8 +360,8 @@ endpoints! {
     /// Create a volume, empty or from a snapshot, or restore an existing volume from a snapshot. Streams progress, then
     /// the volume.
     VOLUME_CREATE: put "/apps/:app/volumes/:volume", Needs::App(Role::AppDeploy), NewAppVolume => Lines<VolumeProgress>;
-    /// Delete a volume that no job uses.
-    VOLUME_DELETE: delete "/apps/:app/volumes/:volume", Needs::App(Role::AppAdmin), () => Deleted;
+    /// Delete a volume that no job uses. It stays in the trash, unless the query `purge` is set.
+    VOLUME_DELETE: delete "/apps/:app/volumes/:volume" ["purge"], Needs::App(Role::AppAdmin), () => Deleted;
     /// Start to move a volume to another host, with its snapshots and the other volumes of its jobs. It continues without the client.
     VOLUME_MOVE_START: post "/apps/:app/volumes/:volume/move", Needs::App(Role::AppAdmin), NewVolumeMove => VolumeMove;
     /// Cancel the move of a volume, which then stays on its host.
@@ -414,10 +436,27 @@ endpoints! {
     /// Start restoring a backup into a cluster without apps. Repeating the request for the same backup reports whether
     /// the restore has finished.
     RESTORE_BEGIN: post "/restores", Needs::Cluster, BackupHead => ClusterRestore;
-    /// Restore one object, unless it exists. An artifact's layers must be uploaded first.
-    RESTORE_OBJECT: post "/restores/:backup/objects", Needs::Cluster, BackupObject => Restored;
+    /// Restore one object, unless it exists. An artifact's layers must be uploaded first. With the query `partial`, no restore
+    /// needs to have begun.
+    RESTORE_OBJECT: post "/restores/:backup/objects" ["partial"], Needs::Cluster, BackupObject => Restored;
     /// Finish a restore. Routes under the backup's domain are also added under this cluster's domain.
     RESTORE_END: post "/restores/:backup/end", Needs::Cluster, () => ClusterRestore;
+    /// Stream the objects of a backup without their layers, and with git repositories. Secrets are in plaintext.
+    BACKUP_OBJECTS: get "/backup/objects", Needs::Cluster, () => Lines<BackupObject>;
+    /// Get the settings and the state of scheduled backups.
+    BACKUPS: get "/backups", Needs::Cluster, () => ScheduledBackups;
+    /// Turn scheduled backups off. The backups stay at their destination.
+    BACKUPS_OFF: delete "/backups", Needs::Cluster, () => ScheduledBackups;
+    /// Get the recovery key.
+    BACKUP_KEY: get "/backups/key", Needs::Cluster, () => Confidential;
+    /// Start to set up, create, list, drill or restore backups. The operation continues without the client.
+    BACKUP_OPERATION_START: post "/backups/operations", Needs::Cluster, NewBackupOperation => BackupOperation;
+    /// Get a backup operation.
+    BACKUP_OPERATION: get "/backups/operations/:operation", Needs::Some(Role::AppAdmin), () => BackupOperation;
+    /// Cancel a backup operation. Its finished parts stay.
+    BACKUP_OPERATION_CANCEL: delete "/backups/operations/:operation", Needs::Some(Role::AppAdmin), () => BackupOperation;
+    /// Start to restore a volume from the scheduled backups. Its current contents are kept as a snapshot.
+    VOLUME_RESTORE: post "/apps/:app/volumes/:volume/restore", Needs::App(Role::AppAdmin), NewVolumeRestore => BackupOperation;
 
     /// Register a public SSH key. If the key is already registered, any role, apps or expiry in the request replace its
     /// current ones.

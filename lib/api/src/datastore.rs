@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use store_client::table::Table;
 use store_client::{Record, StoreClient, StoreError};
-use types::datastore::{ClusterState, Datastore, Member, Report, View};
+use types::datastore::{ClusterState, Datastore, Login, Member, Report, View};
 use types::{Digest, ProcessType};
 
 use crate::discovery::ServiceRecord;
@@ -37,6 +37,11 @@ pub const LEASE_TTL: Duration = Duration::from_secs(3);
 
 /// The largest object of an archive: a segment of the log that does not compress.
 pub const OBJECT_BYTES_MAX: u64 = 20 << 20;
+
+/// The process type of a drill's job, which has no network and may only read its datastore's view and archive.
+pub const DRILL: &str = "drill";
+/// The variable of a drill's job with the URL of its datastore's own bucket, from which the host reads for it.
+pub const DRILL_BUCKET: &str = "DRILL_BUCKET";
 
 /// Where members answer `/ready` and `/metrics`.
 pub const STATUS_PORT: u16 = 9187;
@@ -162,6 +167,20 @@ pub fn slot_of(process_type: &ProcessType) -> Option<u8> {
 #[must_use]
 pub fn password(secret: &str, user: &str) -> String {
     HEXLOWER.encode(&Sha256::digest(format!("{user}:{secret}"))[..20])
+}
+
+/// The user and the password of the read-only login that accompanies a login of PostgreSQL.
+#[must_use]
+pub fn reader(secret: &str, number: u32) -> (String, String) {
+    let user = format!("r{number}");
+    let password = password(secret, &user);
+    (user, password)
+}
+
+/// The password of an additional login.
+#[must_use]
+pub fn login_password(secret: &str, name: &str, login: &Login) -> String {
+    password(secret, &format!("{name}/{}", login.salt))
 }
 
 /// The user and the password of a login.

@@ -54,6 +54,8 @@ pub const BUILD_SETTINGS: Endpoint<(), BuildSettings> = Endpoint::get("/host/bui
 pub const VOLUMES: Endpoint<(), Vec<Volume>> = Endpoint::get("/host/volumes");
 /// Create a volume, empty or from a snapshot. Streams progress, then the volume.
 pub const VOLUME_CREATE: Endpoint<NewVolume, Lines<VolumeProgress>> = Endpoint::put("/host/volumes/:volume");
+/// Give a volume that no job uses the name in the body, which must be free. Its snapshots keep the old name.
+pub const VOLUME_RENAME: Endpoint<VolumeName, ()> = Endpoint::post("/host/volumes/:volume/rename");
 /// Remove a volume that no job uses.
 pub const VOLUME_DELETE: Endpoint<(), ()> = Endpoint::delete("/host/volumes/:volume");
 /// All snapshots of volumes.
@@ -74,6 +76,7 @@ pub const MOVE_INSTALL: Endpoint<(), ()> = Endpoint::post("/host/moves/:app/:mov
 pub const MOVE: &str = "slipway-move/0";
 /// Open a tunnel to an instance of a service on any host: `Upgrade: slipway-bytes/0`. The instance must be registered
 /// in discovery at a job's address. Only its own port is reachable; the query `port` states the expected one.
+/// The query `job` selects one instance, and turns off the idle timeout.
 pub const CONNECT: Endpoint<(), Upgrade> = Endpoint::post("/host/services/:service/connect");
 /// The token of the `Upgrade` header of [`CONNECT`].
 pub const BYTES: &str = "slipway-bytes/0";

@@ -8,6 +8,7 @@
 pub mod acme;
 pub mod archive;
 pub mod backup;
+pub mod backup_tables;
 pub mod blobs;
 pub mod build;
 pub mod cell;

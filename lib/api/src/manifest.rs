@@ -71,6 +71,12 @@ fn normalize(manifest: &mut Value) -> Result<(), String> {
             *addon = json!({ "plan": addon });
         }
         lowercase_fields(addon);
+        if let Some(options) = addon.get_mut("options") {
+            lowercase_fields(options);
+            convert(options, "addons.options", "postgis", |text| {
+                units::switch(text).map_err(|error| error.to_string())
+            })?;
+        }
     }
     for (name, checks) in manifest.get_mut("healthchecks").and_then(Value::as_object_mut).into_iter().flatten() {
         for (index, check) in checks.as_array_mut().into_iter().flatten().enumerate() {

@@ -48,6 +48,10 @@ pub const ROUTE_NAMES: Table<types::RouteId> = Table::new("objects/route-names/"
 pub const SERVICES: Table<AppId> = Table::new("objects/services/");
 /// Apps that are being deleted, by id. Deletion takes several transactions, and releases the name last.
 pub const DELETING: Table<App> = Table::new("objects/deleting/");
+/// Deleted apps, resources and volumes that can be undeleted, by id. A host with a nearly full disk marks rows as evicted.
+pub const TRASH: Table<types::trash::TrashRecord> = Table::new("objects/trash/");
+/// The rows that are set aside for a deleted app, by its id and a key whose order is the order of the undelete.
+pub const TRASH_PARTS: Table<crate::controller::TrashPart> = Table::new("objects/trash-parts/");
 /// SSH keys, by id.
 pub const SSH_KEYS: Table<SshKey> = Table::new("objects/ssh-keys/");
 /// The private SSH key of git receivers, sealed for [`receiver::SERVICE`](crate::receiver::SERVICE): one row, [`LATEST`].

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use store_client::{StoreClient, StoreError, maintenance};
 use types::cell::ProcessCondition;
 use types::host::HostState;
-use types::{AppId, AppName, HostId};
+use types::{AppId, AppName, Fault, HostId};
 
 use crate::cell::{FORMATIONS, HOSTS, TROUBLE};
 use crate::host::{self, HostStatus};
@@ -31,6 +31,9 @@ pub struct ClusterStatus {
     pub draining: BTreeSet<HostId>,
     /// The process types that cannot run as desired, by `APP/TYPE`; unknown without a quorum.
     pub trouble: BTreeMap<String, ProcessCondition>,
+    /// The backups that fail or are old, and the datastores that cannot be restored; unknown without a quorum.
+    #[serde(default)]
+    pub backups: Vec<crate::controller::BackupProblem>,
 }
 
 /// The membership of the store.
@@ -69,7 +72,8 @@ impl ClusterStatus {
         let is_led = store.leader.is_some();
         let trouble = if is_led { trouble(run_dir)? } else { BTreeMap::new() };
         let draining = if is_led { draining(run_dir)? } else { BTreeSet::new() };
-        Ok(ClusterStatus { store, hosts, draining, trouble })
+        let backups = if is_led { backups(run_dir)? } else { Vec::new() };
+        Ok(ClusterStatus { backups, store, hosts, draining, trouble })
     }
 }
 
@@ -146,6 +150,14 @@ fn client(run_dir: &Path) -> StoreClient {
     StoreClient::new(&paths::store_socket(run_dir)).retry_timeout(ANSWER_MAX)
 }
 
+/// The problems of backups.
+///
+/// # Errors
+/// If the store does not respond.
+pub fn backups(run_dir: &Path) -> Result<Vec<crate::controller::BackupProblem>, StoreError> {
+    crate::backup_tables::problems(&client(run_dir))
+}
+
 /// The draining hosts.
 ///
 /// # Errors
@@ -168,6 +180,17 @@ pub fn trouble(run_dir: &Path) -> Result<BTreeMap<String, ProcessCondition>, Sto
     for trouble in TROUBLE.list(&store, &[])?.0.into_iter().map(|row| row.value) {
         let app = names.get(&trouble.app).map_or(trouble.app.as_str(), AppName::as_str);
         found.extend(trouble.processes.into_iter().map(|(kind, process)| (format!("{app}/{kind}"), process)));
+    }
+    // A task has no formation, and waits for its volume unattended.
+    for request in crate::cell::ONEOFFS.list(&store, &[])?.0.into_iter().map(|row| row.value) {
+        if let types::cell::OneOffState::Blocked { reason } = request.state
+            && Fault::stamped(&reason) == Some(Fault::VolumeMissing)
+        {
+            let process: &mut ProcessCondition =
+                found.entry(format!("{}/{}", request.spec.app_name, request.spec.process_type)).or_default();
+            process.blocked += 1;
+            process.reason = reason;
+        }
     }
     Ok(found)
 }

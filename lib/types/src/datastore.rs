@@ -13,11 +13,13 @@ use crate::app::Map;
 use crate::stack::LayerName;
 use crate::{AppId, AppName, HostId, ServiceName};
 
+mod bucket_url;
 mod engine;
 mod lsn;
 mod postgres;
 mod state;
 
+pub use bucket_url::BucketUrl;
 pub use engine::{Engine, EngineSetting, SettingValues};
 pub use lsn::{Lsn, ParseLsnError};
 pub use postgres::{Login, LoginAccess, PostgresSpec};
@@ -106,6 +108,13 @@ pub struct Datastore {
     pub keep_days: u16,
     /// The latest target time of a pending restore, in Unix milliseconds.
     pub mark_ms: u64,
+    /// The history that its backups belong to: 0 for an original, and a unique number for a copy that was restored from a
+    /// cluster's backup.
+    #[serde(default)]
+    pub history: u64,
+    /// The history that it was forked or restored from, if one was named.
+    #[serde(default)]
+    pub origin: Option<Origin>,
     /// The version, locale, connection limit and further logins of PostgreSQL.
     #[serde(default, skip_serializing_if = "PostgresSpec::is_default")]
     pub postgres: PostgresSpec,
@@ -132,6 +141,8 @@ impl Datastore {
             extensions: BTreeSet::new(),
             keep_days: 7,
             mark_ms: 0,
+            history: 0,
+            origin: None,
             postgres: PostgresSpec::default(),
         }
     }
@@ -181,6 +192,16 @@ pub enum Source {
     Fork(Option<u64>),
 }
 
+/// A history in an archive, as the source of a fork or a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DatastoreOrigin")]
+pub struct Origin {
+    /// The history's id, or one of its epochs. 0 is the original.
+    pub history: u64,
+    /// Whether it was chosen among the histories. If not, the restore stops when a copy of it has newer data.
+    pub chosen: bool,
+}
+
 /// An operator's request to a datastore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Request {
@@ -198,54 +219,4 @@ pub enum Action {
     Switchover(u8),
     /// Begin a new epoch.
     Renew(Source),
-}
-
-/// The location of an archive in S3 or an S3-compatible store.
-#[derive(Clone, Copy)]
-#[expect(missing_debug_implementations, reason = "it holds a secret")]
-pub struct BucketUrl<'a> {
-    /// Whether it is `https`.
-    pub tls: bool,
-    /// The id of the access key.
-    pub user: &'a str,
-    /// The secret access key.
-    pub secret: &'a str,
-    /// The host, with or without a port.
-    pub host: &'a str,
-    /// The bucket.
-    pub bucket: &'a str,
-    /// A key prefix in the bucket; may be empty.
-    pub folder: &'a str,
-    /// The region.
-    pub region: &'a str,
-}
-
-impl<'a> BucketUrl<'a> {
-    /// The error message that describes the URL format.
-    pub const FORM: &'static str = "must be https://KEY:SECRET@HOST/BUCKET[/FOLDER][?region=REGION]";
-
-    /// Parse a URL; `None` if it is invalid.
-    #[must_use]
-    pub fn parse(text: &'a str) -> Option<BucketUrl<'a>> {
-        let (scheme, rest) = text.split_once("://").filter(|(scheme, _)| ["http", "https"].contains(scheme))?;
-        let (login, rest) = rest.rsplit_once('@')?;
-        let (user, secret) = login.split_once(':')?;
-        let (rest, region) = rest.split_once("?region=").unwrap_or((rest, "us-east-1"));
-        let (host, path) = rest.trim_end_matches('/').split_once('/')?;
-        let (bucket, folder) = path.split_once('/').unwrap_or((path, ""));
-        let is_word = |word: &str| {
-            !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
-        };
-        let is_plain = host.split(':').chain(path.split('/')).chain([region]).all(is_word)
-            && login.bytes().all(|byte| byte.is_ascii_graphic());
-        (is_plain && text.len() <= 1_024).then_some(BucketUrl {
-            tls: scheme == "https",
-            user,
-            secret,
-            host,
-            bucket,
-            folder,
-            region,
-        })
-    }
 }

@@ -36,6 +36,7 @@ pub mod sink;
 pub mod stack;
 pub mod text;
 pub mod traffic;
+pub mod trash;
 pub mod units;
 
 pub use error::{ApiError, Code};

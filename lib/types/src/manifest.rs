@@ -45,6 +45,20 @@ pub struct Addon {
     /// The prefix of its config variable.
     #[serde(rename = "as")]
     pub alias: Option<String>,
+    /// The options for its creation.
+    pub options: Option<AddonOptions>,
+}
+
+/// The options of an add-on that have an effect; all are PostgreSQL's.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct AddonOptions {
+    /// The major version.
+    pub version: Option<String>,
+    /// The locale.
+    pub locale: Option<String>,
+    /// Whether PostGIS is offered.
+    pub postgis: Option<bool>,
 }
 
 /// A health check. Times are in seconds.

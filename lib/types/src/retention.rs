@@ -52,6 +52,9 @@ pub struct ClusterRetention {
     /// The maximum age of events, in days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event_days: Option<u32>,
+    /// The time for which deleted apps, resources and volumes stay in the trash, in days.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trash_days: Option<u32>,
 }
 
 impl ClusterRetention {
@@ -62,6 +65,7 @@ impl ClusterRetention {
             apps: self.apps.over(&before.apps),
             events: changed(self.events, before.events),
             event_days: changed(self.event_days, before.event_days),
+            trash_days: changed(self.trash_days, before.trash_days),
         }
     }
 }
@@ -78,6 +82,9 @@ pub struct EffectiveRetention {
     pub events: u32,
     /// The maximum age of events, in days.
     pub event_days: u32,
+    /// The time for which deleted apps, resources and volumes stay in the trash, in days. 0 for a controller without a trash.
+    #[serde(default)]
+    pub trash_days: u32,
 }
 
 /// The record of a decommissioned volume. The volume remains until it is removed.
@@ -95,7 +102,7 @@ pub const META_BUILDS: &str = "gc.max_inactive_slug_releases";
 
 /// The maximum retention settings. Releases and events are in the store, which all members hold in memory.
 pub const KEPT_MAX: EffectiveRetention =
-    EffectiveRetention { releases: 500, builds: 200, events: 10_000, event_days: 3_650 };
+    EffectiveRetention { releases: 500, builds: 200, events: 10_000, event_days: 3_650, trash_days: 365 };
 
 /// An app's effective retention: its own settings, then its metadata, then the cluster's settings.
 #[must_use]

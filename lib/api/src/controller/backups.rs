@@ -113,6 +113,22 @@ pub enum BackupObject {
     Resource(Resource),
     /// A datastore with its current release, in place of a formation.
     Datastore(Box<types::datastore::Datastore>, types::ReleaseId),
+    /// A datastore whose archive is at the destination of scheduled backups. Backup files do not have it.
+    ArchivedDatastore {
+        /// The datastore.
+        datastore: Box<types::datastore::Datastore>,
+        /// Its current release.
+        release: ReleaseId,
+        /// The time to restore, in Unix milliseconds. Default: the latest state.
+        at_ms: Option<u64>,
+    },
+    /// An app's git repository. Its packs must be uploaded first. Backup files do not have it.
+    Repository {
+        /// The app's id.
+        app: AppId,
+        /// The repository.
+        repository: Box<super::Repository>,
+    },
     /// A log sink.
     Sink(Sink),
     /// An SSH key.

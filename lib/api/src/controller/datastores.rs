@@ -2,9 +2,10 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use types::ArtifactId;
 use types::app::{Deployment, Map};
-use types::datastore::View;
+use types::datastore::{Kind, LoginAccess, PostgresSpec, View};
+use types::stack::{Layer, LayerName, PostgresServer};
+use types::{ApiError, ArtifactId};
 
 use crate::keyring::Confidential;
 
@@ -25,8 +26,86 @@ pub struct NewDatastore {
     pub fork_url: Option<Confidential>,
     /// The encryption key of the backups at `fork_url`.
     pub fork_key: Option<Confidential>,
+    /// The history to restore, if the backups at `fork_url` hold several.
+    pub fork_history: Option<u64>,
     /// The point in time to restore the backups to (RFC 3339).
     pub at: Option<String>,
+    /// The major version of PostgreSQL, 15 to 18, as a number or a string. Default: the newest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<serde_json::Value>,
+    /// The locale of PostgreSQL, such as `de_DE.UTF-8`. Default: `C.UTF-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub locale: Option<String>,
+    /// Whether PostgreSQL offers the extension `postgis`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub postgis: Option<bool>,
+    /// The scheme of PostgreSQL's URLs: `postgresql`, the default, or `postgres`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scheme: Option<String>,
+}
+
+impl NewDatastore {
+    /// The choices that only PostgreSQL has.
+    ///
+    /// # Errors
+    /// If one is invalid, or is made for another engine or for a fork.
+    pub fn postgres(&self, kind: Kind) -> Result<PostgresSpec, ApiError> {
+        let given = [
+            ("version", self.version.is_some()),
+            ("locale", self.locale.is_some()),
+            ("postgis", self.postgis.is_some()),
+            ("scheme", self.scheme.is_some()),
+        ];
+        match given.into_iter().find(|(_, is_given)| *is_given) {
+            Some((name, _)) if kind != Kind::Postgres => return Err(ApiError::invalid(name, "is only for postgres")),
+            Some((name, _)) if self.fork.is_some() => {
+                return Err(ApiError::invalid(name, "cannot be chosen for a fork, which has that of its source"));
+            }
+            None if kind != Kind::Postgres => return Ok(PostgresSpec::default()),
+            _ => {}
+        }
+        let typed = self.version.as_ref().map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        let version = typed.as_deref().map(PostgresServer::parse_major).transpose()?;
+        let scheme = self.scheme.as_deref().unwrap_or("postgresql");
+        if !["postgres", "postgresql"].contains(&scheme) {
+            return Err(ApiError::invalid("scheme", "must be postgresql or postgres"));
+        }
+        Ok(PostgresSpec {
+            version: version.or(self.fork_url.is_none().then_some(PostgresServer::DEFAULT.major)),
+            locale: self.locale.as_deref().map(PostgresSpec::parse_locale).transpose()?,
+            scheme: Some(scheme.to_owned()),
+            ..PostgresSpec::default()
+        })
+    }
+
+    /// The stack layers of each version that the datastore starts with, unless it is a `fork`. A backup from elsewhere
+    /// whose version is not given needs them all.
+    ///
+    /// # Errors
+    /// See [`NewDatastore::postgres`].
+    pub fn layers(&self, kind: Kind) -> Result<Vec<Vec<Layer>>, ApiError> {
+        let spec = self.postgres(kind)?;
+        if self.fork.is_some() {
+            return Ok(Vec::new());
+        }
+        if kind != Kind::Postgres {
+            return Ok(vec![vec![LayerName::Run.into(), kind.layer().into()]]);
+        }
+        let has_postgis = self.postgis.unwrap_or(false);
+        let majors = spec.version.map_or(PostgresServer::MAJORS, |major| major..=major);
+        Ok(majors.map(|major| spec.layers(PostgresServer { major, has_postgis })).collect())
+    }
+}
+
+/// A login of a PostgreSQL datastore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DatastoreLogin {
+    /// The user name.
+    pub name: String,
+    /// Its permissions.
+    pub access: LoginAccess,
+    /// Its URL, with the password. That of a login for replication is shown only to a `cluster-admin`.
+    pub url: Option<Confidential>,
 }
 
 /// The status of a datastore.
@@ -56,8 +135,19 @@ pub enum DatastoreChange {
     Restart,
     /// Restart the members one by one with the latest programs of the stack, and with this image artifact on top.
     Update(Option<ArtifactId>),
-    /// Move to the newest major version that is installed.
+    /// Like `update`, and also install this major version of PostgreSQL as the target of `upgrade`.
+    Install(u32),
+    /// Move to the major version of the last `install`, or else to the newest that is installed.
     Upgrade,
+    /// Add a login to PostgreSQL. The access `replication` requires the role `cluster-admin`.
+    AddLogin {
+        /// The user name.
+        name: String,
+        /// Its permissions.
+        access: LoginAccess,
+    },
+    /// Remove the login of this name, and end its sessions.
+    RemoveLogin(String),
 }
 
 /// A tool that runs in a member of a datastore.
@@ -74,6 +164,10 @@ pub enum Tool {
     Slow,
     /// List the backups.
     Backups,
+    /// List the histories in the archive: the original, and the copies that were restored from it.
+    Histories,
+    /// Write, read and delete a test object in the archive.
+    Probe,
     /// Create a backup.
     Backup,
     /// Restore the latest backup in a sandbox, and check it.
@@ -100,6 +194,20 @@ impl Rows {
     pub fn named<'a>(pairs: impl IntoIterator<Item = (&'a str, String)>) -> Rows {
         let rows = pairs.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
         Rows { columns: vec!["name".to_owned(), "value".to_owned()], rows }
+    }
+
+    /// The values of all pairs that have this name.
+    pub fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.rows
+            .iter()
+            .filter(move |row| row.first().is_some_and(|first| first == name))
+            .filter_map(|row| Some(row.get(1)?.as_str()))
+    }
+
+    /// The major version in a summary.
+    #[must_use]
+    pub fn major_version(&self) -> Option<u32> {
+        self.values("version").next()?.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
     }
 
     /// The first value of the first row; empty if there is none.

@@ -46,4 +46,7 @@ pub struct OperationRecord {
     /// The number of times that a controller has started to work on it.
     #[serde(default)]
     pub attempts: u32,
+    /// Whether the resource's data must be preserved: a removal moves it to the trash, and a failed `add` leaves it attached.
+    #[serde(default)]
+    pub preserves_data: bool,
 }

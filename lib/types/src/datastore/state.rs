@@ -178,6 +178,9 @@ pub struct Report {
     pub full: bool,
     /// The error, if it has failed.
     pub trouble: Option<String>,
+    /// For a primary, the reason why its log is not archived or its last backup failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_error: Option<String>,
 }
 
 /// A member that holds its lease.
@@ -250,6 +253,15 @@ impl View {
             && self.open_request().is_none()
             && seats.len() == usize::from(*members)
             && seats.keys().all(|seat| self.is_ready(*seat))
+    }
+
+    /// The number that identifies its history in its archive.
+    #[must_use]
+    pub fn history(&self) -> u64 {
+        match self.wanted.history {
+            0 => self.state.as_ref().map_or(0, |state| state.epoch),
+            copy => copy,
+        }
     }
 
     /// The pending operator request, if any.

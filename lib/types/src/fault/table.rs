@@ -470,7 +470,8 @@ faults! {
         /// The store has no quorum.
         StoreNoQuorum = "store_no_quorum", StoreUnavailable,
             "Every change needs a majority of the store's members, and too many are unreachable. Running apps keep serving requests.",
-            ["bring hosts back: `slipway status` shows which are unreachable"];
+            ["bring hosts back: `slipway status` shows which are unreachable. If they are lost for good, run `slipway host recover` on a remaining host",
+             "meanwhile, `ps`, `log`, `exec`, `cp` and `pg dump` work as root on a host, for the jobs that run there"];
         /// The store is unavailable.
         StoreUnavailable = "store_unavailable", StoreUnavailable,
             "The daemon is not running, or the store is electing a leader, which takes about a second.",
@@ -487,6 +488,15 @@ faults! {
         BackupDamaged = "backup_damaged", Validation,
             "The file was truncated or modified, is not a backup, or uses a newer format. Nothing was restored from it.",
             ["copy the file again or use another backup; `slipway restore --check -f FILE` checks one"];
+        /// A backup, a drill or a restore has failed.
+        BackupFailed = "backup_failed", Unavailable,
+            "The bucket or directory is unreachable or refuses the credentials, the recovery key is wrong, or a disk is full.",
+            ["fix the cause in the message; failed backups are retried, and `slipway backups` shows their state",
+             "`slipway backups setup URL` changes the destination or its credentials"];
+        /// The backups hold more than one history.
+        HistoryAmbiguous = "history_ambiguous", Conflict,
+            "They were restored before, and both the original and the copy have written backups. Slipway does not guess.",
+            ["choose one of the histories that the message lists"];
         /// The cluster already has apps.
         ClusterNotEmpty = "cluster_not_empty", Conflict,
             "A backup is restored only into a cluster without apps, so that it overwrites nothing.",
