@@ -3,32 +3,33 @@
 //! ```text
 //! object = AES-256-GCM(LZ4(content), length: u32 LE) tag nonce      its name is authenticated with it
 //! ```
-//! The names are in [`pg_appliance_core::archive`].
+//! The names are in [`pg_appliance_core::archive`] and [`pg_appliance_core::lineage`].
 
 use std::io::{self, Read, Write};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use api::datastore::{OBJECT, OBJECT_BYTES_MAX, OBJECT_DELETE, OBJECT_PUT, OBJECTS};
+use api::datastore::{OBJECT, OBJECT_BYTES_MAX, OBJECT_DELETE, OBJECT_PUT, OBJECTS, VIEW};
 use api::keyring::Confidential;
+use bucket::Bucket;
 use pg_appliance_core::archive::{BACKUPS, Backup, expired};
+use pg_appliance_core::lineage::{self, Lineage};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use rpc::Client;
 use rpc::client::Body;
 use rpc::endpoint::percent_encode;
+use types::datastore::View;
 
 use crate::error::{Error, Result, Tried as _};
 use crate::limits::{PART_BYTES, WATCHDOG};
 use crate::site::Site;
 
-mod bucket;
-
-use bucket::Bucket;
+pub(crate) mod source;
 
 /// The location and key of an archive.
 #[derive(Clone, Debug)]
 pub struct ArchiveLocation {
-    /// The bucket URL. Without one, the archive is in the blob store.
+    /// The bucket URL. Without one, the host stores the archive.
     pub url: Option<Confidential>,
     /// The encryption key.
     pub key: Confidential,
@@ -43,11 +44,11 @@ pub enum Whose {
     Parent,
 }
 
-/// An open archive.
+/// One history's folder of an open archive.
 #[derive(Debug)]
 pub struct Archive {
-    /// Selects one of a member's two archives.
-    pub whose: Whose,
+    whose: Whose,
+    history: u64,
     member_api: Client,
     bucket: Option<Bucket>,
     key: LessSafeKey,
@@ -86,24 +87,48 @@ fn key_of(text: &str) -> LessSafeKey {
     )
 }
 
+/// The history to which a datastore writes.
+pub(crate) fn own(site: &Site, view: &View) -> Result<Archive> {
+    Archive::open(site, Whose::Own, view.wanted.history)
+}
+
 impl Archive {
-    pub(crate) fn open(site: &Site, whose: Whose) -> Result<Archive> {
+    pub(crate) fn open(site: &Site, whose: Whose, history: u64) -> Result<Archive> {
         let location = if whose == Whose::Own { &site.options.archive } else { &site.options.parent };
-        let bucket = location.url.as_ref().map(|url| Bucket::parse(&url.0)).transpose()?;
-        Ok(Archive { whose, member_api: site.member_api().patience(WATCHDOG), bucket, key: key_of(&location.key.0) })
+        let bucket = location.url.as_ref().map(|url| Bucket::open(&url.0, "")).transpose()?;
+        Ok(Archive {
+            whose,
+            history,
+            member_api: site.member_api().patience(WATCHDOG),
+            bucket,
+            key: key_of(&location.key.0),
+        })
     }
 
-    fn ask<Q, R>(&self, endpoint: &rpc::Endpoint<Q, R>, name: &str, body: &[u8]) -> Result<Box<dyn Read>> {
-        if let Some(bucket) = &self.bucket {
-            return Ok(Box::new(bucket.object(&endpoint.method, name, body)?));
-        }
+    /// The flags by which `slipway member log` opens the same history.
+    pub(crate) fn flags(&self) -> String {
+        format!("--history {}{}", self.history, if self.whose == Whose::Parent { " --parent" } else { "" })
+    }
+
+    /// An object's name within the whole archive.
+    fn full(&self, name: &str) -> String {
+        lineage::folder(self.history) + name
+    }
+
+    fn ask<Q, R>(&self, endpoint: &rpc::Endpoint<Q, R>, name: &str, body: &[u8]) -> Result<impl Read + use<Q, R>> {
         let path = format!("{}?name={}&parent={}", endpoint.path, percent_encode(name), self.whose == Whose::Parent);
-        Ok(Box::new(self.member_api.request(
-            &endpoint.method,
-            &path,
-            &[],
-            if body.is_empty() { Body::None } else { Body::Bytes(body) },
-        )?))
+        let body = if body.is_empty() { Body::None } else { Body::Bytes(body) };
+        Ok(self.member_api.request(&endpoint.method, &path, &[], body)?)
+    }
+
+    /// The full names that start with `prefix`, with the times of their last writes if a bucket has them.
+    fn objects(&self, prefix: &str) -> Result<Vec<(String, u64)>> {
+        if let Some(bucket) = &self.bucket {
+            return Ok(bucket.list(prefix)?.into_iter().map(|object| (object.name, object.written_ms)).collect());
+        }
+        let names: Vec<String> =
+            serde_json::from_reader(io::BufReader::new(self.ask(&OBJECTS, prefix, &[])?)).tried("list the archive")?;
+        Ok(names.into_iter().map(|name| (name, 0)).collect())
     }
 
     /// List the names that start with `prefix`.
@@ -111,17 +136,34 @@ impl Archive {
     /// # Errors
     /// If the archive is unreachable. The same applies to the other methods.
     pub fn list(&self, prefix: &str) -> Result<Vec<String>> {
-        match &self.bucket {
-            Some(bucket) => bucket.list(prefix),
-            None => {
-                serde_json::from_reader(io::BufReader::new(self.ask(&OBJECTS, prefix, &[])?)).tried("list the archive")
-            }
-        }
+        let folder = self.full("");
+        let objects = self.objects(&self.full(prefix))?;
+        Ok(objects.iter().filter_map(|(name, _)| name.strip_prefix(&folder)).map(str::to_owned).collect())
+    }
+
+    /// All histories of the archive.
+    pub(crate) fn lineage(&self) -> Result<Lineage> {
+        self.objects("").map(Lineage::of)
+    }
+
+    /// Record that an epoch belongs to this history.
+    pub(crate) fn mark(&self, view: &View, epoch: u64) -> Result<()> {
+        self.put(&lineage::mark(self.history, view.wanted.origin, epoch), &[])
+    }
+
+    /// Check that a bucket lets objects be written, read and deleted.
+    pub(crate) fn probe(&self) -> Result<()> {
+        Ok(self.bucket.as_ref().map_or(Ok(()), Bucket::probe)?)
     }
 
     /// Write an object of at most 16 MiB.
     pub fn put(&self, name: &str, content: &[u8]) -> Result<()> {
-        self.ask(&OBJECT_PUT, name, &seal(&self.key, name, content)).map(drop)
+        let name = self.full(name);
+        let sealed = seal(&self.key, &name, content);
+        match &self.bucket {
+            Some(bucket) => Ok(bucket.put(&name, &sealed)?),
+            None => self.ask(&OBJECT_PUT, &name, &sealed).map(drop),
+        }
     }
 
     /// Read an object.
@@ -131,27 +173,35 @@ impl Archive {
     }
 
     fn get_into(&self, name: &str, sealed: &mut Vec<u8>, content: &mut Vec<u8>) -> Result<()> {
+        let name = self.full(name);
         sealed.clear();
-        self.ask(&OBJECT, name, &[])?.take(OBJECT_BYTES_MAX).read_to_end(sealed).tried("read the archive")?;
-        unseal(&self.key, name, sealed, content).ok_or_else(|| Error::Object(name.to_owned()))
+        match &self.bucket {
+            Some(bucket) => drop(bucket.read(&name, 0..OBJECT_BYTES_MAX, sealed)?),
+            None => drop(
+                self.ask(&OBJECT, &name, &[])?.take(OBJECT_BYTES_MAX).read_to_end(sealed).tried("read the archive")?,
+            ),
+        }
+        unseal(&self.key, &name, sealed, content).ok_or(Error::Object(name))
     }
 
     /// Remove an object, if it exists.
     pub fn remove(&self, name: &str) -> Result<()> {
-        self.ask(&OBJECT_DELETE, name, &[]).map(drop)
+        match &self.bucket {
+            Some(bucket) => Ok(bucket.remove(&self.full(name))?),
+            None => self.ask(&OBJECT_DELETE, &self.full(name), &[]).map(drop),
+        }
     }
 
-    /// The backups, the oldest first.
+    /// The backups in the folder, the oldest first.
     pub fn backups(&self) -> Result<Vec<Backup>> {
         Ok(Backup::all(&self.list(BACKUPS)?))
     }
 
-    /// Store the output of `write` as a backup, then remove the objects that are outside the retention of `keep_days`.
+    /// Store the output of `write` as a backup, then remove this history's objects that are outside its retention.
     pub(crate) fn back_up(
         &self,
         site: &Site,
         epoch: u64,
-        keep_days: u16,
         write: impl FnOnce(&mut dyn Write) -> Result<u64>,
     ) -> Result<Backup> {
         // A finishing backup would mistake the parts of an earlier, still running one for those of a failed one.
@@ -163,8 +213,12 @@ impl Archive {
         })?;
         let backup = Backup { segment, ended_ms: os::clock::wall().unix_millis(), ..parts.backup };
         self.put(&backup.to_string(), &[])?;
+        // The host adds the retention of the cluster's backups to this view.
+        let keep_days = self.member_api.call(&VIEW, &[], &())?.wanted.keep_days;
         let horizon_ms = backup.ended_ms.saturating_sub(u64::from(keep_days) * 86_400_000);
-        expired(&self.list("")?, epoch, horizon_ms).iter().try_for_each(|name| self.remove(name))?;
+        if let Some(own) = self.lineage()?.own(self.history, epoch) {
+            expired(&own.names, horizon_ms).iter().try_for_each(|name| self.remove(name))?;
+        }
         Ok(backup)
     }
 

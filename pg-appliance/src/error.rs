@@ -16,9 +16,12 @@ pub enum Error {
     /// A file could not be written or read.
     #[error(transparent)]
     File(#[from] os::file::FileError),
-    /// A request to a bucket got no response.
+    /// A request to a bucket failed.
     #[error(transparent)]
-    Bucket(#[from] outbound::Error),
+    Bucket(#[from] bucket::Error),
+    /// The archive has several histories. The text lists them, and says how to choose.
+    #[error("the backups hold several histories: {0}")]
+    Ambiguous(String),
     /// A request to the member API failed.
     #[error(transparent)]
     Call(#[from] rpc::CallError),

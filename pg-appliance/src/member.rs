@@ -19,6 +19,7 @@ use crate::site::{Options, Site};
 use crate::volume::Volume;
 
 mod archiver;
+mod import;
 mod link;
 mod status;
 mod worker;
@@ -156,7 +157,11 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
                     latest.pool = primary;
                     pool.superseded.store(true, Ordering::SeqCst);
                 }),
-                Effect::Announce(report) => shared.post(|latest| latest.report = Some(report)),
+                Effect::Announce(report) => shared.post(|latest| {
+                    // The archiver maintains this field.
+                    let backup_error = latest.report.take().and_then(|old| old.backup_error);
+                    latest.report = Some(Report { backup_error, ..report });
+                }),
                 Effect::Propose(revision, state) => {
                     shared.post(|latest| latest.proposal = (latest.proposal.0 + 1, Some((revision, state))))
                 }

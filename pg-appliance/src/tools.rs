@@ -6,9 +6,12 @@ use std::sync::Arc;
 use api::controller::{Rows, Tool};
 use os::clock::WallTime;
 use pg_appliance_core::archive::Backup;
+use pg_appliance_core::lineage::Lineage;
+use types::datastore::View;
 
 use crate::appliance::Appliance;
-use crate::archive::{Archive, Whose};
+use crate::archive::source::{self, Found};
+use crate::archive::{self, Archive, Whose};
 use crate::error::{Error, Result};
 use crate::site::{Options, Site};
 use crate::volume::clear;
@@ -37,73 +40,119 @@ fn listed(backups: &[Backup]) -> Rows {
 /// Those of the database and the archive.
 pub fn run_tool<A: Appliance>(options: Options, tool: Tool) -> Result<Rows> {
     let site = Site::new(&Arc::new(options));
-    let (archive, mut appliance) = (Archive::open(&site, Whose::Own)?, A::new(site.clone()));
+    let view = site.member_api().call(&api::datastore::VIEW, &[], &())?;
+    let archive = archive::own(&site, &view)?;
+    let mut appliance = A::new(site.clone());
     match tool {
         Tool::Metrics | Tool::Sessions | Tool::Slow | Tool::Analyze => appliance.inspect(tool),
         Tool::Summary => {
             let mut summary = appliance.inspect(tool)?;
-            summary.rows.extend(Rows::named(state_of(&site, &archive)?).rows);
+            summary.rows.extend(Rows::named(state_of(&site, &view, &archive)).rows);
             Ok(summary)
         }
-        Tool::Backups => Ok(listed(&archive.backups()?)),
+        Tool::Backups => Ok(listed(&restorable(&archive.lineage()?, &view))),
+        Tool::Histories => Ok(histories(&archive.lineage()?, &view)),
+        Tool::Probe => archive.probe().map(|()| Rows::default()),
         Tool::Backup => {
-            let view = site.member_api().call(&api::datastore::VIEW, &[], &())?;
             let own = view.serving().filter(|primary| primary.report.id.seat == site.options.seat);
             let epoch = own
                 .and_then(|own| own.report.position)
                 .ok_or(Error::Unsupported("be backed up except on its primary"))?
                 .epoch;
-            Ok(listed(&[archive.back_up(&site, epoch, view.wanted.keep_days, |out| appliance.backup(out))?]))
+            Ok(listed(&[archive.back_up(&site, epoch, |out| appliance.backup(out))?]))
         }
         Tool::Key => {
             let location = site.options.archive.clone();
-            Ok(Rows::named(
-                location.url.map(|url| ("fork_url", url.0)).into_iter().chain([("fork_key", location.key.0)]),
-            ))
+            let url = location.url.map(|url| ("fork_url", url.0 + &history_option(&archive, &view)));
+            Ok(Rows::named(url.into_iter().chain([("fork_key", location.key.0)])))
         }
         Tool::Verify | Tool::Rehearse => {
             let _alone = site.lock("sandbox")?;
             let sandbox = site.options.volume.join("sandbox");
-            let found = clear(&sandbox).and_then(|()| try_out(&site, &mut appliance, &archive, tool, &sandbox));
+            let found = clear(&sandbox).and_then(|()| try_out(&site, &mut appliance, &view, tool, &sandbox));
             clear(&sandbox).and(found)
         }
     }
 }
 
-/// The epoch of the datastore. Backups of later ones are from another cluster that was restored from the same bucket.
-fn epoch(site: &Site) -> Result<u64> {
-    Ok(site.member_api().call(&api::datastore::VIEW, &[], &())?.state.map_or(0, |state| state.epoch))
+/// Write the latest backup in the engine's own format.
+///
+/// # Errors
+/// Those of the archive and of `out`.
+pub fn export<A: Appliance>(options: Options, out: &mut dyn std::io::Write) -> Result<()> {
+    let site = Site::new(&Arc::new(options));
+    let view = site.member_api().call(&api::datastore::VIEW, &[], &())?;
+    // A finishing backup may expire the objects that are being read.
+    let _alone = site.lock("backup")?;
+    let Found { archive, backup, .. } = source::find(&site, &view, Whose::Own, epoch(&view), None)?;
+    A::new(site.clone()).export(&archive, &backup, out)
+}
+
+fn epoch(view: &View) -> u64 {
+    view.state.as_ref().map_or(0, |state| state.epoch)
+}
+
+/// The backups of the datastore's history, and those of its ancestors from before it branched, the oldest first.
+fn restorable(lineage: &Lineage, view: &View) -> Vec<Backup> {
+    let ancestry = lineage.own(view.wanted.history, epoch(view)).map(|own| lineage.ancestry(own)).unwrap_or_default();
+    let past = ancestry.into_iter().rev();
+    past.flat_map(|(history, until_ms)| history.backups().into_iter().filter(move |backup| backup.ended_ms < until_ms))
+        .collect()
+}
+
+fn histories(lineage: &Lineage, view: &View) -> Rows {
+    let own = lineage.own(view.wanted.history, epoch(view));
+    let rows = lineage.0.iter().map(|history| {
+        vec![
+            history.id().to_string(),
+            source::parent(lineage, history).map_or("-".to_owned(), |id| id.to_string()),
+            history.backups().len().to_string(),
+            source::last_write(history).to_string(),
+            if own == Some(history) { "this datastore" } else { "another" }.to_owned(),
+        ]
+    });
+    Rows {
+        columns: ["history", "parent", "backups", "written", "owner"].map(str::to_owned).into(),
+        rows: rows.collect(),
+    }
+}
+
+/// The option of a URL that names the datastore's history, if the archive has others or cannot tell.
+fn history_option(archive: &Archive, view: &View) -> String {
+    let is_alone = archive.lineage().is_ok_and(|lineage| lineage.0.len() <= 1);
+    match view.wanted.history {
+        0 if is_alone => String::new(),
+        0 => format!("&history={}", epoch(view)),
+        history => format!("&history={history}"),
+    }
 }
 
 /// Summary rows for the available backups and any backup problems.
-fn state_of(site: &Site, archive: &Archive) -> Result<Vec<(&'static str, String)>> {
-    let (all, epoch) = match archive.backups() {
-        Ok(all) => (all, epoch(site)?),
-        Err(error) => return Ok(vec![(WARNING, format!("backups fail: {}", os::text::chain(&error)))]),
+fn state_of(site: &Site, view: &View, archive: &Archive) -> Vec<(&'static str, String)> {
+    let lineage = match archive.lineage() {
+        Ok(lineage) => lineage,
+        Err(error) => return vec![(WARNING, format!("backups fail: {}", os::text::chain(&error)))],
     };
-    let (own, mut rows) = (Backup::until(&all, epoch), Vec::new());
-    rows.extend(
+    let own = restorable(&lineage, view);
+    let mut rows = Vec::from_iter(
         own.first().map(|first| ("backups", format!("{}, restorable from {}", own.len(), time(first.ended_ms)))),
     );
-    if own.last().is_none_or(|last| last.epoch != epoch) {
+    if own.last().is_none_or(|last| last.epoch != epoch(view)) {
         rows.push((WARNING, "there is no backup of the current data yet".to_owned()));
     }
-    if own.len() < all.len() {
-        rows.push((
-            WARNING,
-            "another cluster writes backups to the same location: give one of them another backup_url".to_owned(),
-        ));
+    if lineage.0.len() > 1 {
+        rows.push(("histories", format!("{} in the archive; `backups histories` lists them", lineage.0.len())));
     }
     for (path, what) in site.failure_files().iter().zip(["new commits are not archived", "the last backup has failed"])
     {
         let why = std::fs::read_to_string(path).ok().filter(|why| !why.is_empty());
         rows.extend(why.map(|why| (WARNING, format!("{what}: {why}"))));
     }
-    Ok(rows)
+    rows
 }
 
-fn try_out(site: &Site, appliance: &mut impl Appliance, archive: &Archive, tool: Tool, sandbox: &Path) -> Result<Rows> {
-    let backup = *Backup::until(&archive.backups()?, epoch(site)?).last().ok_or(Error::NoBackup)?;
+fn try_out(site: &Site, appliance: &mut impl Appliance, view: &View, tool: Tool, sandbox: &Path) -> Result<Rows> {
+    let Found { archive, backup, .. } = source::find(site, view, Whose::Own, epoch(view), None)?;
     let mut found = vec![("backup", time(backup.ended_ms))];
     let mut step = |name, make: &mut dyn FnMut(&Path) -> Result<()>| {
         let (dir, start) = (sandbox.join(name), os::clock::now());
@@ -113,7 +162,7 @@ fn try_out(site: &Site, appliance: &mut impl Appliance, archive: &Archive, tool:
         found.push((name, format!("in {:.1} s", os::clock::now().since(start).as_secs_f64())));
         Ok::<_, Error>(dir)
     };
-    let mut last = step("restored", &mut |dir| appliance.restore(archive, &backup, None, dir))?;
+    let mut last = step("restored", &mut |dir| appliance.restore(&archive, &backup, None, dir))?;
     if tool == Tool::Rehearse {
         last = step("upgraded", &mut |dir| appliance.upgrade(&last, dir))?;
     }

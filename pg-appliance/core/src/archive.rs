@@ -6,6 +6,8 @@
 //! parts/EPOCH-BEGUN/NUMBER                    its content
 //! log/EPOCH/FILE-FROM-TO                      bytes FROM..TO of a file of the write-ahead log
 //! ```
+//!
+//! These are the objects of one history. [`lineage`](crate::lineage) tells the histories of an archive apart.
 
 use alloc::format;
 use alloc::string::String;
@@ -52,12 +54,6 @@ impl Backup {
         let mut all: Vec<Backup> = names.iter().filter_map(parse).collect();
         all.sort();
         all
-    }
-
-    /// The backups of this epoch and earlier ones.
-    #[must_use]
-    pub fn until(all: &[Backup], epoch: u64) -> &[Backup] {
-        &all[..all.partition_point(|backup| backup.epoch <= epoch)]
     }
 
     /// The base backup for a restore to `moment_ms`, or to the latest state.
@@ -143,22 +139,19 @@ pub fn next_piece(shipped: &[Range<u64>], length: u64) -> Option<Range<u64>> {
     Some(from..length)
 }
 
-/// The objects that no restore to `horizon_ms` or later needs, with backups before their parts. An epoch after `epoch`
-/// belongs to a cluster that was restored from this archive, as in a drill, and supersedes nothing here.
+/// The objects of one history that no restore to `horizon_ms` or later needs, with backups before their parts.
 #[must_use]
-pub fn expired(names: &[String], epoch: u64, horizon_ms: u64) -> Vec<String> {
-    let all = Backup::all(names);
-    let all = Backup::until(&all, epoch);
+pub fn expired(names: &[String], horizon_ms: u64) -> Vec<String> {
+    let all = &Backup::all(names);
     let (Some(oldest), Some(newest)) = (Backup::before(all, Some(horizon_ms)).or(all.first().copied()), all.last())
     else {
         return Vec::new();
     };
     let (old, kept) = all.split_at(all.partition_point(|backup| *backup < oldest));
     let is_unused_part = |name: &str| {
-        let mut numbers = name.strip_prefix("parts/")?.split(['-', '/']).map(|number| number.parse::<u64>().ok());
-        let (of, begun) = (numbers.next()??, numbers.next()??);
+        let begun: u64 = name.strip_prefix("parts/")?.split(['-', '/']).nth(1)?.parse().ok()?;
         // A later one may be under way.
-        Some(of <= epoch && begun < newest.begun_ms && !kept.iter().any(|backup| name.starts_with(&backup.parts())))
+        Some(begun < newest.begun_ms && !kept.iter().any(|backup| name.starts_with(&backup.parts())))
     };
     let is_old = |piece: Piece| (piece.epoch, piece.segment().unwrap_or(u64::MAX)) < (oldest.epoch, oldest.segment);
     let rest = names.iter().filter(|name| is_unused_part(name) == Some(true) || Piece::parse(name).is_some_and(is_old));
@@ -201,10 +194,8 @@ mod tests {
             .map(String::from);
         let names =
             [&goes[..], &stays, &[piece(2, segment_file(2, 300)), piece(2, "00000002.history".into())]].concat();
-        assert_eq!(expired(&names, 2, 30), goes);
-        assert_eq!(expired(&names, 2, 5), ["parts/2-25/0"]);
-        let drill = ["backups/3-22-23-1-9", "parts/3-22/0", &piece(3, segment_file(1, 1))].map(String::from);
-        assert_eq!(expired(&[&names[..], &drill].concat(), 2, 30), goes);
+        assert_eq!(expired(&names, 30), goes);
+        assert_eq!(expired(&names, 5), ["parts/2-25/0"]);
         assert_eq!(Backup::before(&Backup::all(&names), Some(10)), None);
     }
 }

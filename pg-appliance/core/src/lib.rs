@@ -36,6 +36,7 @@ extern crate alloc;
 pub mod archive;
 mod event;
 pub mod limits;
+pub mod lineage;
 mod peer;
 
 pub use event::{Commits, Config, Effect, Event, Follower, Health, Outcome, Spare};

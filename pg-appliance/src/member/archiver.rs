@@ -6,13 +6,13 @@ use std::thread::JoinHandle;
 use api::controller::Tool;
 use os::clock::WallTime;
 use stdx::Instant;
-use types::datastore::{Status, View};
+use types::datastore::Status;
 
 use super::{FailureLog, Latest, SharedState};
 use crate::appliance::{Appliance, Shipped};
 use crate::archive::{Archive, Whose};
 use crate::error::{Result, Tried as _};
-use crate::limits::{BACKUP_CHECK_INTERVAL, BACKUP_EVERY, SHIP_EVERY};
+use crate::limits::{BACKUP_CHECK_INTERVAL, BACKUP_EVERY, OUTPUT_BYTES_MAX, SHIP_EVERY};
 use crate::site::Site;
 use crate::tools;
 
@@ -22,53 +22,118 @@ fn duty(latest: &Latest) -> Option<(u64, u64, u64)> {
     Some((report.generation, report.position?.epoch, latest.view.as_ref()?.wanted.mark_ms))
 }
 
+/// The archiving of one duty.
+struct Archiver<'a, A> {
+    site: &'a Site,
+    archive: Archive,
+    appliance: A,
+    is_marked: bool,
+    /// The time of the next check for whether a backup is due.
+    check_at: Instant,
+    /// Backups that began before this time lack a part of their log.
+    gap_ms: u64,
+    backup: Option<JoinHandle<()>>,
+    warnings: Vec<Vec<String>>,
+}
+
 pub(super) fn run<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Result<()> {
-    let (archive, mut appliance) = (Archive::open(site, Whose::Own)?, A::new(site.clone()));
-    let (mut known, mut failures, mut backup) = (None, FailureLog::default(), None::<JoinHandle<()>>);
-    let (mut look_at, mut gap_ms, mut warnings) = (Instant::START, 0, Vec::new());
+    let first = loop {
+        if let Some(view) = shared.take(site, SHIP_EVERY, |latest| latest.view.is_some()).view {
+            break view;
+        }
+    };
+    let mut archiver = Archiver {
+        site,
+        archive: crate::archive::own(site, &first)?,
+        appliance: A::new(site.clone()),
+        is_marked: false,
+        check_at: Instant::START,
+        gap_ms: 0,
+        backup: None,
+        warnings: Vec::new(),
+    };
+    let mut known = None;
+    let mut failures = FailureLog::default();
     loop {
         let latest = shared.take(site, SHIP_EVERY, |latest| duty(latest) != known);
         if std::mem::replace(&mut known, duty(&latest)) != known {
             // Its session may be one with a server that has ended.
-            (appliance, look_at) = (A::new(site.clone()), Instant::START);
+            archiver.forget();
+            archiver.check_at = Instant::START;
         }
-        let (Some((_, epoch, mark_ms)), Some(view)) = (known, latest.view) else { continue };
-        let shipped = failures.note("the archive", appliance.ship(&archive, epoch, mark_ms));
-        failures.keep(&site.failure_files()[0]);
-        match shipped {
-            Some(Shipped::All) => {}
-            Some(Shipped::AfterGap) => (gap_ms, look_at) = (os::clock::wall().unix_millis(), Instant::START),
-            None => continue,
+        if let (Some((_, epoch, mark_ms)), Some(view)) = (known, &latest.view) {
+            failures.note("the archive", archiver.step(view, epoch, mark_ms));
+            failures.keep(&site.failure_files()[0]);
         }
-        if os::clock::now() >= look_at
-            && view.serving().is_some()
-            && backup.as_ref().is_none_or(JoinHandle::is_finished)
-        {
-            look_at = os::clock::now().after(BACKUP_CHECK_INTERVAL);
-            let mut found = appliance.inspect(Tool::Summary).unwrap_or_default().rows;
-            found.retain(|row| row[0] == tools::WARNING);
-            found
-                .iter()
-                .filter(|row| !warnings.contains(*row))
-                .for_each(|row| log::warn!(warning:% = row[1]; "durability is weakened"));
-            warnings = found;
-            let site = site.clone();
-            let body = move || {
-                let mut failures = FailureLog::default();
-                failures.note("the backup", back_up::<A>(&site, &view, epoch, gap_ms));
-                failures.keep(&site.failure_files()[1]);
-            };
-            backup = Some(os::thread::spawn("backup", body).tried("start a thread")?);
+        let read = |path| std::fs::read_to_string(path).ok().filter(|why| !why.is_empty());
+        let error = known.and_then(|_| site.failure_files().into_iter().find_map(read));
+        let error = error.map(|why| os::text::printable(&why, OUTPUT_BYTES_MAX));
+        if latest.report.is_some_and(|report| report.backup_error != error) {
+            shared.post(|latest| latest.report.iter_mut().for_each(|report| report.backup_error.clone_from(&error)));
         }
     }
 }
 
-fn back_up<A: Appliance>(site: &Site, view: &View, epoch: u64, gap_ms: u64) -> Result<()> {
-    let archive = Archive::open(site, Whose::Own)?;
-    let last = archive.backups()?.into_iter().rfind(|backup| backup.epoch == epoch && backup.begun_ms >= gap_ms);
-    if last.is_none_or(|last| os::clock::wall().since(WallTime::from_unix_millis(last.begun_ms)) >= BACKUP_EVERY) {
-        let backup = archive.back_up(site, epoch, view.wanted.keep_days, |out| A::new(site.clone()).backup(out))?;
-        log::info!(bytes = backup.bytes, millis = backup.ended_ms.saturating_sub(backup.begun_ms); "backup created");
+impl<A: Appliance> Archiver<'_, A> {
+    /// Assume nothing about the archive's content.
+    fn forget(&mut self) {
+        self.appliance = A::new(self.site.clone());
+        self.is_marked = false;
     }
+
+    fn step(&mut self, view: &types::datastore::View, epoch: u64, mark_ms: u64) -> Result<()> {
+        let is_idle = self.backup.as_ref().is_none_or(JoinHandle::is_finished);
+        let checks = is_idle && os::clock::now() >= self.check_at && view.serving().is_some();
+        let last =
+            if checks { self.archive.backups()?.into_iter().rfind(|backup| backup.epoch == epoch) } else { None };
+        if checks && last.is_none() {
+            // The archive may have moved, or have been emptied.
+            self.forget();
+        }
+        if !self.is_marked {
+            self.archive.mark(view, epoch)?;
+            self.is_marked = true;
+        }
+        if self.appliance.ship(&self.archive, epoch, mark_ms)? == Shipped::AfterGap {
+            self.gap_ms = os::clock::wall().unix_millis();
+            self.check_at = Instant::START;
+        }
+        if !checks {
+            return Ok(());
+        }
+        self.check_at = os::clock::now().after(BACKUP_CHECK_INTERVAL);
+        self.warn();
+        let is_current = |begun_ms| {
+            begun_ms >= self.gap_ms && os::clock::wall().since(WallTime::from_unix_millis(begun_ms)) < BACKUP_EVERY
+        };
+        if last.is_some_and(|last| is_current(last.begun_ms)) {
+            FailureLog::default().keep(&self.site.failure_files()[1]);
+            return Ok(());
+        }
+        let site = self.site.clone();
+        let history = view.wanted.history;
+        let body = move || {
+            let mut failures = FailureLog::default();
+            failures.note("the backup", back_up::<A>(&site, history, epoch));
+            failures.keep(&site.failure_files()[1]);
+        };
+        self.backup = Some(os::thread::spawn("backup", body).tried("start a thread")?);
+        Ok(())
+    }
+
+    fn warn(&mut self) {
+        let mut found = self.appliance.inspect(Tool::Summary).unwrap_or_default().rows;
+        found.retain(|row| row[0] == tools::WARNING);
+        for row in found.iter().filter(|row| !self.warnings.contains(*row)) {
+            log::warn!(warning:% = row[1]; "durability is weakened");
+        }
+        self.warnings = found;
+    }
+}
+
+fn back_up<A: Appliance>(site: &Site, history: u64, epoch: u64) -> Result<()> {
+    let backup =
+        Archive::open(site, Whose::Own, history)?.back_up(site, epoch, |out| A::new(site.clone()).backup(out))?;
+    log::info!(bytes = backup.bytes, millis = backup.ended_ms.saturating_sub(backup.begun_ms); "backup created");
     Ok(())
 }

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pg_appliance_core::archive::Backup;
 use pg_appliance_core::{Commits, Config, Event, Health, Outcome, Spare};
 use stdx::Instant;
 use types::datastore::{Position, Source, View};
 
 use super::{FailureLog, Latest, SharedState, link};
 use crate::appliance::{Appliance, Shipped};
-use crate::archive::{Archive, Whose};
+use crate::archive::{self, Whose};
 use crate::error::{Error, Result};
 use crate::limits::{BEAT_EVERY, HEALTH_CHECK_INTERVAL, HURRY_EVERY, HURRY_FOR, TEND_EVERY};
 use crate::site::Site;
@@ -112,7 +111,7 @@ impl<A: Appliance> Worker<'_, A> {
             Config::Primary(commits) => appliance.promote(*commits),
             Config::Yielding(sync) => appliance.promote(Commits::Confirmed(*sync)).and_then(|()| appliance.flush()),
             Config::Standby(upstream) => appliance.replicate(upstream.as_deref()),
-            Config::Provisioned(epoch, source) => self.provision(*epoch, *source),
+            Config::Provisioned(epoch, source) => self.provision(view, *epoch, *source),
             Config::Rewound(from) => appliance.rewind(from, &|| volume.unfinish()).and_then(|()| volume.finish()),
             Config::Copied(from, epoch, spare) => {
                 appliance.fence();
@@ -128,9 +127,12 @@ impl<A: Appliance> Worker<'_, A> {
         }
     }
 
-    fn provision(&mut self, epoch: u64, source: Source) -> Result<()> {
+    fn provision(&mut self, view: &View, epoch: u64, source: Source) -> Result<()> {
         let Worker { appliance, volume, site, .. } = self;
-        let archive = Archive::open(site, if matches!(source, Source::Fork(_)) { Whose::Parent } else { Whose::Own })?;
+        let archive = archive::own(site, view)?;
+        if matches!(source, Source::Empty | Source::Fork(_)) && view.wanted.history == 0 {
+            archive.probe()?;
+        }
         let old = volume.epoch.filter(|_| matches!(source, Source::Backup(_) | Source::Upgrade));
         // So that every moment up to now can be gone back to. A database that is broken must be restorable all the same.
         if let Some(old) = old.filter(|_| appliance.health().is_ok()) {
@@ -148,11 +150,18 @@ impl<A: Appliance> Worker<'_, A> {
                 volume.replace(epoch, |dir| appliance.upgrade(&site.database(), dir))
             }
             Source::Backup(moment) | Source::Fork(moment) => {
-                let all = archive.backups()?;
-                let backup =
-                    Backup::before(Backup::until(&all, old.unwrap_or(u64::MAX)), moment).ok_or(Error::NoBackup)?;
-                site.need_space(backup.bytes)?;
-                volume.replace(epoch, |dir| appliance.restore(&archive, &backup, moment, dir))
+                let whose = if matches!(source, Source::Fork(_)) { Whose::Parent } else { Whose::Own };
+                let found = archive::source::find(site, view, whose, old.unwrap_or(epoch), moment)?;
+                site.need_space(found.backup.bytes)?;
+                let mut restore =
+                    |moment| volume.replace(epoch, |dir| appliance.restore(&found.archive, &found.backup, moment, dir));
+                match restore(moment) {
+                    Err(error) if found.ends_before_target(view, &error) => {
+                        log::warn!("the archive has no commit after the requested time; restoring its latest state");
+                        restore(None)
+                    }
+                    restored => restored,
+                }
             }
         }
     }

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -19,6 +18,7 @@ use super::{EMPTY_COMMIT, health};
 use crate::appliance::Shipped;
 use crate::archive::{self, Archive, Whose};
 use crate::error::{Result, Tried as _};
+use crate::limits::PART_BYTES;
 use crate::site::{Options, Site};
 
 /// Every member keeps the log that every other still needs, since any may become its upstream.
@@ -114,22 +114,37 @@ impl Shipper {
 ///
 /// # Errors
 /// If that cannot be determined. Postgres must not take this for the end of the log.
-pub fn fetch_log(options: Options, whose: Whose, epoch: u64, file: &str, path: &Path) -> Result<bool> {
-    let archive = Archive::open(&Site::new(&Arc::new(options)), whose)?;
+pub fn fetch_log(
+    options: Options,
+    (whose, history): (Whose, u64),
+    epoch: u64,
+    file: &str,
+    path: &Path,
+) -> Result<bool> {
+    let archive = Archive::open(&Site::new(&Arc::new(options)), whose, history)?;
+    let Some(content) = assemble(&archive, epoch, file)? else { return Ok(false) };
+    std::fs::write(path, content).tried("write the log").map(|()| true)
+}
+
+/// A log file from its pieces, if the archive has its beginning. A segment is padded to its full size.
+pub(super) fn assemble(archive: &Archive, epoch: u64, file: &str) -> Result<Option<Vec<u8>>> {
     let fetch = || {
         let names = archive.list(&Piece::prefix(epoch, file))?;
-        let ranges =
-            cover(&Vec::from_iter(names.iter().filter_map(|name| Piece::parse(name)).map(|piece| piece.bytes)));
-        if ranges.is_empty() {
-            return Ok(false);
+        let ranges = Vec::from_iter(names.iter().filter_map(|name| Piece::parse(name)).map(|piece| piece.bytes));
+        let mut whole = None;
+        for piece in cover(&ranges).into_iter().map(|bytes| Piece { epoch, file: file.to_owned(), bytes }) {
+            let part = archive.get(&piece.to_string())?;
+            let content = whole.get_or_insert_with(archive::buffer);
+            content.truncate(usize::try_from(piece.bytes.start).unwrap_or(usize::MAX));
+            content.extend(part);
+            if piece.segment().is_some() {
+                content.resize(PART_BYTES, 0);
+            }
         }
-        let out = File::create(path).tried("write the log")?;
-        for piece in ranges.into_iter().map(|bytes| Piece { epoch, file: file.to_owned(), bytes }) {
-            out.write_all_at(&archive.get(&piece.to_string())?, piece.bytes.start).tried("write the log")?;
-            piece.segment().map_or(Ok(()), |_| out.set_len(SEGMENT_BYTES)).tried("write the log")?;
-        }
-        Ok(true)
+        Ok(whole)
     };
     // Pieces of the newest segment may be merged meanwhile.
     fetch().or_else(|_| fetch()).or_else(|_| fetch())
 }
+
+const _: () = assert!(PART_BYTES as u64 == SEGMENT_BYTES);
