@@ -15,6 +15,7 @@ use store_client::StoreClient;
 
 use crate::config::Config;
 use crate::membership::members::{self, Members};
+use crate::membership::recovery::fence::Fence;
 use crate::membership::{admission, gateway, removal};
 use crate::network::{links, policy, reachability, ssh_relay};
 use crate::permissions::{self, Socket};
@@ -45,7 +46,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     if config.port.is_some() {
         ca::ensure(config).context("create this host's certificate")?;
     }
-    let members = Members::load(config)?;
+    let (fence, members) = Fence::start(config, &shutdown)?;
     let store_socket = api::paths::store_socket(&config.run_dir);
     let keeper = Store::start(config, &members, &store_socket)?;
     let store = StoreClient::new(&store_socket);
@@ -59,7 +60,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
         &shutdown,
     )?;
     let agent = match Agent::start(agent_options(config, version, &network, &store, &shutdown)?) {
-        Err(AgentError::Enter { source, .. }) if source.is_removed() => {
+        Err(AgentError::Enter { source, .. }) if source.is_removed() || removal::check(config).is_err() => {
             // Jobs may have outlived the last daemon, and no agent will adopt them.
             removal::note(config);
             let _ = containerd_lite::sweep(&config.data_dir, &config.instance)?;
@@ -68,6 +69,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
         }
         started => started.context("start the host agent")?,
     };
+    fence.attach(&agent);
     let ring = keyring::start(config, &members, &store, &agent, &shutdown).context("serve the keyring")?;
     let listening = agent.serve().context("serve the host's API")?;
     let view = View::follow(&store, &shutdown)?;
@@ -167,6 +169,11 @@ impl pg_appliance::member_api::Host for MemberApiHost {
     fn authority(&self) -> Result<Option<trust::ClusterCa>, types::ApiError> {
         let found = self.0.port.map(|_| ca::load(&self.0, &self.1)).transpose();
         found.map_err(|error| types::Fault::Unavailable.error(format!("{error:#}")))
+    }
+
+    fn open(&self, owner: &str, text: &str) -> Result<String, types::ApiError> {
+        keyring::open_for(&self.0, owner, text)
+            .map_err(|error| types::Fault::SecretKeyMissing.error(format!("{error:#}")))
     }
 }
 

@@ -9,5 +9,5 @@ mod service;
 mod sweep;
 
 pub use file::begin;
-pub(crate) use file::{ensure, ids, open, seal, seal_for, text};
+pub(crate) use file::{ensure, ids, open, open_for, seal, seal_for, text};
 pub(crate) use service::{keys_socket, start};

@@ -30,7 +30,12 @@ use types::{ApiError, Code};
 
 use crate::limits::{AGAIN, CERTIFICATE_LASTS, EVENTS_MAX, RECORD_BYTES_MAX};
 
+mod blob_archive;
+mod destination;
 mod objects;
+
+pub use blob_archive::move_to;
+pub use destination::folder_of;
 
 /// The services that the member API needs from the host daemon.
 pub trait Host: Send + Sync + 'static {
@@ -42,6 +47,12 @@ pub trait Host: Send + Sync + 'static {
     /// # Errors
     /// If the CA exists but cannot be read.
     fn authority(&self) -> Result<Option<ClusterCa>, ApiError>;
+
+    /// Decrypt a value that is sealed for `owner`.
+    ///
+    /// # Errors
+    /// If the host lacks the key.
+    fn open(&self, owner: &str, text: &str) -> Result<String, ApiError>;
 }
 
 struct MemberApi {
@@ -49,6 +60,7 @@ struct MemberApi {
     run_dir: PathBuf,
     store: StoreClient,
     shutdown: Shutdown,
+    destination: destination::Cache,
 }
 
 /// The member that sent a request.
@@ -79,18 +91,23 @@ pub fn serve(
 ) -> Result<Listening, ListenError> {
     let (dir, socket) = (paths::member_api_dir(&run_dir), paths::member_api_socket(&run_dir));
     let store = store.clone().retry_timeout(Duration::from_secs(1));
-    let listening =
-        Service::new(Arc::new(MemberApi { host: Box::new(host), run_dir, store, shutdown: shutdown.clone() }))
-            .on(&endpoints::BEAT, MemberApi::beat)
-            .on(&endpoints::VIEW, |member_api, call, ()| member_api.view(&member_api.caller(call)?))
-            .lines(&endpoints::WATCH, |member_api, call, (), out| member_api.watch(call, out))
-            .on(&endpoints::PROPOSE, |member_api, call, proposal| member_api.propose(call, &proposal))
-            .on(&endpoints::CERTIFY, |member_api, call, key| member_api.certify(call, &key))
-            .on(&endpoints::OBJECTS, |member_api, call, ()| objects::list(member_api, call))
-            .raw(&endpoints::OBJECT, objects::get)
-            .raw(&endpoints::OBJECT_PUT, objects::put)
-            .on(&endpoints::OBJECT_DELETE, |member_api, call, ()| objects::delete(member_api, call))
-            .listen(&socket, shutdown)?;
+    let listening = Service::new(Arc::new(MemberApi {
+        host: Box::new(host),
+        run_dir,
+        store,
+        shutdown: shutdown.clone(),
+        destination: destination::Cache::default(),
+    }))
+    .on(&endpoints::BEAT, MemberApi::beat)
+    .on(&endpoints::VIEW, |member_api, call, ()| member_api.view_with_retention(call))
+    .lines(&endpoints::WATCH, |member_api, call, (), out| member_api.watch(call, out))
+    .on(&endpoints::PROPOSE, |member_api, call, proposal| member_api.propose(call, &proposal))
+    .on(&endpoints::CERTIFY, |member_api, call, key| member_api.certify(call, &key))
+    .on(&endpoints::OBJECTS, |member_api, call, ()| objects::list(member_api, call))
+    .raw(&endpoints::OBJECT, objects::get)
+    .raw(&endpoints::OBJECT_PUT, objects::put)
+    .on(&endpoints::OBJECT_DELETE, |member_api, call, ()| objects::delete(member_api, call))
+    .listen(&socket, shutdown)?;
     // Members run as unprivileged users. The run directory's permissions keep other users out.
     let opened = [(&dir, 0o755), (&socket, 0o666)]
         .into_iter()
@@ -121,6 +138,27 @@ impl MemberApi {
         let is_seated =
             |view: &View| view.wanted.seats.get(&caller.seat).is_some_and(|seat| seat.host == caller.claim.host);
         endpoints::view(&self.store, caller.app())?.filter(is_seated).ok_or_else(not_a_member)
+    }
+
+    /// The view of a member or of a drill's job, and the claim if it is a drill's.
+    fn reader(&self, call: &Call) -> Result<(View, Option<Claim>), ApiError> {
+        let is_drill = |claim: &Claim| {
+            claim.spec.platform == PlatformAccess::MemberApi && claim.spec.process_type.as_str() == endpoints::DRILL
+        };
+        match call.peer.and_then(|peer| self.host.claim(peer.pid()?)).filter(is_drill) {
+            Some(claim) => {
+                Ok((endpoints::view(&self.store, claim.spec.app.as_str())?.ok_or_else(not_a_member)?, Some(claim)))
+            }
+            None => Ok((self.view(&self.caller(call)?)?, None)),
+        }
+    }
+
+    /// A datastore's backups must last as long as the cluster's backups that refer to them.
+    fn view_with_retention(&self, call: &Call) -> Result<View, ApiError> {
+        let (mut view, _) = self.reader(call)?;
+        let days = api::backup_tables::settings(&self.store)?.map_or(0, |settings| settings.schedule.keep_days);
+        view.wanted.keep_days = view.wanted.keep_days.max(days);
+        Ok(view)
     }
 
     fn seated(&self, caller: &Caller) -> Result<Option<Row<LiveMember>>, ApiError> {

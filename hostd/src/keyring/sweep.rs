@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use api::acme::{ACCOUNTS, ORDERS, OWNER, SETTINGS};
+use api::backup_tables;
 use api::cell::{CLAIMS, FORMATIONS, ONEOFFS, TASKS};
 use api::certificates::CERTIFICATES;
+use api::controller::TrashPart;
 use api::keyring::ROUTERS;
-use api::objects::{APPS, HOST_KEYS, RELEASES, RESOURCE_OPERATIONS, RESOURCES, SINKS};
+use api::objects::{APPS, HOST_KEYS, RELEASES, RESOURCE_OPERATIONS, RESOURCES, SINKS, TRASH, TRASH_PARTS};
 use api::trust::{AUTHORITY, OUTSIDE};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -64,6 +66,11 @@ pub(super) fn sweep(store: &StoreClient, ring: &Keyring, seals: &str, mode: Mode
     let (apps, _) = APPS.list(store, &[])?;
     let platform: BTreeSet<String> =
         apps.into_iter().filter(|app| is_platform(&app.value.meta)).map(|app| app.id).collect();
+    // Rows move into and out of the trash during a sweep, so it is scanned first and last. Only the last scan counts the
+    // values that need no work.
+    sweep.trash()?;
+    sweep.found.values.remove(seals);
+    sweep.found.plain = 0;
     sweep.rows(&RELEASES, |sweep, release| {
         if !platform.contains(release.app_id.as_str()) {
             sweep.release(release);
@@ -93,9 +100,14 @@ pub(super) fn sweep(store: &StoreClient, ring: &Keyring, seals: &str, mode: Mode
     })?;
     sweep.rows(&ACCOUNTS, |sweep, account| sweep.text(OWNER, &mut account.key.0))?;
     sweep.rows(&ORDERS, |sweep, order| order.open.iter_mut().for_each(|open| sweep.text(OWNER, &mut open.key.0)))?;
+    sweep.rows(&backup_tables::SETTINGS, |sweep, settings| sweep.destination(&mut settings.destination))?;
+    sweep.rows(&backup_tables::OPERATIONS, |sweep, record| {
+        record.destination.iter_mut().for_each(|one| sweep.destination(one))
+    })?;
     sweep.rows(&HOST_KEYS, |sweep, key| sweep.text(api::receiver::SERVICE, &mut key.0))?;
     sweep.rows(&AUTHORITY, |sweep, authority| sweep.text(CLUSTER_OWNER, &mut authority.key))?;
     sweep.rows(&OUTSIDE, |sweep, outside| sweep.text(CLUSTER_OWNER, &mut outside.key))?;
+    sweep.trash()?;
     Ok(sweep.found)
 }
 
@@ -138,6 +150,24 @@ impl Sweep<'_> {
         Ok(())
     }
 
+    /// Scans the trash. The releases of deleted apps are in their usual table.
+    fn trash(&mut self) -> Result<()> {
+        self.rows(&TRASH, |sweep, record| {
+            if let Some(resource) = &mut record.resource {
+                let owner = resource.id.to_string();
+                resource.env.values_mut().for_each(|value| sweep.text(&owner, value));
+            }
+        })?;
+        self.rows(&TRASH_PARTS, |sweep, part| match part {
+            TrashPart::Route { certificate: Some(certificate), .. } => sweep.text(ROUTERS, &mut certificate.key.0),
+            TrashPart::Sink(sink) => {
+                let owner = sink.id.to_string();
+                sink.config.secrets().into_iter().for_each(|text| sweep.text(&owner, text));
+            }
+            TrashPart::Route { .. } | TrashPart::Attachment { .. } | TrashPart::Task(_) => {}
+        })
+    }
+
     fn release(&mut self, release: &mut Release) {
         let owner = release.app_id.to_string();
         let envs = || release.processes.values().map(|process| &process.env).chain([&release.env]);
@@ -147,6 +177,11 @@ impl Sweep<'_> {
         for value in processes.chain([&mut release.env]).flat_map(BTreeMap::values_mut) {
             self.text(&owner, value);
         }
+    }
+
+    fn destination(&mut self, destination: &mut api::controller::BackupDestination) {
+        self.text(backup_tables::OWNER, &mut destination.url.0);
+        self.text(backup_tables::OWNER, &mut destination.key.0);
     }
 
     fn job(&mut self, spec: &mut JobSpec) {

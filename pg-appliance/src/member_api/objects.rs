@@ -1,92 +1,101 @@
-//! An archive in the blob store: a row for each name.
+//! The archives that hosts store for members: at the destination of scheduled backups, and otherwise in the blob store.
 //!
-//! Each blob begins with the id of its datastore, so that no member can write, and then remove, a blob of another datastore.
+//! Reads try the blob store first and then the destination, so they find an object that is being moved. A drill sees only the
+//! destination, and cannot write.
 
-use std::io::{self, Read as _};
+use std::collections::BTreeSet;
+use std::io::Read as _;
 
-use api::blobs::BlobClient;
-use api::datastore::{ARCHIVE, OBJECT_BYTES_MAX, WANTED, WANTED_ID};
-use api::objects::GARBAGE;
-use data_encoding::HEXLOWER;
-use ring::digest::{SHA256, digest};
+use api::datastore::OBJECT_BYTES_MAX;
+use pg_appliance_core::lineage;
 use rpc_server::serve::{Call, Exchange};
-use store_client::{Repeat, Txn};
-use types::{ApiError, AppId, Code, Digest};
+use types::{ApiError, AppId, Code};
 
+use super::blob_archive::{BlobArchive, broken};
+use super::destination::{self, Remote, failed};
 use super::{MemberApi, not_a_member};
 
-const NAME_BYTES_MAX: usize = 120;
+const NAME_BYTES_MAX: usize = 160;
 
-/// The app that owns the requested archive, and the object name.
-fn named<'a>(member_api: &MemberApi, call: &'a Call) -> Result<(AppId, &'a str), ApiError> {
-    let wanted = member_api.view(&member_api.caller(call)?)?.wanted;
-    let app = if call.flag("parent") {
-        wanted.parent.filter(|_| *call.method() == http1::Method::Get)
-    } else {
-        Some(wanted.app)
-    };
-    let name = call.query("name").filter(|name| name.len() <= NAME_BYTES_MAX);
-    Ok((app.ok_or_else(not_a_member)?, name.ok_or_else(|| ApiError::invalid("name", "is missing or too long"))?))
+/// The object that a request names, or the prefix of those that it lists.
+struct Target<'a> {
+    app: AppId,
+    name: &'a str,
+    is_drill: bool,
+    remote: Option<Remote>,
 }
 
-fn broken(error: io::Error) -> ApiError {
-    ApiError::retryable(Code::Unavailable, format!("transfer an object: {error}"))
+impl<'a> Target<'a> {
+    fn of(member_api: &MemberApi, call: &'a Call) -> Result<Target<'a>, ApiError> {
+        let (view, drill) = member_api.reader(call)?;
+        let is_read = *call.method() == http1::Method::Get;
+        let is_valid = |name: &&str| name.len() <= NAME_BYTES_MAX && bucket::is_valid_name(&format!("{name}x"));
+        let name =
+            call.query("name").filter(is_valid).ok_or_else(|| ApiError::invalid("name", "is missing or invalid"))?;
+        if !is_read && (drill.is_some() || call.flag("parent") || !lineage::is_within(view.wanted.history, name)) {
+            return Err(ApiError::new(
+                Code::Forbidden,
+                "only a member can write, and only to its datastore's own history",
+            ));
+        }
+        let app = if call.flag("parent") { view.wanted.parent.ok_or_else(not_a_member)? } else { view.wanted.app };
+        let remote =
+            destination::remote(member_api, &app, drill.as_ref())?.filter(|remote| is_read || remote.is_writable);
+        Ok(Target { app, name, is_drill: drill.is_some(), remote })
+    }
+
+    fn blobs(&'a self, member_api: &'a MemberApi) -> BlobArchive<'a> {
+        BlobArchive { store: &member_api.store, run_dir: &member_api.run_dir, app: self.app.as_str() }
+    }
+
+    /// The bucket, and the name in it.
+    fn remote(&self) -> Option<(&bucket::Bucket, String)> {
+        self.remote.as_ref().map(|remote| (&*remote.bucket, format!("{}{}", remote.folder, self.name)))
+    }
 }
 
 pub(super) fn list(member_api: &MemberApi, call: &Call) -> Result<Vec<String>, ApiError> {
-    let (app, prefix) = named(member_api, call)?;
-    let key = ARCHIVE.key(&[app.as_str(), prefix]);
-    Ok(member_api
-        .store
-        .list(&key)?
-        .records
-        .iter()
-        .map(|record| record.key[key.len() - prefix.len()..].to_owned())
-        .collect())
+    let target = Target::of(member_api, call)?;
+    let mut names = BTreeSet::new();
+    if !target.is_drill {
+        names.extend(target.blobs(member_api).list(target.name)?);
+    }
+    if let Some((bucket, prefix)) = target.remote() {
+        let folder = &prefix[..prefix.len() - target.name.len()];
+        let objects = bucket.list(&prefix).map_err(failed)?;
+        names.extend(objects.iter().filter_map(|object| object.name.strip_prefix(folder)).map(str::to_owned));
+    }
+    Ok(names.into_iter().collect())
 }
 
 pub(super) fn get(member_api: &MemberApi, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
-    let (app, name) = named(member_api, call)?;
-    let missing = || ApiError::new(Code::NotFound, format!("{name} is not in the archive"));
-    let (blobs, digest) = (
-        BlobClient::service(&member_api.run_dir),
-        ARCHIVE.get(&member_api.store, &[app.as_str(), name])?.ok_or_else(missing)?.value,
-    );
-    let (size, mut content) = (blobs.stat(&digest)?.ok_or_else(missing)?.size, blobs.get(&digest)?);
-    let id = io::copy(&mut content.by_ref().take(app.as_str().len() as u64), &mut io::sink()).map_err(broken)?;
-    exchange.copy("application/octet-stream", size - id, &mut content).map_err(broken)
+    let target = Target::of(member_api, call)?;
+    let mut content = crate::archive::buffer();
+    let mut is_found = !target.is_drill && target.blobs(member_api).read(target.name, &mut content)?;
+    if let Some((bucket, name)) = target.remote().filter(|_| !is_found) {
+        is_found = bucket.read(&name, 0..OBJECT_BYTES_MAX, &mut content).map_err(failed)?;
+    }
+    if !is_found {
+        return Err(ApiError::new(Code::NotFound, format!("{} is not in the archive", target.name)));
+    }
+    exchange.copy("application/octet-stream", content.len() as u64, &mut &content[..]).map_err(broken)
 }
 
 pub(super) fn put(member_api: &MemberApi, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
-    let (app, name) = named(member_api, call)?;
-    let (id, mut content) = ([app.as_str(), name], crate::archive::buffer());
-    content.extend(app.as_str().bytes());
+    let target = Target::of(member_api, call)?;
+    let mut content = crate::archive::buffer();
     if exchange.body().take(OBJECT_BYTES_MAX).read_to_end(&mut content).map_err(broken)? as u64 == OBJECT_BYTES_MAX {
         return Err(ApiError::new(Code::OverLimit, "the object is too large"));
     }
-    let digest = Digest::parse(&HEXLOWER.encode(digest(&SHA256, &content).as_ref())).expect("it is one");
-    // The blob is marked as garbage until it has a name, in case this request is interrupted. A name always has the
-    // same content, so the first write wins.
-    GARBAGE.put(&member_api.store, &[digest.as_str()], &os::clock::wall().unix_millis(), None)?;
-    BlobClient::service(&member_api.run_dir).put(&digest, &mut &content[..])?;
-    let txn = Txn::new().if_present(&WANTED.key(&[app.as_str(), WANTED_ID])).if_absent(&ARCHIVE.key(&id));
-    member_api
-        .store
-        .txn(ARCHIVE.put_in(txn.delete(&GARBAGE.key(&[digest.as_str()])), &id, &digest), Repeat::Harmless)?;
+    match target.remote() {
+        Some((bucket, name)) => bucket.put(&name, &content).map_err(failed)?,
+        None => target.blobs(member_api).put(target.name, &content)?,
+    }
     exchange.json(200, &())
 }
 
 pub(super) fn delete(member_api: &MemberApi, call: &Call) -> Result<(), ApiError> {
-    let (app, name) = named(member_api, call)?;
-    if let Some(row) = ARCHIVE.get(&member_api.store, &[app.as_str(), name])? {
-        let txn = Txn::new().delete(&ARCHIVE.key(&[&row.id]));
-        member_api
-            .store
-            .txn(GARBAGE.put_in(txn, &[row.value.as_str()], &os::clock::wall().unix_millis()), Repeat::Harmless)?;
-        // Not left to the controller if that can be helped: pieces of the log are replaced every few seconds.
-        if BlobClient::service(&member_api.run_dir).delete(&row.value, None).is_ok() {
-            GARBAGE.delete(&member_api.store, &[row.value.as_str()])?;
-        }
-    }
-    Ok(())
+    let target = Target::of(member_api, call)?;
+    target.blobs(member_api).remove(target.name)?;
+    target.remote().map_or(Ok(()), |(bucket, name)| bucket.remove(&name).map_err(failed))
 }
