@@ -9,7 +9,7 @@ use pg_appliance_core::{Commits, Health};
 use types::datastore::View;
 
 use crate::archive::Archive;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, Tried as _};
 use crate::site::Site;
 
 /// The operations on one member's database. The shell decides when to call them, manages the volume, and fences after a
@@ -80,12 +80,23 @@ pub trait Appliance: Send + 'static {
     /// Restore into `dir` the state at `moment_ms` (milliseconds since 1970), or the latest state.
     fn restore(&mut self, archive: &Archive, backup: &Backup, moment_ms: Option<u64>, dir: &Path) -> Result<()>;
 
+    /// Write a backup, with any log that follows it, in a form that the engine's own programs read.
+    fn export(&mut self, archive: &Archive, backup: &Backup, out: &mut dyn Write) -> Result<()> {
+        archive.read(backup, |content| std::io::copy(content, out).map(drop).tried("write the export"))
+    }
+
     /// Check all of the stopped database in `dir`, and return a summary of its content.
     fn verify(&mut self, dir: &Path) -> Result<String>;
 
     /// Copy the stopped database in `from` into `dir`, upgraded to the newest installed version. `from` stays usable.
     fn upgrade(&mut self, _from: &Path, _dir: &Path) -> Result<()> {
         Err(Error::Unsupported("be upgraded"))
+    }
+
+    /// Replace all data of the running database with a dump of `bytes` that an app uploads, or change nothing. Returns a
+    /// summary of the new content.
+    fn import(&mut self, _content: &mut dyn std::io::Read, _bytes: u64) -> Result<String> {
+        Err(Error::Unsupported("import a dump this way"))
     }
 
     /// Point the pool at that address. With no address, return once the pool has paused.

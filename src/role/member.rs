@@ -33,10 +33,14 @@ pub(crate) struct Member {
 enum Verb {
     /// Run a request of the controller; request and response are JSON
     Tool { tool: String },
+    /// Write the latest backup to standard output, in the engine's own format
+    Export,
     /// Fetch a WAL file from the archive (Postgres's restore_command)
     Log {
         #[arg(long)]
         parent: bool,
+        #[arg(long, default_value_t = 0)]
+        history: u64,
         epoch: u64,
         file: String,
         path: PathBuf,
@@ -61,7 +65,7 @@ pub(super) fn run(args: Member) -> Result<ExitCode> {
     match Kind::parse(&args.kind).context("there is no such kind of datastore")? {
         Kind::Postgres => run_engine::<Postgres>(options, args.verb),
         Kind::Redis => run_engine::<Redis>(options, args.verb),
-        Kind::Mysql => anyhow::bail!("this version cannot run MariaDB"),
+        Kind::Mysql => run_engine::<pg_appliance::Mysql>(options, args.verb),
     }
 }
 
@@ -74,9 +78,14 @@ fn run_engine<A: Appliance>(options: Options, verb: Option<Verb>) -> Result<Exit
                     .map_err(|error| os::text::chain(&error)),
             )?;
         }
-        Some(Verb::Log { parent, epoch, file, path }) => {
-            let found =
-                pg_appliance::fetch_log(options, if parent { Whose::Parent } else { Whose::Own }, epoch, &file, &path);
+        Some(Verb::Export) => {
+            let mut out = std::io::BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
+            pg_appliance::export::<A>(options, &mut out)?;
+            std::io::Write::flush(&mut out)?;
+        }
+        Some(Verb::Log { parent, history, epoch, file, path }) => {
+            let whose = if parent { Whose::Parent } else { Whose::Own };
+            let found = pg_appliance::fetch_log(options, (whose, history), epoch, &file, &path);
             return Ok(found
                 .inspect_err(|error| term::note(&os::text::chain(error)))
                 .map_or(LOG_UNKNOWN, |is_there| u8::from(!is_there))
