@@ -7,7 +7,7 @@ use api::controller::{Rows, Tool};
 use pg_appliance_core::archive::Backup;
 use pg_appliance_core::{Commits, Health};
 use stdx::Instant;
-use types::datastore::{Status, View};
+use types::datastore::{Phase, Status, View};
 
 use crate::appliance::{Appliance, Shipped};
 use crate::archive::Archive;
@@ -15,27 +15,41 @@ use crate::error::{Error, Result};
 use crate::limits::COPY_START_WAIT;
 use crate::site::Site;
 
+mod capacity;
 mod conf;
 mod copies;
+mod export;
 mod health;
 mod log;
+mod memory;
 mod pool;
 mod roles;
 mod server;
 mod sql;
 
 pub use self::log::fetch_log;
+use capacity::Capacity;
 use server::Server;
 use sql::Session;
 
 /// The database of the tenant, and the role that owns it.
 const APP: &str = "app";
 
+/// The role of the logins that may only read.
+const READER: &str = "app_reader";
+
 /// The role by which members reach one another.
 const REPLICATOR: &str = "replicator";
 
 /// A commit that changes nothing.
 const EMPTY_COMMIT: &str = "select pg_logical_emit_message(true, 'slipway', '')";
+
+/// Whether a standby has stopped replaying, which it does when its primary's capacity exceeds its own.
+const IS_PAUSED: &str = "case when pg_is_in_recovery() then pg_get_wal_replay_pause_state() = 'paused' else false end";
+
+/// Ends the replication sessions of tenants that use the name of the sync, with which they could confirm commits.
+const END_FALSE_SYNCS: &str =
+    "select pg_terminate_backend(pid) from pg_stat_replication where sync_priority > 0 and usename <> 'replicator'";
 
 /// A member's PostgreSQL.
 #[derive(Debug)]
@@ -50,13 +64,74 @@ pub struct Postgres {
     watch: health::Watch,
     shipper: log::Shipper,
     pool: pool::Pool,
+    guard: Option<memory::Guard>,
 }
 
 impl Postgres {
     /// Start it, or have it read its settings again.
     fn apply(&mut self) -> Result<()> {
+        if !self.server.is_started() {
+            self.guard = None;
+            self.settings.running = self.settings.desired.for_database(&self.site, &self.server.dir)?;
+        }
         self.server.set(&self.settings.text(&self.site), &self.settings.access())?;
-        self.server.start()
+        self.server.start()?;
+        if let Some(postmaster) = self.server.pid().filter(|_| self.guard.is_none()) {
+            match memory::limit_backends(&self.site, postmaster) {
+                Err(Error::Superseded) => return Err(Error::Superseded),
+                Err(error) => ::log::warn!(error:% = error; "queries have no memory limit of their own"),
+                Ok(()) => {}
+            }
+            self.guard = Some(memory::Guard::start(&self.site, self.settings.running.buffer_megabytes << 20)?);
+        }
+        Ok(())
+    }
+
+    /// Restart the server if its capacity must change.
+    fn resize(&mut self) -> Result<()> {
+        let conf::Settings { desired, running, .. } = self.settings;
+        if desired == running && self.server.query(&format!("select {IS_PAUSED}"))?.first() != "t" {
+            return Ok(());
+        }
+        let capacity = desired.for_database(&self.site, &self.server.dir)?;
+        if capacity == running {
+            return Ok(());
+        }
+        ::log::info!(capacity:? = capacity; "restarting the server to change its capacity");
+        self.flush()?;
+        self.server.stop()?;
+        self.apply()
+    }
+
+    /// The desired state. Tools are not given it.
+    fn view(&self) -> Result<View> {
+        Ok(self.site.member_api().call(&api::datastore::VIEW, &[], &())?)
+    }
+
+    fn summary(&mut self) -> Result<Rows> {
+        let view = self.view()?;
+        let desired = Capacity::desired(&view.wanted, self.site.options.memory_bytes);
+        let sql = include_str!("postgres/sql/summary.sql")
+            .replace(":target", &view.wanted.postgres.version.unwrap_or_else(server::newest).to_string())
+            .replace(":connections", &desired.connections.to_string())
+            .replace(":buffers", &desired.buffer_megabytes.to_string());
+        let mut summary = self.server.connect()?.query(&sql)?;
+        if !roles::is_applied(&self.site, &mut self.server, &view)? {
+            summary.rows.extend(Rows::named([("pending", "logins".to_owned())]).rows);
+        }
+        if u64::from(desired.connections) > self.site.options.memory_bytes >> 22 {
+            let text =
+                "max_connections does not fit the memory: `slipway pg set max_connections=` derives it from the memory";
+            summary.rows.extend(Rows::named([("warning", text.to_owned())]).rows);
+        }
+        Ok(summary)
+    }
+
+    fn analyze(&mut self) -> Result<Rows> {
+        for database in self.server.databases()? {
+            Session::admin(&self.server.socket(), &database, &[])?.query_without_timeout(&self.site, "analyze")?;
+        }
+        Ok(Rows::default())
     }
 
     /// Return when no commit is acknowledged any more. Each walsender, and the checkpointer for all backends, learns of it in its own time.
@@ -105,20 +180,29 @@ impl Appliance for Postgres {
     fn new(site: Site) -> Postgres {
         let (server, (settings, was_alone, watch, shipper, pool)) =
             (Server::new(&site, &site.database()), Default::default());
-        Postgres { site, server, settings, was_alone, stuck_since: None, watch, shipper, pool }
+        Postgres { site, server, settings, was_alone, stuck_since: None, watch, shipper, pool, guard: None }
     }
 
     fn provision(&mut self, dir: &Path) -> Result<()> {
-        copies::provision(&self.site, dir)
+        copies::provision(&self.site, &self.view()?.wanted.postgres, dir)
     }
 
     fn configure(&mut self, view: &View) -> Result<()> {
-        self.settings.take(view, self.site.options.seat);
+        self.settings.take(view, &self.site);
         if self.server.is_started() {
             self.server.set(&self.settings.text(&self.site), &self.settings.access())?;
             self.server.query(&log::slots(view, self.site.options.seat))?;
             if self.settings.commits.is_some_and(|commits| commits != Commits::Alone) {
+                self.server.query(END_FALSE_SYNCS)?;
                 self.let_copies_start(view)?;
+            }
+            // A restart moves a standby's position back, which must not happen while a successor is chosen.
+            let has_role = self.settings.commits.is_some() || self.settings.upstream.is_some();
+            if has_role
+                && view.serving().is_some()
+                && view.state.as_ref().is_some_and(|state| state.phase == Phase::Steady)
+            {
+                self.resize()?;
             }
         }
         Ok(())
@@ -151,11 +235,17 @@ impl Appliance for Postgres {
         self.settings.upstream = upstream.map(str::to_owned);
         self.server.signal("standby.signal")?;
         self.apply()?;
-        if upstream.is_none() {
-            self.server
-                .wait("exists (select from pg_stat_activity where wait_event = 'RecoveryRetrieveRetryInterval')")?;
+        if upstream.is_some() {
+            return Ok(());
         }
-        Ok(())
+        let has_replayed = "exists (select from pg_stat_activity where wait_event = 'RecoveryRetrieveRetryInterval')";
+        self.site.clone().wait(|| {
+            let [has_replayed, is_paused] = self.server.row(&format!("select {has_replayed}, {IS_PAUSED}"))?;
+            if is_paused == "t" {
+                self.resize()?;
+            }
+            Ok(has_replayed == "t")
+        })
     }
 
     fn copy(&mut self, from: &str, dir: &Path) -> Result<()> {
@@ -198,12 +288,16 @@ impl Appliance for Postgres {
         copies::restore(&self.site, archive, backup, moment_ms, dir)
     }
 
+    fn export(&mut self, archive: &Archive, backup: &Backup, out: &mut dyn Write) -> Result<()> {
+        export::write(archive, backup, out)
+    }
+
     fn verify(&mut self, dir: &Path) -> Result<String> {
         copies::verify(&self.site, dir)
     }
 
     fn upgrade(&mut self, from: &Path, dir: &Path) -> Result<()> {
-        copies::upgrade(&self.site, from, dir)
+        copies::upgrade(&self.site, &self.view()?.wanted.postgres, from, dir)
     }
 
     fn pool(&mut self, view: &View, primary: Option<&str>) -> Result<()> {
@@ -212,15 +306,11 @@ impl Appliance for Postgres {
 
     fn inspect(&mut self, tool: Tool) -> Result<Rows> {
         let sql = match tool {
-            Tool::Summary => {
-                &include_str!("postgres/sql/summary.sql").replace(":newest", &server::newest().to_string())
-            }
+            Tool::Summary => return self.summary(),
             Tool::Metrics => include_str!("postgres/sql/metrics.sql"),
             Tool::Sessions => include_str!("postgres/sql/sessions.sql"),
             Tool::Slow => include_str!("postgres/sql/slow.sql"),
-            Tool::Analyze => {
-                return Session::admin(&self.server.socket(), APP, &[])?.query_without_timeout(&self.site, "analyze");
-            }
+            Tool::Analyze => return self.analyze(),
             _ => return Err(Error::Unsupported("provide that report")),
         };
         self.server.connect()?.query(sql)

@@ -74,6 +74,10 @@ impl Program {
         if self.has_ended()? { Err(refused(&self.name, "it has exited")) } else { Ok(()) }
     }
 
+    pub(crate) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     pub(crate) fn signal(&mut self, signal: Signal) {
         if matches!(self.child.try_wait(), Ok(None)) {
             let _ = kill(Pid::from_raw(self.child.id().cast_signed()), signal);

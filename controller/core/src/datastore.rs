@@ -9,6 +9,7 @@ use types::{ApiError, units};
 
 mod declared;
 mod placement;
+pub mod postgres;
 
 pub use placement::{CandidateHost, REPLACE_AFTER, seats};
 
@@ -22,8 +23,8 @@ pub const SLOTS_MAX: u8 = 12;
 const PLANS: [(&str, u8, u64); 3] = [("single", 1, 512), ("standard", 3, 1_024), ("large", 3, 4_096)];
 
 /// Extensions that need a superuser to install them, and give none of its powers. Those that Postgres itself trusts need no list.
-const EXTENSIONS: [&str; 6] =
-    ["bloom", "insert_username", "moddatetime", "pg_prewarm", "pg_stat_statements", "sslinfo"];
+const EXTENSIONS: [&str; 7] =
+    ["bloom", "earthdistance", "insert_username", "moddatetime", "pg_prewarm", "pg_stat_statements", "sslinfo"];
 
 /// The quantity that a setting has.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,8 +38,11 @@ enum Quantity {
 /// A name, its quantity, and its least and greatest value.
 type Setting = (&'static str, Quantity, u64, u64);
 
-/// None of these needs a restart or touches durability, and with no value within them does Postgres refuse to start.
-const SETTINGS: [Setting; 10] = [
+/// None of these touches durability. The first two restart the server, and [`postgres::size`] fits them to its memory.
+const SETTINGS: [Setting; 13] = [
+    ("max_connections", Quantity::Count, 10, postgres::CONNECTIONS_MAX as u64),
+    ("shared_buffers", Quantity::Bytes, 16 << 20, 512 << 30),
+    ("effective_cache_size", Quantity::Bytes, 16 << 20, 1 << 40),
     ("work_mem", Quantity::Bytes, 1 << 20, 4 << 30),
     ("maintenance_work_mem", Quantity::Bytes, 1 << 20, 16 << 30),
     ("max_wal_size", Quantity::Bytes, 128 << 20, 256 << 30),
@@ -129,6 +133,12 @@ pub fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(), ApiErr
     };
     let switch = || units::switch(value).map_err(|error| ApiError::invalid(name, &error.to_string()));
     match (name, SETTINGS.into_iter().find(|known| known.0 == name)) {
+        ("history", _) => {
+            let history = value
+                .parse()
+                .map_err(|_| ApiError::invalid(name, "must be a number that `backups histories` lists"))?;
+            wanted.origin = Some(types::datastore::Origin { history, chosen: true });
+        }
         ("keep_days", _) => wanted.keep_days = amount(("keep_days", Quantity::Count, 1, 365), value)?,
         _ if wanted.kind.engine().settings.is_some() => declared::set(wanted, name, value)?,
         ("members", _) => wanted.members = amount(("members", Quantity::Count, 1, MEMBERS_MAX.into()), value)?,
@@ -139,7 +149,7 @@ pub fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(), ApiErr
             if !wanted.extensions.iter().all(|one| EXTENSIONS.contains(&one.as_str())) {
                 let error = ApiError::invalid(name, &format!("must be among {}", EXTENSIONS.join(",")));
                 return Err(error.hint(
-                    "pgcrypto, citext, hstore, pg_trgm, uuid-ossp and other trusted ones need only CREATE EXTENSION",
+                    "vector, pgcrypto, citext, pg_trgm and most others need only CREATE EXTENSION; postgis also needs `slipway pg set postgis=on`",
                 ));
             }
         }
@@ -147,7 +157,7 @@ pub fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(), ApiErr
         ("require_tls", _) => drop(wanted.settings.insert(name.into(), if switch()? { "on" } else { "off" }.into())),
         (_, Some(setting)) => drop(wanted.settings.insert(name.into(), canonical(setting, value)?)),
         (_, None) => {
-            let own = "members, memory, frozen, topology, extensions, require_tls, keep_days, backup_url";
+            let own = "members, memory, frozen, topology, extensions, postgis, require_tls, keep_days, backup_url";
             return Err(ApiError::invalid(name, "cannot be set")
                 .hint(format!("the settings are {own}, {}", SETTINGS.map(|one| one.0).join(", "))));
         }

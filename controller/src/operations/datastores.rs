@@ -2,8 +2,10 @@
 //!
 //! The controller writes the desired state and provides slots. The members elect the primary, so they fail over without the controller.
 
+mod fork;
 pub(crate) mod release;
 pub(crate) mod slots;
+pub(crate) mod tool;
 
 use std::collections::BTreeMap;
 
@@ -12,10 +14,9 @@ use api::datastore;
 use api::objects::{APP_NAMES, APPS, DELETING};
 use types::access::Principal;
 use types::app::{App, Map, Release, Strategy};
-use types::datastore::{BucketUrl, Datastore, Kind, META_DATASTORE, Source, View};
+use types::datastore::{BucketUrl, Datastore, Kind, META_DATASTORE, Origin, PostgresSpec, Source, View};
 use types::provider::Provider;
-use types::stack::Distribution;
-use types::{ApiError, Fault, ResourceId};
+use types::{ApiError, Fault, ResourceId, ServiceName};
 
 use crate::operations::{self, resources};
 use crate::records::apps::{self, services};
@@ -41,24 +42,38 @@ pub(crate) fn moment(field: &str, text: &str) -> Result<u64, ApiError> {
 /// The URL of a folder in a bucket. Whoever can write backups can make a superuser, so tenants cannot choose where they are.
 pub(crate) fn bucket(by: &Principal, field: &str, url: &str, folder: &str) -> Result<String, ApiError> {
     permissions::need_cluster_admin(by, field)?;
-    let region = BucketUrl::parse(url).ok_or_else(|| ApiError::invalid(field, BucketUrl::FORM))?.region;
-    let place = url.rsplit_once("?region=").map_or(url, |(place, _)| place).trim_end_matches('/');
-    Ok(format!("{place}/{folder}?region={region}"))
+    Ok(BucketUrl::parse(url).ok_or_else(|| ApiError::invalid(field, BucketUrl::FORM))?.below(folder))
+}
+
+/// The secret from which a datastore's passwords are derived.
+pub(crate) fn secret(controller: &Controller, wanted: &Datastore) -> Result<String, ApiError> {
+    let release = datastores::running(controller, &wanted.app)?.1;
+    secrets::check(controller, &release)?;
+    Ok(secrets::open(controller, release)?.env.remove(SECRET).unwrap_or_default())
+}
+
+/// The URL of one of a datastore's services, without a path.
+pub(crate) fn url(wanted: &Datastore, (service, port): &(ServiceName, u16), user: &str, password: &str) -> String {
+    let scheme = wanted.postgres.scheme.as_deref().unwrap_or(wanted.kind.as_str());
+    format!("{scheme}://{user}:{password}@leader.{service}.internal:{port}")
 }
 
 /// The connection variables for apps.
 fn made(controller: &Controller, wanted: &Datastore) -> Result<Made, ApiError> {
-    let release = datastores::running(controller, &wanted.app)?.1;
-    secrets::check(controller, &release)?;
-    let secret = secrets::open(controller, release)?.env.remove(SECRET).unwrap_or_default();
-    let (user, password) = datastore::login(&secret, wanted.logins.last().copied().unwrap_or(1));
+    let secret = secret(controller, wanted)?;
+    let number = wanted.logins.last().copied().unwrap_or(1);
+    let (user, password) = datastore::login(&secret, number);
     let engine = wanted.kind.engine();
-    let path = engine.url_path;
-    let variable = |((service, port), end)| {
-        let url = format!("{}://{user}:{password}@leader.{service}.internal:{port}{path}", wanted.kind.as_str());
-        (format!("{}_{end}", wanted.alias.as_deref().unwrap_or(engine.variable_prefix)), url)
-    };
-    let mut env: Map = wanted.services().into_iter().zip(["URL", "POOL_URL"]).map(variable).collect();
+    let prefix = wanted.alias.as_deref().unwrap_or(engine.variable_prefix);
+    let services = wanted.services();
+    let variable =
+        |(service, end)| (format!("{prefix}_{end}"), url(wanted, service, &user, &password) + engine.url_path);
+    let mut env: Map = services.iter().zip(["URL", "POOL_URL"]).map(variable).collect();
+    if let Some(pool) = services.get(1).filter(|_| wanted.kind == Kind::Postgres) {
+        let (user, password) = datastore::reader(&secret, number);
+        let base = url(wanted, pool, &user, &password);
+        env.insert(format!("{prefix}_READ_URL"), format!("{base}/{}", PostgresSpec::READ_DATABASE));
+    }
     if engine.has_libpq_variables && wanted.alias.is_none() {
         let parts = [
             ("PGHOST", format!("leader.{}.internal", wanted.name)),
@@ -110,7 +125,13 @@ pub(crate) fn draft(
     if let Some(url) = &new.backup_url {
         env.insert(BACKUP_URL.to_owned(), bucket(by, "backup_url", &url.0, app.name.as_str())?);
     }
+    wanted.postgres = new.postgres(kind)?;
     let parent = origin(controller, by, provider, &new, &mut wanted, &mut env)?;
+    if controller_core::datastore::postgres::size(&mut wanted, memory).is_err() {
+        // The settings of a fork's source may need a larger plan than the fork has.
+        wanted.settings.retain(|name, _| name != "max_connections" && name != "shared_buffers");
+        controller_core::datastore::postgres::size(&mut wanted, memory)?;
+    }
     Ok(Draft { new, app, wanted, env, memory, parent })
 }
 
@@ -128,17 +149,12 @@ pub(crate) fn make(
     }
     let Draft { new, app, wanted, env, memory, parent } =
         draft(controller, &caller.principal, (provider, kind), id, config)?;
+    fork::back_up_source(controller, &wanted)?;
     let members = wanted.members;
     let artifacts = match parent {
         // The version that can read its backups.
         Some(parent) => controller.artifacts(&parent)?,
-        // A backup from elsewhere may be of the version that the host's distribution has.
-        None if new.fork_url.is_some() && kind.engine().has_major_versions => {
-            let mut both = vec![release::stack(controller, kind, Distribution::Host)?];
-            release::update(&mut both, release::stack(controller, kind, Distribution::CURRENT)?);
-            both
-        }
-        None => vec![release::stack(controller, kind, Distribution::CURRENT)?],
+        None => release::programs(controller, kind, &new)?,
     };
     let mut first = release::first(&app, env, memory, &artifacts);
     secrets::seal(controller, &app, &mut first, None)?;
@@ -193,13 +209,20 @@ fn origin(
     let mut at = new.at.as_ref().map(|text| moment("at", text)).transpose()?;
     let (url, key, release) = match (&new.fork, &new.fork_url, &new.fork_key) {
         (None, None, None) if at.is_none() => return Ok(None),
-        (None, Some(url), Some(key)) => (Some(bucket(by, "fork_url", &url.0, "")?), Some(key.0.clone()), None),
+        (None, Some(url), Some(key)) => {
+            let named =
+                BucketUrl::parse(&url.0).and_then(|url| url.history).map(|history| Origin { history, chosen: false });
+            wanted.origin = new.fork_history.map(|history| Origin { history, chosen: true }).or(named);
+            (Some(bucket(by, "fork_url", &url.0, "")?), Some(key.0.clone()), None)
+        }
         (Some(id), None, None) => {
             let resource = resources::find_of(controller, by, provider, id)?.value;
             resources::check_all(controller, by, &resource)?;
             let parent = datastores::view(controller, resource.id.as_str())?;
+            wanted.origin = Some(Origin { history: new.fork_history.unwrap_or(parent.history()), chosen: true });
             let mut release = secrets::open(controller, datastores::running(controller, &parent.wanted.app)?.1)?;
-            at = at.or(parent.serving().map(|_| os::clock::wall().unix_millis()));
+            at = if at.is_some() { at } else { fork::present(&parent)? };
+            wanted.postgres = PostgresSpec { logins: BTreeMap::new(), ..parent.wanted.postgres };
             (wanted.parent, wanted.settings, wanted.extensions) =
                 (Some(parent.wanted.app), parent.wanted.settings, parent.wanted.extensions);
             (release.env.remove(BACKUP_URL), release.env.remove(BACKUP_KEY), Some(release))
@@ -235,25 +258,30 @@ fn found(
     Ok((datastores::want(change, &view.wanted), view.wanted.seats.len()))
 }
 
-/// Start a datastore of a cluster's backup; with a warning if it starts empty.
+/// Start a datastore of a cluster's backup in a history of its own; with a warning if it starts empty. `archived` is the source of one
+/// whose archive is at the destination of scheduled backups.
 pub(crate) fn restore(
     controller: &Controller,
     app: App,
     release: &Release,
     wanted: &Datastore,
+    archived: Option<Source>,
 ) -> Result<(Change, Option<String>), ApiError> {
-    let has_bucket = release.env.contains_key(BACKUP_URL);
-    let source = if has_bucket { Source::Backup(None) } else { Source::Empty };
+    let has_bucket = archived.is_some() || release.env.contains_key(BACKUP_URL);
+    let source = archived.unwrap_or(if has_bucket { Source::Backup(None) } else { Source::Empty });
+    let origin =
+        wanted.origin.filter(|_| archived.is_some()).or(Some(Origin { history: wanted.history, chosen: false }));
+    let wanted = &Datastore {
+        history: os::clock::wall().unix_millis().max(wanted.history.saturating_add(1)),
+        origin,
+        ..wanted.clone()
+    };
     let members = wanted.members.clamp(1, controller_core::datastore::MEMBERS_MAX);
     let wanted = Datastore { members, source, seats: BTreeMap::new(), parent: None, request: None, ..wanted.clone() };
     let app = App { release: Some(release.id.clone()), ..app };
     let change = Change::new().with(|txn| APPS.put_in(txn, &[app.id.as_str()], &app));
     let (change, _) = found(controller, change, &app, (release, &controller.artifacts(release)?), wanted)?;
-    Ok((
-        change,
-        (!has_bucket)
-            .then(|| format!("{} starts empty: its backups were in the old cluster, not in a bucket", app.name)),
-    ))
+    Ok((change, (!has_bucket).then(|| format!("{} starts empty: this backup does not include its data", app.name))))
 }
 
 /// The two requests of a rotation of credentials.

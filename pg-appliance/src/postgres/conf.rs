@@ -4,7 +4,8 @@ use pg_appliance_core::Commits;
 use types::app::Map;
 use types::datastore::{MemberId, View};
 
-use super::{APP, REPLICATOR};
+use super::capacity::Capacity;
+use super::{APP, READER, REPLICATOR};
 use crate::site::Site;
 
 #[derive(Debug, Default)]
@@ -13,14 +14,19 @@ pub(super) struct Settings {
     pub(super) commits: Option<Commits>,
     /// Of a standby.
     pub(super) upstream: Option<String>,
+    pub(super) desired: Capacity,
+    /// The capacity that the server was started with.
+    pub(super) running: Capacity,
+    /// Whether the connection limit follows the memory, so that the memory for each connection is known.
+    is_sized: bool,
     me: MemberId,
     chosen: Map,
     /// Whether every possible sync has a full disk.
     others_are_full: bool,
 }
 
-/// Settings that are the appliance's own, and not those of Postgres.
-const NOT_OURS: [&str; 2] = ["require_tls", "pool_size"];
+/// Settings that are not passed to Postgres as they are.
+const NOT_OURS: [&str; 4] = ["require_tls", "pool_size", "max_connections", "shared_buffers"];
 
 pub(super) fn requires_tls(chosen: &Map) -> bool {
     chosen.get("require_tls").is_some_and(|value| value == "on")
@@ -36,7 +42,10 @@ pub(super) fn connection(address: &str) -> String {
 }
 
 impl Settings {
-    pub(super) fn take(&mut self, view: &View, seat: u8) {
+    pub(super) fn take(&mut self, view: &View, site: &Site) {
+        let seat = site.options.seat;
+        self.desired = Capacity::desired(&view.wanted, site.options.memory_bytes);
+        self.is_sized = view.wanted.postgres.max_connections.is_some();
         self.chosen.clone_from(&view.wanted.settings);
         let others = view.members.iter().filter(|(other, _)| **other != seat && view.wanted.members > 1);
         self.others_are_full = others.map(|(_, member)| member.report.full).min().unwrap_or(false);
@@ -63,7 +72,8 @@ impl Settings {
             ("ssl", "on".to_owned()),
             ("ssl_cert_file", certificate.clone()),
             ("ssl_key_file", certificate),
-            ("shared_buffers", megabytes(memory / 4)),
+            ("work_mem", megabytes(if self.is_sized { (memory / 1_024).clamp(2, 32) } else { 4 })),
+            ("autovacuum_work_mem", megabytes((memory / 32).min(1_024))),
             ("effective_cache_size", megabytes(memory * 3 / 4)),
             ("maintenance_work_mem", megabytes((memory / 16).min(1_024))),
             ("max_wal_size", megabytes((disk / 32).clamp(128, 2_048))),
@@ -79,8 +89,8 @@ impl Settings {
             .iter()
             .map(|(name, value)| (name.as_str(), value.clone()))
             .filter(|(name, _)| !NOT_OURS.contains(name));
-        let lines: String =
-            own.into_iter().chain(chosen).map(|(name, value)| format!("{name} = '{value}'\n")).collect();
+        let all = own.into_iter().chain(self.running.settings()).chain(chosen);
+        let lines: String = all.map(|(name, value)| format!("{name} = '{value}'\n")).collect();
         // A new certificate is a reason to reload.
         format!("{lines}# {:?}\n", rpc::tls::written(&site.certificate()))
     }
@@ -90,7 +100,7 @@ impl Settings {
         let clients = if requires_tls(&self.chosen) { "hostssl" } else { "host" };
         format!(
             "hostssl replication,postgres {REPLICATOR} all scram-sha-256\n\
-             {clients} {APP} +{APP} all scram-sha-256\nlocal {APP} +{APP} scram-sha-256\n"
+             {clients} all +{APP},+{READER} all scram-sha-256\nlocal all +{APP},+{READER} scram-sha-256\n"
         )
     }
 }

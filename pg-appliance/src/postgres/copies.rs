@@ -8,11 +8,12 @@ use std::path::{Component, Path};
 
 use os::clock::WallTime;
 use pg_appliance_core::archive::{Backup, SEGMENT_BYTES};
+use types::datastore::PostgresSpec;
 
-use super::server::{Server, command, programs};
+use super::server::{Server, command, command_of, newest, programs, version};
 use super::sql::Session;
 use super::{APP, EMPTY_COMMIT, conf, health};
-use crate::archive::{Archive, Whose};
+use crate::archive::Archive;
 use crate::error::{Error, Result, Tried as _, refused};
 use crate::limits::{BACKUP_CHECK_INTERVAL, PART_BYTES};
 use crate::program::Program;
@@ -26,14 +27,15 @@ fn sandbox(site: &Site, dir: &Path, more: &str) -> Result<Server> {
     server.start().map(|()| server)
 }
 
-/// With the one locale whose order does not change with the C library.
-fn initdb(site: &Site, dir: &Path) -> Result<()> {
-    let flags = "--data-checksums --encoding=UTF8 --locale=C.UTF-8 --username=postgres --auth=trust --no-sync";
-    Program::read(site, command(site, dir, "initdb").args(flags.split(' ')).env("TZ", "UTC"), &mut io::sink())
+fn initdb(site: &Site, spec: &PostgresSpec, dir: &Path) -> Result<()> {
+    let flags = "--data-checksums --encoding=UTF8 --username=postgres --auth=trust --no-sync --locale";
+    let mut initdb = command_of(spec.version.unwrap_or_else(newest), site, dir, "initdb");
+    initdb.args(flags.split(' ')).arg(spec.locale.as_deref().unwrap_or(PostgresSpec::DEFAULT_LOCALE));
+    Program::read(site, initdb.env("TZ", "UTC"), &mut io::sink())
 }
 
-pub(super) fn provision(site: &Site, dir: &Path) -> Result<()> {
-    initdb(site, dir)?;
+pub(super) fn provision(site: &Site, spec: &PostgresSpec, dir: &Path) -> Result<()> {
+    initdb(site, spec, dir)?;
     let mut server = sandbox(site, dir, "")?;
     server.query(include_str!("sql/provision.sql"))?;
     server.connect()?.query(&format!("create database {APP} owner {APP}"))?;
@@ -118,11 +120,9 @@ pub(super) fn restore(
 ) -> Result<()> {
     archive.read(backup, |content| unpack(site, content, dir).tried("unpack the backup"))?;
     Server::new(site, dir).signal("recovery.signal")?;
-    let (binary, parent) = (
-        std::env::current_exe().tried("find this binary")?,
-        if archive.whose == Whose::Parent { "--parent" } else { "" },
-    );
-    let mut settings = format!("restore_command = '{} member log {parent} {} %f %p'\n", binary.display(), backup.epoch);
+    let binary = std::env::current_exe().tried("find this binary")?;
+    let mut settings =
+        format!("restore_command = '{} member log {} {} %f %p'\n", binary.display(), archive.flags(), backup.epoch);
     if let Some(moment) =
         moment_ms.map(|millis| WallTime::from_unix_millis(millis).to_string().replace('T', " ").replace('Z', "+00"))
     {
@@ -145,16 +145,35 @@ pub(super) fn verify(site: &Site, dir: &Path) -> Result<String> {
 }
 
 /// By copying, never by links: the old version can go on if the new one does not.
-pub(super) fn upgrade(site: &Site, from: &Path, dir: &Path) -> Result<()> {
-    if programs(from) == programs(dir) {
+pub(super) fn upgrade(site: &Site, spec: &PostgresSpec, from: &Path, dir: &Path) -> Result<()> {
+    if version(from) >= spec.version.unwrap_or_else(newest) {
         return Err(Error::Unsupported("be upgraded: no newer major version is installed"));
     }
-    initdb(site, dir)?;
+    initdb(site, spec, dir)?;
+    remove_logical_slots(from).tried("remove the logical replication slots")?;
     let (mut upgrade, beside) = (command(site, dir, "pg_upgrade"), dir.parent().unwrap_or(dir));
     let settings = "-c max_replication_slots=32 -c shared_buffers=32MB -c wal_keep_size=128MB";
     upgrade.args(["--no-sync", "--old-options", settings, "--new-options", settings]).current_dir(beside);
-    Program::run(
-        site,
-        upgrade.env("PGBINOLD", programs(from)).env("PGDATAOLD", from).env("PGDATANEW", dir).env("PGSOCKETDIR", beside),
-    )
+    upgrade.env("PGBINOLD", programs(version(from))).env("PGDATAOLD", from).env("PGDATANEW", dir);
+    Program::run(site, upgrade.env("PGSOCKETDIR", beside))?;
+    let mut server = sandbox(site, dir, "")?;
+    for database in server.databases()? {
+        let mut session = Session::admin(&server.socket(), &database, &[])?;
+        for statement in session.query_without_timeout(site, include_str!("sql/reindex.sql"))?.rows.concat() {
+            session.query_without_timeout(site, &statement)?;
+        }
+    }
+    server.stop()
+}
+
+/// `pg_upgrade` refuses a logical slot that is behind, and the shutdown's own log puts every one behind.
+fn remove_logical_slots(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir.join("pg_replslot"))? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name != "archive" && name.strip_prefix('m').is_none_or(|seat| seat.parse::<u8>().is_err()) {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    Ok(())
 }

@@ -71,7 +71,7 @@ impl Watch {
     }
 
     fn followers(&mut self, server: &mut Server, now: Instant) -> Result<BTreeMap<MemberId, Follower>> {
-        let found = server.query("select application_name, flush_lsn, replay_lsn, reply_time from pg_stat_replication where state in ('catchup', 'streaming')")?;
+        let found = server.query("select application_name, flush_lsn, replay_lsn, reply_time from pg_stat_replication where state in ('catchup', 'streaming') and usename = 'replicator'")?;
         let mut before = std::mem::take(&mut self.answers);
         let follower = |row: Vec<String>| {
             let [name, flushed, replayed, answer] = <[String; 4]>::try_from(row).ok()?;

@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
-use types::datastore::View;
+use types::datastore::{MemberId, PostgresSpec, View};
 
 use super::server::Server;
 use super::sql::Session;
-use super::{APP, conf};
+use super::{APP, conf, roles};
 use crate::error::Result;
 use crate::program::Program;
 use crate::site::{self, Site};
@@ -15,6 +15,45 @@ use crate::site::{self, Site};
 pub(super) struct Pool {
     program: Option<Program>,
     is_paused: bool,
+    /// The minor version of the program: 24 for 1.24.1.
+    release: Option<u32>,
+}
+
+/// Maximum number of clients.
+const CLIENTS_MAX: u32 = 5_000;
+
+fn release(site: &Site) -> Result<u32> {
+    let mut output = Vec::new();
+    Program::read(site, Command::new("pgbouncer").arg("--version"), &mut output)?;
+    Ok(String::from_utf8_lossy(&output).split(['.', '\n']).nth(1).and_then(|minor| minor.parse().ok()).unwrap_or(0))
+}
+
+/// The addresses of the standbys for readers. The sync is the last choice, because a failover needs it.
+fn standbys(view: &View) -> Option<String> {
+    let state = view.state.as_ref()?;
+    let ready = |ids: &[MemberId]| {
+        let members = ids.iter().filter(|id| view.is_ready(id.seat)).filter_map(|id| view.member(*id));
+        Some(Vec::from_iter(members.map(|member| member.address.as_str())).join(",")).filter(|list| !list.is_empty())
+    };
+    ready(&state.asyncs).or_else(|| ready(state.sync.as_slice()))
+}
+
+/// The section `[databases]`, and the settings that depend on the plan or on the program's version.
+fn databases(view: &View, host: &str, release: u32) -> String {
+    let usable = view.wanted.postgres.max_connections.map(|all| all.saturating_sub(PostgresSpec::RESERVED_CONNECTIONS));
+    // An idle connection must not occupy a slot for long, or prevent a test runner from dropping its database.
+    let brief = if release >= 23 { "server_lifetime=2" } else { "" };
+    format!(
+        "[databases]\n{APP} = host={host}\n\
+         {read} = host={standbys} dbname={APP} pool_mode=session pool_size={servers} {brief}\n\
+         * = host={host} {brief}\n\
+         [pgbouncer]\nmax_db_connections = {servers}\nmax_client_conn = {clients}\n{prepared}",
+        read = PostgresSpec::READ_DATABASE,
+        standbys = standbys(view).as_deref().unwrap_or(host),
+        servers = usable.unwrap_or(400),
+        clients = usable.map_or(CLIENTS_MAX, |usable| (usable * 50 / 3).clamp(500, CLIENTS_MAX)),
+        prepared = if release >= 21 { "max_prepared_statements = 200\n" } else { "" },
+    )
 }
 
 fn console(site: &Site) -> Result<Session> {
@@ -22,12 +61,11 @@ fn console(site: &Site) -> Result<Session> {
 }
 
 /// No CA is used, but without a CA file each reload would read all public CAs while clients wait.
-fn settings(site: &Site, view: &View, host: &str) -> String {
+fn settings(site: &Site, view: &View, databases: &str) -> String {
     let (chosen, certificate) = (&view.wanted.settings, site.certificate());
     format!(
-        "[databases]\n{APP} = host={host}\n[pgbouncer]\n\
-         listen_addr = 0.0.0.0\nunix_socket_dir = {memory}\nauth_type = scram-sha-256\nauth_file = {memory}/pool.users\n\
-         pool_mode = transaction\ndefault_pool_size = {size}\nmax_client_conn = 5000\nignore_startup_parameters = extra_float_digits\n\
+        "{databases}listen_addr = 0.0.0.0\nunix_socket_dir = {memory}\nauth_type = scram-sha-256\nauth_file = {memory}/pool.users\n\
+         pool_mode = transaction\ndefault_pool_size = {size}\nignore_startup_parameters = extra_float_digits\n\
          client_tls_sslmode = {tls}\nclient_tls_key_file = {pem}\nclient_tls_cert_file = {pem}\nserver_tls_sslmode = require\n\
          client_tls_ca_file = {pem}\nserver_tls_ca_file = {pem}\n\
          server_connect_timeout = 3\nserver_login_retry = 0.2\ntcp_keepidle = 2\ntcp_keepintvl = 1\ntcp_keepcnt = 3\ntcp_user_timeout = 15000\n\
@@ -54,11 +92,13 @@ impl Pool {
         };
         let is_here = view.members.get(&site.options.seat).is_some_and(|me| me.address == primary);
         let host = if is_here { &server.run_dir.display().to_string() } else { primary };
-        let users: String =
-            site.logins(view).iter().map(|(user, password)| format!("\"{user}\" \"{password}\"\n")).collect();
+        let logins = roles::logins(site, view);
+        let users: String = logins.iter().map(|(user, password, _)| format!("\"{user}\" \"{password}\"\n")).collect();
+        let release = self.release.map_or_else(|| release(site), Ok)?;
+        self.release = Some(release);
         let file = site.options.memory.join("pool.ini");
         let is_new = site::write(&site.options.memory.join("pool.users"), &users)?
-            | site::write(&file, &settings(site, view, host))?;
+            | site::write(&file, &settings(site, view, &databases(view, host, release)))?;
         if self.program.is_none() {
             site.wait(|| Ok(site.certificate().exists()))?;
             let mut program = Program::start(Command::new("pgbouncer").arg(file))?;

@@ -22,15 +22,24 @@ pub(super) fn newest() -> u32 {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).max().unwrap_or(0)
 }
 
-/// The programs for the database in `dir`, or the newest ones if it holds no database.
-pub(super) fn programs(dir: &Path) -> PathBuf {
-    let version = fs::read_to_string(dir.join("PG_VERSION")).ok().and_then(|text| text.trim().parse().ok());
-    format!("{VERSIONS}/{}/bin", version.unwrap_or_else(newest)).into()
+/// The major version of the database in `dir`, or the newest one if it holds no database.
+pub(super) fn version(dir: &Path) -> u32 {
+    fs::read_to_string(dir.join("PG_VERSION")).ok().and_then(|text| text.trim().parse().ok()).unwrap_or_else(newest)
 }
 
-/// A command that runs one of those programs in `dir`.
+/// The directory with the programs of a major version.
+pub(super) fn programs(version: u32) -> PathBuf {
+    format!("{VERSIONS}/{version}/bin").into()
+}
+
+/// A command that runs one of the programs for the database in `dir`.
 pub(super) fn command(site: &Site, dir: &Path, name: &str) -> Command {
-    let mut command = Command::new(programs(dir).join(name));
+    command_of(version(dir), site, dir, name)
+}
+
+/// A command that runs a program of this major version in `dir`.
+pub(super) fn command_of(version: u32, site: &Site, dir: &Path, name: &str) -> Command {
+    let mut command = Command::new(programs(version).join(name));
     command.current_dir(dir).env("PGDATA", dir).env("PGUSER", "postgres").env("LC_ALL", "C.UTF-8");
     command.env("PGPASSWORD", site.password(super::REPLICATOR));
     command
@@ -60,6 +69,10 @@ impl Server {
         self.postmaster.is_some()
     }
 
+    pub(super) fn pid(&self) -> Option<u32> {
+        self.postmaster.as_ref().map(Program::id)
+    }
+
     /// Create a signal file, which selects the startup mode.
     pub(super) fn signal(&self, name: &str) -> Result<()> {
         let path = self.dir.join(name);
@@ -86,6 +99,13 @@ impl Server {
     pub(super) fn start(&mut self) -> Result<()> {
         let lock = self.dir.join("postmaster.pid");
         if self.postmaster.is_none() {
+            let version = version(&self.dir);
+            if !programs(version).exists() {
+                let why = format!(
+                    "the data is of version {version}, which is not installed; create the database with `--version {version}`"
+                );
+                return Err(refused("Postgres", why));
+            }
             // After fencing, no process uses the directory, and the pid in an old lock file may have been reused.
             self.fence();
             [&lock, &self.run_dir.join(".s.PGSQL.5432.lock")]
@@ -125,12 +145,18 @@ impl Server {
     }
 
     /// Query on a persistent session. It is a replication session, the only kind that can request the timeline, and
-    /// uses no client connection slot.
+    /// uses no client connection slot. Its statements are hidden from tenants, because some have passwords.
     pub(super) fn query(&mut self, sql: &str) -> Result<Rows> {
         self.check()?;
-        let open = || Session::admin(&self.run_dir.join(".s.PGSQL.5432"), "postgres", &[("replication", "database")]);
+        let parameters = [("replication", "database"), ("track_activities", "off")];
+        let open = || Session::admin(&self.run_dir.join(".s.PGSQL.5432"), "postgres", &parameters);
         let mut session = self.session.take().map_or_else(open, Ok)?;
         session.query(sql).inspect(|_| self.session = Some(session))
+    }
+
+    /// The names of the databases that accept connections.
+    pub(super) fn databases(&mut self) -> Result<Vec<String>> {
+        Ok(self.query("select datname from pg_database where datallowconn and datconnlimit <> -2")?.rows.concat())
     }
 
     /// The first row, which must have `N` values.

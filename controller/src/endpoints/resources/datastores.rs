@@ -1,12 +1,9 @@
 //! The status of a datastore, and its owners' operations on it.
 
-use std::io::{Cursor, Read as _};
+pub(crate) mod postgres;
 
 use api::controller::{DatastoreChange, DatastoreStatus, HowToDeploy, LogMessage, Rows, Tool};
-use api::host::Exec;
 use api::objects::{ACTIVE_DEPLOYMENTS, ARTIFACTS};
-use rpc::attach::{Frame, PROTOCOL, Stream, read_frame};
-use rpc::wire::BODY_BYTES_MAX;
 use rpc_server::serve::{Call, LineWriter};
 use types::access::Role;
 use types::app::{Artifact, Map, Release};
@@ -14,12 +11,11 @@ use types::datastore::{Action, Member, Request, Source, Status, View};
 use types::{ApiError, Fault};
 
 use crate::endpoints::jobs::logs;
+use crate::operations::datastores::tool::{NO_RESULT, run};
 use crate::operations::datastores::{release, slots};
 use crate::operations::deployments::DeployRequest;
 use crate::operations::{self, resources};
 use crate::records::change::{Change, json, now_text};
-use crate::records::cluster::hosts;
-use crate::records::jobs::template;
 use crate::records::resources::datastores::{self, BACKUP_URL, running, view, want};
 use crate::records::state::Controller;
 use crate::records::{audit, deployments, permissions, releases, secrets};
@@ -53,21 +49,13 @@ pub(crate) fn change(
     asked: &DatastoreChange,
 ) -> Result<DatastoreStatus, ApiError> {
     let found = find(controller, call, Role::AppAdmin)?;
-    let (id, mut newer) = (found.wanted.app.as_str(), Vec::new());
+    let id = found.wanted.app.as_str();
     if let DatastoreChange::Set(settings) = asked
         && let Some(url) = settings.get("backup_url").filter(|url| !url.is_empty())
     {
         try_bucket(controller, call, &found, url)?;
     }
-    if let DatastoreChange::Update(image) = asked {
-        let artifacts = controller.artifacts(&running(controller, &found.wanted.app)?.1)?;
-        newer.push(release::stack(controller, found.wanted.kind, release::distribution(&artifacts))?);
-        if let Some(image) = image {
-            permissions::need_cluster_admin(call.by(), "an image for a datastore")?;
-            let row = ARTIFACTS.get(&controller.store, &[image.as_str()])?.filter(|row| row.value.image.is_some());
-            newer.push(row.ok_or_else(|| ApiError::not_found("image", image.as_str()))?.value);
-        }
-    }
+    let newer = programs(controller, call, &found, asked)?;
     controller.writer.commit(call, || {
         let (view, mut change) = (view(controller, id)?, Change::new());
         let mut wanted = view.wanted.clone();
@@ -79,14 +67,26 @@ pub(crate) fn change(
             DatastoreChange::Set(settings) => {
                 let (of_jobs, rest): (Map, Map) =
                     settings.clone().into_iter().partition(|(name, _)| name == "memory" || name == "backup_url");
-                rest.iter().try_for_each(|(name, value)| controller_core::datastore::set(&mut wanted, name, value))?;
-                if !of_jobs.is_empty() {
-                    change = restart(controller, call, &view, &of_jobs, &[])?;
+                if rest.contains_key("history") && view.state.as_ref().is_none_or(|state| state.source.is_none()) {
+                    return Err(ApiError::invalid(
+                        "history",
+                        "can be chosen only while a restore waits for that choice",
+                    ));
+                }
+                for (name, value) in rest.iter().filter(|(name, _)| !postgres::is_postgis(&view, name)) {
+                    controller_core::datastore::set(&mut wanted, name, value)?;
+                }
+                postgres::resize(controller, &mut wanted, settings)?;
+                if !of_jobs.is_empty() || !newer.is_empty() {
+                    change = restart(controller, call, &view, &of_jobs, &newer)?;
                 }
             }
-            DatastoreChange::Restart | DatastoreChange::Update(_) => {
-                change = restart(controller, call, &view, &Map::new(), &newer)?
+            DatastoreChange::Restart | DatastoreChange::Update(_) | DatastoreChange::Install(_) => {
+                change = restart(controller, call, &view, &Map::new(), &newer)?;
+                postgres::set_target(&mut wanted, asked);
             }
+            DatastoreChange::AddLogin { name, access } => postgres::add_login(call, &mut wanted, name, *access)?,
+            DatastoreChange::RemoveLogin(name) => postgres::remove_login(&mut wanted, name)?,
             DatastoreChange::Switchover(seat) => {
                 wanted.request = request(Action::Switchover(successor(&view, *seat)?))?
             }
@@ -112,12 +112,41 @@ pub(crate) fn change(
     status(controller, call)
 }
 
-/// Have a member list a bucket before the backups are moved to it: a mistyped one would leave commits unarchived.
+/// The artifacts that a change adds to the members' release. Their layers are built first, if necessary.
+fn programs(
+    controller: &Controller,
+    call: &Call,
+    view: &View,
+    asked: &DatastoreChange,
+) -> Result<Vec<Artifact>, ApiError> {
+    let artifacts = controller.artifacts(&running(controller, &view.wanted.app)?.1)?;
+    match asked {
+        DatastoreChange::Update(None) => release::latest(controller, &artifacts),
+        DatastoreChange::Update(Some(image)) => {
+            permissions::need_cluster_admin(call.by(), "an image for a datastore")?;
+            let row = ARTIFACTS.get(&controller.store, &[image.as_str()])?.filter(|row| row.value.image.is_some());
+            let image = row.ok_or_else(|| ApiError::not_found("image", image.as_str()))?.value;
+            Ok([release::latest(controller, &artifacts)?, vec![image]].concat())
+        }
+        DatastoreChange::Install(major) => postgres::install(controller, view, &artifacts, *major),
+        DatastoreChange::Set(settings) => match settings.iter().find(|(name, _)| postgres::is_postgis(view, name)) {
+            Some((_, value)) => postgres::with_postgis(controller, view, &artifacts, value),
+            None => Ok(Vec::new()),
+        },
+        _ => Ok(Vec::new()),
+    }
+}
+
+/// Have a member test a bucket before the backups are moved to it: a mistyped or read-only one would leave commits unarchived.
 fn try_bucket(controller: &Controller, call: &Call, view: &View, url: &str) -> Result<(), ApiError> {
     let url = operations::datastores::bucket(call.by(), "backup_url", url, view.wanted.name.as_str())?;
     // Without a member nobody can try, and another bucket may be just what they need to start.
     let Ok(member) = runner(view, Tool::Backups) else { return Ok(()) };
-    run(controller, view, member, Tool::Backups, [(BACKUP_URL.to_owned(), url)].into())?
+    let attempt = |tool| run(controller, view, member, tool, [(BACKUP_URL.to_owned(), url.clone())].into());
+    // A member of an older version does not know the probe, and can only list.
+    let probed = attempt(Tool::Probe)?;
+    let probed = if probed.as_ref().is_err_and(|why| why == NO_RESULT) { attempt(Tool::Backups)? } else { probed };
+    probed
         .map(drop)
         .map_err(|why| ApiError::invalid("backup_url", &format!("cannot be used: {why}")).hint("nothing was changed"))
 }
@@ -167,7 +196,7 @@ fn restart(
         created_at: Some(now_text()),
         ..secrets::open(controller, old.clone())?
     };
-    if !newer.is_empty() && new.artifacts == old.artifacts {
+    if !newer.is_empty() && settings.is_empty() && new.artifacts == old.artifacts {
         return Ok(Change::new());
     }
     if let Some(bytes) = settings.get("memory").map(|text| controller_core::datastore::memory(text)).transpose()? {
@@ -200,7 +229,7 @@ fn restart(
 
 /// The member to run a tool in: the primary where it must be, and else one that commits do not wait for.
 fn runner(view: &View, tool: Tool) -> Result<&Member, ApiError> {
-    if !matches!(tool, Tool::Backups | Tool::Key | Tool::Verify | Tool::Rehearse) {
+    if !matches!(tool, Tool::Backups | Tool::Histories | Tool::Key | Tool::Verify | Tool::Rehearse) {
         return view.primary().ok_or_else(|| datastores::not_now(view, "has no primary"));
     }
     let spare = view.state.iter().flat_map(|state| &state.asyncs).find_map(|id| view.member(*id));
@@ -208,8 +237,11 @@ fn runner(view: &View, tool: Tool) -> Result<&Member, ApiError> {
 }
 
 pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<Rows, ApiError> {
-    let role =
-        if matches!(tool, Tool::Summary | Tool::Metrics | Tool::Backups) { Role::AppRead } else { Role::AppAdmin };
+    let role = if matches!(tool, Tool::Summary | Tool::Metrics | Tool::Backups | Tool::Histories) {
+        Role::AppRead
+    } else {
+        Role::AppAdmin
+    };
     let view = find(controller, call, role)?;
     if tool == Tool::Key {
         permissions::need_cluster_admin(call.by(), "the key of the backups")?;
@@ -219,28 +251,4 @@ pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<R
     }
     run(controller, &view, runner(&view, tool)?, tool, Map::new())?
         .map_err(|why| Fault::DatastoreFailed.error(format!("{}: {why}", view.wanted.name)))
-}
-
-/// Run a tool with these variables on top of the member's; returns its result or its error.
-fn run(
-    controller: &Controller,
-    view: &View,
-    member: &Member,
-    tool: Tool,
-    env: Map,
-) -> Result<Result<Rows, String>, ApiError> {
-    let host = &view.wanted.seats[&member.report.id.seat].host;
-    let args = [template::BINARY, "member", "tool", &json(&tool)].map(str::to_owned).into();
-    let wish = Exec { args, env, tty: false, rows: 0, columns: 0 };
-    let begun = hosts::client(controller, host).upgrade(&api::host::EXEC, &[member.job.as_str()], &[], PROTOCOL, &wish);
-    let (stream, early) = begun.map_err(|error| hosts::told(host, error))?;
-    let (mut frames, mut answer) = (Cursor::new(early).chain(stream), Vec::new());
-    while answer.len() as u64 <= BODY_BYTES_MAX {
-        match read_frame(&mut frames) {
-            Ok(Some(Frame::Bytes(Stream::Stdout, bytes))) => answer.extend(bytes),
-            Ok(None | Some(Frame::Exit(_))) | Err(_) => break,
-            Ok(Some(_)) => {}
-        }
-    }
-    Ok(serde_json::from_slice(&answer).unwrap_or_else(|_| Err("its member exited without a result".to_owned())))
 }

@@ -1,5 +1,6 @@
 //! The release that a datastore's members run.
 
+use api::controller::NewDatastore;
 use api::datastore::STATUS_PORT;
 use api::host::StackProgress;
 use api::objects::{ARTIFACTS, stack_generation};
@@ -7,7 +8,7 @@ use controller_core::datastore::SLOTS_MAX;
 use types::app::{App, Artifact, ArtifactKind, Map, Port, Priority, ProcessSpec, ProcessVolume, Release, Stopping};
 use types::datastore::{Kind, META_DATASTORE};
 use types::job::{CheckKind, HealthCheck, Resources};
-use types::stack::{Distribution, LayerName, META_DISTRIBUTION, META_LAYERS};
+use types::stack::{Distribution, Layer, LayerName, META_DISTRIBUTION, META_LAYERS, PostgresServer};
 use types::{ApiError, Code, ProcessType};
 
 use crate::operations::stack::{self, LayerRequest};
@@ -25,31 +26,35 @@ pub(super) fn process_type(seat: u8) -> ProcessType {
     format!("m{seat}").parse().expect("a letter and digits are a name")
 }
 
-/// The programs of a kind in the latest stack. Its metadata names their major version.
-pub(crate) fn stack(controller: &Controller, kind: Kind, distribution: Distribution) -> Result<Artifact, ApiError> {
-    let (generation, mut layers, mut major) = (stack_generation(&controller.store)?, Vec::new(), String::new());
-    for name in [LayerName::Run, kind.layer()] {
-        let request = LayerRequest { layer: name.into(), distribution, generation, replaces: None };
+/// An artifact of these layers of the latest stack. Its metadata names the major version of their programs.
+pub(crate) fn stack(
+    controller: &Controller,
+    names: &[Layer],
+    distribution: Distribution,
+) -> Result<Artifact, ApiError> {
+    let generation = stack_generation(&controller.store)?;
+    let mut layers = Vec::new();
+    let mut major = None;
+    for name in names {
+        let mut made = None;
+        let request = LayerRequest { layer: name.clone(), distribution, generation, replaces: None };
         stack::make(controller, &request, &mut |progress| {
             if let StackProgress::Ready(layer) = progress {
-                layers.push(layer.digest.clone());
-                major.extend(
-                    layer
-                        .packages
-                        .keys()
-                        .filter_map(|name| name.strip_prefix("postgresql-"))
-                        .filter(|rest| rest.parse::<u32>().is_ok()),
-                );
+                made = Some(layer.clone());
             }
             Ok(())
         })?;
-    }
-    if layers.len() != 2 {
-        return Err(ApiError::retryable(Code::Unavailable, format!("the stack layer {} was not built", kind.layer())));
+        let made = made
+            .ok_or_else(|| ApiError::retryable(Code::Unavailable, format!("the stack layer {name} was not built")))?;
+        major = match name {
+            Layer::Postgres(server) => Some(server.major),
+            _ => major.or(made.packages.keys().find_map(|name| name.strip_prefix("postgresql-")?.parse().ok())),
+        };
+        layers.push(made.digest);
     }
     let meta = [
-        (META_LAYERS.to_owned(), format!("run,{}", kind.layer())),
-        (META_DATASTORE.to_owned(), major),
+        (META_LAYERS.to_owned(), Layer::join(names)),
+        (META_DATASTORE.to_owned(), major.map(|major| major.to_string()).unwrap_or_default()),
         (META_DISTRIBUTION.to_owned(), distribution.as_str().to_owned()),
     ]
     .into();
@@ -69,10 +74,55 @@ pub(crate) fn stack(controller: &Controller, kind: Kind, distribution: Distribut
     Ok(artifact)
 }
 
-/// The distribution of the programs on top. An update stays within it.
-pub(crate) fn distribution(artifacts: &[Artifact]) -> Distribution {
-    let top = artifacts.iter().rfind(|artifact| artifact.image.is_none());
-    top.map(|artifact| Distribution::of(&artifact.meta)).unwrap_or_default()
+/// The programs of a new datastore that is not a fork within this cluster.
+pub(super) fn programs(controller: &Controller, kind: Kind, new: &NewDatastore) -> Result<Vec<Artifact>, ApiError> {
+    let mut artifacts = Vec::new();
+    // A backup from elsewhere may be of the version that the host's distribution has.
+    if kind == Kind::Postgres && new.fork_url.is_some() && new.version.is_none() {
+        artifacts.push(stack(controller, &[LayerName::Run.into(), kind.layer().into()], Distribution::Host)?);
+    }
+    for names in new.layers(kind)? {
+        // The distribution's build of an old version has ICU and LZ4, which its backups may need.
+        let is_covered = |server: PostgresServer| {
+            server.major < 17 && !server.has_postgis && artifacts.iter().any(|one| major(one) == Some(server.major))
+        };
+        if !matches!(names.last(), Some(Layer::Postgres(server)) if is_covered(*server)) {
+            update(&mut artifacts, stack(controller, &names, Distribution::CURRENT)?);
+        }
+    }
+    Ok(artifacts)
+}
+
+fn layer_names(artifact: &Artifact) -> Vec<Layer> {
+    let names = artifact.meta.get(META_LAYERS).filter(|_| artifact.image.is_none());
+    names.into_iter().flat_map(|names| names.split(',')).filter_map(Layer::parse).collect()
+}
+
+/// The major version of the programs in a stack artifact.
+fn major(artifact: &Artifact) -> Option<u32> {
+    artifact.meta.get(META_DATASTORE)?.parse().ok()
+}
+
+/// The PostgreSQL server of an artifact, unless that is the distribution's or an image's.
+pub(crate) fn server(artifact: &Artifact) -> Option<PostgresServer> {
+    layer_names(artifact).into_iter().find_map(|name| match name {
+        Layer::Postgres(server) => Some(server),
+        _ => None,
+    })
+}
+
+/// The same programs from the latest stack, each within its distribution.
+pub(crate) fn latest(controller: &Controller, artifacts: &[Artifact]) -> Result<Vec<Artifact>, ApiError> {
+    let stacks = Vec::from_iter(artifacts.iter().filter(|artifact| artifact.image.is_none()));
+    let mut newer = Vec::new();
+    for (index, old) in stacks.iter().enumerate() {
+        let new = stack(controller, &layer_names(old), Distribution::of(&old.meta))?;
+        // The host's distribution may have moved on to a major version that an upper artifact provides.
+        if major(&new) == major(old) || index + 1 == stacks.len() {
+            newer.push(new);
+        }
+    }
+    Ok(newer)
 }
 
 /// Newer programs take the place of those of the same major version or image. Others stay below them: an upgrade needs both.

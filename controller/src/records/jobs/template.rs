@@ -102,6 +102,16 @@ fn template(
     JobTemplate { spec: job, omni: spec.omni, tags: app.tags_for(release, process_type) }
 }
 
+/// The layers of a job's root, lowest first. The artifacts of a datastore share some, and an overlay takes each once.
+fn layers(artifacts: &[Artifact]) -> Vec<types::Digest> {
+    let mut all = Vec::new();
+    for artifact in artifacts {
+        let new = Vec::from_iter(artifact.layers.iter().filter(|layer| !all.contains(*layer)).cloned());
+        all.extend(new);
+    }
+    all
+}
+
 /// A job that runs once, with the environment of the release and, if named, of a process type.
 pub(crate) fn once(
     app: &App,
@@ -154,7 +164,7 @@ pub(crate) fn on_artifacts(app: &App, artifacts: &[Artifact], new: &NewJob, proc
         release: None,
         process_type,
         lifecycle: Lifecycle::Batch,
-        layers: artifacts.iter().flat_map(|artifact| artifact.layers.iter().cloned()).collect(),
+        layers: layers(artifacts),
         layer_form: layer_form(image),
         args,
         env: image.map(|image| image.env.clone()).unwrap_or_default(),
@@ -234,7 +244,7 @@ fn base(
         release: Some(release.id.clone()),
         process_type: process_type.clone(),
         lifecycle: Lifecycle::Batch,
-        layers: artifacts.iter().flat_map(|artifact| artifact.layers.iter().cloned()).collect(),
+        layers: layers(artifacts),
         layer_form: layer_form(image),
         args: Vec::new(),
         env,

@@ -1,0 +1,161 @@
+//! Keeps queries within the job's memory. The OOM killer would end every session, and cause a failover.
+//!
+//! Each backend has a limit on its private memory, so a huge query fails with "out of memory". If many together come
+//! close to the job's limit, the largest sessions are terminated.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::error::{Result, Tried as _};
+use crate::program::Program;
+use crate::site::Site;
+
+/// Interval between measurements while less than half of the budget is in use, and beyond that.
+const CHECK_INTERVALS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(10)];
+
+/// Shared memory besides the buffers: those of the log, the lock table and statistics.
+const SHARED_BYTES: u64 = 24 << 20;
+
+/// Limit the private memory of the backends that this postmaster starts from now on.
+pub(super) fn limit_backends(site: &Site, postmaster: u32) -> Result<()> {
+    let limit = format!("--data={}", site.options.memory_bytes / 3);
+    Program::run(site, Command::new("prlimit").arg(format!("--pid={postmaster}")).arg(limit))
+}
+
+/// The thread that terminates sessions. It ends when this is dropped.
+#[derive(Debug)]
+pub(super) struct Guard {
+    budget_bytes: Arc<AtomicU64>,
+}
+
+impl Guard {
+    pub(super) fn start(site: &Site, buffer_bytes: u64) -> Result<Guard> {
+        // A tenth is for the kernel and for pages that wait to be written.
+        let budget = (site.options.memory_bytes / 10 * 9).saturating_sub(buffer_bytes + SHARED_BYTES);
+        let budget_bytes = Arc::new(AtomicU64::new(budget.max(1)));
+        let shared = Arc::clone(&budget_bytes);
+        os::thread::spawn("memory", move || watch(&shared)).tried("start a thread")?;
+        Ok(Guard { budget_bytes })
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        self.budget_bytes.store(0, Ordering::SeqCst);
+    }
+}
+
+fn watch(budget_bytes: &AtomicU64) {
+    let mut ending = Vec::new();
+    while let budget @ 1.. = budget_bytes.load(Ordering::SeqCst) {
+        let start = os::clock::now();
+        let usage = usage();
+        let took = os::clock::now().since(start);
+        ending.retain(|pid| usage.contains_key(pid));
+        let is_session = |pid| fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|title| is_session(&title));
+        for pid in victims(&usage, budget, is_session) {
+            if !ending.contains(&pid) && kill(Pid::from_raw(pid), Signal::SIGTERM).is_ok() {
+                let megabytes = usage[&pid] >> 20;
+                log::warn!(pid, megabytes; "the database is nearly out of memory; terminating its largest session");
+                ending.push(pid);
+            }
+        }
+        let is_high = usage.values().sum::<u64>() > budget / 2;
+        // With hundreds of sessions a measurement takes milliseconds, and must not take much of a core.
+        os::clock::pause(CHECK_INTERVALS[usize::from(is_high)].max(took * 20).min(CHECK_INTERVALS[0]));
+    }
+}
+
+/// The bytes that each process of the job holds beyond the shared buffers.
+fn usage() -> BTreeMap<i32, u64> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+    let private = |pid| Some((pid, private_bytes(&fs::read_to_string(format!("/proc/{pid}/status")).ok()?)));
+    let mut usage = BTreeMap::from_iter(pids.filter_map(private));
+    // The segments of a parallel query count for the session that created them.
+    for (creator, bytes) in segments(&fs::read_to_string("/proc/sysvipc/shm").unwrap_or_default()) {
+        usage.entry(creator).and_modify(|own| *own += bytes);
+    }
+    usage
+}
+
+fn private_bytes(status: &str) -> u64 {
+    let values =
+        status.lines().filter_map(|line| line.strip_prefix("RssAnon:").or_else(|| line.strip_prefix("VmPTE:")));
+    values.filter_map(|value| value.trim().strip_suffix(" kB")?.parse::<u64>().ok()).sum::<u64>() << 10
+}
+
+/// The creator and the resident bytes of each shared memory segment.
+fn segments(table: &str) -> impl Iterator<Item = (i32, u64)> {
+    table.lines().filter_map(|line| {
+        let mut columns = line.split_whitespace();
+        Some((columns.nth(4)?.parse().ok()?, columns.nth(9)?.parse().ok()?))
+    })
+}
+
+/// Whether a process title, such as `postgres: u1 app 10.0.0.5(4711) SELECT`, is that of a tenant's session.
+fn is_session(title: &[u8]) -> bool {
+    let title = String::from_utf8_lossy(title);
+    let Some((user, rest)) = title.strip_prefix("postgres: ").and_then(|rest| rest.split_once(' ')) else {
+        return false;
+    };
+    let has_client = rest.split([' ', '\0']).any(|word| word == "[local]" || word.ends_with(')'));
+    rest.starts_with("worker for PID") || (has_client && !["postgres", "walsender"].contains(&user))
+}
+
+/// The largest sessions, as many as must end for the rest to fit into the budget.
+fn victims(usage: &BTreeMap<i32, u64>, budget: u64, is_session: impl Fn(i32) -> bool) -> Vec<i32> {
+    let mut excess = usage.values().sum::<u64>().saturating_sub(budget);
+    let mut largest = Vec::from_iter(usage.iter().map(|(pid, bytes)| (*bytes, *pid)));
+    largest.sort_unstable_by(|one, other| other.cmp(one));
+    let mut victims = Vec::new();
+    for (bytes, pid) in largest {
+        if excess > 0 && is_session(pid) {
+            excess = excess.saturating_sub(bytes);
+            victims.push(pid);
+        }
+    }
+    victims
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_as_many_sessions_end_as_the_budget_requires() {
+        let usage = BTreeMap::from([(1, 90), (2, 50), (3, 40), (4, 2)]);
+        let ended = |budget| victims(&usage, budget, |pid| pid != 1);
+        assert_eq!([ended(182), ended(181), ended(100)], [vec![], vec![2], vec![2, 3]]);
+    }
+
+    #[test]
+    fn processes_of_the_server_and_of_replication_are_not_sessions() {
+        for title in ["u1 app 10.0.0.5(4711) SELECT", "r1 my db [local] idle", "parallel worker for PID 7"] {
+            assert!(is_session(format!("postgres: {title}\0\0").as_bytes()), "{title}");
+        }
+        for title in [
+            "checkpointer ",
+            "walsender replicator 10.0.0.5(1) streaming",
+            "postgres app [local] ANALYZE",
+            "io worker 0",
+        ] {
+            assert!(!is_session(format!("postgres: {title}\0").as_bytes()), "{title}");
+        }
+    }
+
+    #[test]
+    fn usage_is_read_from_the_tables_of_the_kernel() {
+        assert!(usage()[&std::process::id().cast_signed()] > 0);
+        let table = "key shmid perms size cpid lpid nattch uid gid cuid cgid atime dtime ctime rss swap\n\
+                     12 3 600 1048576 77 78 2 1000 1000 1000 1000 1 0 1 8192 0\n";
+        assert_eq!(Vec::from_iter(segments(table)), [(77, 8192)]);
+    }
+}
