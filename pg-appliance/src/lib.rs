@@ -1,5 +1,5 @@
 //! Runs one member of a datastore: the shell around [`pg_appliance_core::Peer`], the [`Appliance`] trait that each
-//! engine implements, and its two implementations, [`Postgres`] and [`Redis`].
+//! engine implements, and its implementations, [`Postgres`], [`Redis`] and [`Mysql`].
 //!
 //! A member is a tenant's job. It has no access to hosts, the store or other datastores; its only link to the platform
 //! is its host's [`member_api`].
@@ -22,6 +22,7 @@ mod error;
 mod limits;
 mod member;
 pub mod member_api;
+mod mysql;
 mod postgres;
 mod program;
 mod redis;
@@ -33,7 +34,8 @@ pub use appliance::{Appliance, Shipped};
 pub use archive::{Archive, ArchiveLocation, Whose};
 pub use error::Error;
 pub use member::run;
+pub use mysql::Mysql;
 pub use postgres::{Postgres, fetch_log};
 pub use redis::Redis;
 pub use site::{Options, Site};
-pub use tools::run_tool;
+pub use tools::{export, run_tool};

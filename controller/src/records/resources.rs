@@ -49,7 +49,16 @@ pub(crate) fn find_provider(controller: &Controller, text: &str) -> Result<Provi
 /// The change that adds a provider, if its name is free and there is room.
 pub(crate) fn add_provider(controller: &Controller, provider: &Provider) -> Result<Change, ApiError> {
     let known = providers(controller)?;
-    if known.iter().any(|other| other.name == provider.name) {
+    let mut change = Change::new();
+    let holder = known.iter().find(|other| other.name == provider.name);
+    // Scripts and backups from before an engine was built in may have a provider of its name.
+    let yielding = holder
+        .and_then(Provider::built_in)
+        .filter(|kind| !kind.engine().reserves_name && kind.as_str() == provider.name);
+    if let Some((holder, kind)) = holder.zip(yielding) {
+        let renamed = Provider { name: datastores::second_name(kind), ..holder.clone() };
+        change = change.with(|txn| PROVIDERS.put_in(txn, &[renamed.id.as_str()], &renamed));
+    } else if holder.is_some() {
         let error = ApiError::new(Code::ObjectExists, format!("provider name {} is taken", provider.name));
         return Err(error.hint("choose another name, or remove that provider first"));
     }
@@ -57,7 +66,7 @@ pub(crate) fn add_provider(controller: &Controller, provider: &Provider) -> Resu
         return Err(ApiError::new(Code::OverLimit, format!("there are {PROVIDERS_MAX} providers already")));
     }
     let id = provider.id.as_str();
-    Ok(Change::new().with(|txn| PROVIDERS.put_in(txn, &[id], provider)).tell(None, "provider", id, json(provider)))
+    Ok(change.with(|txn| PROVIDERS.put_in(txn, &[id], provider)).tell(None, "provider", id, json(provider)))
 }
 
 pub(crate) fn rows(store: &StoreClient) -> Result<Vec<Row<Resource>>, ApiError> {

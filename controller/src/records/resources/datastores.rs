@@ -21,21 +21,27 @@ pub(crate) const BACKUP_KEY: &str = "BACKUP_KEY";
 /// Rows of an archive removed in one transaction, with two writes each.
 const OBJECTS_PER_TXN: usize = 60;
 
-/// Register the built-in providers, except those whose name is already taken.
+/// The name of a built-in provider while a user's provider has the engine's name.
+pub(crate) fn second_name(kind: Kind) -> String {
+    format!("slipway-{}", kind.as_str())
+}
+
+/// Register the built-in providers that are missing.
 ///
 /// # Errors
 /// When the store write fails.
 pub fn install_providers(store: &StoreClient) -> Result<(), ApiError> {
     let installed = Writer::new(store.clone()).commit(By::Platform, || {
         let known = PROVIDERS.list(store, &[])?.0;
-        let missing =
-            Kind::ALL.map(Kind::as_str).into_iter().filter(|name| known.iter().all(|row| row.value.name != *name));
-        let txn = missing.fold(Txn::new(), |txn, name| {
+        let missing = Kind::ALL.into_iter().filter(|kind| known.iter().all(|row| row.value.built_in() != Some(*kind)));
+        let txn = missing.fold(Txn::new(), |txn, kind| {
+            let name = kind.as_str();
+            let is_taken = known.iter().any(|row| row.value.name == name);
             // The same id in every cluster, so that resources of a backup find it.
             let (id, now) = (uuid_of(name).parse().expect("a UUID is an id"), Some(now_text()));
             let provider = Provider {
                 id,
-                name: name.to_owned(),
+                name: if is_taken { second_name(kind) } else { name.to_owned() },
                 url: format!("{}{name}", Provider::BUILT_IN),
                 created_at: now.clone(),
                 updated_at: now,

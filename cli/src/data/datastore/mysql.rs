@@ -1,0 +1,72 @@
+//! `mysql`: an app's MariaDB.
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use api::controller::Tool;
+use clap::{Args, Subcommand};
+use types::datastore::Kind;
+
+use super::snapshots::{Rollback, Undo};
+use super::{Chosen, Passed, Verb, Which};
+use crate::support::context::Context;
+
+#[derive(Debug, Args)]
+pub(crate) struct Mysql {
+    #[command(flatten)]
+    which: Which,
+    #[command(subcommand)]
+    verb: Option<MysqlVerb>,
+}
+
+#[derive(Debug, Subcommand)]
+enum MysqlVerb {
+    /// Run the mariadb client, logged in as the app. It runs in the cluster, so pass files on standard input
+    #[command(alias = "cli")]
+    Console(Passed),
+    /// Write a consistent SQL dump to standard output
+    Dump(Passed),
+    /// Load an SQL dump of MySQL or MariaDB from standard input. It replaces tables of the same names
+    Restore {
+        #[command(flatten)]
+        undo: Undo,
+        #[command(flatten)]
+        passed: Passed,
+    },
+    /// Replace all data with that of a backup; `fork --at` restores a copy instead
+    Rollback(Rollback),
+    /// Show the statements that are running
+    Top,
+    /// Restart it on the latest stack
+    Upgrade,
+    #[command(flatten)]
+    Any(Verb),
+}
+
+const DUMP: &str = "mariadb-dump --defaults-file=/tmp/login.cnf --single-transaction --routines --events --hex-blob \
+                    --no-tablespaces app";
+
+pub(crate) fn mysql(context: &Context, args: Mysql) -> Result<ExitCode> {
+    let verb = args.verb.unwrap_or(MysqlVerb::Any(Verb::Info));
+    if let MysqlVerb::Any(verb) = &verb
+        && let Some(done) = verb.without_quorum(context, Kind::Mysql, &args.which)
+    {
+        return done;
+    }
+    let chosen = Chosen::find(context, Kind::Mysql, args.which)?;
+    let logged_in = |script: &str| format!("{}{script}", include_str!("mysql/login.sh"));
+    match verb {
+        MysqlVerb::Console(passed) => {
+            return chosen.client(&logged_in("mariadb --defaults-file=/tmp/login.cnf --database=app"), passed);
+        }
+        MysqlVerb::Dump(passed) => return chosen.dump_with(&logged_in(DUMP), passed),
+        MysqlVerb::Restore { undo, passed } => {
+            return chosen.load_with(&logged_in(include_str!("mysql/restore.sh")), &undo, passed);
+        }
+        MysqlVerb::Rollback(args) => chosen.rollback(&args),
+        MysqlVerb::Top => chosen.print(Tool::Sessions),
+        MysqlVerb::Upgrade => chosen.update(None),
+        MysqlVerb::Any(verb) => chosen.any(verb),
+    }
+    .map(|()| ExitCode::SUCCESS)
+}

@@ -1,0 +1,33 @@
+# shellcheck shell=bash disable=SC2016,SC2119,SC2120 # Backquotes are text, and the CLI appends the arguments.
+# Load a dump from standard input. DDL is not transactional, so the whole file is received and checked first.
+fail() { echo "$*" >&2 && exit 1; }
+
+load() {
+    export LC_ALL=C
+    gzip -dcf >/tmp/dump.sql || fail 'the file could not be read; nothing was changed'
+    [ -s /tmp/dump.sql ] || fail 'the dump is empty; nothing was changed'
+    if head -n 5 /tmp/dump.sql | grep -aqE '^-- (MySQL|MariaDB) dump' && ! tail -n 5 /tmp/dump.sql | grep -aq '^-- Dump completed'; then
+        fail 'the dump is incomplete: it does not end with "-- Dump completed"; nothing was changed'
+    fi
+
+    # Dump programs escape newlines in values, so these patterns never match a row's data.
+    local definer='^((/\*![0-9]+ )?(CREATE(\*/ /\*![0-9]+)? (OR REPLACE )?(ALGORITHM=[A-Z]+ )?)?)DEFINER=`[^`]*`@`[^`]*`'
+    local replication='^SET @@(SESSION\.SQL_LOG_BIN|GLOBAL\.GTID_PURGED)'
+    local database='^(CREATE DATABASE |USE `[^`]*`;|/\*!40000 DROP DATABASE )'
+    local names
+    names=$(sed -nE 's/^USE `([^`]*)`;.*/\1/p' /tmp/dump.sql | sort -u)
+    [[ $names != *$'\n'* ]] || fail "the dump has several databases (${names//$'\n'/, }); dump one at a time. Nothing was changed"
+    [ -z "$names" ] || echo "the database $names is loaded as app" >&2
+    ! grep -aqE "$definer" /tmp/dump.sql || echo "left out: DEFINER clauses; views, triggers, routines and events get the app's user" >&2
+    ! grep -aqE "$replication" /tmp/dump.sql || echo 'left out: the replication state of the source' >&2
+
+    set -o pipefail
+    mariadb --defaults-file=/tmp/login.cnf --execute 'create database if not exists app'
+    sed -E -e "s#$definer#\\1#" -e "\\#$database#s/.*//" \
+        -e "/$replication/{" -e ':more' -e '/;\r?$/!{s/.*//;n;bmore' -e '}' -e 's/.*//' -e '}' /tmp/dump.sql |
+        mariadb --defaults-file=/tmp/login.cnf --binary-mode --database=app "$@" ||
+        fail 'the statements before that line were applied; load a corrected dump, or run the undo command above'
+    echo 'Restored the dump'
+}
+
+load

@@ -1,0 +1,65 @@
+//! Runs MariaDB's batch programs. They print a line for each file, so their output is shown only after a failure.
+
+use std::fs::File;
+use std::io::{self, Read, Seek as _, SeekFrom, Write};
+use std::process::{Child, Command, Stdio};
+
+use crate::error::{Result, Tried as _, refused};
+use crate::limits::OUTPUT_BYTES_MAX;
+use crate::site::Site;
+
+/// Create a file on the volume that has no name, and so disappears with the process.
+pub(super) fn scratch_file(site: &Site) -> Result<File> {
+    let path = super::temp_dir(site)?.join(os::entropy::uuid());
+    let file = File::options().read(true).write(true).create_new(true).open(&path).tried("create a temporary file")?;
+    os::file::remove_if_exists(&path)?;
+    Ok(file)
+}
+
+/// The data that a program consumes or produces.
+pub(super) enum Pipe<'a> {
+    None,
+    From(&'a mut dyn Read),
+    To(&'a mut dyn Write),
+}
+
+/// Kills the child when dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Run a program to its end.
+pub(super) fn run(site: &Site, command: &mut Command, pipe: Pipe<'_>) -> Result<()> {
+    let name = command.get_program().to_string_lossy().into_owned();
+    let mut log = scratch_file(site)?;
+    let to_log = || log.try_clone().map(Stdio::from).tried("create a temporary file");
+    command.stdin(if matches!(pipe, Pipe::From(_)) { Stdio::piped() } else { Stdio::null() });
+    command.stdout(if matches!(pipe, Pipe::To(_)) { Stdio::piped() } else { to_log()? });
+    let mut child = Running(command.stderr(to_log()?).spawn().map_err(|error| refused(&name, error))?);
+    let copied = match pipe {
+        Pipe::None => Ok(0),
+        Pipe::From(input) => io::copy(input, &mut child.0.stdin.take().expect("it was piped")),
+        Pipe::To(output) => io::copy(&mut child.0.stdout.take().expect("it was piped"), output),
+    };
+    // After a broken pipe, the program's own message has the cause.
+    let copied = match copied {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return Err(error).tried("copy the backup"),
+        copied => copied,
+    };
+    site.wait(|| Ok(child.0.try_wait().tried("wait for a child")?.is_some()))?;
+    let status = child.0.wait().tried("wait for a child")?;
+    if status.success() {
+        return copied.map(drop).tried("copy the backup");
+    }
+    let mut tail = Vec::new();
+    let length = log.metadata().map_or(0, |found| found.len());
+    log.seek(SeekFrom::Start(length.saturating_sub(OUTPUT_BYTES_MAX as u64)))
+        .and_then(|_| log.read_to_end(&mut tail))
+        .tried("read a program's output")?;
+    Err(refused(&name, format!("{status}: {}", String::from_utf8_lossy(&tail).trim())))
+}

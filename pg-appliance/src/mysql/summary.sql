@@ -1,0 +1,12 @@
+with own as (
+  select * from information_schema.tables
+  where table_schema not in ('mysql', 'sys', 'information_schema', 'performance_schema') and engine is not null
+)
+select 'version' as name, concat('MariaDB ', substring_index(version(), '-', 1)) as value
+union all select 'size', concat(ceil(ifnull(sum(data_length + index_length), 0) / 1048576), ' MB') from own
+union all select 'connections', concat(count(*), ' of ', @@global.max_user_connections)
+  from information_schema.processlist where user regexp '^u[0-9]+$'
+union all select 'warning', concat(
+    'a crash can lose writes to tables that are not InnoDB, such as ', min(concat(table_schema, '.', table_name)),
+    ' (', count(*), ' in all); ALTER TABLE ... ENGINE=InnoDB converts one')
+  from own where engine <> 'InnoDB' having count(*) > 0
