@@ -1,4 +1,4 @@
-//! `/ready` for the host's health check, on which a rolling restart waits, and `/metrics`.
+//! `/ready` for the host's health check, on which a rolling restart waits, `/metrics` and `/import`.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use rpc_server::Service;
 use rpc_server::accept::{Connections, Limit};
 use types::{ApiError, Code};
 
-use super::SharedState;
+use super::{SharedState, import};
 use crate::appliance::Appliance;
 use crate::error::{Result, Tried as _};
 use crate::site::Site;
@@ -37,6 +37,10 @@ pub(super) fn serve<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Res
             (was_ready.fetch_or(is_ready, Ordering::SeqCst) || is_ready)
                 .then_some(())
                 .ok_or_else(|| ApiError::retryable(Code::Unavailable, "the member is neither serving nor replicating"))
+        })
+        .raw(&import::IMPORT, |(shared, site), call, exchange| {
+            import::respond::<A>(site, shared.take(site, Duration::ZERO, |_| true).view.as_deref(), call, exchange);
+            Ok(())
         })
         .raw(&METRICS, |(shared, site), _, exchange| {
             let found = A::new(site.clone()).inspect(Tool::Metrics);

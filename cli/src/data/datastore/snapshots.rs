@@ -1,0 +1,107 @@
+//! The commands of engines without a log, which can return only to the time of a backup.
+
+use std::io::IsTerminal as _;
+use std::process::ExitCode;
+
+use anyhow::{Result, bail};
+use api::controller::{self as endpoints, DatastoreChange, Rows, Tool};
+use clap::Args;
+use os::clock::WallTime;
+use types::Fault;
+
+use super::{Chosen, Passed, moment, path};
+use crate::support::input::confirm;
+use crate::support::term;
+
+#[derive(Debug, Args)]
+pub(super) struct Rollback {
+    /// Use the latest backup from before this time: 2026-03-01T14:30:00Z. Default: now
+    time: Option<String>,
+    /// Skip the confirmation
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    undo: Undo,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Undo {
+    /// Skip the backup with which this could be undone
+    #[arg(long)]
+    no_backup: bool,
+}
+
+/// The end times in a list of backups.
+fn end_times(backups: &Rows) -> impl Iterator<Item = WallTime> {
+    backups.rows.iter().filter_map(|row| WallTime::parse(row.first()?))
+}
+
+impl Chosen<'_> {
+    fn command(&self) -> &'static str {
+        self.kind.engine().command
+    }
+
+    /// Print and return the end of the backup that a restore to `time` uses. `None` if the backups cannot be listed.
+    pub(super) fn announce_backup(&self, time: WallTime) -> Option<WallTime> {
+        let backups = self.tool(Tool::Backups).ok();
+        let ended = backups.iter().flat_map(end_times).filter(|ended| *ended <= time).max();
+        let which = ended.map_or_else(|| format!("latest backup from before {time}"), |at| format!("backup of {at}"));
+        term::note(&format!("using the {which}; writes after that backup are not included"));
+        ended
+    }
+
+    /// Back up the current data, and return the command that brings it back.
+    fn prepare_undo(&self, undo: &Undo) -> Result<Option<String>> {
+        if undo.no_backup {
+            return Ok(None);
+        }
+        let advice = "the data was not backed up, so nothing was changed; --no-backup continues without a backup";
+        term::step("Creating a backup, so that this can be undone");
+        let created = self.tool(Tool::Backup).inspect_err(|_| term::note(advice))?;
+        let target = format!("--app {} --resource {:.8}", self.app.name, self.resource.id.as_str());
+        Ok(end_times(&created)
+            .next()
+            .map(|ended| format!("undo: slipway {} rollback {ended} {target}", self.command())))
+    }
+
+    pub(super) fn rollback(&self, args: &Rollback) -> Result<()> {
+        let time = args.time.as_deref().map(moment).transpose()?.unwrap_or_else(os::clock::wall);
+        if time > os::clock::wall() {
+            bail!(Fault::Validation.error(format!("{time} is in the future")).hint("omit it for the latest backup"));
+        }
+        self.reaches(time)?;
+        let time = self.announce_backup(time).unwrap_or(time);
+        if !args.yes {
+            confirm(&format!("undoing all writes since {time}"), self.app.name.as_str())?;
+        }
+        let undo = self.prepare_undo(&args.undo)?;
+        self.change(&format!("Going back to {time}"), &DatastoreChange::Restore(time.to_string()))?;
+        undo.iter().for_each(|undo| term::note(undo));
+        Ok(())
+    }
+
+    /// Run a client script that writes a dump to standard output.
+    pub(super) fn dump_with(&self, script: &str, passed: Passed) -> Result<ExitCode> {
+        if std::io::stdout().is_terminal() {
+            let error = Fault::Validation.error("a dump is not for a terminal");
+            bail!(error.hint(format!("slipway {} dump > FILE", self.command())));
+        }
+        self.client(script.trim_end(), passed)
+    }
+
+    /// Run a client script that loads a dump from standard input, after a backup.
+    pub(super) fn load_with(&self, script: &str, undo: &Undo, passed: Passed) -> Result<ExitCode> {
+        if std::io::stdin().is_terminal() {
+            let error = Fault::Validation.error("a dump is not read from a terminal");
+            bail!(error.hint(format!("slipway {} restore < FILE", self.command())));
+        }
+        let view = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?.view;
+        if view.serving().is_none() {
+            let error = Fault::DatastoreNotReady.error(format!("{} is not running", view.wanted.name));
+            bail!(error.hint(format!("`slipway {} info` shows why", self.command())));
+        }
+        // Printed first, because it is needed most after an interruption.
+        self.prepare_undo(undo)?.iter().for_each(|undo| term::note(undo));
+        self.client(script.trim_end(), passed)
+    }
+}
