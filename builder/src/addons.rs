@@ -11,7 +11,6 @@ use types::app::Map;
 use types::datastore::Kind;
 use types::manifest::Addon;
 use types::provider::Resource;
-use types::stack::LayerName;
 use types::{ApiError, Fault};
 
 use crate::context::Context;
@@ -32,14 +31,14 @@ impl Pipeline<'_> {
             match addons::plan(addon, |variable| env.contains_key(variable) || added.contains_key(variable)) {
                 Plan::Present => {}
                 Plan::Unsupported => {
-                    self.output.warn(&format!("the add-on {name} of app.json is not created: only Postgres and Redis are supported"));
+                    self.output.warn(&format!("the add-on {name} of app.json is not created: only Postgres, Redis and MySQL are supported"));
                 }
                 Plan::Conflict { variable, alias } => self.output.warn(&format!(
                     "the add-on {name} for {alias} is not created, since {variable} is set: see `slipway resource add --help`"
                 )),
                 Plan::Create { kind, variable, alias } => {
                     let named = |error: ApiError| ApiError { message: format!("the add-on {name}: {}", error.message), ..error };
-                    let resource = self.datastore(kind, stack).map_err(named)?;
+                    let resource = self.datastore(addon, kind, stack).map_err(named)?;
                     added.extend(resource.env.get(&variable).map(|url| (alias.clone(), url.clone())));
                     added.extend(resource.env);
                     self.output.detail(&format!("{alias} is set"));
@@ -50,22 +49,33 @@ impl Pipeline<'_> {
     }
 
     /// Returns the app's datastore of this kind once it accepts writes. Reuses one that a failed first build created.
-    fn datastore(&mut self, kind: Kind, stack: Stack) -> Result<Resource, ApiError> {
+    fn datastore(&mut self, addon: &Addon, kind: Kind, stack: Stack) -> Result<Resource, ApiError> {
         let Context { builder, app, cancel, .. } = self.context;
         let controller = &builder.controller;
+        let providers = controller.call(&endpoints::PROVIDERS, &[], &())?;
+        let provider = providers.iter().find(|one| one.built_in() == Some(kind));
+        let provider = provider.ok_or_else(|| ApiError::not_found("built-in provider", kind.as_str()))?.id.as_str();
         let status =
-            |resource: &Resource| controller.call(&endpoints::DATASTORE, &[kind.as_str(), resource.id.as_str()], &());
+            |resource: &Resource| controller.call(&endpoints::DATASTORE, &[provider, resource.id.as_str()], &());
         let mut own = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?.into_iter();
         let resource = match own.find(|resource| status(resource).is_ok_and(|status| status.view.wanted.kind == kind)) {
             Some(resource) => resource,
             None => {
-                self.stack_layers(&[LayerName::Run.into(), kind.layer().into()], stack)?;
+                let (settings, unavailable) = addons::settings(addon, kind);
+                if let Some(version) = unavailable {
+                    let version = os::text::printable(&version, 20);
+                    self.output
+                        .warn(&format!("PostgreSQL {version} of app.json is not offered: using the newest version"));
+                }
+                for layers in settings.layers(kind)? {
+                    self.stack_layers(&layers, stack)?;
+                }
                 let new = NewResource {
                     id: os::entropy::uuid(),
                     apps: vec![app.id.to_string()],
-                    config: serde_json::Value::Null,
+                    config: serde_json::json!(settings),
                 };
-                controller.call(&endpoints::RESOURCE_CREATE, &[kind.as_str()], &new)?
+                controller.call(&endpoints::RESOURCE_CREATE, &[provider], &new)?
             }
         };
         let title = format!("Starting {} for app.json", kind.as_str());
