@@ -45,6 +45,13 @@ pub(crate) fn space(path: &Path) -> io::Result<DiskSpace> {
     Ok(DiskSpace { free: stat.blocks_available().saturating_mul(block), all: stat.blocks().saturating_mul(block) })
 }
 
+/// Whether both paths exist and are on the same file system.
+pub(crate) fn is_same(one: &Path, other: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt as _;
+    let device = |path: &Path| path.metadata().ok().map(|meta| meta.dev());
+    device(one).is_some_and(|one| Some(one) == device(other))
+}
+
 /// Check that free space is above the platform's reserve before starting something new.
 ///
 /// # Errors

@@ -49,6 +49,7 @@ mod monitors;
 mod peer;
 pub mod ports;
 pub mod process;
+mod reclaim;
 mod registrar;
 mod reporter;
 mod retain;

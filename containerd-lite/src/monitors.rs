@@ -23,6 +23,7 @@ use crate::core::scratch::{Count, Fill};
 use crate::effects::Tools;
 use crate::jobdir::JobDir;
 use crate::limits::{ASLEEP_CPU, INBOX, MONITOR_PERIOD};
+use crate::reclaim::Reclaimer;
 use crate::shim::names;
 use crate::stored::{StoredCounts, VERSION};
 use crate::volumes::Volumes;
@@ -87,6 +88,7 @@ struct State {
     /// Apps with jobs on this host, tracked while free space is low.
     apps: BTreeMap<AppId, AppState>,
     stopped: Stopped,
+    reclaimer: Reclaimer,
 }
 
 /// One monitored run.
@@ -117,6 +119,7 @@ impl Monitors {
             fill: Fill::default(),
             apps: BTreeMap::new(),
             stopped: tools.stopped.clone(),
+            reclaimer: tools.reclaimer.clone(),
         };
         let shutdown = shutdown.clone();
         os::thread::spawn("gauges", move || state.run(&inbox, &shutdown))?;

@@ -2,7 +2,8 @@
 //!
 //! Volumes have no quota, so usage is not measured while the disk has enough free space. When space is low, each app's
 //! volumes and job root file systems are measured periodically. When the disk is nearly full, the app with the largest
-//! recent growth is stopped, if the same growth again would use all remaining space.
+//! recent growth is stopped, if the same growth again would use all remaining space. Before that point, deleted apps,
+//! resources and volumes are purged from the trash.
 
 use std::collections::BTreeMap;
 
@@ -46,6 +47,12 @@ impl DiskSpace {
     #[must_use]
     pub fn is_low(self) -> bool {
         self.free < (self.reserve() + self.margin()) * 2
+    }
+
+    /// Whether the trash must free space. This begins a little before any app can be evicted or a write refused.
+    #[must_use]
+    pub fn needs_trash(self) -> bool {
+        self.free < self.reserve() + self.margin() + self.margin() / 4
     }
 
     /// The recent growth allowed per app once the disk is nearly full: half of the remaining space, since the same
@@ -185,6 +192,29 @@ pub fn app_to_evict<'a, K: Ord>(apps: impl Iterator<Item = (&'a K, &'a AppUsage)
     taken.filter(|(taken, _)| *taken >= share).max().map(|(_, app)| app)
 }
 
+/// The data of an entry of the trash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TrashUsage {
+    /// Deletion time, in Unix milliseconds.
+    pub deleted_ms: u64,
+    /// The number of its volumes on all hosts.
+    pub volumes: usize,
+    /// The number of its volumes on this disk.
+    pub local_volumes: usize,
+    /// Whether it has slugs or backups in a blob store on this host.
+    pub has_local_blobs: bool,
+}
+
+/// The entry to purge next, if any has data on this disk. Entries with volumes here go first, then those with only blobs, and
+/// last those that would lose volumes on other hosts. Within each group, the oldest goes first.
+pub fn trash_to_evict<K>(entries: impl Iterator<Item = (K, TrashUsage)>) -> Option<K> {
+    let local = entries.filter(|(_, usage)| usage.local_volumes > 0 || usage.has_local_blobs);
+    let order = |usage: &TrashUsage| {
+        (usage.local_volumes == 0, usage.local_volumes == 0 && usage.volumes > 0, usage.deleted_ms)
+    };
+    local.min_by_key(|(_, usage)| order(usage)).map(|(key, _)| key)
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -227,6 +257,40 @@ mod tests {
         assert_eq!(app_to_evict(calm.iter(), space(GIB + GIB / 2)), Some(&"slow"));
         let idle = BTreeMap::from([("idle", usage(GIB, GIB + (10 << 20)))]);
         assert_eq!(app_to_evict(idle.iter(), space(GIB / 2)), None, "it was somebody else");
+    }
+
+    #[test]
+    fn trash_is_needed_before_any_app_or_write_is_refused() {
+        let mut rng = stdx::Rng::new(26);
+        for _ in 0..10_000 {
+            let all = GIB << rng.below(12);
+            let space = DiskSpace { free: rng.below(all.min(8 * GIB)), all };
+            let is_refusing = space.share().is_some() || space.free < space.tenant_reserve();
+            assert!(space.needs_trash() || !is_refusing, "{space:?}");
+            assert!(space.is_low() || !space.needs_trash(), "{space:?}");
+        }
+    }
+
+    #[test]
+    fn trash_goes_by_its_use_of_this_disk_and_then_by_age() {
+        let usage = |deleted_ms, volumes, local_volumes, has_local_blobs| TrashUsage {
+            deleted_ms,
+            volumes,
+            local_volumes,
+            has_local_blobs,
+        };
+        let mut left = BTreeMap::from([
+            ("elsewhere", usage(1, 2, 0, false)),
+            ("remote database", usage(2, 3, 0, true)),
+            ("slug", usage(3, 0, 0, true)),
+            ("old volume", usage(4, 3, 1, true)),
+            ("new volume", usage(5, 1, 1, false)),
+        ]);
+        for expected in ["old volume", "new volume", "slug", "remote database"] {
+            assert_eq!(trash_to_evict(left.clone().into_iter()), Some(expected));
+            left.remove(expected);
+        }
+        assert_eq!(trash_to_evict(left.into_iter()), None);
     }
 
     #[test]

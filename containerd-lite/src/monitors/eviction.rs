@@ -171,6 +171,9 @@ impl State {
                 self.stopped.apps().remove(app);
             }
         }
+        if self.reclaimer.goes_first(space) {
+            return;
+        }
         let Some(app) =
             disk_pressure::app_to_evict(self.apps.iter().map(|(app, app_state)| (app, &app_state.usage)), space)
                 .cloned()

@@ -66,9 +66,11 @@ fn cluster_full_disk_is_freed_by_deleting_an_app() {
         let df = cluster.inside("df", &["--output=avail", "-B1M", cluster.path("data").to_str().unwrap()]).ok();
         df.lines().last().unwrap().trim().parse::<u64>().unwrap()
     };
-    // Its jobs end, and then hosts look once a minute for what nobody needs.
+    // The app goes to the trash, which the host purges for lack of space.
     let freed = os::clock::wait_for(ANSWER * 5, || (free() >= 300).then_some(()));
     assert!(freed.is_some(), "{} MB are free\n{}", free(), cluster.slipway(&["ps", "--all-apps"]));
+    let status = cluster.slipway(&["host", "status"]).ok();
+    assert!(status.contains("the trash was purged early, most recently: app large"), "{status}");
     let create = ["create", "--no-remote", "next"];
     let again = os::clock::wait_for(ANSWER, || (cluster.slipway(&create).code == 0).then_some(()));
     assert!(again.is_some(), "{}", cluster.slipway(&create));
