@@ -35,6 +35,7 @@ use crate::serve;
 use crate::stack::StackOptions;
 use crate::supervisor::{HoldOrder, JobView, Message, Parts, Supervisor};
 use crate::users::{UserRangeError, UserRanges};
+use crate::volumes::maintenance::Maintenance;
 use crate::volumes::{VolumeError, Volumes};
 use crate::workers::Workers;
 
@@ -242,7 +243,21 @@ impl Agent {
         follow_claims(&options, sender.clone()).map_err(thread("claims"))?;
         let (troubles, stopping, holding) = (Mutex::default(), Mutex::default(), Mutex::default());
         let shared = Shared { options, tools, record, sender, lease_end, troubles, stopping, holding };
-        Ok(Agent { shared: Arc::new(shared) })
+        let agent = Agent { shared: Arc::new(shared) };
+        crate::reclaim::start(&agent).map_err(thread("reclaim"))?;
+        agent.maintain_volumes().map_err(thread("volumes"))?;
+        Ok(agent)
+    }
+
+    fn maintain_volumes(&self) -> io::Result<()> {
+        let agent = self.clone();
+        let maintenance = Maintenance {
+            volumes: self.shared.tools.volumes.clone(),
+            store: self.shared.tools.store.clone(),
+            host: self.shared.options.host.clone(),
+            is_used: Box::new(move |volume| Ok(!serve::volumes::users(&agent, volume)?.is_empty())),
+        };
+        maintenance.start(&self.shared.options.shutdown)
     }
 
     /// Serve the host API on `RUN_DIR/host.sock` until shutdown.
@@ -356,7 +371,9 @@ fn tools(options: &Options) -> Result<Tools, AgentError> {
             ..StackOptions::of_host(dir("stack"))
         },
         volumes: Volumes::open(&dir("volumes"))?,
+        store: options.store.clone().retry_timeout(LOOK),
         stopped: Stopped::default(),
+        reclaimer: crate::reclaim::Reclaimer::default(),
         users: UserRanges::open(&options.data_dir)?,
         net: options.net.clone(),
         ring: secrets::ring_file(&options.data_dir),

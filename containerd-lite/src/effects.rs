@@ -12,6 +12,7 @@ use nix::unistd::Pid;
 use os::file::Durability;
 use rpc::tls::CA_BUNDLES;
 use runtime::cgroup::Cgroup;
+use store_client::StoreClient;
 use types::host::Claim;
 use types::job::{
     DownReason, FileSource, Isolation, JobSpec, LayerForm, Lifecycle, NetworkMode, PlatformAccess, PublishedPort,
@@ -44,7 +45,9 @@ pub(crate) struct Tools {
     pub(crate) layers: Layers,
     pub(crate) stack: StackOptions,
     pub(crate) volumes: Volumes,
+    pub(crate) store: StoreClient,
     pub(crate) stopped: Stopped,
+    pub(crate) reclaimer: crate::reclaim::Reclaimer,
     pub(crate) users: UserRanges,
     pub(crate) net: Option<Network>,
     pub(crate) ring: PathBuf,
@@ -105,7 +108,7 @@ impl Tools {
 
     /// Layers, volumes, scratch space, files: all that is needed before the job can be created.
     pub(crate) fn prepare(&self, claim: &Claim, run: u32) -> Event {
-        let place = self.place(claim).and_then(|place| {
+        let place = self.place(claim, run).and_then(|place| {
             let plan = container_spec::shim_plan(&claim.job, run, &claim.spec, &place);
             let saved = self.dir(&claim.job).save(names::PLAN, &plan, Durability::Atomic);
             saved.map_err(|error| Failure { reason: os::text::chain(&error), retry: Retry::Later })
@@ -134,29 +137,36 @@ impl Tools {
         }
     }
 
-    fn place(&self, claim: &Claim) -> Result<RunResources, Failure> {
+    fn layers_of(&self, digests: &[Digest], form: LayerForm) -> Result<Vec<PathBuf>, Failure> {
+        let stack = stack::all(&self.stack);
+        let dir = |digest: &Digest| match stack.iter().find(|layer| layer.digest == *digest) {
+            Some(layer) => Ok(layer.dir.clone()),
+            None => self.layer(digest, form),
+        };
+        digests.iter().map(dir).collect()
+    }
+
+    /// Fetch the layers of a job that has no claim yet.
+    pub(crate) fn prefetch(&self, digests: &[Digest], form: LayerForm) -> Result<(), ApiError> {
+        let fetched = self.layers_of(digests, form);
+        fetched.map(drop).map_err(|failure| ApiError::retryable(Code::LayerFailed, failure.reason))
+    }
+
+    fn place(&self, claim: &Claim, run: u32) -> Result<RunResources, Failure> {
         let spec = &claim.spec;
         disk::check_space(&self.jobs).map_err(|error| Failure::from(ApiError::from(error)))?;
         self.stopped.check(spec, &self.jobs).map_err(Failure::from)?;
+        let mut volumes = Vec::with_capacity(spec.volumes.len());
+        for mount in &spec.volumes {
+            volumes.push((mount.path.clone(), self.volumes.for_job(&self.store, (claim, run), mount)?));
+        }
         // Checked here so that a key that has not arrived yet causes a retry.
         secrets::check(&self.ring, spec).map_err(|error| Failure::from(ApiError::from(error)))?;
-        let stack = stack::all(&self.stack);
-        let mut layers = Vec::with_capacity(spec.layers.len());
-        for digest in &spec.layers {
-            layers.push(match stack.iter().find(|layer| layer.digest == *digest) {
-                Some(layer) => layer.dir.clone(),
-                None => self.layer(digest, spec.layer_form)?,
-            });
-        }
+        let layers = self.layers_of(&spec.layers, spec.layer_form)?;
         let user_base = match spec.isolation {
             Isolation::Tenant => self.users.base(&spec.app).map_err(|error| Failure::never(&error))?,
             Isolation::Platform => 0,
         };
-        let mut volumes = Vec::with_capacity(spec.volumes.len());
-        for mount in &spec.volumes {
-            let path = self.volumes.ensure(&mount.volume, spec.uid, spec.gid);
-            volumes.push((mount.path.clone(), path.map_err(|error| Failure::never(&error))?));
-        }
         let dir = self.dir(&claim.job);
         let scratch = dir.scratch();
         // Discard an earlier run's files: a volatile overlay rejects them, and a new run must not see them.
@@ -193,7 +203,7 @@ impl Tools {
     fn files(&self, claim: &Claim, dir: &JobDir) -> Result<Vec<(String, PathBuf)>, Failure> {
         let spec = &claim.spec;
         let files = dir.files();
-        os::file::make_dir(&files, 0o755).map_err(|error| Failure::never(&error))?;
+        os::file::make_dir_unsynced(&files, 0o755).map_err(|error| Failure::never(&error))?;
         let mut mounts = Vec::new();
         let mut put = |name: &str, target: &str, text: &[u8]| {
             let path = files.join(name);

@@ -26,10 +26,12 @@ use crate::stack::{self, StackOptions, clients};
 use crate::supervisor::JobView;
 
 mod log;
+mod moves;
 mod probes;
+mod rename;
 mod services;
 mod streams;
-mod volumes;
+pub(crate) mod volumes;
 
 /// All endpoints.
 pub(crate) fn service(agent: &Agent) -> Service<Agent> {
@@ -51,13 +53,18 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .raw(&endpoints::STACK_FILES, stack_files)
         .on(&endpoints::STACK_PRUNE, prune_stack)
         .on(&endpoints::LAYER_FETCH, |agent, call, ()| fetch_layer(agent, call))
+        .on(&endpoints::LAYERS_FETCH, |agent, _, job| agent.shared.tools.prefetch(&job.layers, job.form))
         .on(&endpoints::BUILD_SETTINGS, |agent, call, ()| build_settings(agent, call))
         .on(&endpoints::VOLUMES, |agent, call, ()| volumes::list(agent, call))
         .lines(&endpoints::VOLUME_CREATE, volumes::create)
+        .on(&endpoints::VOLUME_RENAME, |agent, call, to| rename::volume(agent, call, &to))
         .on(&endpoints::VOLUME_DELETE, |agent, call, ()| volumes::delete(agent, call))
         .on(&endpoints::SNAPSHOTS, |agent, _, ()| volumes::snapshots(agent))
         .lines(&endpoints::SNAPSHOT_CREATE, volumes::snapshot)
         .on(&endpoints::SNAPSHOT_DELETE, |agent, call, ()| volumes::delete_snapshot(agent, call))
+        .raw(&endpoints::MOVE_SEND, moves::send)
+        .raw(&endpoints::MOVE_RECEIVE, moves::receive)
+        .on(&endpoints::MOVE_INSTALL, |agent, call, ()| moves::install(agent, call))
         .raw(&endpoints::CONNECT, services::connect)
         .on(&endpoints::PROBE, |agent, _, request| probes::run(agent, &request))
         .lines(&endpoints::PROBE_LISTEN, |agent, _, (), out| probes::listen(agent, out))
@@ -71,6 +78,7 @@ fn status(agent: &Agent) -> Result<HostStatus, ApiError> {
     let down = jobs.iter().filter(|job| job.status.state.is_down()).count();
     let disk = disk::space(&shared.options.data_dir).unwrap_or_default();
     let mut warnings: Vec<String> = space_warning(&shared.options.data_dir).into_iter().collect();
+    warnings.extend(shared.tools.reclaimer.warning());
     warnings.extend(jobs.iter().filter_map(crash_loop));
     warnings.extend(shared.troubles.lock().unwrap_or_else(PoisonError::into_inner).values().cloned());
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);

@@ -15,7 +15,12 @@ use types::{ApiError, Code, VolumeName};
 use crate::disk;
 
 pub mod copy;
+pub(crate) mod homes;
+pub(crate) mod maintenance;
+mod moves;
+mod rename;
 pub mod snapshots;
+pub(crate) mod transfer;
 
 /// Failure of a volume operation.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +42,7 @@ pub struct Volumes {
     copying: Arc<Mutex<()>>,
     /// Held while no new job may begin to use a volume.
     still: Arc<Mutex<()>>,
+    incoming: moves::InUse,
 }
 
 impl Volumes {
@@ -50,7 +56,12 @@ impl Volumes {
             name: "every".to_owned(),
             source: error.source,
         })?;
-        let volumes = Volumes { dir: dir.to_path_buf(), copying: Arc::default(), still: Arc::default() };
+        let volumes = Volumes {
+            dir: dir.to_path_buf(),
+            copying: Arc::default(),
+            still: Arc::default(),
+            incoming: Arc::default(),
+        };
         volumes.remove_unfinished();
         Ok(volumes)
     }
@@ -120,6 +131,7 @@ impl Volumes {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             Err(error) => return Err(failed(error)),
         }
+        os::file::sync_dir(&self.dir).map_err(|error| failed(error.source))?;
         drop(nobody_new);
         // The next start finishes a removal that a power failure interrupted.
         disk::remove_tree(&gone).map(|()| true).map_err(failed)

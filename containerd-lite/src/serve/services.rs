@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
 use api::cell::HOSTS;
 use api::discovery::{INSTANCES, InstanceState};
@@ -20,21 +21,23 @@ use crate::limits::{SERVICE_CONNECT_TIMEOUT, SERVICE_SILENCE_MAX};
 pub(super) fn connect(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let _stream = ATTACHED.open()?;
     let service = ServiceName::parse(call.param(0)).map_err(|error| ApiError::invalid("service", error.rule))?;
-    let job = reach(agent, &service, call.number("port")?)?;
+    let job = reach(agent, &service, call.number("port")?, call.query("job"))?;
+    let idle_timeout = call.query("job").is_none().then_some(SERVICE_SILENCE_MAX);
     let (client, early) = exchange.upgrade(BYTES)?;
-    if let Err(error) = carry(client, &early, job) {
+    if let Err(error) = carry(client, &early, job, idle_timeout) {
         log::debug!(service:% = service, error:% = error; "connection to a service broken");
     }
     Ok(())
 }
 
-fn reach(agent: &Agent, service: &ServiceName, port: Option<u64>) -> Result<TcpStream, ApiError> {
+fn reach(agent: &Agent, service: &ServiceName, port: Option<u64>, job: Option<&str>) -> Result<TcpStream, ApiError> {
     let options = &agent.shared.options;
     let own = options.net.as_ref().map(net::Network::subnet);
     let others = HOSTS.list(&options.store, &[])?.0;
     let subnets: Vec<Subnet> =
         own.into_iter().chain(others.iter().filter_map(|row| row.value.subnet.parse().ok())).collect();
-    let instances = INSTANCES.list(&options.store, &[service.as_str()])?.0;
+    let mut instances = INSTANCES.list(&options.store, &[service.as_str()])?.0;
+    instances.retain(|row| job.is_none_or(|job| row.id.rsplit('/').next() == Some(job)));
     let up =
         instances.into_iter().map(|row| row.value).filter(|one| one.state == InstanceState::Up && one.app.is_some());
     let addresses: Vec<SocketAddr> =
@@ -63,8 +66,9 @@ pub(crate) fn is_of_a_job(subnets: &[Subnet], address: SocketAddr) -> bool {
 }
 
 /// Relay bytes both ways until either end closes or the idle timeout expires.
-fn carry(client: UnixStream, early: &[u8], job: TcpStream) -> io::Result<()> {
-    job.set_read_timeout(Some(SERVICE_SILENCE_MAX))?;
+fn carry(client: UnixStream, early: &[u8], job: TcpStream, idle_timeout: Option<Duration>) -> io::Result<()> {
+    job.set_nodelay(true)?;
+    job.set_read_timeout(idle_timeout)?;
     job.set_write_timeout(Some(SERVICE_SILENCE_MAX))?;
     io::Write::write_all(&mut &job, early)?;
     pump(&client, &job, OnEnd::CloseBoth)

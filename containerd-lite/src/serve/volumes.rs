@@ -18,6 +18,7 @@ use crate::stored::StoredSnapshot;
 use crate::supervisor::JobView;
 use crate::tree;
 use crate::volumes::copy::Copied;
+use crate::volumes::homes;
 use crate::volumes::snapshots::{Frozen, Origin};
 
 /// Interval between progress reports of a copy.
@@ -27,17 +28,17 @@ fn internal(error: &dyn std::error::Error) -> ApiError {
     ApiError::new(Code::Internal, os::text::chain(error))
 }
 
-fn volume_name(call: &Call) -> Result<VolumeName, ApiError> {
+pub(super) fn volume_name(call: &Call) -> Result<VolumeName, ApiError> {
     VolumeName::parse(call.param(0)).map_err(|error| ApiError::invalid("volume", error.rule))
 }
 
 /// Jobs that have a volume and are not down.
-fn users(agent: &Agent, name: &VolumeName) -> Result<Vec<JobView>, ApiError> {
+pub(crate) fn users(agent: &Agent, name: &VolumeName) -> Result<Vec<JobView>, ApiError> {
     let uses = |job: &JobView| job.claim.spec.volumes.iter().any(|mount| mount.volume == *name);
     Ok(agent.jobs()?.into_iter().filter(|job| uses(job) && !job.status.state.is_down()).collect())
 }
 
-fn must_be_free(agent: &Agent, name: &VolumeName) -> Result<(), ApiError> {
+pub(super) fn must_be_free(agent: &Agent, name: &VolumeName) -> Result<(), ApiError> {
     let users = users(agent, name)?;
     if users.is_empty() {
         return Ok(());
@@ -74,7 +75,13 @@ pub(super) fn list(agent: &Agent, call: &Call) -> Result<Vec<Volume>, ApiError> 
 
 pub(super) fn delete(agent: &Agent, call: &Call) -> Result<(), ApiError> {
     let name = volume_name(call)?;
-    match agent.shared.tools.volumes.remove(&name, &|| must_be_free(agent, &name))? {
+    let had_directory = agent.shared.tools.volumes.remove(&name, &|| must_be_free(agent, &name))?;
+    // The record stays for the snapshots, and lets the next job that mounts the volume have an empty one.
+    let before = homes::update(&agent.shared.options.store, &agent.shared.options.host, &name, |home| {
+        home.blank = true;
+        home.missing = false;
+    })?;
+    match had_directory || before.is_some_and(|home| !home.blank) {
         true => Ok(()),
         false => Err(ApiError::not_found("volume", name.as_str())),
     }
@@ -192,7 +199,12 @@ pub(super) fn create(
     out: &mut LineWriter<'_, '_, VolumeProgress>,
 ) -> Result<(), ApiError> {
     let name = volume_name(call)?;
-    claim_home(agent, &name)?;
+    let has_existed = claim_home(agent, &name)?.is_some_and(|home| !home.blank && !home.is_disposable(name.as_str()));
+    if has_existed && body.from.is_none() && !agent.shared.tools.volumes.path(&name).exists() {
+        let text = format!("volume {name} has lost its directory on {}", agent.shared.options.host);
+        let hint = "`slipway volume restore NAME --from-backup` restores it; after `slipway volume delete NAME` it can be created empty";
+        return Err(Fault::VolumeMissing.error(text).hint(hint));
+    }
     let origin = body.from.as_ref().map(|from| Origin { volume: &from.volume, snapshot: &from.snapshot });
     let may_replace = || match body.replace {
         true => must_be_free(agent, &name),
@@ -201,18 +213,20 @@ pub(super) fn create(
     };
     let mut progress = Progress { out, next: os::clock::now().after(PROGRESS_INTERVAL) };
     agent.shared.tools.volumes.create(&name, origin, &may_replace, &mut |copied| progress.tell(copied))?;
+    homes::update(&agent.shared.options.store, &agent.shared.options.host, &name, homes::set_present)?;
     log::info!(volume:% = name; "volume created");
     let host = Some(agent.shared.options.host.clone());
     out.send(&VolumeProgress::Volume(Volume { name, app: None, jobs: Vec::new(), bytes: None, host }))
 }
 
-/// Record the volume's host in the cell, so that its jobs are placed here and it is deleted with its app.
-fn claim_home(agent: &Agent, name: &VolumeName) -> Result<(), ApiError> {
+/// Record the volume's host in the cell, so that its jobs are placed here and it is deleted with its app. Returns
+/// the record if there was one.
+fn claim_home(agent: &Agent, name: &VolumeName) -> Result<Option<VolumeHome>, ApiError> {
     let options = &agent.shared.options;
-    let home = VolumeHome::on(options.host.clone());
+    let home = VolumeHome { blank: true, ..VolumeHome::on(options.host.clone()) };
     let txn = VOLUMES.put_in(Txn::new().if_absent(&VOLUMES.key(&[name.as_str()])), &[name.as_str()], &home);
     if options.store.txn(txn, Repeat::Harmless)?.succeeded {
-        return Ok(());
+        return Ok(None);
     }
     match VOLUMES.get(&options.store, &[name.as_str()])?.map(|row| row.value) {
         Some(known) if known.unwanted => {
@@ -222,6 +236,6 @@ fn claim_home(agent: &Agent, name: &VolumeName) -> Result<(), ApiError> {
         Some(known) if known.host != options.host => {
             Err(ApiError::new(Code::Conflict, format!("volume {name} is on host {}", known.host)))
         }
-        _ => Ok(()),
+        known => Ok(known),
     }
 }

@@ -30,7 +30,7 @@ use crate::stored::{StoredSnapshot, VERSION};
 use crate::tree::{self, TreeError};
 
 /// Where the snapshots are, among the volumes.
-const SNAPSHOTS: &str = ".snapshots";
+pub(super) const SNAPSHOTS: &str = ".snapshots";
 
 /// Name prefix of an unfinished copy; invalid for volumes and snapshots.
 const UNFINISHED: &str = ".copy-";
@@ -325,6 +325,7 @@ impl Volumes {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             Err(error) => return Err(kernel("remove", path)(error)),
         }
+        os::file::sync_entry(path)?;
         drop(turn);
         disk::remove_tree(&gone).map(|()| true).map_err(kernel("remove", &gone))
     }
@@ -336,7 +337,7 @@ impl Volumes {
         let places = volumes.into_iter().map(|volume| snapshots.join(volume)).chain([self.dir.clone()]);
         for place in places {
             for name in entries(&place).unwrap_or_default() {
-                if !name.starts_with('.') || name == SNAPSHOTS {
+                if !name.starts_with('.') || name == super::moves::INCOMING || name == SNAPSHOTS {
                     continue;
                 }
                 if let Err(error) = disk::remove_tree(&place.join(&name)) {

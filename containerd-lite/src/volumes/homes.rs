@@ -1,0 +1,105 @@
+//! The store's records of this host's volumes, which distinguish a new volume from one that has lost its directory.
+
+use std::path::PathBuf;
+
+use api::cell::{CLAIMS, VOLUMES};
+use store_client::table::Row;
+use store_client::{Repeat, StoreClient, Txn};
+use types::cell::{VolumeHome, lost_volume_message};
+use types::host::Claim;
+use types::job::{PlatformAccess, VolumeMount};
+use types::{ApiError, Code, Fault, HostId, VolumeName};
+
+use super::Volumes;
+
+/// Attempts at changing a record that others change concurrently.
+const TRIES_MAX: u32 = 8;
+
+/// Replace a record unless it has changed since it was read. Returns whether it was replaced.
+pub(crate) fn replace(store: &StoreClient, row: &Row<VolumeHome>, home: &VolumeHome) -> Result<bool, ApiError> {
+    let txn = Txn::new().if_unchanged(&VOLUMES.key(&[&row.id]), row.revision);
+    Ok(store.txn(VOLUMES.put_in(txn, &[&row.id], home), Repeat::Harmless)?.succeeded)
+}
+
+/// Change the record of a volume if it names `host`. Returns the previous record if it does.
+pub(crate) fn update(
+    store: &StoreClient,
+    host: &HostId,
+    volume: &VolumeName,
+    change: impl Fn(&mut VolumeHome),
+) -> Result<Option<VolumeHome>, ApiError> {
+    for _ in 0..TRIES_MAX {
+        let Some(row) = VOLUMES.get(store, &[volume.as_str()])?.filter(|row| row.value.host == *host) else {
+            return Ok(None);
+        };
+        let mut home = row.value.clone();
+        change(&mut home);
+        if replace(store, &row, &home)? {
+            return Ok(Some(row.value));
+        }
+    }
+    Err(ApiError::retryable(Code::Conflict, format!("the record of volume {volume} keeps changing")))
+}
+
+/// Record that a volume has a directory.
+pub(crate) fn set_present(home: &mut VolumeHome) {
+    home.blank = false;
+    home.missing = false;
+}
+
+/// The error for a volume that has lost its directory. `name` is its name within its app.
+pub(crate) fn missing(name: &str, host: &HostId) -> ApiError {
+    Fault::VolumeMissing.error(lost_volume_message(name, &format!("has lost its directory on {host}")))
+}
+
+impl Volumes {
+    /// The directory to mount in a run of a job. It is created only if the volume has never had one, or if its content
+    /// can be rebuilt: a cache, a per-host volume, or the slot of a datastore's member.
+    pub(crate) fn for_job(
+        &self,
+        store: &StoreClient,
+        (claim, run): (&Claim, u32),
+        mount: &VolumeMount,
+    ) -> Result<PathBuf, ApiError> {
+        let spec = &claim.spec;
+        let volume = &mount.volume;
+        let ensure = || {
+            let path = self.ensure(volume, spec.uid, spec.gid);
+            path.map_err(|error| ApiError::new(Code::StartFailed, os::text::chain(&error)))
+        };
+        // These cases need no store, so that jobs restart while it has no quorum.
+        if self.path(volume).is_dir() || mount.each_host || spec.platform == PlatformAccess::MemberApi {
+            return ensure();
+        }
+        let row = VOLUMES.get(store, &[volume.as_str()])?;
+        let Some(row) = row.filter(|row| !row.value.is_disposable(&row.id)) else { return ensure() };
+        let name = volume.within(&spec.app);
+        if row.value.host != claim.host {
+            return Err(Fault::VolumeElsewhere.error(format!("volume {name} is on {}", row.value.host)));
+        }
+        if let Some(reason) = &row.value.held {
+            return Err(ApiError::retryable(Code::Conflict, reason.as_str()));
+        }
+        if row.value.blank || (run == 1 && was_placed_with(store, &row, claim)?) {
+            let path = ensure()?;
+            update(store, &claim.host, volume, set_present)?;
+            return Ok(path);
+        }
+        // Another job may have created it after the first check.
+        if self.path(volume).is_dir() {
+            return ensure();
+        }
+        log::error!(volume:% = volume, path:% = self.path(volume).display(); "the directory of a volume is missing");
+        if replace(store, &row, &VolumeHome { missing: true, ..row.value.clone() })? {
+            return Err(missing(name, &claim.host));
+        }
+        Err(ApiError { retryable: true, ..missing(name, &claim.host) })
+    }
+}
+
+/// Whether the record was created together with the claim. A scheduler of an earlier version does not mark a new
+/// volume as blank.
+fn was_placed_with(store: &StoreClient, row: &Row<VolumeHome>, claim: &Claim) -> Result<bool, ApiError> {
+    let stored = CLAIMS.get(store, &[claim.host.as_str(), claim.job.as_str()])?;
+    Ok(stored.is_some_and(|stored| stored.created == row.revision))
+}
