@@ -2,6 +2,8 @@
 //!
 //! Users name a volume within its app. Everywhere else the name starts with the app's id.
 
+mod moves;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -77,6 +79,8 @@ enum Verb {
         /// The snapshot, as VOLUME@SNAPSHOT
         snapshot: String,
     },
+    /// Move a volume to another host; its jobs stop only for the last changes
+    Move(moves::Move),
     /// Retire a volume: new jobs get an empty one in its place, on any host with space
     Decommission {
         /// The volume; its data stays until it is deleted
@@ -86,6 +90,8 @@ enum Verb {
     Delete {
         /// VOLUME or VOLUME@SNAPSHOT
         name: String,
+        #[command(flatten)]
+        purge: crate::data::trash::Purge,
     },
 }
 
@@ -112,8 +118,9 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
             term::out(&format!("Restored {snapshot}"));
             Ok(())
         }
+        Verb::Move(args) => moves::run(context, &controller, &app, &args),
         Verb::Decommission { name } => decommission(context, &controller, &app, &name),
-        Verb::Delete { name } => delete(&patient, &app, &name),
+        Verb::Delete { name, purge } => delete(&patient, &app, &name, purge),
     }
 }
 
@@ -152,10 +159,14 @@ fn list(context: &Context, controller: &Client, app: &App) -> Result<()> {
     for host in &found.missing {
         term::note(&format!("{host} does not answer: its volumes are not listed"));
     }
+    for volume in &found.lost {
+        term::note(&types::cell::lost_volume_message(volume.within(&app.id), "has lost its directory or its host"));
+    }
+    found.moves.iter().for_each(|record| term::note(&moves::progress(record)));
     if context.format == Format::Json {
         return term::json(&found);
     }
-    if found.volumes.is_empty() && found.snapshots.is_empty() && found.missing.is_empty() {
+    if found.volumes.is_empty() && found.snapshots.is_empty() && found.missing.is_empty() && found.lost.is_empty() {
         term::note(&format!("{} has no volumes; `slipway volume create NAME` creates one", app.name));
     }
     let short = |name: &VolumeName| name.within(&app.id).to_owned();
@@ -227,14 +238,15 @@ fn snapshot_of(
     Ok(())
 }
 
-fn delete(controller: &Client, app: &App, typed: &str) -> Result<()> {
+fn delete(controller: &Client, app: &App, typed: &str, purge: crate::data::trash::Purge) -> Result<()> {
     if typed.contains('@') {
         let (volume, snapshot) = split(typed)?;
         controller.call(&endpoints::SNAPSHOT_DELETE, &[app.id.as_str(), volume, snapshot], &())?;
     } else {
-        controller.call(&endpoints::VOLUME_DELETE, &[app.id.as_str(), typed], &())?;
+        controller.call_query(&endpoints::VOLUME_DELETE, &[app.id.as_str(), typed], purge.query(), &())?;
     }
     term::out(&format!("Deleted {typed}"));
+    purge.explain(controller, |entry| entry.name == format!("{}/{typed}", app.name));
     Ok(())
 }
 

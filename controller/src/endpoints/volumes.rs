@@ -1,5 +1,6 @@
 //! Volumes in Flynn's format, and decommissioning. Other volume operations are in the hosts' API.
 
+pub(crate) mod moves;
 pub(crate) mod storage;
 
 use std::collections::BTreeSet;
@@ -21,7 +22,7 @@ use types::{ApiError, Code, Fault, VolumeName};
 use crate::endpoints::events::feeds::{self, Feed, Rows};
 use crate::limits::REPLACED_VOLUMES_MAX;
 use crate::records::change::{Change, json, now_text};
-use crate::records::jobs::template;
+use crate::records::jobs::{tasks, template};
 use crate::records::lookup::deployment_under_way;
 use crate::records::state::Controller;
 use crate::records::{flynn, formations, releases};
@@ -171,6 +172,10 @@ pub(crate) fn decommission(controller: &Controller, call: &Call) -> Result<AppVo
         }
         Ok((change.tell(Some(&app.id), "volume", &volume.id, json(&volume)), ()))
     })?;
+    let app = controller.app(call.param(0))?.value;
+    if let Some(release) = &app.release {
+        tasks::follow(controller, &app, &controller.release(release.as_str())?.value)?;
+    }
     one(controller, call)
 }
 
@@ -203,6 +208,7 @@ fn taken(store: &StoreClient, app: &App, there: &There) -> Result<BTreeSet<Strin
     for release in releases::of_app(store, app)? {
         names.extend(release.processes.into_values().flat_map(|spec| spec.volumes).filter_map(|volume| volume.name));
     }
+    names.extend(tasks::rows(store, app)?.into_iter().flat_map(|row| row.value.work.volumes).map(|volume| volume.name));
     names.extend(
         app.replaced_volumes
             .values()

@@ -7,7 +7,8 @@ pub(crate) mod template;
 pub(crate) mod view;
 
 use api::cell::ENDED;
-use api::controller::Job;
+use api::controller::{Job, LogMessage, LogStream};
+use rpc_server::serve::Call;
 use types::app::App;
 use types::{ApiError, Fault, HostId, ProcessType};
 
@@ -26,6 +27,33 @@ pub(crate) fn of_app(controller: &Controller, app: &App, with_ended: bool) -> Re
         jobs.extend(rows.iter().map(|row| convert::from_ended(&row.value)).filter(|job| !there.contains(&job.uuid)));
     }
     Ok(jobs)
+}
+
+/// A log line for each process type that a volume blocks. Such jobs have no host, and so no log of their own.
+pub(crate) fn volume_notices(controller: &Controller, app: &App, call: &Call) -> Result<Vec<LogMessage>, ApiError> {
+    let filter = |name| call.query(name).filter(|value| !value.is_empty());
+    if filter("job_id").is_some() || filter("stream_types").is_some_and(|types| !types.contains("init")) {
+        return Ok(Vec::new());
+    }
+    let mut notices: Vec<LogMessage> = Vec::new();
+    for job in of_app(controller, app, false)?.into_iter().filter(|job| job.state == "blocked") {
+        let kind = job.process_type.as_str();
+        let reason = job.reason.unwrap_or_default();
+        let is_volume = matches!(Fault::stamped(&reason), Some(Fault::VolumeMissing | Fault::VolumeElsewhere));
+        let is_wanted = filter("process_type").is_none_or(|wanted| wanted == kind);
+        if is_volume && is_wanted && notices.iter().all(|notice| notice.process_type != kind) {
+            notices.push(LogMessage {
+                host_id: String::new(),
+                job_id: String::new(),
+                msg: format!("blocked: {reason}"),
+                process_type: kind.to_owned(),
+                source: "slipway".to_owned(),
+                stream: LogStream::Init,
+                timestamp: os::clock::wall().to_string(),
+            });
+        }
+    }
+    Ok(notices)
 }
 
 pub(crate) fn find(controller: &Controller, app: &App, text: &str) -> Result<Job, ApiError> {

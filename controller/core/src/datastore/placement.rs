@@ -22,6 +22,8 @@ pub struct CandidateHost {
     pub room: u64,
     /// Whether the host is draining, or has been unreachable for [`REPLACE_AFTER`].
     pub is_left: bool,
+    /// Whether the host is draining. Its members then move even to hosts that have one already.
+    pub is_draining: bool,
 }
 
 /// Computes the desired member slots of a datastore. `unused` lists the slot numbers that have no volume.
@@ -53,9 +55,10 @@ pub fn seats(view: &View, hosts: &BTreeMap<HostId, CandidateHost>, unused: &[u8]
     let has_better = hosts.iter().any(|(id, host)| host.room > 0 && on(&seats, &|other| other == id) == 0);
     let can_move =
         view.wanted.kind.engine().replicates && !view.wanted.frozen && !view.members.is_empty() && !unused.is_empty();
-    let moves = can_move
-        && has_better
-        && staying.first().map(misfit).is_some_and(|(is_left, is_shared)| is_left || (is_shared && view.is_settled()));
+    let must_leave = staying.first().is_some_and(|number| hosts[&seats[number].host].is_draining);
+    let should_leave =
+        staying.first().map(misfit).is_some_and(|(is_left, is_shared)| is_left || (is_shared && view.is_settled()));
+    let moves = can_move && ((should_leave && has_better) || (must_leave && hosts.values().any(|host| host.room > 0)));
     let going = staying.len().saturating_sub(members - usize::from(moves));
     seats.iter_mut().filter(|(number, _)| staying[..going].contains(number)).for_each(|(_, seat)| seat.leaving = true);
     let mut room = BTreeMap::from_iter(hosts.iter().map(|(id, host)| (id, host.room)));
@@ -85,7 +88,7 @@ mod tests {
     #[test]
     fn seats_spread_move_only_to_better_hosts_and_go_only_when_released() {
         let berth = |(id, zone): (&str, &str)| {
-            (id.parse().unwrap(), CandidateHost { zone: zone.into(), room: 1, is_left: false })
+            (id.parse().unwrap(), CandidateHost { zone: zone.into(), room: 1, ..CandidateHost::default() })
         };
         let mut hosts = BTreeMap::from([("a", "east"), ("b", "east"), ("c", "west")].map(berth));
         let state = Some(ClusterState { primary: MemberId { seat: 1, copy: 0 }, ..ClusterState::default() });
@@ -118,5 +121,12 @@ mod tests {
         assert_eq!(step(&mut view, &hosts), "1a 4d 5a ");
         view.wanted.members = 2;
         assert_eq!(step(&mut view, &hosts), "1a 4d 5a! ");
+        // A drain does not wait for a host without a member.
+        view.wanted.seats.remove(&5);
+        hosts.insert(
+            "d".parse().unwrap(),
+            CandidateHost { is_left: true, is_draining: true, ..CandidateHost::default() },
+        );
+        assert_eq!(step(&mut view, &hosts), "1a 3a 4d! ");
     }
 }

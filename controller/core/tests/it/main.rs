@@ -6,3 +6,4 @@ mod resource_operations;
 mod scripts;
 mod sim;
 mod steps;
+mod volume_moves;

@@ -66,6 +66,9 @@ pub(crate) fn get(
     }
     check_named(controller, &app, call)?;
     let follow = call.flag("follow");
+    // Logs stay readable while the store is not.
+    let mut kept = jobs::volume_notices(controller, &app, call).unwrap_or_default();
+    kept.extract_if(.., |_| follow).try_for_each(|line| out.send(&line))?;
     let (tell, told) = sync_channel(LINES_QUEUED_MAX);
     let hides_builds = !call.by().grant.allows(Role::AppDeploy, &app);
     let asked = LogRequest { app: app.id, hides_builds, query: passed_on(call), follow, tell, enough: Shutdown::new() };
@@ -76,7 +79,7 @@ pub(crate) fn get(
         asked.listen(host, client, Seen::default())?;
         open += 1;
     }
-    let (mut kept, mut look_at) = (Vec::new(), os::clock::now().after(AGAIN));
+    let mut look_at = os::clock::now().after(AGAIN);
     let result = loop {
         if (open == 0 && !follow) || controller.shutdown.asked() {
             break Ok(());

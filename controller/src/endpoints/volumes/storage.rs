@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::cell::{HOSTS, PRESENCE, VOLUMES};
 use api::controller::{Deleted, NewAppVolume, Storage};
 use api::host::{self as host_api, NewSnapshot, NewVolume, SnapshotRef, VolumeProgress};
+use api::objects::VOLUME_MOVES;
 use api::overview::{ANSWER_MAX, ask_all};
 use rpc::client::{LineReader, Polled};
 use rpc_server::serve::{Call, LineWriter};
@@ -16,6 +17,7 @@ use types::host::HostState;
 use types::{ApiError, Code, Fault, HostId, SnapshotName, VolumeName};
 
 use crate::limits::{COPY_QUIET_MAX, SNAPSHOTS_MAX, STORAGE_WAIT, VOLUMES_MAX};
+use crate::operations::volume_moves::check_not_moving;
 use crate::records::audit;
 use crate::records::cluster::hosts;
 use crate::records::state::Controller;
@@ -23,7 +25,7 @@ use crate::records::state::Controller;
 /// How often it is looked whether somebody still waits for a copy.
 const LOOK: Duration = Duration::from_millis(250);
 
-fn full(app: &App, name: &str) -> Result<VolumeName, ApiError> {
+pub(super) fn full(app: &App, name: &str) -> Result<VolumeName, ApiError> {
     VolumeName::of_app(&app.id, name).map_err(|error| ApiError::invalid("the volume's name", error.rule))
 }
 
@@ -36,10 +38,17 @@ fn home(controller: &Controller, volume: &VolumeName) -> Result<Option<HostId>, 
     Ok(VOLUMES.get(&controller.store, &[volume.as_str()])?.map(|row| row.value.host))
 }
 
-/// A volume of an app that there is, or was.
+/// Whether a host has left the cluster for good.
+fn is_removed(controller: &Controller, host: &HostId) -> Result<bool, ApiError> {
+    let id = [host.as_str()];
+    Ok(HOSTS.get(&controller.store, &id)?.is_none() && PRESENCE.get(&controller.store, &id)?.is_none())
+}
+
+/// A volume of an app that there is, or was, for a change of it or its snapshots.
 fn known(controller: &Controller, app: &App, name: &str) -> Result<(VolumeName, HostId), ApiError> {
     let volume = full(app, name)?;
     let host = home(controller, &volume)?.ok_or_else(|| ApiError::not_found("volume", name))?;
+    check_not_moving(&controller.store, &app.id, &volume)?;
     Ok((volume, host))
 }
 
@@ -73,6 +82,16 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Storage, ApiE
             }
         }
     }
+    for row in VOLUMES.list(&controller.store, &[])?.0 {
+        let Some(name) = VolumeName::parse(&row.id).ok().filter(|name| name.is_of(&app.id)) else { continue };
+        // A move leaves a copy on its source for a moment.
+        found.volumes.retain(|one| one.name != name || one.host.as_ref().is_none_or(|host| *host == row.value.host));
+        if !row.value.is_disposable(&row.id) && (row.value.missing || is_removed(controller, &row.value.host)?) {
+            found.lost.push(name);
+        }
+    }
+    let moves = VOLUME_MOVES.list(&controller.store, &[app.id.as_str()])?.0.into_iter().map(|row| row.value);
+    found.moves = moves.filter(|one| !one.phase.is_final()).collect();
     Ok(found)
 }
 
@@ -86,12 +105,22 @@ pub(crate) fn create(
     let app = controller.app(call.param(0))?.value;
     let name = call.param(1);
     let volume = full(&app, name)?;
+    check_not_moving(&controller.store, &app.id, &volume)?;
     let from = if new.from.is_empty() { None } else { Some(origin(controller, &app, &new.from)?) };
     let (from, place) = from.map_or((None, None), |(from, host)| (Some(from), Some(host)));
     let there = home(controller, &volume)?;
     if there.is_none() && homes(controller, &app)?.len() >= VOLUMES_MAX {
         let text = format!("{} has {VOLUMES_MAX} volumes, and no app may have more", app.name);
         return Err(Fault::OverLimit.error(text).hint("use an existing one: `slipway volume` lists them"));
+    }
+    if let Some(host) = &there
+        && is_removed(controller, host)?
+    {
+        let error =
+            Fault::VolumeMissing.error(format!("volume {name} was on {host}, which was removed from the cluster"));
+        return Err(error.hint(format!(
+            "`slipway volume restore {name} --from-backup` restores it; after `slipway volume delete {name}` it can be created again"
+        )));
     }
     let host = match there.or(place) {
         Some(host) if new.host.is_empty() || new.host == host.as_str() => host,
@@ -191,8 +220,13 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
     let name = call.param(1);
     let (volume, host) = known(controller, &app, name)?;
     let client = hosts::client(controller, &host).timeout(Some(COPY_QUIET_MAX));
-    let deleted = client.call(&host_api::VOLUME_DELETE, &[volume.as_str()], &());
-    deleted.map_err(|error| hosts::told(&host, error))?;
+    if is_removed(controller, &host)? {
+        VOLUMES.delete(&controller.store, &[volume.as_str()])?;
+    } else if call.flag("purge") || !crate::operations::trash::volumes::delete(controller, call.into(), &app, &volume)?
+    {
+        let deleted = client.call(&host_api::VOLUME_DELETE, &[volume.as_str()], &());
+        deleted.map_err(|error| hosts::told(&host, error))?;
+    }
     audit::note(controller, call, Some(&app.id), format!("volume_deletion {name}"));
     Ok(Deleted { id: name.to_owned(), ..Deleted::default() })
 }

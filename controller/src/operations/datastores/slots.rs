@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::cell::{HOSTS, LEDGERS, PRESENCE, VOLUMES};
+use api::controller::VolumeMove;
 use api::objects::ACTIVE_DEPLOYMENTS;
 use controller_core::datastore::{CandidateHost, SLOTS_MAX, seats};
+use store_client::StoreClient;
 use types::app::{App, Artifact, Release};
 use types::cell::VolumeHome;
 use types::datastore::View;
@@ -49,12 +51,19 @@ pub(super) fn provide(
         let held = ledgers.iter().find(|row| row.id == host.id.as_str()).map_or(0, |row| row.value.held.memory_bytes);
         let is_open = host.state == HostState::Up && present.iter().any(|row| row.id == host.id.as_str());
         let room = if is_open { host.capacity.memory_bytes.saturating_sub(held) / need } else { 0 };
-        let is_left = (host.state == HostState::Draining && !host.restarting) || lost.contains(&host.id);
-        (host.id.clone(), CandidateHost { zone: host.zone, room, is_left })
+        let is_draining = host.state == HostState::Draining && !host.restarting;
+        let is_left = is_draining || lost.contains(&host.id);
+        (host.id.clone(), CandidateHost { zone: host.zone, room, is_left, is_draining })
     };
     let hosts = HOSTS.list(store, &[])?.0.into_iter().map(|row| berth(row.value)).collect();
     let homes = BTreeMap::from_iter(VOLUMES.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)));
     let volume = |seat| VolumeName::of_process(&app.id, &process_type(seat), 0).map(String::from).unwrap_or_default();
+    // A slot is where its volume is, which may have moved while the datastore was in the trash.
+    for (seat, slot) in &mut view.wanted.seats {
+        if let Some(home) = homes.get(&volume(*seat)) {
+            slot.host = home.host.clone();
+        }
+    }
     view.wanted.seats =
         seats(view, &hosts, &Vec::from_iter((1..=SLOTS_MAX).filter(|seat| !homes.contains_key(&volume(*seat)))));
     for seat in 1..=SLOTS_MAX {
@@ -71,4 +80,15 @@ pub(super) fn provide(
         return Ok(change);
     }
     formations::put(store, change, app, release, artifacts, &counts)
+}
+
+/// Move the slots of a datastore along with their volumes. The change is returned as it is for any other app.
+pub(crate) fn follow(store: &StoreClient, change: Change, moved: &VolumeMove) -> Result<Change, ApiError> {
+    let Some(mut view) = api::datastore::view(store, moved.app.as_str())? else { return Ok(change) };
+    for (seat, slot) in &mut view.wanted.seats {
+        if VolumeName::of_process(&moved.app, &process_type(*seat), 0).is_ok_and(|name| moved.volumes.contains(&name)) {
+            slot.host = moved.to.clone();
+        }
+    }
+    Ok(datastores::want(change, &view.wanted))
 }

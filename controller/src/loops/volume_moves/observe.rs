@@ -1,0 +1,141 @@
+//! Reads the state that surrounds a move from the store.
+
+use api::cell::{CLAIMS, HOSTS, PRESENCE, STATUS, VOLUMES};
+use api::controller::VolumeMove;
+use api::objects::{ACTIVE_DEPLOYMENTS, TRASH};
+use controller_core::volume_move::placement::mounts;
+use controller_core::volume_move::{Obstacle, Users};
+use store_client::StoreClient;
+use store_client::table::Row;
+use types::cell::{MovePhase, VolumeHome};
+use types::host::{Claim, HostState};
+use types::job::{JobState, Lifecycle};
+use types::trash::{TrashRecord, TrashState};
+use types::{ApiError, Code, Fault, HostId};
+
+use crate::operations::volume_moves;
+
+/// An obstacle with its explanation.
+pub(super) type Hindrance = (Obstacle, ApiError);
+
+/// The records of a move's volumes, and the jobs that mount them on the source.
+pub(super) struct Surroundings {
+    pub(super) homes: Vec<Row<VolumeHome>>,
+    pub(super) claims: Vec<Claim>,
+    pub(super) hindrance: Option<Hindrance>,
+}
+
+impl Surroundings {
+    pub(super) fn read(store: &StoreClient, record: &VolumeMove) -> Result<Surroundings, ApiError> {
+        let mut homes = Vec::new();
+        let mut hindrance = None;
+        for volume in &record.volumes {
+            let row = VOLUMES.get(store, &[volume.as_str()])?;
+            let refusal = volume_moves::check_home(record, volume, row.as_ref().map(|row| &row.value)).err();
+            hindrance = hindrance.or(refusal.map(|error| (Obstacle::Permanent, error)));
+            homes.extend(row);
+        }
+        // After the records: once they show the hold, no claim can be added.
+        let claims = claims(store, record, &record.from)?;
+        if hindrance.is_none() && record.phase.is_in_transit() {
+            hindrance = match cluster_hindrance(store, record)? {
+                None if record.phase == MovePhase::Copying => reason_to_wait(store, record, &claims)?,
+                found => found,
+            };
+        }
+        Ok(Surroundings { homes, claims, hindrance })
+    }
+
+    pub(super) fn users(&self) -> Users {
+        if self.claims.iter().any(|claim| claim.stop.is_some()) {
+            Users::Stopping
+        } else if self.claims.iter().any(|claim| claim.spec.lifecycle == Lifecycle::Batch) {
+            Users::OneOff
+        } else if self.claims.is_empty() {
+            Users::None
+        } else {
+            Users::Running
+        }
+    }
+
+    pub(super) fn is_held_by(&self, record: &VolumeMove) -> bool {
+        let reason = Some(volume_moves::hold_reason(record));
+        self.homes.len() == record.volumes.len() && self.homes.iter().all(|row| row.value.held == reason)
+    }
+}
+
+fn claims(store: &StoreClient, record: &VolumeMove, host: &HostId) -> Result<Vec<Claim>, ApiError> {
+    let claims = CLAIMS.list(store, &[host.as_str()])?.0.into_iter().map(|row| row.value);
+    Ok(claims.filter(|claim| mounts(&claim.spec, &record.volumes)).collect())
+}
+
+/// Whether the stopped jobs that are still desired are up on the target.
+pub(super) fn jobs_are_up(store: &StoreClient, record: &VolumeMove) -> Result<bool, ApiError> {
+    let desired: u32 = volume_moves::processes(store, record)?.iter().map(|process| process.count).sum();
+    let mut up = 0;
+    for claim in claims(store, record, &record.to)?.iter().filter(|claim| claim.spec.lifecycle != Lifecycle::Batch) {
+        let status = STATUS.get(store, &[record.to.as_str(), claim.job.as_str()])?;
+        up += u32::from(status.is_some_and(|row| row.value.state == JobState::Up));
+    }
+    Ok(up >= desired.min(record.jobs))
+}
+
+fn cluster_hindrance(store: &StoreClient, record: &VolumeMove) -> Result<Option<Hindrance>, ApiError> {
+    let permanent = |text: String| {
+        Ok(Some((
+            Obstacle::Permanent,
+            ApiError::new(Code::Conflict, text).hint("`slipway volume move` starts another move"),
+        )))
+    };
+    if record.cancelled {
+        return permanent("the move was cancelled".to_owned());
+    }
+    let source = HOSTS.get(store, &[record.from.as_str()])?;
+    let target = HOSTS.get(store, &[record.to.as_str()])?;
+    let (Some(source), Some(target)) = (source, target) else {
+        return permanent(format!("{} or {} was removed from the cluster", record.from, record.to));
+    };
+    if record.phase == MovePhase::Copying && record.for_drain && source.value.state != HostState::Draining {
+        return permanent(format!("the drain of {} was cancelled", record.from));
+    }
+    if target.value.state == HostState::Draining && !target.value.restarting {
+        return permanent(format!("the target {} is draining", record.to));
+    }
+    for host in [&record.from, &record.to] {
+        if PRESENCE.get(store, &[host.as_str()])?.is_none() {
+            return Ok(Some((Obstacle::Transient, Fault::HostAbsent.error(format!("host {host} is unreachable")))));
+        }
+    }
+    // A rename that began before the hold could change a volume after its final pass.
+    let is_renaming = |deleted: &TrashRecord| {
+        let is_related = deleted.owners.iter().any(|app| app.id == record.app)
+            || deleted.volumes.iter().any(|volume| record.volumes.contains(volume));
+        is_related && matches!(deleted.state, TrashState::Renaming { .. })
+    };
+    if record.phase == MovePhase::Stopping && TRASH.list(store, &[])?.0.iter().any(|row| is_renaming(&row.value)) {
+        return Ok(Some((
+            Obstacle::Transient,
+            ApiError::new(Code::Conflict, "a volume is being deleted or undeleted"),
+        )));
+    }
+    Ok(None)
+}
+
+/// A reason not to stop the jobs yet.
+fn reason_to_wait(store: &StoreClient, record: &VolumeMove, claims: &[Claim]) -> Result<Option<Hindrance>, ApiError> {
+    let busy = |error| Ok(Some((Obstacle::Busy, error)));
+    if let Some(claim) = claims.iter().find(|claim| claim.spec.lifecycle == Lifecycle::Batch) {
+        let job = claim.job.short();
+        let error = Fault::VolumeInUse.error(format!("the job {}.{job} uses the volume", claim.spec.process_type));
+        return busy(error.hint(format!("the move continues when that job has ended; `slipway kill {job}` ends it")));
+    }
+    if !claims.is_empty() && ACTIVE_DEPLOYMENTS.get(store, &[record.app.as_str()])?.is_some() {
+        let error = Fault::DeploymentUnderWay.error("the app is being deployed");
+        return busy(error.hint("the move continues when the deployment has ended"));
+    }
+    let Some(target) = HOSTS.get(store, &[record.to.as_str()])? else { return Ok(None) };
+    match volume_moves::candidate(store, &record.app, target.value)?.check(&volume_moves::processes(store, record)?) {
+        Ok(()) => Ok(None),
+        Err(error) => Ok(Some((Obstacle::Transient, error))),
+    }
+}

@@ -1,0 +1,192 @@
+//! Starts moves of volumes: finds the volumes that belong together, chooses the target, and stores the record.
+
+use api::cell::{CLAIMS, FORMATIONS, HOSTS, LEDGERS, PRESENCE, TASKS, VOLUMES};
+use api::controller::VolumeMove;
+use api::objects::VOLUME_MOVES;
+use api::overview::{ANSWER_MAX, ask_all};
+use controller_core::volume_move::placement::{self, Candidate};
+use store_client::StoreClient;
+use store_client::table::Row;
+use types::cell::{DesiredProcess, MovePhase, VolumeHome, lost_volume_message};
+use types::host::Host;
+use types::job::JobSpec;
+use types::{ApiError, AppId, Code, Fault, HostId, VolumeName};
+
+use crate::records::change::{By, Change};
+use crate::records::state::Controller;
+
+/// A move that is yet to start, and has no target.
+pub(crate) fn draft(app: &AppId, volumes: Vec<VolumeName>, from: &HostId) -> VolumeMove {
+    VolumeMove {
+        id: os::entropy::uuid(),
+        app: app.clone(),
+        volumes,
+        from: from.clone(),
+        to: from.clone(),
+        phase: MovePhase::Copying,
+        for_drain: false,
+        cancelled: false,
+        attempt: 0,
+        stops: 0,
+        jobs: 0,
+        copied_bytes: 0,
+        total_bytes: 0,
+        error: None,
+        stopped_ms: 0,
+        ended_ms: 0,
+    }
+}
+
+/// The running or latest move of a volume.
+pub(crate) fn of_volume(
+    store: &StoreClient,
+    app: &AppId,
+    volume: &VolumeName,
+) -> Result<Option<Row<VolumeMove>>, ApiError> {
+    Ok(VOLUME_MOVES.list(store, &[app.as_str()])?.0.into_iter().find(|row| row.value.volumes.contains(volume)))
+}
+
+/// Refuse to change a volume or its snapshots while they are on their way to another host.
+pub(crate) fn check_not_moving(store: &StoreClient, app: &AppId, volume: &VolumeName) -> Result<(), ApiError> {
+    match of_volume(store, app, volume)?.filter(|row| row.value.phase.is_in_transit()) {
+        Some(row) => Err(under_way(&row.value)),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn under_way(record: &VolumeMove) -> ApiError {
+    let name = record.volumes.first().map_or("", |volume| volume.within(&record.app));
+    ApiError::retryable(Code::Conflict, format!("volume {name} is moving to {}", record.to))
+        .hint(format!("wait for it with `slipway volume move {name}`, or add --cancel"))
+}
+
+/// A volume, and the others on its host that its jobs and tasks mount.
+pub(crate) fn group(
+    store: &StoreClient,
+    app: &AppId,
+    volume: &VolumeName,
+    host: &HostId,
+) -> Result<Vec<VolumeName>, ApiError> {
+    let formations = FORMATIONS.list(store, &[app.as_str()])?.0;
+    let tasks = TASKS.list(store, &[app.as_str()])?.0;
+    let templates = formations.iter().flat_map(|row| row.value.processes.values().map(|process| &process.template));
+    let templates = templates.chain(tasks.iter().map(|row| &row.value.template));
+    let specs: Vec<&JobSpec> = templates.map(|template| &template.spec).collect();
+    let mut volumes = Vec::new();
+    for volume in placement::group(volume, &specs) {
+        if VOLUMES.get(store, &[volume.as_str()])?.is_some_and(|row| row.value.host == *host) {
+            volumes.push(volume);
+        }
+    }
+    Ok(volumes)
+}
+
+/// The process types that should have jobs on the move's volumes.
+pub(crate) fn processes(store: &StoreClient, record: &VolumeMove) -> Result<Vec<DesiredProcess>, ApiError> {
+    let formations = FORMATIONS.list(store, &[record.app.as_str()])?.0;
+    let all = formations.into_iter().flat_map(|row| row.value.processes.into_values());
+    Ok(all.filter(|process| process.count > 0 && placement::mounts(&process.template.spec, &record.volumes)).collect())
+}
+
+pub(crate) fn candidate(store: &StoreClient, app: &AppId, host: Host) -> Result<Candidate, ApiError> {
+    let id = [host.id.as_str()];
+    let is_present = PRESENCE.get(store, &id)?.is_some();
+    let held = LEDGERS.get(store, &id)?.map(|row| row.value.held).unwrap_or_default();
+    let others = CLAIMS.list(store, &id)?.0.into_iter().filter(|row| row.value.spec.app != *app);
+    let ports = others.flat_map(|row| row.value.spec.published).map(|port| port.host).collect();
+    Ok(Candidate { host, is_present, held, ports })
+}
+
+/// The reason for the hold that a move puts on its volumes, by which it recognizes the hold as its own.
+pub(crate) fn hold_reason(record: &VolumeMove) -> String {
+    Fault::VolumeElsewhere.stamp(&format!("its volume is moving from {} to {}", record.from, record.to))
+}
+
+/// Check that the record of one of a move's volumes lets it move.
+pub(crate) fn check_home(record: &VolumeMove, volume: &VolumeName, home: Option<&VolumeHome>) -> Result<(), ApiError> {
+    let name = volume.within(&record.app);
+    let conflict = |text: String| Err(ApiError::new(Code::Conflict, text).hint("`slipway volume` lists the volumes"));
+    match home {
+        None | Some(VolumeHome { unwanted: true, .. }) => conflict(format!("volume {name} was deleted")),
+        Some(home) if home.host != record.from => conflict(format!("volume {name} is on {} by now", home.host)),
+        Some(VolumeHome { held: Some(reason), .. }) if *reason != hold_reason(record) => {
+            conflict(format!("volume {name} is busy: {reason}"))
+        }
+        Some(home) if home.missing => {
+            Err(Fault::VolumeMissing
+                .error(lost_volume_message(name, &format!("has lost its directory on {}", home.host))))
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+/// Start a drafted move, to `wanted` or else to the host with the most free space.
+pub(crate) fn start(
+    controller: &Controller,
+    by: By<'_>,
+    draft: &VolumeMove,
+    wanted: Option<&str>,
+) -> Result<VolumeMove, ApiError> {
+    let store = &controller.store;
+    for volume in &draft.volumes {
+        let home = VOLUMES.get(store, &[volume.as_str()])?.map(|row| row.value);
+        check_home(draft, volume, home.as_ref())?;
+    }
+    if PRESENCE.get(store, &[draft.from.as_str()])?.is_none() {
+        let name = draft.volumes.first().map_or("", |volume| volume.within(&draft.app));
+        let fate = format!("cannot be copied from {}, which is unreachable", draft.from);
+        return Err(Fault::HostAbsent.error(lost_volume_message(name, &fate)));
+    }
+    let record = VolumeMove { to: target(controller, draft, wanted)?, ..draft.clone() };
+    add(controller, by, &record)?;
+    log::info!(app:% = record.app, from:% = record.from, to:% = record.to; "move of volumes started");
+    Ok(record)
+}
+
+/// Store a move in the place of the earlier ones of its volumes. An app has one running move at a time.
+pub(crate) fn add(controller: &Controller, by: By<'_>, record: &VolumeMove) -> Result<(), ApiError> {
+    let added = controller.writer.commit(by, || {
+        let mut change = Change::new().with(|txn| VOLUME_MOVES.put_in(txn, &[record.app.as_str(), &record.id], record));
+        for row in VOLUME_MOVES.list(&controller.store, &[record.app.as_str()])?.0 {
+            if !row.value.phase.is_final() {
+                return Err(under_way(&row.value));
+            }
+            if row.value.volumes.iter().any(|volume| record.volumes.contains(volume)) {
+                change = change.with(|txn| txn.delete(&VOLUME_MOVES.key(&[&row.id])));
+            }
+        }
+        Ok((change, ()))
+    });
+    added.map(drop)
+}
+
+fn target(controller: &Controller, draft: &VolumeMove, wanted: Option<&str>) -> Result<HostId, ApiError> {
+    let store = &controller.store;
+    let processes = processes(store, draft)?;
+    let mut fitting = Vec::new();
+    let mut refusals = Vec::new();
+    for row in HOSTS.list(store, &[])?.0 {
+        if row.value.id != draft.from && wanted.is_none_or(|wanted| wanted == row.id) {
+            let candidate = candidate(store, &draft.app, row.value)?;
+            match candidate.check(&processes) {
+                Ok(()) => fitting.push(candidate.host.id),
+                Err(error) => refusals.push(error),
+            }
+        }
+    }
+    let answers = ask_all(&controller.run_dir, fitting, ANSWER_MAX, |host| host.call(&api::host::STATUS, &[], &()));
+    // A host that is slow to respond comes last.
+    let free = answers.into_iter().map(|(host, answer)| (answer.map_or(0, |status| status.disk_free_bytes), host));
+    if let Some((_, host)) = free.max() {
+        return Ok(host);
+    }
+    Err(match (wanted, refusals.as_slice()) {
+        (Some(wanted), []) => ApiError::not_found("host", wanted),
+        (None, []) => Fault::NoOtherHost.error("the cluster has no other host"),
+        (_, [only]) => only.clone(),
+        (_, all @ [first, ..]) => {
+            let reasons: Vec<&str> = all.iter().take(5).map(|error| error.message.as_str()).collect();
+            ApiError { message: format!("no other host can take the volume: {}", reasons.join("; ")), ..first.clone() }
+        }
+    })
+}
