@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use api::cell::{CLAIMS, HOSTS, LEDGERS, PRESENCE, VOLUMES};
+use api::cell::{HOSTS, LEDGERS, PRESENCE};
 use api::trust::{self, RESTING, SUBNETS};
 use cli::Context;
 use cli::support::term::{self, Format};
@@ -12,15 +12,14 @@ use hostd::config::Config;
 use rpc::Client;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn, maintenance};
-use types::Fault;
-use types::host::{Capacity, Claim, Host, HostState};
-use types::job::Lifecycle;
+use types::host::{Capacity, Host, HostState};
+use types::{Fault, HostId};
 
-/// Timeout of a drain: jobs must start elsewhere and finish their requests here.
-const DRAIN_MAX: Duration = Duration::from_secs(600);
+mod copies;
+mod departure;
+mod holdings;
 
-/// Time without progress after which the remaining jobs are listed.
-const SLOW: Duration = Duration::from_secs(10);
+pub(super) use departure::{claims, is_movable};
 
 /// Quarantine of a removed host's subnet: longer than any client caches an address in it.
 const QUARANTINE: Duration = Duration::from_secs(600);
@@ -100,16 +99,16 @@ fn set_state(record: &mut Host, state: HostState) {
     record.restarting = false;
 }
 
-/// Whether a host other than `host` is present and takes jobs.
-pub(super) fn has_other_open(store: &StoreClient, host: &str) -> Result<bool> {
+/// The hosts other than `host` that are present and take jobs.
+fn others_open(store: &StoreClient, host: &str) -> Result<Vec<HostId>> {
     let present: BTreeSet<String> = PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.id).collect();
-    let is_open = |row: &Row<Host>| row.value.state == HostState::Up && present.contains(&row.id);
-    Ok(HOSTS.list(store, &[])?.0.iter().any(|row| row.id != host && is_open(row)))
+    let is_open = |row: &Row<Host>| row.id != host && row.value.state == HostState::Up && present.contains(&row.id);
+    Ok(HOSTS.list(store, &[])?.0.into_iter().filter(is_open).map(|row| row.value.id).collect())
 }
 
-/// Whether a drain moves the job to another host.
-pub(super) fn is_movable(claim: &Claim) -> bool {
-    !is_pinned(claim) && !is_router(claim)
+/// Whether a host other than `host` is present and takes jobs.
+pub(super) fn has_other_open(store: &StoreClient, host: &str) -> Result<bool> {
+    Ok(!others_open(store, host)?.is_empty())
 }
 
 pub(super) fn undrain(config: &Config, host: &str) -> Result<()> {
@@ -120,74 +119,31 @@ pub(super) fn undrain(config: &Config, host: &str) -> Result<()> {
 
 pub(super) fn drain(config: &Config, host: &str, wait: bool) -> Result<()> {
     let store = store(config);
-    let _ = known(&store, host)?;
+    let id = known(&store, host)?.value.id;
     // An absent host takes over nothing, and with all others drained not even the schedulers would run.
-    if !has_other_open(&store, host)? {
+    let others = others_open(&store, host)?;
+    if others.is_empty() {
         let text = format!("there is no other host that could take the jobs of {host}");
         return Err(Fault::NoOtherHost.error(text).into());
     }
     let start = os::clock::now();
+    let is_here = PRESENCE.get(&store, &[host])?.is_some();
+    if is_here {
+        // First, since the drain stops the host's blob store.
+        copies::spread_blobs(config, &id, &others)?;
+    }
     let _ = change(&store, host, |record| set_state(record, HostState::Draining))?;
     if !wait {
         term::out(&format!("{host} is draining"));
         return Ok(());
     }
-    let mut reported = usize::MAX;
-    let mut left: Vec<String> = Vec::new();
-    let mut slow_at = start.after(SLOW);
-    let done = os::clock::wait_for(DRAIN_MAX, || {
-        os::clock::pause(Duration::from_millis(100));
-        left = claims(&store, host, is_movable).ok()?;
-        if left.len() < reported {
-            reported = left.len();
-            term::note(&format!("{reported} jobs left on {host}"));
-            slow_at = os::clock::now().after(SLOW);
-        }
-        if os::clock::now() >= slow_at && !left.is_empty() {
-            term::note(&format!(
-                "still waiting for: {}; `slipway status` lists jobs that no other host can take",
-                left.join(", ")
-            ));
-            slow_at = os::clock::now().after(SLOW * 6);
-        }
-        left.is_empty().then_some(())
-    });
-    if done.is_none() {
-        let error = Fault::Timeout.error(format!("still on {host}: {}", left.join(", ")));
-        return Err(error.hint("`slipway host list` shows whether other hosts have capacity").into());
-    }
-    let pinned = claims(&store, host, is_pinned)?;
-    if !pinned.is_empty() {
-        term::note(&format!("these stay, since their data is on {host}: {}", pinned.join(", ")));
+    departure::follow(&store, host)?;
+    if is_here {
+        copies::spread_stack(config, &store, &id, &others)?;
     }
     term::note(&format!("its router runs until the host stops, and forwards requests for {host} to the other hosts"));
     term::out(&format!("{host} is empty after {}", term::duration(os::clock::now().since(start))));
     Ok(())
-}
-
-fn name(claim: &Claim) -> String {
-    format!("{}/{}.{}", claim.spec.app_name, claim.spec.process_type, claim.job.short())
-}
-
-/// Whether the job has a volume that exists only on its host.
-fn is_pinned(claim: &Claim) -> bool {
-    claim.spec.volumes.iter().any(|mount| !mount.each_host)
-}
-
-/// Whether the job is a router, which stays until its host stops.
-fn is_router(claim: &Claim) -> bool {
-    claim.spec.app_name.as_str() == "router" && claim.spec.lifecycle == Lifecycle::System
-}
-
-pub(super) fn claims(store: &StoreClient, host: &str, is_meant: impl Fn(&Claim) -> bool) -> Result<Vec<String>> {
-    let claims = CLAIMS.list(store, &[host])?.0.into_iter().map(|row| row.value);
-    Ok(claims.filter(is_meant).map(|claim| name(&claim)).collect())
-}
-
-/// The volumes that exist only on `host`.
-fn volumes(store: &StoreClient, host: &str) -> Result<Vec<String>> {
-    let rows = VOLUMES.list(store, &[])?.0.into_iter();
-    Ok(rows.filter(|row| row.value.host.as_str() == host && !row.value.each_host).map(|row| row.id).collect())
 }
 
 /// Shows or sets a host's placement tags.
@@ -237,13 +193,18 @@ pub(super) fn remove(config: &Config, host: &str, force: bool) -> Result<()> {
         bail!(Fault::Conflict.error(format!("this is {host} itself")).hint("remove it from another host"));
     }
     let is_here = PRESENCE.get(&store, &[host])?.is_some();
-    if is_here && record.is_some_and(|record| record.state != HostState::Draining) && !force {
+    if is_here && record.as_ref().is_some_and(|record| record.state != HostState::Draining) && !force {
         return Err(Fault::HostHasJobs.error(format!("{host} runs jobs")).into());
     }
-    let volumes = volumes(&store, host)?;
+    let mut volumes = holdings::of_host(&store, host)?;
+    // The primary has everything, and the controller creates another replica.
+    volumes.retain(|volume| !volume.member.is_some_and(|member| member.is_replica));
+    let volumes = volumes.into_iter().map(|volume| volume.name).collect::<Vec<_>>().join(", ");
     if !volumes.is_empty() && !force {
-        let text = format!("volumes on {host} would be lost: {}", volumes.join(", "));
-        return Err(Fault::HostHasVolumes.error(text).into());
+        return Err(Fault::HostHasVolumes.error(format!("volumes on {host} would be lost: {volumes}")).into());
+    }
+    if let Some(record) = record.filter(|_| is_here && !force) {
+        copies::spread_stack(config, &store, &record.id, &others_open(&store, host)?)?;
     }
     // First, since it may be refused: without this member the store might have no quorum.
     if config.store.is_none() {
@@ -253,11 +214,7 @@ pub(super) fn remove(config: &Config, host: &str, force: bool) -> Result<()> {
             let _ = maintenance::remove(&client, member.id)?;
         }
     }
-    // Jobs that need its volumes may then start elsewhere, with empty ones. This precedes the host's removal, after which its volumes
-    // could not be deleted.
-    for volume in &volumes {
-        let _ = VOLUMES.delete(&store, &[volume])?;
-    }
+    // The records of its volumes stay, so that their jobs do not start on empty ones.
     let mut txn = Txn::new().delete(&trust::HOSTS.key(&[host])).delete(&HOSTS.key(&[host]));
     for row in SUBNETS.list(&store, &[])?.0.iter().filter(|row| row.value.as_str() == host) {
         let until = os::clock::wall().unix_millis() + u64::try_from(QUARANTINE.as_millis())?;
@@ -265,6 +222,13 @@ pub(super) fn remove(config: &Config, host: &str, force: bool) -> Result<()> {
     }
     let _ = store.txn(txn, Repeat::Harmless)?;
     term::out(&format!("Removed {host}; it can only come back with a new token"));
+    if !volumes.is_empty() {
+        term::note(&format!("lost with it: {volumes}"));
+        term::note(
+            "their jobs are blocked until you run `slipway volume restore NAME --from-backup` or `slipway volume decommission NAME`; \
+             datastores are rebuilt from their backups",
+        );
+    }
     term::note("it had the keys that seal config variables; if it is not yours any more: slipway secrets rotate");
     Ok(())
 }

@@ -35,10 +35,7 @@ pub(super) fn run(report: &mut Report) {
 
     let from = |hosts: &Hosts, at: usize, args: &[&str]| hosts.hosts[at].slipway(args);
     report.by(Fault::HostHasJobs, "a host that is busy", &from(&hosts, 0, &["host", "remove", &third]));
-    let _ = from(&hosts, 1, &["create", "keeper", "--no-remote"]).ok();
-    let _ = from(&hosts, 1, &["volume", "create", "files", "--app", "keeper", "--host", "host1"]).ok();
     let _ = from(&hosts, 1, &["host", "drain", "--no-wait", "host1"]).ok();
-    report.by(Fault::HostHasVolumes, "the host of a volume", &from(&hosts, 1, &["host", "remove", "host1"]));
     report.soon(Fault::HostDraining, "a host that somebody drained", || from(&hosts, 1, &["doctor"]));
     let _ = from(&hosts, 1, &["host", "undrain", "host1"]).ok();
     hosts.hosts[1].kill_daemon();
@@ -50,6 +47,7 @@ pub(super) fn run(report: &mut Report) {
     report.soon(Fault::HostLost, "a job that was on it", || from(&hosts, 0, &["ps", "-A", "--app", "shop"]));
     let waiting = || from(&hosts, 0, &["ps", "--app", "shop"]);
     report.soon(Fault::VolumeElsewhere, "a job whose volume was on it", waiting);
+    report.by(Fault::HostHasVolumes, "the host of a volume", &from(&hosts, 0, &["host", "remove", &third]));
     let _ = from(&hosts, 0, &["host", "drain", "--no-wait", &second]).ok();
     let last = from(&hosts, 0, &["host", "drain", "--no-wait", "host1"]);
     report.by(Fault::NoOtherHost, "the last host that is there and takes jobs", &last);

@@ -1,0 +1,61 @@
+//! The data that exists only on one host, which a drain waits for and a removal would lose.
+
+use anyhow::Result;
+use api::cell::VOLUMES;
+use api::objects::{APPS, TRASH};
+use store_client::StoreClient;
+use types::VolumeName;
+use types::cell::VolumeHome;
+use types::datastore::View;
+
+/// A volume on the host.
+pub(super) struct Holding {
+    pub(super) volume: VolumeName,
+    pub(super) home: VolumeHome,
+    /// The volume's name for people.
+    pub(super) name: String,
+    /// Set if it is the slot of a member of a datastore that replicates.
+    pub(super) member: Option<Member>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Member {
+    /// Whether the datastore's primary is running on another host.
+    pub(super) is_replica: bool,
+    /// Whether a member of the datastore is being replaced.
+    pub(super) is_moving: bool,
+}
+
+/// The volumes of a host, without caches and per-host volumes.
+pub(super) fn of_host(store: &StoreClient, host: &str) -> Result<Vec<Holding>> {
+    let mut rows = VOLUMES.list(store, &[])?.0;
+    rows.retain(|row| row.value.host.as_str() == host && !row.value.is_disposable(&row.id));
+    if rows.is_empty() {
+        return Ok(Vec::new());
+    }
+    let apps = APPS.list(store, &[])?.0;
+    let trash = TRASH.list(store, &[])?.0;
+    let views = api::datastore::views(store)?;
+    let mut found = Vec::new();
+    for row in rows {
+        let Ok(volume) = VolumeName::parse(&row.id) else { continue };
+        let app = apps.iter().map(|row| &row.value).find(|app| volume.is_of(&app.id));
+        let deleted = trash.iter().map(|row| &row.value).find(|record| record.volumes.contains(&volume));
+        let name = match (app, deleted) {
+            (Some(app), _) => format!("{}/{}", app.name, volume.within(&app.id)),
+            (None, Some(deleted)) => format!("{} in the trash", deleted.name),
+            (None, None) => row.id,
+        };
+        let view = views.iter().find(|view| volume.is_of(&view.wanted.app) && view.wanted.kind.engine().replicates);
+        found.push(Holding { volume, home: row.value, name, member: view.map(|view| member(view, host)) });
+    }
+    Ok(found)
+}
+
+fn member(view: &View, host: &str) -> Member {
+    let primary = view.primary().and_then(|primary| view.wanted.seats.get(&primary.report.id.seat));
+    Member {
+        is_replica: primary.is_some_and(|slot| slot.host.as_str() != host),
+        is_moving: view.wanted.seats.values().any(|slot| slot.leaving),
+    }
+}
