@@ -5,5 +5,6 @@ pub(crate) mod keyring;
 pub(crate) mod network;
 pub(crate) mod restore;
 pub(crate) mod retention;
+pub(crate) mod scheduled_backups;
 pub(crate) mod sinks;
 pub(crate) mod status;

@@ -9,12 +9,12 @@ use api::backup::{Summed, VERSION, Writer};
 use api::blobs::BlobClient;
 use api::cell::{LINKS, TASKS};
 use api::certificates::CERTIFICATES;
-use api::controller::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup};
+use api::controller::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup, Repository};
 use api::objects::{
     ACTIVE_DEPLOYMENTS, APP_DEPLOYMENTS, APP_NETWORKS, APP_RELEASES, APPS, ARTIFACTS, BACKUPS, DEPLOYMENTS, FORMATIONS,
-    LATEST, NETWORK, PROVIDERS, RELEASES, RESOURCES, ROUTES, SINKS, SSH_KEYS, TOKENS, chosen_domain,
+    LATEST, NETWORK, PROVIDERS, RELEASES, REPOSITORIES, RESOURCES, ROUTES, SINKS, SSH_KEYS, TOKENS, chosen_domain,
 };
-use rpc_server::serve::{Call, Exchange};
+use rpc_server::serve::{Call, Exchange, LineWriter};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::Sha512;
@@ -85,18 +85,42 @@ fn write(controller: &Controller, backup: &ClusterBackup, revision: u64, out: im
     let domain = chosen_domain(&store)?.unwrap_or_else(|| controller.first_domain.clone());
     let head =
         BackupHead { version: VERSION, id: backup.id.clone(), created_at: backup.created_at.clone(), revision, domain };
-    let mut walk = Walk { controller, store: &store, file: Writer::new(out, &head).map_err(unsent)? };
+    let mut file = Writer::new(out, &head).map_err(unsent)?;
     // Objects first: layers may take longer than the store remembers a revision.
-    let layers = walk.objects()?;
+    let layers =
+        Walk { controller, store: &store, out: &mut |object| file.object(object).map_err(unsent) }.objects()?;
     let blobs = BlobClient::service(&controller.run_dir);
     for (digest, user) in layers {
         let missing =
             || ApiError::new(Code::NotFound, format!("layer {} of {user} is not in the blob store", digest.short()));
         let size = blobs.stat(&digest)?.ok_or_else(missing)?.size;
-        let sent = walk.file.layer(&digest, size, blobs.get(&digest)?);
+        let sent = file.layer(&digest, size, blobs.get(&digest)?);
         sent.map_err(|error| ApiError::retryable(Code::Unavailable, format!("send {user}: {error}")))?;
     }
-    walk.file.finish().map_err(unsent)
+    file.finish().map_err(unsent)
+}
+
+/// `GET /backup/objects`
+pub(crate) fn objects(
+    controller: &Controller,
+    call: &Call,
+    out: &mut LineWriter<'_, '_, BackupObject>,
+) -> Result<(), ApiError> {
+    // Hosts call this after every change, and would fill the audit log. Root on a host has the keyring anyway.
+    if call.by().name != "root" {
+        let change = || Ok((Change::new().tell(None, "backup_objects", LATEST, json(&())), ()));
+        controller.writer.commit(call, change)?;
+    }
+    let (apps, revision) = APPS.list(&controller.store, &[])?;
+    let store = controller.store.clone().at(revision);
+    Walk { controller, store: &store, out: &mut |object| out.send(object) }.objects()?;
+    for app in apps.into_iter().map(|row| row.value.id) {
+        if let Some(row) = REPOSITORIES.get(&store, &[app.as_str()])? {
+            let repository = Box::new(Repository { cache: None, built: None, ..row.value });
+            out.send(&BackupObject::Repository { app, repository })?;
+        }
+    }
+    Ok(())
 }
 
 /// Oldest first: lists are sorted by when their rows were made, and are to have the same order after a restore.
@@ -121,15 +145,15 @@ fn each_release(
 }
 
 /// A walk over the objects of one revision.
-struct Walk<'a, W: Write> {
+struct Walk<'a> {
     controller: &'a Controller,
     store: &'a StoreClient,
-    file: Writer<W>,
+    out: &'a mut dyn FnMut(&BackupObject) -> Result<(), ApiError>,
 }
 
-impl<W: Write> Walk<'_, W> {
+impl Walk<'_> {
     fn add(&mut self, object: &BackupObject) -> Result<(), ApiError> {
-        self.file.object(object).map_err(unsent)
+        (self.out)(object)
     }
 
     /// Write each object after those that it refers to, and objects that start jobs last. Returns the layers, each with one of its

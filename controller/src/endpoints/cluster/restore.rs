@@ -8,11 +8,13 @@ use std::collections::BTreeSet;
 use api::cell::{LINKS, TASKS};
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::controller::{
-    BackupFormation, BackupHead, BackupObject, ClusterRestore, DomainMigration, NewArtifact, NewSink, NewTask, Restored,
+    BackupFormation, BackupHead, BackupObject, ClusterRestore, DomainMigration, NewArtifact, NewSink, NewTask,
+    Repository, Restored,
 };
 use api::objects::{
     APP_NAMES, APP_NETWORKS, APPS, ARTIFACTS, DELETING, DEPLOYMENTS, FORMATIONS, KEEP_SETTING, LATEST, NETWORK,
-    PROVIDERS, RELEASES, RESOURCES, RESTORES, ROUTES, SETTINGS, SINKS, SSH_KEYS, TOKEN_NAMES, TOKENS, TokenRecord,
+    PROVIDERS, RELEASES, REPOSITORIES, RESOURCES, RESTORES, ROUTES, SETTINGS, SINKS, SSH_KEYS, TOKEN_NAMES, TOKENS,
+    TokenRecord,
 };
 use controller_core::{retention, validate};
 use rpc_server::serve::Call;
@@ -20,6 +22,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use store_client::table::Table;
 use types::app::{App, Artifact, Deployment, Release, SshKey};
+use types::datastore::{Datastore, Source};
 use types::network::{AppNetwork, NetworkPolicy};
 use types::provider::{Provider, Resource};
 use types::retention::ClusterRetention;
@@ -84,7 +87,7 @@ pub(crate) fn end(controller: &Controller, call: &Call) -> Result<ClusterRestore
 }
 
 /// A caller cannot create keys or tokens that outlast its own credential, and a backup may contain some.
-fn check_caller(call: &Call) -> Result<(), ApiError> {
+pub(super) fn check_caller(call: &Call) -> Result<(), ApiError> {
     if call.by().ends_ms == 0 {
         return Ok(());
     }
@@ -101,7 +104,11 @@ fn under_way(controller: &Controller, call: &Call) -> Result<ClusterRestore, Api
 
 /// `POST /restores/:backup/objects`
 pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject) -> Result<Restored, ApiError> {
-    under_way(controller, call)?;
+    if call.flag("partial") {
+        check_caller(call)?;
+    } else {
+        under_way(controller, call)?;
+    }
     let target = Target { controller, call };
     match object {
         BackupObject::Keep(kept) => target.keep(kept),
@@ -116,7 +123,11 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
         BackupObject::Certificate { domain, certificate } => target.certificate(domain, certificate),
         BackupObject::Provider(provider) => target.provider(provider),
         BackupObject::Resource(resource) => target.resource(resource),
-        BackupObject::Datastore(wanted, release) => target.datastore(wanted, release.as_str()),
+        BackupObject::Datastore(wanted, release) => target.datastore(wanted, release.as_str(), None),
+        BackupObject::ArchivedDatastore { datastore, release, at_ms } => {
+            target.datastore(datastore, release.as_str(), Some(Source::Backup(*at_ms)))
+        }
+        BackupObject::Repository { app, repository } => target.repository(app, repository),
         BackupObject::Sink(sink) => target.sink(sink),
         BackupObject::Key(key) => target.key(key),
         BackupObject::Token(record) => target.token(record),
@@ -183,6 +194,7 @@ impl Target<'_> {
         app.wake.values().try_for_each(|wake| validate::idle("wake", wake.idle_s))?;
         let app = App { release: None, ..app.clone() };
         self.if_absent(&APPS, &[id], || {
+            records::trash::check_absent(store, id)?;
             if DELETING.get(store, &[id])?.is_some() {
                 let error = ApiError::retryable(Code::Conflict, format!("app {} is still being deleted", app.name));
                 return Err(error.hint("wait a minute"));
@@ -215,7 +227,8 @@ impl Target<'_> {
             let app = self.owner(&release.app_id)?;
             if lookup::by_version(&controller.store, &app, release.version)?.is_some() {
                 let text = format!("app {} got another v{} during the restore", app.name, release.version);
-                return Err(ApiError::new(Code::Conflict, text).hint("delete the app to restore it from the backup"));
+                return Err(ApiError::new(Code::Conflict, text)
+                    .hint("delete the app with --purge to restore it from the backup"));
             }
             images::check_release(release, &controller.artifacts(release)?)?;
             operations::releases::check_services(&app, release)?;
@@ -312,6 +325,7 @@ impl Target<'_> {
     fn resource(&self, resource: &Resource) -> Result<Restored, ApiError> {
         validate::env("env", &resource.env)?;
         self.if_absent(&RESOURCES, &[resource.id.as_str()], || {
+            records::trash::check_absent(&self.controller.store, resource.id.as_str())?;
             resources::find_provider(self.controller, resource.provider.as_str())?;
             let mut sealed = Resource { unwanted: false, ..resource.clone() };
             secrets::seal_resource(self.controller, &mut sealed)?;
@@ -319,11 +333,18 @@ impl Target<'_> {
         })
     }
 
-    fn datastore(&self, wanted: &types::datastore::Datastore, release: &str) -> Result<Restored, ApiError> {
+    fn repository(&self, app: &AppId, repository: &Repository) -> Result<Restored, ApiError> {
+        self.if_absent(&REPOSITORIES, &[app.as_str()], || {
+            self.owner(app)?;
+            whole(Change::new().with(|txn| REPOSITORIES.put_in(txn, &[app.as_str()], repository)))
+        })
+    }
+
+    fn datastore(&self, wanted: &Datastore, release: &str, archived: Option<Source>) -> Result<Restored, ApiError> {
         self.if_absent(&api::datastore::WANTED, &[wanted.app.as_str(), api::datastore::WANTED_ID], || {
             let app = self.owner(&wanted.app)?;
             let release = self.controller.release_of(&app, release)?.value;
-            let (change, warning) = datastores::restore(self.controller, app, &release, wanted)?;
+            let (change, warning) = datastores::restore(self.controller, app, &release, wanted, archived)?;
             Ok((change, Restored { warning }))
         })
     }
