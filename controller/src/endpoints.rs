@@ -17,4 +17,5 @@ mod releases;
 mod resources;
 pub(crate) mod routes;
 pub(crate) mod table;
+mod trash;
 mod volumes;

@@ -10,4 +10,6 @@ pub(crate) mod imports;
 pub(crate) mod resource_operations;
 pub(crate) mod resources;
 pub(crate) mod sleep;
+pub(crate) mod trash;
+pub(crate) mod volume_moves;
 mod watch;

@@ -14,3 +14,5 @@ pub(crate) mod releases;
 pub(crate) mod resources;
 pub(crate) mod stack;
 pub(crate) mod system;
+pub(crate) mod trash;
+pub(crate) mod volume_moves;

@@ -19,3 +19,4 @@ pub(crate) mod resources;
 pub(crate) mod routes;
 pub(crate) mod secrets;
 pub(crate) mod state;
+pub(crate) mod trash;

@@ -99,9 +99,12 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
     sleep::run(&controller).map_err(RunError::Thread)?;
     crate::loops::imports::run(&controller).map_err(RunError::Thread)?;
     crate::loops::resource_operations::run(&controller).map_err(RunError::Thread)?;
+    crate::loops::volume_moves::run(&controller).map_err(RunError::Thread)?;
     // Providers may be slow, and nothing else waits for them.
     let collector = Arc::clone(&controller);
     os::thread::spawn("resources", move || resources::run(&collector)).map_err(RunError::Thread)?;
+    let collector = Arc::clone(&controller);
+    os::thread::spawn("trash", move || crate::loops::trash::run(&collector)).map_err(RunError::Thread)?;
     let keeper = Arc::clone(&controller);
     os::thread::spawn("seats", move || datastores::run(&keeper)).map_err(RunError::Thread)?;
     deployments::mend_lists(&controller.store).map_err(RunError::Store)?;

@@ -8,6 +8,7 @@ use types::Fault;
 use types::app::{App, META_SYSTEM_APP};
 
 use crate::access::key;
+use crate::data::trash::{self, Purge};
 use crate::routes::acme;
 use crate::support::context::{Context, REMOTE, no_app, route_url};
 use crate::support::git_remote::{self, Receiver};
@@ -36,6 +37,8 @@ pub(crate) struct Delete {
     /// Skip the confirmation
     #[arg(short, long)]
     yes: bool,
+    #[command(flatten)]
+    purge: Purge,
 }
 
 #[derive(Debug, Args)]
@@ -135,11 +138,13 @@ pub(crate) fn delete(context: &Context, args: &Delete) -> Result<()> {
         Some(name) => name.clone(),
         None => context.app_name()?,
     };
-    let app = find(&controller, &name)?;
+    let app = find(&controller, &name).map_err(|error| trash::with_deleted_hint(&controller, &name, error))?;
     if !args.yes {
-        confirm(&format!("deleting {} with its releases, routes, databases and volumes", app.name), app.name.as_str())?;
+        let doing =
+            format!("deleting {}{} with its releases, routes, databases and volumes", app.name, args.purge.adverb());
+        confirm(&doing, app.name.as_str())?;
     }
-    let gone = controller.call(&endpoints::APP_DELETE, &[app.id.as_str()], &())?;
+    let gone = controller.call_query(&endpoints::APP_DELETE, &[app.id.as_str()], args.purge.query(), &())?;
     if context.format == Format::Json {
         return term::json(&gone);
     }
@@ -148,6 +153,7 @@ pub(crate) fn delete(context: &Context, args: &Delete) -> Result<()> {
         "Deleted {} with {} routes{resources} and {} releases; {} jobs are stopping",
         app.name, gone.routes, gone.releases, gone.jobs
     ));
+    args.purge.explain(&controller, |entry| entry.id == gone.id);
     Ok(())
 }
 

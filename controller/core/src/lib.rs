@@ -34,4 +34,6 @@ pub mod names;
 pub mod resource_operation;
 pub mod retention;
 pub mod sleep;
+pub mod trash;
 pub mod validate;
+pub mod volume_move;

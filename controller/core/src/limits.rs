@@ -123,7 +123,8 @@ pub const LET_GO_WAIT: Duration = Duration::from_secs(10);
 
 /// Default retention. A release holds a whole environment, and each build has a slug, which is the main use of disk. An event
 /// stream that was disconnected for longer restarts.
-pub const KEPT: EffectiveRetention = EffectiveRetention { releases: 50, builds: 10, events: 2_000, event_days: 30 };
+pub const KEPT: EffectiveRetention =
+    EffectiveRetention { releases: 50, builds: 10, events: 2_000, event_days: 30, trash_days: 7 };
 
 /// Number of most recent deployments retained per app.
 pub const DEPLOYMENTS_MAX: usize = 50;

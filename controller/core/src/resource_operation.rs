@@ -103,7 +103,7 @@ pub enum Step {
     Deploy(usize),
     /// Store: write the new credentials to the resource, and enter `Revoking`.
     SaveCredentials,
-    /// Store: detach the resource from all apps, mark it for deletion, and enter `Deleting`.
+    /// Store: detach the resource from all apps, mark it for deletion or move it to the trash, and enter `Deleting`.
     MarkForDeletion,
     /// Store: record the failure, detach the resource, mark it for deletion unless another app has it, and enter `Deleting`.
     Undo(Cause),

@@ -47,6 +47,7 @@ pub fn of_cluster(told: &ClusterRetention) -> EffectiveRetention {
         builds: told.apps.builds.unwrap_or(KEPT.builds),
         events: told.events.unwrap_or(KEPT.events),
         event_days: told.event_days.unwrap_or(KEPT.event_days),
+        trash_days: told.trash_days.unwrap_or(KEPT.trash_days),
     }
 }
 
@@ -60,6 +61,7 @@ pub fn check(wanted: &ClusterRetention) -> Result<(), Invalid> {
         ("builds", wanted.apps.builds, KEPT_MAX.builds),
         ("events", wanted.events, KEPT_MAX.events),
         ("event_days", wanted.event_days, KEPT_MAX.event_days),
+        ("trash_days", wanted.trash_days, KEPT_MAX.trash_days),
     ];
     match all.into_iter().find(|(_, wanted, most)| wanted.is_some_and(|wanted| wanted > *most)) {
         Some((field, _, most)) => Err(Invalid::new(field, format!("must be at most {most}"))),

@@ -203,12 +203,17 @@ pub(crate) fn set_meta(controller: &Controller, call: &Call, new: &MetaUpdate) -
     })
 }
 
-/// The first transaction hides the app and removes its desired state. Further ones remove the rest, the name last; garbage collection
-/// finishes them if this controller dies in between.
+/// The first transaction hides the app and removes its desired state. Further ones move the rest to the trash or
+/// remove it, the name last. The leader finishes them if this controller dies in between.
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
     let app = controller.app(call.param(0))?.value;
     if api::objects::RESOURCES.get(&controller.store, &[app.id.as_str()])?.is_some() {
         datastores::refuse(&app, "resource remove")?;
     }
-    operations::apps::remove(controller, call.into(), &app)
+    if !call.flag("purge") {
+        return operations::trash::delete::app(controller, call.into(), &app);
+    }
+    let deleted = operations::apps::remove(controller, call.into(), &app)?;
+    operations::trash::purge::belongings(controller, call.into(), &app.id)?;
+    Ok(deleted)
 }

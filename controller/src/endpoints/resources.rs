@@ -4,6 +4,7 @@
 //! provider returns the resource that it already created.
 
 pub(crate) mod datastores;
+pub(crate) mod export;
 pub(crate) mod operation;
 
 use api::controller::{Deleted, KnownResource, NewProvider, NewResource};
@@ -22,7 +23,7 @@ use crate::records::change::{Caller, Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::resources::{self, ROWS_PER_TXN};
 use crate::records::state::Controller;
-use crate::records::{permissions, secrets};
+use crate::records::{permissions, secrets, trash};
 
 pub(crate) fn provider(controller: &Controller, call: &Call) -> Result<Provider, ApiError> {
     resources::find_provider(controller, call.param(0))
@@ -59,7 +60,13 @@ pub(crate) fn forget(controller: &Controller, call: &Call) -> Result<Deleted, Ap
             let text = format!("provider {} has {} resources", provider.name, made.len());
             return Err(Fault::ProviderInUse.error(text));
         }
-        if made.len() > ROWS_PER_TXN {
+        let deleted = trash::of_provider(&controller.store, &provider.id)?;
+        if !deleted.is_empty() && !call.flag("force") {
+            let text = format!("provider {} has {} resources in the trash", provider.name, deleted.len());
+            let hint = "`slipway trash purge NAME` deletes one at the provider; --force leaves them there";
+            return Err(Fault::ProviderInUse.error(text).hint(hint));
+        }
+        if made.len() + deleted.len() > ROWS_PER_TXN {
             return Err(ApiError::new(
                 Code::OverLimit,
                 format!("provider {} has more than {ROWS_PER_TXN} resources", provider.name),
@@ -68,7 +75,8 @@ pub(crate) fn forget(controller: &Controller, call: &Call) -> Result<Deleted, Ap
         }
         let change = Change::new().with(|txn| txn.delete(&PROVIDERS.key(&[provider.id.as_str()])));
         let change = made.iter().fold(change, |change, row| change.with(|txn| txn.delete(&RESOURCES.key(&[&row.id]))));
-        let count = u32::try_from(made.len()).unwrap_or(u32::MAX);
+        let change = deleted.iter().fold(change, trash::remove);
+        let count = u32::try_from(made.len() + deleted.len()).unwrap_or(u32::MAX);
         let deleted = Deleted { id: provider.id.to_string(), resources: count, ..Deleted::default() };
         Ok((change.tell(None, "provider_deletion", provider.id.as_str(), json(&provider)), deleted))
     })?;
@@ -124,12 +132,15 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewResource) ->
     let provider = resources::find_provider(controller, call.param(0))?;
     let id = ResourceId::parse(&new_id(&new.id)?).expect("a UUID is an id");
     let for_apps = apps(controller, call, &new.apps)?;
+    // Checked before and after the lookup, so that a concurrent delete or undelete cannot hide the id from both.
+    trash::check_absent(&controller.store, id.as_str())?;
     if let Some(row) = RESOURCES.get(&controller.store, &[id.as_str()])? {
         // A retry after a lost response.
         let ids: Vec<AppId> = for_apps.into_iter().map(|app| app.id).collect();
         let same = row.value.provider == provider.id && row.value.apps == ids;
         return if same { secrets::open_resource(controller, row.value) } else { Err(id_taken("resource", &row.id)) };
     }
+    trash::check_absent(&controller.store, id.as_str())?;
     let made = provider::make(controller, &Caller::of(call), &provider, &id, &new.config)?;
     let external = made.id.clone();
     let known = KnownResource { external_id: made.id, env: made.env, apps: new.apps.clone() };
@@ -165,6 +176,7 @@ fn write(
             let same = row.value.provider == provider.id && row.value.external_id == known.external_id;
             return if same { Ok((Change::new(), row.value)) } else { Err(id_taken("resource", &row.id)) };
         }
+        trash::check_absent(&controller.store, id.as_str())?;
         // It may have been removed while it was at work.
         let provider = resources::find_provider(controller, provider.id.as_str())?;
         let mut resource = Resource {
@@ -202,6 +214,20 @@ pub(crate) fn rotate(controller: &Controller, call: &Call) -> Result<Resource, A
 }
 
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
+    if call.flag("purge") {
+        return purge(controller, call);
+    }
+    let (resource, _) = controller.writer.commit(call, || {
+        let resource = operations::resources::find(controller, call)?.1.value;
+        operations::resources::check_all(controller, call.by(), &resource)?;
+        let change =
+            operations::trash::delete::resource(controller, Change::new(), call.into(), resource.clone(), None);
+        Ok((change?, resource))
+    })?;
+    secrets::open_resource(controller, resource)
+}
+
+fn purge(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
     let (provider, row) = operations::resources::find(controller, call)?;
     operations::resources::check_all(controller, call.by(), &row.value)?;
     provider::remove(controller, &provider, &row.value.external_id)?;

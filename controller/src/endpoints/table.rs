@@ -11,13 +11,14 @@ use types::{ApiError, Code};
 
 use crate::endpoints::access::{audit, keys, tokens};
 use crate::endpoints::apps::{self, garbage, links};
-use crate::endpoints::cluster::{backup, network, restore, sinks, status};
+use crate::endpoints::cluster::{backup, network, restore, scheduled_backups, sinks, status};
 use crate::endpoints::formations::{self, autoscale, expanded};
 use crate::endpoints::images::{self, artifacts, download, upload};
 use crate::endpoints::jobs::{self, attach, logs, placement, tasks, usage};
 use crate::endpoints::releases::{self, builds, history, plans, stack};
 use crate::endpoints::resources::{self, datastores, operation};
 use crate::endpoints::routes::{self, acme, domain, maintenance, traffic};
+use crate::endpoints::trash;
 use crate::endpoints::volumes::{self, storage};
 use crate::endpoints::{deployments, events, grpc, imports};
 use crate::records;
@@ -97,10 +98,24 @@ fn with_storage(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::RESTORE_BEGIN, |c, call, body| restore::begin(c, call, &body))
         .on(&endpoints::RESTORE_OBJECT, |c, call, body| restore::object(c, call, &body))
         .on(&endpoints::RESTORE_END, |c, call, ()| restore::end(c, call))
+        .lines(&endpoints::BACKUP_OBJECTS, |c, call, (), out| backup::objects(c, call, out))
+        .on(&endpoints::BACKUPS, |c, _, ()| scheduled_backups::status(c))
+        .on(&endpoints::BACKUPS_OFF, |c, call, ()| scheduled_backups::turn_off(c, call))
+        .on(&endpoints::BACKUP_KEY, |c, call, ()| scheduled_backups::key(c, call))
+        .on(&endpoints::BACKUP_OPERATION_START, scheduled_backups::start)
+        .on(&endpoints::BACKUP_OPERATION, |c, call, ()| scheduled_backups::operation(c, call))
+        .on(&endpoints::BACKUP_OPERATION_CANCEL, |c, call, ()| scheduled_backups::cancel(c, call))
+        .on(&endpoints::VOLUME_RESTORE, |c, call, body| scheduled_backups::restore_volume(c, call, &body))
         .on(&endpoints::STORAGE, |c, call, ()| storage::list(c, call))
         .lines(&endpoints::VOLUME_CREATE, |c, call, body, out| storage::create(c, call, &body, out))
         .on(&endpoints::VOLUME_DELETE, |c, call, ()| storage::delete(c, call))
+        .on(&endpoints::VOLUME_MOVE_START, |c, call, body| volumes::moves::start(c, call, &body))
+        .on(&endpoints::VOLUME_MOVE_CANCEL, |c, call, ()| volumes::moves::cancel(c, call))
+        .on(&endpoints::VOLUME_MOVE, |c, call, ()| volumes::moves::one(c, call))
         .lines(&endpoints::SNAPSHOT_CREATE, |c, call, body, out| storage::snapshot(c, call, &body, out))
+        .on(&endpoints::TRASH, |c, call, ()| trash::list(c, call))
+        .on(&endpoints::TRASH_UNDELETE, |c, call, body| trash::undelete(c, call, &body))
+        .on(&endpoints::TRASH_PURGE, |c, call, ()| trash::purge(c, call))
         .on(&endpoints::SNAPSHOT_DELETE, |c, call, ()| storage::delete_snapshot(c, call))
 }
 
@@ -152,6 +167,9 @@ fn with_resources(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::DATASTORE, |c, call, ()| datastores::status(c, call))
         .on(&endpoints::DATASTORE_CHANGE, |c, call, body| datastores::change(c, call, &body))
         .on(&endpoints::DATASTORE_TOOL, datastores::tool)
+        .on(&endpoints::DATASTORE_LOGINS, |c, call, ()| datastores::postgres::logins(c, call))
+        .raw(&endpoints::DATASTORE_CONNECT, datastores::postgres::connect)
+        .raw(&endpoints::DATASTORE_EXPORT, resources::export::get)
         .lines(&endpoints::DATASTORE_LOG, |c, call, (), out| datastores::log(c, call, out))
         .on(&endpoints::RESOURCE_ATTACH, |c, call, ()| resources::attach(c, call))
         .on(&endpoints::RESOURCE_DETACH, |c, call, ()| resources::detach(c, call))

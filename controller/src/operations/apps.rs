@@ -1,17 +1,17 @@
-//! Deletes an app and everything that belongs to it.
+//! Deletes an app and everything that belongs to it permanently. `trash` shares the first steps.
 
 use api::cell::{self, ONEOFFS};
 use api::controller::Deleted;
 use api::discovery::SHARES;
 use api::objects::{
     ACTIVE_DEPLOYMENTS, APP_NAMES, APP_RELEASES, APPS, BUILDS, DELETING, DEPLOYMENTS, FORMATIONS, QUEUED_DEPLOYMENTS,
-    QUEUED_SCALES, RELEASES, REPOSITORIES, SCALES, SERVICES,
+    QUEUED_SCALES, RELEASES, REPOSITORIES, SCALES, SERVICES, TRASH,
 };
 use store_client::{Repeat, StoreClient, Txn};
 use types::app::App;
 use types::cell::{OneOff, VolumeHome};
 use types::host::StopOrder;
-use types::{ApiError, Fault, VolumeName};
+use types::{ApiError, Code, Fault, VolumeName};
 
 use crate::operations::garbage;
 use crate::records::change::{By, Change, json};
@@ -27,58 +27,73 @@ const ROWS_PER_TXN: usize = 60;
 /// Routes removed in one transaction: three rows and an event each.
 const ROUTES_PER_TXN: usize = 24;
 
-/// The same on anybody's word.
+/// Delete an app permanently.
 pub(crate) fn remove(controller: &Controller, by: By<'_>, app: &App) -> Result<Deleted, ApiError> {
-    let store = &controller.store;
-    let (deleted, _) = controller.writer.commit(by, || {
-        let app = lookup::find_app_by_id(store, &app.id)?.ok_or_else(|| lookup::no_such_app(app.name.as_str()))?.value;
-        if is_system(&app) {
-            let error = Fault::PartOfPlatform.error(format!("app {} is a part of the platform", app.name));
-            return Err(error.hint("`slipway host stop --purge` removes all of the platform"));
-        }
-        let id = app.id.as_str();
-        let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        let asked = ONEOFFS.list(store, &[])?.0.into_iter().map(|row| row.value);
-        let asked = asked.filter(|one| one.spec.app == app.id && one.stop.is_none()).count();
-        let claims = cell::CLAIMS.list(store, &[])?.0.into_iter().map(|row| row.value.spec);
-        let claimed = claims.filter(|spec| spec.app == app.id && spec.release.is_some()).count();
-        let routes = routes::of_app(store, &app)?;
-        let releases: Vec<_> = APP_RELEASES.list(store, &[id])?.0.into_iter().map(|row| row.value).collect();
-        let resources = resources::of_app_alone(store, &app)?;
-        let deleted = Deleted {
-            id: app.id.to_string(),
-            routes: count(routes.len()),
-            jobs: count(asked + claimed),
-            releases: count(releases.len()),
-            resources: count(resources.len()),
-        };
-        let change = Change::new().with(|txn| {
-            DELETING
-                .put_in(txn, &[id], &app)
-                .delete(&APPS.key(&[id]))
-                .delete(&ACTIVE_DEPLOYMENTS.key(&[id]))
-                .delete(&cell::LINKS.key(&[id]))
-                .delete(&api::objects::APP_NETWORKS.key(&[id]))
-                .delete_prefix(&FORMATIONS.key(&[id, ""]))
-                .delete_prefix(&cell::TASKS.key(&[id, ""]))
-                .delete_prefix(&cell::TASK_PROGRESS.key(&[id, ""]))
-                .delete_prefix(&cell::FORMATIONS.key(&[id, ""]))
-                .delete_prefix(&api::discovery::WANTED.key(&[id, ""]))
-                .delete_prefix(&SCALES.key(&[id, ""]))
-                .delete_prefix(&QUEUED_DEPLOYMENTS.key(&[id, ""]))
-                .delete(&QUEUED_SCALES.key(&[id]))
-                .delete(&REPOSITORIES.key(&[id]))
-                .delete_prefix(&BUILDS.key(&[id, ""]))
-        });
-        let change = sinks::leave(controller, change, &app.id)?;
-        let news = flynn::app_deleted(&deleted, &routes, &releases, &resources);
-        let change = change.tell(Some(&app.id), "app_deletion", id, json(&news));
-        Ok((change, (deleted, app)))
+    let ((deleted, app), _) = controller.writer.commit(by, || {
+        let (change, deleted, app) = hide(&controller.store, Change::new(), app)?;
+        Ok((erase(controller, change, &app)?, (deleted, app)))
     })?;
-    let (deleted, app) = deleted;
     remove_rest(controller, &app)?;
     log::info!(id:% = app.id, routes = deleted.routes, releases = deleted.releases; "app deleted");
     Ok(deleted)
+}
+
+/// Add the first step of every deletion to a change: the app cannot be found, and its formations and deployments end.
+/// Also returns the counts for the caller, and the app's current record.
+pub(crate) fn hide(store: &StoreClient, change: Change, app: &App) -> Result<(Change, Deleted, App), ApiError> {
+    let app = lookup::find_app_by_id(store, &app.id)?.ok_or_else(|| lookup::no_such_app(app.name.as_str()))?.value;
+    if is_system(&app) {
+        let error = Fault::PartOfPlatform.error(format!("app {} is a part of the platform", app.name));
+        return Err(error.hint("`slipway host stop --purge` removes all of the platform"));
+    }
+    let id = app.id.as_str();
+    if TRASH.get(store, &[id])?.is_some() {
+        let text = format!("app {} is still being undeleted", app.name);
+        return Err(ApiError::retryable(Code::Conflict, text).hint("try again in a few seconds"));
+    }
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    let asked = ONEOFFS.list(store, &[])?.0.into_iter().map(|row| row.value);
+    let asked = asked.filter(|one| one.spec.app == app.id && one.stop.is_none()).count();
+    let claims = cell::CLAIMS.list(store, &[])?.0.into_iter().map(|row| row.value.spec);
+    let claimed = claims.filter(|spec| spec.app == app.id && spec.release.is_some()).count();
+    let routes = routes::of_app(store, &app)?;
+    let releases: Vec<_> = APP_RELEASES.list(store, &[id])?.0.into_iter().map(|row| row.value).collect();
+    let resources = resources::of_app_alone(store, &app)?;
+    let deleted = Deleted {
+        id: app.id.to_string(),
+        routes: count(routes.len()),
+        jobs: count(asked + claimed),
+        releases: count(releases.len()),
+        resources: count(resources.len()),
+    };
+    let change = change.with(|txn| {
+        txn.delete(&APPS.key(&[id]))
+            .delete(&ACTIVE_DEPLOYMENTS.key(&[id]))
+            .delete(&cell::LINKS.key(&[id]))
+            .delete(&api::objects::APP_NETWORKS.key(&[id]))
+            .delete_prefix(&FORMATIONS.key(&[id, ""]))
+            .delete_prefix(&cell::FORMATIONS.key(&[id, ""]))
+            .delete_prefix(&api::discovery::WANTED.key(&[id, ""]))
+            .delete_prefix(&SCALES.key(&[id, ""]))
+            .delete_prefix(&QUEUED_DEPLOYMENTS.key(&[id, ""]))
+            .delete(&QUEUED_SCALES.key(&[id]))
+    });
+    let event = flynn::app_deleted(&deleted, &routes, &releases, &resources);
+    Ok((change.tell(Some(&app.id), "app_deletion", id, json(&event)), deleted, app))
+}
+
+/// Add the step that makes the deletion of a hidden app permanent. [`remove_rest`] follows it.
+pub(crate) fn erase(controller: &Controller, change: Change, app: &App) -> Result<Change, ApiError> {
+    let id = app.id.as_str();
+    let change = change.with(|txn| {
+        DELETING
+            .put_in(txn, &[id], app)
+            .delete_prefix(&cell::TASKS.key(&[id, ""]))
+            .delete_prefix(&cell::TASK_PROGRESS.key(&[id, ""]))
+            .delete(&REPOSITORIES.key(&[id]))
+            .delete_prefix(&BUILDS.key(&[id, ""]))
+    });
+    sinks::leave(controller, change, &app.id)
 }
 
 /// Remove the remains of an app that is being deleted. Safe to repeat and to run concurrently.
@@ -89,7 +104,7 @@ pub(crate) fn remove_rest(controller: &Controller, app: &App) -> Result<(), ApiE
     while controller.writer.commit(By::Platform, || resources::let_go(store, app))?.0 {}
     while controller.writer.commit(By::Platform, || some_jobs(store, app))?.0 {}
     // After its jobs: none is placed any more that could bring another volume.
-    while controller.writer.commit(By::Platform, || some_volumes(store, app))?.0 {}
+    while controller.writer.commit(By::Platform, || discard_volumes(store, |name| name.is_of(&app.id)))?.0 {}
     let releases: Vec<_> = RELEASES.list(store, &[])?.0.into_iter().filter(|row| row.value.app_id == app.id).collect();
     for part in releases.chunks(ROWS_PER_TXN) {
         let txn = part.iter().fold(Txn::new(), |txn, row| txn.delete(&RELEASES.key(&[&row.id])));
@@ -126,7 +141,7 @@ fn some_routes(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiErro
 }
 
 /// Stop some of the jobs that an app asked for once; whether there were any.
-fn some_jobs(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiError> {
+pub(crate) fn some_jobs(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiError> {
     let mut change = Change::new();
     let mut rows = ONEOFFS.list(store, &[])?.0;
     rows.retain(|row| row.value.spec.app == app.id && row.value.stop.is_none());
@@ -138,10 +153,13 @@ fn some_jobs(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiError>
     Ok((change, !rows.is_empty()))
 }
 
-/// Tell the hosts that some of an app's volumes are not wanted any more; whether there were any.
-fn some_volumes(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiError> {
+/// Mark some of the selected volumes for deletion by their hosts; whether there were any.
+pub(crate) fn discard_volumes(
+    store: &StoreClient,
+    is_selected: impl Fn(&VolumeName) -> bool,
+) -> Result<(Change, bool), ApiError> {
     let mut rows = cell::VOLUMES.list(store, &[])?.0;
-    let is_ours = |name: &str| VolumeName::parse(name).is_ok_and(|name| name.is_of(&app.id));
+    let is_ours = |name: &str| VolumeName::parse(name).is_ok_and(|name| is_selected(&name));
     rows.retain(|row| !row.value.unwanted && is_ours(&row.id));
     let mut change = Change::new();
     for row in rows.iter().take(ROWS_PER_TXN) {
@@ -153,7 +171,7 @@ fn some_volumes(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiErr
 }
 
 /// Let go of some of an app's services; whether there were any.
-fn some_services(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiError> {
+pub(crate) fn some_services(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiError> {
     let mut rows = SERVICES.list(store, &[])?.0;
     rows.retain(|row| row.value == app.id);
     let some = rows.iter().take(ROWS_PER_TXN);

@@ -39,7 +39,12 @@ pub(crate) fn blank(id: AppId, name: AppName) -> App {
 
 /// The change that makes an app and gives it its name.
 pub(crate) fn add(app: &App) -> Change {
-    Change::new().with(|txn| put(txn, app)).with(|txn| APP_NAMES.put_in(txn, &[app.name.as_str()], &app.id)).tell(
+    add_to(Change::new(), app)
+}
+
+/// The same as a part of another change.
+pub(crate) fn add_to(change: Change, app: &App) -> Change {
+    change.with(|txn| put(txn, app)).with(|txn| APP_NAMES.put_in(txn, &[app.name.as_str()], &app.id)).tell(
         Some(&app.id),
         "app",
         app.id.as_str(),

@@ -209,8 +209,11 @@ fn app_keeps_as_many_releases_as_it_was_told() {
     assert_eq!(refusal(meta("many")).code, Code::Validation);
     meta("2").unwrap();
     assert_eq!(collect(), 1);
-    let change =
-        ClusterRetention { events: Some(100), apps: Retention { builds: Some(1), releases: None }, event_days: None };
+    let change = ClusterRetention {
+        events: Some(100),
+        apps: Retention { builds: Some(1), releases: None },
+        ..Default::default()
+    };
     let kept = world.client.call(&endpoints::KEEP_SET, &[], &change).unwrap();
     assert_eq!((kept.releases, kept.builds, kept.events, kept.event_days), (50, 1, 100, 30));
     assert_eq!(world.client.call(&endpoints::KEEP, &[], &()).unwrap(), kept);

@@ -55,7 +55,8 @@ pub(crate) fn with_storage<S: Send + Sync + 'static>(
 ) -> Service<S> {
     let storage: Arc<Mutex<Storage>> = Arc::default();
     let (of_jobs, of_home) = (store.clone(), store.clone());
-    let [made, gone, listed, kept, seen, dropped] = std::array::from_fn(|_| Arc::clone(&storage));
+    let of_renames = store.clone();
+    let [made, renamed, gone, listed, kept, seen, dropped] = std::array::from_fn(|_| Arc::clone(&storage));
     service
         .on(&endpoints::STATUS, move |_, _, ()| Ok(status(&record)))
         .on(&endpoints::JOBS, move |_, _, ()| jobs(&of_jobs))
@@ -88,6 +89,19 @@ pub(crate) fn with_storage<S: Send + Sync + 'static>(
             }
             out.send(&VolumeProgress::Copied { bytes: 1, entries: 1 })?;
             out.send(&VolumeProgress::Volume(volume(name)))
+        })
+        .on(&endpoints::VOLUME_RENAME, move |_, call, to| {
+            let volumes = &mut renamed.lock().unwrap().volumes;
+            if volumes.contains(&to) {
+                return Err(ApiError::new(types::Code::ObjectExists, format!("volume {to} exists")));
+            }
+            volumes
+                .take(&call.param(0).parse().unwrap())
+                .ok_or_else(|| ApiError::not_found("volume", call.param(0)))?;
+            let home = VolumeHome::on(HostId::parse(HOST).unwrap());
+            VOLUMES.put(&of_renames, &[to.as_str()], &home, None)?;
+            volumes.insert(to);
+            Ok(())
         })
         .on(&endpoints::VOLUME_DELETE, move |_, call, ()| {
             let name = call.param(0).parse().unwrap();

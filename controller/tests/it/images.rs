@@ -212,7 +212,9 @@ fn image_stays_while_it_is_used_and_takes_its_own_layers_with_it() {
     let remove = |artifact: &Artifact| world.client.call(&endpoints::IMAGE_DELETE, &[artifact.id.as_str()], &());
     let used = refusal(remove(&first));
     assert_eq!((used.code, used.message.as_str()), (Code::Conflict, "image a:1 is used by blog v1"));
-    world.client.call(&endpoints::APP_DELETE, &["blog"], &()).unwrap();
+    let deleted = world.client.call(&endpoints::APP_DELETE, &["blog"], &()).unwrap();
+    assert_eq!(refusal(remove(&first)).message, "image a:1 is used by a deleted app v1");
+    world.client.call(&endpoints::TRASH_PURGE, &[&deleted.id], &()).unwrap();
     wait_until("its releases are gone", LIMIT, || remove(&first).ok());
     assert!(gallery.blobs.stat(&own).unwrap().is_none(), "at once");
     assert!(gallery.blobs.stat(&shared).unwrap().is_some(), "the other image has it");

@@ -31,5 +31,6 @@ mod scaling;
 mod secrets;
 mod sleeps;
 mod system;
+mod trash;
 mod wire;
 mod world;

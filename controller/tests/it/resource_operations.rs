@@ -128,8 +128,9 @@ fn change(action: ResourceAction, added: &ResourceOperation) -> NewResourceOpera
     NewResourceOperation { action, resource: added.resource.to_string(), ..add(Value::Null) }
 }
 
+/// Removals skip the trash, which has tests of its own.
 fn start(client: &Client, app: &str, new: &NewResourceOperation) -> Result<ResourceOperation, CallError> {
-    client.call(&endpoints::RESOURCE_OPERATION_START, &[app], new)
+    client.call_query(&endpoints::RESOURCE_OPERATION_START, &[app], &[("purge", "1")], new)
 }
 
 fn ended(client: &Client, operation: &ResourceOperation) -> ResourceOperation {

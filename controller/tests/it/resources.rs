@@ -26,7 +26,7 @@ pub(crate) struct Databases {
 }
 
 impl Databases {
-    fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.made.lock().unwrap().len()
     }
 }
@@ -91,7 +91,7 @@ fn resource_is_made_once_used_and_removed() {
     let path = |one: &Resource| [one.provider.to_string(), one.id.to_string()];
     let remove = |one: &Resource| {
         let [provider, id] = path(one);
-        world.client.call(&endpoints::RESOURCE_DELETE, &[&provider, &id], &())
+        world.client.call_query(&endpoints::RESOURCE_DELETE, &[&provider, &id], &[("purge", "1")], &())
     };
     assert_eq!(remove(&made).unwrap().env, made.env);
     assert_eq!((databases.count(), links("blog").len()), (1, 1));
@@ -106,7 +106,7 @@ fn resource_is_made_once_used_and_removed() {
     // What only a deleted app used goes with it.
     let used = refusal(world.client.call(&endpoints::PROVIDER_DELETE, &["pg"], &()));
     assert_eq!((used.code, used.fault), (Code::Conflict, Some(Fault::ProviderInUse)));
-    assert_eq!(world.client.call(&endpoints::APP_DELETE, &["shop"], &()).unwrap().resources, 1);
+    assert_eq!(world.purge("shop").resources, 1);
     wait_until("the provider hears of it", LIMIT, || (databases.count() == 0).then_some(()));
     wait_until("it is forgotten", LIMIT, || world.client.call(&endpoints::PROVIDER_DELETE, &["pg"], &()).ok());
     shutdown.ask();

@@ -115,6 +115,11 @@ impl World {
         self.client.call(&endpoints::APP_CREATE, &[], &NewApp { name: Some(name.into()), ..NewApp::default() }).unwrap()
     }
 
+    /// Delete an app permanently.
+    pub(crate) fn purge(&self, name: &str) -> endpoints::Deleted {
+        self.client.call_query(&endpoints::APP_DELETE, &[name], &[("purge", "1")], &()).unwrap()
+    }
+
     pub(crate) fn app_id(&self, name: &str) -> types::AppId {
         self.client.call(&endpoints::APP, &[name], &()).unwrap().id
     }

@@ -116,7 +116,7 @@ fn cluster_image_is_pulled_run_deployed_and_removed() {
     assert!(used.contains("is used by pictures v") && used.contains("(image_in_use)"), "{used}");
     let file = cluster.path("pictures.tar");
     let _ = cluster.slipway(&["export", "--app", "pictures", "-f", file.to_str().unwrap()]).ok();
-    let _ = cluster.slipway(&["delete", "--yes", "pictures"]).ok();
+    let _ = cluster.slipway(&["delete", "--yes", "--purge", "pictures"]).ok();
     for name in [&first, &second] {
         let gone = os::clock::wait_for(ANSWER, || (cluster.slipway(&["image", "rm", name]).code == 0).then_some(()));
         assert!(gone.is_some(), "nothing uses {name} any more");
@@ -127,7 +127,7 @@ fn cluster_image_is_pulled_run_deployed_and_removed() {
     assert_eq!(out.code, 0, "{out}");
     let _ = cluster.wait_answer("pictures", ANSWER);
     assert_eq!(cluster.get("pictures").unwrap().body, "second\n");
-    let _ = cluster.slipway(&["delete", "--yes", "pictures"]).ok();
+    let _ = cluster.slipway(&["delete", "--yes", "--purge", "pictures"]).ok();
     failures(&cluster, &registry);
 }
 
@@ -162,7 +162,7 @@ fn cluster_image_from_a_file_needs_no_registry() {
     let out = cluster.slipway(&["deploy", "hello:1.0", "--app", "filed"]);
     assert_eq!(out.code, 0, "{out}");
     let _ = cluster.wait_answer("filed", ANSWER);
-    let _ = cluster.slipway(&["delete", "--yes", "filed"]).ok();
+    let _ = cluster.slipway(&["delete", "--yes", "--purge", "filed"]).ok();
     let gone = os::clock::wait_for(ANSWER, || (cluster.slipway(&["image", "rm", "hello:1.0"]).code == 0).then_some(()));
     assert!(gone.is_some());
 }

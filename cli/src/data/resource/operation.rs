@@ -34,11 +34,27 @@ pub(super) fn run(
     app: &App,
     provider: &Provider,
     new: &NewResourceOperation,
+    query: &[(&str, &str)],
 ) -> Result<()> {
+    let id = [app.id.as_str()];
+    let started = controller.clone().repeating().call_query(&endpoints::RESOURCE_OPERATION_START, &id, query, new);
+    let operation = started.map_err(|error| explain_old_controller(error, "resource"))?;
+    let deployments = follow(context, controller, provider, operation)?;
+    if deployments == 0 && (new.action != ResourceAction::Remove || app.release.is_some()) {
+        term::note("nothing to change");
+    }
+    Ok(())
+}
+
+/// Show an operation until it ends. Returns the number of its deployments.
+pub(crate) fn follow(
+    context: &Context,
+    controller: &Client,
+    provider: &Provider,
+    mut operation: ResourceOperation,
+) -> Result<usize> {
     let start = os::clock::now();
-    let started = controller.clone().repeating().call(&endpoints::RESOURCE_OPERATION_START, &[app.id.as_str()], new);
-    let mut operation = started.map_err(|error| explain_old_controller(error, "resource"))?;
-    let mut shows_members = new.action == ResourceAction::Add && provider.built_in().is_some();
+    let mut shows_members = operation.action == ResourceAction::Add && provider.built_in().is_some();
     let mut shown = 0;
     loop {
         // Only the operation decides the outcome, so errors in showing its parts are ignored.
@@ -57,13 +73,7 @@ pub(super) fn run(
         os::clock::pause((waited / 40).clamp(Duration::from_millis(20), Duration::from_millis(500)));
         operation = poll(controller, &operation)?;
     }
-    if let Some(error) = operation.error {
-        return Err(error.into());
-    }
-    if shown == 0 && (new.action != ResourceAction::Remove || app.release.is_some()) {
-        term::note("nothing to change");
-    }
-    Ok(())
+    operation.error.map_or(Ok(shown), |error| Err(error.into()))
 }
 
 fn poll(controller: &Client, operation: &ResourceOperation) -> Result<ResourceOperation> {

@@ -77,6 +77,7 @@ pub(crate) fn start(
             config: config.map(Confidential),
             variables: [].into(),
             attempts: 0,
+            preserves_data: new.action == ResourceAction::Remove && !call.flag("purge"),
         };
         Ok((operation::enter(trim(&app, &earlier)?, record, operation.phase), operation))
     })?;

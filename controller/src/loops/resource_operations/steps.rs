@@ -9,8 +9,8 @@ use types::resource_operation::{OperationDeployment, OperationPhase};
 use types::{ApiError, Code, Fault};
 
 use super::observe::{Snapshot, TargetApp};
-use crate::operations::releases;
-use crate::records::change::{Change, json, now_text};
+use crate::operations::{releases, trash};
+use crate::records::change::{By, Change, json, now_text};
 use crate::records::lookup::{find_app_by_id, no_such_app};
 use crate::records::resources::{self, Made, operation};
 use crate::records::secrets;
@@ -26,6 +26,13 @@ pub(super) fn store_step(controller: &Controller, snapshot: &Snapshot) -> Result
             resource.env = snapshot.credentials.clone().expect("the core saves only credentials that were issued");
             secrets::seal_resource(controller, &mut resource)?;
             Ok(operation::enter(resources::put(Change::new(), &resource, "resource"), record, OperationPhase::Revoking))
+        }
+        // With the resource's record gone, the next step is to finish.
+        (Step::MarkForDeletion, Some(resource)) if record.preserves_data => {
+            let caller = operation::caller(&record);
+            let from = Some(&record.operation.app);
+            let change = trash::delete::resource(controller, Change::new(), By::Caller(&caller), resource, from)?;
+            Ok(operation::enter(change, record, OperationPhase::Deleting))
         }
         (Step::MarkForDeletion, Some(mut resource)) => {
             let mut change = Change::new();
@@ -117,10 +124,14 @@ pub(super) fn fail(snapshot: &Snapshot, error: ApiError) -> Change {
     operation::enter(Change::new(), record, OperationPhase::Failed)
 }
 
-/// Take a new resource from its app again.
+/// Take a new resource from its app again. An undeleted one stays, because it holds data.
 pub(super) fn undo(controller: &Controller, snapshot: &Snapshot, mut error: ApiError) -> Result<Change, ApiError> {
     let mut record = snapshot.record.clone();
     let id = record.operation.resource.to_string();
+    if record.preserves_data {
+        let hint = format!("the resource is undeleted; `slipway resource attach {id}` gives the app its variables");
+        return Ok(fail(snapshot, error.also(&hint)));
+    }
     let mut change = Change::new();
     if let Some(mut resource) = snapshot.resource.clone() {
         change = resources::part(&controller.store, change, &mut resource, &record.operation.app)?;

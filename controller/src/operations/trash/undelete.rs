@@ -75,9 +75,11 @@ pub(super) fn check_volumes(store: &StoreClient, record: &TrashRecord) -> Result
         let text = format!("the jobs of {} are still stopping", record.name);
         return Err(ApiError::retryable(Code::Conflict, text).hint("try again when they have stopped"));
     }
+    let hosts = cell::HOSTS.list(store, &[])?.0;
     let mut notes = Vec::new();
     for volume in &record.volumes {
-        if cell::VOLUMES.get(store, &[volume.as_str()])?.is_none_or(|row| row.value.unwanted) {
+        let home = cell::VOLUMES.get(store, &[volume.as_str()])?.filter(|row| !row.value.unwanted);
+        if home.is_none_or(|home| hosts.iter().all(|host| host.value.id != home.value.host)) {
             let name = record.app.as_ref().map_or(volume.as_str(), |deleted| volume.within(&deleted.app.id));
             notes.push(format!("volume {name} of {} was lost with its host", record.name));
         }
