@@ -1,4 +1,4 @@
-//! `pg` and `redis`: an app's datastores.
+//! `pg`, `redis` and `mysql`: an app's datastores.
 
 use std::process::ExitCode;
 
@@ -15,28 +15,18 @@ use types::{ApiError, Fault};
 use crate::data::resource::{self, path};
 use crate::jobs::{log, run};
 use crate::support::context::Context;
-use crate::support::input::confirm;
 use crate::support::term;
 
+mod mysql;
+mod pg;
+mod redis;
 mod show;
+mod snapshots;
 
+pub(crate) use mysql::{Mysql, mysql};
+pub(crate) use pg::{Pg, pg};
+pub(crate) use redis::{Redis, redis};
 pub(crate) use show::await_first;
-
-#[derive(Debug, Args)]
-pub(crate) struct Pg {
-    #[command(flatten)]
-    which: Which,
-    #[command(subcommand)]
-    verb: Option<PgVerb>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Redis {
-    #[command(flatten)]
-    which: Which,
-    #[command(subcommand)]
-    verb: Option<RedisVerb>,
-}
 
 #[derive(Debug, Args)]
 struct Which {
@@ -61,7 +51,7 @@ enum Verb {
     Logs(log::Log),
     /// Show its metrics
     Metrics,
-    /// Change memory, settings, or the number of PostgreSQL members; see docs/postgres.md and docs/redis.md
+    /// Change memory, settings, or the number of PostgreSQL members; see docs/postgres.md, docs/redis.md and docs/mysql.md
     Set {
         /// Settings to change
         #[arg(required = true, value_name = "NAME=VALUE")]
@@ -75,7 +65,7 @@ enum Verb {
         #[arg(value_parser = ["list", "create", "verify", "key"], default_value = "list")]
         what: String,
     },
-    /// Create a copy from its backups, and attach it to the app
+    /// Create a copy of its current data, or of an earlier time, and attach it to the app
     Fork {
         /// The time to restore, with an offset or a time zone; UTC without one
         #[arg(long, value_name = "TIME")]
@@ -92,139 +82,22 @@ enum Verb {
     },
 }
 
-#[derive(Debug, Subcommand)]
-enum RedisVerb {
-    /// Run redis-cli, logged in as the app
-    Cli(Passed),
-    /// Restart it on the latest stack
-    Upgrade,
-    #[command(flatten)]
-    Any(Verb),
-}
-
-#[derive(Debug, Subcommand)]
-enum PgVerb {
-    /// Run psql, logged in as the app. It runs in the cluster, so pass files on standard input
-    Psql(Passed),
-    /// Write a dump to standard output, in the custom format of `pg_dump`
-    Dump(Passed),
-    /// Load such a dump from standard input, in one transaction. It replaces tables of the same names
-    Restore(Passed),
-    #[command(flatten)]
-    Any(Verb),
-    /// Show active sessions and the locks that they wait for
-    Top {
-        /// Show the statements with the most total time instead
-        #[arg(long)]
-        slow: bool,
-    },
-    /// Switch the primary role to the synchronous replica. No data is lost, and clients of the pool only wait
-    Switchover,
-    /// Switch the primary role to a given member
-    Promote {
-        /// Member name, as in `info`: m2
-        #[arg(required_unless_present = "force")]
-        member: Option<types::ProcessType>,
-        /// Abandon unreachable or broken members, and continue from the best remaining one or from the backups. Commits may be lost
-        #[arg(long, conflicts_with = "member")]
-        force: bool,
-        /// Skip the confirmation
-        #[arg(short, long)]
-        yes: bool,
-    },
-    /// Restore the database to a point in time; `fork --at` restores a copy instead
-    Pitr {
-        /// The time to restore: 2026-03-01T14:30:00Z, or with an offset or a time zone
-        time: String,
-        /// Skip the confirmation
-        #[arg(short, long)]
-        yes: bool,
-    },
-    /// Restart the members on the latest stack; if that brings a new major version, rehearse the upgrade to it
-    Upgrade {
-        /// Also use the PostgreSQL binaries of this image: postgres:17
-        #[arg(long, value_name = "NAME")]
-        image: Option<image::Reference>,
-        /// After the rehearsal, upgrade to the new major version. Writes wait meanwhile
-        #[arg(long)]
-        major: bool,
-    },
-}
-
 /// The datastore that is meant.
 struct Chosen<'a> {
     context: &'a Context,
     controller: Client,
     app: App,
+    kind: Kind,
     provider: Provider,
     resource: Resource,
 }
 
-pub(crate) fn redis(context: &Context, args: Redis) -> Result<ExitCode> {
-    let chosen = Chosen::find(context, Kind::Redis, args.which)?;
-    match args.verb.unwrap_or(RedisVerb::Any(Verb::Info)) {
-        RedisVerb::Cli(passed) => return chosen.client(r#"redis-cli --no-auth-warning -u "$URL""#, passed),
-        RedisVerb::Upgrade => chosen.update(None),
-        RedisVerb::Any(verb) => chosen.any(verb),
+impl Verb {
+    /// Run the command on this host alone, if the store has no quorum and the command works without one.
+    fn without_quorum(&self, context: &Context, kind: Kind, which: &Which) -> Option<Result<ExitCode>> {
+        let Verb::Logs(args) = self else { return None };
+        super::local::logs(context, kind, which.resource.as_deref(), args).transpose()
     }
-    .map(|()| ExitCode::SUCCESS)
-}
-
-pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
-    use std::io::IsTerminal as _;
-    let chosen = Chosen::find(context, Kind::Postgres, args.which)?;
-    let ask = |is_sure: bool, what: &str| if is_sure { Ok(()) } else { confirm(what, chosen.app.name.as_str()) };
-    let no_terminal = |hint| Fault::Validation.error("a dump is not for a terminal").hint(hint);
-    match args.verb.unwrap_or(PgVerb::Any(Verb::Info)) {
-        PgVerb::Psql(passed) => return chosen.client(r#"psql -d "$URL""#, passed),
-        PgVerb::Dump(_) if std::io::stdout().is_terminal() => bail!(no_terminal("slipway pg dump > FILE")),
-        PgVerb::Restore(_) if std::io::stdin().is_terminal() => bail!(no_terminal("slipway pg restore < FILE")),
-        PgVerb::Dump(passed) => {
-            return chosen.client(r#"pg_dump -d "$URL" --format=custom --no-owner --no-acl"#, passed);
-        }
-        PgVerb::Restore(passed) => return chosen.client(include_str!("datastore/restore.sh").trim_end(), passed),
-        PgVerb::Any(verb) => chosen.any(verb),
-        PgVerb::Top { slow } => chosen.print(if slow { Tool::Slow } else { Tool::Sessions }),
-        PgVerb::Switchover => chosen.change("Switching over", &DatastoreChange::Switchover(None)),
-        PgVerb::Promote { member: Some(member), .. } => {
-            let seat = api::datastore::slot_of(&member)
-                .ok_or_else(|| ApiError::invalid("member", "must be one such as m2"))?;
-            chosen.change("Switching over", &DatastoreChange::Switchover(Some(seat)))
-        }
-        PgVerb::Promote { yes, .. } => {
-            ask(yes, "abandoning members, with any commits that only they have")?;
-            chosen.change("Continuing with the remaining members", &DatastoreChange::Abandon)
-        }
-        PgVerb::Pitr { time, yes } => {
-            let time = moment(&time)?;
-            let latest_ms = chosen.reaches(time)?;
-            ask(yes, &format!("undoing all commits since {time}"))?;
-            let view = chosen.controller.call(&endpoints::DATASTORE, &path(&chosen.resource), &())?.view;
-            if view.serving().is_some() && view.state.is_some_and(|state| latest_ms < state.epoch) {
-                term::step("Creating a backup, so that this can be undone");
-                chosen.tool(Tool::Backup)?;
-            }
-            let now = os::clock::wall();
-            chosen
-                .change(&format!("Going back to {time}"), &DatastoreChange::Restore(time.to_string()))
-                .inspect(|()| term::note(&format!("undo: slipway pg pitr {now}")))
-        }
-        PgVerb::Upgrade { image, major } => {
-            chosen.update(image.as_ref())?;
-            match chosen.rehearse()? {
-                Some(version) if major => {
-                    chosen.change(&format!("Upgrading to PostgreSQL {version}"), &DatastoreChange::Upgrade)?;
-                    chosen.tool(Tool::Analyze)?;
-                }
-                Some(_) => term::note("next: slipway pg upgrade --major"),
-                None => term::note(
-                    "no newer major version is installed; `slipway stack update` brings fixes, --image another version",
-                ),
-            }
-            Ok(())
-        }
-    }
-    .map(|()| ExitCode::SUCCESS)
 }
 
 /// Parse a typed time, and say so if it is taken as UTC.
@@ -240,7 +113,11 @@ impl<'a> Chosen<'a> {
     fn find(context: &'a Context, kind: Kind, which: Which) -> Result<Chosen<'a>> {
         let controller = context.controller()?;
         let (app, name) = (context.app(&controller)?, kind.as_str());
-        let provider = controller.call(&endpoints::PROVIDER, &[name], &())?;
+        let providers = controller.call(&endpoints::PROVIDERS, &[], &())?;
+        let provider = providers.into_iter().find(|one| one.built_in() == Some(kind)).ok_or_else(|| {
+            ApiError::not_found("built-in provider", name).hint("upgrade the cluster to this version of Slipway")
+        })?;
+        let name = provider.name.as_str();
         let mut all = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?;
         all.retain(|one| one.provider == provider.id);
         if all.is_empty() {
@@ -251,7 +128,7 @@ impl<'a> Chosen<'a> {
         let alias = which.resource.as_deref().unwrap_or(kind.engine().variable_prefix);
         let find = |text| resource::one_of(all.clone(), std::slice::from_ref(&provider), text);
         let resource = find(alias).or_else(|_| find(which.resource.as_deref().unwrap_or(name)))?;
-        Ok(Chosen { context, controller, app, provider, resource })
+        Ok(Chosen { context, controller, app, kind, provider, resource })
     }
 
     fn any(&self, verb: Verb) -> Result<()> {
@@ -282,7 +159,12 @@ impl<'a> Chosen<'a> {
                 let at = at.as_deref().map(moment).transpose()?;
                 match at {
                     Some(time) => self.reaches(time).map(drop)?,
-                    None => self.ensure_backup()?,
+                    None if self.kind.engine().has_log => self.ensure_backup()?,
+                    // The controller backs it up for the fork.
+                    None => {}
+                }
+                if let Some(time) = at.filter(|_| !self.kind.engine().has_log) {
+                    self.announce_backup(time);
                 }
                 let alias = alias.or_else(|| to.is_none().then(|| "FORK".to_owned()));
                 let app =
@@ -325,7 +207,13 @@ impl<'a> Chosen<'a> {
 
     /// Run a client of the datastore's own version as a job of the app: it can do nothing that the app cannot.
     fn client(&self, line: &str, passed: Passed) -> Result<ExitCode> {
-        let status = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?;
+        self.client_on(None, line, passed)
+    }
+
+    /// Run a client on this artifact, or else on those of the datastore.
+    fn client_on(&self, artifact: Option<types::ArtifactId>, line: &str, passed: Passed) -> Result<ExitCode> {
+        let mut status = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?;
+        status.artifacts = artifact.map_or(status.artifacts, |artifact| vec![artifact]);
         let (tty, (tty_columns, tty_lines)) = (run::has_terminal(), run::size());
         let url =
             self.resource.env.iter().filter(|(name, _)| name.ends_with("_URL")).min_by_key(|(name, _)| name.len());
@@ -352,16 +240,5 @@ impl<'a> Chosen<'a> {
             .map(|name| anyhow::Ok(run::image_artifact(self.context, &self.controller, name)?.parse()?))
             .transpose()?;
         self.change("Updating the members to the latest binaries", &DatastoreChange::Update(image))
-    }
-
-    /// Rehearse the upgrade on a copy, if there is a newer version. Returns that version.
-    fn rehearse(&self) -> Result<Option<String>> {
-        let newer =
-            self.tool(Tool::Summary)?.rows.into_iter().find(|row| row[0] == "upgrade").map(|row| row[1].clone());
-        if let Some(version) = &newer {
-            term::step(&format!("Rehearsing the upgrade to PostgreSQL {version} on a copy"));
-            self.tool(Tool::Rehearse)?.rows.iter().for_each(|row| term::note(&format!("       {}", row.join(" "))));
-        }
-        Ok(newer)
     }
 }

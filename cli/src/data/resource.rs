@@ -5,17 +5,20 @@ mod operation;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use api::controller::{self as endpoints, NewProvider, NewResourceOperation};
+use api::controller::{self as endpoints, NewDatastore, NewProvider, NewResourceOperation};
 use clap::{Args, Subcommand};
 use rpc::Client;
+use serde_json::Value;
 use types::app::{App, Map};
 use types::provider::{Provider, Resource};
 use types::resource_operation::ResourceAction;
-use types::{ApiError, Fault};
+use types::stack::{Distribution, Layer};
+use types::{ApiError, Digest, Fault};
 
-pub(crate) use self::operation::explain_old_controller;
+pub(crate) use self::operation::{explain_old_controller, follow as follow_operation};
+use crate::data::trash::Purge;
 use crate::releases::deployments::DeployOptions;
-use crate::releases::release;
+use crate::releases::{release, stack};
 use crate::support::context::{Context, named};
 use crate::support::term::{self, Format};
 
@@ -45,6 +48,15 @@ enum Verb {
         /// Call its variable `NAME_URL`, for an app that has several
         #[arg(long = "as", value_name = "NAME")]
         alias: Option<String>,
+        /// For postgres: the major version, 15 to 18; default: the newest
+        #[arg(long = "version", value_name = "N")]
+        major: Option<String>,
+        /// For postgres: the locale that sorts text, such as `de_DE.UTF-8`; default: C.UTF-8
+        #[arg(long, value_name = "NAME")]
+        locale: Option<String>,
+        /// For postgres: offer the extension postgis
+        #[arg(long)]
+        postgis: bool,
     },
     /// Give a resource new credentials, deploy its apps with them, and end the old ones
     Rotate {
@@ -56,6 +68,8 @@ enum Verb {
         /// Do not ask before a database is removed
         #[arg(short, long)]
         yes: bool,
+        #[command(flatten)]
+        purge: Purge,
         /// The NAME of its `NAME_URL`, the first characters of its id, or its provider's name if the app has one of it
         resource: String,
     },
@@ -137,15 +151,10 @@ pub(crate) fn resource(context: &Context, args: Resources) -> Result<()> {
     let providers = controller.call(&endpoints::PROVIDERS, &[], &())?;
     match args.verb.unwrap_or(Verb::List) {
         Verb::List => list(context, &controller, &app, &providers),
-        Verb::Add { provider, settings, plan, alias } => {
-            let mut config = match settings.as_deref().map(serde_json::from_str::<serde_json::Map<_, _>>).transpose() {
-                Ok(config) => config.map(serde_json::Value::Object).unwrap_or_default(),
-                Err(error) => return Err(ApiError::invalid("--settings", &format!("is not JSON: {error}")).into()),
-            };
-            [("plan", plan), ("alias", alias)]
-                .into_iter()
-                .filter(|(_, value)| value.is_some())
-                .for_each(|(name, value)| config[name] = value.into());
+        Verb::Add { provider, settings, plan, alias, major, locale, postgis } => {
+            let texts = [("plan", plan), ("alias", alias), ("version", major), ("locale", locale)];
+            let flags = texts.into_iter().filter_map(|(name, value)| Some((name, value?.into())));
+            let config = config(settings.as_deref(), flags.chain(postgis.then_some(("postgis", true.into()))))?;
             let found = providers.iter().find(|one| one.name == provider || one.id.as_str() == provider);
             let known = Vec::from_iter(providers.iter().map(|one| one.name.as_str())).join(", ");
             let absent = || ApiError::not_found("provider", &provider).hint(format!("there are: {known}"));
@@ -153,23 +162,26 @@ pub(crate) fn resource(context: &Context, args: Resources) -> Result<()> {
         }
         Verb::Rotate { resource } => {
             let found = find(&controller, &app, &providers, &resource)?;
-            change(context, &controller, &app, &found, ResourceAction::Rotate)?;
+            change(context, &controller, &app, &found, ResourceAction::Rotate, Purge::default())?;
             term::note(
                 "the old credentials are revoked; after a rollback to an earlier release, run `slipway resource attach` again",
             );
             Ok(())
         }
-        Verb::Remove { resource, yes } => {
+        Verb::Remove { resource, yes, purge } => {
             let found = find(&controller, &app, &providers, &resource).or_else(|error| {
                 let mut all = controller.call(&endpoints::ALL_RESOURCES, &[], &())?;
                 all.retain(|one| one.apps.is_empty() && one.id.as_str().starts_with(&resource));
                 one_of(all, &providers, &resource).or(Err(error))
             })?;
             if !yes && providers.iter().any(|one| one.id == found.provider && one.built_in().is_some()) {
-                crate::support::input::confirm(&format!("removing {} with its backups", found.id), app.name.as_str())?;
+                let doing = format!("removing {}{} with its backups", found.id, purge.adverb());
+                crate::support::input::confirm(&doing, app.name.as_str())?;
             }
-            change(context, &controller, &app, &found, ResourceAction::Remove)?;
+            change(context, &controller, &app, &found, ResourceAction::Remove, purge)?;
             term::out(&format!("Removed {}", found.id));
+            let name = format!("{}-{:.8}", provider_of(&providers, &found), found.id.as_str());
+            purge.explain(&controller, |entry| entry.name == name);
             let env = context.release(&controller, &app)?.map(|release| release.env).unwrap_or_default();
             let kept = Vec::from_iter(found.env.keys().filter(|name| env.contains_key(*name)).map(String::as_str));
             if !kept.is_empty() {
@@ -197,6 +209,22 @@ pub(crate) fn resource(context: &Context, args: Resources) -> Result<()> {
             Ok(())
         }
     }
+}
+
+/// The settings of a new resource: those of `--settings`, overridden by other flags.
+fn config(settings: Option<&str>, flags: impl Iterator<Item = (&'static str, Value)>) -> Result<Value, ApiError> {
+    let parsed = settings.map(serde_json::from_str::<serde_json::Map<_, _>>).transpose();
+    let parsed = parsed.map_err(|error| ApiError::invalid("--settings", &format!("is not JSON: {error}")))?;
+    let mut config = parsed.map(Value::Object).unwrap_or_default();
+    flags.for_each(|(name, value)| config[name] = value);
+    Ok(config)
+}
+
+/// Build the layers of a datastore with progress, which the controller cannot show. Returns their digests.
+pub(crate) fn build_layers(controller: &Client, layers: &[Layer]) -> Result<Vec<Digest>> {
+    let controller = controller.clone().timeout(Some(PROVIDER_WAIT));
+    let query = [("distribution", Distribution::CURRENT.as_str())];
+    layers.iter().map(|layer| Ok(stack::layer(&controller, &layer.to_string(), &query)?.digest)).collect()
 }
 
 pub(crate) fn path(resource: &Resource) -> [&str; 2] {
@@ -260,11 +288,12 @@ pub(crate) fn add(
 ) -> Result<()> {
     if let Some(kind) = provider.built_in() {
         term::step(&format!("Creating {} for {}", provider.name, app.name));
-        crate::releases::stack::layer(
-            controller,
-            kind.as_str(),
-            &[("distribution", types::stack::Distribution::CURRENT.as_str())],
-        )?;
+        // The controller reports settings that cannot be read.
+        if let Ok(new) = serde_json::from_value::<Option<NewDatastore>>(config.clone()) {
+            for layers in new.unwrap_or_default().layers(kind)? {
+                build_layers(controller, &layers)?;
+            }
+        }
     }
     let new = NewResourceOperation {
         id: os::entropy::uuid(),
@@ -273,7 +302,7 @@ pub(crate) fn add(
         resource: String::new(),
         config,
     };
-    operation::run(context, controller, app, provider, &new)
+    operation::run(context, controller, app, provider, &new, &[])
 }
 
 /// Rotate or remove a resource.
@@ -283,6 +312,7 @@ fn change(
     app: &App,
     resource: &Resource,
     action: ResourceAction,
+    purge: Purge,
 ) -> Result<()> {
     let provider = controller.call(&endpoints::PROVIDER, &[resource.provider.as_str()], &())?;
     let new = NewResourceOperation {
@@ -292,7 +322,7 @@ fn change(
         resource: resource.id.to_string(),
         config: serde_json::Value::Null,
     };
-    operation::run(context, controller, app, &provider, &new)
+    operation::run(context, controller, app, &provider, &new, purge.query())
 }
 
 /// Give the app what it needs to use a resource.

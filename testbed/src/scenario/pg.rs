@@ -30,9 +30,9 @@ pub struct Database {
 
 /// Have the layers of datastores on these hosts, and keep them for later clusters.
 pub fn prepare(hosts: &[Cluster]) {
-    let layers = ["postgres", "redis"];
+    let layers = ["pgbouncer", "postgresql-18", "redis"];
     for host in hosts {
-        host.load_layers(&layers);
+        host.load_layers(&["pgbouncer", "postgresql", "redis"]);
         for layer in layers {
             let steps = host.controller().timeout(None).lines(
                 &api::controller::STACK_LAYER,
@@ -162,7 +162,7 @@ impl Database {
 
     /// Remove it from its app.
     pub fn remove(self, host: &Cluster) {
-        let _ = host.slipway(&["--app", &self.app, "resource", "remove", "--yes", &self.id]).ok();
+        let _ = host.slipway(&["--app", &self.app, "resource", "remove", "--yes", "--purge", &self.id]).ok();
     }
 }
 

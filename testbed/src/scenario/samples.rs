@@ -12,7 +12,19 @@ use crate::{App, Cluster, say, shell};
 #[must_use]
 pub fn run(cluster: &Cluster, samples: &[String]) -> String {
     cluster.load_layers(&[
-        "build", "nodejs", "bun", "deno", "go", "rust", "ruby", "java", "php", "packages", "postgres", "redis",
+        "build",
+        "nodejs",
+        "bun",
+        "deno",
+        "go",
+        "rust",
+        "ruby",
+        "java",
+        "php",
+        "packages",
+        "pgbouncer",
+        "postgresql",
+        "redis",
     ]);
     let mut table = format!("{:<24} {:>6} {:>8}  sample\n", "result", "cold s", "cached s");
     for (number, sample) in samples.iter().enumerate() {

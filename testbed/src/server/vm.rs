@@ -22,7 +22,8 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(900);
 const MEMORY_MIB: &str = "1024";
 
 /// The layers that Python apps and Postgres use. Making one in the guest takes many minutes.
-const LAYERS: [&str; 7] = ["git", "python-3.13", "python-3.14", "build", "static", "postgres", "installer"];
+const LAYERS: [&str; 8] =
+    ["git", "python-3.13", "python-3.14", "build", "static", "pgbouncer", "postgresql-18", "installer"];
 
 /// A running virtual machine, reached from a laptop.
 #[derive(Debug)]

@@ -56,6 +56,7 @@ fn tenant_stays_a_tenant(host: &Cluster, shop: &Database) {
         "create extension file_fdw",
         "create role x",
         "create table extensions.x ()",
+        "alter role u1 replication",
     ] {
         let said = shop.sql(host, sql).failed();
         assert!(said.contains("permission denied") || said.contains("must be superuser"), "{said}");
@@ -65,7 +66,7 @@ fn tenant_stays_a_tenant(host: &Cluster, shop: &Database) {
         "user=postgres",
         "user=postgres port=6432",
         "user=pgbouncer dbname=pgbouncer port=6432",
-        "dbname=postgres",
+        "dbname=template1",
         "password=wrong",
         "replication=true",
     ] {
@@ -122,12 +123,12 @@ fn cluster_resource_commands_finish_after_the_client_is_killed() {
         phase
     };
     assert!(!interrupt(&["add", "postgres"]).is_final(), "the client was killed before the database had started");
-    has(&host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), "postgres://u1:");
+    has(&host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), "postgresql://u1:");
     let old = Database::of(host, "shop", "DATABASE_URL");
     assert_eq!(old.sql(host, "select 1").ok(), "1\n");
 
     interrupt(&["rotate", "postgres"]);
-    has(&host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), "postgres://u2:");
+    has(&host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), "postgresql://u2:");
     testkit::wait_until("the old login is revoked", PATIENCE, || (old.sql(host, "select").code != 0).then_some(()));
 
     interrupt(&["remove", "--yes", "postgres"]);
@@ -197,7 +198,7 @@ fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
     let mut thief = hold(host, &shop, "set role none; alter role u1 password 'mine'; select pg_sleep(600)", "PgSleep");
     let _ = host.slipway(&["--app", "shop", "resource", "rotate", "postgres"]).ok();
     assert!(!testkit::wait_until("the thief's end", PATIENCE, || thief.try_wait().unwrap()).success());
-    has(&host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), "postgres://u2:");
+    has(&host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), "postgresql://u2:");
     testkit::wait_until("the old login's end", PATIENCE, || (shop.sql(host, "select").code != 0).then_some(()));
     let _ = Database::of(host, "shop", "DATABASE_URL").sql(host, "drop table notes").ok();
     has(&host.slipway(&["--app", "shop", "rollback"]).to_string(), "has no working DATABASE_");
