@@ -11,7 +11,7 @@ use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 use crate::access::{key, login, token};
 use crate::apps::{app, env, export, import, meta, open, rename, secrets};
 use crate::cluster::{backup, clusters, doctor, sink, status};
-use crate::data::{datastore, resource, volume};
+use crate::data::{datastore, resource, trash, volume};
 use crate::help::usage::{self, Parsed};
 use crate::help::{complete, docs, explain, groups, man, tree};
 use crate::jobs::{autoscale, cp, exec, limit, log, place, port, ps, run, task, top, why};
@@ -48,6 +48,10 @@ enum Command {
     Remote(app::Remote),
     /// Delete an app, with its routes, databases and volumes
     Delete(app::Delete),
+    /// Bring back a deleted app, resource or volume
+    Undelete(trash::Undelete),
+    /// List and purge deleted apps, resources and volumes
+    Trash(trash::Trash),
     /// Rename an app, with its URL and git remote
     Rename(rename::Rename),
     /// List apps
@@ -147,6 +151,8 @@ enum Command {
     Pg(datastore::Pg),
     /// Manage the app's Redis
     Redis(datastore::Redis),
+    /// Manage the app's MySQL (MariaDB): console, dumps, backups
+    Mysql(datastore::Mysql),
     /// Manage the services that provide resources
     Provider(resource::Providers),
     /// Manage the SSH keys that may push
@@ -253,6 +259,8 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Create(args) => app::create(context, &args),
         Command::Remote(args) => app::remote(context, &args),
         Command::Delete(args) => app::delete(context, &args),
+        Command::Undelete(args) => trash::undelete(context, args),
+        Command::Trash(args) => trash::trash(context, args),
         Command::Rename(args) => rename::rename(context, args),
         Command::Apps(args) => app::apps(context, &args),
         Command::Info => app::show(context),
@@ -301,6 +309,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Resource(args) => resource::resource(context, args),
         Command::Pg(args) => return datastore::pg(context, args),
         Command::Redis(args) => return datastore::redis(context, args),
+        Command::Mysql(args) => return datastore::mysql(context, args),
         Command::Provider(args) => resource::provider(context, args),
         Command::Key(args) => key::key(context, args),
         Command::Token(args) => token::token(context, args),

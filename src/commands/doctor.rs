@@ -53,15 +53,25 @@ pub(crate) fn inspect(context: &Context) -> Result<Seen> {
             return Err(Fault::NotRoot.error("only root can inspect the host").into());
         }
         seen.daemon = Some(answer.is_ok());
+        seen.removed = hostd::removal::check(&config).err().map(|error| error.to_string());
         seen.certificate_days = certificate_days(&config);
         seen.domain = domain(&config);
     }
     if seen.daemon == Some(true) {
         cluster(&config, &mut seen);
+    } else if let Some(store) = seen.daemon.and_then(|_| waiting_store(&config)) {
+        seen.daemon = Some(true);
+        seen.store = Some(store);
     } else {
         seen.taken = taken(&config);
     }
     Ok(seen)
+}
+
+/// The store of a daemon that has started without a quorum. It serves nothing else until there is one.
+fn waiting_store(config: &Config) -> Option<Store> {
+    let store = overview::store(&config.run_dir).ok().filter(|store| store.leader.is_none())?;
+    Some(Store { leader: None, voters: store.voters, read_ms: None })
 }
 
 fn kernel() -> String {
@@ -120,7 +130,7 @@ fn taken(config: &Config) -> Vec<(u16, String)> {
 
 /// Names of localhost need no DNS.
 fn domain(config: &Config) -> Option<(String, Result<(), String>)> {
-    let store = StoreClient::new(&api::paths::store_socket(&config.run_dir)).retry_timeout(ANSWER_MAX);
+    let store = StoreClient::new(&api::paths::store_socket(&config.run_dir)).retry_timeout(ANSWER_MAX).stale();
     let domain = &chosen_domain(&store).ok().flatten().unwrap_or_else(|| config.domain.clone());
     if domain.ends_with("localhost") {
         return None;
@@ -144,10 +154,11 @@ fn cluster(config: &Config, seen: &mut Seen) {
     seen.hosts = overview::hosts(&config.run_dir, known).into_iter().map(|host| Host::new(host, &draining)).collect();
     let responding: Vec<HostId> =
         seen.hosts.iter().filter(|host| host.status.is_some()).map(|host| host.id.clone()).collect();
-    seen.probes = api::probes::run(&config.run_dir, &responding);
     seen.router = Some(router(config.http_port));
     if is_led {
+        seen.probes = api::probes::run(&config.run_dir, &responding);
         seen.trouble = overview::trouble(&config.run_dir).unwrap_or_default();
+        seen.backups = overview::backups(&config.run_dir).unwrap_or_default();
         seen.routers_behind = behind(&client).unwrap_or_default();
     }
 }

@@ -66,7 +66,7 @@ fn print(report: &Report, wrong: usize) {
 
 fn inspect_remote(context: &Context) -> Result<Seen> {
     let version = context.program.build();
-    let ClusterStatus { store, hosts, draining, trouble } =
+    let ClusterStatus { store, hosts, draining, trouble, backups } =
         context.controller()?.call(&endpoints::CLUSTER, &[], &())?;
     let store = Store { leader: store.leader, voters: store.voters, read_ms: None };
     let hosts = hosts.into_iter().map(|host| Host::new(host, &draining)).collect();
@@ -76,5 +76,5 @@ fn inspect_remote(context: &Context) -> Result<Seen> {
         term::note(&format!("the network of jobs was not tested: {error}"));
         Vec::new()
     });
-    Ok(Seen { store: Some(store), hosts, trouble, probes, version, ..Seen::default() })
+    Ok(Seen { store: Some(store), hosts, trouble, backups, probes, version, ..Seen::default() })
 }

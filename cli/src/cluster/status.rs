@@ -3,11 +3,11 @@
 use anyhow::Result;
 use api::controller as endpoints;
 use api::overview::{ClusterStatus, SeenHost};
-use types::Fault;
 use types::units::format_size;
 
 use crate::help::explain::advise;
 use crate::support::context::Context;
+use crate::support::failure;
 use crate::support::term::{self, Format};
 
 pub(crate) fn status(context: &Context) -> Result<()> {
@@ -17,11 +17,8 @@ pub(crate) fn status(context: &Context) -> Result<()> {
         Format::Table => print(&cluster),
     }
     if cluster.store.leader.is_none() {
-        let voters = &cluster.store.voters;
-        let needed = voters.len() / 2 + 1;
-        let text = format!("the store has no quorum: it needs {needed} of {}", voters.join(", "));
-        let hint = "running apps keep serving; nothing can be deployed, scaled or replaced until enough hosts are back";
-        return Err(Fault::StoreNoQuorum.error(text).hint(hint).into());
+        let note = "running apps keep serving; nothing can be deployed, scaled or replaced without a quorum";
+        return Err(failure::no_quorum(&cluster.store).also(note).into());
     }
     Ok(())
 }
@@ -49,6 +46,9 @@ fn print(cluster: &ClusterStatus) {
         if trouble.backoff_ms > 0 {
             term::out(&format!("Crashing  {process}: {} times; `slipway why {process}` has details", trouble.crashes));
         }
+    }
+    for problem in &cluster.backups {
+        term::out(&format!("Backups   {}; next: {}", problem.message, problem.hint));
     }
     term::out("");
     let rows: Vec<Vec<String>> = cluster.hosts.iter().map(|host| row(cluster, host)).collect();

@@ -38,6 +38,8 @@ pub struct Seen {
     pub no_cluster: Option<String>,
     /// Whether the daemon responds; `None` without a configuration.
     pub daemon: Option<bool>,
+    /// The explanation, if this host was removed from its cluster.
+    pub removed: Option<String>,
     /// Ports that the daemon needs, with the processes that hold them.
     pub taken: Vec<(u16, String)>,
     /// Days since the host's certificate was renewed.
@@ -47,6 +49,8 @@ pub struct Seen {
     pub hosts: Vec<Host>,
     /// The conditions that keep process types from running, by APP/TYPE.
     pub trouble: BTreeMap<String, ProcessCondition>,
+    /// The backups that fail, and the datastores that cannot be restored.
+    pub backups: Vec<api::controller::BackupProblem>,
     /// The result of a request to this host's router.
     pub router: Option<Result<(), String>>,
     /// Routers that have not applied the latest changes after two seconds.
@@ -131,7 +135,9 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
     if let Some(file) = &seen.no_cluster {
         all.push(found(Fault::NoCluster, format!("this machine is in no cluster: {file} does not exist")));
     }
-    if seen.daemon == Some(false) {
+    if let Some(explanation) = &seen.removed {
+        all.push(found(Fault::HostRemoved, explanation));
+    } else if seen.daemon == Some(false) {
         all.push(found(Fault::HostNotRunning, "the host's daemon is not running"));
     }
     for (port, holder) in &seen.taken {
@@ -144,6 +150,9 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
     all.extend(seen.store.as_ref().and_then(of_store));
     seen.hosts.iter().for_each(|host| of_host(host, &mut all));
     all.extend(of_probes(seen));
+    for problem in &seen.backups {
+        all.push(Finding { todo: vec![problem.hint.clone()], ..found(Fault::BackupFailed, &problem.message) });
+    }
     let versions: BTreeSet<&str> = statuses(seen).map(|status| status.host.version.as_str()).collect();
     let differ = versions.len() > 1 || versions.first().is_some_and(|version| *version != seen.version);
     if differ {

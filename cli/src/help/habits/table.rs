@@ -8,7 +8,7 @@ use super::Meaning::{self, Advice, Run};
 const SHELL: &str = "`slipway exec web -- bash` opens a shell in a running job, and `slipway run -- bash` in a new one";
 const CERTIFICATES: &str = "`slipway acme on` gets certificates automatically and `slipway acme status` lists them; \
     `slipway route update DOMAIN --tls-cert FILE --tls-key FILE` installs your own";
-const DATABASES: &str = "`slipway resource add postgres --app APP` (or redis) creates a database and sets its URL; \
+const DATABASES: &str = "`slipway resource add postgres --app APP` (or redis, or mysql) creates a database and sets its URL; \
     `slipway resource attach` shares one with another app";
 
 /// Spellings, separated by commas, and their meaning. The longest match wins.
@@ -85,7 +85,7 @@ pub(super) const HABITS: &[(&str, Meaning)] = &[
     ("pg credentials", Advice("`slipway env get DATABASE_URL` prints the credentials, and `slipway resource rotate postgres` replaces them")),
     ("pg ps, pg outliers", Advice("`slipway pg top` shows running queries, and `slipway pg top --slow` the slowest")),
     ("postgres connect", Advice("`slipway pg psql --app APP` opens a console on an app's database")),
-    ("postgres, mpg, redis create, redis link", Advice(DATABASES)),
+    ("postgres, mpg, redis create, redis link, mysql create, mysql link, mariadb", Advice(DATABASES)),
     ("storage", Advice("`slipway volume create NAME` and `slipway volume attach NAME web PATH` give an app persistent storage")),
 
     ("auth login", Run("login", Never)),
