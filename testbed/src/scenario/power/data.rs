@@ -141,6 +141,7 @@ fn add_datastore(hosts: &[Cluster], engine: &str, variable: &str) {
         let _ = host.slipway(&["create", DATA_APP, "--no-remote"]).ok();
     }
     if !host.slipway(&["--app", DATA_APP, "env"]).ok().contains(variable) {
+        hosts.iter().for_each(|host| host.load_layers(&[engine]));
         let _ = host.slipway(&["--app", DATA_APP, "resource", "add", engine]).ok();
     }
 }
@@ -155,35 +156,68 @@ fn numbers(text: &str) -> impl Iterator<Item = u64> {
     text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')?.trim().parse().ok())
 }
 
-/// Postgres transactions of one row each.
-#[derive(Default)]
-struct PostgresWrites {
+/// An SQL engine's console.
+#[derive(Clone, Copy, Debug)]
+enum Sql {
+    Postgres,
+    Mysql,
+}
+
+impl Sql {
+    /// Run statements, each in its own transaction, until one fails. Prints only the rows.
+    fn run(self, host: &Cluster, statements: &[String]) -> shell::Output {
+        match self {
+            Sql::Postgres => {
+                let commands = statements.iter().flat_map(|statement| ["-c", statement]);
+                console(
+                    host,
+                    ["pg", "psql"],
+                    &Vec::from_iter(["-Atq", "-vON_ERROR_STOP=1"].into_iter().chain(commands)),
+                )
+            }
+            Sql::Mysql => {
+                console(host, ["mysql", "console"], &["-N", "--batch", "--unbuffered", "-e", &statements.join(";")])
+            }
+        }
+    }
+}
+
+/// Transactions of one row each.
+struct SqlWrites {
+    sql: Sql,
     attempted: u64,
     committed: BTreeSet<u64>,
 }
 
-const PSQL: [&str; 2] = ["pg", "psql"];
+fn sql_writes(host: &Cluster, sql: Sql) -> Box<dyn Workload> {
+    let _ = sql.run(host, &["create table writes (id bigint primary key, body text)".to_owned()]).ok();
+    Box::new(SqlWrites { sql, attempted: 0, committed: BTreeSet::new() })
+}
 
 pub(super) fn postgres_writes(hosts: &[Cluster]) -> Box<dyn Workload> {
     add_datastore(hosts, "postgres", "DATABASE_URL");
-    let _ = console(&hosts[0], PSQL, &["-c", "create table writes (id bigint primary key, body text)"]).ok();
-    Box::new(PostgresWrites::default())
+    sql_writes(&hosts[0], Sql::Postgres)
 }
 
-impl Workload for PostgresWrites {
+pub(super) fn mysql_writes(hosts: &[Cluster]) -> Box<dyn Workload> {
+    add_datastore(hosts, "mysql", "MYSQL_URL");
+    sql_writes(&hosts[0], Sql::Mysql)
+}
+
+impl Workload for SqlWrites {
     fn change(&mut self, host: &Cluster) -> Result<(), String> {
         let ids = self.attempted + 1..=self.attempted + BATCH_COMMITS;
         self.attempted += BATCH_COMMITS;
-        let inserts =
-            Vec::from_iter(ids.map(|id| format!("-cinsert into writes values ({id}, md5('{id}')) returning id")));
-        let args = Vec::from_iter(["-Atq", "-vON_ERROR_STOP=1"].into_iter().chain(inserts.iter().map(String::as_str)));
-        let output = console(host, PSQL, &args);
+        // A separate statement prints the id, because a server can send the rows of RETURNING before it commits.
+        let statements =
+            ids.flat_map(|id| [format!("insert into writes values ({id}, md5('{id}'))"), format!("select {id}")]);
+        let output = self.sql.run(host, &Vec::from_iter(statements));
         self.committed.extend(numbers(&output.stdout));
         if output.code == 0 && self.committed.contains(&self.attempted) { Ok(()) } else { Err(output.stderr) }
     }
 
     fn check(&mut self, host: &Cluster, _: Depth) -> Result<(), Failure> {
-        let intact = succeeded(console(host, PSQL, &["-Atc", "select id from writes where body = md5(id::text)"]))?;
+        let intact = succeeded(self.sql.run(host, &["select id from writes where body = md5(concat(id))".to_owned()]))?;
         match self.committed.difference(&numbers(&intact).collect()).count() {
             0 => Ok(()),
             lost => Err(Failure::Lost(format!("{lost} of {} rows", self.committed.len()))),
@@ -235,6 +269,11 @@ pub(super) fn postgres_backups(hosts: &[Cluster]) -> Box<dyn Workload> {
 pub(super) fn redis_backups(hosts: &[Cluster]) -> Box<dyn Workload> {
     add_datastore(hosts, "redis", "REDIS_URL");
     Box::new(Backups { group: "redis", latest: None })
+}
+
+pub(super) fn mysql_backups(hosts: &[Cluster]) -> Box<dyn Workload> {
+    add_datastore(hosts, "mysql", "MYSQL_URL");
+    Box::new(Backups { group: "mysql", latest: None })
 }
 
 impl Workload for Backups {

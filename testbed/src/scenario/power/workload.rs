@@ -32,8 +32,10 @@ pub(super) const WORKLOADS: &[(&str, SetUp)] = &[
     ("snapshot", data::snapshots),
     ("postgres", data::postgres_writes),
     ("redis", data::redis_writes),
+    ("mysql", data::mysql_writes),
     ("postgres-backup", data::postgres_backups),
     ("redis-backup", data::redis_backups),
+    ("mysql-backup", data::mysql_backups),
 ];
 
 /// The extent of a check.
