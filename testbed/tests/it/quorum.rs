@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rpc::client::Body;
 use testbed::Hosts;
+use testbed::app::App;
 use testbed::cluster::Cluster;
-use testbed::scenario::deploys::release_app;
 use testbed::scenario::pg::{self, Database, PATIENCE};
 use testbed::shell::{self, Output};
 use types::Code;
@@ -35,6 +35,13 @@ fn bounded(host: &Cluster, line: &str) -> Output {
     testbed::say(&format!("{line}: status {} after {:?}", out.code, out.took));
     assert!(out.code != 124, "`{line}` hangs: {out}\n{}", host.slipway(&["host", "ps"]));
     out
+}
+
+fn web_on_every_host(hosts: &Hosts) {
+    let files = [("requirements.txt", ""), ("Procfile", "web: echo starting; exec python3 -m http.server $PORT\n")];
+    let app = App::from_files(&hosts.hosts[0], "web", &files);
+    let _ = app.push().ok();
+    let _ = app.slipway_here(&["scale", &format!("web={}", hosts.hosts.len())]).ok();
 }
 
 fn recover(host: &Cluster, lost: &str) -> Output {
@@ -85,7 +92,7 @@ fn database_with(hosts: &Hosts, app: &str, at: usize, role: &str) -> Database {
 
 fn local_data_stays_readable(host: &Cluster, databases: &[Database]) {
     has(&bounded(host, "ps --app web").ok(), "web.");
-    has(&bounded(host, "log --app web --init").ok(), "[web.");
+    has(&bounded(host, "log --app web").ok(), "]: starting");
     let _ = bounded(host, "exec --app web web touch /tmp/note").ok();
     let _ = bounded(host, &format!("cp --app web web:/tmp/note {}", host.path("note").display())).ok();
     assert!(host.path("note").exists());
@@ -151,7 +158,7 @@ fn cluster_continues_on_one_survivor_of_three() {
     }
     let mut hosts = Hosts::start(3);
     pg::prepare(&hosts.hosts);
-    let _ = release_app(&hosts.hosts[0], "web").slipway_here(&["scale", "web=3"]).ok();
+    web_on_every_host(&hosts);
     // The survivor runs no controller.
     let controller = hosts.hosts[0].json(&["ps", "--app", "controller"]);
     let at = (hosts.place(controller[0]["host_id"].as_str().unwrap()) + 2) % 3;
@@ -199,7 +206,7 @@ fn cluster_continues_on_two_survivors_of_five_and_stops_the_partitioned_hosts() 
         return;
     }
     let mut hosts = Hosts::start(5);
-    let _ = release_app(&hosts.hosts[0], "web").slipway_here(&["scale", "web=5"]).ok();
+    web_on_every_host(&hosts);
     let lost = names(&hosts, &[2, 3, 4]);
     for at in 0..2 {
         let volume = format!("files{at}");
@@ -216,7 +223,7 @@ fn cluster_continues_on_two_survivors_of_five_and_stops_the_partitioned_hosts() 
     hosts.hosts[..2].iter().for_each(wait_for_no_quorum);
     has(&bounded(&hosts.hosts[1], "doctor").stdout, "slipway host recover");
     has(&bounded(&hosts.hosts[1], "host status").failed(), "waits for a quorum");
-    has(&bounded(&hosts.hosts[1], "log --app web --init").ok(), "[web.");
+    has(&bounded(&hosts.hosts[1], "log --app web").ok(), "]: starting");
     has(&recover(&hosts.hosts[0], &names(&hosts, &[1, 2, 3, 4])).failed(), "but it responds");
     has(&recover(&hosts.hosts[2], &names(&hosts, &[0, 1])).failed(), "has a quorum");
 
