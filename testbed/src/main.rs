@@ -50,6 +50,8 @@ cargo xtask testbed VERB
   pg-faults [--faults N] [--seed S] [--only FAULT,..] [--peer-rounds N] [--restores N]
                               N faults (200) on a Postgres of three members under clients that check it; some alternating with Patroni (3);
                               then restores (10) to random seconds of that time
+  moves [MB] [N]              a volume of MB megabytes (2048) moves N times (6) under writes: downtime and lost writes; then all
+                              3 hosts are replaced one by one
   losses [N]                  N hosts (50) die, one after the other: downtime of an app with one job
   news [N]                    N instances (200) come and go on 5 hosts: propagation latency, by watch and by DNS
   scan                        find the ports of all test hosts and jobs that a job can reach
@@ -93,6 +95,7 @@ fn run() -> Result<()> {
         Some("store") => return store(&args),
         Some("soak") => return soaked(&args),
         Some("losses") => lose(number(1, 50)),
+        Some("moves") => print!("{}", testbed::scenario::moves::run(number(1, 2_048).into(), number(2, 6).try_into()?)),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),
         Some("news") => print!("{}", propagation::run(5, number(1, 200))),

@@ -12,6 +12,7 @@ pub mod large;
 pub mod losses;
 pub mod machine;
 pub mod matrix;
+pub mod moves;
 pub mod overlay;
 pub mod pg;
 pub mod power;

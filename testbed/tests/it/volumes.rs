@@ -1,6 +1,9 @@
-//! Volumes, and restoring their snapshots.
+//! Volumes: their snapshots, their loss, and their moves between hosts.
+
+mod moves;
 
 use testbed::App;
+use testbed::cluster::Cluster;
 
 use crate::{ANSWER, shared};
 
@@ -35,4 +38,66 @@ fn cluster_volume_outlives_its_jobs_and_goes_back_to_a_snapshot() {
     assert!(another.contains("lower-case letters"), "{another}");
     let _ = app.slipway_here(&["volume", "delete", "notes@1"]).ok();
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
+}
+
+/// Wait until a command's output has all of `words`.
+fn shows(cluster: &Cluster, args: &[&str], words: &[&str]) {
+    let has_all = |text: String| words.iter().all(|word| text.contains(word)).then_some(());
+    let found = os::clock::wait_for(ANSWER * 2, || has_all(cluster.slipway(args).to_string()));
+    assert!(found.is_some(), "no {words:?} in {}", cluster.slipway(args));
+}
+
+#[test]
+fn cluster_volume_without_its_directory_blocks_its_jobs_and_tasks() {
+    let cluster = shared();
+    let app = App::from_files(&cluster, "vanished", &[("index.html", "x\n")]);
+    assert_eq!(app.push().code, 0);
+    let ok = |args: &[&str]| app.slipway_here(args).ok();
+    let shown = |args: &[&str], words: &[&str]| shows(&cluster, &[&["--app", "vanished"], args].concat(), words);
+    ok(&["volume", "attach", "notes", "web", "/notes"]);
+    let wrong = app.slipway_here(&["task", "set", "note", "--volume", "../x:/x", "--", "true"]).failed();
+    assert!(wrong.contains("volumes[0].name"), "{wrong}");
+    ok(&["task", "add", "note", "--volume", "notes:/kept", "--now", "--", "sh", "-c", "echo task >> /kept/file"]);
+    shown(&["exec", "web", "--", "cat", "/notes/file"], &["task\n"]);
+    let file = cluster.path("vanished.tar");
+    ok(&["export", "-f", file.to_str().unwrap()]);
+    let _ = cluster.slipway(&["import", "-f", file.to_str().unwrap(), "--name", "vanished-copy"]).ok();
+    shows(&cluster, &["--app", "vanished-copy", "task", "show", "note"], &["notes at /kept"]);
+
+    let volumes = cluster.json(&["volume", "--app", "vanished"]);
+    let mut names = volumes["volumes"].as_array().unwrap().iter().map(|one| one["name"].as_str().unwrap());
+    let dir = cluster.data().join("volumes").join(names.find(|name| name.ends_with("-notes")).unwrap());
+    let aside = cluster.data().join("unmounted");
+    let vanish = || {
+        ok(&["scale", "web=0"]);
+        let _ = cluster.inside("mv", &[dir.to_str().unwrap(), aside.to_str().unwrap()]).ok();
+        ok(&["scale", "--no-wait", "web=1"]);
+        shown(&["ps"], &["blocked", "volume notes has lost its directory"]);
+    };
+    vanish();
+    ok(&["task", "run", "note"]);
+    let advice = ["slipway volume restore notes --from-backup", "slipway volume decommission notes"];
+    for args in [&["why", "web"][..], &["log", "-i"], &["volume"]] {
+        shown(args, &advice);
+    }
+    for command in ["status", "doctor"] {
+        shows(&cluster, &[command], &["vanished/web", "vanished/task-note", "volume_missing", advice[0]]);
+    }
+    let refused = app.slipway_here(&["volume", "create", "notes"]).failed();
+    assert!(refused.contains("volume_missing") && !dir.exists(), "{refused}");
+
+    // The jobs start by themselves once the directory is back.
+    let _ = cluster.inside("mv", &[aside.to_str().unwrap(), dir.to_str().unwrap()]).ok();
+    shown(&["exec", "web", "--", "cat", "/notes/file"], &["task\ntask\n"]);
+
+    vanish();
+    ok(&["volume", "decommission", "notes"]);
+    ok(&["task", "run", "note"]);
+    shown(&["exec", "web", "--", "sh", "-c", "echo lines=$(wc -l < /notes/file)"], &["lines=1\n"]);
+    ok(&["volume", "delete", "notes"]);
+    assert!(cluster.json(&["volume", "--app", "vanished"]).get("lost").is_none());
+    let _ = cluster.inside("rm", &["-r", aside.to_str().unwrap()]).ok();
+    for name in ["vanished", "vanished-copy"] {
+        let _ = cluster.slipway(&["delete", "--app", name, "--yes", "--purge"]).ok();
+    }
 }
