@@ -57,11 +57,11 @@ enum Verb {
     Status,
     /// List the hosts of the cluster
     List,
-    /// Move a host's jobs to other hosts without dropping requests, and place no new jobs on it
+    /// Move a host's jobs, volumes and datastores to other hosts, and place no new jobs on it
     Drain {
         /// Host id
         host: String,
-        /// Do not wait until the jobs have moved
+        /// Do not wait until the host is empty
         #[arg(long)]
         no_wait: bool,
     },
