@@ -97,8 +97,13 @@ impl Drop for Program {
 fn forward_output(output: impl Read, kept: &Mutex<String>) {
     let (mut output, mut line) = (BufReader::new(output), Vec::new());
     while output.by_ref().take(1 << 16).read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
-        let _ = std::io::stderr().write_all(&line);
         let text = String::from_utf8_lossy(&line);
+        // Before "out of memory", Postgres lists over a hundred of its internal allocations.
+        if text.starts_with(' ') && text.contains(" total in ") && text.contains(" chunks); ") {
+            line.clear();
+            continue;
+        }
+        let _ = std::io::stderr().write_all(&line);
         let is_routine =
             text.starts_with(['[', '\t']) && !["] FATAL: ", "PANIC: "].iter().any(|word| text.contains(word));
         if !is_routine && !text.trim_end().ends_with(" ok") {

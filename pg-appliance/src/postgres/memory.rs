@@ -54,10 +54,17 @@ impl Drop for Guard {
 
 fn watch(budget_bytes: &AtomicU64) {
     let mut ending = Vec::new();
+    let mut inherited = BTreeMap::new();
     while let budget @ 1.. = budget_bytes.load(Ordering::SeqCst) {
         let start = os::clock::now();
-        let usage = usage();
+        let mut usage = usage();
         let took = os::clock::now().since(start);
+        inherited.retain(|pid, _| usage.contains_key(pid));
+        if usage.values().sum::<u64>() > budget / 2 {
+            for (pid, bytes) in &mut usage {
+                *bytes = bytes.saturating_sub(*inherited.entry(*pid).or_insert_with(|| inherited_bytes(*pid)));
+            }
+        }
         ending.retain(|pid| usage.contains_key(pid));
         let is_session = |pid| fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|title| is_session(&title));
         for pid in victims(&usage, budget, is_session) {
@@ -77,7 +84,10 @@ fn watch(budget_bytes: &AtomicU64) {
 fn usage() -> BTreeMap<i32, u64> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    let private = |pid| Some((pid, private_bytes(&fs::read_to_string(format!("/proc/{pid}/status")).ok()?)));
+    let private = |pid| {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        Some((pid, field_bytes(&status, "RssAnon:")? + field_bytes(&status, "VmPTE:")?))
+    };
     let mut usage = BTreeMap::from_iter(pids.filter_map(private));
     // The segments of a parallel query count for the session that created them.
     for (creator, bytes) in segments(&fs::read_to_string("/proc/sysvipc/shm").unwrap_or_default()) {
@@ -86,10 +96,17 @@ fn usage() -> BTreeMap<i32, u64> {
     usage
 }
 
-fn private_bytes(status: &str) -> u64 {
-    let values =
-        status.lines().filter_map(|line| line.strip_prefix("RssAnon:").or_else(|| line.strip_prefix("VmPTE:")));
-    values.filter_map(|value| value.trim().strip_suffix(" kB")?.parse::<u64>().ok()).sum::<u64>() << 10
+/// The part of a process's anonymous memory that it shares with the postmaster and other backends. Reading it takes long,
+/// but it hardly changes.
+fn inherited_bytes(pid: i32) -> u64 {
+    let totals = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
+    let own = field_bytes(&totals, "Pss_Anon:");
+    field_bytes(&totals, "Anonymous:").zip(own).map_or(0, |(all, own)| all.saturating_sub(own))
+}
+
+fn field_bytes(text: &str, name: &str) -> Option<u64> {
+    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+    Some(value.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
 }
 
 /// The creator and the resident bytes of each shared memory segment.

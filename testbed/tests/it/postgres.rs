@@ -162,7 +162,7 @@ fn huge_queries(host: &Cluster, shop: &Database) {
 /// The memory of each plan, and its connections as the manual states them.
 fn connections_of_each_plan(host: &Cluster, shop: &Database) {
     shop.ask(host, &["restart"]);
-    for (memory, connections) in [(None, "60"), (Some("memory=1GB"), "120"), (Some("memory=4GB"), "400")] {
+    for (memory, connections) in [(None, "50"), (Some("memory=1GB"), "100"), (Some("memory=4GB"), "300")] {
         memory.map(|memory| shop.ask(host, &["set", memory]));
         let before = started(host, shop);
         has(&shop.ask(host, &["info"]), &format!(" of {connections}\n"));
