@@ -99,6 +99,6 @@ pub(crate) fn sync_filesystem(path: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// The OS error.
-pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
+pub fn remove_tree(path: &Path) -> io::Result<()> {
     tree::remove(&AT_FDCWD, &CString::new(path.as_os_str().as_bytes())?)
 }

@@ -30,6 +30,7 @@ mod moves;
 mod probes;
 mod rename;
 mod services;
+mod staging;
 mod streams;
 pub(crate) mod volumes;
 

@@ -20,6 +20,7 @@ pub(crate) mod maintenance;
 mod moves;
 mod rename;
 pub mod snapshots;
+pub mod staging;
 pub(crate) mod transfer;
 
 /// Failure of a volume operation.

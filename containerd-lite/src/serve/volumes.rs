@@ -106,7 +106,7 @@ pub(super) fn delete_snapshot(agent: &Agent, call: &Call) -> Result<(), ApiError
 }
 
 /// Keeps jobs frozen until dropped. If the daemon dies meanwhile, the next one thaws them.
-struct FrozenJobs<'a> {
+pub(super) struct FrozenJobs<'a> {
     _alone: MutexGuard<'a, ()>,
     /// Cgroups frozen by this guard.
     groups: Vec<Cgroup>,
@@ -132,7 +132,7 @@ impl Drop for FrozenJobs<'_> {
 }
 
 /// Freeze every job that uses a volume.
-fn hold<'a>(agent: &'a Agent, name: &VolumeName) -> Result<FrozenJobs<'a>, ApiError> {
+pub(super) fn hold<'a>(agent: &'a Agent, name: &VolumeName) -> Result<FrozenJobs<'a>, ApiError> {
     let alone = agent.shared.holding.lock().unwrap_or_else(PoisonError::into_inner);
     let mut still = FrozenJobs { _alone: alone, groups: Vec::new(), paused: Vec::new() };
     for job in users(agent, name)? {

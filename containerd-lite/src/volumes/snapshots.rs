@@ -109,7 +109,7 @@ impl From<SnapshotError> for ApiError {
     }
 }
 
-fn kernel(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
+pub(super) fn kernel(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
     let path = path.to_path_buf();
     move |source| SnapshotError::Kernel { action, path, source }
 }
@@ -133,11 +133,11 @@ pub trait Frozen {
 pub type Listener<'a> = dyn FnMut(Copied) -> bool + 'a;
 
 impl Volumes {
-    fn snapshots_of(&self, volume: &VolumeName) -> PathBuf {
+    pub(super) fn snapshots_of(&self, volume: &VolumeName) -> PathBuf {
         self.dir.join(SNAPSHOTS).join(volume.as_str())
     }
 
-    fn one_copy(&self) -> Result<MutexGuard<'_, ()>, SnapshotError> {
+    pub(super) fn one_copy(&self) -> Result<MutexGuard<'_, ()>, SnapshotError> {
         match self.copying.try_lock() {
             Ok(turn) => Ok(turn),
             Err(TryLockError::Poisoned(turn)) => Ok(turn.into_inner()),
@@ -189,7 +189,7 @@ impl Volumes {
     }
 
     /// Make a point-in-time copy of a tree. Returns the time for which its users were frozen.
-    fn copy_a_moment<H: Frozen>(
+    pub(super) fn copy_a_moment<H: Frozen>(
         &self,
         volume: &VolumeName,
         source: &Path,
