@@ -37,6 +37,7 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("buildpack-runner", 5),
     ("pg-appliance", 5),
     ("cli", 5),
+    ("backup", 6),
     ("hostd", 6),
     ("slipway", 7),
     ("testbed", 7),
@@ -57,6 +58,7 @@ pub(crate) const WITHIN: &[(&str, &str)] = &[
     ("rpc-server", "store-client"),
     ("rpc-server", "api"),
     ("outbound", "rpc"),
+    ("hostd", "backup"),
 ];
 
 /// What the test bed may link: it runs the binary from outside.

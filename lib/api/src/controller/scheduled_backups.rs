@@ -176,6 +176,8 @@ pub struct BackupResults {
     pub latest: Option<BackupEntry>,
     /// The time from which all volumes and datastores have a backup.
     pub complete_ms: u64,
+    /// The end of the first backup at this destination.
+    pub first_ms: u64,
     /// The start of the current interval of the schedule.
     pub interval_ms: u64,
     /// The end of the last attempt.

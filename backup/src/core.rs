@@ -1,0 +1,5 @@
+//! The decisions of backups. They use no clock, file or store.
+
+pub(crate) mod catalog;
+pub(crate) mod schedule;
+pub(crate) mod selection;

@@ -1,0 +1,188 @@
+//! restic's snapshots as their tags describe them: the choice of one to restore, and of those that expire.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::controller::BackupEntry;
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+/// The length of the ids by which snapshots refer to one another.
+const ID_CHARS: usize = 16;
+
+/// The value of the tag `kind` for the cluster's objects.
+pub(crate) const CLUSTER: &str = "cluster";
+/// The same for a volume.
+pub(crate) const VOLUME: &str = "volume";
+/// The same for a batch of blobs.
+pub(crate) const BLOBS: &str = "blobs";
+
+/// A snapshot. Its tags have the form `NAME=VALUE`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+pub(crate) struct Snapshot {
+    pub(crate) id: String,
+    #[serde(default)]
+    pub(crate) tags: Vec<String>,
+}
+
+impl Snapshot {
+    pub(crate) fn values(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.tags.iter().filter_map(move |tag| tag.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    pub(crate) fn text(&self, name: &str) -> &str {
+        self.values(name).next().unwrap_or_default()
+    }
+
+    pub(crate) fn number(&self, name: &str) -> u64 {
+        self.text(name).parse().unwrap_or(0)
+    }
+
+    pub(crate) fn at_ms(&self) -> u64 {
+        self.number("at")
+    }
+
+    pub(crate) fn short_id(&self) -> &str {
+        self.id.get(..ID_CHARS).unwrap_or(&self.id)
+    }
+
+    /// Whether an id, which may be shortened, is this snapshot's.
+    fn is_among(&self, ids: &BTreeSet<&str>) -> bool {
+        (8..=self.id.len()).any(|length| self.id.get(..length).is_some_and(|prefix| ids.contains(prefix)))
+    }
+
+    pub(crate) fn entry(&self) -> BackupEntry {
+        BackupEntry {
+            id: self.short_id().to_owned(),
+            history: self.text("history").to_owned(),
+            at_ms: self.at_ms(),
+            apps: u32::try_from(self.values("app").count()).unwrap_or(u32::MAX),
+            added_bytes: self.number("added"),
+        }
+    }
+}
+
+/// The snapshots of a repository. Those that Slipway did not write have no kind, and are ignored.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Catalog(pub(crate) Vec<Snapshot>);
+
+impl Catalog {
+    /// The snapshots of a kind, newest first.
+    pub(crate) fn of_kind(&self, kind: &str) -> Vec<&Snapshot> {
+        let mut found = Vec::from_iter(self.0.iter().filter(|snapshot| snapshot.text("kind") == kind));
+        found.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.at_ms()));
+        found
+    }
+
+    /// The newest snapshot of the cluster in each history, newest first.
+    pub(crate) fn histories(&self) -> Vec<&Snapshot> {
+        let mut seen = BTreeSet::new();
+        self.of_kind(CLUSTER).into_iter().filter(|snapshot| seen.insert(snapshot.text("history"))).collect()
+    }
+
+    /// The newest snapshot of a kind that has a tag and is from `at_ms` or before. `past` lists a history and its ancestors,
+    /// nearest first, each with the time up to which it counts.
+    pub(crate) fn find(
+        &self,
+        kind: &str,
+        tag: Option<&str>,
+        past: &[(String, u64)],
+        at_ms: Option<u64>,
+    ) -> Option<&Snapshot> {
+        let mut all = self.of_kind(kind);
+        all.retain(|snapshot| tag.is_none_or(|tag| snapshot.tags.iter().any(|own| own == tag)));
+        past.iter().find_map(|(history, until_ms)| {
+            let limit_ms = at_ms.map_or(*until_ms, |at_ms| at_ms.min(*until_ms));
+            all.iter().copied().find(|snapshot| snapshot.text("history") == history && snapshot.at_ms() <= limit_ms)
+        })
+    }
+
+    /// The snapshots of `history` that retention does not need. `pinned` are the latest snapshots of existing volumes.
+    ///
+    /// Of the cluster's snapshots, those of the last two hours stay, then the last of each hour, and the last one before the
+    /// horizon, from which the start of the retention period is restored.
+    pub(crate) fn expired(
+        &self,
+        history: &str,
+        keep_days: u16,
+        pinned: &BTreeSet<&str>,
+        now_ms: u64,
+    ) -> Vec<&Snapshot> {
+        let horizon_ms = now_ms.saturating_sub(u64::from(keep_days) * DAY_MS);
+        let mut periods = BTreeMap::new();
+        let (stay, mut go): (Vec<_>, Vec<_>) = self.of_kind(CLUSTER).into_iter().partition(|snapshot| {
+            let at_ms = snapshot.at_ms();
+            let period = (at_ms > horizon_ms).then_some(at_ms / HOUR_MS);
+            snapshot.text("history") != history || periods.insert(period, ()).is_none() || at_ms + 2 * HOUR_MS > now_ms
+        });
+        let mut used = pinned.clone();
+        used.extend(stay.iter().flat_map(|snapshot| snapshot.values("uses")));
+        // A day allows for a backup that has not written its snapshot of the cluster yet.
+        for (kind, before_ms) in [(VOLUME, horizon_ms), (BLOBS, now_ms.saturating_sub(DAY_MS))] {
+            let own = self.of_kind(kind).into_iter().filter(|snapshot| snapshot.text("history") == history);
+            go.extend(own.filter(|snapshot| snapshot.at_ms() < before_ms && !snapshot.is_among(&used)));
+        }
+        go
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stdx::Rng;
+
+    use super::*;
+
+    fn add(catalog: &mut Catalog, rng: &mut Rng, kind: &str, history: &str, at_ms: u64, uses: &[String]) -> String {
+        let id = format!("{:016x}{:016x}", rng.below(u64::MAX), rng.below(u64::MAX));
+        let mut tags = vec![format!("kind={kind}"), format!("history={history}"), format!("at={at_ms}")];
+        tags.extend(uses.iter().map(|id| format!("uses={id:.8}")));
+        catalog.0.push(Snapshot { id: id.clone(), tags });
+        id
+    }
+
+    #[test]
+    fn expiry_keeps_every_history_restorable_and_touches_only_its_own() {
+        for seed in 0..20 {
+            let mut rng = Rng::new(seed);
+            let mut catalog = Catalog(vec![Snapshot { id: "foreign".repeat(9), tags: Vec::new() }]);
+            let mut now_ms = 100 * DAY_MS;
+            let first_ms = now_ms;
+            let mut uses = [VOLUME, BLOBS].map(|kind| add(&mut catalog, &mut rng, kind, "a", now_ms, &[]));
+            for _ in 0..200 {
+                let part = usize::try_from(rng.below(6)).unwrap();
+                if let Some(kind) = [VOLUME, BLOBS].get(part) {
+                    uses[part] = add(&mut catalog, &mut rng, kind, "a", now_ms, &[]);
+                }
+                add(&mut catalog, &mut rng, CLUSTER, "a", now_ms, &uses);
+                if rng.below(60) == 0 {
+                    add(&mut catalog, &mut rng, CLUSTER, "copy", now_ms, &uses);
+                }
+                now_ms += 1 + rng.below(2 * HOUR_MS);
+                let gone = Vec::from_iter(catalog.expired("a", 2, &BTreeSet::new(), now_ms).into_iter().cloned());
+                assert!(gone.iter().all(|snapshot| snapshot.text("history") == "a"), "seed {seed}");
+                catalog.0.retain(|snapshot| !gone.contains(snapshot));
+                for used in catalog.0.iter().flat_map(|snapshot| snapshot.values("uses")) {
+                    assert!(catalog.0.iter().any(|snapshot| snapshot.id.starts_with(used)), "seed {seed}");
+                }
+                let at_ms = (now_ms - 2 * DAY_MS).max(first_ms + HOUR_MS);
+                assert!(
+                    catalog.find(CLUSTER, None, &[("a".to_owned(), u64::MAX)], Some(at_ms)).is_some(),
+                    "seed {seed}"
+                );
+            }
+            assert!(catalog.0.len() < 110, "seed {seed}: {}", catalog.0.len());
+        }
+    }
+
+    #[test]
+    fn copy_sees_its_parent_only_up_to_its_restore() {
+        let mut rng = Rng::new(1);
+        let mut catalog = Catalog::default();
+        let ids = [("a", 10), ("a", 30), ("b", 40), ("a", 50)]
+            .map(|(history, at_ms)| add(&mut catalog, &mut rng, CLUSTER, history, at_ms, &[]));
+        let past = [("b".to_owned(), u64::MAX), ("a".to_owned(), 10)];
+        let found = |at_ms| catalog.find(CLUSTER, None, &past, at_ms).map(|snapshot| &snapshot.id);
+        assert_eq!([found(None), found(Some(35)), found(Some(9))], [Some(&ids[2]), Some(&ids[0]), None]);
+        assert_eq!(Vec::from_iter(catalog.histories().into_iter().map(Snapshot::at_ms)), [50, 40]);
+    }
+}

@@ -1,0 +1,212 @@
+//! Restores one app to a time, or one of its deleted datastores. Missing objects are recreated, and existing data is rolled back.
+
+use std::collections::BTreeSet;
+
+use api::cell::LINKS;
+use api::controller::{self as endpoints, BackupObject, DatastoreChange, HowToDeploy, NewDeployment, Tool};
+use api::objects::{APPS, DEPLOYMENTS, RESOURCES};
+use types::app::{App, DeploymentStatus};
+use types::datastore::Kind;
+use types::{ApiError, AppId, Code, Fault};
+
+use super::data::Plan;
+use super::objects::Target;
+use super::{SNAPSHOT, none_before, remembered};
+use crate::context::{Result, past, time};
+use crate::core::catalog::CLUSTER;
+use crate::core::selection;
+use crate::format;
+use crate::task::Task;
+
+/// The name under which the operation remembers that the app existed when it began.
+const EXISTED: &str = "existed";
+
+pub(crate) fn run(task: &Task<'_>, name: &str, at_ms: Option<u64>, resource: Option<&str>) -> Result<()> {
+    let options = task.options;
+    let alive = &|| task.check();
+    let settings = options.settings()?;
+    let repository = options.repository(&settings.destination)?;
+    let catalog = repository.catalog(alive)?;
+    let snapshot = remembered(task, &catalog, || {
+        let found = catalog.find(CLUSTER, Some(&format!("app={name}")), &past(&settings), at_ms);
+        found.ok_or_else(|| none_before(&format!("app {name}"), at_ms))
+    })?;
+    let manifest = format::manifest(&repository, &snapshot.id, alive)?;
+    let all = format::objects(&repository, &snapshot.id, alive)?;
+    let app =
+        selection::apps(&all).find(|app| app.name.as_str() == name).ok_or_else(|| none_before(name, at_ms))?.clone();
+    let existing = BTreeSet::from_iter(APPS.list(&options.store, &[])?.0.into_iter().map(|row| row.value.id));
+    let ids = match resource {
+        Some(text) => [deleted_datastore(task, &all, &app, text, &existing)?].into(),
+        None => selection::resources(&all, &app.id)
+            .map(|resource| resource.id.to_string())
+            .chain([app.id.to_string()])
+            .collect(),
+    };
+    if task.recall(SNAPSHOT).is_none() {
+        check(task, &app, &ids, at_ms.is_some() || resource.is_some() || !existing.contains(&app.id))?;
+        let known = Vec::from_iter(existing.iter().map(AppId::as_str).filter(|id| ids.contains(*id))).join(",");
+        task.change(|record| {
+            record.done.extend([format!("{EXISTED}={known}"), format!("{SNAPSHOT}={}", snapshot.id)])
+        })?;
+    }
+    let existed = |id: &AppId| {
+        task.recall(EXISTED).map_or(existing.contains(id), |known| known.split(',').any(|one| one == id.as_str()))
+    };
+    task.step(&format!("Restoring from the backup of {}", time(snapshot.at_ms())))?;
+    let mut objects = selection::of(all, &ids, &existing);
+    let target = Target { task, repository: &repository, manifest: &manifest, at_ms, is_partial: true };
+    let plan = Plan::start(&target, &objects, true)?;
+    target.restore(&objects)?;
+    for object in &objects {
+        match (object, at_ms) {
+            (BackupObject::Datastore(wanted, _), Some(at_ms)) if existed(&wanted.app) => {
+                roll_back(task, &app, wanted.app.as_str(), at_ms)?
+            }
+            (BackupObject::Resource(resource), _) if resource.apps.contains(&app.id) => attach(task, &app, resource)?,
+            _ => {}
+        }
+    }
+    // An existing app keeps its job counts, and gets the release by a deployment.
+    let is_running = resource.is_none() && existed(&app.id);
+    objects.retain(|object| !(is_running && matches!(object, BackupObject::Formation(_))));
+    plan.finish(&target, &objects)?;
+    match resource {
+        Some(_) => ids
+            .iter()
+            .try_for_each(|id| task.step(&format!("Restored; `slipway resource attach {id}` gives it to an app"))),
+        None if is_running => deploy(task, &app),
+        None => Ok(()),
+    }
+}
+
+/// Refuse, before anything is changed, a restore that would stop halfway.
+fn check(task: &Task<'_>, app: &App, ids: &BTreeSet<String>, has_time: bool) -> Result<()> {
+    let store = &task.options.store;
+    if !has_time {
+        let error = ApiError::new(Code::Conflict, format!("app {} exists, so its restore needs a time", app.name));
+        return Err(error.hint("add --at TIME; `slipway backups list` lists the backups"));
+    }
+    for id in ids {
+        if let Some(row) = api::objects::TRASH.get(store, &[id])? {
+            let name = row.value.name;
+            let error =
+                ApiError::new(Code::Conflict, format!("{name} is in the trash, with newer data than any backup"));
+            return Err(error.hint(format!(
+                "`slipway undelete {name}` brings it back, and `slipway trash purge {name}` makes way for the backup"
+            )));
+        }
+    }
+    let holder = api::objects::APP_NAMES.get(store, &[app.name.as_str()])?.filter(|row| row.value != app.id);
+    if ids.contains(app.id.as_str()) && holder.is_some() && APPS.get(store, &[app.id.as_str()])?.is_none() {
+        let error = Fault::NameTaken.error(format!("another app is called {}", app.name));
+        return Err(error.hint(format!("rename it first: `slipway rename NEW-NAME --app {}`", app.name)));
+    }
+    Ok(())
+}
+
+/// The command that restores a datastore in place.
+fn in_place(kind: Kind) -> String {
+    format!("slipway {} {} TIME", kind.engine().command, if kind.engine().has_log { "pitr" } else { "rollback" })
+}
+
+/// The id of the app's datastore with this name, id or variable.
+fn deleted_datastore(
+    task: &Task<'_>,
+    objects: &[BackupObject],
+    app: &App,
+    text: &str,
+    existing: &BTreeSet<AppId>,
+) -> Result<String> {
+    let variable = format!("{}_URL", text.to_ascii_uppercase().trim_end_matches("_URL"));
+    let found = selection::resources(objects, &app.id).find_map(|resource| {
+        let store = selection::apps(objects).find(|other| other.id.as_str() == resource.id.as_str())?;
+        (resource.env.contains_key(&variable) || store.name.as_str() == text || store.id.as_str() == text)
+            .then_some(store)
+    });
+    let missing = || ApiError::not_found("resource", text).hint("add --at with a time at which the app had it");
+    let store = found.ok_or_else(missing)?;
+    if existing.contains(&store.id) && task.recall(SNAPSHOT).is_none() {
+        let kind = store.datastore().unwrap_or(Kind::Postgres);
+        let error = ApiError::new(Code::Conflict, format!("datastore {} exists", store.name));
+        return Err(error.hint(format!(
+            "`{}` restores it in place, and `slipway {} fork --at TIME` a copy",
+            in_place(kind),
+            kind.engine().command
+        )));
+    }
+    Ok(store.id.to_string())
+}
+
+/// Let the app use a resource that it had, if that was detached or recreated.
+fn attach(task: &Task<'_>, app: &App, resource: &types::provider::Resource) -> Result<()> {
+    let store = &task.options.store;
+    let controller = task.controller();
+    let path = [resource.provider.as_str(), resource.id.as_str(), app.id.as_str()];
+    let is_attached =
+        RESOURCES.get(store, &[resource.id.as_str()])?.is_some_and(|row| row.value.apps.contains(&app.id));
+    let is_linked = LINKS
+        .get(store, &[app.id.as_str()])?
+        .is_some_and(|row| row.value.iter().any(|id| id.as_str() == resource.id.as_str()));
+    if is_attached && !is_linked && api::datastore::view(store, resource.id.as_str())?.is_some() {
+        controller.call(&endpoints::RESOURCE_DETACH, &path, &())?;
+    } else if is_attached {
+        return Ok(());
+    }
+    controller.call(&endpoints::RESOURCE_ATTACH, &path, &())?;
+    Ok(())
+}
+
+/// Restore an existing datastore in place, unless other apps use it too.
+fn roll_back(task: &Task<'_>, app: &App, id: &str, at_ms: u64) -> Result<()> {
+    let store = &task.options.store;
+    let view = || api::datastore::view(store, id)?.ok_or_else(|| ApiError::not_found("datastore", id));
+    let wanted = view()?.wanted;
+    if RESOURCES.get(store, &[id])?.is_some_and(|row| row.value.apps.iter().any(|other| *other != app.id)) {
+        return task.warn(&format!(
+            "datastore {} was left as it is, because other apps use it; `{}` restores it",
+            wanted.name,
+            in_place(wanted.kind)
+        ));
+    }
+    // The request that is to come has this number. An attempt that finds it does not repeat it.
+    let serial = wanted.request.map_or(1, |last| last.serial + 1);
+    let serial = task.recall(id).and_then(|known| known.parse().ok()).unwrap_or(serial);
+    task.remember(id, &serial.to_string())?;
+    if wanted.request.is_none_or(|last| last.serial < serial) {
+        task.step(&format!("Restoring datastore {} to {}", wanted.name, time(at_ms)))?;
+        let path = [wanted.kind.as_str(), id];
+        if !wanted.kind.engine().has_log {
+            // So that this can be undone.
+            task.controller().call(&endpoints::DATASTORE_TOOL, &path, &Tool::Backup)?;
+        }
+        task.controller().call(
+            &endpoints::DATASTORE_CHANGE,
+            &path,
+            &DatastoreChange::Restore(time(at_ms).to_string()),
+        )?;
+    }
+    let refusal =
+        task.wait(|| Ok(view()?.state.filter(|state| state.answered >= serial).map(|state| state.refusal)))?;
+    refusal.map_or(Ok(()), |why| Err(Fault::DatastoreFailed.error(format!("datastore {}: {why}", wanted.name))))
+}
+
+/// Deploy the release that the app had.
+fn deploy(task: &Task<'_>, app: &App) -> Result<()> {
+    let store = &task.options.store;
+    let current = APPS.get(store, &[app.id.as_str()])?.and_then(|row| row.value.release);
+    let Some(release) = app.release.as_ref().filter(|release| current.as_ref() != Some(release)) else { return Ok(()) };
+    task.step(&format!("Deploying the release that {} had", app.name))?;
+    let new = NewDeployment { id: release.to_string(), deployment: task.id().to_owned(), how: HowToDeploy::default() };
+    let id = task.controller().repeating().call(&endpoints::DEPLOY, &[app.id.as_str()], &new)?.id;
+    let ended = task.wait(|| {
+        Ok(DEPLOYMENTS.get(store, &[id.as_str()])?.map(|row| row.value).filter(|one| one.status.is_final()))
+    })?;
+    match ended.status {
+        DeploymentStatus::Complete => Ok(()),
+        _ => Err(ApiError::new(
+            Code::DeployFailed,
+            format!("the data is restored, but the release is not: {}", ended.error.unwrap_or_default()),
+        )),
+    }
+}

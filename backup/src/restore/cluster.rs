@@ -1,0 +1,107 @@
+//! Restores everything into a cluster without apps, which continues the backups in a history of its own.
+
+use api::backup_tables::{self, RESULTS, SAVED_DATASTORES, SAVED_VOLUMES, SETTINGS, Settings};
+use api::controller::{self as endpoints, RestoreChoice};
+use api::objects::LATEST;
+use store_client::Txn;
+use types::Fault;
+
+use super::data::Plan;
+use super::{SNAPSHOT, choose_cluster, objects, remembered};
+use crate::context::{Result, failed, time};
+use crate::core::catalog::{CLUSTER, Catalog, Snapshot};
+use crate::format::{self, Manifest};
+use crate::restic::Repository;
+use crate::task::{self, Task};
+
+/// The snapshot that this cluster was restored from before, if the request is to finish that restore.
+fn earlier<'a>(catalog: &'a Catalog, current: Option<&Settings>, choice: &RestoreChoice) -> Option<&'a Snapshot> {
+    let parent =
+        current?.ancestors.first().filter(|(id, _)| choice.history.as_ref().is_none_or(|chosen| chosen == id))?;
+    let is_same = |snapshot: &&Snapshot| snapshot.at_ms() == parent.1;
+    catalog.find(CLUSTER, None, std::slice::from_ref(parent), choice.at_ms).filter(is_same)
+}
+
+pub(crate) fn run(task: &Task<'_>, choice: &RestoreChoice) -> Result<()> {
+    let options = task.options;
+    let alive = &|| task.check();
+    let sealed = task.record.destination.clone().unwrap_or_default();
+    let repository = options.repository(&sealed)?;
+    let catalog = repository.catalog(alive)?;
+    let current = backup_tables::settings(&options.store)?.filter(|settings| settings.shown == repository.shown());
+    let unfinished =
+        api::objects::RESTORES.get(&options.store, &[LATEST])?.is_some_and(|row| row.value.completed_at.is_none());
+    let snapshot = remembered(task, &catalog, || {
+        earlier(&catalog, current.as_ref().filter(|_| unfinished), choice)
+            .map_or_else(|| choose_cluster(&catalog, choice), Ok)
+    })?;
+    let manifest = format::manifest(&repository, &snapshot.id, alive)?;
+    if !choice.read_only {
+        let probed = repository.bucket.probe().map_err(failed(&repository.shown()));
+        probed.map_err(|error| error.hint("add --read-only to restore without writing backups"))?;
+    }
+    let controller = task.controller().repeating();
+    if let Some(at) = controller.call(&endpoints::RESTORE_BEGIN, &[], &manifest.head)?.completed_at {
+        return task.step(&format!("The restore of this backup was completed at {at}"));
+    }
+    task.remember(SNAPSHOT, &snapshot.id)?;
+    task.step(&format!(
+        "Restoring the backup of {} from history {}",
+        time(snapshot.at_ms()),
+        snapshot.text("history")
+    ))?;
+    let parent = (snapshot.text("history").to_owned(), snapshot.at_ms());
+    if current.is_none_or(|current| current.ancestors.first() != Some(&parent)) {
+        let settings = Settings {
+            destination: sealed,
+            shown: repository.shown(),
+            schedule: manifest.schedule,
+            history: crate::setup::new_history(),
+            ancestors: [parent].into_iter().chain(manifest.ancestors.iter().cloned()).collect(),
+            read_only: choice.read_only,
+        };
+        let txn = Txn::new()
+            .delete(&RESULTS.key(&[LATEST]))
+            .delete_prefix(SAVED_VOLUMES.prefix())
+            .delete_prefix(SAVED_DATASTORES.prefix());
+        while !task.commit(SETTINGS.put_in(txn.clone(), &[LATEST], &settings))? {}
+    }
+    await_hosts(task, choice.hosts)?;
+    restore(task, &repository, snapshot, &manifest, choice)?;
+    if !choice.read_only {
+        options.host.adopt_acme(&format::identity(&repository, &snapshot.id, alive)?)?;
+    }
+    controller.call(&endpoints::RESTORE_END, &[&manifest.head.id], &())?;
+    Ok(())
+}
+
+fn await_hosts(task: &Task<'_>, count: u32) -> Result<()> {
+    if task.recall("hosts").is_some() {
+        return Ok(());
+    }
+    let missing = || Ok::<_, types::ApiError>((count as usize).saturating_sub(task::present(task.options)?.len()));
+    if missing()? > 0 {
+        task.step(&format!("Waiting until {count} hosts have joined"))?;
+        task.wait(|| Ok((missing()? == 0).then_some(())))?;
+    }
+    task.remember("hosts", "joined")
+}
+
+fn restore(
+    task: &Task<'_>,
+    repository: &Repository,
+    snapshot: &Snapshot,
+    manifest: &Manifest,
+    choice: &RestoreChoice,
+) -> Result<()> {
+    let all = format::objects(repository, &snapshot.id, &|| task.check())?;
+    let target = objects::Target { task, repository, manifest, at_ms: choice.at_ms, is_partial: false };
+    let plan = Plan::start(&target, &all, false)?;
+    target.restore(&all)?;
+    plan.finish(&target, &all).map_err(|error| match error.fault() {
+        Fault::DatastoreFailed | Fault::DiskFull => {
+            error.also("the other apps are running; the same command continues the restore")
+        }
+        _ => error,
+    })
+}

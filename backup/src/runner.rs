@@ -1,0 +1,179 @@
+//! Starts a thread for each operation of this host. One host also takes the unassigned operations, and keeps the schedule.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use api::backup_tables::{self, OPERATIONS, OperationRecord};
+use api::controller::{BackupOperation, BackupWork, HostStep};
+use os::signal::Shutdown;
+use store_client::table::Row;
+use store_client::{Repeat, Txn};
+use types::HostId;
+
+use crate::context::{Options, Result, now_ms};
+use crate::core::catalog::CLUSTER;
+use crate::core::schedule;
+use crate::task::{self, Task};
+use crate::{drill, restore, save, setup, volumes};
+
+/// Interval between checks of the schedule and of the other hosts.
+const TICK: Duration = Duration::from_secs(10);
+
+/// Delay before a restore is repeated after a transient failure.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// The number of ended operations that stay in the store.
+const ENDED_MAX: usize = 30;
+
+/// The number of backups in a listing.
+const LISTED_MAX: usize = 1_000;
+
+/// The name of the schedule in an operation.
+const SCHEDULE: &str = "schedule";
+
+/// Run operations until `shutdown`.
+///
+/// # Errors
+/// If a thread cannot be started.
+pub fn run(options: Options, shutdown: &Shutdown) -> std::io::Result<()> {
+    let (wake, woken) = sync_channel(1);
+    let changes = OPERATIONS.watch(&options.store, &[], shutdown);
+    os::thread::spawn("backup-watch", move || changes.for_each(|_| _ = wake.try_send(())))?;
+    let shutdown = shutdown.clone();
+    os::thread::spawn("backups", move || {
+        crate::restic::remove_leftovers(&options.dir());
+        let mut runner = Runner { options: Arc::new(options), shutdown, threads: BTreeMap::new() };
+        while !runner.shutdown.asked() {
+            if let Err(error) = runner.pass() {
+                log::debug!(error:% = error; "cannot check for backup operations");
+            }
+            let _ = woken.recv_timeout(TICK);
+        }
+    })
+    .map(drop)
+}
+
+struct Runner {
+    options: Arc<Options>,
+    shutdown: Shutdown,
+    threads: BTreeMap<String, JoinHandle<()>>,
+}
+
+fn is_backup(operation: &BackupOperation) -> bool {
+    matches!(operation.work, BackupWork::Backup(_))
+}
+
+/// Whether an operation has to wait. Backups run one at a time, and not while the destination or the whole cluster is changing.
+fn must_wait(operation: &BackupOperation, open: &[Row<OperationRecord>]) -> bool {
+    let mut earlier = open.iter().map(|row| &row.value.operation).take_while(|other| other.id != operation.id);
+    is_backup(operation)
+        && earlier.any(|other| {
+            matches!(other.work, BackupWork::Backup(_) | BackupWork::Setup(_) | BackupWork::RestoreCluster(_))
+        })
+}
+
+impl Runner {
+    fn pass(&mut self) -> Result<()> {
+        let options = &self.options;
+        self.threads.retain(|_, thread| !thread.is_finished());
+        let mut rows = OPERATIONS.list(&options.store, &[])?.0;
+        rows.sort_by_key(|row| row.created);
+        let (open, ended): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.value.operation.ended_ms.is_none());
+        for Row { id, value, .. } in &open {
+            let is_ours = value.operation.host.as_ref() == Some(&options.id);
+            if is_ours && !self.threads.contains_key(id) && !must_wait(&value.operation, &open) {
+                let options = Arc::clone(options);
+                let shutdown = self.shutdown.clone();
+                let own = id.clone();
+                let thread = os::thread::spawn("backup", move || execute(&options, &shutdown, &own));
+                self.threads.insert(id.clone(), thread.map_err(crate::context::failed("start a thread"))?);
+            }
+        }
+        let settings = backup_tables::settings(&options.store)?;
+        if open.is_empty() && settings.is_none() {
+            return Ok(());
+        }
+        let present = task::present(options)?;
+        if present.first() != Some(&options.id) {
+            return Ok(());
+        }
+        self.take_over(&open, &present)?;
+        volumes::release_abandoned(options)?;
+        for row in ended.iter().filter(|row| !row.id.contains('.')).rev().skip(ENDED_MAX) {
+            OPERATIONS.delete(&options.store, &[&row.id])?;
+        }
+        let Some(settings) = settings.filter(|settings| !settings.read_only) else { return Ok(()) };
+        let has = |is_it: fn(&BackupWork) -> bool| open.iter().any(|row| is_it(&row.value.operation.work));
+        if has(|work| matches!(work, BackupWork::Backup(_) | BackupWork::Setup(_) | BackupWork::RestoreCluster(_))) {
+            return Ok(());
+        }
+        let results = backup_tables::results(&options.store)?;
+        let backup = schedule::backup(&settings.schedule, &results, &save::fingerprint(&options.store)?, now_ms());
+        let drill =
+            schedule::drill(&settings.schedule, &results, now_ms()).filter(|_| !has(|work| *work == BackupWork::Drill));
+        if let Some(work) = backup.or(drill) {
+            let record = OperationRecord::new(os::entropy::uuid(), work, SCHEDULE);
+            OPERATIONS.put(&options.store, &[&record.operation.id], &record, None)?;
+        }
+        Ok(())
+    }
+
+    /// Take the operations that have no host, or whose host is gone. A step stays with its host.
+    fn take_over(&self, open: &[Row<OperationRecord>], present: &BTreeSet<HostId>) -> Result<()> {
+        for row in open.iter().filter(|row| !matches!(row.value.operation.work, BackupWork::Step(_))) {
+            if row.value.operation.host.as_ref().is_none_or(|host| !present.contains(host)) {
+                let mut record = row.value.clone();
+                record.operation.host = Some(self.options.id.clone());
+                let txn = Txn::new().if_unchanged(&OPERATIONS.key(&[&row.id]), row.revision);
+                self.options.store.txn(OPERATIONS.put_in(txn, &[&row.id], &record), Repeat::Harmless)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Run an operation to its end. If its result cannot be stored, the next pass runs it again.
+fn execute(options: &Options, shutdown: &Shutdown, id: &str) {
+    while let Ok(Some(row)) = OPERATIONS.get(&options.store, &[id]) {
+        let task = Task::new(options, shutdown, row.value);
+        let error = task.check().and_then(|()| work(&task)).err();
+        if task.check().is_err() {
+            return;
+        }
+        let Some(error) = error else { return drop(task.finish(Txn::new(), None)) };
+        log::warn!(operation = id, error:% = error; "backup operation failed");
+        if !(error.retryable && restore::has_begun(&task)) {
+            return drop(task.finish(Txn::new(), Some(&error)));
+        }
+        if task.change(|record| record.operation.error = Some(error.clone())).is_err() || shutdown.wait_for(RETRY) {
+            return;
+        }
+    }
+}
+
+fn work(task: &Task<'_>) -> Result<()> {
+    match &task.record.operation.work {
+        BackupWork::Setup(schedule) => setup::run(task, *schedule),
+        BackupWork::Backup(since_ms) => save::run(task, *since_ms),
+        BackupWork::List => {
+            let catalog = task.options.repository(&task.options.settings()?.destination)?.catalog(&|| task.check())?;
+            let entries = Vec::from_iter(catalog.of_kind(CLUSTER).into_iter().map(|snapshot| snapshot.entry()));
+            if entries.len() > LISTED_MAX {
+                task.warn(&format!("these are the newest {LISTED_MAX} of {} backups", entries.len()))?;
+            }
+            task.change(|record| record.operation.backups = entries.iter().take(LISTED_MAX).cloned().collect())
+        }
+        BackupWork::Drill => drill::run(task),
+        BackupWork::RestoreCluster(choice) => restore::cluster::run(task, choice),
+        BackupWork::RestoreApp { app, at_ms, resource } => restore::app::run(task, app, *at_ms, resource.as_deref()),
+        BackupWork::RestoreVolume { volume, at_ms } => restore::volume(task, volume, *at_ms),
+        BackupWork::Step(HostStep::Probe) => setup::probe(task),
+        BackupWork::Step(HostStep::SaveVolumes(since_ms)) => volumes::save::run(task, *since_ms),
+        BackupWork::Step(HostStep::LoadVolume { volume, snapshot, bytes }) => {
+            volumes::load::run(task, volume, snapshot, *bytes)
+        }
+    }
+}

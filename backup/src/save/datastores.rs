@@ -1,0 +1,93 @@
+//! Makes sure that each datastore has a current backup outside the cluster, and expires the archives of deleted ones.
+
+use api::backup_tables::{SAVED_DATASTORES, SavedDatastore, Settings};
+use api::controller::{self as endpoints, Tool};
+use api::objects::{APPS, TRASH};
+use os::clock::WallTime;
+use pg_appliance::member_api::{folder_of, move_to};
+use pg_appliance_core::lineage;
+use store_client::Txn;
+use types::ApiError;
+use types::datastore::View;
+
+use crate::context::{Result, failed, now_ms, transient};
+use crate::restic::Repository;
+use crate::task::Task;
+
+/// Returns the failures of single datastores.
+pub(super) fn save(
+    task: &Task<'_>,
+    repository: &Repository,
+    settings: &Settings,
+    since_ms: u64,
+) -> Result<Vec<ApiError>> {
+    let options = task.options;
+    let mut errors = Vec::new();
+    for view in api::datastore::views(&options.store)? {
+        let id = [view.wanted.app.as_str()];
+        let saved_ms = SAVED_DATASTORES.get(&options.store, &id)?.map_or(0, |row| row.value.saved_ms);
+        if saved_ms >= since_ms || APPS.get(&options.store, &id)?.is_none() {
+            continue;
+        }
+        let begun_ms = now_ms();
+        let saved = move_to(&repository.bucket, &options.store, &options.run_dir, id[0])
+            .and_then(|()| back_up(task, &view, since_ms));
+        let saved_ms = if saved.is_ok() { begun_ms } else { saved_ms };
+        let row = SavedDatastore { history: view.wanted.history, seen_ms: now_ms(), saved_ms };
+        while !options.commit_for(settings, SAVED_DATASTORES.put_in(Txn::new(), &id, &row))? {}
+        errors.extend(
+            saved.err().map(|error| ApiError {
+                message: format!("datastore {}: {}", view.wanted.name, error.message),
+                ..error
+            }),
+        );
+    }
+    Ok(errors)
+}
+
+/// An engine with a continuous log needs only a base backup of its current epoch. Any other needs a backup in this interval.
+fn back_up(task: &Task<'_>, view: &View, since_ms: u64) -> Result<()> {
+    // One that is being created or restored takes its first backup by itself.
+    let Some(state) = view.state.as_ref().filter(|state| state.source.is_none()) else { return Ok(()) };
+    if view.serving().is_none() {
+        return Err(transient("it has no primary that accepts writes"));
+    }
+    let kind = view.wanted.kind;
+    let tool = |tool| {
+        task.options.controller().call(&endpoints::DATASTORE_TOOL, &[kind.as_str(), view.wanted.app.as_str()], &tool)
+    };
+    let needed_ms = if kind.engine().has_log { state.epoch } else { since_ms.max(state.epoch) };
+    let listed = tool(Tool::Backups)?.rows;
+    // A row has the end of a backup, and its duration in seconds.
+    let begun_ms = |row: &Vec<String>| {
+        Some(WallTime::parse(row.first()?)?.unix_millis().saturating_sub(row.get(2)?.parse::<u64>().ok()? * 1_000))
+    };
+    let ended_ms = |row: &Vec<String>| Some(WallTime::parse(row.first()?)?.unix_millis());
+    let last_ms = listed.last().and_then(|row| if kind.engine().has_log { ended_ms(row) } else { begun_ms(row) });
+    if last_ms.is_none_or(|last_ms| last_ms < needed_ms) {
+        task.step(&format!("Backing up datastore {}", view.wanted.name))?;
+        tool(Tool::Backup)?;
+    }
+    Ok(())
+}
+
+/// Remove this cluster's history of the datastores that no retained backup refers to.
+pub(super) fn expire(task: &Task<'_>, repository: &Repository, settings: &Settings) -> Result<()> {
+    let store = &task.options.store;
+    let keep_ms = u64::from(settings.schedule.keep_days) * 86_400_000 + 2 * settings.schedule.every_s * 1_000;
+    for row in SAVED_DATASTORES.list(store, &[])?.0 {
+        let id = [row.id.as_str()];
+        if now_ms() < row.value.seen_ms + keep_ms || APPS.get(store, &id)?.is_some() || TRASH.get(store, &id)?.is_some()
+        {
+            continue;
+        }
+        let folder = folder_of(&row.id);
+        for object in repository.bucket.list(&folder).map_err(failed("list an archive"))? {
+            if lineage::is_within(row.value.history, &object.name[folder.len()..]) {
+                repository.bucket.remove(&object.name).map_err(failed("remove an archive"))?;
+            }
+        }
+        SAVED_DATASTORES.delete(store, &id)?;
+    }
+    Ok(())
+}

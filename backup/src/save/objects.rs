@@ -1,0 +1,236 @@
+//! Writes a snapshot of the cluster's objects, after the blobs that the previous one does not have.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{BufWriter, Write as _};
+use std::path::Path;
+
+use api::backup::Summed;
+use api::backup_tables::{self, SAVED_VOLUMES, Settings};
+use api::blobs::BlobClient;
+use api::controller::{self as endpoints, BackupEntry, BackupHead, BackupObject};
+use api::{cell, objects};
+use data_encoding::HEXLOWER;
+use sha2::{Digest as _, Sha256};
+use store_client::StoreClient;
+use types::{ApiError, AppId, Digest, Fault};
+
+use crate::context::{Result, failed, now_ms, time};
+use crate::core::catalog::{BLOBS, CLUSTER};
+use crate::core::selection;
+use crate::format::{self, IDENTITY, MANIFEST, Manifest, OBJECTS};
+use crate::restic::Repository;
+use crate::task::{Task, combined};
+use crate::volumes;
+
+/// Blobs are copied to this host and saved in batches of about this size.
+const BATCH_BYTES: u64 = 256 << 20;
+
+/// A digest that changes when an object that is worth a new backup does.
+pub(crate) fn fingerprint(store: &StoreClient) -> Result<String> {
+    let prefixes = [
+        objects::APPS.prefix(),
+        objects::APP_RELEASES.prefix(),
+        objects::FORMATIONS.prefix(),
+        objects::ROUTES.prefix(),
+        objects::RESOURCES.prefix(),
+        objects::PROVIDERS.prefix(),
+        objects::REPOSITORIES.prefix(),
+        objects::SSH_KEYS.prefix(),
+        objects::TOKENS.prefix(),
+        objects::SINKS.prefix(),
+        objects::SETTINGS.prefix(),
+        objects::NETWORK.prefix(),
+        objects::APP_NETWORKS.prefix(),
+        api::certificates::CERTIFICATES.prefix(),
+        api::acme::SETTINGS.prefix(),
+        cell::TASKS.prefix(),
+        cell::LINKS.prefix(),
+        cell::VOLUMES.prefix(),
+        SAVED_VOLUMES.prefix(),
+    ];
+    let mut hash = Sha256::new();
+    for prefix in prefixes {
+        store.list(prefix)?.records.iter().for_each(|record| hash.update(record.revision.to_le_bytes()));
+    }
+    for view in api::datastore::views(store)? {
+        hash.update(
+            serde_json::json!([view.wanted.settings, view.wanted.logins, view.wanted.postgres, view.history()])
+                .to_string(),
+        );
+    }
+    Ok(HEXLOWER.encode(&hash.finalize()[..16]))
+}
+
+/// The facts about the objects that the manifest and the tags need.
+#[derive(Default)]
+struct Seen {
+    apps: Vec<String>,
+    blobs: BTreeSet<Digest>,
+    /// The releases that name a bucket, and the datastores that run them.
+    with_bucket: BTreeSet<types::ReleaseId>,
+    buckets: BTreeSet<AppId>,
+}
+
+fn write_objects(task: &Task<'_>, path: &Path) -> Result<Seen> {
+    let mut seen = Seen::default();
+    let mut out = BufWriter::new(File::create(path).map_err(failed("write the objects"))?);
+    for object in task.options.controller().lines(&endpoints::BACKUP_OBJECTS, &[], &[], &())? {
+        let object = object?;
+        seen.blobs.extend(selection::blobs(&object).into_iter().cloned());
+        match &object {
+            BackupObject::App(app) if app.datastore().is_none() => seen.apps.push(app.name.to_string()),
+            BackupObject::Release(release) if release.env.contains_key("BACKUP_URL") => {
+                drop(seen.with_bucket.insert(release.id.clone()))
+            }
+            BackupObject::Datastore(wanted, release) if seen.with_bucket.contains(release) => {
+                drop(seen.buckets.insert(wanted.app.clone()))
+            }
+            _ => {}
+        }
+        writeln!(out, "{}", serde_json::json!(object)).map_err(failed("write the objects"))?;
+    }
+    out.flush().map_err(failed("write the objects")).map(|()| seen)
+}
+
+/// Copy a blob to a file, and verify it. Returns its size, or `None` if it is lost or damaged.
+fn fetch(blobs: &BlobClient, digest: &Digest, path: &Path) -> Result<Option<u64>> {
+    let mut file = Summed::<_, Sha256>::new(File::create(path).map_err(failed("copy a blob"))?);
+    match blobs.copy(digest, &mut file) {
+        Err(error) if !error.is_not_found() => return Err(error.into()),
+        _ => {}
+    }
+    let (sum, bytes) = file.finish();
+    if sum == digest.as_str() {
+        return Ok(Some(bytes));
+    }
+    std::fs::remove_file(path).map_err(failed("copy a blob")).map(|()| None)
+}
+
+/// Save the blobs that `known` lacks, and add them to it. Returns the bytes added.
+fn save_blobs(
+    task: &Task<'_>,
+    repository: &Repository,
+    tags: &[String],
+    wanted: &BTreeSet<Digest>,
+    known: &mut BTreeMap<Digest, String>,
+) -> Result<u64> {
+    let blobs = BlobClient::service(&task.options.run_dir);
+    known.retain(|digest, _| wanted.contains(digest));
+    let mut missing = Vec::from_iter(wanted.iter().filter(|digest| !known.contains_key(digest)));
+    let mut added_bytes = 0;
+    while !missing.is_empty() {
+        let scratch = repository.scratch()?;
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        while let Some(digest) = missing.pop_if(|_| bytes < BATCH_BYTES) {
+            if let Some(size) = fetch(&blobs, digest, &scratch.path().join(digest.as_str()))? {
+                bytes += size;
+                batch.push(digest.clone());
+            }
+        }
+        if !batch.is_empty() {
+            let saved =
+                repository
+                    .save(scratch.path(), BLOBS, &[tags, &[format!("kind={BLOBS}")]].concat(), &|| task.check())?;
+            saved.unread.map_or(Ok(()), |why| Err(crate::context::transient(why)))?;
+            added_bytes += saved.added_bytes;
+            known.extend(batch.into_iter().map(|digest| (digest, saved.id.clone())));
+        }
+    }
+    Ok(added_bytes)
+}
+
+pub(super) fn save_if_changed(task: &Task<'_>, repository: &Repository, settings: &Settings) -> Result<()> {
+    save(task, repository, settings, false)
+}
+
+/// The manifest without its blobs.
+fn manifest(task: &Task<'_>, settings: &Settings, seen: &Seen, head: BackupHead) -> Result<Manifest> {
+    let store = &task.options.store;
+    let mut volumes = BTreeMap::new();
+    for volume in volumes::covered(store)? {
+        let saved = SAVED_VOLUMES.get(store, &[volume.name.as_str()])?.map(|row| row.value);
+        if let Some(why) = saved.as_ref().and_then(|saved| saved.inconsistent.as_ref()) {
+            task.warn(&format!(
+                "the files of {volume} are not from one instant, because it could not be copied first: {why}"
+            ))?;
+        }
+        volumes.insert(volume.name, saved);
+    }
+    let views = api::datastore::views(store)?.into_iter().filter(|view| seen.buckets.contains(&view.wanted.app));
+    Ok(Manifest {
+        version: format::VERSION,
+        head,
+        hosts: cell::HOSTS.list(store, &[])?.0.len(),
+        schedule: settings.schedule,
+        ancestors: settings.ancestors.clone(),
+        volumes,
+        blobs: BTreeMap::new(),
+        buckets: views.map(|view| (view.wanted.app.clone(), view.history())).collect(),
+    })
+}
+
+/// Write a snapshot if the objects have changed, or if it is `required`.
+pub(super) fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, required: bool) -> Result<()> {
+    let options = task.options;
+    let alive = &|| task.check();
+    let covered = volumes::covered(&options.store)?;
+    for row in SAVED_VOLUMES.list(&options.store, &[])?.0 {
+        if covered.iter().all(|volume| volume.name.as_str() != row.id) {
+            SAVED_VOLUMES.delete(&options.store, &[&row.id])?;
+        }
+    }
+    let results = backup_tables::results(&options.store)?;
+    let fingerprint = fingerprint(&options.store)?;
+    if !required && results.fingerprint == fingerprint {
+        return Ok(());
+    }
+    let at_ms = now_ms();
+    let scratch = repository.scratch()?;
+    let seen = write_objects(task, &scratch.path().join(OBJECTS))?;
+    let identity = options.host.identity()?;
+    let head = BackupHead {
+        version: api::backup::VERSION,
+        id: os::entropy::uuid(),
+        created_at: time(at_ms).to_string(),
+        revision: 0,
+        domain: identity.domain.clone(),
+    };
+    let mut manifest = manifest(task, settings, &seen, head)?;
+    // If the previous snapshot is gone or a drill has failed, all blobs are read again. restic uploads only those that it lacks.
+    let previous = results.latest.as_ref().filter(|_| results.drill_error.is_none() && !seen.blobs.is_empty());
+    manifest.blobs = previous
+        .and_then(|latest| format::manifest(repository, &latest.id, alive).ok())
+        .map(|old| old.blobs)
+        .unwrap_or_default();
+    let mut tags = vec![format!("history={}", settings.history), format!("at={at_ms}")];
+    let mut added_bytes = save_blobs(task, repository, &tags, &seen.blobs, &mut manifest.blobs)?;
+    let saved_volumes = manifest.volumes.values().flatten();
+    let previous_ms = results.latest.as_ref().map_or(0, |latest| latest.at_ms);
+    added_bytes +=
+        saved_volumes.clone().filter(|saved| saved.at_ms > previous_ms).map(|saved| saved.added_bytes).sum::<u64>();
+    let used = BTreeSet::from_iter(manifest.blobs.values().chain(saved_volumes.map(|saved| &saved.snapshot)));
+    tags.extend([format!("kind={CLUSTER}"), format!("added={added_bytes}")]);
+    tags.extend(settings.ancestors.first().map(|(parent, _)| format!("parent={parent}")));
+    tags.extend(seen.apps.iter().map(|app| format!("app={app}")).chain(used.iter().map(|id| format!("uses={id}"))));
+    for (name, value) in [(MANIFEST, serde_json::json!(manifest)), (IDENTITY, serde_json::json!(identity))] {
+        std::fs::write(scratch.path().join(name), format!("{value:#}\n")).map_err(failed("write the manifest"))?;
+    }
+    let saved = repository.save(scratch.path(), CLUSTER, &tags, alive)?;
+    let apps = u32::try_from(seen.apps.len()).unwrap_or(u32::MAX);
+    let entry = BackupEntry { id: saved.id, history: settings.history.clone(), at_ms, apps, added_bytes };
+    let lost = Vec::from_iter(seen.blobs.iter().filter(|digest| !manifest.blobs.contains_key(digest)).map(lost_blob));
+    options.change_results(settings, |results| {
+        results.latest = Some(entry.clone());
+        results.fingerprint = if lost.is_empty() { fingerprint.clone() } else { String::new() };
+    })?;
+    task.change(|record| record.operation.backups = vec![entry.clone()])?;
+    combined(lost)
+}
+
+fn lost_blob(digest: &Digest) -> ApiError {
+    let error =
+        Fault::BackupFailed.error(format!("blob {} is missing from the blob store, or damaged", digest.short()));
+    error.hint("everything else was saved; `slipway backup > /dev/null` names the release or image to delete")
+}

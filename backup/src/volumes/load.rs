@@ -1,0 +1,54 @@
+//! Puts a volume from a backup in place on this host.
+//!
+//! The files are downloaded while the volume's jobs run. The volume is held only for the exchange, and is released in the
+//! transaction that ends the step, so a repeated step never replaces data that a job has written.
+
+use api::cell::VOLUMES;
+use store_client::Txn;
+use types::cell::VolumeHome;
+use types::{Fault, VolumeName};
+
+use super::RESTORING;
+use crate::context::{Result, transient};
+use crate::task::Task;
+
+pub(crate) fn run(task: &Task<'_>, volume: &VolumeName, snapshot: &str, bytes: u64) -> Result<()> {
+    let options = task.options;
+    let id = [volume.as_str()];
+    let repository = options.repository(&options.settings()?.destination)?;
+    let staged = options.agent.stage_volume(bytes)?;
+    let tree = repository.load(snapshot, staged.path(), &|| task.check())?;
+    let held = task.wait(|| hold(task, volume))?;
+    let kept = task.wait(|| match options.agent.replace_volume(volume, &tree) {
+        Err(error) if error.fault() == Fault::VolumeInUse => {
+            task.change(|record| record.operation.error = Some(error.clone())).map(|()| None)
+        }
+        replaced => replaced.map(Some),
+    })?;
+    if let Some(snapshot) = kept {
+        task.warn(&format!("the previous contents are in the snapshot {snapshot}, which `slipway volume` lists"))?;
+    }
+    let mut home = VolumeHome { host: options.id.clone(), held: None, blank: false, missing: false, ..held };
+    home.stale_copies.retain(|host| *host != options.id);
+    while !task.finish(VOLUMES.put_in(Txn::new(), &id, &home), None)? {}
+    Ok(())
+}
+
+/// Stop the volume's jobs, unless a move holds it. Returns its record.
+fn hold(task: &Task<'_>, volume: &VolumeName) -> Result<Option<VolumeHome>> {
+    let options = task.options;
+    let id = [volume.as_str()];
+    let Some(row) = VOLUMES.get(&options.store, &id)? else { return Ok(Some(VolumeHome::on(options.id.clone()))) };
+    if row.value.unwanted {
+        return Err(transient("its previous contents are still being removed"));
+    }
+    if row.value.host != options.id && crate::task::present(options)?.contains(&row.value.host) {
+        return Err(transient(format!("the volume is on host {}", row.value.host)));
+    }
+    if row.value.held.as_deref().is_some_and(|reason| reason != RESTORING) {
+        return Ok(None);
+    }
+    let home = VolumeHome { held: Some(RESTORING.to_owned()), ..row.value };
+    let txn = Txn::new().if_unchanged(&VOLUMES.key(&id), row.revision);
+    Ok(task.commit(VOLUMES.put_in(txn, &id, &home))?.then_some(home))
+}
