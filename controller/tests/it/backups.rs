@@ -174,6 +174,24 @@ fn backup_has_neither_later_changes_nor_half_a_deployment() {
 }
 
 #[test]
+fn restore_refuses_an_app_that_is_in_the_trash_until_it_is_purged() {
+    let (old, _) = furnished();
+    let client = &old.world.client;
+    let backup = Backup::read(download(&old.world));
+    let id = old.world.app_id("blog");
+    let apps = client.call_query(&endpoints::APPS, &[], &[("system", "none")], &()).unwrap();
+    let deleted = apps.iter().map(|app| client.call(&endpoints::APP_DELETE, &[app.id.as_str()], &()).unwrap().id);
+    let deleted = Vec::from_iter(deleted);
+    let refused = refusal(backup.send(&old, &backup.objects));
+    assert!(refused.message.contains("is in the trash") && refused.advice().contains("trash purge"), "{refused:?}");
+    let is_stopped = || api::cell::CLAIMS.list(&old.world.store, &[]).unwrap().0.is_empty().then_some(());
+    wait_until("the jobs stop", LIMIT, is_stopped);
+    deleted.iter().for_each(|id| drop(client.call(&endpoints::TRASH_PURGE, &[id], &()).unwrap()));
+    backup.send(&old, &backup.objects).unwrap();
+    assert_eq!(old.world.app_id("blog"), id);
+}
+
+#[test]
 fn restore_refuses_what_is_somebody_elses_and_what_the_api_refuses() {
     let ((old, _), new) = (furnished(), Gallery::new());
     let backup = Backup::read(download(&old.world));

@@ -20,7 +20,7 @@ use crate::permissions::{outside, token};
 use crate::world::{LIMIT, World, digest, map, refusal};
 
 fn ask(world: &World, method: &Method, path: &str, body: &Value) -> Value {
-    let headers = [("Content-Type", "application/json")];
+    let headers = [("Content-Type", "application/json"), ("Accept", "application/json")];
     let response = world.client.request(method, path, &headers, Body::Bytes(body.to_string().as_bytes()));
     serde_json::from_reader(response.unwrap_or_else(|error| panic!("{path}: {error:?}"))).unwrap()
 }
@@ -142,6 +142,26 @@ fn undelete_yields_to_the_new_owners_of_its_names() {
     assert_eq!(world.ended(&stuck).status, DeploymentStatus::Failed);
     let next = world.release("old", &["web"], &[]);
     assert_eq!(world.ended(&world.deploy("old", &next).unwrap()).status, DeploymentStatus::Complete);
+}
+
+#[test]
+fn renamed_undelete_takes_no_traffic_by_an_explicit_service_name() {
+    let world = World::new();
+    world.app("blog");
+    let like = world.release("blog", &["web"], &[]);
+    let mut processes = json!(like.processes);
+    processes["web"]["service"] = "blog-web".into();
+    let new = json!({ "app_id": "blog", "artifacts": like.artifacts, "processes": processes });
+    let release = serde_json::from_value(ask(&world, &Method::Post, "/releases", &new)).unwrap();
+    world.ended(&world.deploy("blog", &release).unwrap());
+    let id = delete(&world, "blog");
+    world.app("blog");
+    undelete(&world.client, &id, "blog-old", "").unwrap();
+    world.wait_up("blog-old", &release, 1);
+    let claims = CLAIMS.list(&world.store, &[]).unwrap().0.into_iter();
+    let services = Vec::from_iter(claims.filter_map(|row| row.value.spec.service).map(|service| service.name));
+    assert_eq!(services, ["blog-old-web".parse().unwrap()]);
+    assert_eq!(routes(&world, "blog-old"), ["blog-old.example.org/ blog-old-web"]);
 }
 
 #[test]
