@@ -79,6 +79,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     }
     sinks::follow(config, &store, &shutdown).context("ship logs to sinks")?;
     acme::order(config, &store, &shutdown).context("order certificates")?;
+    crate::backups::start(config, &agent, &store, &shutdown).context("run backups")?;
     resolver(&network, view, &shutdown).context("start the resolver")?;
     let discovering = discovery::serve(
         &paths::discovery_socket(&config.run_dir),
@@ -112,6 +113,12 @@ fn start_bootstrap(config: &Config, agent: &Agent, store: &StoreClient, shutdown
     let store = store.clone();
     let shutdown = shutdown.clone();
     os::thread::spawn("bootstrap", move || {
+        while let Err(error) = crate::identity::apply_initial(&config, &store) {
+            log::warn!(error:% = format!("{error:#}"); "the restored identity is not in the store yet");
+            if shutdown.wait_for(std::time::Duration::from_secs(1)) {
+                return;
+            }
+        }
         if config.port.is_none() || members::is_leader(&config, &store, &shutdown) {
             bootstrap::run(&config, &agent, &shutdown);
         }

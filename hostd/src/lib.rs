@@ -6,11 +6,13 @@
 //! certificates, keys and permissions are pure functions in `core`, where tables of cases and seeded simulations test them.
 #![forbid(unsafe_code)]
 
+mod backups;
 pub mod bootstrap;
 pub mod config;
 mod core;
 mod daemon;
 pub mod datadir;
+pub mod identity;
 pub mod keyring;
 pub mod linkage;
 mod membership;

@@ -18,7 +18,7 @@ use trust::{ClusterCa, Secret, Subject, TrustError};
 
 use crate::config::Config;
 use crate::core::certificates::{Profile, needs_renewal};
-use crate::keyring;
+use crate::{identity, keyring};
 
 /// Interval between checks of the certificates.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -98,7 +98,10 @@ pub(crate) fn ensure(config: &Config) -> Result<()> {
     if path(config, "host.crt").exists() {
         return Ok(());
     }
-    let authority = ClusterCa::found(&config.cluster, os::clock::wall())?;
+    let authority = match identity::initial(config)?.and_then(|identity| identity.ca) {
+        Some(restored) => ClusterCa::from_pem(&config.cluster, &restored.certificate, &restored.key)?,
+        None => ClusterCa::found(&config.cluster, os::clock::wall())?,
+    };
     os::file::make_dir(&config.data_dir.join("trust"), 0o700)?;
     os::file::replace(&path(config, "authority.key"), authority.key().as_bytes(), 0o600, Durability::Synced)?;
     keyring::ensure(config)?;
@@ -142,7 +145,7 @@ pub(crate) fn start(config: &Config, store: &StoreClient, shutdown: &Shutdown) -
 }
 
 fn maintain(config: &Config, store: &StoreClient, shutdown: &Shutdown) {
-    while let Err(error) = register_first_host(config, store) {
+    while let Err(error) = identity::apply_initial(config, store).and_then(|()| register_first_host(config, store)) {
         log::debug!(error:% = format!("{error:#}"); "the CA is not in the store yet");
         if shutdown.wait_for(RETRY_DELAY) {
             return;
