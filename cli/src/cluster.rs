@@ -1,6 +1,7 @@
 //! Commands for the cluster as a whole.
 
 pub(crate) mod backup;
+pub mod backups;
 pub(crate) mod clusters;
 pub mod doctor;
 pub(crate) mod sink;

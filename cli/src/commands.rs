@@ -10,7 +10,7 @@ use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 
 use crate::access::{key, login, token};
 use crate::apps::{app, env, export, import, meta, open, rename, secrets};
-use crate::cluster::{backup, clusters, doctor, sink, status};
+use crate::cluster::{backup, backups, clusters, doctor, sink, status};
 use crate::data::{datastore, resource, trash, volume};
 use crate::help::usage::{self, Parsed};
 use crate::help::{complete, docs, explain, groups, man, tree};
@@ -159,6 +159,8 @@ enum Command {
     Key(key::Key),
     /// Back up all apps to a file, with their secrets but without volume data
     Backup(backup::Backup),
+    /// Set up, check and restore scheduled backups of everything, including data
+    Backups(backups::Backups),
     /// Restore a backup into a new cluster
     Restore(backup::Restore),
     /// Manage API tokens for people and programs
@@ -266,6 +268,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Info => app::show(context),
         Command::Meta(args) => meta::meta(context, args),
         Command::Backup(args) => backup::backup(context, &args),
+        Command::Backups(args) => backups::backups(context, args),
         Command::Restore(args) => backup::restore(context, &args),
         Command::Export(args) => export::export(context, &args),
         Command::Import(args) => import::import(context, &args),

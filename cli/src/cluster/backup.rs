@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use api::backup::BackupIndex;
@@ -11,12 +12,14 @@ use api::controller::{self as endpoints, BackupObject};
 use clap::Args;
 use rpc::Client;
 use rpc::client::Body;
+use types::datastore::Kind;
 use types::secret::HIDDEN;
 use types::units::format_size;
-use types::{ApiError, AppId, AppName, Fault};
+use types::{ApiError, AppId, AppName, Fault, ReleaseId};
 
 use crate::apps::export::{self, QUIET_MAX, Watched};
 use crate::apps::import;
+use crate::cluster::backups;
 use crate::support::context::Context;
 use crate::support::output_file;
 use crate::support::term::{self, Format};
@@ -31,11 +34,16 @@ pub(crate) struct Backup {
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
     /// File written by `slipway backup`
-    #[arg(short, long)]
-    file: PathBuf,
+    #[arg(short, long, required_unless_present = "from")]
+    file: Option<PathBuf>,
     /// Only verify the file; this needs no cluster
     #[arg(long)]
     check: bool,
+    /// Bucket or directory of scheduled backups; `slipway init --restore` also restores the cluster's identity
+    #[arg(long, value_name = "URL", conflicts_with_all = ["file", "check"])]
+    from: Option<String>,
+    #[command(flatten)]
+    options: backups::RestoreOptions,
 }
 
 /// The contents of a backup, for display.
@@ -44,6 +52,8 @@ struct Summary {
     apps: BTreeMap<AppId, AppName>,
     with_volumes: BTreeSet<String>,
     with_lost_values: BTreeSet<String>,
+    releases_with_buckets: BTreeSet<ReleaseId>,
+    with_buckets: Vec<(Kind, AppId)>,
 }
 
 impl Summary {
@@ -55,10 +65,14 @@ impl Summary {
                 if release.processes.values().any(|spec| !spec.volumes.is_empty()) {
                     self.with_volumes.insert(app.to_string());
                 }
+                self.releases_with_buckets.extend(release.env.contains_key("BACKUP_URL").then(|| release.id.clone()));
                 let of_processes = release.processes.values().flat_map(|spec| spec.env.values());
                 if release.env.values().chain(of_processes).any(|value| value == HIDDEN) {
                     self.with_lost_values.insert(format!("{app} v{}", release.version));
                 }
+            }
+            BackupObject::Datastore(wanted, release) if self.releases_with_buckets.contains(release) => {
+                self.with_buckets.push((wanted.kind, wanted.app.clone()));
             }
             _ => {}
         }
@@ -70,6 +84,7 @@ impl Summary {
         let (apps, layers) = (self.apps.len(), index.layers.len());
         term::note(&format!("the backup of {} is whole: {apps} apps, {layers} layers, {size}", index.head.created_at));
         term::note("it has no volume data (so no contents of databases), no git repositories and no logs");
+        term::note("the scheduled backups of `slipway backups` include all data");
         let lists = [
             ("apps whose volumes are empty after a restore", &self.with_volumes),
             ("releases that lack values because their key was lost", &self.with_lost_values),
@@ -136,11 +151,15 @@ fn download(controller: &Client, out: impl Write) -> Result<(BackupIndex, Summar
 }
 
 pub(crate) fn restore(context: &Context, args: &Restore) -> Result<()> {
-    let failed = || format!("read {}", args.file.display());
-    let file = File::open(&args.file).with_context(failed)?;
+    let Some(path) = &args.file else {
+        let (destination, choice) = args.options.read(args.from.as_deref().unwrap_or_default())?;
+        return backups::follow_restore(context, &backups::start_restore(context, destination, choice)?);
+    };
+    let failed = || format!("read {}", path.display());
+    let file = File::open(path).with_context(failed)?;
     let about = file.metadata().with_context(failed)?;
     if !about.is_file() && !args.check {
-        let error = Fault::Validation.error(format!("{} is not a regular file", args.file.display()));
+        let error = Fault::Validation.error(format!("{} is not a regular file", path.display()));
         bail!(error.hint("a backup is read twice, first to check it: save it to a file"));
     }
     let (mut input, mut summary) = (BufReader::new(&file), Summary::default());
@@ -148,7 +167,44 @@ pub(crate) fn restore(context: &Context, args: &Restore) -> Result<()> {
         BackupIndex::verify(&mut Watched::new(&mut input, "checked", about.len()), &mut |object| summary.see(object))?;
     summary.tell(&index);
     let warnings = if args.check { Vec::new() } else { restore_into(context, &file, &index)? };
-    if context.format == Format::Json { summary.json(&index, &warnings) } else { Ok(()) }
+    if context.format == Format::Json {
+        summary.json(&index, &warnings)?;
+    }
+    if args.check { Ok(()) } else { await_histories(context, &summary) }
+}
+
+/// Wait until each datastore with a bucket has found its history. Fails with the question of one whose archive has several.
+fn await_histories(context: &Context, summary: &Summary) -> Result<()> {
+    const SETTLE: Duration = Duration::from_secs(3);
+    let controller = context.controller()?;
+    let mut questions = Vec::new();
+    for (kind, id) in &summary.with_buckets {
+        let mut building_since = None;
+        // Unless it is placed and listed in this time, `slipway status` shows its question.
+        let question = os::clock::wait_for(QUIET_MAX, || {
+            let Ok(status) = controller.call(&endpoints::DATASTORE, &[kind.as_str(), id.as_str()], &()) else {
+                return Some(None);
+            };
+            let view = status.view;
+            let report = &view.member(view.state.as_ref()?.primary)?.report;
+            if let Some(why) = &report.trouble {
+                return Some(
+                    why.contains("several histories").then(|| format!("datastore {}: {why}", view.wanted.name)),
+                );
+            }
+            let now = os::clock::now();
+            (view.primary().is_some() || now.since(*building_since.get_or_insert(now)) > SETTLE).then_some(None)
+        });
+        questions.extend(question.flatten());
+    }
+    if !questions.is_empty() {
+        bail!(
+            Fault::HistoryAmbiguous
+                .error(questions.join("\n"))
+                .hint("everything else is restored; add --app APP to the command that chooses")
+        );
+    }
+    Ok(())
 }
 
 fn is_unknown_layer(error: &anyhow::Error) -> bool {

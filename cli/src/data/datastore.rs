@@ -59,10 +59,10 @@ enum Verb {
     },
     /// Restart its members, one at a time
     Restart,
-    /// List or create backups, verify the latest by a trial restore, or print their encryption key
+    /// List or create backups, verify or export the latest, list their histories, or print their encryption key
     Backups {
         /// The action
-        #[arg(value_parser = ["list", "create", "verify", "key"], default_value = "list")]
+        #[arg(value_parser = ["list", "create", "verify", "export", "histories", "key"], default_value = "list")]
         what: String,
     },
     /// Create a copy of its current data, or of an earlier time, and attach it to the app
@@ -149,7 +149,9 @@ impl<'a> Chosen<'a> {
                 self.change("Changing settings", &DatastoreChange::Set(pairs.collect::<Result<_, _>>()?))
             }
             Verb::Restart => self.change("Restarting the members", &DatastoreChange::Restart),
+            Verb::Backups { what } if what == "export" => self.export(),
             Verb::Backups { what } => self.print(match what.as_str() {
+                "histories" => Tool::Histories,
                 "create" => Tool::Backup,
                 "verify" => Tool::Verify,
                 "key" => Tool::Key,
@@ -179,6 +181,34 @@ impl<'a> Chosen<'a> {
                 resource::add(self.context, &self.controller, &app, &self.provider, serde_json::to_value(new)?)
             }
         }
+    }
+
+    /// Write the latest backup to standard output.
+    fn export(&self) -> Result<()> {
+        use std::io::{IsTerminal as _, Write as _};
+        let mut out = std::io::stdout().lock();
+        let command = self.kind.engine().command;
+        if out.is_terminal() {
+            bail!(
+                Fault::Validation
+                    .error("a backup is not for a terminal")
+                    .hint(format!("slipway {command} backups export > FILE"))
+            );
+        }
+        let endpoint = &endpoints::DATASTORE_EXPORT;
+        let controller = self.controller.clone().timeout(None);
+        let mut backup = controller.request(
+            &endpoint.method,
+            &endpoint.fill(&path(&self.resource)),
+            &[],
+            rpc::client::Body::None,
+        )?;
+        std::io::copy(&mut backup, &mut out).and_then(|_| out.flush()).map_err(|error| {
+            let failure = Fault::DatastoreFailed.error(format!("the export is incomplete: {error}"));
+            failure
+                .hint("discard its output; `slipway log --app controller` has the cause if it was in the cluster")
+                .into()
+        })
     }
 
     /// A fork starts from a backup, and a new datastore has none for its first seconds.

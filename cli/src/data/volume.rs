@@ -74,10 +74,16 @@ enum Verb {
         /// Snapshot name; default: the next number
         snapshot: Option<SnapshotName>,
     },
-    /// Restore a volume from a snapshot; its jobs must be stopped
+    /// Restore a volume from a snapshot, with its jobs stopped, or from the scheduled backups
     Restore {
-        /// The snapshot, as VOLUME@SNAPSHOT
+        /// The snapshot, as VOLUME@SNAPSHOT; with --from-backup, the volume
         snapshot: String,
+        /// Use the scheduled backups. Its jobs are restarted, and its current contents are kept as a snapshot
+        #[arg(long)]
+        from_backup: bool,
+        /// Use the last backup before this time; default: the latest
+        #[arg(long, value_name = "TIME", requires = "from_backup")]
+        at: Option<String>,
     },
     /// Move a volume to another host; its jobs stop only for the last changes
     Move(moves::Move),
@@ -111,7 +117,10 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
         Verb::Attach { name, kind, path, options } => attach(context, &controller, &app, &options, &name, &kind, path),
         Verb::Detach { name, kind, options } => detach(context, &controller, &app, &options, &name, &kind),
         Verb::Snapshot { name, snapshot } => snapshot_of(context, &patient, &app, &name, snapshot),
-        Verb::Restore { snapshot } => {
+        Verb::Restore { snapshot, from_backup: true, at } => {
+            crate::cluster::backups::restore_volume(context, &controller, &app, &snapshot, at.as_deref())
+        }
+        Verb::Restore { snapshot, .. } => {
             let (name, _) = split(&snapshot)?;
             let new = NewAppVolume { from: snapshot.clone(), replace: true, ..NewAppVolume::default() };
             create(&patient, &app, name, &new)?;

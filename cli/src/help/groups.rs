@@ -15,7 +15,7 @@ const GROUPS: [(&str, &str); 9] = [
     ("Routes", "route acme domain maintenance link network"),
     ("Data", "resource pg redis mysql volume provider"),
     ("Access", "login logout whoami key token audit"),
-    ("Cluster", "status doctor backup restore sink cluster"),
+    ("Cluster", "status doctor backups backup restore sink cluster"),
     ("Hosts", "init join invite host store discover router oci"),
     ("Help", "help commands explain completions man version"),
 ];

@@ -32,7 +32,7 @@ fn members(view: &View) -> Vec<Vec<String>> {
             report.filter(|report| report.full).map(|_| "disk nearly full"),
             trouble,
         ];
-        let notes = os::text::printable(&Vec::from_iter(notes.into_iter().flatten()).join("; "), 200);
+        let notes = os::text::printable(&Vec::from_iter(notes.into_iter().flatten()).join("; "), 800);
         vec![
             format!("m{number}"),
             seat.host.to_string(),
@@ -104,6 +104,9 @@ impl Chosen<'_> {
                 match (change, deployment) {
                     (_, Some(deployment)) if restarts && !deployment.status.is_final() => Ok(false),
                     (_, Some(types::app::Deployment { error: Some(why), .. })) if restarts => Err(failed(view, why)),
+                    (DatastoreChange::Set(settings), _) if settings.contains_key("history") => {
+                        Ok(view.serving().is_some())
+                    }
                     (DatastoreChange::Set(settings), _) => Ok(!settings.contains_key("members") || view.is_settled()),
                     (DatastoreChange::Switchover(_) | DatastoreChange::Restore(_) | DatastoreChange::Upgrade, _) => {
                         match view.state.as_ref().and_then(|state| state.refusal.as_ref()) {

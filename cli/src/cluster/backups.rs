@@ -1,0 +1,254 @@
+//! `backups`: scheduled backups of the whole cluster, and restores from them.
+
+mod destination;
+mod follow;
+mod status;
+
+use std::path::PathBuf;
+
+use anyhow::{Result, bail};
+use api::controller::{
+    self as endpoints, BackupDestination, BackupOperation, BackupSchedule, BackupWork, NewBackupOperation,
+    NewVolumeRestore, RestoreChoice,
+};
+use clap::{Args, Subcommand};
+use os::clock::WallTime;
+use rpc::Client;
+use types::app::App;
+use types::units::{self, format_size};
+use types::{ApiError, Fault};
+
+pub use self::destination::RestoreOptions;
+use self::destination::moment_ms;
+use self::follow::follow;
+use crate::support::context::Context;
+use crate::support::input::{self, confirm};
+use crate::support::term::{self, Format};
+
+#[derive(Debug, Args)]
+pub(crate) struct Backups {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Show the destination, the latest backup and drill, and any problems
+    Status,
+    /// Turn on scheduled backups to a bucket or a directory, or change their settings
+    Setup(Setup),
+    /// Back up everything now
+    Create,
+    /// List the backups at the destination
+    List,
+    /// Restore the latest backup in a sandbox, and check it
+    Drill,
+    /// Restore one app with its volumes and databases, or one of its deleted databases
+    Restore {
+        /// The time to restore, with an offset or a time zone; required if the app exists
+        #[arg(long, value_name = "TIME")]
+        at: Option<String>,
+        /// Restore only this deleted database: the NAME of its `NAME_URL`, or its own name
+        #[arg(long, value_name = "NAME")]
+        resource: Option<String>,
+        /// Skip the confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Print the recovery key
+    Key,
+    /// Follow an operation until it ends
+    Wait {
+        /// The operation's id, as in `slipway backups`
+        operation: String,
+    },
+    /// Cancel an operation; its finished parts stay
+    Cancel {
+        /// The operation's id, as in `slipway backups`
+        operation: String,
+    },
+    /// Turn scheduled backups off; existing ones stay at their destination
+    Off {
+        /// Skip the confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Setup {
+    /// `https://KEY:SECRET@HOST/BUCKET/FOLDER`, `s3://BUCKET/FOLDER` or a shared directory; default: the current destination
+    url: Option<String>,
+    /// Interval between backups of volumes, Redis and MySQL [default: 6h]
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds)]
+    every: Option<u32>,
+    /// Retention in days [default: 7]
+    #[arg(long, value_name = "N")]
+    keep_days: Option<u16>,
+    /// Interval between drills; 0 for none [default: 7d]
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds)]
+    drill_every: Option<u32>,
+    /// Extra CA certificate to trust (PEM)
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// File with the recovery key of the backups that the destination already holds
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+}
+
+pub(crate) fn backups(context: &Context, args: Backups) -> Result<()> {
+    let controller = context.controller()?.repeating();
+    let ended = match args.verb.unwrap_or(Verb::Status) {
+        Verb::Status => return status::show(context, &controller.call(&endpoints::BACKUPS, &[], &())?),
+        Verb::Setup(args) => return setup(context, &controller, &args),
+        Verb::Create => create(&controller)?,
+        Verb::List => return list(context, &run(&controller, BackupWork::List, None)?),
+        Verb::Drill => run(&controller, BackupWork::Drill, None).inspect(|_| term::note("the drill has passed"))?,
+        Verb::Restore { at, resource, yes } => {
+            let app = context.app_name()?.to_string();
+            let at_ms = at.as_deref().map(moment_ms).transpose()?;
+            let exists = controller.call(&endpoints::APP, &[&app], &()).is_ok();
+            if let Some(at_ms) = at_ms.filter(|_| exists && resource.is_none() && !yes) {
+                confirm(
+                    &format!(
+                        "returning the release, volumes and databases of {app} to {}",
+                        WallTime::from_unix_millis(at_ms)
+                    ),
+                    &app,
+                )?;
+            }
+            run(&controller, BackupWork::RestoreApp { app, at_ms, resource }, None)
+                .inspect(|_| term::note("restored"))?
+        }
+        Verb::Key => {
+            let key = controller.call(&endpoints::BACKUP_KEY, &[], &())?.0;
+            if context.format == Format::Json {
+                return term::json(&serde_json::json!({ "key": key }));
+            }
+            term::out_verbatim(&key);
+            return Ok(());
+        }
+        Verb::Wait { operation } => follow(&controller, &operation)?,
+        Verb::Cancel { operation } => controller
+            .call(&endpoints::BACKUP_OPERATION_CANCEL, &[&operation], &())
+            .inspect(|_| term::note("the operation has ended"))?,
+        Verb::Off { yes } => {
+            if !yes {
+                confirm("turning backups off; databases then keep their backups only inside the cluster", "off")?;
+            }
+            return status::show(context, &context.controller()?.call(&endpoints::BACKUPS_OFF, &[], &())?);
+        }
+    };
+    print_json(context, &ended)
+}
+
+fn print_json(context: &Context, operation: &BackupOperation) -> Result<()> {
+    if context.format == Format::Json { term::json(operation) } else { Ok(()) }
+}
+
+fn run(controller: &Client, work: BackupWork, destination: Option<BackupDestination>) -> Result<BackupOperation> {
+    let new = NewBackupOperation { id: os::entropy::uuid(), work, destination };
+    follow(controller, &controller.call(&endpoints::BACKUP_OPERATION_START, &[], &new)?.id)
+}
+
+fn create(controller: &Client) -> Result<BackupOperation> {
+    let ended = run(controller, BackupWork::Backup(0), None)?;
+    for entry in &ended.backups {
+        term::note(&format!(
+            "backup {:.8} has {} apps, and added {} of files",
+            entry.id,
+            entry.apps,
+            format_size(entry.added_bytes)
+        ));
+    }
+    Ok(ended)
+}
+
+fn setup(context: &Context, controller: &Client, args: &Setup) -> Result<()> {
+    let before = controller.call(&endpoints::BACKUPS, &[], &())?;
+    if args.url.is_none() && before.destination.is_none() {
+        let error = Fault::Validation.error("the first setup needs a URL or a directory");
+        bail!(error.hint("slipway backups setup https://KEY:SECRET@HOST/BUCKET/FOLDER"));
+    }
+    let schedule = BackupSchedule {
+        every_s: args.every.map_or(before.schedule.every_s, u64::from),
+        drill_every_s: args.drill_every.map_or(before.schedule.drill_every_s, u64::from),
+        keep_days: args.keep_days.unwrap_or(before.schedule.keep_days),
+    };
+    let key = args.key_file.as_deref().map(input::text).transpose()?.unwrap_or_default();
+    let destination = destination::of(args.url.as_deref().unwrap_or_default(), &key, args.ca.as_deref())?;
+    run(controller, BackupWork::Setup(schedule), Some(destination))?;
+    let is_new = before.destination.is_none() && args.key_file.is_none();
+    let key = is_new.then(|| controller.call(&endpoints::BACKUP_KEY, &[], &())).transpose()?.map(|key| key.0);
+    if context.format == Format::Json {
+        term::json(&serde_json::json!({ "key": key, "backups": controller.call(&endpoints::BACKUPS, &[], &())? }))?;
+    } else if let Some(key) = &key {
+        term::out(&format!("Recovery key: {key}"));
+    }
+    if is_new {
+        term::note("store the key and the URL outside this cluster: nobody can read the backups without the key");
+    }
+    term::note("backups are on; Ctrl-C does not stop the one that starts now");
+    create(controller).map(drop)
+}
+
+fn list(context: &Context, listed: &BackupOperation) -> Result<()> {
+    if context.format == Format::Json {
+        return term::json(&listed.backups);
+    }
+    let rows = listed.backups.iter().map(|entry| {
+        let time = WallTime::from_unix_millis(entry.at_ms).to_string();
+        vec![
+            time,
+            format!("{:.8}", entry.id),
+            entry.history.clone(),
+            entry.apps.to_string(),
+            format_size(entry.added_bytes),
+        ]
+    });
+    term::table(&["TIME", "SNAPSHOT", "HISTORY", "APPS", "ADDED"], &Vec::from_iter(rows));
+    if listed.backups.is_empty() {
+        term::note("there are no backups yet; `slipway backups create` creates one");
+    }
+    Ok(())
+}
+
+/// Start to restore everything into a cluster without apps. Returns the operation's id.
+pub fn start_restore(context: &Context, destination: BackupDestination, choice: RestoreChoice) -> Result<String> {
+    let new = NewBackupOperation {
+        id: os::entropy::uuid(),
+        work: BackupWork::RestoreCluster(choice),
+        destination: Some(destination),
+    };
+    Ok(context.controller()?.repeating().call(&endpoints::BACKUP_OPERATION_START, &[], &new)?.id)
+}
+
+/// Follow that restore to its end.
+pub fn follow_restore(context: &Context, operation: &str) -> Result<()> {
+    let controller = context.controller()?.repeating();
+    let ended = follow(&controller, operation)?;
+    term::note("restored; `slipway status` shows any jobs that cannot start");
+    term::note(match controller.call(&endpoints::BACKUPS, &[], &())?.read_only {
+        true => "this cluster writes no backups; `slipway backups setup` turns them on",
+        false => "backups continue at the same destination, in a new history",
+    });
+    print_json(context, &ended)
+}
+
+/// Replace a volume with its latest backup, or with the last one before a time.
+pub(crate) fn restore_volume(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    name: &str,
+    at: Option<&str>,
+) -> Result<()> {
+    if name.contains('@') {
+        bail!(ApiError::invalid("the volume's name", "must be without @SNAPSHOT for --from-backup"));
+    }
+    let controller = controller.clone().repeating();
+    let new = NewVolumeRestore { id: os::entropy::uuid(), at_ms: at.map(moment_ms).transpose()? };
+    let ended = follow(&controller, &controller.call(&endpoints::VOLUME_RESTORE, &[app.id.as_str(), name], &new)?.id)?;
+    term::note(&format!("restored volume {name}"));
+    print_json(context, &ended)
+}
