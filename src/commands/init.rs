@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result};
 use api::acme::{AcmeSettings, LETS_ENCRYPT};
 use clap::Args;
 use cli::Context;
+use cli::cluster::backups::RestoreOptions;
 use cli::support::failure::invalid;
 use cli::support::term::{self, Format};
 use hostd::config::{self, Config, HTTPS_PORT, Raw};
@@ -15,8 +16,11 @@ use hostd::tls;
 use nix::sys::statfs::statfs;
 use types::Fault;
 
+use self::restore::Restore;
 use crate::commands::preflight;
 use crate::host_config::HostConfig as _;
+
+mod restore;
 
 #[derive(Debug, Args)]
 pub(crate) struct Init {
@@ -77,6 +81,11 @@ pub(crate) struct Init {
     /// Use an external etcd cluster instead of the built-in store, e.g. etcd+http://10.0.0.1:2379,10.0.0.2:2379
     #[arg(long, value_name = "URL")]
     store: Option<String>,
+    /// Recreate a cluster from its scheduled backups in this bucket or directory, and start it
+    #[arg(id = "from", long = "restore", value_name = "URL", conflicts_with_all = ["acme", "store"])]
+    restore: Option<String>,
+    #[command(flatten)]
+    restore_options: RestoreOptions,
 }
 
 pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
@@ -86,26 +95,15 @@ pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
     let file = context.config_file();
     let existing = config::read(&file)?;
     let fresh = existing.cluster.is_none();
+    let restore =
+        args.restore.as_deref().map(|url| Restore::inspect(url, &args.restore_options, &existing)).transpose()?;
     // `domain set` changes it in the store, and not in the configuration.
     let current_domain =
         if fresh { None } else { context.front().ok().map(|front| front.domain).or(existing.domain.clone()) };
-    let mut raw = Raw {
-        cluster: existing.cluster,
-        host: choose("host", args.host.clone(), existing.host, fresh)?,
-        domain: choose_domain(args.domain.as_deref(), existing.domain, current_domain.as_deref())?,
-        data_dir: choose("data-dir", args.data_dir.clone(), existing.data_dir, fresh)?,
-        run_dir: args.run_dir.clone().or(existing.run_dir),
-        http_port: args.http_port.or(existing.http_port),
-        https_port: args.https_port.or(existing.https_port),
-        ssh_port: args.ssh_port.or(existing.ssh_port),
-        trusted_proxies: given_or(&args.trusted_proxies, existing.trusted_proxies),
-        proxy_protocol_from: given_or(&args.proxy_protocol_from, existing.proxy_protocol_from),
-        subnet: choose("subnet", args.subnet.clone(), existing.subnet, fresh)?,
-        instance: choose("instance", args.instance.clone(), existing.instance, fresh)?,
-        address: args.address.or(existing.address),
-        port: args.port.or(existing.port),
-        store: choose("store", args.store.clone(), existing.store, fresh)?,
-    };
+    let mut raw = merge(args, existing, current_domain.as_deref())?;
+    if let Some(restore) = restore.as_ref().filter(|_| fresh) {
+        restore.fill(&mut raw);
+    }
     if fresh {
         raw.subnet = Some(check_machine(args, &raw, &file)?);
     }
@@ -121,7 +119,13 @@ pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
     if let Some(settings) = &acme {
         tls::acme::set_initial(&checked, settings)?;
     }
+    if let Some(restore) = restore.as_ref().filter(|_| fresh) {
+        restore.leave_identity(&checked)?;
+    }
     config::write(&file, &raw)?;
+    if let Some(restore) = restore {
+        return restore.run(context, &checked);
+    }
     if acme.is_some() && datadir::is_locked(&checked) {
         tls::acme::apply_initial(&checked)?;
     }
@@ -140,6 +144,28 @@ pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
         });
     }
     Ok(())
+}
+
+/// The existing configuration with the flags applied.
+fn merge(args: &Init, existing: Raw, current_domain: Option<&str>) -> Result<Raw> {
+    let fresh = existing.cluster.is_none();
+    Ok(Raw {
+        cluster: existing.cluster,
+        host: choose("host", args.host.clone(), existing.host, fresh)?,
+        domain: choose_domain(args.domain.as_deref(), existing.domain, current_domain)?,
+        data_dir: choose("data-dir", args.data_dir.clone(), existing.data_dir, fresh)?,
+        run_dir: args.run_dir.clone().or(existing.run_dir),
+        http_port: args.http_port.or(existing.http_port),
+        https_port: args.https_port.or(existing.https_port),
+        ssh_port: args.ssh_port.or(existing.ssh_port),
+        trusted_proxies: given_or(&args.trusted_proxies, existing.trusted_proxies),
+        proxy_protocol_from: given_or(&args.proxy_protocol_from, existing.proxy_protocol_from),
+        subnet: choose("subnet", args.subnet.clone(), existing.subnet, fresh)?,
+        instance: choose("instance", args.instance.clone(), existing.instance, fresh)?,
+        address: args.address.or(existing.address),
+        port: args.port.or(existing.port),
+        store: choose("store", args.store.clone(), existing.store, fresh)?,
+    })
 }
 
 /// Checks the machine of a new cluster. Returns the subnet for its jobs.

@@ -83,20 +83,25 @@ pub(crate) fn invite(context: &Context, args: Invite) -> Result<()> {
     }
 }
 
-fn create(context: &Context, config: &Config, store: &StoreClient, minutes: u64) -> Result<()> {
+/// Stores a new invitation. Returns it as `TOKEN@ADDRESS`, with its expiry in Unix milliseconds.
+pub(crate) fn add(config: &Config, store: &StoreClient, minutes: u64) -> Result<(String, u64)> {
     let port = config.port.unwrap_or(PORT);
     let authority = os::clock::wait_for(AUTHORITY_WAIT, || AUTHORITY.get(store, &[AUTHORITY_ID]).transpose());
     let authority = authority.context("the cluster has no CA yet: its first host is still starting")??;
     let token = Token::new(&trust::digest_of(&trust::der_of(&authority.value.certificate)?));
     let expires_ms = os::clock::wall().unix_millis() + minutes * 60_000;
     TOKENS.put(store, &[&token.name()], &TokenRecord { proof: token.proof(), expires_ms }, None)?;
-    let address = SocketAddr::new(config.reached_at()?, port);
+    Ok((format!("{token}@{}", SocketAddr::new(config.reached_at()?, port)), expires_ms))
+}
+
+fn create(context: &Context, config: &Config, store: &StoreClient, minutes: u64) -> Result<()> {
+    let (invitation, expires_ms) = add(config, store, minutes)?;
     if context.format == Format::Json {
-        return term::json(&serde_json::json!({ "token": format!("{token}@{address}"), "expires_ms": expires_ms }));
+        return term::json(&serde_json::json!({ "token": invitation, "expires_ms": expires_ms }));
     }
-    term::out(&format!("{token}@{address}"));
+    term::out(&invitation);
     term::note(&format!("valid for one host, for {minutes} minutes"));
-    term::note(&format!("next, on that host: slipway join {token}@{address}"));
+    term::note(&format!("next, on that host: slipway join {invitation}"));
     Ok(())
 }
 
