@@ -10,8 +10,8 @@ use crate::{Cluster, shell};
 /// The app that owns the datastores.
 const DATA_APP: &str = "data";
 
-/// Commits in one change of a datastore. There are enough for most cuts to fall between the first and the last.
-const BATCH_COMMITS: u64 = 200;
+/// Commits in one change of a datastore. Each takes four arguments of psql, and a job may have 512.
+const BATCH_COMMITS: u64 = 120;
 
 /// Uploads to the blob store. A push would hide a missing sync there, because unpacking its slug syncs the whole disk.
 #[derive(Default)]
