@@ -159,6 +159,7 @@ pub(super) fn upgrade(site: &Site, spec: &PostgresSpec, from: &Path, dir: &Path)
     let mut server = sandbox(site, dir, "")?;
     for database in server.databases()? {
         let mut session = Session::admin(&server.socket(), &database, &[])?;
+        session.query(include_str!("sql/extension_owners.sql"))?;
         for statement in session.query_without_timeout(site, include_str!("sql/reindex.sql"))?.rows.concat() {
             session.query_without_timeout(site, &statement)?;
         }

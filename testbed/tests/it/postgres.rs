@@ -28,7 +28,7 @@ fn run(flags: &[&str], steps: &[Step]) {
     let failed = steps.iter().filter(|(_, step)| catch_unwind(AssertUnwindSafe(|| step(host, shop))).is_err());
     let failed = Vec::from_iter(failed.map(|(name, _)| *name));
     host.save_stack();
-    assert!(failed.is_empty(), "{failed:?}\n{}", shop.story(host));
+    assert!(failed.is_empty(), "{failed:?}");
 }
 
 fn client_file(name: &str) -> String {
