@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use testbed::cluster::{AfterCut, Cluster, Options};
+use testbed::cluster::{AfterCut, Cluster, EXT4_BYTES_MIN, FEW_LAYERS, Options};
 use testbed::scenario::pg::{Database, PATIENCE};
 use testbed::shell::{self, Output};
 use types::datastore::View;
@@ -76,13 +76,15 @@ fn undo_in(output: &str) -> String {
 }
 
 fn start(engine: &'static str) -> Cluster {
-    let host = Cluster::start(Options::default());
+    // On a disk of its own, a power cut drops unsynced writes.
+    let options = Options { disk_bytes: Some(2 * EXT4_BYTES_MIN), layers: Some(&FEW_LAYERS), ..Options::default() };
+    let host = Cluster::start(options);
     host.load_layers(&[engine]);
     let _ = host.slipway(&["create", "shop", "--no-remote"]).ok();
     host
 }
 
-/// Kill everything, put a copy of the member's directory in its place, and start again.
+/// Cut the power, put a copy of the member's directory in its place, and start again.
 fn crash_and_copy(host: &mut Cluster, database: &Database, then: &str) {
     let volume = database.volume(host, 1);
     let before = database.view(host).unwrap().members[&1].clone();
@@ -215,7 +217,6 @@ fn cluster_mysql_is_a_whole_datastore() {
     let mut host = start("mysql");
     let mysql = Server { host: &host, command: "mysql", name: "MYSQL" };
     mysql.ok("slipway resource add mysql");
-    host.save_stack();
     has(&mysql.ok("slipway env get MYSQL_URL"), "mysql://u1:");
     mysql.read(SCHEMA);
     mysql_user_is_no_administrator(mysql);
