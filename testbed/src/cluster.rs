@@ -54,6 +54,8 @@ pub struct Options {
     pub joins: Option<String>,
     /// It has no layers of the stack yet, as a new machine.
     pub is_bare: bool,
+    /// It has no configuration: neither `init` nor `join` has run.
+    pub is_blank: bool,
 }
 
 /// What is left of a host when its power comes back.
@@ -118,6 +120,9 @@ impl Cluster {
         if gateway::outer_resolvers().iter().all(Ipv4Addr::is_loopback) {
             // A local stub such as systemd-resolved's does not exist in the host's namespace.
             cluster.set_resolv_conf(&format!("nameserver {}\n", gateway::RESOLVER));
+        }
+        if cluster.options.is_blank {
+            return cluster;
         }
         let (data, run) = (cluster.path("data"), cluster.path("run"));
         let name = cluster.instance.clone();
@@ -615,7 +620,7 @@ impl Drop for Cluster {
             say(&format!("the cluster of a failed test: {:?}", self.describe()));
         }
         // The last hosts of several have no quorum, and would wait a minute for it.
-        let is_alone = !self.options.is_open && self.options.joins.is_none();
+        let is_alone = !self.options.is_open && self.options.joins.is_none() && !self.options.is_blank;
         if !self.purged && self.first.is_some() && is_alone {
             let _ = self.slipway(&["host", "stop"]);
         }

@@ -28,6 +28,7 @@ pub mod hosts;
 pub mod http;
 pub mod leftovers;
 pub mod load;
+pub mod minio;
 pub mod net;
 pub mod persistent;
 pub mod scenario;
