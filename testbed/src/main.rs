@@ -52,6 +52,8 @@ cargo xtask testbed VERB
                               then restores (10) to random seconds of that time
   moves [MB] [N]              a volume of MB megabytes (2048) moves N times (6) under writes: downtime and lost writes; then all
                               3 hosts are replaced one by one
+  disasters [N] [MB]          N times (5), 3 hosts with 10 apps, databases and MB megabytes (2048) of volumes are destroyed under
+                              writes, and restored from a bucket: time, lost commits, and the size of an incremental backup
   losses [N]                  N hosts (50) die, one after the other: downtime of an app with one job
   news [N]                    N instances (200) come and go on 5 hosts: propagation latency, by watch and by DNS
   scan                        find the ports of all test hosts and jobs that a job can reach
@@ -96,6 +98,7 @@ fn run() -> Result<()> {
         Some("soak") => return soaked(&args),
         Some("losses") => lose(number(1, 50)),
         Some("moves") => print!("{}", testbed::scenario::moves::run(number(1, 2_048).into(), number(2, 6).try_into()?)),
+        Some("disasters") => disasters(number(1, 5), number(2, 2_048)),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),
         Some("news") => print!("{}", propagation::run(5, number(1, 200))),
@@ -116,6 +119,13 @@ fn run() -> Result<()> {
         Some(other) => bail!("there is no verb {other:?}\n{USAGE}\n{}", persistent::USAGE),
     }
     Ok(())
+}
+
+fn disasters(count: u32, megabytes: u32) {
+    use testbed::scenario::disasters::{Size, run};
+    for number in 1..=count {
+        println!("run {number}: {}", run(Size { hosts: 3, apps: 10, megabytes }));
+    }
 }
 
 fn pg_faults(args: &[String]) -> Result<()> {

@@ -21,6 +21,7 @@ use crate::cluster::{self, AfterCut, FEW_LAYERS, Journal};
 use crate::{App, Cluster, Hosts, say};
 
 mod apps;
+mod backups;
 mod data;
 mod plant;
 mod workload;

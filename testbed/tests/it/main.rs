@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test stops at what it did not expect")]
 
 mod afar;
+mod backups;
 mod bad_input;
 mod builds;
 mod client;

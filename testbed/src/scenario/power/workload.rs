@@ -36,6 +36,7 @@ pub(super) const WORKLOADS: &[(&str, SetUp)] = &[
     ("postgres-backup", data::postgres_backups),
     ("redis-backup", data::redis_backups),
     ("mysql-backup", data::mysql_backups),
+    ("cluster-backup", super::backups::cluster_backups),
 ];
 
 /// The extent of a check.
