@@ -93,8 +93,8 @@ fn is_copied(name: &[u8]) -> bool {
 }
 
 fn extended_names(file: &impl AsFd) -> io::Result<Vec<CString>> {
-    // Most files have none, and need no buffer.
-    if matches!(flistxattr(file, &mut [0_u8; 0][..]), Ok(0) | Err(Errno::NOTSUP)) {
+    // Most files have none, and need no large buffer. No name fits into one byte.
+    if matches!(flistxattr(file, &mut [0_u8; 1][..]), Ok(0) | Err(Errno::NOTSUP)) {
         return Ok(Vec::new());
     }
     let mut list = vec![0_u8; XATTR_BYTES];
