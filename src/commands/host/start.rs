@@ -19,7 +19,7 @@ use rpc::Client;
 use types::app::META_SYSTEM_APP;
 use types::{ApiError, Fault, HostId};
 
-use super::{check_ports, last_lines, log_file, query_status, unit};
+use super::{check_ports, last_lines, log_file, members, query_status, unit};
 
 /// Timeout for the daemon to respond after it starts.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -210,9 +210,12 @@ fn wait_for_system(config: &Config) -> Result<()> {
 }
 
 /// System apps whose jobs are not up, or not here if each host has its own.
-fn missing_apps(config: &Config, controller: &Client) -> Result<Vec<String>, rpc::CallError> {
+fn missing_apps(config: &Config, controller: &Client) -> Result<Vec<String>> {
     let apps = controller.call_query(&controller_api::APPS, &[], &[("system", "only")], &())?;
-    let jobs = controller.call(&controller_api::ACTIVE_JOBS, &[], &())?;
+    let mut jobs = controller.call(&controller_api::ACTIVE_JOBS, &[], &())?;
+    // A job on a lost host is listed as up until a scheduler has replaced it.
+    let present = api::cell::PRESENCE.list(&members::store(config), &[])?.0;
+    jobs.retain(|job| present.iter().any(|row| job.host_id.as_ref() == Some(&row.value.host)));
     let up = |name: &str| {
         let app = apps.iter().find(|app| app.name.as_str() == name && app.meta.contains_key(META_SYSTEM_APP));
         let counts = |host: &Option<HostId>| !is_everywhere(config, name) || *host == Some(config.host.clone());

@@ -90,6 +90,16 @@ fn database_with(hosts: &Hosts, app: &str, at: usize, role: &str) -> Database {
     database
 }
 
+/// Creates a database of one member with 100 rows in its backup, and returns it with its host.
+fn backed_up_database(hosts: &Hosts) -> (Database, usize) {
+    let host = &hosts.hosts[0];
+    let database = Database::add(host, "single", &["--plan", "single"]);
+    let _ = database.sql(host, "create table rows as select generate_series(1, 100) as n").ok();
+    database.ask(host, &["backups", "create"]);
+    let at = host_of(hosts, &database.until(host, View::is_settled), "primary");
+    (database, at)
+}
+
 fn local_data_stays_readable(host: &Cluster, databases: &[Database]) {
     has(&bounded(host, "ps --app web").ok(), "web.");
     has(&bounded(host, "log --app web").ok(), "]: starting");
@@ -101,6 +111,7 @@ fn local_data_stays_readable(host: &Cluster, databases: &[Database]) {
         has(&bounded(host, &format!("--app {} pg dump -- --format=plain", database.app)).ok(), "\n99\n100\n");
         has(&bounded(host, &format!("--app {} pg logs", database.app)).ok(), "record changed");
     }
+    has(&bounded(host, "--app single pg dump").failed(), "runs no member of");
     let _ = bounded(host, "top --once").ok();
 }
 
@@ -159,9 +170,11 @@ fn cluster_continues_on_one_survivor_of_three() {
     let mut hosts = Hosts::start(3);
     pg::prepare(&hosts.hosts);
     web_on_every_host(&hosts);
-    // The survivor runs no controller.
+    let (single, single_at) = backed_up_database(&hosts);
+    // The survivor runs neither that database nor the controller.
     let controller = hosts.hosts[0].json(&["ps", "--app", "controller"]);
-    let at = (hosts.place(controller[0]["host_id"].as_str().unwrap()) + 2) % 3;
+    let controller_at = hosts.place(controller[0]["host_id"].as_str().unwrap());
+    let at = (0..3).rfind(|at| ![single_at, controller_at].contains(at)).unwrap();
     let lost = [(at + 1) % 3, (at + 2) % 3];
     let lost_names = names(&hosts, &lost);
     let databases = ["primary", "sync", "async"].map(|role| database_with(&hosts, role, at, role));
@@ -181,9 +194,10 @@ fn cluster_continues_on_one_survivor_of_three() {
     for part in ["of primary: a member with every", "of sync: a member with every", "of async: only an ASYNCHRONOUS"] {
         has(&plan, part);
     }
+    has(&plan, "of single: NO COPY");
     has(&plan, &format!("files of web, on {}: NO COPY", name(&hosts, lost[0])));
     has(&recovered(host, &lost_names), "store.old-");
-    for database in &databases {
+    for database in databases.iter().chain([&single]) {
         assert_eq!(database.sql(host, "insert into rows values (101); select count(*) from rows").ok(), "101\n");
     }
     let jobs = host.json(&["ps", "--app", "web"]);
@@ -197,6 +211,7 @@ fn cluster_continues_on_one_survivor_of_three() {
     let _ = hosts.hosts[lost[0]].slipway(&["host", "start", "--wait"]).ok();
     has(&hosts.hosts[at].slipway(&["status"]).ok(), "2 of 2 answer");
     let _ = hosts.hosts[lost[0]].wait_answer("web", PATIENCE);
+    let _ = hosts.hosts[at].slipway(&["volume", "decommission", "files", "--app", "web"]).ok();
     hosts.purge();
 }
 

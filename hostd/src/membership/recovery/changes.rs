@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use api::datastore::{STATE_ID, STATES, WANTED, WANTED_ID};
+use api::datastore::{LIVE_MEMBERS, STATE_ID, STATES, WANTED, WANTED_ID};
 use api::{cell, objects, trust};
 use consensus::recover::MemberCopy;
 use serde::Serialize;
@@ -85,9 +85,13 @@ pub(super) fn contacts(copy: &MemberCopy) -> Result<BTreeMap<HostId, Contact>> {
 /// Removes every host that is not `kept`. The scheduler then replaces the jobs of those hosts.
 pub(super) fn plan(copy: &MemberCopy, own: &HostId, kept: &BTreeSet<HostId>, now_ms: u64) -> Result<(Changes, Losses)> {
     let mut changes = Changes::new();
-    for host in contacts(copy)?.keys().filter(|host| !kept.contains(*host)) {
+    for host in contacts(copy)?.keys().filter(|host| *host != own) {
         let id = [host.as_str()];
-        changes.extend([trust::HOSTS.key(&id), cell::HOSTS.key(&id), cell::PRESENCE.key(&id)].map(|key| (key, None)));
+        // A host that stays is absent too, until it has followed.
+        changes.push((cell::PRESENCE.key(&id), None));
+        if !kept.contains(host) {
+            changes.extend([trust::HOSTS.key(&id), cell::HOSTS.key(&id)].map(|key| (key, None)));
+        }
     }
     for subnet in rows(copy, &trust::SUBNETS)?.iter().filter(|row| !kept.contains(&row.value)) {
         changes.push((trust::SUBNETS.key(&[&subnet.id]), None));
@@ -104,6 +108,9 @@ pub(super) fn plan(copy: &MemberCopy, own: &HostId, kept: &BTreeSet<HostId>, now
         let state = row(copy, &STATES, &[wanted.app.as_str(), STATE_ID])?;
         let Some((shrunk, remains)) = shrink(wanted, state.as_ref(), kept) else { continue };
         changes.push((WANTED.key(&[wanted.app.as_str(), WANTED_ID]), Some(WANTED.encode(&shrunk))));
+        // Leases are kept, so a lost member would seem to be alive for a while.
+        let lost = wanted.seats.keys().filter(|seat| !shrunk.seats.contains_key(seat));
+        changes.extend(lost.map(|seat| (LIVE_MEMBERS.key(&[wanted.app.as_str(), &seat.to_string()]), None)));
         losses.datastores.push(AffectedDatastore {
             name: wanted.name.clone(),
             kind: wanted.kind,
