@@ -5,16 +5,16 @@ pub(crate) mod storage;
 
 use std::collections::BTreeSet;
 
-use api::cell::{CLAIMS, VOLUMES};
+use api::cell::{CLAIMS, ONEOFFS, VOLUMES};
 use api::controller::{AppVolume, WrittenVolume};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, FORMATIONS};
 use rpc_server::serve::{Call, Exchange};
 use serde_json::{Value, json};
-use store_client::StoreClient;
 use store_client::table::Row;
+use store_client::{Repeat, StoreClient, Txn};
 use types::access::Role;
 use types::app::App;
-use types::cell::VolumeHome;
+use types::cell::{OneOffState, VolumeHome};
 use types::host::Claim;
 use types::retention::Replaced;
 use types::{ApiError, Code, Fault, VolumeName};
@@ -176,7 +176,28 @@ pub(crate) fn decommission(controller: &Controller, call: &Call) -> Result<AppVo
     if let Some(release) = &app.release {
         tasks::follow(controller, &app, &controller.release(release.as_str())?.value)?;
     }
+    redirect_waiting_jobs(store, &app)?;
     one(controller, call)
+}
+
+/// Give the one-off jobs that a decommissioned volume blocks its successor. A blocked run would keep its task from running.
+fn redirect_waiting_jobs(store: &StoreClient, app: &App) -> Result<(), ApiError> {
+    for row in ONEOFFS.list(store, &[])?.0 {
+        if row.value.spec.app != app.id || !matches!(row.value.state, OneOffState::Blocked { .. }) {
+            continue;
+        }
+        let mut request = row.value.clone();
+        for mount in &mut request.spec.volumes {
+            if let Ok(successor) = VolumeName::of_app(&app.id, app.volume_for(mount.volume.within(&app.id))) {
+                mount.volume = successor;
+            }
+        }
+        if request != row.value {
+            let txn = Txn::new().if_unchanged(&ONEOFFS.key(&[&row.id]), row.revision);
+            store.txn(ONEOFFS.put_in(txn, &[&row.id], &request), Repeat::Harmless)?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether a volume may be taken out of use.

@@ -91,8 +91,9 @@ fn cluster_volume_without_its_directory_blocks_its_jobs_and_tasks() {
     shown(&["exec", "web", "--", "cat", "/notes/file"], &["task\ntask\n"]);
 
     vanish();
-    ok(&["volume", "decommission", "notes"]);
     ok(&["task", "run", "note"]);
+    shown(&["why", "task-note"], &advice);
+    ok(&["volume", "decommission", "notes"]);
     shown(&["exec", "web", "--", "sh", "-c", "echo lines=$(wc -l < /notes/file)"], &["lines=1\n"]);
     ok(&["volume", "delete", "notes"]);
     assert!(cluster.json(&["volume", "--app", "vanished"]).get("lost").is_none());

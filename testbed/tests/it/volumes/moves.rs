@@ -127,10 +127,11 @@ fn cluster_volumes_and_datastores_leave_their_hosts_without_loss() {
     assert!(refused.contains("would be lost: ledger/spare (host_has_volumes)"), "{refused}");
     let _ = host.slipway(&["host", "remove", "--force", &new]).ok();
     shows(host, &["--app", APP, "volume"], &["volume spare has lost"]);
-    command(host, &["run", "--detached", "--volume", "spare:/spare", "--", "true"]);
+    command(host, &["run", "--detached", "--volume", "spare:/spare", "--", "sh", "-c", "exit 7"]);
     shows(host, &["--app", APP, "ps"], &["blocked", "which was removed from the cluster"]);
     command(host, &["volume", "delete", "spare"]);
-    command(host, &["volume", "create", "spare"]);
+    // The waiting job gets an empty volume only now.
+    shows(host, &["--app", APP, "ps", "-A"], &["exited with code 7"]);
     drop(hosts.hosts.remove(place));
     hosts.purge();
 }
