@@ -191,11 +191,13 @@ pub(crate) fn reinstate(record: &KeyringRecord, held: &[KeyRecord], used: &BTree
     Some(KeyringRecord { keys: late.chain(&record.keys).cloned().collect(), settled: false, ..record.clone() })
 }
 
-/// Checks an owner for which the controller opens values: an app, a resource or the routers. The owner of the cluster's own keys is
+/// Checks an owner for which the controller opens values: an app, a resource, the routers or the backups. The owner of the cluster's own keys is
 /// not a valid id, so the controller can never open those.
 pub(crate) fn open_owner(owner: &str) -> Result<&str, ApiError> {
     match types::AppId::parse(owner) {
-        Err(error) if owner != ROUTERS => Err(ApiError::invalid("owner", error.rule)),
+        Err(error) if ![ROUTERS, api::backup_tables::OWNER].contains(&owner) => {
+            Err(ApiError::invalid("owner", error.rule))
+        }
         _ => Ok(owner),
     }
 }
