@@ -5,7 +5,7 @@ use alloc::string::String;
 
 use types::Fault;
 use types::cell::lost_volume_message;
-use types::job::{JobSpec, VolumeMount};
+use types::job::{JobSpec, PlatformAccess, VolumeMount};
 
 use crate::cell::{Availability, ClaimEntry, HostIx};
 use crate::draft::Draft;
@@ -31,7 +31,10 @@ fn blockage_of(draft: &Draft<'_>, spec: &JobSpec, mount: &VolumeMount) -> Option
         ),
         Some(Availability::Open | Availability::Draining) => return None,
     };
-    Some(fault.stamp(&lost_volume_message(mount.volume.within(&spec.app), &fate)))
+    let name = mount.volume.within(&spec.app);
+    // A datastore rebuilds its members by itself, so the commands for volumes do not apply.
+    let is_member = spec.platform == PlatformAccess::MemberApi;
+    Some(fault.stamp(&if is_member { format!("volume {name} {fate}") } else { lost_volume_message(name, &fate) }))
 }
 
 /// The reason why one of a claim's volumes is held, if one is.
