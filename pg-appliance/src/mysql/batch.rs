@@ -56,10 +56,28 @@ pub(super) fn run(site: &Site, command: &mut Command, pipe: Pipe<'_>) -> Result<
     if status.success() {
         return copied.map(drop).tried("copy the backup");
     }
-    let mut tail = Vec::new();
+    let mut output = Vec::new();
     let length = log.metadata().map_or(0, |found| found.len());
-    log.seek(SeekFrom::Start(length.saturating_sub(OUTPUT_BYTES_MAX as u64)))
-        .and_then(|_| log.read_to_end(&mut tail))
+    log.seek(SeekFrom::Start(length.saturating_sub(1 << 20)))
+        .and_then(|_| log.read_to_end(&mut output))
         .tried("read a program's output")?;
-    Err(refused(&name, format!("{status}: {}", String::from_utf8_lossy(&tail).trim())))
+    Err(refused(&name, format!("{status}: {}", last_lines(&String::from_utf8_lossy(&output)))))
+}
+
+/// The end of a program's output. Long lines are left out, because they are dumps of damaged pages with a tenant's rows.
+fn last_lines(output: &str) -> String {
+    let text = Vec::from_iter(output.lines().filter(|line| line.len() <= OUTPUT_BYTES_MAX / 2)).join("\n");
+    text[text.floor_char_boundary(text.len().saturating_sub(OUTPUT_BYTES_MAX))..].trim().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_has_the_cause_and_no_page_dump() {
+        let output = format!("{}page 8 is corrupted\n{}\nfailed\n", "copied ☃\n".repeat(500), "secret".repeat(2_700));
+        assert!(last_lines(&output).ends_with("copied ☃\npage 8 is corrupted\nfailed"));
+        assert!(last_lines(&output).len() <= OUTPUT_BYTES_MAX + 3);
+    }
 }
