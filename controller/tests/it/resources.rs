@@ -170,3 +170,27 @@ fn resources_are_for_those_who_have_the_app() {
     assert_eq!(taken(admin.call(&endpoints::RESOURCE_ATTACH, &["pg", "mine", "theirs"], &())), Code::NotFound);
     assert_eq!(taken(deployer.call(&endpoints::RESOURCE_DELETE, &["pg", "mine"], &())), Code::Forbidden);
 }
+
+#[test]
+fn own_provider_called_mysql_keeps_its_name_before_and_after_an_upgrade() {
+    for is_added_first in [true, false] {
+        let world = World::new();
+        let own = |name: &str| NewProvider { name: name.into(), url: "http://own-web.internal/".into() };
+        if !is_added_first {
+            controller::install_providers(&world.store).unwrap();
+        }
+        let added = world.client.call(&endpoints::PROVIDER_CREATE, &[], &own("mysql")).unwrap();
+        controller::install_providers(&world.store).unwrap();
+        let all = world.client.call(&endpoints::PROVIDERS, &[], &()).unwrap();
+        let names = Vec::from_iter(all.iter().map(|one| one.name.as_str()));
+        assert_eq!(names, ["mysql", "postgres", "redis", "slipway-mysql"]);
+        assert_eq!(all[0], added);
+        assert_eq!(all[3].built_in(), Some(types::datastore::Kind::Mysql));
+        for taken in names {
+            assert_eq!(
+                refusal(world.client.call(&endpoints::PROVIDER_CREATE, &[], &own(taken))).code,
+                Code::ObjectExists
+            );
+        }
+    }
+}
