@@ -75,18 +75,23 @@ fn database_with(hosts: &Hosts, app: &str, at: usize, role: &str) -> Database {
     let host = &hosts.hosts[at];
     let database = Database::add(host, app, &[]);
     let _ = database.sql(host, "create table rows as select generate_series(1, 100) as n").ok();
-    for attempt in 0.. {
-        let view = database.until(host, View::is_settled);
-        if host_of(hosts, &view, role) == at {
-            break;
-        }
-        assert!(attempt < 12, "the host does not get the role {role}: {view:?}");
-        let primary = view.state.as_ref().unwrap().primary.seat;
-        let slots = view.wanted.seats.iter().filter(|(seat, _)| **seat != primary);
-        let slots =
-            Vec::from_iter(slots.filter(|(_, slot)| role != "primary" || slot.host.as_str() == name(hosts, at)));
-        database.ask(host, &["promote", &format!("m{}", slots[attempt % slots.len()].0)]);
+    let view = database.until(host, View::is_settled);
+    if (host_of(hosts, &view, "primary") == at) != (role == "primary") {
+        let is_successor = |id: &str| (id == name(hosts, at)) == (role == "primary");
+        let (seat, _) = view.wanted.seats.iter().find(|(_, slot)| is_successor(slot.host.as_str())).unwrap();
+        database.ask(host, &["promote", &format!("m{seat}")]);
     }
+    let view = database.until(host, View::is_settled);
+    if host_of(hosts, &view, role) != at {
+        // The standbys swap their roles while the synchronous one is frozen.
+        let sync = view.state.as_ref().unwrap().sync.unwrap();
+        let job = view.members[&sync.seat].job.as_str();
+        let its_host = &hosts.hosts[host_of(hosts, &view, "sync")];
+        let _ = its_host.slipway(&["host", "pause", job]).ok();
+        database.until(host, |view| view.state.as_ref().unwrap().sync.is_some_and(|now| now != sync));
+        let _ = its_host.slipway(&["host", "resume", job]).ok();
+    }
+    assert_eq!(host_of(hosts, &database.until(host, View::is_settled), role), at);
     database
 }
 
