@@ -5,14 +5,14 @@ use std::path::Path;
 
 use api::backup_tables::{self, RESULTS, SAVED_DATASTORES, SAVED_VOLUMES, SETTINGS, Settings};
 use api::cell::HOSTS;
-use api::controller::{BackupDestination, BackupSchedule, HostStep};
+use api::controller::{BackupDestination, BackupResults, BackupSchedule, HostStep};
 use api::keyring::Confidential;
 use api::objects::LATEST;
 use data_encoding::BASE32_NOPAD;
 use store_client::Txn;
 use types::{ApiError, Code, Fault};
 
-use crate::context::{Options, Result, failed};
+use crate::context::{Options, Result, failed, now_ms};
 use crate::restic::Repository;
 use crate::task::{self, Task, combined};
 
@@ -95,8 +95,9 @@ pub(crate) fn run(task: &Task<'_>, schedule: BackupSchedule) -> Result<()> {
     };
     let mut txn = Txn::new();
     if current.is_none_or(|current| current.shown != shown) {
-        txn = txn
-            .delete(&RESULTS.key(&[LATEST]))
+        // The schedule pauses, so that it does not duplicate the first backup if the client requests one.
+        txn = RESULTS
+            .put_in(txn, &[LATEST], &BackupResults { attempt_ms: now_ms(), ..BackupResults::default() })
             .delete_prefix(SAVED_VOLUMES.prefix())
             .delete_prefix(SAVED_DATASTORES.prefix());
     }

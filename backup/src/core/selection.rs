@@ -53,7 +53,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
                 artifacts.extend(release.artifacts.iter().cloned())
             }
             BackupObject::Resource(resource) if ids.contains(resource.id.as_str()) => {
-                drop(providers.insert(resource.provider.clone()))
+                providers.insert(resource.provider.clone());
             }
             BackupObject::Route(route) if is_owned(route) => drop(domains.insert(route.domain.clone())),
             _ => {}

@@ -31,9 +31,9 @@ fn sandboxed(task: &Task<'_>, mut spec: JobSpec, release: &Release, volume: &Vol
     spec.service = None;
     spec.published.clear();
     spec.priority = PRIORITY;
-    spec.process_type = DRILL.parse().expect("a word is a name");
+    let slot = std::mem::replace(&mut spec.process_type, DRILL.parse().expect("a word is a name"));
     spec.resources.memory_bytes = spec.resources.memory_bytes.min(Some(MEMORY_BYTES));
-    spec.args.extend(["tool".to_owned(), serde_json::json!(Tool::Verify).to_string()]);
+    spec.args.extend([format!("--seat={slot}"), "tool".to_owned(), serde_json::json!(Tool::Verify).to_string()]);
     spec.volumes.iter_mut().for_each(|mount| mount.volume = volume.clone());
     spec.env.retain(|name, _| !["BACKUP_URL", "FORK_URL"].contains(&name.as_str()));
     for (saved, name) in [("BACKUP_KEY", "BACKUP_KEY"), ("BACKUP_URL", DRILL_BUCKET)] {
@@ -104,15 +104,19 @@ fn clean_up(task: &Task<'_>, release: &Release) -> Result<()> {
 /// The tool's result, from the job's output.
 fn result_of(task: &Task<'_>, ended: &EndedJob) -> Result<String> {
     let failure = |why: &str| Fault::DatastoreFailed.error(os::text::plain(why));
-    let no_result = || failure(&format!("its job gave no result: {}", ended.reason.told()));
-    let host = ended.job.host().filter(|_| ended.started_ms > 0).ok_or_else(no_result)?;
+    let no_result = |said: &str| failure(&format!("its job gave no result: {} {said}", ended.reason.told()));
+    let host = ended.job.host().filter(|_| ended.started_ms > 0).ok_or_else(|| no_result(""))?;
     let client = Client::socket(&paths::host_socket_of(&task.options.run_dir, &host));
     let mut output = String::new();
-    for line in client.lines(&api::host::JOB_LOG, &[ended.job.as_str()], &[("stream_types", "stdout")], &())? {
-        output.extend(
-            Some(line.map_err(ApiError::from)?).filter(|line| line.stream == LogStream::Stdout).map(|line| line.msg),
-        );
+    let mut last_error = String::new();
+    for line in client.lines(&api::host::JOB_LOG, &[ended.job.as_str()], &[("lines", "1000")], &())? {
+        let line = line.map_err(ApiError::from)?;
+        match line.stream {
+            LogStream::Stdout => output.push_str(&line.msg),
+            LogStream::Stderr => last_error = line.msg,
+            _ => {}
+        }
     }
-    let rows: std::result::Result<Rows, String> = serde_json::from_str(&output).map_err(|_| no_result())?;
+    let rows: std::result::Result<Rows, String> = serde_json::from_str(&output).map_err(|_| no_result(&last_error))?;
     Ok(Vec::from_iter(rows.map_err(|why| failure(&why))?.rows.iter().map(|row| row.join(" "))).join(", "))
 }

@@ -81,10 +81,10 @@ fn write_objects(task: &Task<'_>, path: &Path) -> Result<Seen> {
         match &object {
             BackupObject::App(app) if app.datastore().is_none() => seen.apps.push(app.name.to_string()),
             BackupObject::Release(release) if release.env.contains_key("BACKUP_URL") => {
-                drop(seen.with_bucket.insert(release.id.clone()))
+                seen.with_bucket.insert(release.id.clone());
             }
             BackupObject::Datastore(wanted, release) if seen.with_bucket.contains(release) => {
-                drop(seen.buckets.insert(wanted.app.clone()))
+                seen.buckets.insert(wanted.app.clone());
             }
             _ => {}
         }
