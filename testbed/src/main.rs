@@ -52,6 +52,9 @@ cargo xtask testbed VERB
                               then restores (10) to random seconds of that time
   moves [MB] [N]              a volume of MB megabytes (2048) moves N times (6) under writes: downtime and lost writes; then all
                               3 hosts are replaced one by one
+  backup-faults [MINUTES] [KILLS] [--seed S]
+                              the bucket is unreachable for MINUTES (10), the disk fills, and the daemon is killed KILLS times (20) in
+                              backups and restores: each must be reported, lose nothing and resume by itself
   disasters [N] [MB]          N times (5), 3 hosts with 10 apps, databases and MB megabytes (2048) of volumes are destroyed under
                               writes, and restored from a bucket: time, lost commits, and the size of an incremental backup
   losses [N]                  N hosts (50) die, one after the other: downtime of an app with one job
@@ -98,6 +101,7 @@ fn run() -> Result<()> {
         Some("soak") => return soaked(&args),
         Some("losses") => lose(number(1, 50)),
         Some("moves") => print!("{}", testbed::scenario::moves::run(number(1, 2_048).into(), number(2, 6).try_into()?)),
+        Some("backup-faults") => testbed::scenario::backup_faults::run(number(1, 10), number(2, 20), seed(&args)?),
         Some("disasters") => disasters(number(1, 5), number(2, 2_048)),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),

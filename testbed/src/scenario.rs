@@ -1,5 +1,6 @@
 //! Scenarios that check the product's guarantees on a whole cluster and report figures.
 
+pub mod backup_faults;
 pub mod crowd;
 pub mod density;
 pub mod deploys;
