@@ -122,7 +122,7 @@ impl Postgres {
         if u64::from(desired.connections) > self.site.options.memory_bytes >> 22 {
             let text =
                 "max_connections does not fit the memory: `slipway pg set max_connections=` derives it from the memory";
-            summary.rows.extend(Rows::named([("warning", text.to_owned())]).rows);
+            summary.rows.extend(Rows::named([("notice", text.to_owned())]).rows);
         }
         Ok(summary)
     }

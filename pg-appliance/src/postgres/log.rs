@@ -67,8 +67,11 @@ impl Shipper {
                 let length = server.dir.join("pg_wal").join(&file).metadata().map_or(0, |found| found.len());
                 self.send(server, archive, Piece { epoch, file, bytes: 0..length })?;
             }
+            // A first backup may be under way, and relies on everything that the slot retains.
+            let retained = server.query("select restart_lsn from pg_replication_slots where slot_name = 'archive'")?;
+            let first = retained.first().parse().map_or(last, |lsn: Lsn| last.min(lsn.0 / SEGMENT_BYTES));
             self.segment =
-                archive.backups()?.iter().rfind(|backup| backup.epoch == epoch).map_or(last, |backup| backup.segment);
+                archive.backups()?.iter().rfind(|backup| backup.epoch == epoch).map_or(first, |backup| backup.segment);
             self.history = (epoch, timeline);
         }
         for segment in self.segment..=last {

@@ -8,7 +8,7 @@ import psycopg
 QUERIES = [
     "select count(*) from information_schema.columns where table_name = 'orders'",
     # A sort that fills work_mem, which it holds while the others run theirs.
-    "begin; declare sorted cursor for select repeat('x', 500) || n from generate_series(1, 8000) n order by 1; fetch sorted",
+    "begin; declare sorted cursor for select repeat('x', 500) || generate_series(1, 10000) order by 1; fetch sorted",
     "commit",
 ]
 # More than any plan has.

@@ -11,11 +11,11 @@ union all select 'pending', 'a restart for max_connections or shared_buffers'
   where current_setting('max_connections')::int <> :connections or pg_size_bytes(current_setting('shared_buffers')) >> 20 <> :buffers
 union all select 'slot', format('%s, %s behind', slot_name, pg_size_pretty(pg_current_wal_flush_lsn() - confirmed_flush_lsn))
   from pg_replication_slots where slot_type = 'logical'
-union all select 'warning', format('the replication slot %s has lost log that it needs: drop it, and subscribe again', slot_name)
+union all select 'notice', format('the replication slot %s has lost log that it needs: drop it, and subscribe again', slot_name)
   from pg_replication_slots where slot_type = 'logical' and wal_status = 'lost'
-union all select 'warning', 'the database app was dropped: create it again, or use `slipway pg pitr`'
+union all select 'notice', 'the database app was dropped: create it again, or use `slipway pg pitr`'
   where not exists (select from pg_database where datname = 'app')
-union all select 'warning', format('the sort order of the locale may have changed: run REINDEX DATABASE %1$I and ALTER DATABASE %1$I REFRESH COLLATION VERSION', datname)
+union all select 'notice', format('the sort order of the locale may have changed: run REINDEX DATABASE %1$I and ALTER DATABASE %1$I REFRESH COLLATION VERSION', datname)
   from pg_database where datdba <> 10 and datcollversion <> pg_database_collation_actual_version(oid)
 union all select 'warning', format('%s is set for %s: such commits can be lost', setting, coalesce('role ' || nullif(setrole, 0)::regrole, 'the database'))
   from pg_db_role_setting, unnest(setconfig) setting
