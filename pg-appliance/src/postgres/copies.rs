@@ -151,11 +151,14 @@ pub(super) fn upgrade(site: &Site, spec: &PostgresSpec, from: &Path, dir: &Path)
     }
     initdb(site, spec, dir)?;
     remove_logical_slots(from).tried("remove the logical replication slots")?;
+    if has_column_versions(version(from)) && !has_column_versions(version(dir)) {
+        remove_column_versions(site, from)?;
+    }
     let (mut upgrade, beside) = (command(site, dir, "pg_upgrade"), dir.parent().unwrap_or(dir));
     let settings = "-c max_replication_slots=32 -c shared_buffers=32MB -c wal_keep_size=128MB";
     upgrade.args(["--no-sync", "--old-options", settings, "--new-options", settings]).current_dir(beside);
     upgrade.env("PGBINOLD", programs(version(from))).env("PGDATAOLD", from).env("PGDATANEW", dir);
-    Program::run(site, upgrade.env("PGSOCKETDIR", beside))?;
+    Program::run(site, upgrade.env("PGSOCKETDIR", beside)).map_err(|error| upgrade_failure(dir).unwrap_or(error))?;
     let mut server = sandbox(site, dir, "")?;
     for database in server.databases()? {
         let mut session = Session::admin(&server.socket(), &database, &[])?;
@@ -165,6 +168,44 @@ pub(super) fn upgrade(site: &Site, spec: &PostgresSpec, from: &Path, dir: &Path)
         }
     }
     server.stop()
+}
+
+/// The column option that recent minor releases add to every column, and that earlier ones of any major version reject.
+const COLUMN_VERSION: &str = "pg_attver";
+
+fn has_column_versions(version: u32) -> bool {
+    let program = fs::read(programs(version).join("pg_dump")).unwrap_or_default();
+    program.windows(COLUMN_VERSION.len()).any(|bytes| bytes == COLUMN_VERSION.as_bytes())
+}
+
+/// The database stays usable: its columns become like those that an earlier minor release created.
+fn remove_column_versions(site: &Site, dir: &Path) -> Result<()> {
+    let mut server = sandbox(site, dir, "fsync = on\n")?;
+    let sql = format!(
+        "update pg_attribute set attoptions = (select array_agg(one) from unnest(attoptions) one where one !~ '^{COLUMN_VERSION}=') \
+         where attrelid >= 16384 and attoptions is not null"
+    );
+    let removed = server.databases().and_then(|names| {
+        let remove = |name: &String| Session::admin(&server.socket(), name, &[])?.query_without_timeout(site, &sql);
+        names.iter().try_for_each(|name| remove(name).map(drop))
+    });
+    server.stop().and(removed)
+}
+
+/// The cause of a failed `pg_upgrade`. It only names files with the details, and those are removed with the new copy.
+fn upgrade_failure(dir: &Path) -> Option<Error> {
+    let run = fs::read_dir(dir.join("pg_upgrade_output.d")).ok()?.next()?.ok()?.path();
+    let files = [run.join("log"), run].into_iter().filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
+    let cause = |file: fs::DirEntry| {
+        let name = file.file_name().into_string().ok()?;
+        let text = fs::read_to_string(file.path()).ok()?;
+        match name.strip_suffix(".txt") {
+            Some(check) => Some(format!("{check}: {text}")),
+            None => Some(text[text.find("ERROR: ").filter(|_| name.starts_with("pg_upgrade_dump"))?..].to_owned()),
+        }
+    };
+    let cause = files.filter_map(cause).next()?;
+    Some(refused("pg_upgrade", &cause[..cause.floor_char_boundary(crate::limits::OUTPUT_BYTES_MAX)]))
 }
 
 /// `pg_upgrade` refuses a logical slot that is behind, and the shutdown's own log puts every one behind.

@@ -43,6 +43,13 @@ choose() {
     ' /tmp/all /tmp/all
 }
 
+# Remove from SQL a setting that servers before 17 lack, and the internal column option of recent minor releases.
+for_any_server() {
+    LC_ALL=C sed -E '/^COPY .* FROM stdin;$/,/^\\\.$/b
+        1,40{/^SET transaction_timeout = 0;$/d}
+        /^ALTER .* ALTER COLUMN .* SET \(.*pg_attver=[0-9]+.*\);$/{/\(pg_attver=[0-9]+\);$/d; s/, pg_attver=[0-9]+|pg_attver=[0-9]+, //}'
+}
+
 # An operator that is not on the search path is silently replaced by another: citext would compare as text.
 show_extensions() {
     hidden=$(ask "select string_agg(distinct quote_ident(nspname), ', ') from pg_extension join pg_namespace n on n.oid = extnamespace where nspname <> all (current_schemas(true))")
@@ -66,14 +73,13 @@ restore() {
     server=$(ask 'show server_version_num')
     choose "$installed" "$allowed" >/tmp/list
     options=(--use-list=/tmp/list --clean --if-exists --no-owner --no-acl --no-tablespaces --single-transaction)
-    if [ "$server" -ge 170000 ]; then
+    if [ "$server" -ge 170000 ] && ! grep -qa 'pg_attver=' /tmp/head; then
         cat /tmp/head - | pg_restore -d "$URL" "${options[@]}" "$@"
     else
-        # Newer programs begin with a setting that this server lacks. A dump that breaks off never reaches its COMMIT.
+        # A dump that breaks off never reaches its COMMIT.
         cat /tmp/head - | (
             set -o pipefail
-            pg_restore --file=- "${options[@]}" "$@" | sed '1,40{/^SET transaction_timeout = 0;$/d}' |
-                psql -d "$URL" -Xq -v ON_ERROR_STOP=1 --output=/dev/null
+            pg_restore --file=- "${options[@]}" "$@" | for_any_server | psql -d "$URL" -Xq -v ON_ERROR_STOP=1 --output=/dev/null
         )
     fi
     show_extensions
