@@ -51,7 +51,7 @@ fn databases(view: &View, host: &str, release: u32) -> String {
         read = PostgresSpec::READ_DATABASE,
         standbys = standbys(view).as_deref().unwrap_or(host),
         servers = usable.unwrap_or(400),
-        clients = usable.map_or(CLIENTS_MAX, |usable| (usable * 20).clamp(500, CLIENTS_MAX)),
+        clients = usable.map_or(CLIENTS_MAX, |usable| (usable * 25).clamp(500, CLIENTS_MAX)),
         prepared = if release >= 21 { "max_prepared_statements = 200\n" } else { "" },
     )
 }

@@ -162,7 +162,7 @@ fn huge_queries(host: &Cluster, shop: &Database) {
 /// The memory of each plan, and its connections as the manual states them.
 fn connections_of_each_plan(host: &Cluster, shop: &Database) {
     shop.ask(host, &["restart"]);
-    for (memory, connections) in [(None, "50"), (Some("memory=1GB"), "100"), (Some("memory=4GB"), "300")] {
+    for (memory, connections) in [(None, "40"), (Some("memory=1GB"), "80"), (Some("memory=4GB"), "250")] {
         memory.map(|memory| shop.ask(host, &["set", memory]));
         let before = started(host, shop);
         has(&shop.ask(host, &["info"]), &format!(" of {connections}\n"));
@@ -290,9 +290,13 @@ fn earlier_datastore(host: &Cluster, _: &Database) {
             "create table words (word text collate \"de-x-icu\" primary key); insert into words values ('b'), ('ä')",
         )
         .ok();
+    let file = host.path("debian.dump").display().to_string();
+    let dump = r#""$0" --app old pg dump >"$1""#;
+    let _ = host.inside("sh", &["-c", dump, shell::binary().to_str().unwrap(), &file]).ok();
     has(&old.pg(host, &["set", "postgis=on"]).failed(), "upgrade --version 18");
     old.ask(host, &["upgrade", "--version", "18"]);
     assert_eq!(old.sql(host, "create extension vector; select min(word) from words").ok(), "ä\n");
+    let _ = restore(host, &old, &file).ok();
 }
 
 #[test]

@@ -15,12 +15,12 @@ const LOGINS_MAX: usize = 20;
 /// Role names that the appliance uses, or that PostgreSQL and its pool reserve.
 const RESERVED_NAMES: [&str; 7] = ["app", "app_reader", "none", "pgbouncer", "postgres", "public", "replicator"];
 
-/// The connections that can all run queries at once: 50 in 512 MB, 100 in 1 GB and 300 in 4 GB. Larger members give
+/// The connections that can all run queries at once: 40 in 512 MB, 80 in 1 GB and 250 in 4 GB. Larger members give
 /// each connection more.
 fn connections(megabytes: u64) -> u32 {
     let count = match megabytes.checked_sub(1_024) {
-        None => megabytes * 100 / 1_024,
-        Some(more) => 100 + more * 200 / 3_072,
+        None => megabytes * 80 / 1_024,
+        Some(more) => 80 + more * 170 / 3_072,
     };
     u32::try_from(count.min(1_000)).expect("at most 1,000") + PostgresSpec::RESERVED_CONNECTIONS
 }
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn connections_follow_the_plan_unless_they_are_set() {
         let mut wanted = wanted();
-        for (name, usable) in [("single", 50), ("standard", 100), ("large", 300)] {
+        for (name, usable) in [("single", 40), ("standard", 80), ("large", 250)] {
             size(&mut wanted, plan(Kind::Postgres, Some(name), 3).unwrap().1).unwrap();
             assert_eq!(wanted.postgres.max_connections, Some(usable + PostgresSpec::RESERVED_CONNECTIONS));
         }
