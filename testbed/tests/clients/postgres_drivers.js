@@ -3,7 +3,7 @@ const assert = require("node:assert");
 const { Pool } = require("pg");
 
 async function use(url) {
-  const pool = new Pool({ connectionString: `${url}?schema=public&connection_limit=5&pgbouncer=true`, max: 25 });
+  const pool = new Pool({ connectionString: `${url}?schema=public&connection_limit=5&pgbouncer=true`, max: 15 });
   const query = (number) => pool.query({ name: "echo", text: "select $1::int as n", values: [number] });
   const results = await Promise.all(Array.from({ length: 200 }, (_, number) => query(number)));
   results.forEach((result, number) => assert.equal(result.rows[0].n, number));

@@ -215,7 +215,7 @@ fn standbys_follow_a_new_size(host: &Cluster, shop: &Database) {
         testkit::wait_until("the standby", PATIENCE, || (standby() == format!("{count}|t|not paused\n")).then_some(()));
         assert_eq!(shop.sql(host, "show max_connections").ok().trim(), count);
     }
-    shop.ask(host, &["switchover"]);
+    testkit::wait_until("a switchover", PATIENCE, || (shop.pg(host, &["switchover"]).code == 0).then_some(()));
     proxy(host, shop);
 }
 

@@ -23,5 +23,9 @@ union all select 'warning', format('%s is set for %s: such commits can be lost',
 union all select distinct 'warning', 'a session has lowered synchronous_commit: its commits can be lost'
   from slipway.pg_stat_statements
   where query ~* '^\s*set\s+(local\s+|session\s+)?"?synchronous_commit"?\s*(=|to)\W*(of|fal|no|0|local|remote_write)'
+-- From version 18 on, the statistics do not have the value.
+union all select distinct 'warning', 'a session has lowered or raised synchronous_commit: with a lower value, its commits can be lost'
+  from slipway.pg_stat_statements
+  where query ~* '^\s*set\s+(local\s+|session\s+)?"?synchronous_commit"?\s*(=|to)\s*\$1'
 union all select 'warning', 'the archive is more than 256 MB behind'
   from pg_replication_slots where slot_name = 'archive' and pg_current_wal_flush_lsn() - restart_lsn > 256e6
