@@ -48,9 +48,25 @@ enum Verb {
 }
 
 pub(super) fn run(args: Member) -> Result<ExitCode> {
+    let is_log = matches!(args.verb, Some(Verb::Log { .. }));
+    match run_member(args) {
+        Err(error) if is_log => {
+            term::note(&format!("{error:#}"));
+            Ok(LOG_UNKNOWN.into())
+        }
+        result => result,
+    }
+}
+
+/// A drill's job has no slot, and takes one that no member has.
+fn slot_of(process_type: &ProcessType) -> Option<u8> {
+    if process_type.as_str() == api::datastore::DRILL { Some(0) } else { api::datastore::slot_of(process_type) }
+}
+
+fn run_member(args: Member) -> Result<ExitCode> {
     let secret = |name: &str| std::env::var(name).ok().map(Confidential);
     let options = Options {
-        seat: api::datastore::slot_of(&args.seat).context("the process type does not name a datastore member")?,
+        seat: slot_of(&args.seat).context("the process type does not name a datastore member")?,
         member_api: api::paths::member_api_socket(api::paths::RUN_DIR.as_ref()),
         volume: "/data".into(),
         memory: "/dev/shm".into(),
@@ -85,11 +101,8 @@ fn run_engine<A: Appliance>(options: Options, verb: Option<Verb>) -> Result<Exit
         }
         Some(Verb::Log { parent, history, epoch, file, path }) => {
             let whose = if parent { Whose::Parent } else { Whose::Own };
-            let found = pg_appliance::fetch_log(options, (whose, history), epoch, &file, &path);
-            return Ok(found
-                .inspect_err(|error| term::note(&os::text::chain(error)))
-                .map_or(LOG_UNKNOWN, |is_there| u8::from(!is_there))
-                .into());
+            let is_there = pg_appliance::fetch_log(options, (whose, history), epoch, &file, &path)?;
+            return Ok(u8::from(!is_there).into());
         }
     }
     Ok(ExitCode::SUCCESS)

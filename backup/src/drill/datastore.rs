@@ -31,9 +31,9 @@ fn sandboxed(task: &Task<'_>, mut spec: JobSpec, release: &Release, volume: &Vol
     spec.service = None;
     spec.published.clear();
     spec.priority = PRIORITY;
-    let slot = std::mem::replace(&mut spec.process_type, DRILL.parse().expect("a word is a name"));
+    spec.process_type = DRILL.parse().expect("a word is a name");
     spec.resources.memory_bytes = spec.resources.memory_bytes.min(Some(MEMORY_BYTES));
-    spec.args.extend([format!("--seat={slot}"), "tool".to_owned(), serde_json::json!(Tool::Verify).to_string()]);
+    spec.args.extend(["tool".to_owned(), serde_json::json!(Tool::Verify).to_string()]);
     spec.volumes.iter_mut().for_each(|mount| mount.volume = volume.clone());
     spec.env.retain(|name, _| !["BACKUP_URL", "FORK_URL"].contains(&name.as_str()));
     for (saved, name) in [("BACKUP_KEY", "BACKUP_KEY"), ("BACKUP_URL", DRILL_BUCKET)] {
