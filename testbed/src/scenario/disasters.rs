@@ -7,7 +7,7 @@ use std::time::Duration;
 use stdx::Instant;
 use types::datastore::View;
 
-use crate::cluster::{AfterCut, Options};
+use crate::cluster::{AfterCut, Journal, Options};
 use crate::minio::Minio;
 use crate::scenario::pg::{self, Database, PATIENCE};
 use crate::{App, Cluster, Hosts, say, shell};
@@ -19,7 +19,8 @@ const LAYERS: &[&str] = &["run", "git", "static", "installer", "pgbouncer", "pos
 const VOLUMES_MAX: u32 = 4;
 
 /// Appends numbered lines to the volume, and leaves a mark if it ever starts on a volume without its files.
-const WRITER: &str = "[ -e /data/file1 ] || touch /data/early; touch /data/log; n=$(wc -l </data/log)\n\
+/// It locks the log, because the old and the new job of a deployment overlap.
+const WRITER: &str = "[ -e /data/file1 ] || touch /data/early; exec 9>>/data/log; flock 9; n=$(wc -l </data/log)\n\
     while n=$((n + 1)) && echo $n >>/data/log; do sleep 0.2; done\n";
 
 /// Prints the checksums of the volume's files, and a complaint about any damage to the log.
@@ -148,7 +149,7 @@ fn destroy(hosts: &Hosts, database: &Database) -> Vec<Instant> {
         say(&drill.stderr);
         os::clock::pause(Duration::from_millis(os::entropy::seed() % 3_000));
         let was_writing = !writer.is_finished();
-        hosts.hosts.iter().for_each(|host| drop(host.inside("kill", &["-KILL", "--", "-1"])));
+        Cluster::cut_power(&hosts.hosts, Journal::Lost);
         stop.ask();
         assert!(drill.code == 0 && was_writing, "{drill}");
         writer.join().unwrap()
