@@ -196,6 +196,9 @@ impl Appliance for Postgres {
                 self.server.query(END_FALSE_SYNCS)?;
                 self.let_copies_start(view)?;
             }
+            if let Some(guard) = &mut self.guard {
+                guard.follow_size(&mut self.server)?;
+            }
             // A restart moves a standby's position back, which must not happen while a successor is chosen.
             let has_role = self.settings.commits.is_some() || self.settings.upstream.is_some();
             if has_role

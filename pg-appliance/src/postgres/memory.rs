@@ -13,6 +13,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::server::Server;
 use crate::error::{Result, Tried as _};
 use crate::program::Program;
 use crate::site::Site;
@@ -33,16 +34,34 @@ pub(super) fn limit_backends(site: &Site, postmaster: u32) -> Result<()> {
 #[derive(Debug)]
 pub(super) struct Guard {
     budget_bytes: Arc<AtomicU64>,
+    /// The budget if no buffer were in use.
+    available_bytes: u64,
+    buffer_bytes: u64,
+    /// The largest size of the data since the server started. Buffers beyond it have never been used, and take no memory.
+    data_bytes: u64,
 }
 
 impl Guard {
     pub(super) fn start(site: &Site, buffer_bytes: u64) -> Result<Guard> {
         // A tenth is for the kernel and for pages that wait to be written.
-        let budget = (site.options.memory_bytes / 10 * 9).saturating_sub(buffer_bytes + SHARED_BYTES);
-        let budget_bytes = Arc::new(AtomicU64::new(budget.max(1)));
+        let available_bytes = (site.options.memory_bytes / 10 * 9).saturating_sub(SHARED_BYTES);
+        let budget_bytes = Arc::new(AtomicU64::new(available_bytes.saturating_sub(buffer_bytes).max(1)));
         let shared = Arc::clone(&budget_bytes);
         os::thread::spawn("memory", move || watch(&shared)).tried("start a thread")?;
-        Ok(Guard { budget_bytes })
+        Ok(Guard { budget_bytes, available_bytes, buffer_bytes, data_bytes: 0 })
+    }
+
+    /// Give sessions the memory of the buffers that a small database cannot fill.
+    pub(super) fn follow_size(&mut self, server: &mut Server) -> Result<()> {
+        if self.data_bytes >= self.buffer_bytes {
+            return Ok(());
+        }
+        let size = server.query("select sum(pg_database_size(oid)) from pg_database where datname <> 'template0'");
+        let bytes = size.as_ref().ok().and_then(|size| size.first().parse().ok());
+        self.data_bytes = self.data_bytes.max(bytes.unwrap_or(self.buffer_bytes));
+        let budget = self.available_bytes.saturating_sub(self.data_bytes.min(self.buffer_bytes));
+        self.budget_bytes.store(budget.max(1), Ordering::SeqCst);
+        size.map(drop)
     }
 }
 
