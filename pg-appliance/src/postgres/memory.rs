@@ -18,8 +18,14 @@ use crate::error::{Result, Tried as _};
 use crate::program::Program;
 use crate::site::Site;
 
-/// Interval between measurements while less than half of the budget is in use, and beyond that.
-const CHECK_INTERVALS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(10)];
+/// Maximum interval between measurements.
+const MEASURE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Interval between checks of the whole host's memory, which is one cheap read. A core fills 20 MB in that time.
+const CHECK_INTERVAL: Duration = Duration::from_millis(15);
+
+/// Change of the host's anonymous memory that starts a measurement early.
+const GROWTH_BYTES: u64 = 8 << 20;
 
 /// Shared memory besides the buffers: those of the log, the lock table and statistics.
 const SHARED_BYTES: u64 = 24 << 20;
@@ -75,9 +81,8 @@ fn watch(budget_bytes: &AtomicU64) {
     let mut ending = Vec::new();
     let mut inherited = BTreeMap::new();
     while let budget @ 1.. = budget_bytes.load(Ordering::SeqCst) {
-        let start = os::clock::now();
+        let before = host_bytes();
         let mut usage = usage();
-        let took = os::clock::now().since(start);
         inherited.retain(|pid, _| usage.contains_key(pid));
         if usage.values().sum::<u64>() > budget / 2 {
             for (pid, bytes) in &mut usage {
@@ -93,10 +98,16 @@ fn watch(budget_bytes: &AtomicU64) {
                 ending.push(pid);
             }
         }
-        let is_high = usage.values().sum::<u64>() > budget / 2;
-        // With hundreds of sessions a measurement takes milliseconds, and must not take much of a core.
-        os::clock::pause(CHECK_INTERVALS[usize::from(is_high)].max(took * 20).min(CHECK_INTERVALS[0]));
+        let due = os::clock::now().after(MEASURE_INTERVAL);
+        os::clock::pause(CHECK_INTERVAL);
+        while os::clock::now() < due && host_bytes().abs_diff(before) < GROWTH_BYTES {
+            os::clock::pause(CHECK_INTERVAL);
+        }
     }
+}
+
+fn host_bytes() -> u64 {
+    fs::read_to_string("/proc/meminfo").ok().and_then(|text| field_bytes(&text, "AnonPages:")).unwrap_or(0)
 }
 
 /// The bytes that each process of the job holds beyond the shared buffers.
@@ -148,6 +159,9 @@ fn is_session(title: &[u8]) -> bool {
 
 /// The largest sessions, as many as must end for the rest to fit into the budget.
 fn victims(usage: &BTreeMap<i32, u64>, budget: u64, is_session: impl Fn(i32) -> bool) -> Vec<i32> {
+    // Several large queries may grow faster than one can be ended, so they leave a margin.
+    let is_racing = usage.iter().filter(|(pid, bytes)| **bytes > budget / 12 && is_session(**pid)).count() > 1;
+    let budget = if is_racing { budget / 3 * 2 } else { budget };
     let mut excess = usage.values().sum::<u64>().saturating_sub(budget);
     let mut largest = Vec::from_iter(usage.iter().map(|(pid, bytes)| (*bytes, *pid)));
     largest.sort_unstable_by(|one, other| other.cmp(one));
@@ -167,9 +181,10 @@ mod tests {
 
     #[test]
     fn only_as_many_sessions_end_as_the_budget_requires() {
-        let usage = BTreeMap::from([(1, 90), (2, 50), (3, 40), (4, 2)]);
-        let ended = |budget| victims(&usage, budget, |pid| pid != 1);
-        assert_eq!([ended(182), ended(181), ended(100)], [vec![], vec![2], vec![2, 3]]);
+        let ended = |usage: [u64; 4], budget| victims(&(1..).zip(usage).collect(), budget, |pid| pid != 1);
+        let one_large = [182, 181, 130].map(|budget| ended([120, 50, 10, 2], budget));
+        assert_eq!(one_large, [vec![], vec![2], vec![2, 3]]);
+        assert_eq!([273, 270].map(|budget| ended([90, 50, 40, 2], budget)), [vec![], vec![2]]);
     }
 
     #[test]

@@ -151,11 +151,14 @@ fn huge_queries(host: &Cluster, shop: &Database) {
     let before = started(host, shop);
     let huge = "select length(array_agg(repeat('x', 9000) || n)::text) from generate_series(1, 200000) n";
     has(&shop.sql(host, huge).failed(), "out of memory");
-    std::thread::scope(|scope| {
-        for _ in 0..6 {
-            scope.spawn(|| shop.sql(host, huge).failed());
-        }
-    });
+    let way = url(host, shop, "DATABASE_URL");
+    for _ in 0..3 {
+        std::thread::scope(|scope| {
+            for _ in 0..6 {
+                scope.spawn(|| psql(host, &way, huge).failed());
+            }
+        });
+    }
     assert_eq!(started(host, shop), before);
 }
 
