@@ -246,6 +246,7 @@ pub fn run(size: Size) -> Report {
     let expected = evidence(host, &apps, volumes);
     assert!(expected[..volumes.len()].iter().all(|sums| sums.lines().count() == files as usize), "{expected:?}");
     let pushed = App::again(host, &apps[0]).git(&["rev-parse", "HEAD"]).ok();
+    let remote = App::again(host, &apps[0]).git(&["remote", "get-url", "slipway"]).ok();
     let first = blank_host(&std::fs::read(host.data().join(".slipway")).unwrap());
     let _ =
         shell::sh("cp", &["-a", host.path("home/.ssh").to_str().unwrap(), first.path("home").to_str().unwrap()]).ok();
@@ -265,9 +266,8 @@ pub fn run(size: Size) -> Report {
     let answered = os::clock::now().since(start);
     assert_eq!(evidence(host, &apps, volumes), expected);
     // With the SSH key and the known host key of the old cluster.
-    let remote = format!("ssh://git@slipway.localhost:2222/{}.git", apps[0]);
     let clone = host.path("clone").display().to_string();
-    let _ = host.inside("git", &["clone", "--quiet", &remote, &clone]).ok();
+    let _ = host.inside("git", &["clone", "--quiet", remote.trim(), &clone]).ok();
     assert_eq!(host.inside("git", &["-C", &clone, "rev-parse", "HEAD"]).ok(), pushed);
     database.until(host, View::is_settled);
     assert!(restored > 0 && restored <= commits.len() + 1, "{restored} of {}", commits.len());
