@@ -9,6 +9,7 @@ use std::process::Command;
 
 use api::controller::BackupDestination;
 use bucket::Bucket;
+use os::file::Durability;
 use rpc::endpoint::percent_decode;
 use types::datastore::BucketUrl;
 use types::{ApiError, Fault};
@@ -172,14 +173,9 @@ impl Repository {
     }
 
     /// Returns the standard output, and the error output if the snapshot is incomplete.
-    fn run(
-        &self,
-        command: Command,
-        view: Option<(&Path, &Path)>,
-        alive: Alive<'_>,
-    ) -> Result<(Vec<u8>, Option<String>)> {
+    fn run(&self, command: Command, isolation: Isolation<'_>, alive: Alive<'_>) -> Result<(Vec<u8>, Option<String>)> {
         self.reach()?;
-        let isolation = Isolation { view, sandbox: self.is_sandboxed.then_some(&self.bucket) };
+        let isolation = Isolation { sandbox: self.is_sandboxed.then_some(&self.bucket), ..isolation };
         let output = process::run(command, isolation, &|| alive().and_then(|()| self.reach()))?;
         let text = String::from_utf8_lossy(&output.stderr);
         let last = Vec::from_iter(
@@ -199,28 +195,42 @@ impl Repository {
     }
 
     fn read(&self, args: &[&str], alive: Alive<'_>) -> Result<Vec<u8>> {
-        Ok(self.run(self.command(&[&["--no-lock"], args].concat()), None, alive)?.0)
+        Ok(self.run(self.command(&[&["--no-lock"], args].concat()), Isolation::default(), alive)?.0)
     }
 
-    /// Run a command that takes a lock. A lock of a killed process is removed when restic finds it stale.
+    /// A name that only this host has.
+    fn lock_name(&self) -> Result<String> {
+        let path = self.dir.join("lock-name");
+        if let Some(name) = std::fs::read_to_string(&path).ok().filter(|name| name.starts_with("slipway-")) {
+            return Ok(name);
+        }
+        let name = format!("slipway-{}", os::entropy::uuid());
+        os::file::replace(&path, name.as_bytes(), 0o600, Durability::Synced).map_err(failed("name this host"))?;
+        Ok(name)
+    }
+
+    /// Run a command that takes a lock. A host's own commands never conflict, so a lock of its own that does is a killed one's.
     fn write(
         &self,
         command: &dyn Fn() -> Command,
         view: Option<(&Path, &Path)>,
         alive: Alive<'_>,
     ) -> Result<(Vec<u8>, Option<String>)> {
-        match self.run(command(), view, alive) {
+        let name = self.lock_name()?;
+        let named = Isolation { lock_name: Some(&name), ..Isolation::default() };
+        match self.run(command(), Isolation { view, ..named }, alive) {
             Err(error) if error.fault() == Fault::Conflict && error.retryable => {
-                self.run(self.command(&["unlock"]), None, alive)?;
-                self.run(command(), view, alive)
+                self.run(self.command(&["unlock"]), Isolation { unlocks: true, ..named }, alive)?;
+                self.run(command(), Isolation { view, ..named }, alive)
             }
             result => result,
         }
     }
 
-    /// Create the repository unless it exists, and check the key.
-    pub(crate) fn create(&self, alive: Alive<'_>) -> Result<()> {
-        if !self.exists()? {
+    /// Create the repository unless it exists, and check the key. Returns whether it is new.
+    pub(crate) fn create(&self, alive: Alive<'_>) -> Result<bool> {
+        let is_new = !self.exists()?;
+        if is_new {
             let output = process::run(self.command(&["init"]), Isolation::default(), alive)?;
             if !output.status.success() {
                 return Err(transient(format!(
@@ -229,7 +239,17 @@ impl Repository {
                 )));
             }
         }
-        self.catalog(alive).map(drop)
+        self.catalog(alive).map(|_| is_new)
+    }
+
+    /// Remove a repository that has no snapshots, so that another key can be used at the destination.
+    pub(crate) fn remove_if_empty(&self, alive: Alive<'_>) -> Result<()> {
+        if !self.catalog(alive)?.0.is_empty() {
+            return Ok(());
+        }
+        let objects = self.bucket.list(&format!("{FOLDER}/keys/")).map_err(failed(&self.shown()))?;
+        let mut names = objects.into_iter().map(|object| object.name).chain([format!("{FOLDER}/config")]);
+        names.try_for_each(|name| self.bucket.remove(&name)).map_err(failed(&self.shown()))
     }
 
     pub(crate) fn catalog(&self, alive: Alive<'_>) -> Result<Catalog> {

@@ -74,7 +74,7 @@ pub(crate) fn run(task: &Task<'_>, schedule: BackupSchedule) -> Result<()> {
     let unchanged = |error: ApiError| error.also("nothing was changed");
     task.step(&format!("Testing {shown}: write, list, read and delete"))?;
     repository.bucket.prepare().and_then(|()| repository.bucket.probe()).map_err(failed(&shown)).map_err(unchanged)?;
-    repository.create(alive).map_err(|error| match error.code {
+    let is_new = repository.create(alive).map_err(|error| match error.code {
         Code::Validation => {
             let error = Fault::NameTaken.error(format!("{shown} holds backups that have another recovery key"));
             error.hint("choose an empty folder, or pass that key with --key-file")
@@ -88,7 +88,12 @@ pub(crate) fn run(task: &Task<'_>, schedule: BackupSchedule) -> Result<()> {
     for host in HOSTS.list(&options.store, &[])?.0.iter().filter(|row| !present.contains(&row.value.id)) {
         task.warn(&format!("host {} is unreachable, and has not tested the destination", host.id))?;
     }
-    probe_from(task, &present, &sealed).map_err(unchanged)?;
+    if let Err(error) = probe_from(task, &present, &sealed) {
+        if is_new {
+            repository.remove_if_empty(alive)?;
+        }
+        return Err(unchanged(error));
+    }
     let (history, ancestors) = match &current {
         Some(current) => (current.history.clone(), current.ancestors.clone()),
         None => (new_history(), Vec::new()),

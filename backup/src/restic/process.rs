@@ -11,7 +11,7 @@ use bucket::Bucket;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, gettid};
+use nix::unistd::{Pid, gettid, sethostname};
 use os::signal::Shutdown;
 
 use super::{Alive, sandbox};
@@ -36,6 +36,11 @@ pub(super) struct Isolation<'a> {
     pub(super) view: Option<(&'a Path, &'a Path)>,
     /// The bucket whose repository restic may read, without any other network.
     pub(super) sandbox: Option<&'a Bucket>,
+    /// The host name in restic's locks. Machines of two clusters can have the same name, and would take each other's locks for stale.
+    pub(super) lock_name: Option<&'a str>,
+    /// Whether it removes stale locks. restic tests a lock of its own host by sending SIGHUP to the process id in it, which another
+    /// process may have by now, so it gets a PID namespace.
+    pub(super) unlocks: bool,
 }
 
 /// Start the program. This moves the calling thread into the new namespaces.
@@ -52,6 +57,13 @@ fn start(mut command: Command, isolation: Isolation<'_>) -> io::Result<(Child, O
             MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY | MsFlags::MS_NODEV | NO_SYMLINKS,
             NONE,
         )?;
+    }
+    if let Some(name) = isolation.lock_name {
+        unshare(CloneFlags::CLONE_NEWUTS)?;
+        sethostname(name)?;
+    }
+    if isolation.unlocks {
+        unshare(CloneFlags::CLONE_NEWPID)?;
     }
     let mut listener = None;
     if isolation.sandbox.is_some() {
