@@ -10,7 +10,7 @@ use api::controller::{BackupWork, HostStep};
 use types::ApiError;
 
 pub(crate) use self::objects::fingerprint;
-use crate::context::{Result, now_ms};
+use crate::context::{Result, failed, now_ms};
 use crate::core::schedule;
 use crate::restic::Repository;
 use crate::task::{Task, combined};
@@ -27,11 +27,16 @@ pub(crate) fn run(task: &Task<'_>, since_ms: u64) -> Result<()> {
     let settings = options.settings()?;
     let is_new_interval = since_ms > backup_tables::results(&options.store)?.complete_ms;
     let done = options.repository(&settings.destination).and_then(|repository| {
-        save(task, &repository, &settings, since_ms)?;
-        match is_new_interval.then(|| expire(task, &repository, &settings)) {
-            Some(Err(error)) => task.warn(&format!("old backups were not removed: {error}")),
-            _ => Ok(()),
+        let saved = save(task, &repository, &settings, since_ms);
+        // A part that keeps failing must not fill the destination. Its last backup is kept.
+        let is_written = backup_tables::results(&options.store)?.latest.is_some_and(|latest| latest.at_ms >= since_ms);
+        if is_new_interval
+            && is_written
+            && let Err(error) = expire(task, &repository, &settings)
+        {
+            task.warn(&format!("old backups were not removed: {error}"))?;
         }
+        saved
     });
     let mut warnings = task.warnings()?;
     warnings.truncate(WARNINGS_MAX);
@@ -57,15 +62,26 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, since_ms:
         task.step(&format!("Backing up the volumes on {host}"))?;
         task.start_step(host.as_str(), host, HostStep::SaveVolumes(since_ms), None)?;
     }
-    errors.extend(datastores::save(task, repository, settings, since_ms)?);
     let mut due_ms = now_ms() + schedule::PAUSE_MS;
+    // Large volumes and datastores take hours, and a new datastore's key must not wait for them.
+    let mut meanwhile = || {
+        if now_ms() >= due_ms {
+            let _ = objects::save_if_changed(task, repository, settings);
+            due_ms = now_ms() + schedule::PAUSE_MS;
+        }
+    };
+    errors.extend(std::thread::scope(|scope| {
+        let save = || datastores::save(task, repository, settings, since_ms);
+        let thread = os::thread::scoped(scope, "backup-stores", save).map_err(failed("start a thread"))?;
+        task.wait(|| {
+            meanwhile();
+            Ok(thread.is_finished().then_some(()))
+        })?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })?);
     for host in &hosts {
         let result = task.wait(|| {
-            // Large volumes take hours, and a new datastore's key must not wait for them.
-            if now_ms() >= due_ms {
-                let _ = objects::save_if_changed(task, repository, settings);
-                due_ms = now_ms() + schedule::PAUSE_MS;
-            }
+            meanwhile();
             task.step_result(host.as_str())
         })?;
         errors.extend(result.err());

@@ -31,7 +31,7 @@ pub(super) fn save(
         }
         let begun_ms = now_ms();
         let saved = move_to(&repository.bucket, &options.store, &options.run_dir, id[0])
-            .and_then(|()| back_up(task, &view, since_ms));
+            .and_then(|()| back_up(task, &view, since_ms, saved_ms > 0));
         let saved_ms = if saved.is_ok() { begun_ms } else { saved_ms };
         let row = SavedDatastore { history: view.wanted.history, seen_ms: now_ms(), saved_ms };
         while !options.commit_for(settings, SAVED_DATASTORES.put_in(Txn::new(), &id, &row))? {}
@@ -45,8 +45,9 @@ pub(super) fn save(
     Ok(errors)
 }
 
-/// An engine with a continuous log needs only a base backup of its current epoch. Any other needs a backup in this interval.
-fn back_up(task: &Task<'_>, view: &View, since_ms: u64) -> Result<()> {
+/// An engine with a continuous log needs only a base backup of its current epoch. Any other needs a backup in this interval. So
+/// does the first backup at a destination: an earlier stay there has left a log with a gap.
+fn back_up(task: &Task<'_>, view: &View, since_ms: u64, was_saved: bool) -> Result<()> {
     // One that is being created or restored takes its first backup by itself.
     let Some(state) = view.state.as_ref().filter(|state| state.source.is_none()) else { return Ok(()) };
     if view.serving().is_none() {
@@ -56,14 +57,15 @@ fn back_up(task: &Task<'_>, view: &View, since_ms: u64) -> Result<()> {
     let tool = |tool| {
         task.options.controller().call(&endpoints::DATASTORE_TOOL, &[kind.as_str(), view.wanted.app.as_str()], &tool)
     };
-    let needed_ms = if kind.engine().has_log { state.epoch } else { since_ms.max(state.epoch) };
+    let is_continuous = kind.engine().has_log && was_saved;
+    let needed_ms = if is_continuous { state.epoch } else { since_ms.max(state.epoch) };
     let listed = tool(Tool::Backups)?.rows;
     // A row has the end of a backup, and its duration in seconds.
     let begun_ms = |row: &Vec<String>| {
         Some(WallTime::parse(row.first()?)?.unix_millis().saturating_sub(row.get(2)?.parse::<u64>().ok()? * 1_000))
     };
     let ended_ms = |row: &Vec<String>| Some(WallTime::parse(row.first()?)?.unix_millis());
-    let last_ms = listed.last().and_then(|row| if kind.engine().has_log { ended_ms(row) } else { begun_ms(row) });
+    let last_ms = listed.last().and_then(|row| if is_continuous { ended_ms(row) } else { begun_ms(row) });
     if last_ms.is_none_or(|last_ms| last_ms < needed_ms) {
         task.step(&format!("Backing up datastore {}", view.wanted.name))?;
         tool(Tool::Backup)?;
