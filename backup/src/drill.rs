@@ -44,7 +44,7 @@ fn drill(task: &Task<'_>, settings: &Settings, report: &mut Vec<String>) -> Resu
     let repository = task.options.repository(&settings.destination)?.sandboxed();
     let catalog = repository.catalog(alive)?;
     let none = || Fault::BackupFailed.error("there is no backup yet").hint("`slipway backups create` creates one");
-    let snapshot = catalog.find(CLUSTER, None, &past(settings), None).ok_or_else(none)?;
+    let snapshot = catalog.find(CLUSTER, |_| true, &past(settings), None).ok_or_else(none)?;
     let manifest = format::manifest(&repository, &snapshot.id, alive)?;
     let objects = format::objects(&repository, &snapshot.id, alive)?;
     format::identity(&repository, &snapshot.id, alive)?;

@@ -7,12 +7,12 @@ mod objects;
 
 use std::path::Path;
 
-use api::backup_tables::OPERATIONS;
+use api::backup_tables::{OPERATIONS, SAVED_VOLUMES};
 use api::controller::{BackupDestination, BackupEntry, RestoreChoice};
 use types::{ApiError, Code, Fault, VolumeName};
 
 use crate::context::{Result, past, time};
-use crate::core::catalog::{CLUSTER, Catalog, Snapshot, VOLUME};
+use crate::core::catalog::{CLUSTER, Catalog, Snapshot};
 use crate::format::{self, Identity};
 use crate::restic::Repository;
 use crate::task::Task;
@@ -50,6 +50,7 @@ fn choose_cluster<'a>(catalog: &'a Catalog, choice: &RestoreChoice) -> Result<&'
     let describe = |newest: &&Snapshot| {
         let origin =
             newest.values("parent").next().map_or("an original".to_owned(), |parent| format!("restored from {parent}"));
+        let origin = origin + if newest.has("restore", "unfinished") { " only in part" } else { "" };
         format!(
             "\n  {}  {origin}, last backup {} with {} apps",
             newest.text("history"),
@@ -69,7 +70,7 @@ fn choose_cluster<'a>(catalog: &'a Catalog, choice: &RestoreChoice) -> Result<&'
         (Some(id), _) if histories.iter().any(|newest| newest.text("history") == id) => id,
         (Some(id), _) => return Err(ask(&format!("there is no history {id:?}, only these"))),
     };
-    let found = catalog.find(CLUSTER, None, &[(history.to_owned(), u64::MAX)], choice.at_ms);
+    let found = catalog.find(CLUSTER, |_| true, &[(history.to_owned(), u64::MAX)], choice.at_ms);
     found.ok_or_else(|| none_before(&format!("history {history}"), choice.at_ms).hint("choose a later time"))
 }
 
@@ -101,13 +102,18 @@ pub(crate) fn volume(task: &Task<'_>, volume: &VolumeName, at_ms: Option<u64>) -
     let settings = task.options.settings()?;
     let catalog = task.options.repository(&settings.destination)?.catalog(&|| task.check())?;
     let snapshot = remembered(task, &catalog, || {
-        let found = catalog.find(VOLUME, Some(&format!("volume={volume}")), &past(&settings), at_ms);
+        let latest = SAVED_VOLUMES.get(&task.options.store, &[volume.as_str()])?.map(|row| row.value.snapshot);
+        let found = catalog.find_volume(volume.as_str(), latest.as_deref(), &past(&settings), at_ms);
         found.ok_or_else(|| {
             none_before("this volume", at_ms).hint("a volume is in the backups from a minute after its first use")
         })
     })?;
     task.remember(SNAPSHOT, &snapshot.id)?;
     task.step(&format!("Restoring volume {} as of {}", snapshot.text("name"), time(snapshot.at_ms())))?;
-    data::start_volumes(task, &[(volume, &snapshot.id, snapshot.number("bytes"))])?;
+    if snapshot.has("files", "inconsistent") {
+        task.warn("its files are not from one instant")?;
+    }
+    let volume = data::mounted_for(task, volume)?;
+    data::start_volumes(task, &[(volume.clone(), &snapshot.id, snapshot.number("bytes"))])?;
     task.wait(|| task.step_result(volume.as_str()))?
 }

@@ -168,7 +168,9 @@ fn work(task: &Task<'_>) -> Result<()> {
         }
         BackupWork::Drill => drill::run(task),
         BackupWork::RestoreCluster(choice) => restore::cluster::run(task, choice),
-        BackupWork::RestoreApp { app, at_ms, resource } => restore::app::run(task, app, *at_ms, resource.as_deref()),
+        BackupWork::RestoreApp { app, at_ms, resource, start_empty } => {
+            restore::app::run(task, app, *at_ms, resource.as_deref(), *start_empty)
+        }
         BackupWork::RestoreVolume { volume, at_ms } => restore::volume(task, volume, *at_ms),
         BackupWork::Step(HostStep::Probe) => setup::probe(task),
         BackupWork::Step(HostStep::SaveVolumes(since_ms)) => volumes::save::run(task, *since_ms),

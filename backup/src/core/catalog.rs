@@ -30,6 +30,10 @@ impl Snapshot {
         self.tags.iter().filter_map(move |tag| tag.strip_prefix(name)?.strip_prefix('='))
     }
 
+    pub(crate) fn has(&self, name: &str, value: &str) -> bool {
+        self.values(name).any(|own| own == value)
+    }
+
     pub(crate) fn text(&self, name: &str) -> &str {
         self.values(name).next().unwrap_or_default()
     }
@@ -80,21 +84,41 @@ impl Catalog {
         self.of_kind(CLUSTER).into_iter().filter(|snapshot| seen.insert(snapshot.text("history"))).collect()
     }
 
-    /// The newest snapshot of a kind that has a tag and is from `at_ms` or before. `past` lists a history and its ancestors,
+    /// The newest snapshot of a kind that `fits` and is from `at_ms` or before. `past` lists a history and its ancestors,
     /// nearest first, each with the time up to which it counts.
     pub(crate) fn find(
         &self,
         kind: &str,
-        tag: Option<&str>,
+        fits: impl Fn(&Snapshot) -> bool,
         past: &[(String, u64)],
         at_ms: Option<u64>,
     ) -> Option<&Snapshot> {
         let mut all = self.of_kind(kind);
-        all.retain(|snapshot| tag.is_none_or(|tag| snapshot.tags.iter().any(|own| own == tag)));
+        all.retain(|snapshot| fits(snapshot));
         past.iter().find_map(|(history, until_ms)| {
             let limit_ms = at_ms.map_or(*until_ms, |at_ms| at_ms.min(*until_ms));
             all.iter().copied().find(|snapshot| snapshot.text("history") == history && snapshot.at_ms() <= limit_ms)
         })
+    }
+
+    /// The newest snapshot of the cluster with an app. One in which the app has a release goes first.
+    pub(crate) fn find_app(&self, name: &str, past: &[(String, u64)], at_ms: Option<u64>) -> Option<&Snapshot> {
+        let is_released = |snapshot: &Snapshot| snapshot.has("app", name) && !snapshot.has("unreleased", name);
+        self.find(CLUSTER, is_released, past, at_ms)
+            .or_else(|| self.find(CLUSTER, |snapshot| snapshot.has("app", name), past, at_ms))
+    }
+
+    /// The newest snapshot of a volume that is `pinned` or that a snapshot of the cluster uses. Any other may be an upload that was
+    /// rejected, because the volume changed meanwhile or a file was unreadable.
+    pub(crate) fn find_volume(
+        &self,
+        name: &str,
+        pinned: Option<&str>,
+        past: &[(String, u64)],
+        at_ms: Option<u64>,
+    ) -> Option<&Snapshot> {
+        let used = BTreeSet::from_iter(self.0.iter().flat_map(|snapshot| snapshot.values("uses")).chain(pinned));
+        self.find(VOLUME, |snapshot| snapshot.has("volume", name) && snapshot.is_among(&used), past, at_ms)
     }
 
     /// The snapshots of `history` that retention does not need. `pinned` are the latest snapshots of existing volumes.
@@ -141,6 +165,26 @@ mod tests {
     }
 
     #[test]
+    fn rejected_uploads_and_half_restored_apps_are_not_chosen() {
+        let snapshot = |id: &str, tags: &str| Snapshot {
+            id: id.repeat(16),
+            tags: tags.split(' ').chain(["history=a"]).map(str::to_owned).collect(),
+        };
+        let catalog = Catalog(vec![
+            snapshot("1", "kind=volume volume=data at=1"),
+            snapshot("2", "kind=cluster app=shop uses=11111111 at=2"),
+            snapshot("3", "kind=volume volume=data at=3"),
+            snapshot("4", "kind=cluster app=shop unreleased=shop app=new unreleased=new at=4"),
+        ]);
+        let past = [("a".to_owned(), u64::MAX)];
+        let at = |found: Option<&Snapshot>| found.map(Snapshot::at_ms);
+        assert_eq!(at(catalog.find_volume("data", None, &past, None)), Some(1));
+        assert_eq!(at(catalog.find_volume("data", Some("33333333"), &past, None)), Some(3));
+        assert_eq!(at(catalog.find_app("shop", &past, None)), Some(2));
+        assert_eq!(at(catalog.find_app("new", &past, None)), Some(4));
+    }
+
+    #[test]
     fn expiry_keeps_every_history_restorable_and_touches_only_its_own() {
         for seed in 0..20 {
             let mut rng = Rng::new(seed);
@@ -166,7 +210,7 @@ mod tests {
                 }
                 let at_ms = (now_ms - 2 * DAY_MS).max(first_ms + HOUR_MS);
                 assert!(
-                    catalog.find(CLUSTER, None, &[("a".to_owned(), u64::MAX)], Some(at_ms)).is_some(),
+                    catalog.find(CLUSTER, |_| true, &[("a".to_owned(), u64::MAX)], Some(at_ms)).is_some(),
                     "seed {seed}"
                 );
             }
@@ -181,7 +225,7 @@ mod tests {
         let ids = [("a", 10), ("a", 30), ("b", 40), ("a", 50)]
             .map(|(history, at_ms)| add(&mut catalog, &mut rng, CLUSTER, history, at_ms, &[]));
         let past = [("b".to_owned(), u64::MAX), ("a".to_owned(), 10)];
-        let found = |at_ms| catalog.find(CLUSTER, None, &past, at_ms).map(|snapshot| &snapshot.id);
+        let found = |at_ms| catalog.find(CLUSTER, |_| true, &past, at_ms).map(|snapshot| &snapshot.id);
         assert_eq!([found(None), found(Some(35)), found(Some(9))], [Some(&ids[2]), Some(&ids[0]), None]);
         assert_eq!(Vec::from_iter(catalog.histories().into_iter().map(Snapshot::at_ms)), [50, 40]);
     }

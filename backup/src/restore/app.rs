@@ -9,11 +9,10 @@ use types::app::{App, DeploymentStatus};
 use types::datastore::Kind;
 use types::{ApiError, AppId, Code, Fault};
 
-use super::data::Plan;
+use super::data::{self, Plan};
 use super::objects::Target;
 use super::{SNAPSHOT, none_before, remembered};
 use crate::context::{Result, past, time};
-use crate::core::catalog::CLUSTER;
 use crate::core::selection;
 use crate::format;
 use crate::task::Task;
@@ -21,21 +20,27 @@ use crate::task::Task;
 /// The name under which the operation remembers that the app existed when it began.
 const EXISTED: &str = "existed";
 
-pub(crate) fn run(task: &Task<'_>, name: &str, at_ms: Option<u64>, resource: Option<&str>) -> Result<()> {
+pub(crate) fn run(
+    task: &Task<'_>,
+    name: &str,
+    at_ms: Option<u64>,
+    resource: Option<&str>,
+    start_empty: bool,
+) -> Result<()> {
     let options = task.options;
     let alive = &|| task.check();
     let settings = options.settings()?;
     let repository = options.repository(&settings.destination)?;
     let catalog = repository.catalog(alive)?;
     let snapshot = remembered(task, &catalog, || {
-        let found = catalog.find(CLUSTER, Some(&format!("app={name}")), &past(&settings), at_ms);
+        let found = catalog.find_app(name, &past(&settings), at_ms);
         found.ok_or_else(|| none_before(&format!("app {name}"), at_ms))
     })?;
     let manifest = format::manifest(&repository, &snapshot.id, alive)?;
     let all = format::objects(&repository, &snapshot.id, alive)?;
     let app =
         selection::apps(&all).find(|app| app.name.as_str() == name).ok_or_else(|| none_before(name, at_ms))?.clone();
-    let existing = BTreeSet::from_iter(APPS.list(&options.store, &[])?.0.into_iter().map(|row| row.value.id));
+    let mut existing = BTreeSet::from_iter(APPS.list(&options.store, &[])?.0.into_iter().map(|row| row.value.id));
     let ids = match resource {
         Some(text) => [deleted_datastore(task, &all, &app, text, &existing)?].into(),
         None => selection::resources(&all, &app.id)
@@ -43,8 +48,17 @@ pub(crate) fn run(task: &Task<'_>, name: &str, at_ms: Option<u64>, resource: Opt
             .chain([app.id.to_string()])
             .collect(),
     };
+    let mut objects = selection::of(all, &ids, &existing);
+    let target = Target { task, repository: &repository, manifest: &manifest, at_ms, is_partial: true };
+    // An app without a release is restored like a deleted one. An interrupted restore leaves such an app.
+    if APPS.get(&options.store, &[app.id.as_str()])?.is_some_and(|row| row.value.release.is_none()) {
+        existing.remove(&app.id);
+    }
     if task.recall(SNAPSHOT).is_none() {
         check(task, &app, &ids, at_ms.is_some() || resource.is_some() || !existing.contains(&app.id))?;
+        if !start_empty {
+            data::check_complete(&target, &objects)?;
+        }
         let known = Vec::from_iter(existing.iter().map(AppId::as_str).filter(|id| ids.contains(*id))).join(",");
         task.change(|record| {
             record.done.extend([format!("{EXISTED}={known}"), format!("{SNAPSHOT}={}", snapshot.id)])
@@ -54,8 +68,6 @@ pub(crate) fn run(task: &Task<'_>, name: &str, at_ms: Option<u64>, resource: Opt
         task.recall(EXISTED).map_or(existing.contains(id), |known| known.split(',').any(|one| one == id.as_str()))
     };
     task.step(&format!("Restoring from the backup of {}", time(snapshot.at_ms())))?;
-    let mut objects = selection::of(all, &ids, &existing);
-    let target = Target { task, repository: &repository, manifest: &manifest, at_ms, is_partial: true };
     let plan = Plan::start(&target, &objects, true)?;
     target.restore(&objects)?;
     for object in &objects {

@@ -1,17 +1,17 @@
 //! Restores everything into a cluster without apps, which continues the backups in a history of its own.
 
 use api::backup_tables::{self, RESULTS, SAVED_DATASTORES, SAVED_VOLUMES, SETTINGS, Settings};
-use api::controller::{self as endpoints, RestoreChoice};
+use api::controller::{self as endpoints, BackupObject, RestoreChoice};
 use api::objects::LATEST;
 use store_client::Txn;
 use types::Fault;
 
-use super::data::Plan;
-use super::{SNAPSHOT, choose_cluster, objects, remembered};
+use super::data::{self, Plan};
+use super::objects::Target;
+use super::{SNAPSHOT, choose_cluster, remembered};
 use crate::context::{Result, failed, time};
 use crate::core::catalog::{CLUSTER, Catalog, Snapshot};
-use crate::format::{self, Manifest};
-use crate::restic::Repository;
+use crate::format;
 use crate::task::{self, Task};
 
 /// The snapshot that this cluster was restored from before, if the request is to finish that restore.
@@ -19,7 +19,7 @@ fn earlier<'a>(catalog: &'a Catalog, current: Option<&Settings>, choice: &Restor
     let parent =
         current?.ancestors.first().filter(|(id, _)| choice.history.as_ref().is_none_or(|chosen| chosen == id))?;
     let is_same = |snapshot: &&Snapshot| snapshot.at_ms() == parent.1;
-    catalog.find(CLUSTER, None, std::slice::from_ref(parent), choice.at_ms).filter(is_same)
+    catalog.find(CLUSTER, |_| true, std::slice::from_ref(parent), choice.at_ms).filter(is_same)
 }
 
 pub(crate) fn run(task: &Task<'_>, choice: &RestoreChoice) -> Result<()> {
@@ -39,6 +39,11 @@ pub(crate) fn run(task: &Task<'_>, choice: &RestoreChoice) -> Result<()> {
     if !choice.read_only {
         let probed = repository.bucket.probe().map_err(failed(&repository.shown()));
         probed.map_err(|error| error.hint("add --read-only to restore without writing backups"))?;
+    }
+    let all = format::objects(&repository, &snapshot.id, alive)?;
+    let target = Target { task, repository: &repository, manifest: &manifest, at_ms: choice.at_ms, is_partial: false };
+    if !choice.start_empty && task.recall(SNAPSHOT).is_none() {
+        data::check_complete(&target, &all)?;
     }
     let controller = task.controller().repeating();
     if let Some(at) = controller.call(&endpoints::RESTORE_BEGIN, &[], &manifest.head)?.completed_at {
@@ -67,7 +72,7 @@ pub(crate) fn run(task: &Task<'_>, choice: &RestoreChoice) -> Result<()> {
         while !task.commit(SETTINGS.put_in(txn.clone(), &[LATEST], &settings))? {}
     }
     await_hosts(task, choice.hosts)?;
-    restore(task, &repository, snapshot, &manifest, choice)?;
+    restore(&target, &all)?;
     if !choice.read_only {
         options.host.adopt_acme(&format::identity(&repository, &snapshot.id, alive)?)?;
     }
@@ -87,20 +92,12 @@ fn await_hosts(task: &Task<'_>, count: u32) -> Result<()> {
     task.remember("hosts", "joined")
 }
 
-fn restore(
-    task: &Task<'_>,
-    repository: &Repository,
-    snapshot: &Snapshot,
-    manifest: &Manifest,
-    choice: &RestoreChoice,
-) -> Result<()> {
-    let all = format::objects(repository, &snapshot.id, &|| task.check())?;
-    let target = objects::Target { task, repository, manifest, at_ms: choice.at_ms, is_partial: false };
-    let plan = Plan::start(&target, &all, false)?;
-    target.restore(&all)?;
-    plan.finish(&target, &all).map_err(|error| match error.fault() {
+fn restore(target: &Target<'_>, all: &[BackupObject]) -> Result<()> {
+    let plan = Plan::start(target, all, false)?;
+    target.restore(all)?;
+    plan.finish(target, all).map_err(|error| match error.fault() {
         Fault::DatastoreFailed | Fault::DiskFull => {
-            error.also("the other apps are running; the same command continues the restore")
+            error.also("the other apps are running; `slipway restore --from URL` continues the restore")
         }
         _ => error,
     })

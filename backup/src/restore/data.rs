@@ -17,7 +17,7 @@ use crate::task::{self, Task, combined};
 
 /// Have hosts load volumes, each with its snapshot and size. A volume stays on its host if that is up. The other volumes of an
 /// app share a host, since one job may mount them all.
-pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(&VolumeName, &String, u64)]) -> Result<()> {
+pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(VolumeName, &String, u64)]) -> Result<()> {
     let options = task.options;
     let present = task::present(options)?;
     let open = HOSTS.list(&options.store, &[])?.0.into_iter().map(|row| row.value);
@@ -38,9 +38,9 @@ pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(&VolumeName, &String, u
         );
     }
     for (name, ..) in volumes {
-        homes.extend(task.host_of_step(name.as_str())?.map(|host| ((*name).clone(), host)));
+        homes.extend(task.host_of_step(name.as_str())?.map(|host| (name.clone(), host)));
     }
-    for &(name, snapshot, bytes) in volumes {
+    for &(ref name, snapshot, bytes) in volumes {
         let sibling = || homes.iter().find(|(other, _)| owner(other) == owner(name)).map(|(_, host)| host);
         let roomiest = || free.iter().max_by_key(|(_, bytes)| **bytes).map(|(host, _)| host);
         let host = homes.get(name).or_else(sibling).or_else(roomiest).cloned();
@@ -55,6 +55,40 @@ pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(&VolumeName, &String, u
         homes.insert(name.clone(), host);
     }
     Ok(())
+}
+
+/// The volume that jobs mount for `name`: its replacement if it was decommissioned.
+pub(super) fn mounted_for(task: &Task<'_>, name: &VolumeName) -> Result<VolumeName> {
+    let apps = api::objects::APPS.list(&task.options.store, &[])?.0;
+    let app = apps.iter().map(|row| &row.value).find(|app| name.is_of(&app.id));
+    let mounted = app.and_then(|app| VolumeName::of_app(&app.id, app.volume_for(name.within(&app.id))).ok());
+    Ok(mounted.unwrap_or_else(|| name.clone()))
+}
+
+/// Refuse a restore that would start an app without data, because a volume or a datastore of it has no backup.
+pub(super) fn check_complete(target: &Target<'_>, objects: &[BackupObject]) -> Result<()> {
+    let store = &target.task.options.store;
+    let mut missing = Vec::new();
+    for app in selection::apps(objects) {
+        for (name, _) in target.manifest.volumes.iter().filter(|(name, saved)| name.is_of(&app.id) && saved.is_none()) {
+            if VOLUMES.get(store, &[name.as_str()])?.is_none_or(|row| row.value.blank || row.value.unwanted) {
+                missing.push(format!("volume {} of {}", name.within(&app.id), app.name));
+            }
+        }
+    }
+    for object in objects {
+        let BackupObject::Datastore(wanted, _) = object else { continue };
+        if api::datastore::view(store, wanted.app.as_str())?.is_none() && target.history(wanted)?.is_none() {
+            missing.push(format!("datastore {}", wanted.name));
+        }
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let error = Fault::BackupDamaged.error(format!("the backup has no data of {}", missing.join(", ")));
+    Err(error.hint(
+        "nothing was restored; check that the destination is whole, or add --start-empty to go on without that data",
+    ))
 }
 
 /// Data that an app waits for.
@@ -89,6 +123,13 @@ impl Plan {
                     task.warn(&format!("{shown} had no backup yet, and is not restored"))?;
                     continue;
                 };
+                // If the volume was decommissioned after the backup, its data goes to the replacement.
+                let mounted = if app.volume_for(name.within(&app.id)) == name.within(&app.id) {
+                    mounted_for(task, name)?
+                } else {
+                    name.clone()
+                };
+                let name = &mounted;
                 let exists =
                     VOLUMES.get(store, &[name.as_str()])?.is_some_and(|row| !row.value.blank && !row.value.unwanted);
                 if replaces || !exists {
@@ -97,7 +138,7 @@ impl Plan {
                         .inconsistent
                         .iter()
                         .try_for_each(|_| task.warn(&format!("the files of {shown} are not from one instant")))?;
-                    loads.push((name, &saved.snapshot, saved.bytes));
+                    loads.push((name.clone(), &saved.snapshot, saved.bytes));
                     needs.push(Need::Volume(name.clone()));
                 }
             }

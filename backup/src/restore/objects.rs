@@ -91,7 +91,7 @@ impl Target<'_> {
     }
 
     /// The history from which a datastore is restored; none if it has never had a backup.
-    fn history(&self, wanted: &Datastore) -> Result<Option<u64>> {
+    pub(super) fn history(&self, wanted: &Datastore) -> Result<Option<u64>> {
         if let Some(history) = self.manifest.buckets.get(&wanted.app) {
             return Ok(Some(*history));
         }

@@ -66,6 +66,8 @@ pub(crate) fn fingerprint(store: &StoreClient) -> Result<String> {
 #[derive(Default)]
 struct Seen {
     apps: Vec<String>,
+    /// The apps without a release, such as one whose restore has not finished.
+    unreleased: Vec<String>,
     blobs: BTreeSet<Digest>,
     /// The releases that name a bucket, and the datastores that run them.
     with_bucket: BTreeSet<types::ReleaseId>,
@@ -79,7 +81,10 @@ fn write_objects(task: &Task<'_>, path: &Path) -> Result<Seen> {
         let object = object?;
         seen.blobs.extend(selection::blobs(&object).into_iter().cloned());
         match &object {
-            BackupObject::App(app) if app.datastore().is_none() => seen.apps.push(app.name.to_string()),
+            BackupObject::App(app) if app.datastore().is_none() => {
+                seen.apps.push(app.name.to_string());
+                seen.unreleased.extend(app.release.is_none().then(|| app.name.to_string()));
+            }
             BackupObject::Release(release) if release.env.contains_key("BACKUP_URL") => {
                 seen.with_bucket.insert(release.id.clone());
             }
@@ -214,6 +219,10 @@ pub(super) fn save(task: &Task<'_>, repository: &Repository, settings: &Settings
     tags.extend([format!("kind={CLUSTER}"), format!("added={added_bytes}")]);
     tags.extend(settings.ancestors.first().map(|(parent, _)| format!("parent={parent}")));
     tags.extend(seen.apps.iter().map(|app| format!("app={app}")).chain(used.iter().map(|id| format!("uses={id}"))));
+    tags.extend(seen.unreleased.iter().map(|app| format!("unreleased={app}")));
+    if objects::RESTORES.get(&options.store, &[objects::LATEST])?.is_some_and(|row| row.value.completed_at.is_none()) {
+        tags.push("restore=unfinished".to_owned());
+    }
     for (name, value) in [(MANIFEST, serde_json::json!(manifest)), (IDENTITY, serde_json::json!(identity))] {
         std::fs::write(scratch.path().join(name), format!("{value:#}\n")).map_err(failed("write the manifest"))?;
     }

@@ -55,8 +55,9 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, volume: &
         let size = types::units::format_size(bytes);
         return Err(Fault::OverLimit.error(format!("its sparse files have a size of {size}, far more than the disk")));
     }
-    let upload = |tree: &Path, at_ms: u64| {
-        let tags = [
+    let upload = |tree: &Path, more: Option<&str>| {
+        let at_ms = now_ms();
+        let mut tags = vec![
             format!("kind={VOLUME}"),
             format!("history={}", settings.history),
             format!("at={at_ms}"),
@@ -64,6 +65,7 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, volume: &
             format!("name={}/{}", volume.app, volume.short),
             format!("bytes={bytes}"),
         ];
+        tags.extend(more.map(str::to_owned));
         let saved = repository.save(tree, volume.name.as_str(), &tags, &|| task.check())?;
         Ok::<_, ApiError>(SavedVolume {
             snapshot: saved.id,
@@ -75,7 +77,7 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, volume: &
     };
     let mut added_bytes = 0;
     if crate::context::time(now_ms()).since(crate::context::time(changed_ms)) >= BUSY {
-        let saved = upload(&path, now_ms())?;
+        let saved = upload(&path, None)?;
         if agent.survey_volume(&volume.name)?.changed_ms == changed_ms {
             return saved.inconsistent.clone().map_or(Ok(saved), |why| Err(transient(why)));
         }
@@ -93,11 +95,11 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, volume: &
     })?;
     let saved = match copied {
         Ok(copy) => {
-            let saved = upload(&copy.tree(), now_ms())?;
+            let saved = upload(&copy.tree(), None)?;
             saved.inconsistent.clone().map_or(Ok(saved), |why| Err(transient(why)))?
         }
         // On a full disk, a backup of files from different moments is better than none.
-        Err(error) => SavedVolume { inconsistent: Some(error.message), ..upload(&path, now_ms())? },
+        Err(error) => SavedVolume { inconsistent: Some(error.message), ..upload(&path, Some("files=inconsistent"))? },
     };
     Ok(SavedVolume { added_bytes: added_bytes + saved.added_bytes, ..saved })
 }

@@ -51,6 +51,9 @@ enum Verb {
         /// Restore only this deleted database: the NAME of its `NAME_URL`, or its own name
         #[arg(long, value_name = "NAME")]
         resource: Option<String>,
+        /// Start the app even if a volume or a database has no backup
+        #[arg(long)]
+        start_empty: bool,
         /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
@@ -104,7 +107,7 @@ pub(crate) fn backups(context: &Context, args: Backups) -> Result<()> {
         Verb::Create => create(&controller)?,
         Verb::List => return list(context, &run(&controller, BackupWork::List, None)?),
         Verb::Drill => run(&controller, BackupWork::Drill, None).inspect(|_| term::note("the drill has passed"))?,
-        Verb::Restore { at, resource, yes } => {
+        Verb::Restore { at, resource, start_empty, yes } => {
             let app = context.app_name()?.to_string();
             let at_ms = at.as_deref().map(moment_ms).transpose()?;
             let exists = controller.call(&endpoints::APP, &[&app], &()).is_ok();
@@ -117,7 +120,7 @@ pub(crate) fn backups(context: &Context, args: Backups) -> Result<()> {
                     &app,
                 )?;
             }
-            run(&controller, BackupWork::RestoreApp { app, at_ms, resource }, None)
+            run(&controller, BackupWork::RestoreApp { app, at_ms, resource, start_empty }, None)
                 .inspect(|_| term::note("restored"))?
         }
         Verb::Key => {

@@ -251,6 +251,10 @@ fn rehearsal_leaves_production_alone(host: &Cluster, database: &Database, place:
     let mark = std::fs::read(host.path("data/.slipway")).unwrap();
     let second = disasters::blank_host(&mark);
     has(&shell::run(&mut disasters::restore_command(&second, place, "wrong")).failed(), "does not open the backups");
+    let copy = format!("{place}-partial");
+    let _ = shell::sh("cp", &["-a", place, &copy]).ok();
+    std::fs::remove_dir_all(format!("{copy}/datastores")).unwrap();
+    has(&shell::run(&mut disasters::restore_command(&second, &copy, key)).failed(), "has no data of datastore");
     let _ = shell::run(&mut disasters::restore_command(&second, place, key)).ok();
     second.wait_answer("shop", PATIENCE);
     order(&second, database, 1_000);

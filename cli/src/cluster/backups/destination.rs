@@ -35,6 +35,9 @@ pub struct RestoreOptions {
     /// Never write to the destination, as for a rehearsal
     #[arg(long, requires = "from")]
     read_only: bool,
+    /// Start apps even if a volume or a database of theirs has no backup
+    #[arg(long, requires = "from")]
+    start_empty: bool,
 }
 
 impl RestoreOptions {
@@ -45,6 +48,7 @@ impl RestoreOptions {
             history: self.history.clone(),
             hosts: self.hosts.unwrap_or(1),
             read_only: self.read_only,
+            start_empty: self.start_empty,
         };
         let key = match (&self.key_file, std::env::var(KEY_VARIABLE)) {
             (Some(file), _) => input::text(file)?,

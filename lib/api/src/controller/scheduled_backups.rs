@@ -48,6 +48,8 @@ pub struct RestoreChoice {
     pub hosts: u32,
     /// Whether the restored cluster leaves the destination unchanged, and so has no scheduled backups.
     pub read_only: bool,
+    /// Whether apps start even if a volume or a datastore has no backup. Otherwise the restore is refused.
+    pub start_empty: bool,
 }
 
 /// The work of a backup operation.
@@ -73,6 +75,9 @@ pub enum BackupWork {
         at_ms: Option<u64>,
         /// Restore only this deleted datastore of the app: its name, or the NAME of its `NAME_URL`.
         resource: Option<String>,
+        /// Whether the app starts even if a volume or a datastore has no backup. Otherwise the restore is refused.
+        #[serde(default)]
+        start_empty: bool,
     },
     /// Restore one volume.
     RestoreVolume {
