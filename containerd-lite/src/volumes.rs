@@ -22,6 +22,7 @@ mod rename;
 pub mod snapshots;
 pub mod staging;
 pub(crate) mod transfer;
+mod upgrade;
 
 /// Failure of a volume operation.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +45,8 @@ pub struct Volumes {
     /// Held while no new job may begin to use a volume.
     still: Arc<Mutex<()>>,
     incoming: moves::InUse,
+    /// Whether the directory had no volume when it was opened, before any job could create one.
+    was_empty: bool,
 }
 
 impl Volumes {
@@ -57,13 +60,15 @@ impl Volumes {
             name: "every".to_owned(),
             source: error.source,
         })?;
-        let volumes = Volumes {
+        let mut volumes = Volumes {
             dir: dir.to_path_buf(),
             copying: Arc::default(),
             still: Arc::default(),
             incoming: Arc::default(),
+            was_empty: true,
         };
         volumes.remove_unfinished();
+        volumes.was_empty = volumes.list().unwrap_or_default().is_empty();
         Ok(volumes)
     }
 

@@ -13,6 +13,7 @@ use store_client::table::Row;
 use types::cell::VolumeHome;
 use types::{ApiError, AppId, HostId, VolumeName};
 
+use super::upgrade::Upgrade;
 use super::{Volumes, homes};
 use crate::limits::VOLUME_CHECK_PERIOD;
 
@@ -35,7 +36,11 @@ impl Maintenance {
         let shutdown = shutdown.clone();
         let body = move || {
             let mut rows = BTreeMap::new();
+            let mut upgrade = Upgrade::first(&self.volumes);
             while !shutdown.asked() {
+                if let Err(error) = upgrade.advance(&self.volumes, &self.store, &self.host) {
+                    log::warn!(error:% = error; "records of volumes not upgraded; retrying");
+                }
                 match inbox.recv_timeout(VOLUME_CHECK_PERIOD) {
                     Ok(event) => {
                         std::iter::once(event).chain(inbox.try_iter()).for_each(|event| _ = event.apply(&mut rows))

@@ -114,3 +114,41 @@ fn root_names_of_volumes_lead_nowhere_else() {
     assert!(bench.client().call(&endpoints::VOLUMES, &[], &()).expect("list the volumes").is_empty());
     assert!(VOLUMES.list(&bench.store.client, &[]).expect("list the homes").0.is_empty());
 }
+
+#[test]
+fn root_upgrade_marks_deleted_volumes_once_and_never_without_their_disk() {
+    if !testkit::root::granted("root_upgrade_marks_deleted_volumes_once_and_never_without_their_disk") {
+        return;
+    }
+    let mut bench = Bench::start("agent-upgrade");
+    let marker = bench.dir.path().join("data/volumes.upgraded");
+    let volumes = bench.dir.path().join("data/volumes");
+    let store = bench.store.client.clone();
+    let await_marker = || testkit::wait_until("the marker", PATIENCE, || marker.exists().then_some(()));
+    let mut upgrade = || {
+        await_marker();
+        bench.kill_agent();
+        fs::remove_file(&marker).expect("remove the marker");
+        bench.start_agent();
+        await_marker();
+    };
+    let record = |name: &str, host: &str| {
+        VOLUMES.put(&store, &[name], &VolumeHome::on(host.parse().expect("an id")), None).expect("write the record");
+    };
+    let is_blank = |name: &str| VOLUMES.get(&store, &[name]).expect("read").expect("a record").value.blank;
+    await_marker();
+    record("deleted", "h");
+    record("present", "h");
+    record("elsewhere", "other");
+    upgrade();
+    assert_eq!(["deleted", "present"].map(is_blank), [false, false], "the disk may be unmounted");
+    fs::create_dir(volumes.join("present")).expect("create a volume");
+    upgrade();
+    assert_eq!(["deleted", "present", "elsewhere"].map(is_blank), [true, false, false]);
+
+    bench.kill_agent();
+    fs::rename(volumes.join("present"), volumes.join("deleted")).expect("lose a volume");
+    bench.start_agent();
+    testkit::wait_until("the records are reconciled", PATIENCE, || (!is_blank("deleted")).then_some(()));
+    assert!(!is_blank("present"));
+}
