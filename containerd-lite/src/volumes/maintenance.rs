@@ -1,11 +1,11 @@
 //! Reconciles this host's volumes with the store: records that a directory exists, and removes the copies that moves
-//! have left.
+//! have left. A copy stays while the volume's own host is unreachable or removed, because it may be the last one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 
-use api::cell::VOLUMES;
+use api::cell::{HOSTS, PRESENCE, VOLUMES};
 use api::objects::VOLUME_MOVES;
 use os::signal::Shutdown;
 use store_client::StoreClient;
@@ -36,6 +36,7 @@ impl Maintenance {
         let shutdown = shutdown.clone();
         let body = move || {
             let mut rows = BTreeMap::new();
+            let mut logged = BTreeSet::new();
             let mut upgrade = Upgrade::first(&self.volumes);
             while !shutdown.asked() {
                 if let Err(error) = upgrade.advance(&self.volumes, &self.store, &self.host) {
@@ -49,7 +50,8 @@ impl Maintenance {
                     Err(RecvTimeoutError::Disconnected) => return,
                 }
                 let records = rows.values().map(|row| self.reconcile(row));
-                let incoming = self.volumes.incoming_apps().into_iter().map(|app| self.remove_incoming(&app));
+                let incoming =
+                    self.volumes.incoming_apps().into_iter().map(|app| self.remove_incoming(&app, &mut logged));
                 for error in records.chain(incoming).filter_map(Result::err) {
                     log::warn!(error:% = error; "volume not reconciled; retrying");
                 }
@@ -83,19 +85,49 @@ impl Maintenance {
             let mut moves = moves.iter().map(|row| &row.value).filter(|one| one.phase.is_in_transit());
             let is_arriving = moves.any(|one| one.to == self.host && one.volumes.contains(volume));
             let is_current = VOLUMES.get(&self.store, &[&row.id])?.is_some_and(|now| now.revision == row.revision);
-            Ok(!is_arriving && is_current && !(self.is_used)(volume)?)
+            let is_unused = !is_arriving && is_current && !(self.is_used)(volume)?;
+            if is_unused && self.has_lost_host(&row.value)? {
+                self.volumes.set_aside(volume)?;
+            }
+            Ok(is_unused)
         })?;
         if removed {
-            log::info!(volume:% = volume, host:% = row.value.host; "removed the copy of a volume that is on another host");
+            log::info!(volume:% = volume, host:% = row.value.host; "released the copy of a volume that is on another host");
         }
         Ok(removed)
     }
 
-    /// Remove an incoming directory that no move needs.
-    fn remove_incoming(&self, app: &AppId) -> Result<(), ApiError> {
+    /// Whether a volume is wanted, and its host is unreachable or removed.
+    fn has_lost_host(&self, home: &VolumeHome) -> Result<bool, ApiError> {
+        let id = [home.host.as_str()];
+        Ok(!home.unwanted && (HOSTS.get(&self.store, &id)?.is_none() || PRESENCE.get(&self.store, &id)?.is_none()))
+    }
+
+    /// Remove an incoming directory that no move needs, unless it may have the last copy of a volume. `logged` has the
+    /// directories that were reported as such.
+    fn remove_incoming(&self, app: &AppId, logged: &mut BTreeSet<AppId>) -> Result<(), ApiError> {
         let Some(incoming) = self.volumes.try_incoming(app) else { return Ok(()) };
         let moves = VOLUME_MOVES.list(&self.store, &[app.as_str()])?.0;
         let is_needed = moves.iter().any(|row| row.value.to == self.host && row.value.phase.is_in_transit());
-        if is_needed { Ok(()) } else { incoming.remove() }
+        if is_needed {
+            return Ok(());
+        }
+        let mut last_copies = Vec::new();
+        for (volume, path) in incoming.copies()? {
+            let Some(row) = VOLUMES.get(&self.store, &[volume.as_str()])? else { continue };
+            if self.has_lost_host(&row.value)? {
+                last_copies.push((volume, path));
+            }
+        }
+        if last_copies.is_empty() {
+            logged.remove(app);
+            return incoming.remove();
+        }
+        if logged.insert(app.clone()) {
+            for (volume, path) in last_copies {
+                log::warn!(volume:% = volume, path:% = path.display(); "the host of a volume is gone; keeping a copy, which may be incomplete");
+            }
+        }
+        Ok(())
     }
 }

@@ -124,6 +124,15 @@ impl Volumes {
         taken.ok_or_else(|| ApiError::retryable(Code::Conflict, "the target is still busy with an earlier copy"))
     }
 
+    /// Move a stale copy to an incoming directory of its own, where no job can mistake it for the volume.
+    pub(crate) fn set_aside(&self, volume: &VolumeName) -> Result<(), ApiError> {
+        let id = AppId::parse(&os::entropy::uuid()).expect("a UUID is an id");
+        let incoming = self.take_incoming(&id)?;
+        let dir = incoming.create()?;
+        incoming.reuse(volume)?;
+        [dir, &self.dir].into_iter().try_for_each(sync_dir)
+    }
+
     /// Remove a volume and its snapshots if `may_remove` allows it; no job can start using the volume in between.
     pub(crate) fn remove_stale_copy(
         &self,
@@ -160,6 +169,13 @@ impl Incoming<'_> {
     pub(crate) fn create(&self) -> Result<&Path, ApiError> {
         make_dir(&self.dir)?;
         Ok(&self.dir)
+    }
+
+    /// The volumes that have a copy in the directory, each with the path of its copy.
+    pub(crate) fn copies(&self) -> Result<Vec<(VolumeName, PathBuf)>, ApiError> {
+        let entries = fs::read_dir(&self.dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let copy = |entry: fs::DirEntry| Some((VolumeName::parse(entry.file_name().to_str()?).ok()?, entry.path()));
+        Ok(entries.map_err(failed("list", &self.dir))?.into_iter().filter_map(copy).collect())
     }
 
     /// Let [`Volumes::take_incoming`] end the transfer on `stream`.

@@ -152,3 +152,32 @@ fn root_upgrade_marks_deleted_volumes_once_and_never_without_their_disk() {
     testkit::wait_until("the records are reconciled", PATIENCE, || (!is_blank("deleted")).then_some(()));
     assert!(!is_blank("present"));
 }
+
+#[test]
+fn root_copies_of_a_volume_stay_while_its_host_is_gone() {
+    if !testkit::root::granted("root_copies_of_a_volume_stay_while_its_host_is_gone") {
+        return;
+    }
+    let bench = Bench::start("agent-last-copy");
+    let volumes = bench.dir.path().join("data/volumes");
+    let put = |name: &str, home: &VolumeHome| VOLUMES.put(&bench.store.client, &[name], home, None).expect("write");
+    let lost = VolumeHome::on("removed".parse().expect("an id"));
+    put("partial", &lost);
+    let prepared = bench.dir.path().join("data/prepared");
+    fs::create_dir_all(prepared.join("app/partial")).expect("create a copy");
+    fs::rename(prepared, volumes.join(".incoming")).expect("place the copy");
+    fs::create_dir_all(volumes.join("installed/kept")).expect("create a copy");
+    put("installed", &VolumeHome { stale_copies: vec!["h".parse().expect("an id")], ..lost.clone() });
+    let reports = || {
+        let log = fs::read_to_string(bench.dir.path().join("agent.log")).expect("read the log");
+        log.matches("keeping a copy").count()
+    };
+    let incoming = || fs::read_dir(volumes.join(".incoming")).expect("list").flatten().map(|entry| entry.path());
+    testkit::wait_until("both copies are reported", PATIENCE, || (reports() == 2).then_some(()));
+    assert!(incoming().any(|dir| dir.join("installed/kept").exists()) && !volumes.join("installed").exists());
+
+    put("installed", &VolumeHome { unwanted: true, ..lost });
+    testkit::wait_until("the unwanted copy is removed", PATIENCE, || (incoming().count() == 1).then_some(()));
+    assert!(volumes.join(".incoming/app/partial").exists());
+    assert_eq!(reports(), 2);
+}
