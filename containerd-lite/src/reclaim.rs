@@ -74,6 +74,17 @@ impl Reclaimer {
     }
 }
 
+/// The result of an attempt to free space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Attempt {
+    /// Another attempt may follow at once.
+    Progress,
+    /// The next entry must wait until the disk is fuller. It still goes before any app.
+    Deferred,
+    /// Nothing can be purged for now.
+    Exhausted,
+}
+
 /// Start the thread. It reads the store only while free space is short.
 pub(crate) fn start(agent: &Agent) -> io::Result<()> {
     let agent = agent.clone();
@@ -85,8 +96,9 @@ pub(crate) fn start(agent: &Agent) -> io::Result<()> {
                     break false;
                 }
                 match reclaim(&agent) {
-                    Ok(true) => {}
-                    Ok(false) => break true,
+                    Ok(Attempt::Progress) => {}
+                    Ok(Attempt::Deferred) => break false,
+                    Ok(Attempt::Exhausted) => break true,
                     Err(error) => {
                         log::debug!(error:% = error; "cannot purge the trash");
                         break true;
@@ -103,8 +115,8 @@ fn is_short(agent: &Agent) -> bool {
     disk::space(&agent.shared.tools.jobs).is_ok_and(DiskSpace::needs_trash)
 }
 
-/// Remove the volumes that are already purged, and evict one entry if that is not enough. Returns false if there is none.
-fn reclaim(agent: &Agent) -> Result<bool, ApiError> {
+/// Remove the volumes that are already purged, and evict one entry if that is not enough.
+fn reclaim(agent: &Agent) -> Result<Attempt, ApiError> {
     let options = &agent.shared.options;
     let tools = &agent.shared.tools;
     let store = options.store.clone().retry_timeout(STORE_TIMEOUT);
@@ -113,7 +125,7 @@ fn reclaim(agent: &Agent) -> Result<bool, ApiError> {
         jobs.iter().flat_map(|job| &job.claim.spec.volumes).map(|mount| mount.volume.clone()).collect();
     retain::unwanted_volumes(&store, &options.host, &tools.volumes, &used)?;
     if !is_short(agent) {
-        return Ok(true);
+        return Ok(Attempt::Progress);
     }
     let mut rows = TRASH.list(&store, &[])?.0;
     rows.retain(|row| matches!(row.value.state, TrashState::Kept | TrashState::Deleting));
@@ -126,13 +138,25 @@ fn reclaim(agent: &Agent) -> Result<bool, ApiError> {
         local_volumes: record.volumes.iter().filter(is_local).count(),
         has_local_blobs: stores_blobs && record.app.as_ref().is_some_and(|deleted| deleted.app.release.is_some()),
     };
-    let Some(row) = trash_to_evict(rows.iter().map(|row| (row, usage(&row.value)))) else { return Ok(false) };
+    let Some(row) = trash_to_evict(rows.iter().map(|row| (row, usage(&row.value)))) else {
+        return Ok(Attempt::Exhausted);
+    };
+    if disk::space(&tools.jobs).is_ok_and(|space| is_deferred(usage(&row.value), space)) {
+        return Ok(Attempt::Deferred);
+    }
     tools.reclaimer.progress().is_exhausted = false;
     if evict(agent, &store, row)? && usage(&row.value).local_volumes == 0 {
         let _ = os::clock::wait_for(BLOB_TIMEOUT, || (!is_short(agent)).then_some(()));
     }
     // Its jobs may still be stopping. The next entry must not go while this one is about to free its space.
-    Ok(!row.value.volumes.iter().any(|name| used.contains(name)) || await_release(agent, &row.value))
+    let is_released = !row.value.volumes.iter().any(|name| used.contains(name)) || await_release(agent, &row.value);
+    Ok(if is_released { Attempt::Progress } else { Attempt::Exhausted })
+}
+
+/// Whether an entry must stay for now. One that would lose volumes elsewhere to free only blobs here stays until the disk
+/// is so full that apps can be stopped.
+fn is_deferred(usage: TrashUsage, space: DiskSpace) -> bool {
+    usage.local_volumes == 0 && usage.volumes > 0 && space.share().is_none()
 }
 
 /// Mark an entry as evicted, and its volumes for deletion. Returns false if the entry has changed since it was read.
@@ -164,4 +188,23 @@ fn await_release(agent: &Agent, record: &TrashRecord) -> bool {
         (!mounts.any(|mount| record.volumes.contains(&mount.volume))).then_some(())
     };
     os::clock::wait_for(BLOB_TIMEOUT * 2, is_released).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volumes_elsewhere_are_deferred_until_apps_can_be_stopped() {
+        let usage =
+            |volumes, local_volumes| TrashUsage { deleted_ms: 0, volumes, local_volumes, has_local_blobs: true };
+        let spaces = (0..10_000).map(|megabytes| DiskSpace { free: megabytes << 20, all: 100 << 30 });
+        let mut deferrals = 0;
+        for space in spaces.filter(|space| space.needs_trash()) {
+            assert!(!is_deferred(usage(0, 0), space) && !is_deferred(usage(2, 1), space));
+            assert_ne!(is_deferred(usage(1, 0), space), space.share().is_some());
+            deferrals += u32::from(is_deferred(usage(1, 0), space));
+        }
+        assert!(deferrals > 0);
+    }
 }
