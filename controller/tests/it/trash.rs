@@ -1,6 +1,6 @@
 //! The trash: undeletes with and without conflicts, permissions, expiry, and a killed controller.
 
-use api::cell::{CLAIMS, VOLUMES};
+use api::cell::{CLAIMS, HOSTS, PRESENCE, VOLUMES};
 use api::controller::{self as endpoints, KnownResource, NewProvider, NewResource, NewUndelete, Undeleted};
 use api::datastore::{ARCHIVE, WANTED, WANTED_ID};
 use api::objects::{DELETING, RELEASES, TRASH, TRASH_PARTS};
@@ -13,6 +13,7 @@ use stdx::Rng;
 use testkit::wait_until;
 use types::access::Role;
 use types::app::DeploymentStatus;
+use types::cell::VolumeHome;
 use types::trash::{TrashKind, TrashRecord, TrashState};
 use types::{Code, Fault};
 
@@ -304,6 +305,36 @@ fn deleted_volume_frees_its_name_and_returns() {
     world.purge("blog");
     assert!(names(&world.client).is_empty());
     assert!(VOLUMES.list(&world.store, &[]).unwrap().0.iter().all(|row| row.value.unwanted));
+}
+
+/// Create the volume `notes` of a new app `blog` and delete it. Returns the entry and the volume's full name.
+fn deleted_notes(world: &World) -> (TrashRecord, types::VolumeName) {
+    let app = world.app("blog");
+    let lines = world.client.lines(&endpoints::VOLUME_CREATE, &["blog", "notes"], &[], &Default::default());
+    lines.unwrap().for_each(|line| drop(line.unwrap()));
+    world.client.call(&endpoints::VOLUME_DELETE, &["blog", "notes"], &()).unwrap();
+    (TRASH.list(&world.store, &[]).unwrap().0.remove(0).value, types::VolumeName::of_app(&app.id, "notes").unwrap())
+}
+
+#[test]
+fn volume_on_a_lost_host_leaves_no_unfinished_entry() {
+    let world = World::new();
+    let (entry, notes) = deleted_notes(&world);
+    let home = VolumeHome::on(crate::host::add(&world.store, "h2", &[]).id);
+    PRESENCE.delete(&world.store, &["h2"]).unwrap();
+    for volume in [&notes, &entry.volumes[0]] {
+        VOLUMES.put(&world.store, &[volume.as_str()], &home, None).unwrap();
+    }
+    let back = || refusal(world.client.call(&endpoints::TRASH_UNDELETE, &[&entry.id], &NewUndelete::default()));
+    for refused in [refusal(world.client.call(&endpoints::VOLUME_DELETE, &["blog", "notes"], &())), back()] {
+        assert!(refused.message.contains("is on host h2, which is unreachable"), "{refused:?}");
+    }
+    assert_eq!(names(&world.client), ["blog/notes"]);
+    HOSTS.delete(&world.store, &["h2"]).unwrap();
+    assert!(back().message.contains("was lost with its host"));
+    edit(&world, &entry.id, |record| record.state = TrashState::Renaming { since_ms: 0 });
+    wait_until("the entry is settled", LIMIT, || TRASH.list(&world.store, &[]).unwrap().0.is_empty().then_some(()));
+    assert_eq!(VOLUMES.get(&world.store, &[notes.as_str()]).unwrap().unwrap().value, home);
 }
 
 #[test]

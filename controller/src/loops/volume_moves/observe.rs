@@ -106,19 +106,24 @@ fn cluster_hindrance(store: &StoreClient, record: &VolumeMove) -> Result<Option<
             return Ok(Some((Obstacle::Transient, Fault::HostAbsent.error(format!("host {host} is unreachable")))));
         }
     }
-    // A rename that began before the hold could change a volume after its final pass.
+    // A rename that began just before the hold could change a volume after its final pass.
+    if record.phase == MovePhase::Stopping {
+        return Ok(pending_rename(store, record)?.map(|error| (Obstacle::Transient, error)));
+    }
+    Ok(None)
+}
+
+/// The explanation of a delete or an undelete of one of the app's volumes, if one is unfinished.
+fn pending_rename(store: &StoreClient, record: &VolumeMove) -> Result<Option<ApiError>, ApiError> {
     let is_renaming = |deleted: &TrashRecord| {
         let is_related = deleted.owners.iter().any(|app| app.id == record.app)
             || deleted.volumes.iter().any(|volume| record.volumes.contains(volume));
         is_related && matches!(deleted.state, TrashState::Renaming { .. })
     };
-    if record.phase == MovePhase::Stopping && TRASH.list(store, &[])?.0.iter().any(|row| is_renaming(&row.value)) {
-        return Ok(Some((
-            Obstacle::Transient,
-            ApiError::new(Code::Conflict, "a volume is being deleted or undeleted"),
-        )));
-    }
-    Ok(None)
+    Ok(TRASH.list(store, &[])?.0.into_iter().map(|row| row.value).find(is_renaming).map(|deleted| {
+        ApiError::new(Code::Conflict, format!("volume {} is being deleted or undeleted", deleted.name))
+            .hint("the move continues when that volume's host has responded, or is removed")
+    }))
 }
 
 /// A reason not to stop the jobs yet.
@@ -132,6 +137,9 @@ fn reason_to_wait(store: &StoreClient, record: &VolumeMove, claims: &[Claim]) ->
     if !claims.is_empty() && ACTIVE_DEPLOYMENTS.get(store, &[record.app.as_str()])?.is_some() {
         let error = Fault::DeploymentUnderWay.error("the app is being deployed");
         return busy(error.hint("the move continues when the deployment has ended"));
+    }
+    if let Some(error) = pending_rename(store, record)? {
+        return busy(error);
     }
     let Some(target) = HOSTS.get(store, &[record.to.as_str()])? else { return Ok(None) };
     match volume_moves::candidate(store, &record.app, target.value)?.check(&volume_moves::processes(store, record)?) {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use api::cell::VOLUMES;
+use api::cell::{HOSTS, PRESENCE, VOLUMES};
 use api::host as host_api;
 use api::objects::TRASH;
 use rpc::CallError;
@@ -54,6 +54,7 @@ pub(crate) fn delete(controller: &Controller, by: By<'_>, app: &App, volume: &Vo
         let home = VOLUMES.get(&controller.store, &[volume.as_str()])?;
         let home = home.ok_or_else(|| ApiError::not_found("volume", name))?.value;
         check_idle(&home, name)?;
+        check_reachable(&controller.store, &home.host, name)?;
         let blank = trash::blank(id.clone(), format!("{}/{name}", app.name), by, vec![app.clone()]);
         let record = TrashRecord { state: renaming(), volumes: vec![kept.clone()], ..blank };
         let change = Change::new().with(|txn| VOLUMES.put_in(txn, &[kept.as_str()], &new_home(&home)));
@@ -87,6 +88,21 @@ fn check_idle(home: &VolumeHome, name: &str) -> Result<(), ApiError> {
     Err(ApiError::new(Code::Conflict, format!("volume {name} is busy: {reason}")).hint("try again when that has ended"))
 }
 
+/// Refuse a rename on a host that is down: its outcome would stay unknown until the host returns.
+fn check_reachable(store: &StoreClient, host: &HostId, name: &str) -> Result<(), ApiError> {
+    if PRESENCE.get(store, &[host.as_str()])?.is_some() {
+        return Ok(());
+    }
+    let error = Fault::HostAbsent.error(format!("volume {name} is on host {host}, which is unreachable"));
+    Err(error.hint(format!("try again when it is back; if it is lost, run `slipway host remove --force {host}` first")))
+}
+
+/// The record of a volume, unless its host was removed.
+fn surviving_home(store: &StoreClient, volume: &VolumeName) -> Result<Option<Row<VolumeHome>>, ApiError> {
+    let Some(home) = VOLUMES.get(store, &[volume.as_str()])? else { return Ok(None) };
+    Ok(HOSTS.get(store, &[home.value.host.as_str()])?.map(|_| home))
+}
+
 /// Bring a volume back as `name`, or under its old name. Returns `APP/VOLUME`.
 pub(crate) fn undelete(
     controller: &Controller,
@@ -113,11 +129,12 @@ pub(crate) fn undelete(
             let text = format!("volume {} belonged to app {}, which is deleted", record.name, owner.name);
             ApiError::new(Code::Conflict, text).hint("undelete that app first")
         })?;
-        let home = VOLUMES.get(store, &[kept.as_str()])?.ok_or_else(|| {
+        let home = surviving_home(store, kept)?.ok_or_else(|| {
             let error = Fault::VolumeNotFound.error(format!("volume {} was lost with its host", record.name));
             error.hint(format!("`slipway trash purge {:.8}` removes its entry", row.id))
         })?;
         check_idle(&home.value, &record.name)?;
+        check_reachable(store, &home.value.host, &record.name)?;
         let key = VOLUMES.key(&[volume.as_str()]);
         let change = match VOLUMES.get(store, &[volume.as_str()])? {
             // The record outlives the volume, so only the host knows whether the name is free.
@@ -173,7 +190,7 @@ fn rename(
 /// Record the outcome of a rename whose response was lost.
 pub(crate) fn check(controller: &Controller, record: &TrashRecord) -> Result<(), ApiError> {
     let Some(kept) = record.volumes.first() else { return Ok(()) };
-    let Some(home) = VOLUMES.get(&controller.store, &[kept.as_str()])? else {
+    let Some(home) = surviving_home(&controller.store, kept)? else {
         return settle(controller, &record.id, Outcome::NotInTrash);
     };
     let host = &home.value.host;
