@@ -338,6 +338,21 @@ fn volume_on_a_lost_host_leaves_no_unfinished_entry() {
 }
 
 #[test]
+fn undelete_takes_its_free_name_back_from_another_host() {
+    let world = World::new();
+    let (entry, notes) = deleted_notes(&world);
+    let elsewhere = |blank| {
+        let home = VolumeHome { blank, ..VolumeHome::on("h2".parse().unwrap()) };
+        VOLUMES.put(&world.store, &[notes.as_str()], &home, None).unwrap();
+    };
+    elsewhere(false);
+    assert_eq!(refusal(undelete(&world.client, &entry.id, "", "")).code, Code::ObjectExists);
+    elsewhere(true);
+    assert_eq!(undelete(&world.client, &entry.id, "", "").unwrap().name, "blog/notes");
+    assert_eq!(VOLUMES.get(&world.store, &[notes.as_str()]).unwrap().unwrap().value.host.as_str(), crate::host::HOST);
+}
+
+#[test]
 fn delete_and_undelete_survive_a_killed_controller() {
     let world = World::without_controller();
     let job = "h1-22222222-k0";

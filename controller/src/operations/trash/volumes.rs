@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use api::cell::{HOSTS, PRESENCE, VOLUMES};
+use api::cell::{CLAIMS, HOSTS, LEDGERS, PRESENCE, VOLUMES};
 use api::host as host_api;
 use api::objects::TRASH;
 use rpc::CallError;
@@ -121,6 +121,7 @@ pub(crate) fn undelete(
         ApiError::new(Code::ObjectExists, format!("the app has another volume {name}"))
             .hint(format!("undelete it under another name: slipway undelete {:.8} --as NAME", row.id))
     };
+    check_snapshots(controller, (kept, &volume), &row.id)?;
     let ((host, shown), _) = controller.writer.commit(By::Platform, || {
         if TRASH.get(store, &[&row.id])?.is_none_or(|now| now.revision != row.revision) {
             return Err(ApiError::retryable(Code::Conflict, format!("volume {} is being changed", record.name)));
@@ -139,7 +140,7 @@ pub(crate) fn undelete(
         let change = match VOLUMES.get(store, &[volume.as_str()])? {
             // The record outlives the volume, so only the host knows whether the name is free.
             Some(other) if other.value.host == home.value.host && !other.value.unwanted => Change::new(),
-            Some(_) => return Err(taken()),
+            Some(other) => rehome(store, &other, &home.value)?.ok_or_else(taken)?,
             None => {
                 check_count(controller, &app.value)?;
                 Change::new()
@@ -155,6 +156,51 @@ pub(crate) fn undelete(
         Ok((trash::announce(store, Change::new(), "undelete", record, &format!("volume {shown} was undeleted"))?, ()))
     })?;
     Ok(shown)
+}
+
+/// Move the record of a free name to the host of a deleted volume, from which a drain may have separated it. Returns
+/// `None` if the name is not free.
+fn rehome(store: &StoreClient, other: &Row<VolumeHome>, kept: &VolumeHome) -> Result<Option<Change>, ApiError> {
+    let host = [other.value.host.as_str()];
+    // Before the claims: a job that is placed afterwards changes the ledger.
+    let ledger = LEDGERS.get(store, &host)?;
+    let claims = CLAIMS.list(store, &host)?.0;
+    let is_claimed =
+        claims.iter().flat_map(|row| &row.value.spec.volumes).any(|mount| mount.volume.as_str() == other.id);
+    if !other.value.blank || other.value.unwanted || other.value.held.is_some() || is_claimed {
+        return Ok(None);
+    }
+    Ok(Some(Change::new().with(|txn| {
+        let txn = match &ledger {
+            Some(ledger) => txn.if_unchanged(&LEDGERS.key(&host), ledger.revision),
+            None => txn.if_absent(&LEDGERS.key(&host)),
+        };
+        VOLUMES.put_in(txn.if_unchanged(&VOLUMES.key(&[&other.id]), other.revision), &[&other.id], &new_home(kept))
+    })))
+}
+
+/// Refuse a free name that has snapshots on another host than the deleted volume. [`rehome`] would abandon them.
+fn check_snapshots(
+    controller: &Controller,
+    (kept, volume): (&VolumeName, &VolumeName),
+    id: &str,
+) -> Result<(), ApiError> {
+    let store = &controller.store;
+    let (Some(home), Some(other)) = (surviving_home(store, kept)?, surviving_home(store, volume)?) else {
+        return Ok(());
+    };
+    let host = &other.value.host;
+    if !other.value.blank || *host == home.value.host {
+        return Ok(());
+    }
+    let client = hosts::client(controller, host).timeout(Some(HOST_TIMEOUT));
+    let snapshots = client.call(&host_api::SNAPSHOTS, &[], &()).map_err(|error| hosts::told(host, error))?;
+    if snapshots.iter().all(|snapshot| snapshot.volume != *volume) {
+        return Ok(());
+    }
+    let text = format!("that name has snapshots on {host}, but the deleted volume is on {}", home.value.host);
+    let hint = format!("delete the snapshots, or choose another name: slipway undelete {id:.8} --as NAME");
+    Err(ApiError::new(Code::ObjectExists, text).hint(hint))
 }
 
 fn check_count(controller: &Controller, app: &App) -> Result<(), ApiError> {
