@@ -7,8 +7,8 @@ use api::controller::Tool;
 use clap::{Args, Subcommand};
 use types::datastore::Kind;
 
+use super::chosen::{Chosen, Passed, Verb, Which};
 use super::snapshots::{Rollback, Undo};
-use super::{Chosen, Passed, Verb, Which};
 use crate::support::context::Context;
 
 #[derive(Debug, Args)]

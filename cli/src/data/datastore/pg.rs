@@ -10,7 +10,7 @@ use types::datastore::{Kind, PostgresSpec};
 use types::stack::PostgresServer;
 use types::{ApiError, ArtifactId, Fault};
 
-use super::{Chosen, Passed, Verb, Which, moment};
+use super::chosen::{Chosen, Passed, Verb, Which, moment};
 use crate::data::resource::{build_layers, path};
 use crate::support::context::{Context, pair};
 use crate::support::input::confirm;

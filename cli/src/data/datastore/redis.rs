@@ -6,8 +6,8 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use types::datastore::Kind;
 
+use super::chosen::{Chosen, Passed, Verb, Which};
 use super::snapshots::{Rollback, Undo};
-use super::{Chosen, Passed, Verb, Which};
 use crate::support::context::Context;
 
 #[derive(Debug, Args)]

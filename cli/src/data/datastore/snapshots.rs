@@ -9,7 +9,8 @@ use clap::Args;
 use os::clock::WallTime;
 use types::Fault;
 
-use super::{Chosen, Passed, moment, path};
+use super::chosen::{Chosen, Passed, moment};
+use crate::data::resource::path;
 use crate::support::input::confirm;
 use crate::support::term;
 

@@ -10,7 +10,7 @@ use types::provider::Provider;
 use types::resource_operation::{OperationDeployment, OperationPhase, ResourceAction, ResourceOperation};
 use types::{Code, Fault};
 
-use crate::data::datastore;
+use crate::data::datastore::progress;
 use crate::releases::deployments::{self, DeployOptions};
 use crate::support::context::Context;
 use crate::support::term;
@@ -60,7 +60,7 @@ pub(crate) fn follow(
         // Only the operation decides the outcome, so errors in showing its parts are ignored.
         if shows_members && operation.phase != OperationPhase::Provisioning && operation.error.is_none() {
             shows_members = false;
-            let _ = datastore::await_first(controller, &[provider.id.as_str(), operation.resource.as_str()]);
+            let _ = progress::await_first(controller, &[provider.id.as_str(), operation.resource.as_str()]);
         }
         for deployment in operation.deployments.iter().skip(shown) {
             let _ = show_deployment(context, controller, deployment);

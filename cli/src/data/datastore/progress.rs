@@ -1,0 +1,93 @@
+//! Follows a datastore's members until a change is complete.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use api::controller::{self as endpoints, DatastoreStatus};
+use rpc::Client;
+use types::Fault;
+use types::datastore::{Status, View};
+
+use crate::support::term;
+
+/// How long it is followed while nothing changes and no copy is being made.
+const STALL_MAX: Duration = Duration::from_secs(180);
+
+pub(super) fn word(value: impl std::fmt::Debug) -> String {
+    format!("{value:?}").to_lowercase()
+}
+
+/// Slot, host, role, status and problems of each member.
+pub(super) fn members(view: &View) -> Vec<Vec<String>> {
+    let state = view.state.clone().unwrap_or_default();
+    let row = |(number, seat): (&u8, &types::datastore::MemberSlot)| {
+        let report = view.members.get(number).map(|member| &member.report);
+        let known =
+            || [state.primary].into_iter().chain(state.sync).chain(state.deposed.clone()).find(|id| id.seat == *number);
+        let role = report.map(|report| report.id).or_else(known).map_or("-", |id| state.role_of(id));
+        let trouble = report.and_then(|report| report.trouble.as_deref()?.lines().last());
+        let notes = [
+            seat.leaving.then_some("leaving"),
+            report.filter(|report| report.full).map(|_| "disk nearly full"),
+            trouble,
+        ];
+        let notes = os::text::printable(&Vec::from_iter(notes.into_iter().flatten()).join("; "), 800);
+        vec![
+            format!("m{number}"),
+            seat.host.to_string(),
+            role.to_owned(),
+            report.map_or("offline".to_owned(), |report| word(report.status)),
+            notes,
+        ]
+    };
+    view.wanted.seats.iter().map(row).collect()
+}
+
+pub(super) fn failed(view: &View, why: &str) -> anyhow::Error {
+    Fault::DatastoreFailed.error(format!("{}: {}", view.wanted.name, os::text::plain(why))).into()
+}
+
+pub(super) fn follow(
+    controller: &Client,
+    path: &[&str],
+    is_over: impl Fn(&DatastoreStatus) -> Result<bool>,
+) -> Result<DatastoreStatus> {
+    let start = os::clock::now();
+    let mut last = (String::new(), start);
+    loop {
+        let (status, now) = (controller.call(&endpoints::DATASTORE, path, &())?, os::clock::now());
+        let (view, took) = (&status.view, now.since(start));
+        let line = Vec::from_iter(members(view).iter().map(|row| {
+            format!("{} {}", row[0], row[if row[3] == "following" || row[3] == "serving" { 2 } else { 3 }])
+        }))
+        .join(", ");
+        if is_over(&status).inspect_err(|_| term::passing_ends())? {
+            term::passing_ends();
+            term::note(&format!("       {}: {line} ({})", view.wanted.name, term::duration(took)));
+            return Ok(status);
+        }
+        term::passing(&format!("       {line}"), took);
+        if line != last.0 || view.members.values().any(|member| member.report.status == Status::Building) {
+            last = (line, now);
+        } else if now.since(last.1) > STALL_MAX {
+            bail!(
+                Fault::DatastoreNotReady
+                    .error(format!("{} makes no progress, and keeps trying: {line}", view.wanted.name))
+            );
+        }
+        os::clock::pause((took / 40).clamp(Duration::from_millis(100), Duration::from_secs(1)));
+    }
+}
+
+/// Wait until a new datastore takes writes.
+pub(crate) fn await_first(controller: &Client, path: &[&str]) -> Result<()> {
+    let serves = |DatastoreStatus { view, .. }: &DatastoreStatus| match view
+        .members
+        .values()
+        .find(|one| one.report.status == Status::Broken)
+    {
+        Some(broken) => Err(failed(view, broken.report.trouble.as_deref().unwrap_or_default())),
+        None => Ok(view.serving().is_some()),
+    };
+    follow(controller, path, serves).map(drop)
+}
