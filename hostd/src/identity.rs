@@ -18,7 +18,7 @@ use store_client::{Repeat, StoreClient, Txn};
 
 use crate::config::Config;
 use crate::core::keyring::CLUSTER_OWNER;
-use crate::keyring;
+use crate::keyring::file::{open_for, seal_for};
 
 fn file(config: &Config) -> PathBuf {
     config.data_dir.join("identity-initial.json")
@@ -45,7 +45,7 @@ fn keys(identity: &mut Identity) -> Vec<(&'static str, &mut String)> {
 
 fn sealed(config: &Config, store: &StoreClient, mut identity: Identity) -> Result<Identity> {
     for (owner, key) in keys(&mut identity) {
-        *key = keyring::seal_for(config, store, owner, key)?;
+        *key = seal_for(config, store, owner, key)?;
     }
     Ok(identity)
 }
@@ -95,7 +95,7 @@ pub(crate) fn current(config: &Config, store: &StoreClient) -> Result<Identity> 
         accounts: ACCOUNTS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).collect(),
     };
     for (owner, key) in keys(&mut identity) {
-        *key = keyring::open_for(config, owner, key)?;
+        *key = open_for(config, owner, key)?;
     }
     Ok(identity)
 }

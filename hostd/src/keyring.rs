@@ -3,7 +3,7 @@
 //! The keys are in a file that only root can read; the store holds only their ids. A new key is copied from host to host over
 //! TLS and is never sealed with an old key, so that a stolen old key does not reveal its successor.
 
-mod file;
+pub(crate) mod file;
 mod keeper;
 mod service;
 mod sweep;
