@@ -213,12 +213,18 @@ fn what_belongs_to_another_app_is_not_there() {
     let event = events.iter().find(|event| event.app.as_ref() == Some(&release.app_id)).unwrap().id.to_string();
     let key = NewSshKey { key: KEY.into(), apps: vec!["theirs".into()], ..NewSshKey::default() };
     let key = world.client.call(&endpoints::KEY_CREATE, &[], &key).unwrap();
+    world.app("gone");
+    world.client.call(&endpoints::APP_DELETE, &["gone"], &()).unwrap();
+    let entry = world.client.call(&endpoints::TRASH, &[], &()).unwrap().remove(0).id.to_string();
+    let operation = api::backup_tables::OperationRecord::new(resource.to_owned(), endpoints::BackupWork::Drill, "root");
+    api::backup_tables::OPERATIONS.put(&world.store, &[resource], &operation, None).unwrap();
     let fill = |part: &'static str| match part {
         ":release" => Some(release.id.as_str()),
         ":artifact" => Some(release.artifacts[0].as_str()),
         ":deployment" => Some(deployment.id.as_str()),
         ":event" => Some(event.as_str()),
-        ":resource" => Some(resource),
+        ":resource" | ":operation" => Some(resource),
+        ":entry" => Some(entry.as_str()),
         ":key" => Some(key.id.as_str()),
         ":provider" => Some("pg"),
         ":app" => Some("theirs"),
