@@ -160,7 +160,7 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
                 Effect::Announce(report) => shared.post(|latest| {
                     // The archiver maintains this field.
                     let backup_error = latest.report.take().and_then(|old| old.backup_error);
-                    latest.report = Some(Report { backup_error, ..report });
+                    latest.report = Some(Report { backup_error, applies_settings: true, ..report });
                 }),
                 Effect::Propose(revision, state) => {
                     shared.post(|latest| latest.proposal = (latest.proposal.0 + 1, Some((revision, state))))

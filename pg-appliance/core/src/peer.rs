@@ -234,7 +234,7 @@ impl Peer {
             leaving: self.leaving,
             full: self.health.full,
             trouble: self.trouble.clone(),
-            backup_error: None,
+            ..Report::default()
         };
         if report != *told || (told.position != self.health.position && self.now.since(*at) >= POSITION_EVERY) {
             report.position = self.health.position;

@@ -50,6 +50,7 @@ pub(crate) fn change(
 ) -> Result<DatastoreStatus, ApiError> {
     let found = find(controller, call, Role::AppAdmin)?;
     let id = found.wanted.app.as_str();
+    check_members(&found, asked)?;
     if let DatastoreChange::Set(settings) = asked
         && let Some(url) = settings.get("backup_url").filter(|url| !url.is_empty())
     {
@@ -110,6 +111,21 @@ pub(crate) fn change(
     })?;
     slots::tend(controller, id, &[].into())?;
     status(controller, call)
+}
+
+/// Refuse a change that a member of an older version would ignore.
+fn check_members(view: &View, asked: &DatastoreChange) -> Result<(), ApiError> {
+    const SETTINGS: [&str; 4] = ["max_connections", "shared_buffers", "maxmemory_policy", "notify_keyspace_events"];
+    let is_new = match asked {
+        DatastoreChange::Set(settings) => SETTINGS.iter().any(|name| settings.contains_key(*name)),
+        DatastoreChange::AddLogin { .. } => true,
+        _ => false,
+    };
+    if is_new && view.members.values().any(|member| !member.report.applies_settings) {
+        let hint = format!("upgrade every host, then run `slipway {} restart`", view.wanted.kind.engine().command);
+        return Err(datastores::not_now(view, "has members that an older version of Slipway started").hint(hint));
+    }
+    Ok(())
 }
 
 /// The artifacts that a change adds to the members' release. Their layers are built first, if necessary.

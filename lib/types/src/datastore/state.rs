@@ -181,6 +181,10 @@ pub struct Report {
     /// For a primary, the reason why its log is not archived or its last backup failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_error: Option<String>,
+    /// Whether it applies additional logins, and the settings for connections, buffers, eviction and notifications. A member that
+    /// was started by an older version does not.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub applies_settings: bool,
 }
 
 /// A member that holds its lease.

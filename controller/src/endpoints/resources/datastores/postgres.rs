@@ -101,7 +101,9 @@ pub(super) fn with_postgis(
 
 /// Fit the connection limit to the memory, if these settings concern either.
 pub(super) fn resize(controller: &Controller, wanted: &mut Datastore, settings: &Map) -> Result<(), ApiError> {
-    if ["memory", "max_connections", "shared_buffers"].iter().all(|name| !settings.contains_key(*name)) {
+    // A database from before the limit followed the memory has 500 connections, on which its apps may rely.
+    let follows_memory = wanted.postgres.max_connections.is_some() && settings.contains_key("memory");
+    if !follows_memory && !settings.contains_key("max_connections") && !settings.contains_key("shared_buffers") {
         return Ok(());
     }
     let release = datastores::running(controller, &wanted.app)?.1;
