@@ -1,4 +1,4 @@
-//! Lints for the files that are not Rust: shellcheck, ruff and mypy.
+//! Lints for the files that are not Rust: shellcheck, ruff, mypy and ESLint.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,11 +11,13 @@ const EXEMPT: &str = include_str!("lint-exempt.txt");
 enum Language {
     Shell,
     Python,
+    JavaScript,
 }
 
 pub(super) fn run() -> Result<()> {
     let mut shell = Vec::new();
     let mut python = Vec::new();
+    let mut javascript = Vec::new();
     for file in crate::tidy::source_files()? {
         if EXEMPT.lines().any(|exempt| exempt == file) {
             continue;
@@ -24,11 +26,13 @@ pub(super) fn run() -> Result<()> {
         match language(&file, &String::from_utf8_lossy(&bytes)) {
             Some(Language::Shell) => shell.push(file),
             Some(Language::Python) => python.push(file),
+            Some(Language::JavaScript) => javascript.push(file),
             None => {}
         }
     }
     lint("shellcheck", &["--external-sources", "--source-path=SCRIPTDIR"], &shell)?;
     lint("ruff", &["check", "--no-cache", "--quiet"], &python)?;
+    lint("eslint", &["--config", "xtask/src/ci/eslint.config.cjs"], &javascript)?;
     // One at a time: scripts in different directories may have the same module name.
     for file in python.iter().filter(|file| !is_test(file)) {
         let options = ["--strict", "--ignore-missing-imports", "--no-error-summary", "--cache-dir=target/mypy"];
@@ -50,6 +54,9 @@ fn language(file: &str, text: &str) -> Option<Language> {
     {
         return Some(Language::Shell);
     }
+    if ["js", "cjs"].contains(&extension) {
+        return Some(Language::JavaScript);
+    }
     (extension == "py" || interpreter.starts_with("python")).then_some(Language::Python)
 }
 
@@ -61,9 +68,10 @@ fn lint(tool: &str, options: &[&str], files: &[String]) -> Result<()> {
     if files.is_empty() {
         return Ok(());
     }
-    let installed = Path::new("target/python/bin").join(tool);
-    let program = if installed.exists() { installed } else { PathBuf::from(tool) };
-    match Command::new(program).args(options).arg("--").args(files).status() {
+    let installed = ["target/python/bin", "target/node/node_modules/.bin"].map(|dir| Path::new(dir).join(tool));
+    let program = installed.into_iter().find(|path| path.exists()).unwrap_or_else(|| PathBuf::from(tool));
+    let modules = std::env::current_dir()?.join("target/node/node_modules");
+    match Command::new(program).env("NODE_PATH", modules).args(options).arg("--").args(files).status() {
         Ok(status) if status.success() => Ok(()),
         Ok(_) => bail!("{tool} found faults"),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && !super::is_ci() => {
@@ -87,6 +95,7 @@ mod tests {
             ("script/sourced", "# shellcheck shell=bash\n", Some(Language::Shell)),
             ("a/b.py", "", Some(Language::Python)),
             ("a/tool", "#!/usr/bin/python3.11\n", Some(Language::Python)),
+            ("a/b.js", "", Some(Language::JavaScript)),
             ("a/tool", "#!/usr/bin/perl\n", None),
             ("src/lib.rs", "#![forbid(unsafe_code)]\n", None),
         ] {
