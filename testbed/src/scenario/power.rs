@@ -1,6 +1,6 @@
 //! Power cuts that drop unsynced writes: everything recovers with no manual step, and no acknowledged change is lost.
 //!
-//! In each round some [workloads](workload::WORKLOADS) make changes in a loop. All hosts lose their power at once, only their
+//! In each round some workloads make changes in a loop. All hosts lose their power at once, only their
 //! daemons are started, and every workload checks its changes. A [`Plant`] disables the syncs of one component, to prove that
 //! the checks can fail.
 //!
