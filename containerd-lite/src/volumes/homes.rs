@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use api::cell::{CLAIMS, VOLUMES};
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
-use types::cell::{VolumeHome, lost_volume_message};
+use types::cell::{VolumeHome, engine_without_log, lost_mount_message, lost_volume_message};
 use types::host::Claim;
-use types::job::{PlatformAccess, VolumeMount};
+use types::job::{JobSpec, PlatformAccess, VolumeMount};
 use types::{ApiError, Code, Fault, HostId, VolumeName};
 
 use super::Volumes;
@@ -54,7 +54,7 @@ pub(crate) fn missing(name: &str, host: &HostId) -> ApiError {
 
 impl Volumes {
     /// The directory to mount in a run of a job. It is created only if the volume has never had one, or if its content
-    /// can be rebuilt: a cache, a per-host volume, or the slot of a datastore's member.
+    /// can be rebuilt: a cache, a per-host volume, or the slot of a member that has a log.
     pub(crate) fn for_job(
         &self,
         store: &StoreClient,
@@ -68,7 +68,7 @@ impl Volumes {
             path.map_err(|error| ApiError::new(Code::StartFailed, os::text::chain(&error)))
         };
         // These cases need no store, so that jobs restart while it has no quorum.
-        if self.path(volume).is_dir() || mount.each_host || spec.platform == PlatformAccess::MemberApi {
+        if self.path(volume).is_dir() || mount.each_host || is_rebuilt(store, spec)? {
             return ensure();
         }
         let row = VOLUMES.get(store, &[volume.as_str()])?;
@@ -90,11 +90,21 @@ impl Volumes {
             return ensure();
         }
         log::error!(volume:% = volume, path:% = self.path(volume).display(); "the directory of a volume is missing");
-        if replace(store, &row, &VolumeHome { missing: true, ..row.value.clone() })? {
-            return Err(missing(name, &claim.host));
-        }
-        Err(ApiError { retryable: true, ..missing(name, &claim.host) })
+        let fate = format!("has lost its directory on {}", claim.host);
+        let error = Fault::VolumeMissing.error(lost_mount_message(spec, name, &fate));
+        let is_recorded = replace(store, &row, &VolumeHome { missing: true, ..row.value.clone() })?;
+        Err(ApiError { retryable: !is_recorded, ..error })
     }
+}
+
+/// Whether a job is a datastore's member that loses nothing by starting on an empty volume.
+fn is_rebuilt(store: &StoreClient, spec: &JobSpec) -> Result<bool, ApiError> {
+    if engine_without_log(spec).is_none() {
+        return Ok(spec.platform == PlatformAccess::MemberApi);
+    }
+    let state = api::datastore::view(store, spec.app.as_str())?.and_then(|view| view.state);
+    let slot = api::datastore::slot_of(&spec.process_type);
+    Ok(state.is_none_or(|state| state.source.is_some() || Some(state.primary.seat) != slot))
 }
 
 /// Whether the record was created together with the claim. A scheduler of an earlier version does not mark a new

@@ -7,9 +7,10 @@ use alloc::vec::Vec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::datastore::{Engine, Kind};
 use crate::host::StopOrder;
 use crate::id::{AppId, AppName, HostId, JobId, ProcessType, ReleaseId, TaskName};
-use crate::job::{DownReason, JobSpec, Lifecycle, NetworkMode, Resources};
+use crate::job::{DownReason, JobSpec, Lifecycle, NetworkMode, PlatformAccess, Resources};
 
 /// The desired jobs of one release, which the service scheduler keeps running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -454,6 +455,26 @@ pub fn lost_volume_message(name: &str, fate: &str) -> String {
         "volume {name} {fate}; `slipway volume restore {name} --from-backup` restores it, and `slipway volume \
          decommission {name}` replaces it with an empty one"
     )
+}
+
+/// The engine of a job that is the only member of a datastore without a log. Its volume has the writes since its last backup.
+#[must_use]
+pub fn engine_without_log(spec: &JobSpec) -> Option<&'static Engine> {
+    let kind = spec.env.get("DATASTORE_KIND").filter(|_| spec.platform == PlatformAccess::MemberApi)?;
+    Some(Kind::parse(kind)?.engine()).filter(|engine| !engine.has_log)
+}
+
+/// The explanation of the lost volume of a job. A datastore has its own commands, or rebuilds its member by itself.
+#[must_use]
+pub fn lost_mount_message(spec: &JobSpec, name: &str, fate: &str) -> String {
+    match engine_without_log(spec) {
+        Some(engine) => alloc::format!(
+            "volume {name} {fate}; `slipway {} rollback --no-backup` restores the latest backup",
+            engine.command
+        ),
+        None if spec.platform == PlatformAccess::MemberApi => alloc::format!("volume {name} {fate}"),
+        None => lost_volume_message(name, fate),
+    }
 }
 
 /// The phase of a move of volumes to another host.

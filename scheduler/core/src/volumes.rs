@@ -4,8 +4,8 @@ use alloc::format;
 use alloc::string::String;
 
 use types::Fault;
-use types::cell::lost_volume_message;
-use types::job::{JobSpec, PlatformAccess, VolumeMount};
+use types::cell::lost_mount_message;
+use types::job::{JobSpec, VolumeMount};
 
 use crate::cell::{Availability, ClaimEntry, HostIx};
 use crate::draft::Draft;
@@ -32,9 +32,7 @@ fn blockage_of(draft: &Draft<'_>, spec: &JobSpec, mount: &VolumeMount) -> Option
         Some(Availability::Open | Availability::Draining) => return None,
     };
     let name = mount.volume.within(&spec.app);
-    // A datastore rebuilds its members by itself, so the commands for volumes do not apply.
-    let is_member = spec.platform == PlatformAccess::MemberApi;
-    Some(fault.stamp(&if is_member { format!("volume {name} {fate}") } else { lost_volume_message(name, &fate) }))
+    Some(fault.stamp(&lost_mount_message(spec, name, &fate)))
 }
 
 /// The reason why one of a claim's volumes is held, if one is.

@@ -143,6 +143,21 @@ fn cluster_redis_forks_the_present_and_exchanges_dumps() {
     let redis = Server { host: &host, command: "redis", name: "REDIS" };
     redis.wait_for("get last", "write");
     assert_eq!(redis.read("config get notify-keyspace-events"), "notify-keyspace-events xE");
+    lost_directory_waits_for_a_rollback(&mut host, &database);
+}
+
+fn lost_directory_waits_for_a_rollback(host: &mut Cluster, database: &Database) {
+    let volume = database.volume(host, 1);
+    Server { host, command: "redis", name: "REDIS" }.ok("db backups create; db cli -- set last later");
+    host.power_cut(AfterCut::Remains);
+    let _ = host.inside("rm", &["-r", &volume]).ok();
+    host.boot();
+    testkit::wait_until("the blocked member", testbed::scenario::pg::PATIENCE, || {
+        host.slipway(&["status"]).stdout.contains("slipway redis rollback --no-backup").then_some(())
+    });
+    let redis = Server { host, command: "redis", name: "REDIS" };
+    redis.ok("db rollback --no-backup --yes");
+    redis.wait_for("get last", "write");
 }
 
 const SCHEMA: &str = "create table accounts (id int primary key, balance int, note text);

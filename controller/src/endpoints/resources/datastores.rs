@@ -92,6 +92,7 @@ pub(crate) fn change(
                 wanted.request = request(Action::Switchover(successor(&view, *seat)?))?
             }
             DatastoreChange::Restore(at) => {
+                change = slots::accept_loss(&controller.store, &view, change)?;
                 wanted.request =
                     request(Action::Renew(Source::Backup(Some(operations::datastores::moment("restore", at)?))))?
             }

@@ -19,6 +19,18 @@ use crate::records::formations;
 use crate::records::resources::datastores;
 use crate::records::state::Controller;
 
+/// Let the members whose directories are missing start on empty ones, because the data is to be restored from a backup.
+pub(crate) fn accept_loss(store: &StoreClient, view: &View, mut change: Change) -> Result<Change, ApiError> {
+    for seat in view.wanted.seats.keys() {
+        let Ok(volume) = VolumeName::of_process(&view.wanted.app, &process_type(*seat), 0) else { continue };
+        if let Some(row) = VOLUMES.get(store, &[volume.as_str()])?.filter(|row| row.value.missing) {
+            let home = VolumeHome { blank: true, missing: false, ..row.value };
+            change = change.with(|txn| VOLUMES.put_in(txn, &[volume.as_str()], &home));
+        }
+    }
+    Ok(change)
+}
+
 pub(crate) fn tend(controller: &Controller, id: &str, lost: &BTreeSet<HostId>) -> Result<(), ApiError> {
     let tended = controller.writer.commit(By::Platform, || {
         let mut view = datastores::view(controller, id)?;
