@@ -86,7 +86,8 @@ fn shop(host: &Cluster) -> Database {
 fn cluster_is_destroyed_and_comes_back_from_its_bucket_and_key() {
     let report = disasters::run(Size { hosts: 2, apps: 1, megabytes: 100 });
     assert_eq!((report.commands, report.files), (2, 100));
-    assert!(report.bytes[1] * 100 <= report.bytes[0] * 3, "{report}");
+    // Every backup has a whole copy of MariaDB and some WAL, which are several percent of so little data.
+    assert!(report.bytes[1] * 5 <= report.bytes[0], "{report}");
 }
 
 #[test]
