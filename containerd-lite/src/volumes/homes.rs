@@ -67,8 +67,9 @@ impl Volumes {
             let path = self.ensure(volume, spec.uid, spec.gid);
             path.map_err(|error| ApiError::new(Code::StartFailed, os::text::chain(&error)))
         };
+        let is_rebuilt = spec.platform == PlatformAccess::MemberApi && engine_without_log(spec).is_none();
         // These cases need no store, so that jobs restart while it has no quorum.
-        if self.path(volume).is_dir() || mount.each_host || is_rebuilt(store, spec)? {
+        if self.path(volume).is_dir() || mount.each_host || is_rebuilt {
             return ensure();
         }
         let row = VOLUMES.get(store, &[volume.as_str()])?;
@@ -80,7 +81,7 @@ impl Volumes {
         if let Some(reason) = &row.value.held {
             return Err(ApiError::retryable(Code::Conflict, reason.as_str()));
         }
-        if row.value.blank || (run == 1 && was_placed_with(store, &row, claim)?) {
+        if row.value.blank || (run == 1 && was_placed_with(store, &row, claim)?) || is_new_member(store, spec)? {
             let path = ensure()?;
             update(store, &claim.host, volume, set_present)?;
             return Ok(path);
@@ -97,10 +98,10 @@ impl Volumes {
     }
 }
 
-/// Whether a job is a datastore's member that loses nothing by starting on an empty volume.
-fn is_rebuilt(store: &StoreClient, spec: &JobSpec) -> Result<bool, ApiError> {
-    if engine_without_log(spec).is_none() {
-        return Ok(spec.platform == PlatformAccess::MemberApi);
+/// Whether a job is a datastore's member that has no data yet. A controller of an earlier version does not mark its volume as blank.
+fn is_new_member(store: &StoreClient, spec: &JobSpec) -> Result<bool, ApiError> {
+    if spec.platform != PlatformAccess::MemberApi {
+        return Ok(false);
     }
     let state = api::datastore::view(store, spec.app.as_str())?.and_then(|view| view.state);
     let slot = api::datastore::slot_of(&spec.process_type);

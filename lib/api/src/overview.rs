@@ -9,11 +9,11 @@ use rpc::client::{CallError, Client};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use store_client::{StoreClient, StoreError, maintenance};
-use types::cell::ProcessCondition;
+use types::cell::{ProcessCondition, engine_without_log, lost_mount_message};
 use types::host::HostState;
 use types::{AppId, AppName, Fault, HostId};
 
-use crate::cell::{FORMATIONS, HOSTS, TROUBLE};
+use crate::cell::{FORMATIONS, HOSTS, TROUBLE, VOLUMES};
 use crate::host::{self, HostStatus};
 use crate::paths;
 
@@ -175,8 +175,23 @@ pub fn trouble(run_dir: &Path) -> Result<BTreeMap<String, ProcessCondition>, Sto
     let store = client(run_dir);
     let formations = FORMATIONS.list(&store, &[])?.0;
     let names: BTreeMap<AppId, AppName> =
-        formations.into_iter().map(|row| (row.value.app, row.value.app_name)).collect();
+        formations.iter().map(|row| (row.value.app.clone(), row.value.app_name.clone())).collect();
     let mut found = BTreeMap::new();
+    // A datastore's member is restarted by its host, so the scheduler does not see it wait.
+    for (kind, process) in formations.iter().flat_map(|row| &row.value.processes) {
+        let spec = &process.template.spec;
+        for mount in spec.volumes.iter().filter(|_| engine_without_log(spec).is_some()) {
+            if let Some(home) = VOLUMES.get(&store, &[mount.volume.as_str()])?.filter(|row| row.value.missing) {
+                let fate = format!("has lost its directory on {}", home.value.host);
+                let reason =
+                    Fault::VolumeMissing.stamp(&lost_mount_message(spec, mount.volume.within(&spec.app), &fate));
+                found.insert(
+                    format!("{}/{kind}", spec.app_name),
+                    ProcessCondition { blocked: 1, reason, ..Default::default() },
+                );
+            }
+        }
+    }
     for trouble in TROUBLE.list(&store, &[])?.0.into_iter().map(|row| row.value) {
         let app = names.get(&trouble.app).map_or(trouble.app.as_str(), AppName::as_str);
         found.extend(trouble.processes.into_iter().map(|(kind, process)| (format!("{app}/{kind}"), process)));
