@@ -81,7 +81,7 @@ enum Attempt {
     Progress,
     /// The next entry must wait until the disk is fuller. It still goes before any app.
     Deferred,
-    /// Nothing can be purged for now.
+    /// No entry can be purged.
     Exhausted,
 }
 
@@ -153,7 +153,7 @@ fn reclaim(agent: &Agent) -> Result<Attempt, ApiError> {
     Ok(if is_released { Attempt::Progress } else { Attempt::Exhausted })
 }
 
-/// Whether an entry must stay for now. One that would lose volumes elsewhere to free only blobs here stays until the disk
+/// Whether an entry must stay. One that would lose volumes elsewhere to free only blobs here stays until the disk
 /// is so full that apps can be stopped.
 fn is_deferred(usage: TrashUsage, space: DiskSpace) -> bool {
     usage.local_volumes == 0 && usage.volumes > 0 && space.share().is_none()
