@@ -31,6 +31,9 @@ pub use plant::{PLANTS, Plant};
 /// Timeout for a change to succeed, and for a check to pass after the power is back.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 
+/// A check that passes only after this time is reported.
+const SLOW_RECOVERY: Duration = Duration::from_secs(20);
+
 /// Delay before a failed change or check is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -131,8 +134,8 @@ impl Rig {
         self.check(&|_| Some(Depth::Full)).map_err(|failure| self.explain(&failure.to_string()))?;
         let host = &self.hosts.hosts[0];
         let changed = self.workloads.iter_mut().try_for_each(|(name, workload)| {
-            retry(|| workload.change(host).map_err(Failure::Unavailable))
-                .map_err(|failure| format!("no change succeeds: {}", failure.of(name)))
+            retry(name, || workload.change(host).map_err(Failure::Unavailable))
+                .map_err(|failure| format!("no change succeeds: {failure}"))
         });
         changed.map_err(|error| self.explain(&error))?;
         Ok(self.report.clone())
@@ -194,7 +197,7 @@ impl Rig {
         let start = os::clock::now();
         self.hosts.hosts.iter_mut().for_each(Cluster::boot);
         for host in &self.hosts.hosts {
-            retry(|| workload::page(host, SITE)).map_err(|failure| failure.of(SITE))?;
+            retry(SITE, || workload::page(host, SITE))?;
         }
         let response = os::clock::now().since(start);
         self.report.responses.push(response);
@@ -214,9 +217,7 @@ impl Rig {
             let mut threads = Vec::new();
             for (name, workload) in &mut self.workloads {
                 let Some(depth) = depth(name) else { continue };
-                threads.push(
-                    scope.spawn(move || retry(|| workload.check(host, depth)).map_err(|failure| failure.of(name))),
-                );
+                threads.push(scope.spawn(move || retry(name, || workload.check(host, depth))));
             }
             threads.into_iter().try_for_each(|thread| thread.join().unwrap())
         })
@@ -258,13 +259,23 @@ fn repeat(
     (count, last_error)
 }
 
-/// Repeat an attempt while its object is unavailable, up to [`RECOVERY_TIMEOUT`].
-fn retry<T>(mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
-    let deadline = os::clock::now().after(RECOVERY_TIMEOUT);
+/// Repeat an attempt while its object is unavailable, up to [`RECOVERY_TIMEOUT`]. A slow success is printed with the last failure.
+fn retry<T>(name: &str, mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+    let start = os::clock::now();
+    let mut last_failure = String::new();
     loop {
-        match attempt() {
-            Err(Failure::Unavailable(_)) if os::clock::now() < deadline => os::clock::pause(RETRY_DELAY),
-            outcome => return outcome,
+        let outcome = attempt();
+        let elapsed = os::clock::now().since(start);
+        match outcome {
+            Err(Failure::Unavailable(text)) if elapsed < RECOVERY_TIMEOUT => last_failure = text,
+            Err(failure) => return Err(failure.of(name)),
+            Ok(value) => {
+                if elapsed > SLOW_RECOVERY {
+                    say(&format!("{name} needed {} s; last failure: {last_failure:?}", seconds(elapsed)));
+                }
+                return Ok(value);
+            }
         }
+        os::clock::pause(RETRY_DELAY);
     }
 }

@@ -17,9 +17,10 @@ pub(super) fn cluster_backups(hosts: &[Cluster]) -> Box<dyn Workload> {
 
 impl Workload for Backups {
     fn change(&mut self, host: &Cluster) -> Result<(), String> {
-        let operation: serde_json::Value =
-            serde_json::from_str(&slipway(host, &["backups", "create", "--json"])?).unwrap_or_default();
-        self.latest = operation["backups"][0]["id"].as_str().map(|id| format!("{id:.8}")).or(self.latest.take());
+        let output = slipway(host, &["backups", "create", "--json"])?;
+        let operation: serde_json::Value = serde_json::from_str(&output).unwrap_or_default();
+        let id = operation["backups"][0]["id"].as_str().ok_or_else(|| format!("no backup is named in {output:?}"))?;
+        self.latest = Some(format!("{id:.8}"));
         Ok(())
     }
 
