@@ -141,7 +141,9 @@ fn pg_faults(args: &[String]) -> Result<()> {
         peer_rounds: number_flag(args, "--peer-rounds")?.unwrap_or(3).try_into()?,
         restores: number_flag(args, "--restores")?.unwrap_or(10).try_into()?,
     };
-    let mut hosts = testbed::Hosts::start_on_disks(&faults::DISKS);
+    let layers = Some(&testbed::cluster::FEW_LAYERS[..]);
+    let mut hosts =
+        Hosts::start_with(&faults::DISKS.map(|disk_bytes| Options { disk_bytes, layers, ..Options::default() }));
     pg::prepare(&hosts.hosts);
     let database = pg::Database::add(&hosts.hosts[0], "bank", &[]);
     faults::run(&mut hosts, &database, plan);
