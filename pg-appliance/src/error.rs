@@ -39,6 +39,12 @@ pub enum Error {
     /// An object of the archive cannot be used.
     #[error("archive object {0} is missing, damaged, or encrypted with another key")]
     Object(String),
+    /// A part of the archived log is missing. It holds the segment's number, and the time of the backup before it.
+    #[error(
+        "the archived log lacks segment {0:X}, so nothing after it can be restored; choose a time soon after the \
+         backup of {1}, or create a new backup"
+    )]
+    Gap(u64, os::clock::WallTime),
     /// There is nothing to restore from.
     #[error("there is no backup from before that time")]
     NoBackup,

@@ -39,6 +39,9 @@ pub(crate) const BACKUP_EVERY: Duration = Duration::from_hours(24);
 /// Interval between checks for whether a backup is due or must be retried.
 pub(crate) const BACKUP_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
+/// Interval between comparisons of the archived log with the member's own, which find objects that the archive has lost.
+pub(crate) const ARCHIVE_CHECK_INTERVAL: Duration = Duration::from_hours(1);
+
 /// Bytes of a part of a backup.
 pub(crate) const PART_BYTES: usize = 16 << 20;
 

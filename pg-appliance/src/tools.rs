@@ -84,8 +84,9 @@ pub fn export<A: Appliance>(options: Options, out: &mut dyn std::io::Write) -> R
     let view = site.member_api().call(&api::datastore::VIEW, &[], &())?;
     // A finishing backup may expire the objects that are being read.
     let _alone = site.lock("backup")?;
-    let Found { archive, backup, .. } = source::find(&site, &view, Whose::Own, epoch(&view), None)?;
-    A::new(site.clone()).export(&archive, &backup, out)
+    let latest = source::find(&site, &view, Whose::Own, epoch(&view), None)?;
+    latest.check_log()?;
+    A::new(site.clone()).export(&latest.archive, &latest.backup, out)
 }
 
 fn epoch(view: &View) -> u64 {
@@ -152,7 +153,9 @@ fn state_of(site: &Site, view: &View, archive: &Archive) -> Vec<(&'static str, S
 }
 
 fn try_out(site: &Site, appliance: &mut impl Appliance, view: &View, tool: Tool, sandbox: &Path) -> Result<Rows> {
-    let Found { archive, backup, .. } = source::find(site, view, Whose::Own, epoch(view), None)?;
+    let latest = source::find(site, view, Whose::Own, epoch(view), None)?;
+    latest.check_log()?;
+    let Found { archive, backup, .. } = latest;
     let mut found = vec![("backup", time(backup.ended_ms))];
     let mut step = |name, make: &mut dyn FnMut(&Path) -> Result<()>| {
         let (dir, start) = (sandbox.join(name), os::clock::now());

@@ -8,7 +8,7 @@ use api::controller::{self as endpoints, BackupObject};
 use api::host::StackProgress;
 use api::objects::{ARTIFACTS, GARBAGE};
 use pg_appliance::member_api::folder_of;
-use pg_appliance_core::archive::BACKUPS;
+use pg_appliance_core::archive::{BACKUPS, Backup, gap};
 use pg_appliance_core::lineage;
 use types::app::{Artifact, ArtifactKind};
 use types::datastore::{Datastore, Origin};
@@ -72,6 +72,7 @@ impl Target<'_> {
                 }
                 BackupObject::Datastore(wanted, release) => match self.history(wanted)? {
                     Some(history) => {
+                        self.warn_of_gap(wanted, history)?;
                         let datastore = Box::new(Datastore {
                             origin: Some(Origin { history, chosen: true }),
                             ..(**wanted).clone()
@@ -104,6 +105,22 @@ impl Target<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// Warn if the log that a datastore is restored from has a gap. Its member restores everything before that.
+    fn warn_of_gap(&self, wanted: &Datastore, history: u64) -> Result<()> {
+        if api::datastore::view(&self.task.options.store, wanted.app.as_str())?.is_some() {
+            return Ok(());
+        }
+        let folder = folder_of(wanted.app.as_str()) + &lineage::folder(history);
+        let objects = self.repository.bucket.list(&folder).map_err(failed("list an archive"))?;
+        let names = Vec::from_iter(objects.iter().map(|object| object.name[folder.len()..].to_owned()));
+        let backup = Backup::before(&Backup::all(&names), self.at_ms);
+        let Some(segment) = backup.and_then(|backup| gap(&names, &backup)) else { return Ok(()) };
+        self.task.warn(&format!(
+            "the archived log of datastore {} lacks segment {segment:X}: no commit after that is restored",
+            wanted.name
+        ))
     }
 
     /// Put the blobs of these objects into the blob store. Returns those that the backup lacks.

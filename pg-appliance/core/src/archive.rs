@@ -9,6 +9,7 @@
 //!
 //! These are the objects of one history. [`lineage`](crate::lineage) tells the histories of an archive apart.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -139,6 +140,28 @@ pub fn next_piece(shipped: &[Range<u64>], length: u64) -> Option<Range<u64>> {
     Some(from..length)
 }
 
+/// The first segment of a backup's log that is incomplete although later log exists. A restore cannot get past it.
+///
+/// A backup begins by switching to the next segment, so the one that it names may be incomplete.
+#[must_use]
+pub fn gap(names: &[String], backup: &Backup) -> Option<u64> {
+    let mut files = BTreeMap::<(u64, String), Vec<Range<u64>>>::new();
+    for piece in names.iter().filter_map(|name| Piece::parse(name)).filter(|piece| piece.epoch == backup.epoch) {
+        if let Some(segment) = piece.segment().filter(|segment| *segment > backup.segment) {
+            files.entry((segment, piece.file)).or_default().push(piece.bytes);
+        }
+    }
+    let covered = |ranges: &[Range<u64>]| cover(ranges).last().map_or(0, |last| last.end);
+    // File names begin with the timeline. A deposed primary may have archived further, on an earlier one.
+    let ((last, _), ranges) = files.iter().max_by_key(|((_, file), _)| file)?;
+    let is_complete = |segment: &u64| {
+        let mut timelines = files.range((*segment, String::new())..(*segment + 1, String::new()));
+        timelines.any(|(_, ranges)| covered(ranges) == SEGMENT_BYTES)
+    };
+    let has_hole = ranges.iter().any(|range| range.end > covered(ranges));
+    (backup.segment + 1..*last).find(|segment| !is_complete(segment)).or(has_hole.then_some(*last))
+}
+
 /// The objects of one history that no restore to `horizon_ms` or later needs, with backups before their parts.
 #[must_use]
 pub fn expired(names: &[String], horizon_ms: u64) -> Vec<String> {
@@ -177,6 +200,28 @@ mod tests {
         }
         assert!(shipped.len() == 1 && sent < 16 * SEGMENT_BYTES);
         assert_eq!(cover(&[0..4, 2..6, 0..3, 7..9]), [0..4, 2..6]);
+    }
+
+    #[test]
+    fn loss_of_any_piece_but_the_last_is_a_gap() {
+        for seed in 0..200 {
+            let mut rng = stdx::Rng::new(seed);
+            let backup = Backup { epoch: 7, begun_ms: 1, ended_ms: 2, segment: 250 + rng.below(8), bytes: 1 };
+            let piece = |timeline, segment, bytes| Piece { epoch: 7, file: segment_file(timeline, segment), bytes };
+            let first = backup.segment + 1;
+            let last = first + rng.below(12);
+            let fork = first + rng.below(last - first + 1);
+            let timeline = |segment| if segment < fork { 1 } else { 2 };
+            let mut needed = Vec::from_iter((first..last).map(|at| piece(timeline(at), at, 0..SEGMENT_BYTES)));
+            needed.extend([0..90, 90..100, 100..101].map(|bytes| piece(2, last, bytes)));
+            // The end of a deposed primary, the log of an earlier backup, and that of another epoch.
+            let others =
+                [piece(1, fork, 0..50), piece(1, first - 1, 5..9), Piece { epoch: 8, ..piece(3, last + 9, 0..9) }];
+            let names = |pieces: &[Piece]| Vec::from_iter(pieces.iter().chain(&others).map(|piece| format!("{piece}")));
+            assert_eq!(gap(&names(&needed), &backup), None, "seed {seed}");
+            let lost = needed.remove(rng.index(needed.len() - 1));
+            assert_eq!(gap(&names(&needed), &backup), lost.segment(), "seed {seed}");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Finds the backup that a restore or a fork starts from.
 
 use os::clock::WallTime;
-use pg_appliance_core::archive::Backup;
+use pg_appliance_core::archive::{Backup, Piece, gap};
 use pg_appliance_core::lineage::{History, Lineage, Undecided};
 use types::datastore::{Cause, View};
 
@@ -68,11 +68,43 @@ pub(crate) fn find(site: &Site, view: &View, whose: Whose, epoch: u64, moment_ms
 }
 
 impl Found {
-    /// Whether a restore to a time has failed only because nothing was committed afterwards. A running source commits on
-    /// request, so this applies only to a new datastore whose source is elsewhere or gone.
-    pub(crate) fn ends_before_target(&self, view: &View, error: &Error) -> bool {
-        let is_new =
-            view.wanted.parent.is_none() && view.state.as_ref().is_some_and(|state| state.cause == Cause::Setup);
-        is_new && self.is_last && error.to_string().contains("before configured recovery target")
+    /// Fail if the log after the backup has a gap, which the engine would take for its end.
+    pub(crate) fn check_log(&self) -> Result<()> {
+        let find = || Ok::<_, Error>(gap(&self.archive.list(&Piece::prefix(self.backup.epoch, ""))?, &self.backup));
+        // A listing can miss pieces that are merged meanwhile.
+        match find()? {
+            Some(segment) if find()? == Some(segment) && find()? == Some(segment) => {
+                Err(Error::Gap(segment, WallTime::from_unix_millis(self.backup.ended_ms)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Run `restore` to a time or to the latest state. It stops at a gap in the log only if the datastore has no other data.
+    pub(crate) fn restore(
+        &self,
+        view: &View,
+        moment_ms: Option<u64>,
+        mut restore: impl FnMut(Option<u64>) -> Result<()>,
+    ) -> Result<()> {
+        let is_setup = view.state.as_ref().is_some_and(|state| state.cause == Cause::Setup);
+        if moment_ms.is_some() {
+            let error = match restore(moment_ms) {
+                Err(error) if error.to_string().contains("before configured recovery target") => error,
+                restored => return restored,
+            };
+            // A running source commits on request, so its log reaches the time. That of another may just have no later commit.
+            if !(is_setup && view.wanted.parent.is_none() && self.is_last) {
+                return self.check_log().and(Err(error));
+            }
+            log::warn!("the archive has no commit after the requested time; restoring its latest state");
+        }
+        match self.check_log() {
+            Err(gap @ Error::Gap(..)) if self.archive.whose == Whose::Own => {
+                log::error!(error:% = gap; "restoring only the commits before a gap");
+            }
+            checked => checked?,
+        }
+        restore(None)
     }
 }

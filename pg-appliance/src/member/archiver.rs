@@ -12,7 +12,7 @@ use super::{FailureLog, Latest, SharedState};
 use crate::appliance::{Appliance, Shipped};
 use crate::archive::{Archive, Whose};
 use crate::error::{Result, Tried as _};
-use crate::limits::{BACKUP_CHECK_INTERVAL, BACKUP_EVERY, OUTPUT_BYTES_MAX, SHIP_EVERY};
+use crate::limits::{ARCHIVE_CHECK_INTERVAL, BACKUP_CHECK_INTERVAL, BACKUP_EVERY, OUTPUT_BYTES_MAX, SHIP_EVERY};
 use crate::site::Site;
 use crate::tools;
 
@@ -30,6 +30,8 @@ struct Archiver<'a, A> {
     is_marked: bool,
     /// The time of the next check for whether a backup is due.
     check_at: Instant,
+    /// The time at which the archive's content is next read again.
+    forget_at: Instant,
     /// Backups that began before this time lack a part of their log.
     gap_ms: u64,
     backup: Option<JoinHandle<()>>,
@@ -48,6 +50,7 @@ pub(super) fn run<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Resul
         appliance: A::new(site.clone()),
         is_marked: false,
         check_at: Instant::START,
+        forget_at: Instant::START,
         gap_ms: 0,
         backup: None,
         warnings: Vec::new(),
@@ -79,6 +82,7 @@ impl<A: Appliance> Archiver<'_, A> {
     fn forget(&mut self) {
         self.appliance = A::new(self.site.clone());
         self.is_marked = false;
+        self.forget_at = os::clock::now().after(ARCHIVE_CHECK_INTERVAL);
     }
 
     fn step(&mut self, view: &types::datastore::View, epoch: u64, mark_ms: u64) -> Result<()> {
@@ -86,8 +90,8 @@ impl<A: Appliance> Archiver<'_, A> {
         let checks = is_idle && os::clock::now() >= self.check_at && view.serving().is_some();
         let last =
             if checks { self.archive.backups()?.into_iter().rfind(|backup| backup.epoch == epoch) } else { None };
-        if checks && last.is_none() {
-            // The archive may have moved, or have been emptied.
+        if checks && (last.is_none() || os::clock::now() >= self.forget_at) {
+            // The archive may have moved, or have lost objects.
             self.forget();
         }
         if !self.is_marked {

@@ -153,15 +153,9 @@ impl<A: Appliance> Worker<'_, A> {
                 let whose = if matches!(source, Source::Fork(_)) { Whose::Parent } else { Whose::Own };
                 let found = archive::source::find(site, view, whose, old.unwrap_or(epoch), moment)?;
                 site.need_space(found.backup.bytes)?;
-                let mut restore =
-                    |moment| volume.replace(epoch, |dir| appliance.restore(&found.archive, &found.backup, moment, dir));
-                match restore(moment) {
-                    Err(error) if found.ends_before_target(view, &error) => {
-                        log::warn!("the archive has no commit after the requested time; restoring its latest state");
-                        restore(None)
-                    }
-                    restored => restored,
-                }
+                found.restore(view, moment, |moment| {
+                    volume.replace(epoch, |dir| appliance.restore(&found.archive, &found.backup, moment, dir))
+                })
             }
         }
     }

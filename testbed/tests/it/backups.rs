@@ -237,6 +237,7 @@ fn cluster_backups_in_a_directory_are_read_without_slipway_and_keep_their_histor
     }
 
     rehearsal_leaves_production_alone(host, &database, &place, &key);
+    gap_is_reported_and_repaired(host, &database);
 
     std::fs::rename(format!("{place}/slipway-backups"), dir.path().join("mark")).unwrap();
     has(&refused(host, &["backups", "create"]), "not mounted");
@@ -246,6 +247,22 @@ fn cluster_backups_in_a_directory_are_read_without_slipway_and_keep_their_histor
     );
     has(&refused(host, &["backups", "drill"]), "damaged");
     has(&host.slipway(&["doctor"]).to_string(), "the last restore drill failed");
+}
+
+/// Write a few segments of log, and remove the last complete one from the archive.
+fn lose_a_later_segment(host: &Cluster, database: &Database, place: &str) {
+    let _ = database.sql(host, "create table filler as select repeat('x', 1000) from generate_series(1, 40000)").ok();
+    order(host, database, 0);
+    let remove = r#"rm "$(ls "$0"/datastores/*/log/*/*-0-16777216 | tail -n 1)""#;
+    let _ = shell::sh("sh", &["-c", remove, place]).ok();
+}
+
+fn gap_is_reported_and_repaired(host: &Cluster, database: &Database) {
+    has(&refused(host, &["backups", "drill"]), "lacks segment");
+    has(&database.pg(host, &["fork"]).failed(), "lacks segment");
+    // A primary compares the archive with its own log when it starts, as it does every hour.
+    database.ask(host, &["restart"]);
+    testkit::wait_until("the repair", PATIENCE, || (database.pg(host, &["backups", "verify"]).code == 0).then_some(()));
 }
 
 fn rehearsal_leaves_production_alone(host: &Cluster, database: &Database, place: &str, key: &str) {
@@ -267,13 +284,16 @@ fn rehearsal_leaves_production_alone(host: &Cluster, database: &Database, place:
     drop(second);
 
     order(host, database, 50);
+    lose_a_later_segment(host, database, place);
     let third = disasters::blank_host(&mark);
     let question = shell::run(&mut disasters::restore_command(&third, place, key)).failed();
     let own = host.json(&["backups"])["history"].as_str().unwrap().to_owned();
     ["history_ambiguous", &format!("restored from {own}")].iter().for_each(|part| has(&question, part));
     let files = || shell::sh("find", &[place, "-path", "*/histories/*", "-o", "-path", "*/snapshots/*"]).ok();
     let before = files();
-    let _ = shell::run(disasters::restore_command(&third, place, key).args(["--history", &own, "--read-only"])).ok();
+    let restored = shell::run(disasters::restore_command(&third, place, key).args(["--history", &own, "--read-only"]));
+    has(&restored.to_string(), "no commit after that is restored");
+    let _ = restored.ok();
     assert_eq!(rows(&third, database), "300\n");
     database.backed_up(&third, 2);
     assert!(files().lines().filter(|line| line.contains("/histories/")).all(|line| before.contains(line)));
