@@ -1,5 +1,7 @@
 //! Makes sure that each datastore has a current backup outside the cluster, and expires the archives of deleted ones.
 
+use std::time::Duration;
+
 use api::backup_tables::{SAVED_DATASTORES, SavedDatastore, Settings};
 use api::controller::{self as endpoints, Tool};
 use api::objects::{APPS, TRASH};
@@ -13,6 +15,10 @@ use types::datastore::View;
 use crate::context::{Result, failed, now_ms, transient};
 use crate::restic::Repository;
 use crate::task::Task;
+
+/// Timeouts for a datastore to list its backups and to take one, so that a hung member cannot stop all other backups.
+const LIST_TIMEOUT: Duration = Duration::from_mins(5);
+const BACKUP_TIMEOUT: Duration = Duration::from_hours(6);
 
 /// Returns the failures of single datastores.
 pub(super) fn save(
@@ -54,12 +60,16 @@ fn back_up(task: &Task<'_>, view: &View, since_ms: u64, was_saved: bool) -> Resu
         return Err(transient("it has no primary that accepts writes"));
     }
     let kind = view.wanted.kind;
-    let tool = |tool| {
-        task.options.controller().call(&endpoints::DATASTORE_TOOL, &[kind.as_str(), view.wanted.app.as_str()], &tool)
+    let tool = |tool, timeout| {
+        task.options.controller().timeout(Some(timeout)).call(
+            &endpoints::DATASTORE_TOOL,
+            &[kind.as_str(), view.wanted.app.as_str()],
+            &tool,
+        )
     };
     let is_continuous = kind.engine().has_log && was_saved;
     let needed_ms = if is_continuous { state.epoch } else { since_ms.max(state.epoch) };
-    let listed = tool(Tool::Backups)?.rows;
+    let listed = tool(Tool::Backups, LIST_TIMEOUT)?.rows;
     // A row has the end of a backup, and its duration in seconds.
     let begun_ms = |row: &Vec<String>| {
         Some(WallTime::parse(row.first()?)?.unix_millis().saturating_sub(row.get(2)?.parse::<u64>().ok()? * 1_000))
@@ -68,7 +78,7 @@ fn back_up(task: &Task<'_>, view: &View, since_ms: u64, was_saved: bool) -> Resu
     let last_ms = listed.last().and_then(|row| if is_continuous { ended_ms(row) } else { begun_ms(row) });
     if last_ms.is_none_or(|last_ms| last_ms < needed_ms) {
         task.step(&format!("Backing up datastore {}", view.wanted.name))?;
-        tool(Tool::Backup)?;
+        tool(Tool::Backup, BACKUP_TIMEOUT)?;
     }
     Ok(())
 }
