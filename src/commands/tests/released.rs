@@ -1,6 +1,7 @@
 //! Everything that a release has offered is still accepted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
 
 use serde_json::Value;
 use types::Fault;
@@ -50,26 +51,68 @@ fn of_schema(schema: &Value) -> BTreeSet<String> {
     words
 }
 
+/// The paths of a command and of all commands below it.
+fn command_paths(command: &clap::Command, path: &str) -> Vec<String> {
+    let below = command.get_subcommands().filter(|one| one.get_name() != "help");
+    let below = below.flat_map(|one| command_paths(one, &format!("{path} {}", one.get_name())));
+    [path.to_owned()].into_iter().chain(below).collect()
+}
+
+/// All commands, routes and JSON types.
+fn subjects(root: &clap::Command, api: &Value) -> Vec<String> {
+    let mut subjects = command_paths(root, "slipway");
+    subjects.push("errors".to_owned());
+    for (path, methods) in api["paths"].as_object().unwrap() {
+        subjects.extend(methods.as_object().unwrap().keys().map(|method| format!("{} {path}", method.to_uppercase())));
+    }
+    subjects.extend(api["components"]["schemas"].as_object().unwrap().keys().cloned());
+    subjects
+}
+
+fn words_of(subject: &str, root: &clap::Command, api: &Value) -> Option<BTreeSet<String>> {
+    match subject.split_once(" /") {
+        _ if subject.starts_with("slipway") => of_command(root, subject),
+        _ if subject == "errors" => Some(Fault::ALL.iter().map(|fault| fault.as_str().to_owned()).collect()),
+        Some((method, path)) => api["paths"][format!("/{path}")].get(method.to_lowercase()).map(of_schema),
+        None => api["components"]["schemas"].get(subject).map(of_schema),
+    }
+}
+
+/// Append everything that the list lacks.
+fn record_additions(released: &BTreeMap<&str, BTreeSet<&str>>, root: &clap::Command, api: &Value) {
+    let mut text = RELEASED.to_owned();
+    for subject in subjects(root, api) {
+        let known = released.get(subject.as_str());
+        let words = words_of(&subject, root, api).unwrap().into_iter();
+        let new = Vec::from_iter(words.filter(|word| known.is_none_or(|known| !known.contains(word.as_str()))));
+        if known.is_none() || !new.is_empty() {
+            writeln!(text, "{}", format!("{subject}: {}", new.join(" ")).trim_end()).unwrap();
+        }
+    }
+    std::fs::write("src/commands/tests/released.txt", text).unwrap();
+}
+
 #[test]
 fn every_released_command_flag_route_field_and_code_is_still_there() {
     let root = command();
     let api = rpc::openapi::document("", "", api::controller::TABLE);
-    let mut missing = Vec::new();
+    let mut released = BTreeMap::<&str, BTreeSet<&str>>::new();
     for line in RELEASED.lines().filter(|line| !line.starts_with('#')) {
         let (subject, words) = line.split_once(':').unwrap();
-        let current = match subject.split_once(" /") {
-            _ if subject.starts_with("slipway") => of_command(&root, subject),
-            _ if subject == "errors" => Some(Fault::ALL.iter().map(|fault| fault.as_str().to_owned()).collect()),
-            Some((method, path)) => api["paths"][format!("/{path}")].get(method.to_lowercase()).map(of_schema),
-            None => api["components"]["schemas"].get(subject).map(of_schema),
-        };
-        match current {
-            None => missing.push(subject.to_owned()),
+        released.entry(subject).or_default().extend(words.split_whitespace());
+    }
+    let mut missing = Vec::new();
+    for (subject, words) in &released {
+        match words_of(subject, &root, &api) {
+            None => missing.push((*subject).to_owned()),
             Some(current) => {
-                let lost = words.split_whitespace().filter(|word| !current.contains(*word));
+                let lost = words.iter().filter(|word| !current.contains(**word));
                 missing.extend(lost.map(|word| format!("{subject}: {word}")));
             }
         }
     }
     assert!(missing.is_empty(), "released, and gone:\n{}", missing.join("\n"));
+    if std::env::var("UPDATE_GOLDEN").is_ok_and(|value| value == "1") {
+        record_additions(&released, &root, &api);
+    }
 }
