@@ -84,6 +84,11 @@ fn record_additions(released: &BTreeMap<&str, BTreeSet<&str>>, root: &clap::Comm
     for subject in subjects(root, api) {
         let known = released.get(subject.as_str());
         let words = words_of(&subject, root, api).unwrap().into_iter();
+        // Every switch has these values, and every route this type and the parameters in its path.
+        let words = words.filter(|word| {
+            !["=false", "=true", "&ApiError"].contains(&word.as_str())
+                && word.strip_prefix('?').is_none_or(|name| !subject.contains(&format!("{{{name}}}")))
+        });
         let new = Vec::from_iter(words.filter(|word| known.is_none_or(|known| !known.contains(word.as_str()))));
         if known.is_none() || !new.is_empty() {
             writeln!(text, "{}", format!("{subject}: {}", new.join(" ")).trim_end()).unwrap();
