@@ -90,7 +90,7 @@ faults! {
         /// The volume is in use.
         VolumeInUse = "volume_in_use", Conflict,
             "A volume cannot be removed or replaced while a job can write to it.",
-            ["first scale its process type to zero: `slipway scale TYPE=0`"];
+            ["first scale its process type to zero: `slipway scale TYPE=0`; `slipway kill JOB` ends a one-off job"];
         /// A volume has lost its directory or its host.
         VolumeMissing = "volume_missing", Conflict,
             "The volume has existed, so its jobs do not start on an empty one. A disk may not be mounted, or the host was removed.",
