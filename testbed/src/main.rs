@@ -55,8 +55,9 @@ cargo xtask testbed VERB
   backup-faults [MINUTES] [KILLS] [--seed S]
                               the bucket is unreachable for MINUTES (10), the disk fills, and the daemon is killed KILLS times (20) in
                               backups and restores: each must be reported, lose nothing and resume by itself
-  disasters [N] [MB]          N times (5), 3 hosts with 10 apps, databases and MB megabytes (2048) of volumes are destroyed under
-                              writes, and restored from a bucket: time, lost commits, and the size of an incremental backup
+  disasters [N] [MB] [--bare] N times (5), 3 hosts with 10 apps, databases and MB megabytes (2048) of volumes are destroyed under
+                              writes, and restored from a bucket: time, lost commits, and the size of an incremental backup;
+                              with --bare, the new hosts build their stack layers
   losses [N]                  N hosts (50) die, one after the other: downtime of an app with one job
   news [N]                    N instances (200) come and go on 5 hosts: propagation latency, by watch and by DNS
   scan                        find the ports of all test hosts and jobs that a job can reach
@@ -102,7 +103,7 @@ fn run() -> Result<()> {
         Some("losses") => lose(number(1, 50)),
         Some("moves") => print!("{}", testbed::scenario::moves::run(number(1, 2_048).into(), number(2, 6).try_into()?)),
         Some("backup-faults") => testbed::scenario::backup_faults::run(number(1, 10), number(2, 20), seed(&args)?),
-        Some("disasters") => disasters(number(1, 5), number(2, 2_048)),
+        Some("disasters") => disasters(number(1, 5), number(2, 2_048), args.iter().any(|arg| arg == "--bare")),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),
         Some("news") => print!("{}", propagation::run(5, number(1, 200))),
@@ -125,10 +126,10 @@ fn run() -> Result<()> {
     Ok(())
 }
 
-fn disasters(count: u32, megabytes: u32) {
+fn disasters(count: u32, megabytes: u32, is_bare: bool) {
     use testbed::scenario::disasters::{Size, run};
     for number in 1..=count {
-        println!("run {number}: {}", run(Size { hosts: 3, apps: 10, megabytes }));
+        println!("run {number}: {}", run(Size { hosts: 3, apps: 10, megabytes, is_bare }));
     }
 }
 

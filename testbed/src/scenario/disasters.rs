@@ -35,6 +35,8 @@ pub struct Size {
     pub apps: u32,
     /// Megabytes in all volumes together.
     pub megabytes: u32,
+    /// Whether the new hosts lack the cached stack layers, and build them from the package mirrors.
+    pub is_bare: bool,
 }
 
 /// The measurements of a run. Anything that is missing or damaged is a panic.
@@ -190,7 +192,8 @@ pub fn restore_command(host: &Cluster, url: &str, key: &str) -> std::process::Co
 }
 
 /// Run `init --restore` on the first host, and the commands that it prints on new ones.
-fn restore(first: Cluster, count: usize, url: &str, key: &str) -> Vec<Cluster> {
+fn restore(first: Cluster, size: Size, url: &str, key: &str) -> Vec<Cluster> {
+    let count = size.hosts;
     let log = first.path("restore.log");
     let mut command = restore_command(&first, url, key);
     let mut init = command.args(["--hosts", &count.to_string()]).stderr(File::create(&log).unwrap()).spawn().unwrap();
@@ -205,7 +208,9 @@ fn restore(first: Cluster, count: usize, url: &str, key: &str) -> Vec<Cluster> {
     });
     let mut hosts = vec![first];
     for invitation in invitations {
-        let mut host = Cluster::make(Options { joins: Some(invitation), layers: Some(LAYERS), ..Options::default() });
+        let options =
+            Options { joins: Some(invitation), layers: Some(LAYERS), is_bare: size.is_bare, ..Options::default() };
+        let mut host = Cluster::make(options);
         host.boot();
         hosts.push(host);
     }
@@ -247,7 +252,11 @@ pub fn run(size: Size) -> Report {
     assert!(expected[..volumes.len()].iter().all(|sums| sums.lines().count() == files as usize), "{expected:?}");
     let pushed = App::again(host, &apps[0]).git(&["rev-parse", "HEAD"]).ok();
     let remote = App::again(host, &apps[0]).git(&["remote", "get-url", "slipway"]).ok();
-    let first = blank_host(&std::fs::read(host.data().join(".slipway")).unwrap());
+    let first = if size.is_bare {
+        Cluster::make(Options { is_blank: true, ..Options::default() })
+    } else {
+        blank_host(&std::fs::read(host.data().join(".slipway")).unwrap())
+    };
     let _ =
         shell::sh("cp", &["-a", host.path("home/.ssh").to_str().unwrap(), first.path("home").to_str().unwrap()]).ok();
     let commits = destroy(&old, &database);
@@ -255,7 +264,7 @@ pub fn run(size: Size) -> Report {
     drop(old);
 
     let start = os::clock::now();
-    let new = restore(first, size.hosts, &url, &key);
+    let new = restore(first, size, &url, &key);
     let host = &new[0];
     for app in &apps {
         host.wait_answer(app, PATIENCE);

@@ -84,7 +84,7 @@ fn shop(host: &Cluster) -> Database {
 
 #[test]
 fn cluster_is_destroyed_and_comes_back_from_its_bucket_and_key() {
-    let report = disasters::run(Size { hosts: 2, apps: 1, megabytes: 100 });
+    let report = disasters::run(Size { hosts: 2, apps: 1, megabytes: 100, is_bare: false });
     assert_eq!((report.commands, report.files), (2, 100));
     // Every backup has a whole copy of MariaDB and some WAL, which are several percent of so little data.
     assert!(report.bytes[1] * 5 <= report.bytes[0], "{report}");
