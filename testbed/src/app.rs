@@ -110,7 +110,7 @@ impl<'a> App<'a> {
 
     /// Run the command line in the repository, which names the app.
     pub fn slipway_here(&self, args: &[&str]) -> Output {
-        shell::run(self.cluster.command(&shell::binary()).args(args).current_dir(&self.dir))
+        shell::run(self.cluster.command(&self.cluster.binary()).args(args).current_dir(&self.dir))
     }
 }
 

@@ -56,6 +56,8 @@ pub struct Options {
     pub is_bare: bool,
     /// It has no configuration: neither `init` nor `join` has run.
     pub is_blank: bool,
+    /// The binary of an earlier release, which it runs until [`Cluster::upgrade`].
+    pub earlier_release: Option<PathBuf>,
 }
 
 /// What is left of a host when its power comes back.
@@ -117,6 +119,10 @@ impl Cluster {
         let (first, daemon, etcd) = (None, None, None);
         let mut cluster = Cluster { net, dir, instance, options, first, disk, daemon, janitor, etcd, purged: false };
         cluster.power_on();
+        if cluster.options.earlier_release.is_some() {
+            // The first release cannot start jobs below shared mounts.
+            let _ = cluster.inside("mount", &["--make-rprivate", "/"]).ok();
+        }
         if gateway::outer_resolvers().iter().all(Ipv4Addr::is_loopback) {
             // A local stub such as systemd-resolved's does not exist in the host's namespace.
             cluster.set_resolv_conf(&format!("nameserver {}\n", gateway::RESOLVER));
@@ -262,9 +268,26 @@ impl Cluster {
         Held(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
     }
 
+    /// The binary that is installed on this host.
+    #[must_use]
+    pub fn binary(&self) -> PathBuf {
+        self.options.earlier_release.clone().unwrap_or_else(shell::binary)
+    }
+
+    /// Restart the daemon with the binary under test. Jobs keep running.
+    ///
+    /// # Panics
+    /// If it does not come up.
+    pub fn upgrade(&mut self) {
+        self.kill_daemon();
+        self.options.earlier_release = None;
+        self.boot();
+        let _ = self.slipway(&["host", "start", "--wait"]).ok();
+    }
+
     /// Run the command line inside.
     pub fn slipway(&self, args: &[&str]) -> Output {
-        shell::run(self.command(&shell::binary()).args(args))
+        shell::run(self.command(&self.binary()).args(args))
     }
 
     /// Run the command line and read its JSON.
@@ -291,7 +314,7 @@ impl Cluster {
     /// If it cannot be started.
     pub fn boot_at(&mut self, clock_off: i64) {
         let log = File::options().create(true).append(true).open(self.path("host.log")).unwrap();
-        let mut command = self.command(&shell::binary());
+        let mut command = self.command(&self.binary());
         command.arg("host").stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         if clock_off != 0 {
             command.env("SLIPWAY_TEST_CLOCK_OFF", clock_off.to_string());

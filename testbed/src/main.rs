@@ -58,6 +58,8 @@ cargo xtask testbed VERB
   disasters [N] [MB] [--bare] N times (5), 3 hosts with 10 apps, databases and MB megabytes (2048) of volumes are destroyed under
                               writes, and restored from a bucket: time, lost commits, and the size of an incremental backup;
                               with --bare, the new hosts build their stack layers
+  upgrade BINARY              a cluster of an earlier release, with data and a bucket that a rehearsal has written to, is upgraded
+                              host by host: all of its data must open, and must survive a backup and a restore
   losses [N]                  N hosts (50) die, one after the other: downtime of an app with one job
   news [N]                    N instances (200) come and go on 5 hosts: propagation latency, by watch and by DNS
   scan                        find the ports of all test hosts and jobs that a job can reach
@@ -104,6 +106,7 @@ fn run() -> Result<()> {
         Some("moves") => print!("{}", testbed::scenario::moves::run(number(1, 2_048).into(), number(2, 6).try_into()?)),
         Some("backup-faults") => testbed::scenario::backup_faults::run(number(1, 10), number(2, 20), seed(&args)?),
         Some("disasters") => disasters(number(1, 5), number(2, 2_048), args.iter().any(|arg| arg == "--bare")),
+        Some("upgrade") => testbed::scenario::upgrade::run(args.get(1).context("name the earlier binary")?.as_ref()),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),
         Some("news") => print!("{}", propagation::run(5, number(1, 200))),

@@ -27,6 +27,7 @@ pub mod scan;
 pub mod soak;
 pub mod starts;
 pub mod store;
+pub mod upgrade;
 
 use std::time::Duration;
 
