@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use testbed::cluster::Options;
 use testbed::scenario::{
-    crowd, density, deploys, errors, examples, hostile, idle, kills, large, losses, machine, matrix, overlay, power,
-    propagation, rollbacks, rollouts, rollovers, samples, scan, soak, starts, store,
+    crowd, density, deploys, errors, examples, hostile, idle, kills, large, losses, machine, matrix, move_faults,
+    overlay, power, propagation, rollbacks, rollouts, rollovers, samples, scan, soak, starts, store,
 };
 use testbed::store::members::Maker;
 use testbed::{Cluster, Hosts, persistent, say};
@@ -52,6 +52,8 @@ cargo xtask testbed VERB
                               then restores (10) to random seconds of that time
   moves [MB] [N]              a volume of MB megabytes (2048) moves N times (6) under writes: downtime and lost writes; then all
                               3 hosts are replaced one by one
+  move-faults [N] [--seed S]  N moves (30) under writes, in each of which the controller, a daemon or a host's power fails: each must
+                              complete by itself and lose nothing
   backup-faults [MINUTES] [KILLS] [--seed S]
                               the bucket is unreachable for MINUTES (10), the disk fills, and the daemon is killed KILLS times (20) in
                               backups and restores: each must be reported, lose nothing and resume by itself
@@ -104,6 +106,7 @@ fn run() -> Result<()> {
         Some("soak") => return soaked(&args),
         Some("losses") => lose(number(1, 50)),
         Some("moves") => print!("{}", testbed::scenario::moves::run(number(1, 2_048).into(), number(2, 6).try_into()?)),
+        Some("move-faults") => println!("{}", move_faults::run(number(1, 30).try_into()?, seed(&args)?)),
         Some("backup-faults") => testbed::scenario::backup_faults::run(number(1, 10), number(2, 20), seed(&args)?),
         Some("disasters") => disasters(number(1, 5), number(2, 2_048), args.iter().any(|arg| arg == "--bare")),
         Some("upgrade") => testbed::scenario::upgrade::run(args.get(1).context("name the earlier binary")?.as_ref()),

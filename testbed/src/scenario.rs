@@ -14,6 +14,7 @@ pub mod large;
 pub mod losses;
 pub mod machine;
 pub mod matrix;
+pub mod move_faults;
 pub mod moves;
 pub mod overlay;
 pub mod pg;
