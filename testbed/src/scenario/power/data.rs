@@ -100,7 +100,12 @@ impl Workload for VolumeWrites {
 }
 
 /// Snapshots of a file that its writer has not synced.
-struct Snapshots(Versions);
+#[derive(Default)]
+struct Snapshots {
+    versions: Versions,
+    /// The snapshots before this one are deleted, because a volume can have only 100.
+    oldest: u64,
+}
 
 fn take_snapshot(host: &Cluster, version: u64) -> Result<String, String> {
     on_volume(host, "notes", &format!("seq {version} {} >/v/file", version + 20_000))?;
@@ -110,22 +115,28 @@ fn take_snapshot(host: &Cluster, version: u64) -> Result<String, String> {
 pub(super) fn snapshots(hosts: &[Cluster]) -> Box<dyn Workload> {
     slipway(&hosts[0], &["--app", SITE, "volume", "create", "notes"]).unwrap();
     take_snapshot(&hosts[0], 0).unwrap();
-    Box::new(Snapshots(Versions::default()))
+    Box::new(Snapshots::default())
 }
 
 impl Workload for Snapshots {
     fn change(&mut self, host: &Cluster) -> Result<(), String> {
-        self.0.advance(|version| take_snapshot(host, version))
+        while self.oldest < self.versions.acknowledged {
+            match slipway(host, &["--app", SITE, "volume", "delete", &format!("notes@s{}", self.oldest)]) {
+                Err(error) if !error.contains("not_found)") => return Err(error),
+                _ => self.oldest += 1,
+            }
+        }
+        self.versions.advance(|version| take_snapshot(host, version))
     }
 
     fn check(&mut self, host: &Cluster, depth: Depth) -> Result<(), Failure> {
         if depth == Depth::Quick {
             return Ok(());
         }
-        let snapshot = format!("notes@s{}", self.0.acknowledged);
+        let snapshot = format!("notes@s{}", self.versions.acknowledged);
         slipway(host, &["--app", SITE, "volume", "restore", &snapshot])?;
         let file = on_volume(host, "notes", "cat /v/file || true")?;
-        if file == content(self.0.acknowledged) {
+        if file == content(self.versions.acknowledged) {
             Ok(())
         } else {
             Err(Failure::Lost(format!("the content of {snapshot}, which has {} bytes", file.len())))
