@@ -151,13 +151,19 @@ pub(super) fn keys(_: &[Cluster]) -> Box<dyn Workload> {
 
 impl Workload for Keys {
     fn change(&mut self, host: &Cluster) -> Result<(), String> {
+        // A cluster can have only 500.
+        if self.added.len() > 100 {
+            let file = host.path(&format!("home/{}.pub", self.added.remove(0))).display().to_string();
+            let described = succeeded(shell::sh("ssh-keygen", &["-lf", &file]))?;
+            slipway(host, &["key", "remove", described.split(' ').nth(1).unwrap_or_default()])?;
+        }
         self.attempts += 1;
         let name = format!("key-{:06}", self.attempts);
         let file = host.path(&format!("home/{name}")).display().to_string();
         succeeded(shell::sh("ssh-keygen", &["-q", "-t", "ed25519", "-N", "", "-C", &name, "-f", &file]))?;
         slipway(host, &["key", "add", &format!("{file}.pub")])?;
         self.added.push(name);
-        // Keys are never removed, so a long round must not add thousands.
+        // A round must not remove the keys that it has added.
         os::clock::pause(super::RETRY_DELAY);
         Ok(())
     }
