@@ -1,5 +1,6 @@
 //! The decisions of backups. They use no clock, file or store.
 
 pub(crate) mod catalog;
+pub(crate) mod credentials;
 pub(crate) mod schedule;
 pub(crate) mod selection;

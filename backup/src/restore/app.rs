@@ -3,17 +3,18 @@
 use std::collections::BTreeSet;
 
 use api::cell::LINKS;
-use api::controller::{self as endpoints, BackupObject, DatastoreChange, HowToDeploy, NewDeployment, Tool};
+use api::controller::{self as endpoints, BackupObject, DatastoreChange, HowToDeploy, NewDeployment, NewRelease, Tool};
 use api::objects::{APPS, DEPLOYMENTS, RESOURCES};
+use os::clock::WallTime;
 use types::app::{App, DeploymentStatus};
 use types::datastore::Kind;
-use types::{ApiError, AppId, Code, Fault};
+use types::{ApiError, AppId, Code, Fault, ReleaseId};
 
 use super::data::{self, Plan};
 use super::objects::Target;
 use super::{SNAPSHOT, none_before, remembered};
-use crate::context::{Result, past, time};
-use crate::core::selection;
+use crate::context::{Result, now_ms, past, time};
+use crate::core::{credentials, selection};
 use crate::format;
 use crate::task::Task;
 
@@ -87,8 +88,7 @@ pub(crate) fn run(
         Some(_) => ids
             .iter()
             .try_for_each(|id| task.step(&format!("Restored; `slipway resource attach {id}` gives it to an app"))),
-        None if is_running => deploy(task, &app),
-        None => Ok(()),
+        None => deploy(task, &app, &objects),
     }
 }
 
@@ -186,12 +186,21 @@ fn roll_back(task: &Task<'_>, app: &App, id: &str, at_ms: u64) -> Result<()> {
     let serial = task.recall(id).and_then(|known| known.parse().ok()).unwrap_or(serial);
     task.remember(id, &serial.to_string())?;
     if wanted.request.is_none_or(|last| last.serial < serial) {
-        task.step(&format!("Restoring datastore {} to {}", wanted.name, time(at_ms)))?;
         let path = [wanted.kind.as_str(), id];
+        let ends_ms = |tool| {
+            let rows = task.controller().call(&endpoints::DATASTORE_TOOL, &path, &tool)?.rows.into_iter();
+            Ok::<_, ApiError>(rows.filter_map(|row| Some(WallTime::parse(row.first()?)?.unix_millis())))
+        };
+        // An engine without a log returns to a backup, and needs a new one so that this can be undone.
+        let mut reached_ms = at_ms;
+        let mut undo_ms = now_ms();
         if !wanted.kind.engine().has_log {
-            // So that this can be undone.
-            task.controller().call(&endpoints::DATASTORE_TOOL, &path, &Tool::Backup)?;
+            reached_ms = ends_ms(Tool::Backups)?.filter(|end_ms| *end_ms <= at_ms).max().unwrap_or(at_ms);
+            undo_ms = ends_ms(Tool::Backup)?.max().unwrap_or_else(now_ms);
         }
+        task.step(&format!("Restoring datastore {} as of {}", wanted.name, time(reached_ms)))?;
+        let undo = in_place(wanted.kind).replace("TIME", &time(undo_ms).to_string());
+        task.step(&format!("To undo that: {undo} --app {} --resource {id:.8}", app.name))?;
         task.controller().call(
             &endpoints::DATASTORE_CHANGE,
             &path,
@@ -203,12 +212,39 @@ fn roll_back(task: &Task<'_>, app: &App, id: &str, at_ms: u64) -> Result<()> {
     refusal.map_or(Ok(()), |why| Err(Fault::DatastoreFailed.error(format!("datastore {}: {why}", wanted.name))))
 }
 
-/// Deploy the release that the app had.
-fn deploy(task: &Task<'_>, app: &App) -> Result<()> {
+/// The release that the app had, or a copy with the current credentials if a resource was rotated after the backup.
+fn working_release(task: &Task<'_>, app: &App, id: &ReleaseId, objects: &[BackupObject]) -> Result<ReleaseId> {
+    let controller = task.controller().repeating();
+    let release = controller.call(&endpoints::RELEASE, &[id.as_str()], &())?;
+    let current = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?;
+    let env = credentials::renewed(&release.env, selection::resources(objects, &app.id), &current);
+    if env == release.env {
+        return Ok(release.id);
+    }
+    task.step("Replacing the credentials that were rotated after the backup")?;
+    let copy = NewRelease {
+        id: task.id().to_owned(),
+        app_id: app.id.to_string(),
+        artifacts: release.artifacts.iter().map(ToString::to_string).collect(),
+        env,
+        files: Some(release.files),
+        meta: release.meta,
+        processes: release.processes,
+        description: format!("restore v{} with the current credentials", release.version),
+        ..NewRelease::default()
+    };
+    Ok(controller.call(&endpoints::RELEASE_CREATE, &[], &copy)?.id)
+}
+
+/// Deploy the release that the app had, unless it runs.
+fn deploy(task: &Task<'_>, app: &App, objects: &[BackupObject]) -> Result<()> {
     let store = &task.options.store;
+    let Some(saved) = &app.release else { return Ok(()) };
+    let release = working_release(task, app, saved, objects)?;
     let current = APPS.get(store, &[app.id.as_str()])?.and_then(|row| row.value.release);
-    let Some(release) = app.release.as_ref().filter(|release| current.as_ref() != Some(release)) else { return Ok(()) };
+    let Some(current) = current.filter(|current| *current != release) else { return Ok(()) };
     task.step(&format!("Deploying the release that {} had", app.name))?;
+    task.step(&format!("To undo that: slipway rollback {current} --app {}", app.name))?;
     let new = NewDeployment { id: release.to_string(), deployment: task.id().to_owned(), how: HowToDeploy::default() };
     let id = task.controller().repeating().call(&endpoints::DEPLOY, &[app.id.as_str()], &new)?.id;
     let ended = task.wait(|| {

@@ -26,7 +26,10 @@ pub(crate) fn run(task: &Task<'_>, volume: &VolumeName, snapshot: &str, bytes: u
         replaced => replaced.map(Some),
     })?;
     if let Some(snapshot) = kept {
-        task.warn(&format!("the previous contents are in the snapshot {snapshot}, which `slipway volume` lists"))?;
+        task.warn(&format!(
+            "the previous contents are in the snapshot {snapshot}; to undo this, scale the volume's jobs to zero and run \
+             `slipway volume restore VOLUME@{snapshot}`"
+        ))?;
     }
     let mut home = VolumeHome { host: options.id.clone(), held: None, blank: false, missing: false, ..held };
     home.stale_copies.retain(|host| *host != options.id);
