@@ -6,8 +6,9 @@ mod objects;
 use std::collections::BTreeSet;
 
 use api::backup_tables::{self, OPERATIONS, SAVED_VOLUMES, Settings};
+use api::cell::HOSTS;
 use api::controller::{BackupWork, HostStep};
-use types::ApiError;
+use types::{ApiError, Fault};
 
 pub(crate) use self::objects::fingerprint;
 use crate::context::{Result, failed, now_ms};
@@ -52,12 +53,15 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, since_ms:
     let store = &task.options.store;
     repository.reach()?;
     let mut hosts = BTreeSet::new();
+    let mut errors = Vec::<ApiError>::new();
     for volume in volumes::covered(store)? {
-        if SAVED_VOLUMES.get(store, &[volume.name.as_str()])?.is_none_or(|row| row.value.at_ms < since_ms) {
+        if HOSTS.get(store, &[volume.host.as_str()])?.is_none() {
+            let text = format!("{volume} was on the removed host {}; its last backup is kept", volume.host);
+            errors.push(Fault::VolumeMissing.error(text));
+        } else if SAVED_VOLUMES.get(store, &[volume.name.as_str()])?.is_none_or(|row| row.value.at_ms < since_ms) {
             hosts.insert(volume.host);
         }
     }
-    let mut errors = Vec::<ApiError>::new();
     for host in &hosts {
         task.step(&format!("Backing up the volumes on {host}"))?;
         task.start_step(host.as_str(), host, HostStep::SaveVolumes(since_ms), None)?;
