@@ -8,6 +8,8 @@ use super::{APP, READER, REPLICATOR};
 use crate::error::Result;
 use crate::site::Site;
 
+const LARGE_OBJECTS: &str = include_str!("sql/large_objects.sql");
+
 /// The name, password and access of every login that tenants may use.
 pub(super) fn logins(site: &Site, view: &View) -> Vec<(String, String, LoginAccess)> {
     let secret = &site.options.secret.0;
@@ -25,7 +27,7 @@ pub(super) fn logins(site: &Site, view: &View) -> Vec<(String, String, LoginAcce
 fn mark(site: &Site, view: &View) -> String {
     let wanted = &view.wanted;
     site.password(&format!(
-        "{:?}{:?}{:?}{}",
+        "{:?}{:?}{:?}{}{LARGE_OBJECTS}",
         wanted.logins,
         wanted.extensions,
         wanted.postgres.logins,
@@ -84,6 +86,13 @@ pub(super) fn apply(site: &Site, server: &mut Server, view: &View) -> Result<()>
     server.query(
         "select pg_terminate_backend(pid) from pg_stat_activity join pg_roles on oid = usesysid where not rolcanlogin",
     )?;
+    for database in [APP, "template1"] {
+        // The app can drop or lock its database, which must not keep a rotation from finishing.
+        let restricted = Session::admin(&server.socket(), database, &[]).and_then(|mut one| one.query(LARGE_OBJECTS));
+        if let Err(error) = restricted {
+            log::warn!(database, error:% = error; "read-only logins can create large objects");
+        }
+    }
     for name in &view.wanted.extensions {
         let sql = include_str!("sql/extension.sql").replace(":name", &quoted(name));
         Session::admin(&server.socket(), APP, &[])?.query(&sql)?;

@@ -96,6 +96,8 @@ fn logins(host: &Cluster, shop: &Database) {
         assert_eq!(testkit::wait_until("the login", PATIENCE, read).stdout, "7\n");
         has(&psql(host, way, "begin read write; delete from sales.totals").failed(), "permission denied");
     }
+    has(&psql(host, &reader, "begin read write; select lo_create(0)").failed(), "permission denied");
+    assert_eq!(psql(host, &writer, "select lo_unlink(lo_from_bytea(0, 'x'))").ok(), "1\n");
     has(&shop.pg(host, &["login", "add", "postgres"]).failed(), "is reserved");
     has(&shop.ask(host, &["login"]), "read-only");
     for name in ["user", "reports"] {
