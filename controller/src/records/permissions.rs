@@ -29,7 +29,7 @@ pub(crate) fn check(by: &Principal, role: Role, app: &App, asked: &str) -> Resul
         return Ok(());
     }
     match by.grant.allows(Role::AppRead, app) {
-        true => Err(too_little(by, role, &format!("this change of app {}", app.name))),
+        true => Err(too_little(by, role, &format!("this request for app {}", app.name))),
         false => Err(no_such_app(asked)),
     }
 }

@@ -254,16 +254,17 @@ fn runner(view: &View, tool: Tool) -> Result<&Member, ApiError> {
 }
 
 pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<Rows, ApiError> {
-    let role = if matches!(tool, Tool::Summary | Tool::Metrics | Tool::Backups | Tool::Histories) {
-        Role::AppRead
-    } else {
-        Role::AppAdmin
+    let role = match tool {
+        Tool::Summary | Tool::Metrics | Tool::Backups | Tool::Histories | Tool::Key => Role::AppRead,
+        // Loading a dump begins with a backup.
+        Tool::Backup => Role::AppDeploy,
+        _ => Role::AppAdmin,
     };
     let view = find(controller, call, role)?;
     if tool == Tool::Key {
         permissions::need_cluster_admin(call.by(), "the key of the backups")?;
     }
-    if role == Role::AppAdmin {
+    if role != Role::AppRead || tool == Tool::Key {
         audit::note(controller, call, Some(&view.wanted.app), format!("tool {}", json(&tool)));
     }
     run(controller, &view, runner(&view, tool)?, tool, Map::new())?
