@@ -251,5 +251,7 @@ fn upgrade(chosen: &Chosen<'_>, args: &Upgrade) -> Result<()> {
         return Ok(());
     }
     chosen.change(&format!("Upgrading to PostgreSQL {target}"), &DatastoreChange::Upgrade)?;
-    chosen.tool(Tool::Analyze).map(drop)
+    chosen.tool(Tool::Analyze)?;
+    term::note(&format!("the database runs PostgreSQL {target}"));
+    Ok(())
 }
