@@ -5,14 +5,14 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use api::cell::{FORMATIONS, HOSTS, PRESENCE};
+use api::cell::{FORMATIONS, HOSTS, PRESENCE, VOLUMES};
 use clap::Args;
 use cli::support::{input, term};
 use hostd::config::Config;
 use hostd::datadir;
 use hostd::recovery::{self, AffectedDatastore, Losses, Plan, Remains, list};
 use store_client::StoreClient;
-use types::{Fault, HostId};
+use types::{Fault, HostId, VolumeName};
 
 use super::{start, unit};
 
@@ -117,6 +117,9 @@ fn show_lead(config: &Config, followers: &BTreeSet<HostId>, lost: &BTreeMap<Host
             "Volume    {volume}: NO COPY remains; its jobs wait until you restore or give up the volume"
         ));
     }
+    if losses.deleted_volumes > 0 {
+        term::out(&format!("Trash     deleted volumes of which no copy remains: {}", losses.deleted_volumes));
+    }
     term::note(
         "An unreachable host may only be cut off. If the removed hosts still run, they remain a second cluster until they \
          reach this one. Anything that they have acknowledged since they last reached this host is lost.",
@@ -167,6 +170,14 @@ fn report(config: &Config) -> Result<()> {
     let present = present(&store)?;
     for host in hosts.iter().filter(|host| !present.contains(*host)) {
         term::note(&format!("next, on {host}: slipway host recover"));
+    }
+    let apps = api::objects::APPS.list(&store, &[])?.0;
+    for row in VOLUMES.list(&store, &[])?.0.iter().filter(|row| !hosts.contains(&row.value.host)) {
+        let name = VolumeName::parse(&row.id)?;
+        for app in apps.iter().map(|row| &row.value).filter(|app| name.is_of(&app.id)) {
+            let text = types::cell::lost_volume_message(name.within(&app.id), "has lost its host");
+            term::note(&format!("next, in app {}: {text}", app.name));
+        }
     }
     term::note("next: add hosts with `slipway invite`, then standbys with `slipway pg set members=3`");
     if waited.is_none() {

@@ -64,6 +64,7 @@ pub(super) fn stop(config: &Config, args: &Stop) -> Result<()> {
         term::note("it starts again at boot; `slipway host stop --disable` prevents that");
     }
     if args.purge {
+        let is_member = config.port.is_some() && hostd::removal::check(config).is_ok();
         unit::remove(config)?;
         // A daemon that starts meanwhile does not wait for the lock: either it fails or the purge does.
         let lock = config.data_dir.exists().then(|| datadir::lock(config)).transpose()?;
@@ -72,7 +73,7 @@ pub(super) fn stop(config: &Config, args: &Stop) -> Result<()> {
         datadir::remove(config)?;
         drop(lock);
         term::note("removed its data and its configuration");
-        if config.port.is_some() {
+        if is_member {
             term::note(&format!(
                 "it is still a member of the cluster; next, on one of them: slipway host remove {}",
                 config.host

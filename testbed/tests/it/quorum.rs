@@ -201,7 +201,8 @@ fn cluster_continues_on_one_survivor_of_three() {
     }
     has(&plan, "of single: NO COPY");
     has(&plan, &format!("files of web, on {}: NO COPY", name(&hosts, lost[0])));
-    has(&recovered(host, &lost_names), "store.old-");
+    let report = recovered(host, &lost_names);
+    ["store.old-", "slipway volume restore files --from-backup"].iter().for_each(|part| has(&report, part));
     for database in databases.iter().chain([&single]) {
         assert_eq!(database.sql(host, "insert into rows values (101); select count(*) from rows").ok(), "101\n");
     }

@@ -32,6 +32,8 @@ pub struct Losses {
     pub datastores: Vec<AffectedDatastore>,
     /// The volumes of apps that were there, each described by its name, app and host.
     pub volumes: Vec<String>,
+    /// The number of volumes there that are in the trash.
+    pub deleted_volumes: usize,
 }
 
 /// A datastore that had members on lost hosts.
@@ -128,10 +130,11 @@ pub(super) fn plan(copy: &MemberCopy, own: &HostId, kept: &BTreeSet<HostId>, now
             changes.push((cell::VOLUMES.key(&[&volume.id]), None));
         } else {
             // The record stays, so that its jobs wait instead of starting with an empty volume.
-            let owner = apps.iter().map(|row| &row.value).find(|app| name.is_of(&app.id));
-            let name =
-                owner.map_or_else(|| name.to_string(), |app| format!("{} of {}", name.within(&app.id), app.name));
-            losses.volumes.push(format!("{name}, on {}", volume.value.host));
+            let host = &volume.value.host;
+            match apps.iter().map(|row| &row.value).find(|app| name.is_of(&app.id)) {
+                Some(app) => losses.volumes.push(format!("{} of {}, on {host}", name.within(&app.id), app.name)),
+                None => losses.deleted_volumes += 1,
+            }
         }
     }
     Ok((changes, losses))
