@@ -124,6 +124,8 @@ pub fn run(earlier: &Path) {
     rehearse(&hosts, &database, options);
     let mut orders = 200;
     for at in 0..hosts.hosts.len() {
+        // Otherwise the daemon would replace the git receiver minutes later, when it has built the receiver's new layers.
+        hosts.hosts[at].load_layers(&["run", "git", "static", "installer"]);
         hosts.hosts[at].upgrade();
         for host in &hosts.hosts {
             slipway(host, &["env", "set", &format!("STEP={orders}")]);
@@ -142,7 +144,8 @@ pub fn run(earlier: &Path) {
     database.until(host, View::is_settled);
     let app = App::again(host, APP);
     app.change(&[("index.html", "second")]);
-    let _ = app.push().ok();
+    let pushed = app.push();
+    assert!(pushed.code == 0, "{pushed}\n{}", host.slipway(&["--app", "gitd", "deployments"]));
     check(host, &database, orders);
     pg::prepare(from_ref(host));
     histories_stay_apart(host, &database, orders);
