@@ -8,14 +8,14 @@ use api::controller::{self as endpoints, BackupObject};
 use api::host::StackProgress;
 use api::objects::{ARTIFACTS, GARBAGE};
 use pg_appliance::member_api::folder_of;
-use pg_appliance_core::archive::{BACKUPS, Backup, gap};
+use pg_appliance_core::archive::{BACKUPS, Backup, Piece, gap};
 use pg_appliance_core::lineage;
 use types::app::{Artifact, ArtifactKind};
 use types::datastore::{Datastore, Origin};
 use types::stack::{Distribution, META_LAYERS};
 use types::{ApiError, Digest};
 
-use crate::context::{Result, failed, now_ms, transient};
+use crate::context::{Result, failed, now_ms, time, transient};
 use crate::core::selection;
 use crate::format::Manifest;
 use crate::restic::Repository;
@@ -72,7 +72,7 @@ impl Target<'_> {
                 }
                 BackupObject::Datastore(wanted, release) => match self.history(wanted)? {
                     Some(history) => {
-                        self.warn_of_gap(wanted, history)?;
+                        self.announce(wanted, history)?;
                         let datastore = Box::new(Datastore {
                             origin: Some(Origin { history, chosen: true }),
                             ..(**wanted).clone()
@@ -107,16 +107,22 @@ impl Target<'_> {
         Ok(None)
     }
 
-    /// Warn if the log that a datastore is restored from has a gap. Its member restores everything before that.
-    fn warn_of_gap(&self, wanted: &Datastore, history: u64) -> Result<()> {
+    /// Report the time that a new datastore is restored to, and any gap in its log. Its member restores everything before a gap.
+    fn announce(&self, wanted: &Datastore, history: u64) -> Result<()> {
         if api::datastore::view(&self.task.options.store, wanted.app.as_str())?.is_some() {
             return Ok(());
         }
         let folder = folder_of(wanted.app.as_str()) + &lineage::folder(history);
         let objects = self.repository.bucket.list(&folder).map_err(failed("list an archive"))?;
         let names = Vec::from_iter(objects.iter().map(|object| object.name[folder.len()..].to_owned()));
-        let backup = Backup::before(&Backup::all(&names), self.at_ms);
-        let Some(segment) = backup.and_then(|backup| gap(&names, &backup)) else { return Ok(()) };
+        let Some(backup) = Backup::before(&Backup::all(&names), self.at_ms) else { return Ok(()) };
+        let logs =
+            objects.iter().filter(|object| object.name[folder.len()..].starts_with(&Piece::prefix(backup.epoch, "")));
+        let logged_ms = logs.map(|object| object.written_ms).max().unwrap_or(0).min(self.at_ms.unwrap_or(u64::MAX));
+        let Some(segment) = gap(&names, &backup) else {
+            let reached = time(logged_ms.max(backup.ended_ms));
+            return self.task.step(&format!("Restoring datastore {} as of {reached}", wanted.name));
+        };
         self.task.warn(&format!(
             "the archived log of datastore {} lacks segment {segment:X}: no commit after that is restored",
             wanted.name
