@@ -98,6 +98,12 @@ pub(crate) fn run(task: &Task<'_>, schedule: BackupSchedule) -> Result<()> {
         Some(current) => (current.history.clone(), current.ancestors.clone()),
         None => (new_history(), Vec::new()),
     };
+    if let Some(old) = current.as_ref().map(|current| &current.shown).filter(|old| **old != shown) {
+        task.warn(&format!(
+            "this cluster can no longer return to a time before now; the earlier backups stay at {old}, and can be restored \
+             into another cluster"
+        ))?;
+    }
     let mut txn = Txn::new();
     if current.is_none_or(|current| current.shown != shown) {
         // The schedule pauses, so that it does not duplicate the first backup if the client requests one.
