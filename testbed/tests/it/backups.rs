@@ -133,6 +133,10 @@ fn outage_is_reported_and_made_up_for(host: &Cluster, minio: &mut Minio, databas
     minio.stop();
     let _ = database.sql(host, "insert into orders values (0)").ok();
     has(&refused(host, &["backups", "create"]), "backup_failed");
+    let generation = || database.view(host).unwrap().state.unwrap().generation;
+    let before = generation();
+    has(&refused(host, &["pg", "pitr", &os::clock::wall().to_string(), "--yes"]), "connect to");
+    assert_eq!(generation(), before);
     let doctor = until_doctor(host, "the outage", |status| {
         status.contains("fail: ") && status.contains("is not being backed up")
     });

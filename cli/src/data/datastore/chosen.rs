@@ -213,8 +213,14 @@ impl<'a> Chosen<'a> {
     pub(super) fn reaches(&self, time: WallTime) -> Result<u64> {
         let millis = |text: &str| WallTime::parse(text).map(WallTime::unix_millis);
         let asked = time.unix_millis();
-        // Without a member to ask, the restore finds out.
-        let Ok(Rows { rows, .. }) = self.tool(Tool::Backups) else { return Ok(u64::MAX) };
+        let rows = match self.tool(Tool::Backups) {
+            Ok(Rows { rows, .. }) => rows,
+            Err(error) => {
+                // A restore would stop a working database only to fail too. For any other, the restore finds out.
+                let view = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?.view;
+                return if view.serving().is_some() { Err(error) } else { Ok(u64::MAX) };
+            }
+        };
         let ends = Vec::from_iter(rows.iter().filter_map(|row| millis(row.first()?)));
         let error = Fault::DatastoreFailed.error(format!("there is no backup from before {time}"));
         match ends.iter().min() {
