@@ -26,6 +26,6 @@ pub fn explain() {
     let _ = fs::create_dir_all(NOTIFIED);
     if fs::File::create_new(Path::new(NOTIFIED).join(&connection)).is_ok() {
         println!("!     none of your SSH keys is registered here (key_not_found)");
-        println!("      `slipway key add` registers yours, on a host or after `slipway cluster add`");
+        println!("      `slipway key add` registers yours, on a host or after `slipway login`");
     }
 }

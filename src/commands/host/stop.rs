@@ -75,7 +75,7 @@ pub(super) fn stop(config: &Config, args: &Stop) -> Result<()> {
         term::note("removed its data and its configuration");
         if is_member {
             term::note(&format!(
-                "it is still a member of the cluster; next, on one of them: slipway host remove {}",
+                "if the cluster has other hosts, it is still a member; next, on one of them: slipway host remove {}",
                 config.host
             ));
         }

@@ -14,6 +14,9 @@ const POLL: Duration = Duration::from_millis(250);
 /// Time for which an unreachable controller is waited for. The operation does not depend on it.
 const OUTAGE_MAX: Duration = Duration::from_secs(120);
 
+/// Time before an operation shows that it is still in progress.
+const QUIET: Duration = Duration::from_secs(10);
+
 pub(super) fn follow(controller: &Client, id: &str) -> Result<BackupOperation> {
     let start = os::clock::now();
     let mut heard = start;
@@ -50,7 +53,8 @@ pub(super) fn follow(controller: &Client, id: &str) -> Result<BackupOperation> {
             (None, Some(error)) if reason != waiting => {
                 term::note(&format!("waiting: {error}; it is retried, and `slipway backups cancel {id}` gives up"));
             }
-            (None, _) => term::passing("       in progress", now.since(start)),
+            (None, _) if now.since(start) > QUIET => term::passing("       in progress", now.since(start)),
+            (None, _) => {}
         }
         waiting = reason.or(waiting);
         os::clock::pause(POLL);
