@@ -267,7 +267,7 @@ fn lose_a_later_segment(host: &Cluster, database: &Database, place: &str) {
 
 fn gap_is_reported_and_repaired(host: &Cluster, database: &Database) {
     has(&refused(host, &["backups", "drill"]), "lacks segment");
-    has(&database.pg(host, &["fork"]).failed(), "lacks segment");
+    has(&database.pg(host, &["backups", "export"]).failed(), "lacks segment");
     // A primary compares the archive with its own log when it starts, as it does every hour.
     database.ask(host, &["restart"]);
     testkit::wait_until("the repair", PATIENCE, || (database.pg(host, &["backups", "verify"]).code == 0).then_some(()));
