@@ -72,6 +72,7 @@ pub fn run(count: usize, seed: u64) -> String {
             hosts.wait_ready();
         });
     }
+    say(&command(&hosts.hosts[0], &["log", "--lines", "5"]));
     hosts.purge();
     format!("{count} moves completed by themselves after faults in {phases:?}; 0 of {} writes lost", ledger.writes)
 }

@@ -46,7 +46,10 @@ def damage(count):
     records = {}
     for number in range(count):
         records.setdefault(place(number) // MB, []).append(number)
-    wrong = len(set(range(count)) - set(map(int, open("/data/log"))))
+    log = open("/data/log").read()
+    if "\0" in log:
+        print("a power cut has left zeros in place of an unsynced line", flush=True)
+    wrong = len(set(range(count)) - set(map(int, log.replace("\0", " ").split())))
     with open("/data/large", "rb") as large:
         for index in range(os.path.getsize("/data/large") // MB):
             expected = bytearray(chunk(index))
