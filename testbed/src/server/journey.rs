@@ -1,4 +1,5 @@
-//! A server's whole life: install the package, push an app with a database from a laptop, restart, reboot, reset, upgrade, purge.
+//! A server's whole life: install the package, push an app with a database from a laptop, restart, reboot, reset, upgrade,
+//! back up, restore, purge.
 //!
 //! The server has the output of [`super::stage_releases`] in `/srv`, and stack layers in `/srv/stack`.
 
@@ -43,7 +44,7 @@ struct Journey<'a> {
 /// At the first thing that is not as a user expects it, after printing the server's logs.
 pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<'a>) {
     type Step<'a> = (&'static str, fn(&mut Journey<'a>));
-    let steps: [Step<'a>; 14] = [
+    let steps: [Step<'a>; 16] = [
         ("install the package", Journey::install),
         ("init and start", Journey::start),
         ("push from the laptop", Journey::push),
@@ -56,6 +57,8 @@ pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<
         ("upgrade the package", Journey::upgrade),
         ("move to the package from an older unit", Journey::leave_older_unit),
         ("host stop and reboot", Journey::stop_and_reboot),
+        ("back up and drill", Journey::back_up),
+        ("purge, install again and restore", Journey::restore),
         ("push the other app", Journey::push_other_app),
         ("purge", Journey::purge),
     ];
@@ -295,6 +298,31 @@ impl Journey<'_> {
         let state = "systemctl is-enabled slipway || true";
         assert_eq!(self.root(&format!("slipway host stop --disable >&2; {state}")), "disabled");
         assert_eq!(self.root(&format!("slipway host start --wait >&2; {state}")), "enabled");
+    }
+
+    fn back_up(&mut self) {
+        let _ = self.root("mkdir /srv/backups; slipway backups setup /srv/backups");
+        let drill = self.root("slipway backups drill 2>&1");
+        assert!(drill.contains("of 1 tables") && drill.contains("the drill has passed"), "{drill}");
+    }
+
+    /// The new host has only the backups, their key and the stack layers. The laptop's token, pin and SSH keys stay valid.
+    fn restore(&mut self) {
+        self.add_note("before-purge");
+        let before = self.settled_notes();
+        // It returns when the archive has all earlier commits.
+        let _ = self.developer("slipway pg backups create");
+        let data = self.options.data_dir;
+        let _ = self.root(&format!(
+            "slipway backups key >/srv/key; mkdir /srv/new; cp -al {data}/stack {data}/.slipway /srv/new
+            apt-get purge --yes slipway; [ ! -e {data} ]; bash /srv/provision.sh /srv/release-2 install; mv /srv/new {data}
+            slipway init --restore /srv/backups --key-file /srv/key --data-dir {data}"
+        ));
+        let notes = self.wait_for("/notes");
+        assert!(notes.starts_with(&before), "{notes}");
+        let _ = self.developer("slipway ps; git fetch slipway; git diff --exit-code HEAD slipway/main");
+        assert_eq!(self.root("systemctl is-enabled slipway; systemctl is-active slipway"), "enabled\nactive");
+        let _ = self.root("slipway backups create; slipway backups off --yes; rm -r /srv/backups");
     }
 
     fn push_other_app(&mut self) {
