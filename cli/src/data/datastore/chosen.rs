@@ -215,11 +215,10 @@ impl<'a> Chosen<'a> {
         let asked = time.unix_millis();
         let rows = match self.tool(Tool::Backups) {
             Ok(Rows { rows, .. }) => rows,
-            Err(error) => {
-                // A restore would stop a working database only to fail too. For any other, the restore finds out.
-                let view = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?.view;
-                return if view.serving().is_some() { Err(error) } else { Ok(u64::MAX) };
-            }
+            // A restore would stop a working database only to fail too.
+            Err(error) if self.tool(Tool::Metrics).is_ok() => return Err(error),
+            // Without a member to ask, the restore finds out.
+            Err(_) => return Ok(u64::MAX),
         };
         let ends = Vec::from_iter(rows.iter().filter_map(|row| millis(row.first()?)));
         let error = Fault::DatastoreFailed.error(format!("there is no backup from before {time}"));
