@@ -32,9 +32,6 @@ pub(crate) fn start_blobs(world: &World, stop: &Shutdown) -> JoinHandle<()> {
 
 pub(crate) fn new_image(name: &str, layers: &[Digest], command: &[&str]) -> NewArtifact {
     let image = Image {
-        name: name.into(),
-        digest: layers[0].clone(),
-        origin: ImageOrigin::Registry,
         entrypoint: vec!["/entry".into()],
         command: command.iter().map(ToString::to_string).collect(),
         env: map(&[("PATH", "/bin"), ("COLOUR", "image"), ("odd.name", "1")]),
@@ -44,6 +41,7 @@ pub(crate) fn new_image(name: &str, layers: &[Digest], command: &[&str]) -> NewA
         groups: vec![7],
         stop_signal: Some(3),
         ports: vec![8000, 9000],
+        ..Image::new(name.into(), layers[0].clone(), ImageOrigin::Registry)
     };
     NewArtifact {
         id: String::new(),

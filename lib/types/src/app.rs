@@ -238,9 +238,74 @@ pub struct Image {
     /// The exposed TCP ports. The first one receives requests.
     #[serde(default)]
     pub ports: Vec<u16>,
+    /// The user as the image names it, e.g. `node` or `1000:1000`. Empty for root, and for images that were stored without it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub user: String,
+    /// Whether `HOME` in `env` is the user's home directory, because the image does not set it.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub has_default_home: bool,
+    /// The directories that the image declares as volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
+    /// The image's `HEALTHCHECK`, unless it has none or disables it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healthcheck: Option<ImageHealthcheck>,
+    /// The shell for commands in shell form. Default: `/bin/sh -c`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shell: Vec<String>,
+    /// The instructions that run at the start of a build on this image.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub on_build: Vec<String>,
+    /// The image's labels.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub labels: Map,
+}
+
+/// The health check of an image. A value of 0 means Docker's default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ImageHealthcheck {
+    /// `CMD` and a program with its arguments, or `CMD-SHELL` and a command line.
+    pub test: Vec<String>,
+    /// The interval between attempts, in milliseconds.
+    pub interval_ms: u64,
+    /// The timeout of each attempt, in milliseconds.
+    pub timeout_ms: u64,
+    /// The time after the start in which failures do not count, in milliseconds.
+    pub start_period_ms: u64,
+    /// The interval between attempts during the start period, in milliseconds.
+    pub start_interval_ms: u64,
+    /// The number of consecutive failures that make a job unhealthy.
+    pub retries: u32,
 }
 
 impl Image {
+    /// An image that runs as root, with no other settings.
+    #[must_use]
+    pub fn new(name: String, digest: Digest, origin: ImageOrigin) -> Image {
+        Image {
+            name,
+            digest,
+            origin,
+            entrypoint: Vec::new(),
+            command: Vec::new(),
+            env: Map::new(),
+            working_dir: String::new(),
+            uid: 0,
+            gid: 0,
+            groups: Vec::new(),
+            stop_signal: None,
+            ports: Vec::new(),
+            user: String::new(),
+            has_default_home: false,
+            volumes: Vec::new(),
+            healthcheck: None,
+            shell: Vec::new(),
+            on_build: Vec::new(),
+            labels: Map::new(),
+        }
+    }
+
     /// The image's default command line; empty if it defines none.
     #[must_use]
     pub fn args(&self) -> Vec<String> {
@@ -255,7 +320,7 @@ pub enum ImageOrigin {
     /// Pulled from the registry in its name, which may since have received a newer version.
     #[default]
     Registry,
-    /// Imported from a file.
+    /// Imported from a file, or built from a Dockerfile.
     File,
 }
 

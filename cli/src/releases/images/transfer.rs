@@ -109,9 +109,6 @@ fn artifact(name: &Reference, origin: ImageOrigin, found: &image::Image, account
         size: found.size(),
         meta: types::app::Map::new(),
         image: Some(Image {
-            name: name.to_string(),
-            digest: found.digest.clone(),
-            origin,
             entrypoint: settings.entrypoint.clone(),
             command: settings.command.clone(),
             env,
@@ -121,6 +118,7 @@ fn artifact(name: &Reference, origin: ImageOrigin, found: &image::Image, account
             groups: user.groups,
             stop_signal: stop_signal(&settings.stop_signal)?,
             ports: settings.ports.clone(),
+            ..Image::new(name.to_string(), found.digest.clone(), origin)
         }),
         app: String::new(),
     })

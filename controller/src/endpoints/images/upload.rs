@@ -155,18 +155,12 @@ fn image(body: &serde_json::Value) -> Result<NewArtifact, ApiError> {
     let layers = layers.map(|layer| digest(&layer.id)).collect::<Result<Vec<_>, _>>()?;
     let start = manifest.entrypoints.remove("_default").unwrap_or_default();
     let image = Image {
-        name: format!("pushed:{}", own.short()),
-        digest: own,
-        origin: ImageOrigin::File,
         entrypoint: start.args.unwrap_or_default(),
-        command: Vec::new(),
         env: start.env,
         working_dir: start.cwd,
         uid: start.uid.unwrap_or_default(),
         gid: start.gid.unwrap_or_default(),
-        groups: Vec::new(),
-        stop_signal: None,
-        ports: Vec::new(),
+        ..Image::new(format!("pushed:{}", own.short()), own, ImageOrigin::File)
     };
     let (id, app) = (String::new(), String::new());
     Ok(NewArtifact { id, kind: ArtifactKind::Image, layers, size, meta: Map::new(), image: Some(image), app })

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use types::app::{ImageOrigin, Map};
+use types::app::ImageOrigin;
 
 use super::*;
 use crate::loops::garbage::tests::Fixture;
@@ -8,18 +8,9 @@ use crate::loops::garbage::tests::Fixture;
 fn image(fixture: &Fixture, id: &str, age: Duration) {
     let slug = fixture.artifact(id, id.as_bytes(), age);
     let image = Image {
-        name: format!("{id}:1"),
-        digest: slug.layers[1].clone(),
-        origin: ImageOrigin::Registry,
-        entrypoint: Vec::new(),
-        command: Vec::new(),
-        env: Map::new(),
-        working_dir: String::new(),
-        uid: 0,
-        gid: 0,
         groups: vec![7],
         stop_signal: Some(3),
-        ports: Vec::new(),
+        ..Image::new(format!("{id}:1"), slug.layers[1].clone(), ImageOrigin::Registry)
     };
     let artifact =
         Artifact { kind: ArtifactKind::Image, layers: vec![slug.layers[1].clone()], image: Some(image), ..slug };
