@@ -21,6 +21,7 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("outbound", 3),
     ("trust", 3),
     ("bucket", 4),
+    ("compose", 4),
     ("runtime", 4),
     ("image", 4),
     ("net", 4),
@@ -77,7 +78,7 @@ pub(crate) const FENCED: &[(&str, &[&str])] = &[
 
 /// The crates that the client-only binary links.
 pub(crate) const CLIENT_MAY: &[&str] =
-    &["cli", "image", "outbound", "api", "store-client", "rpc", "os", "http1", "types", "stdx"];
+    &["cli", "compose", "image", "outbound", "api", "store-client", "rpc", "os", "http1", "types", "stdx"];
 
 /// The directories of `controller/src`, lowest first. Each imports only from those before it.
 pub(crate) const CONTROLLER_LAYERS: &[&[&str]] = &[&["records"], &["operations"], &["endpoints", "loops"]];

@@ -1,0 +1,3 @@
+//! Reads Compose files as `docker compose config` does.
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
