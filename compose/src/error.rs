@@ -32,6 +32,30 @@ pub struct Finding {
     pub hint: Option<String>,
 }
 
+impl Finding {
+    pub(crate) fn new(message: impl Into<String>) -> Self {
+        Self { message: message.into(), ..Self::default() }
+    }
+
+    pub(crate) fn at(self, location: Location) -> Self {
+        Self { location: Some(location), ..self }
+    }
+
+    pub(crate) fn with_hint(self, hint: impl Into<String>) -> Self {
+        Self { hint: Some(hint.into()), ..self }
+    }
+
+    /// Adds the known name that `name` is most likely a misspelling of, if there is one.
+    pub(crate) fn suggest<'a>(mut self, name: &str, known: impl IntoIterator<Item = &'a str>) -> Self {
+        let name: String = name.to_lowercase().chars().take(64).collect();
+        let scores = known.into_iter().map(|known| (strsim::normalized_damerau_levenshtein(&name, known), known));
+        if let Some((_, nearest)) = scores.filter(|(score, _)| *score >= 0.6).max_by(|a, b| a.0.total_cmp(&b.0)) {
+            self.message.push_str(&format!("; did you mean `{nearest}`?"));
+        }
+        self
+    }
+}
+
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(location) = &self.location {
@@ -59,6 +83,12 @@ impl Error {
         match self {
             Self::Missing(finding) | Self::Invalid(finding) => finding,
         }
+    }
+}
+
+impl From<Finding> for Error {
+    fn from(finding: Finding) -> Self {
+        Self::Invalid(Box::new(finding))
     }
 }
 

@@ -58,17 +58,13 @@ impl Project {
 
     /// Returns the names of the services, each after those that it depends on.
     pub fn start_order(&self) -> Vec<&str> {
-        let mut order: Vec<&str> = Vec::new();
+        let mut order = Vec::new();
+        let mut waiting: BTreeMap<&String, &Service> = self.services.iter().collect();
         loop {
-            let is_waiting = |name: &str| self.services.contains_key(name) && !order.contains(&name);
-            let ready: Vec<&str> = (self.services.iter())
-                .filter(|(name, service)| is_waiting(name) && !service.depends_on.keys().any(|name| is_waiting(name)))
-                .map(|(name, _)| name.as_str())
-                .collect();
-            if ready.is_empty() {
-                return order;
-            }
-            order.extend(ready);
+            let is_ready = |service: &Service| !service.depends_on.keys().any(|name| waiting.contains_key(name));
+            let Some((&name, _)) = waiting.iter().find(|(_, service)| is_ready(service)) else { return order };
+            waiting.remove(name);
+            order.push(name.as_str());
         }
     }
 }
@@ -118,7 +114,7 @@ pub struct Service {
     /// Additional names under which this service reaches others.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<Link>,
-    /// The networks to join: `default` if the file names none, and none with a `network_mode`.
+    /// The networks to join: `default` if the file names none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub networks: BTreeMap<String, Attachment>,
     /// The container's name, which other services can resolve.

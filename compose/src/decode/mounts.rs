@@ -1,0 +1,217 @@
+//! The `volumes`, `tmpfs`, `secrets` and `configs` of a service.
+
+use std::path::Path;
+
+use super::{Decoder, last_of_each};
+use crate::node::Field;
+use crate::{Error, FileKind, FileReference, Mount, MountKind, keys, units};
+
+/// The host's files with its time zone, which many services mount out of habit.
+const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
+
+/// The options of a short form that only concern the host.
+const HOST_OPTIONS: [&str; 11] =
+    ["z", "Z", "cached", "delegated", "consistent", "private", "rprivate", "shared", "rshared", "slave", "rslave"];
+
+/// A mount as it is written.
+struct Written<'a> {
+    field: Field<'a>,
+    kind: &'a str,
+    source: &'a str,
+    target: String,
+    /// The options of the short form.
+    options: Vec<&'a str>,
+}
+
+impl Decoder<'_, '_> {
+    pub(super) fn mounts(&mut self, service: &Field) -> Result<Vec<Mount>, Error> {
+        let volumes = service.items_of("volumes").into_iter().map(written_volume).collect::<Result<_, _>>()?;
+        let tmpfs = service.items_of("tmpfs").into_iter().map(written_tmpfs).collect();
+        let volumes = last_of_each(volumes, |mount| mount.target.clone());
+        let tmpfs = last_of_each(tmpfs, |mount| mount.target.clone());
+        let mut targets = std::collections::BTreeSet::new();
+        let mut mounts = Vec::new();
+        for written in volumes.iter().chain(&tmpfs) {
+            if !targets.insert(&written.target) {
+                return Err(written.field.error(format!("{} is also a target under `volumes`", written.target)));
+            }
+            if let Some(mount) = self.mount(written)? {
+                self.locate(service, "volumes", mounts.len(), &written.field);
+                mounts.push(mount);
+            }
+        }
+        Ok(mounts)
+    }
+
+    /// Converts a mount, unless it is left out with a note or a refusal.
+    fn mount(&mut self, written: &Written) -> Result<Option<Mount>, Error> {
+        let field = &written.field;
+        keys::report(self.reader, field, keys::MOUNT);
+        let mut read_only = field.is_set("read_only")?;
+        let mut nocopy = field.is_set("volume.nocopy")?;
+        let mut size = field.read("tmpfs.size", Field::size)?.flatten();
+        let mut mode = field.read("tmpfs.mode", Field::mode)?;
+        for option in &written.options {
+            match option.split_once('=').unwrap_or((option, "")) {
+                ("ro", "") => read_only = true,
+                ("rw", "") => read_only = false,
+                ("nocopy", "") => nocopy = true,
+                ("size", bytes) if written.kind == "tmpfs" && !bytes.ends_with('%') => {
+                    size = Some(units::parse_bytes(bytes).ok_or_else(|| field.expected("a size such as size=64m"))?);
+                }
+                ("mode", digits) if written.kind == "tmpfs" => {
+                    mode =
+                        Some(u32::from_str_radix(digits, 8).map_err(|_| field.expected("a mode such as mode=1777"))?);
+                }
+                _ => {
+                    let kind = if written.kind == "tmpfs" || HOST_OPTIONS.contains(option) { "" } else { "unknown " };
+                    self.reader.notes.push(field.finding(format!("the {kind}option `{option}` has no effect")));
+                }
+            }
+        }
+        let kind = match written.kind {
+            "volume" if written.source.is_empty() => MountKind::Volume { source: None, nocopy },
+            "volume" => {
+                self.defined("volumes", written.source, field)?;
+                MountKind::Volume { source: Some(written.source.to_owned()), nocopy }
+            }
+            "bind"
+                if TIME_ZONE_FILES.contains(&written.source) && TIME_ZONE_FILES.contains(&written.target.as_str()) =>
+            {
+                keys::ignore(self.reader, field, "the host's time zone is not mounted; set the variable TZ instead");
+                return Ok(None);
+            }
+            "bind" => self.bind(written)?,
+            "tmpfs" => MountKind::Tmpfs { size, mode },
+            "cluster" | "image" | "npipe" => {
+                let reason = "only volumes, files of the project and tmpfs can be mounted";
+                keys::refuse(self.reader, &field.require("type")?, reason);
+                return Ok(None);
+            }
+            _ => return Err(field.require("type")?.expected("bind, volume or tmpfs")),
+        };
+        if !written.target.starts_with('/') || written.target == "/" {
+            keys::refuse(self.reader, field, "the path in the container must be absolute, and must not be /");
+        }
+        Ok(Some(Mount { kind, target: written.target.clone(), read_only }))
+    }
+
+    fn bind(&mut self, written: &Written) -> Result<MountKind, Error> {
+        let field = &if written.field.is_map() { written.field.require("source")? } else { written.field.clone() };
+        let source = self.reader.path(field.node, written.source);
+        let kind = self.reader.source.kind(&source);
+        let is_socket =
+            |path: &str| ["docker.sock", "docker_engine", "podman.sock"].iter().any(|name| path.ends_with(name));
+        let is_foreign = written.source.starts_with("\\\\") || (!cfg!(windows) && has_drive(written.source));
+        if is_socket(written.source) || is_socket(&written.target) {
+            keys::refuse(self.reader, field, "there is no Docker socket, and it would give control of the host");
+        } else if is_foreign || !self.is_in_project(&source, field) {
+            let reason = "the host path is outside the project; use a named volume, or copy the files into the project";
+            keys::refuse(self.reader, field, reason);
+        } else if kind == Some(FileKind::Other) {
+            keys::refuse(self.reader, field, "sockets, pipes and devices of the host cannot be mounted");
+        } else if kind.is_none() && written.field.read("bind.create_host_path", Field::flag)? == Some(false) {
+            let finding = field.finding(format!("{} does not exist", self.reader.display(&source)));
+            self.reader.refusals.push(finding.with_hint("Create it, or remove `create_host_path: false`."));
+        }
+        Ok(MountKind::Bind { source })
+    }
+
+    /// Returns whether a path is inside the main project or the included one, also after following symbolic links.
+    fn is_in_project(&self, path: &Path, field: &Field) -> bool {
+        let source = self.reader.source;
+        let existing = path.ancestors().find(|path| source.kind(path).is_some()).unwrap_or(path);
+        let real = source.real_path(existing);
+        [&self.scope.directory, &field.node.origin.scope.directory]
+            .iter()
+            .any(|directory| path.starts_with(directory) && real.starts_with(source.real_path(directory)))
+    }
+
+    /// Reads the list `secrets` or `configs` of a service or a build. Relative targets get `prefix`.
+    pub(super) fn file_references(
+        &mut self,
+        parent: &Field,
+        list: &str,
+        prefix: &str,
+    ) -> Result<Vec<FileReference>, Error> {
+        let mut references = Vec::new();
+        for item in parent.items_of(list) {
+            let source = if item.is_map() { item.require("source")? } else { item.clone() };
+            self.defined(list, source.text(), &source)?;
+            let target = item.string("target").unwrap_or_else(|| source.text().to_owned());
+            let reference = FileReference {
+                source: source.text().to_owned(),
+                target: clean_target(&if target.starts_with('/') { target } else { format!("{prefix}{target}") }),
+                uid: item.read("uid", Field::integer)?,
+                gid: item.read("gid", Field::integer)?,
+                mode: item.read("mode", Field::mode)?,
+            };
+            references.push((reference, item));
+        }
+        let references = last_of_each(references, |(reference, _)| reference.target.clone());
+        references.iter().enumerate().for_each(|(index, (_, item))| self.locate(parent, list, index, item));
+        Ok(references.into_iter().map(|(reference, _)| reference).collect())
+    }
+}
+
+fn written_tmpfs(field: Field) -> Written {
+    let (target, options) = field.text().split_once(':').unwrap_or((field.text(), ""));
+    Written { field, kind: "tmpfs", source: "", target: clean_target(target), options: split_options(options) }
+}
+
+fn written_volume(field: Field) -> Result<Written, Error> {
+    if field.is_map() {
+        let kind = field.require("type")?.text();
+        let source = field.get("source").map_or("", |source| source.text());
+        let target = clean_target(field.require("target")?.text());
+        return Ok(Written { field, kind, source, target, options: Vec::new() });
+    }
+    let (source, target, options) = match sections(field.text()).as_slice() {
+        sections if sections.contains(&"") => {
+            let finding = field.finding(format!("{:?} has an empty part", field.text()));
+            return Err(finding.with_hint("Write SOURCE:TARGET, and set any variable that the entry uses.").into());
+        }
+        [target] => ("", *target, ""),
+        [source, target] => (*source, *target, ""),
+        [source, target, options] => (*source, *target, *options),
+        _ => return Err(field.expected("SOURCE:TARGET or SOURCE:TARGET:OPTIONS")),
+    };
+    let is_path = source.starts_with(['.', '/', '~']) || source.starts_with("\\\\") || has_drive(source);
+    let kind = if is_path { "bind" } else { "volume" };
+    Ok(Written { field, kind, source, target: clean_target(target), options: split_options(options) })
+}
+
+fn split_options(options: &str) -> Vec<&str> {
+    options.split(',').filter(|option| !option.is_empty()).collect()
+}
+
+/// Returns whether a path starts with a drive of Windows, such as `C:`.
+fn has_drive(path: &str) -> bool {
+    matches!(path.as_bytes(), [letter, b':', ..] if letter.is_ascii_alphabetic())
+}
+
+/// Splits a short form at its colons, except those of drives.
+fn sections(mut text: &str) -> Vec<&str> {
+    let mut sections = Vec::new();
+    loop {
+        let start = if has_drive(text) { 2 } else { 0 };
+        let Some(colon) = text[start..].find(':') else { break };
+        sections.push(&text[..start + colon]);
+        text = &text[start + colon + 1..];
+    }
+    sections.push(text);
+    sections
+}
+
+/// Removes `.`, `..` and repeated slashes from a path in a container.
+fn clean_target(path: &str) -> String {
+    let mut parts = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => drop(parts.pop()),
+            part => parts.push(part),
+        }
+    }
+    format!("{}{}", if path.starts_with('/') { "/" } else { "" }, parts.join("/"))
+}
