@@ -24,6 +24,7 @@ mod lock;
 mod manifest;
 mod output;
 mod pipeline;
+mod pull;
 mod release;
 mod run;
 mod source;

@@ -101,7 +101,7 @@ impl Pipeline<'_> {
         if let Err(error) = self.record(&build) {
             log::warn!(app:% = context.app.name, error:% = error; "build not recorded");
         }
-        BuildResult { build, error: outcome.err() }
+        BuildResult { build, error: outcome.err(), artifact: None }
     }
 
     fn save(&mut self, outcome: Outcome) {

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use api::controller::{BuildCache, BuiltTree};
+use api::controller::{BuildCache, BuiltTree, CachedStep};
 use types::ApiError;
 use types::app::Map;
 use types::stack::Layer;
@@ -52,6 +52,8 @@ pub struct BuildState {
     pub layers: Vec<Layer>,
     /// The saved build cache.
     pub cache: Option<BuildCache>,
+    /// The layer cache of Dockerfile builds.
+    pub steps: Vec<CachedStep>,
     /// The last tree that was built, unless the app changed during its build.
     pub built: Option<BuiltTree>,
 }

@@ -6,7 +6,6 @@ pub mod offline;
 pub mod pack;
 pub mod packages;
 pub mod plan;
-pub mod procfile;
 pub mod project;
 pub mod python_pins;
 pub mod range;
@@ -20,3 +19,5 @@ pub mod versions;
 
 #[cfg(test)]
 mod tests;
+
+pub use types::procfile;

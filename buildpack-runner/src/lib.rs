@@ -32,7 +32,6 @@ pub mod core;
 mod failure;
 mod fetch;
 mod files;
-mod gzip;
 mod launch;
 pub mod limits;
 mod output;

@@ -13,8 +13,9 @@ use types::stack::{APP_UID, SlugLayer};
 
 use crate::failure::{Failure, FailureCode, at};
 use crate::files::{self, Entry};
-use crate::gzip::Gzip;
 use crate::limits::FILES_MAX;
+use api::build::Part;
+use image::gzip::Gzip;
 use types::units::format_size;
 
 /// Directories in which buildpacks install dependencies.
@@ -120,7 +121,8 @@ fn content(top: &Path, entries: &[Entry]) -> io::Result<String> {
 
 /// Write entries of `top` as a compressed tar, in the directory `name`.
 pub(crate) fn write(top: &Path, name: &str, entries: &[Entry], out: &mut dyn Write) -> io::Result<()> {
-    let mut tar = tar::Builder::new(Gzip::new(out));
+    let mut part = Part(out);
+    let mut tar = tar::Builder::new(Gzip::new(&mut part));
     let mut folder = header(&fs::symlink_metadata(top)?);
     folder.set_entry_type(tar::EntryType::Directory);
     folder.set_mode(0o755);
@@ -143,7 +145,8 @@ pub(crate) fn write(top: &Path, name: &str, entries: &[Entry], out: &mut dyn Wri
             }
         }
     }
-    tar.into_inner()?.finish()
+    tar.into_inner()?.finish()?;
+    part.finish()
 }
 
 fn header(meta: &fs::Metadata) -> tar::Header {

@@ -80,6 +80,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
             has(&datastore.app)
         }
         BackupObject::Formation(formation) => has(&formation.app),
+        BackupObject::Registries(record) => record.app.as_ref().is_some_and(has),
         BackupObject::AppNetwork { app, .. }
         | BackupObject::Repository { app, .. }
         | BackupObject::Task { app, .. } => has(app),

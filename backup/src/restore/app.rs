@@ -230,6 +230,7 @@ fn working_release(task: &Task<'_>, app: &App, id: &ReleaseId, objects: &[Backup
         files: Some(release.files),
         meta: release.meta,
         processes: release.processes,
+        created_at: release.created_at,
         description: format!("restore v{} with the current credentials", release.version),
         ..NewRelease::default()
     };

@@ -39,6 +39,7 @@ pub(crate) fn fingerprint(store: &StoreClient) -> Result<String> {
         objects::SSH_KEYS.prefix(),
         objects::TOKENS.prefix(),
         objects::SINKS.prefix(),
+        objects::REGISTRIES.prefix(),
         objects::SETTINGS.prefix(),
         objects::NETWORK.prefix(),
         objects::APP_NETWORKS.prefix(),

@@ -29,6 +29,34 @@ pub fn write_chunk(out: &mut dyn Write, chunk: &[u8]) -> io::Result<()> {
     out.write_all(chunk)
 }
 
+/// A writer of one part.
+#[expect(missing_debug_implementations, reason = "a writer has none")]
+pub struct Part<'a>(pub &'a mut dyn Write);
+
+impl Part<'_> {
+    /// End the part.
+    ///
+    /// # Errors
+    /// If the write fails.
+    pub fn finish(self) -> io::Result<()> {
+        write_chunk(self.0, &[])?;
+        self.0.flush()
+    }
+}
+
+impl Write for Part<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !bytes.is_empty() {
+            write_chunk(self.0, bytes)?;
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 /// Copy the next part.
 ///
 /// # Errors

@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer};
 use types::AppName;
 use types::access::{Role, Token};
 use types::app::{App, Artifact, Autoscale, Deployment, Formation, Release, SshKey};
+use types::compose::{ComposeEvent, ComposePlan, ComposeProject, ComposeStatus};
 use types::network::{AppNetwork, NetworkPolicy};
 use types::provider::{Provider, Resource};
 use types::resource_operation::ResourceOperation;
@@ -29,6 +30,7 @@ mod changes;
 mod datastores;
 mod events;
 mod flynns;
+mod images;
 mod imports;
 mod resource_operations;
 mod resources;
@@ -47,12 +49,17 @@ pub use bodies::{
 };
 
 pub use builds::{
-    Build, BuildCache, BuildEvent, BuildResult, BuildStatus, BuiltTree, Content, NewBuild, Repository, Stack,
+    Account, Build, BuildCache, BuildEvent, BuildResult, BuildStatus, BuiltTree, CachedStep, Content, NewBuild,
+    NewStep, Repository, Stack,
 };
 pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
 pub use datastores::{DatastoreChange, DatastoreLogin, DatastoreStatus, NewDatastore, Rows, Tool};
 pub use events::Event;
 pub use flynns::{Collected, DomainMigration, ExpandedFormation, TlsCertificate, WrittenJob, WrittenVolume};
+pub use images::{
+    AppImages, KnownRegistry, NewPull, PULL_JOB_ARGS, PullEvent, PullPolicy, Registries, RegistryAccess, RegistryLogin,
+    RegistryMirror, RegistryRecord, RegistrySettings,
+};
 pub use imports::{ImportPart, ImportRecord, ImportState, ImportWarning, Imported, NewImport};
 pub use resource_operations::{NewResourceOperation, OperationRecord};
 pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
@@ -98,6 +105,17 @@ endpoints! {
     IMPORT: post "/imports", Needs::Some(Role::AppAdmin), NewImport => Imported;
     /// Delete an app with its routes, formations, releases and jobs. It stays in the trash, unless the query `purge` is set.
     APP_DELETE: delete "/apps/:app" ["purge"], Needs::App(Role::AppAdmin), () => Deleted;
+
+    /// List the services of a Compose project.
+    COMPOSE: get "/compose/:project", Needs::Some(Role::AppRead), () => Vec<ComposeStatus>;
+    /// Validate a Compose project and list its differences from the cluster. Nothing is changed.
+    COMPOSE_PLAN: post "/compose/:project/plan", Needs::Some(Role::AppDeploy), ComposeProject => ComposePlan;
+    /// Apply the differences of a Compose project, and stream the progress. It continues without the client. Changes other
+    /// than releases and job counts need the role `app-admin`.
+    COMPOSE_UP: put "/compose/:project", Needs::Some(Role::AppDeploy), ComposeProject => Lines<ComposeEvent>;
+    /// Move the apps of a Compose project to the trash. Those with volumes or resources are only stopped, unless the query
+    /// `volumes` is set. With the query `dry_run`, nothing is changed.
+    COMPOSE_DOWN: delete "/compose/:project" ["volumes" "dry_run"], Needs::Some(Role::AppAdmin), () => ComposePlan;
 
     /// List the deleted apps, resources and volumes that the caller can undelete.
     TRASH: get "/trash", Needs::Some(Role::AppAdmin), () => Vec<TrashEntry>;
@@ -176,6 +194,31 @@ endpoints! {
     IMAGE_DELETE: delete "/images/:artifact", Needs::Some(Role::AppAdmin), () => Deleted;
     /// Announce layers that are about to be uploaded. Layers that no artifact ends up using are garbage-collected.
     IMAGE_LAYERS: post "/images/layers", Needs::Cluster, NewLayers => ();
+    /// List the images that names refer to in an app.
+    APP_IMAGES: get "/apps/:app/images", Needs::App(Role::AppDeploy), () => AppImages;
+    /// Resolve an image name for an app, and pull the image in a job of the app if needed. Streams progress, then the
+    /// image. Closing the connection cancels the pull.
+    IMAGE_PULL: post "/apps/:app/images", Needs::App(Role::AppDeploy), NewPull => Lines<PullEvent>;
+    /// Record that an app has used an image, which delays the image's removal.
+    IMAGE_USE: post "/apps/:app/images/:artifact/use", Needs::App(Role::AppDeploy), () => ();
+
+    /// List the cluster's registries and its mirror of Docker Hub. Passwords are never returned.
+    REGISTRIES: get "/registries", Needs::Some(Role::AppRead), () => Registries;
+    /// Store the settings of a registry, `HOST[:PORT][/PATH]`, for all apps. Every app can then pull with its login.
+    REGISTRY_SET: put "/registries/:registry", Needs::Cluster, RegistrySettings => Registries;
+    /// Remove the cluster's settings of a registry.
+    REGISTRY_DELETE: delete "/registries/:registry", Needs::Cluster, () => Registries;
+    /// Set or remove the mirror of Docker Hub.
+    REGISTRY_MIRROR_SET: put "/registry-mirror", Needs::Cluster, RegistryMirror => Registries;
+    /// List the registries of an app, and those of the cluster.
+    APP_REGISTRIES: get "/apps/:app/registries", Needs::App(Role::AppRead), () => Registries;
+    /// Store the settings of a registry for an app.
+    APP_REGISTRY_SET: put "/apps/:app/registries/:registry", Needs::App(Role::AppDeploy), RegistrySettings => Registries;
+    /// Remove an app's settings of a registry.
+    APP_REGISTRY_DELETE: delete "/apps/:app/registries/:registry", Needs::App(Role::AppDeploy), () => Registries;
+    /// Get the login with which an app pulls from a repository, `HOST[:PORT]/PATH`. Only for the git receiver: tokens
+    /// are refused.
+    REGISTRY_ACCESS: post "/apps/:app/registry-access", Needs::Cluster, String => RegistryAccess;
 
     /// List an app's formations.
     FORMATIONS: get "/apps/:app/formations", Needs::App(Role::AppRead), () => Vec<Formation>;
@@ -396,7 +439,7 @@ endpoints! {
     BUILD_CREATE: post "/apps/:app/builds", Needs::App(Role::AppDeploy), NewBuild => Lines<BuildEvent>;
     /// Build and deploy the tar or tar.gz archive in the body. `subject` describes it in the list of builds.
     /// Streams the output and ends with the result. A disconnect cancels the build, and the current release keeps running.
-    BUILD_UPLOAD: post "/apps/:app/builds/upload" ["subject" "no_cache" "update_buildpacks"], Needs::App(Role::AppDeploy), Raw => Lines<BuildEvent>;
+    BUILD_UPLOAD: post "/apps/:app/builds/upload" ["subject" "no_cache" "update_buildpacks" "settings" "release"], Needs::App(Role::AppDeploy), Raw => Lines<BuildEvent>;
     /// Get a finished build's output, with the values of config variables masked. `:build` is its ID or a prefix of it.
     BUILD_LOG: get "/apps/:app/builds/:build/log", Needs::App(Role::AppRead), () => Raw;
     /// Record a build. For the git receiver.

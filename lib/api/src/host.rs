@@ -48,6 +48,9 @@ pub const STACK_PRUNE: Endpoint<Vec<Digest>, ()> = Endpoint::post("/host/generat
 pub const LAYER_FETCH: Endpoint<(), ()> = Endpoint::put("/host/layers/:sha256");
 /// Fetch and unpack all layers of a job that will run here soon.
 pub const LAYERS_FETCH: Endpoint<JobLayers, ()> = Endpoint::post("/host/layers");
+/// Turn the changes of a build step that succeeded into a layer, once. The response is a part with the compressed tar (see
+/// [`crate::build`]), then a [`types::step::StepLayer`] or an error as JSON. Query: `limit`, the most bytes of files.
+pub const STEP_LAYER: Endpoint<(), Raw> = Endpoint::post("/host/jobs/:job/layer");
 /// Get the variables and files that configure package clients in build jobs. Query: `distribution`.
 pub const BUILD_SETTINGS: Endpoint<(), BuildSettings> = Endpoint::get("/host/build-settings");
 /// List the host's volumes. The query `sizes` adds their disk usage, and `app` filters by app id.

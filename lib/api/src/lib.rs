@@ -21,6 +21,7 @@ pub mod host;
 pub mod keyring;
 pub mod manifest;
 pub mod moment;
+pub mod next_release;
 pub mod objects;
 pub mod overview;
 pub mod paths;

@@ -24,6 +24,10 @@ pub const APPS: Table<App> = Table::new("objects/apps/");
 pub const APP_NAMES: Table<AppId> = Table::new("objects/app-names/");
 /// Artifacts, by id.
 pub const ARTIFACTS: Table<Artifact> = Table::new("objects/artifacts/");
+/// The time at which a build or a job last used an image, by artifact id, in Unix milliseconds.
+pub const IMAGE_USES: Table<u64> = Table::new("objects/image-uses/");
+/// The settings of registries, by app id or `cluster`. The row of a deleted app stays until its purge.
+pub const REGISTRIES: Table<crate::controller::RegistryRecord> = Table::new("objects/registries/");
 /// Releases, by id.
 pub const RELEASES: Table<Release> = Table::new("objects/releases/");
 /// Release ids, by app id and zero-padded version number.

@@ -2,7 +2,7 @@
 
 use rpc::endpoint::{Endpoint, Lines, Raw};
 
-use crate::controller::{BuildEvent, FOR_KEY, NewBuild};
+use crate::controller::{BuildEvent, FOR_KEY, NewBuild, NewPull, PullEvent};
 
 /// The service's name in the run directory.
 pub const SERVICE: &str = "gitd";
@@ -18,6 +18,9 @@ pub const BUILD: Endpoint<NewBuild, Lines<BuildEvent>> = Endpoint::post("/apps/:
 
 /// The controller's [`BUILD_UPLOAD`](crate::controller::BUILD_UPLOAD), forwarded in the same way.
 pub const UPLOAD: Endpoint<Raw, Lines<BuildEvent>> = Endpoint::post("/apps/:app/builds/upload");
+
+/// The controller's [`IMAGE_PULL`](crate::controller::IMAGE_PULL), forwarded in the same way.
+pub const PULL: Endpoint<NewPull, Lines<PullEvent>> = Endpoint::post("/apps/:app/images");
 
 /// The headers that carry a token. The receiver presents them on the controller's socket for network clients.
 pub const TOKEN_HEADERS: [&str; 2] = ["Authorization", "Auth-Key"];

@@ -11,6 +11,7 @@ use crate::access::Grant;
 use crate::flynn;
 use crate::id::{AppId, AppName, ArtifactId, DeploymentId, Digest, KeyId, ProcessType, ReleaseId, ServiceName};
 use crate::job::{HealthCheck, Resources};
+use crate::process::Overrides;
 use crate::retention::{Replaced, Retention};
 use crate::rollout::{Progress, Rollout};
 
@@ -166,7 +167,16 @@ pub struct Artifact {
     pub created_at: Option<String>,
 }
 
+/// The metadata key of an image that a push built. Its value is the path of the Dockerfile.
+pub const META_DOCKERFILE: &str = "dockerfile";
+
 impl Artifact {
+    /// Whether it is an image that was pulled or imported. One that a push built lasts only as long as its releases.
+    #[must_use]
+    pub fn is_named_image(&self) -> bool {
+        self.kind == ArtifactKind::Image && !self.meta.contains_key(META_DOCKERFILE)
+    }
+
     /// The layers stored in the blob store. Any layers below them are stack layers, which hosts build.
     #[must_use]
     pub fn own_layers(&self) -> &[Digest] {
@@ -235,7 +245,7 @@ pub struct Image {
     /// The number of the stop signal. Default: SIGTERM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<u8>,
-    /// The exposed TCP ports. The first one receives requests.
+    /// The exposed TCP ports, lowest first.
     #[serde(default)]
     pub ports: Vec<u16>,
     /// The user as the image names it, e.g. `node` or `1000:1000`. Empty for root, and for images that were stored without it.
@@ -259,6 +269,30 @@ pub struct Image {
     /// The image's labels.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub labels: Map,
+    /// The apps in which the name refers to this image. A caller that is limited to some apps always gets `apps`.
+    #[serde(default)]
+    pub scope: ImageScope,
+    /// The digest that its tag had in the registry, if that is an index of several platforms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index_digest: Option<Digest>,
+    /// The layers that change `/etc/passwd` or `/etc/group`, if known. The next version's user is resolved without reading the others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account_layers: Option<Vec<Digest>>,
+}
+
+/// The apps in which a name refers to an image, besides those that the image belongs to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ImageScope {
+    /// Stored without an app by a caller with access to all apps. The name holds wherever the caller may use the image.
+    #[default]
+    Operator,
+    /// Stored by such a caller for an app. A caller that may use the image can also deploy it to others, but their builds ignore it.
+    OperatorForApps,
+    /// No other apps.
+    Apps,
+    /// All apps, and every caller may use the image. Only cluster admins can store one.
+    Shared,
 }
 
 /// The health check of an image. A value of 0 means Docker's default.
@@ -302,6 +336,9 @@ impl Image {
             healthcheck: None,
             shell: Vec::new(),
             on_build: Vec::new(),
+            scope: ImageScope::Operator,
+            index_digest: None,
+            account_layers: None,
             labels: Map::new(),
         }
     }
@@ -366,6 +403,12 @@ pub struct ProcessSpec {
     /// The program and its arguments.
     #[serde(default)]
     pub args: Vec<String>,
+    /// Replacements for the image's entry point and command. They apply if `args`, which replaces both, is empty.
+    #[serde(default, skip_serializing_if = "Overrides::is_empty")]
+    pub overrides: Overrides,
+    /// The number of jobs when the process type is first deployed. Default: 1 for `web` in an app's first deployment, otherwise 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub initial_count: Option<u32>,
     /// Variables that override the release's.
     #[serde(default)]
     pub env: Map,
@@ -396,9 +439,22 @@ pub struct ProcessSpec {
     /// Graceful shutdown settings.
     #[serde(default, skip_serializing_if = "Stopping::is_usual")]
     pub stopping: Stopping,
+    /// Whether an image's entry point runs below an init process instead of as PID 1. Deploying an image sets it to false. If it
+    /// is absent, the job has an init, its port is the lowest exposed one, and the image's health check and volumes are ignored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub init: Option<bool>,
+    /// A health check that runs a command, for a process type whose first port has no check or that has no port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<HealthCheck>,
+    /// Whether the image's `HEALTHCHECK` applies. Default: only if the process type has a port and no check of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_check: Option<bool>,
     /// Linux capabilities in addition to the default set.
     #[serde(default)]
     pub linux_capabilities: Vec<String>,
+    /// The settings of a Compose service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container: Option<crate::container::Container>,
 }
 
 /// Graceful shutdown settings. A job is drained, sent its stop signal, and finally killed. Absent fields use the

@@ -149,6 +149,12 @@ impl VolumeName {
         VolumeName::parse(&format!("{BUILD_CACHE}{app}").to_ascii_lowercase())
     }
 
+    /// Whether it is a build cache, on any host.
+    #[must_use]
+    pub fn is_build_cache(&self) -> bool {
+        self.as_str().starts_with(BUILD_CACHE)
+    }
+
     /// The per-host instance of this volume on `host`.
     ///
     /// # Errors

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::fault::Fault;
 use crate::id::{AppId, AppName, Digest, JobId, ProcessType, ReleaseId, ServiceName, VolumeName};
 use crate::limit::AtLimit;
+use crate::step::BuildStep;
 
 /// The complete, self-contained specification that a host needs to run a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -68,6 +69,12 @@ pub struct JobSpec {
     /// The service that the job registers as, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<ServiceSpec>,
+    /// The health check of a job without a service. It runs a command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<HealthCheck>,
+    /// The settings with which the job runs an image as Docker does, if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<ImageRun>,
     /// Host ports forwarded to the job.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPort>,
@@ -92,6 +99,12 @@ pub struct JobSpec {
     /// Read-only files that the platform mounts in the job, e.g. the CA bundle and client settings of a build.
     #[serde(default)]
     pub files: Vec<FileMount>,
+    /// The settings of a Dockerfile's step, if the job is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<BuildStep>,
+    /// The settings of a Compose service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container: Option<crate::container::Container>,
     /// Precedence when a host restarts or is full; lower values come first. 0 is reserved for the platform.
     #[serde(default = "default_priority")]
     pub priority: u8,
@@ -122,6 +135,38 @@ pub enum Lifecycle {
     Service,
     /// A one-off job. It ends when it exits or its host is lost.
     Batch,
+}
+
+/// The settings of a job that runs an image as Docker does. Its new volumes start with the image's files, and `HOSTNAME` and `PORT` in
+/// its environment are kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ImageRun {
+    /// The job's PID 1.
+    pub first_process: FirstProcess,
+    /// Directories that are created if the image lacks them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub directories: Vec<String>,
+    /// The ports that the service may listen on, the most likely first. The job is up only when its host has chosen one. If this is
+    /// empty, the service's port is used without a look.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<u16>,
+    /// Whether the host may choose a port that is not in `ports`, because the image exposes none.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub any_port: bool,
+}
+
+/// The PID 1 of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum FirstProcess {
+    /// The platform's init, which forwards signals to the program and reaps orphans.
+    #[default]
+    Init,
+    /// The program.
+    Program,
+    /// The init if the job has a terminal, whose Ctrl-C the kernel would not deliver to most programs as PID 1. Otherwise the program.
+    InitWithTerminal,
 }
 
 /// The format of layer archives.
@@ -288,6 +333,17 @@ pub struct PublishedPort {
 pub const DYNO: &str = "DYNO";
 
 impl JobSpec {
+    /// The job's health check, if it has one.
+    #[must_use]
+    pub fn health_check(&self) -> Option<&HealthCheck> {
+        self.service.as_ref().map_or(self.check.as_ref(), |service| service.check.as_ref())
+    }
+
+    /// The layers of its root and of its mounts.
+    pub fn all_layers(&self) -> impl Iterator<Item = &Digest> {
+        self.layers.iter().chain(self.step.iter().flat_map(BuildStep::mounted_layers))
+    }
+
     /// The number in its [`DYNO`].
     #[must_use]
     pub fn dyno_number(&self) -> Option<u32> {
@@ -542,6 +598,9 @@ pub struct JobStatus {
     /// End time, in Unix milliseconds.
     #[serde(default)]
     pub ended_ms: u64,
+    /// The port that the host chose for the service of an image's job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chosen_port: Option<u16>,
     /// Whether the job's processes are frozen.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub paused: bool,

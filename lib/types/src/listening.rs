@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 /// Well-known ports of debuggers, databases and metrics. External requests are never routed to one automatically.
-const PRIVATE_PORTS: [u16; 15] =
+pub const PRIVATE_PORTS: [u16; 15] =
     [1234, 2345, 3306, 5005, 5432, 5678, 6060, 6379, 9090, 9100, 9222, 9229, 9464, 11211, 27017];
 
 /// Describe the mismatch between `port` and the sockets that a job listens on, with a fix. `None` if there is no

@@ -1,5 +1,6 @@
 //! Rollout settings and deployment progress.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
@@ -8,7 +9,7 @@ use core::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::id::ReleaseId;
+use crate::id::{ProcessType, ReleaseId};
 
 /// Deployment settings that supplement the strategy. A zero or empty value disables a setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -27,6 +28,9 @@ pub struct Rollout {
     /// from the strategy, so that any strategy can follow and older controllers can still read the app.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub canary: Vec<Trial>,
+    /// Whether an old and a new job may mount a volume at the same time. By default, a volume's only job stops before the next starts.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub share_volumes: bool,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
@@ -58,6 +62,9 @@ pub struct RolloutChange {
     /// Canary steps. An empty list disables the canary.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<Vec<Trial>>,
+    /// Whether an old and a new job may mount a volume at the same time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share_volumes: Option<bool>,
 }
 
 impl RolloutChange {
@@ -69,6 +76,7 @@ impl RolloutChange {
             settle_s: self.settle_s.unwrap_or(before.settle_s),
             limit_s: self.limit_s.unwrap_or(before.limit_s),
             canary: self.canary.clone().unwrap_or_else(|| before.canary.clone()),
+            share_volumes: self.share_volumes.unwrap_or(before.share_volumes),
         }
     }
 }
@@ -144,6 +152,18 @@ pub struct Progress {
     pub all_ms: u64,
     /// The phases so far, oldest first.
     pub phases: Vec<Phase>,
+    /// The job counts that were requested with the deployment.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub scale: BTreeMap<ProcessType, u32>,
+    /// The process types whose old job stops before the new one starts, because it is the only job of a volume.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub exclusive: BTreeSet<ProcessType>,
+    /// Human-readable warnings and choices, such as directories whose data is not persistent. A note may have several lines.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+    /// Human-readable next steps after a failure, if there are better ones than those of its error code.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub advice: Vec<String>,
 }
 
 impl Progress {

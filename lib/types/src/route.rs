@@ -206,6 +206,9 @@ pub struct Policy {
     /// The PROXY protocol version (1 or 2) used to pass the client's address to instances.
     #[serde(skip_serializing_if = "is_usual")]
     pub proxy_protocol: Option<u8>,
+    /// The port of the instances that a TCP route connects to. Default: the service's port.
+    #[serde(skip_serializing_if = "is_usual")]
+    pub target_port: Option<u16>,
     /// Other services that receive a share of the requests, in percent.
     #[serde(skip_serializing_if = "is_usual")]
     pub weights: BTreeMap<ServiceName, u8>,
@@ -270,6 +273,7 @@ impl Policy {
         let ranges = [
             ("proxy_protocol", self.proxy_protocol.map(u64::from), 1..=2),
             ("weights", Some(self.weights.values().copied().map(u64::from).sum()), 0..=100),
+            ("target_port", self.target_port.map(u64::from), 1..=65_535),
             ("rate", self.rate.map(u64::from), 1..=1_000_000),
             ("burst", self.burst.map(u64::from), 1..=1_000_000),
             ("concurrency", self.concurrency.map(u64::from), 1..=1_000_000),
@@ -301,6 +305,9 @@ impl Policy {
         }
         if self.weights.values().any(|percent| *percent == 0) {
             return invalid("weights", "must give each service at least 1 percent");
+        }
+        if self.target_port.is_some() && kind != RouteKind::Tcp {
+            return invalid("target_port", "applies only to TCP routes");
         }
         if self.burst.is_some() && self.rate.is_none() {
             return invalid("burst", "needs a rate");

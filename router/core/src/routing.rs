@@ -237,7 +237,10 @@ impl RoutingState {
     /// When no backend is available.
     pub fn open(&mut self, now: Instant, ask: BackendQuery<'_>) -> Result<Choice, Unroutable> {
         match self.choose(now, ask).and_then(|backend| self.balance.open(now, backend)) {
-            Some(choice) => Ok(choice),
+            Some(mut choice) => {
+                choice.addr.set_port(ask.route.policy.target_port.unwrap_or(choice.addr.port()));
+                Ok(choice)
+            }
             None if self.wanted.contains(&ask.route.service) => Err(Unroutable::Starting),
             None => Err(Unroutable::NoBackend),
         }

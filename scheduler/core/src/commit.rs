@@ -398,7 +398,12 @@ pub(crate) fn spec_bytes(spec: &JobSpec) -> usize {
         FileSource::Text(text) => text.len() + 100,
         FileSource::CaBundle => 100,
     });
-    1_000 + env + args + spec.layers.len() * 70 + files.sum::<usize>()
+    let directories = spec.image.iter().flat_map(|image| &image.directories).map(|path| path.len() + 3);
+    let check = match spec.health_check().map(|check| &check.kind) {
+        Some(types::job::CheckKind::Exec { args }) => args.iter().map(|arg| arg.len() + 3).sum(),
+        _ => 0,
+    };
+    1_000 + env + args + check + directories.sum::<usize>() + spec.layers.len() * 70 + files.sum::<usize>()
 }
 
 /// About how many bytes a step writes.

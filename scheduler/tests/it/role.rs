@@ -126,6 +126,7 @@ impl Cell {
             last_exit: None,
             started_ms: 1,
             ended_ms: 2,
+            chosen_port: None,
             paused: false,
             limits: Vec::new(),
         };
@@ -169,6 +170,8 @@ pub(crate) fn spec(app: &str, release: Option<&str>, process_type: &str, lifecyc
         resources: Resources::default(),
         volumes: Vec::new(),
         service: None,
+        check: None,
+        image: None,
         published: Vec::new(),
         capabilities: Vec::new(),
         stdio: Stdio::Log,
@@ -177,6 +180,8 @@ pub(crate) fn spec(app: &str, release: Option<&str>, process_type: &str, lifecyc
         grace_ms: 0,
         drain_ms: 0,
         files: Vec::new(),
+        step: None,
+        container: None,
         priority: 50,
         meta: BTreeMap::new(),
     }

@@ -129,6 +129,8 @@ pub enum BackupObject {
         /// The repository.
         repository: Box<super::Repository>,
     },
+    /// The registries of an app or of the cluster.
+    Registries(super::RegistryRecord),
     /// A log sink.
     Sink(Sink),
     /// An SSH key.

@@ -128,6 +128,9 @@ pub struct HowToDeploy {
     /// Rollout settings that supplement the strategy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollout: Option<RolloutChange>,
+    /// Job counts for the new release. Other process types keep theirs.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_null")]
+    pub scale: BTreeMap<ProcessType, u32>,
 }
 
 /// A request to create an artifact.
@@ -404,6 +407,9 @@ pub struct Job {
     /// The number of in-place restarts.
     #[serde(default)]
     pub restarts: u32,
+    /// The port that the job's host chose for requests, if the job runs an image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chosen_port: Option<u16>,
     /// Whether the job is paused. A paused job is not `up`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
@@ -501,6 +507,9 @@ pub struct NewJob {
     pub files: Vec<FileMount>,
     /// The platform files to mount in the job. `sockets` is rejected.
     pub platform: PlatformAccess,
+    /// Run a step of a Dockerfile instead of a release or artifacts. It needs the role `cluster-admin`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<super::NewStep>,
     /// Flynn's profiles of host privileges. Not supported.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "or_null")]
     pub profiles: Vec<String>,

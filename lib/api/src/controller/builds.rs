@@ -41,7 +41,7 @@ pub enum BuildStatus {
     /// Building or deploying.
     #[default]
     Running,
-    /// The release was deployed.
+    /// The release was deployed. If the build has no `version`, only its artifact was requested.
     Deployed,
     /// The build or its deployment failed.
     Failed,
@@ -78,6 +78,9 @@ pub struct BuildResult {
     pub build: Build,
     /// The cause of the failure; null if the build was deployed.
     pub error: Option<ApiError>,
+    /// The artifact, if the build was asked for nothing more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub artifact: Option<types::ArtifactId>,
 }
 
 /// An app's git repository, and the state carried from one push to the next.
@@ -101,8 +104,65 @@ pub struct Repository {
     pub layers: Vec<Layer>,
     /// The saved build cache.
     pub cache: Option<BuildCache>,
+    /// The results of Dockerfile steps, most recently used first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<CachedStep>,
     /// The last build, if nothing about the app was changed while it ran.
     pub built: Option<BuiltTree>,
+}
+
+impl Repository {
+    /// All blobs that it refers to.
+    pub fn blobs(&self) -> impl Iterator<Item = &Digest> {
+        self.packs.iter().map(|pack| &pack.digest).chain(self.cache_blobs())
+    }
+
+    /// The blobs of its build cache and its layer cache.
+    pub fn cache_blobs(&self) -> impl Iterator<Item = &Digest> {
+        let layers = self.steps.iter().filter_map(|step| step.layer.as_ref());
+        self.cache.iter().map(|cache| &cache.content).chain(layers).map(|content| &content.digest)
+    }
+}
+
+/// The result of a step of a Dockerfile.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CachedStep {
+    /// The SHA-256 of the step's inputs, including all earlier steps.
+    pub key: Digest,
+    /// The identity of the result, which the keys of later steps include.
+    pub state: Digest,
+    /// The layer, unless the step changed no file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layer: Option<Content>,
+    /// The stage's last `USER`, as the files after this step define it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<Account>,
+}
+
+/// A user of an image, with its ids.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Account {
+    /// The argument of `USER`.
+    pub user: String,
+    /// The user id.
+    pub uid: u32,
+    /// The group id.
+    pub gid: u32,
+    /// Supplementary group ids.
+    pub groups: Vec<u32>,
+    /// The home directory.
+    pub home: String,
+}
+
+/// A request to run a step of a Dockerfile.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct NewStep {
+    /// The image layers of the root file system, lowest first.
+    pub layers: Vec<Digest>,
+    /// The step's network and mounts.
+    pub settings: types::step::BuildStep,
 }
 
 /// A blob in the blob store.

@@ -82,6 +82,9 @@ pub struct Plan {
     pub strategy: Strategy,
     /// The job counts at each step if every job comes up, starting with the current counts.
     pub steps: Vec<PlanStep>,
+    /// The warnings that the deployment would print.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// The job counts at one step of a deployment.

@@ -143,6 +143,7 @@ impl ClaimEntry {
             last_exit: None,
             started_ms: self.started_ms,
             ended_ms: self.ended_ms,
+            chosen_port: None,
             paused: false,
             limits: Vec::new(),
         })

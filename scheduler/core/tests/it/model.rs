@@ -231,6 +231,8 @@ pub(crate) fn spec(app: &str, release: Option<&str>, process_type: &str, lifecyc
         resources: Resources::default(),
         volumes: Vec::new(),
         service: None,
+        check: None,
+        image: None,
         published: Vec::new(),
         capabilities: Vec::new(),
         stdio: Stdio::Log,
@@ -239,6 +241,8 @@ pub(crate) fn spec(app: &str, release: Option<&str>, process_type: &str, lifecyc
         grace_ms: 0,
         drain_ms: 0,
         files: Vec::new(),
+        step: None,
+        container: None,
         priority: if lifecycle == Lifecycle::System { 0 } else { 50 },
         meta: BTreeMap::new(),
     }
@@ -287,6 +291,7 @@ pub(crate) fn status(job: &JobId, state: JobState, started_ms: u64, ended_ms: u6
         last_exit: None,
         started_ms,
         ended_ms,
+        chosen_port: None,
         paused: false,
         limits: Vec::new(),
     }

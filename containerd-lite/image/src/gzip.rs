@@ -3,7 +3,6 @@
 use std::io::{self, Write};
 use std::num::NonZero;
 
-use api::build::write_chunk;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
@@ -13,24 +12,27 @@ const BLOCK_BYTES: usize = 1 << 20;
 /// Beyond this the way to the blob store is slower than compression.
 const THREADS_MAX: usize = 8;
 
-/// A writer that compresses one part of a build's output.
-pub(crate) struct Gzip<'a> {
+/// A writer that compresses a layer.
+#[expect(missing_debug_implementations, reason = "a writer has none")]
+pub struct Gzip<'a> {
     out: &'a mut dyn Write,
     plain: Vec<u8>,
     batch_bytes: usize,
 }
 
 impl<'a> Gzip<'a> {
-    pub(crate) fn new(out: &'a mut dyn Write) -> Gzip<'a> {
+    /// Compresses into `out`.
+    pub fn new(out: &'a mut dyn Write) -> Gzip<'a> {
         let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
         Gzip { out, plain: Vec::new(), batch_bytes: threads * BLOCK_BYTES }
     }
 
-    /// End the part.
-    pub(crate) fn finish(mut self) -> io::Result<()> {
-        self.flush()?;
-        write_chunk(self.out, &[])?;
-        self.out.flush()
+    /// Writes the last blocks.
+    ///
+    /// # Errors
+    /// If the write fails.
+    pub fn finish(mut self) -> io::Result<()> {
+        self.flush()
     }
 }
 
@@ -54,7 +56,7 @@ impl Write for Gzip<'_> {
         std::thread::scope(|scope| {
             let start = |block| os::thread::scoped(scope, "gzip", move || member(block));
             let threads = self.plain.chunks(BLOCK_BYTES).map(start).collect::<io::Result<Vec<_>>>()?;
-            threads.into_iter().try_for_each(|thread| write_chunk(self.out, &thread.join().expect("a panic aborts")?))
+            threads.into_iter().try_for_each(|thread| self.out.write_all(&thread.join().expect("a panic aborts")?))
         })?;
         self.plain.clear();
         Ok(())

@@ -1,9 +1,11 @@
 //! The Procfile parser: one `type: command` per line.
 
-use std::collections::BTreeMap;
-use std::fmt;
+use alloc::borrow::ToOwned;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use core::fmt;
 
-use types::ProcessType;
+use crate::ProcessType;
 
 /// The reason that a line is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,115 @@
+use serde_json::{Value, json};
+
+use super::*;
+
+fn from<T: serde::de::DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+fn artifact(entrypoint: &str) -> Artifact {
+    let digest = "0".repeat(64);
+    let image = json!({ "name": "a:1", "digest": digest, "entrypoint": [entrypoint], "command": ["--help"], "volumes": ["/data"] });
+    from(json!({ "id": "one", "type": "image", "layers": [], "image": image }))
+}
+
+fn deployed(mut new: NewRelease, before: Option<ArtifactKind>, settings: Value) -> Result<NewRelease, ApiError> {
+    deploy_image(&mut new, before, "a:1", &artifact("/entry"), &from(settings)).map(|()| new)
+}
+
+fn kind(name: &str) -> ProcessType {
+    name.parse().unwrap()
+}
+
+#[test]
+fn arguments_follow_the_entry_point_of_a_newer_image() {
+    let settings = json!({ "main": { "overrides": { "command": ["server"] } } });
+    let mut new = deployed(NewRelease::default(), None, settings).unwrap();
+    let newer = artifact("/newer");
+    deploy_image(&mut new, Some(ArtifactKind::Image), "a:2", &newer, &Settings::default()).unwrap();
+    assert_eq!(new.processes[&web()].command_line(newer.image.as_ref()), ["/newer", "server"]);
+}
+
+#[test]
+fn settings_before_the_first_deployment_are_kept_and_those_of_a_slug_are_not() {
+    let mut new = NewRelease::default();
+    process(&mut new, &kind("worker")).unwrap().initial_count = Some(2);
+    process(&mut new, &web()).unwrap().ports = from(json!([{ "port": 3000 }]));
+    assert_eq!(deployed(new.clone(), None, json!({})).unwrap().processes, new.processes);
+    let after_slug = deployed(new, Some(ArtifactKind::Slug), json!({})).unwrap();
+    assert_eq!(after_slug.processes, [(web(), ProcessSpec::default())].into());
+}
+
+#[test]
+fn worker_replaces_web_and_takes_its_volumes() {
+    let spec = json!({ "ports": [{ "port": 80 }], "volumes": [{ "path": "/data" }], "resources": { "pids": 9 } });
+    let new = NewRelease { processes: from(json!({ "web": spec })), ..NewRelease::default() };
+    let new = deployed(new, None, json!({ "main_type": "worker", "replaces_web": true })).unwrap();
+    let worker = &new.processes[&kind("worker")];
+    assert_eq!((new.processes.len(), worker.ports.len(), worker.initial_count), (1, 0, Some(1)));
+    assert_eq!((worker.volumes[0].name.as_deref(), worker.resources.pids), (Some("web-0"), Some(9)));
+    let new = deployed(new, Some(ArtifactKind::Image), json!({ "main": { "init": true } })).unwrap();
+    assert_eq!((new.processes.len(), new.processes[&kind("worker")].init), (1, Some(true)));
+}
+
+#[test]
+fn check_moves_with_the_first_port() {
+    let settings = json!({ "main": { "ports": [{ "port": 80, "host_port": 8000 }], "start_timeout_ms": 5 } });
+    let new = deployed(NewRelease::default(), None, settings).unwrap();
+    let new = deployed(new, None, json!({ "main": { "ports": [{ "port": 81 }] } })).unwrap();
+    let [port] = new.processes[&web()].ports.as_slice() else { panic!("{new:?}") };
+    assert_eq!((port.port, port.host_port, port.check.as_ref().unwrap().start_timeout_ms), (81, None, 5));
+}
+
+#[test]
+fn settings_that_fit_nothing_are_refused() {
+    let two = NewRelease { processes: from(json!({ "a": {}, "b": {} })), ..NewRelease::default() };
+    for (new, settings, text) in [
+        (NewRelease::default(), json!({ "counts": { "wrker": 1 } }), "\"wrker\" not found"),
+        (NewRelease::default(), json!({ "main": { "start_timeout_ms": 5 } }), "needs a port"),
+        (two, json!({ "main": { "init": true } }), "the app has a, b"),
+    ] {
+        let error = deployed(new, None, settings).unwrap_err();
+        assert!(error.message.contains(text), "{error}");
+    }
+}
+
+#[test]
+fn build_keeps_the_commands_and_types_that_users_chose() {
+    let custom = json!({ "overrides": { "command": ["mine"] } });
+    let processes = json!({ "web": custom, "extra": custom, "plain": {}, "gone": { "args": ["old"] } });
+    let current: Release = from(json!({ "id": "r", "app_id": "a", "processes": processes }));
+    let built = |current: &Release, web: Value, before, after| {
+        let mut processes: Processes = from(json!({ "web": web }));
+        carry_over(&mut processes, current, before, after);
+        let line = |(kind, spec): (&ProcessType, &ProcessSpec)| format!("{kind}={}", spec.command_line(None).concat());
+        Vec::from_iter(processes.iter().map(line)).join(" ")
+    };
+    let declared = json!({ "args": ["procfile"], "overrides": { "command": ["mine"] } });
+    assert_eq!(built(&current, declared.clone(), None, ArtifactKind::Slug), "extra=mine web=mine");
+    assert_eq!(built(&current, declared.clone(), None, ArtifactKind::Image), "extra=mine plain= web=mine");
+    assert_eq!(built(&current, declared, Some(ArtifactKind::Image), ArtifactKind::Slug), "web=procfile");
+    let worker: Release = from(json!({ "id": "r", "app_id": "a", "processes": { "worker": {} } }));
+    assert_eq!(built(&worker, json!({}), Some(ArtifactKind::Image), ArtifactKind::Image), "worker=");
+}
+
+#[test]
+fn applying_any_settings_twice_changes_nothing() {
+    let parts = [
+        ("main_type", json!("worker")),
+        ("main", json!({ "ports": [{ "port": 1 }, { "port": 2 }], "volumes": { "/data/": null, "/b": "b" } })),
+        ("main", json!({ "overrides": { "entrypoint": [] }, "volumes": { "/data": "other" } })),
+        ("others", json!({ "clock": { "overrides": { "command": ["tick"] } }, "release": {} })),
+        ("counts", json!({ "clock": 2 })),
+        ("persists_volumes", json!(true)),
+    ];
+    let mut rng = stdx::Rng::new(3);
+    let mut new = NewRelease::default();
+    for round in 0..500 {
+        let chosen = parts.iter().filter(|_| rng.chance(1, 3));
+        let settings = Value::Object(chosen.map(|(name, value)| ((*name).to_owned(), value.clone())).collect());
+        let start = if round % 4 == 0 { NewRelease::default() } else { new.clone() };
+        let Ok(once) = deployed(start, None, settings.clone()) else { continue };
+        assert_eq!(deployed(once.clone(), Some(ArtifactKind::Image), settings.clone()).unwrap(), once, "{settings}");
+        new = once;
+    }
+}

@@ -1,0 +1,273 @@
+//! Compose projects: the request that deploys one, its plan, and the metadata that ties its apps together.
+//!
+//! A project has no record of its own. It consists of the apps whose metadata names it, one for each service.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::app::{ImageHealthcheck, Map, Stopping};
+use crate::id::{AppName, ArtifactId, Digest, ReleaseId};
+use crate::job::Resources;
+
+/// The metadata key of an app with the name of its project.
+pub const META_PROJECT: &str = "compose.project";
+
+/// The metadata key of an app, and of its releases, with the name of its service.
+pub const META_SERVICE: &str = "compose.service";
+
+/// The metadata key of an app with the host names that its jobs resolve: `NAME=SERVICE`, separated by spaces. `SERVICE` is a name in
+/// service discovery, or `leader.` and such a name.
+pub const META_HOSTS: &str = "compose.hosts";
+
+/// The entries of [`META_HOSTS`] in an app's metadata.
+pub fn hosts(meta: &Map) -> impl Iterator<Item = (&str, &str)> {
+    meta.get(META_HOSTS).into_iter().flat_map(|text| text.split(' ')).filter_map(|entry| entry.split_once('='))
+}
+
+/// The desired state of a Compose project.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ComposeProject {
+    /// The services, by name.
+    pub services: BTreeMap<String, ComposeService>,
+    /// The services that the files define and the profiles leave out. Their apps are left as they are.
+    pub disabled: BTreeSet<String>,
+    /// The services to replace with managed resources. A service that was replaced before stays so.
+    pub managed: BTreeSet<String>,
+    /// Whether to remove the apps of services that the files do not define. Otherwise they keep running.
+    pub remove_orphans: bool,
+}
+
+/// One service of a Compose project.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ComposeService {
+    /// The name of the image.
+    pub image: String,
+    /// The stored image, or the result of the build. Absent while the client has yet to pull or build it.
+    pub artifact: Option<ArtifactId>,
+    /// The build of the image.
+    pub build: Option<ComposeBuild>,
+    /// The entry point, instead of the image's.
+    pub entrypoint: Option<Vec<String>>,
+    /// The arguments, instead of the image's.
+    pub command: Option<Vec<String>>,
+    /// The variables.
+    pub environment: Map,
+    /// The TCP ports of `ports`.
+    pub ports: Vec<ComposePort>,
+    /// The TCP ports of `expose`.
+    pub expose: Vec<u16>,
+    /// The persistent volumes.
+    pub volumes: Vec<ComposeVolume>,
+    /// The files and directories to mount.
+    pub files: Option<ComposeFiles>,
+    /// The secrets, as a map from path to content.
+    pub secrets: Map,
+    /// File systems in memory, as a map from path to size in bytes.
+    pub tmpfs: BTreeMap<String, u64>,
+    /// The services that are deployed first.
+    pub depends_on: BTreeMap<String, ComposeDependency>,
+    /// The networks to join, each with the service's aliases on it.
+    pub networks: BTreeMap<String, Vec<String>>,
+    /// Further names under which this service reaches others, as a map from name to service.
+    pub links: Map,
+    /// A further name of this service on all of its networks.
+    pub container_name: Option<String>,
+    /// The host name of its jobs, which is also a name on all of its networks.
+    pub hostname: Option<String>,
+    /// Changes to the image's health check. An empty `test` or a value of 0 keeps the image's, and the test `NONE` disables it.
+    pub healthcheck: ImageHealthcheck,
+    /// The number of jobs. Default: 1.
+    pub replicas: Option<u32>,
+    /// The limits.
+    pub resources: Resources,
+    /// Whether the restart policy is `no`.
+    pub never_restarts: bool,
+    /// The user, as `USER` or `USER:GROUP`.
+    pub user: Option<String>,
+    /// The working directory.
+    pub working_dir: Option<String>,
+    /// Whether an init runs as PID 1.
+    pub init: bool,
+    /// The stop signal and the grace period.
+    pub stopping: Stopping,
+}
+
+/// The build of a service's image.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ComposeBuild {
+    /// A digest of the context and the settings. The image is built again when it changes.
+    pub digest: String,
+    /// The config variables with the build's settings.
+    pub settings: Map,
+    /// The secrets of the build, by id.
+    pub secrets: Map,
+}
+
+/// A TCP port of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ComposePort {
+    /// The port that the service listens on.
+    pub target: u16,
+    /// The preferred port of a TCP route.
+    pub published: Option<u16>,
+    /// Whether the port is bound to a loopback address, so that it gets no route.
+    pub is_private: bool,
+    /// The application protocol, such as `http`. Default: guessed from the port's number.
+    pub app_protocol: Option<String>,
+}
+
+/// A persistent volume of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ComposeVolume {
+    /// The volume's name in the project, or the relative path of a directory, which starts with `./`. Absent for a volume that only
+    /// this service uses.
+    pub source: Option<String>,
+    /// The mount path.
+    pub path: String,
+    /// Whether writes are forbidden.
+    pub read_only: bool,
+}
+
+/// Files and directories that are mounted read-only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ComposeFiles {
+    /// An uploaded layer with the entries `.slipway-mounts/0`, `.slipway-mounts/1` and so on.
+    pub layer: Digest,
+    /// The layer's size in bytes.
+    pub size: u64,
+    /// The mount path of each entry.
+    pub paths: Vec<String>,
+}
+
+/// A dependency on another service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ComposeDependency {
+    /// Whether the other service must exit with status 0. Otherwise it must be up.
+    pub completes: bool,
+    /// Whether this service is deployed even if the other one fails.
+    pub optional: bool,
+    /// Whether this service restarts after each new release of the other one.
+    pub restart: bool,
+}
+
+/// The planned or completed changes to a project.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ComposePlan {
+    /// The project's name.
+    pub project: String,
+    /// The services, each after those that it depends on.
+    pub services: Vec<ComposeChange>,
+}
+
+/// The change to one service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeChange {
+    /// The service's name.
+    pub service: String,
+    /// The name of its app.
+    pub app: AppName,
+    /// The kind of change.
+    pub action: ComposeAction,
+    /// The parts that differ, such as `image` or `environment PORT`. Values of variables are never included.
+    #[serde(default)]
+    pub changes: Vec<String>,
+    /// The ways in which the service differs from a container under Docker Compose.
+    #[serde(default)]
+    pub notes: Vec<String>,
+    /// Whether the service is, or will be, a managed resource, so that it needs no image.
+    #[serde(default)]
+    pub managed: bool,
+}
+
+/// The kind of a service's change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ComposeAction {
+    /// Its app is created and deployed.
+    Create,
+    /// A new release replaces its jobs.
+    Deploy,
+    /// Its routes, names or job count change, and running jobs are not restarted.
+    Update,
+    /// Nothing changes.
+    Unchanged,
+    /// The files do not define it, and it keeps running.
+    Orphan,
+    /// Its jobs stop, and its app stays because it holds data.
+    Stop,
+    /// Its app moves to the trash.
+    Remove,
+}
+
+/// One line of the response to a deployment of a project.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ComposeEvent {
+    /// A step has started or ended. An empty text is a keep-alive.
+    Progress {
+        /// The service.
+        service: String,
+        /// A human-readable description.
+        text: String,
+    },
+    /// The last line if images must be built first, by service. The client builds them and repeats the request with their artifacts.
+    Builds(BTreeMap<String, ComposeBuildOrder>),
+    /// The last line after a success.
+    Done(Vec<ComposeStatus>),
+}
+
+/// A build that the client must run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeBuildOrder {
+    /// The app to build for.
+    pub app: AppName,
+    /// An undeployed release whose config variables are the build's settings and secrets.
+    pub release: ReleaseId,
+}
+
+/// The state of one service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeStatus {
+    /// The service's name.
+    pub service: String,
+    /// The name of its app.
+    pub app: AppName,
+    /// `running`, `degraded`, `deploying`, `completed`, `managed`, `stopped` or `not deployed`.
+    pub state: String,
+    /// The name of the image, or of the provider of a managed resource.
+    #[serde(default)]
+    pub image: String,
+    /// The number of the current release; 0 without one.
+    #[serde(default)]
+    pub version: u64,
+    /// The number of jobs that are up.
+    #[serde(default)]
+    pub up: u32,
+    /// The desired number of jobs.
+    #[serde(default)]
+    pub desired: u32,
+    /// The public addresses: URLs, and `tcp://HOST:PORT` for TCP routes.
+    #[serde(default)]
+    pub addresses: Vec<ComposeAddress>,
+}
+
+/// A public address of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeAddress {
+    /// The URL.
+    pub url: String,
+    /// The port of the service that it leads to.
+    pub target: u16,
+}

@@ -1,0 +1,63 @@
+//! The settings of a container that a Compose service has beyond those of an ordinary process type.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::id::AppId;
+
+/// The metadata key of an artifact whose only layer holds the files of [`Container::mounts`].
+pub const META_FILES: &str = "compose.files";
+
+/// The directory in that layer whose entries `0`, `1` and so on are mounted.
+pub const FILES_DIR: &str = ".slipway-mounts";
+
+/// Runs a process type as Docker runs a container: the platform does not set `PORT`, all users of the job can read the files of
+/// config variables, and a release command gets its volumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Container {
+    /// The user, instead of the image's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<RunAs>,
+    /// The working directory, instead of the image's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub working_dir: Option<String>,
+    /// The host name of every job. Default: the process type and the job's id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
+    /// The paths at which the entries of the release's second artifact are mounted, read-only and in their order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mounts: Vec<String>,
+    /// File systems in memory, as a map from path to size in bytes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tmpfs: BTreeMap<String, u64>,
+    /// The paths of the volumes that are mounted read-only.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub read_only: BTreeSet<String>,
+    /// The volumes that belong to another app of the project, as a map from volume name to that app.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub volume_owners: BTreeMap<String, AppId>,
+    /// Whether the health check only delays the start: the job is up when the check passes or its start timeout expires.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub check_is_optional: bool,
+}
+
+/// A user, resolved with the accounts of an image.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RunAs {
+    /// The user as it was given: `USER` or `USER:GROUP`, with names or numbers.
+    pub name: String,
+    /// The user id.
+    pub uid: u32,
+    /// The group id.
+    pub gid: u32,
+    /// Supplementary group ids.
+    pub groups: Vec<u32>,
+    /// The home directory, which is the default of `HOME`.
+    pub home: String,
+}
