@@ -275,6 +275,7 @@ pub(crate) enum Sent<'a> {
     Root,
     Bind { source: &'a Path, ownership: crate::Ownership },
     Text(&'a crate::TextFile),
+    Subtree { tree: &'a Root, path: &'a Path },
     Uncovered(&'a Path),
 }
 
@@ -319,6 +320,10 @@ pub(crate) fn plan<'a>(spec: &'a Spec, stdio: StdioPlan, facts: &Facts<'_>) -> (
             MountKind::Cgroup => cgroup_step(spec, facts, target, attributes),
             MountKind::Bind { source, ownership } => {
                 sent.push(Sent::Bind { source, ownership: *ownership });
+                Step::Bind { target, attributes, fd: sent.len() - 1 }
+            }
+            MountKind::Subtree { tree, path } => {
+                sent.push(Sent::Subtree { tree, path });
                 Step::Bind { target, attributes, fd: sent.len() - 1 }
             }
             MountKind::Text(file) => {

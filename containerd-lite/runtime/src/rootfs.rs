@@ -54,7 +54,8 @@ pub(crate) fn detach_all(spec: &Spec, wanted: &[Sent<'_>], ids: &Ids<'_>) -> Res
     wanted
         .iter()
         .map(|one| match one {
-            Sent::Root => root(spec, ids),
+            Sent::Root => root(&spec.root, ids),
+            Sent::Subtree { tree, path } => subtree(tree, path, ids),
             Sent::Bind { source, ownership } => bind(source, *ownership, ids),
             Sent::Uncovered(path) => uncovered(path).map_err(step("mount an uncovered copy of /proc or /sys")),
             Sent::Text(_) => texts.next().ok_or_else(|| step("find a file in memory")(libc_error(libc::EBADF))),
@@ -92,8 +93,20 @@ fn text_files(files: &[&TextFile], ids: &Ids<'_>) -> io::Result<Vec<OwnedFd>> {
     })
 }
 
-fn root(spec: &Spec, ids: &Ids<'_>) -> Result<OwnedFd, CreateError> {
-    let mount = match &spec.root {
+/// A mount of `path` in `tree`.
+fn subtree(tree: &Root, path: &Path, ids: &Ids<'_>) -> Result<OwnedFd, CreateError> {
+    let whole = root(tree, ids)?;
+    let part = in_private_mounts(|| {
+        // Older kernels cannot clone part of a detached mount.
+        sys::move_mount(whole.as_fd(), open_path(Path::new("/sys"))?.as_fd())?;
+        let found = crate::stage::open_in_root(whole.as_fd(), path)?;
+        sys::open_tree(found.as_fd(), c"", Recursion::One)
+    });
+    part.map_err(|source| CreateError::Open { path: path.to_owned(), source })
+}
+
+fn root(root: &Root, ids: &Ids<'_>) -> Result<OwnedFd, CreateError> {
+    let mount = match root {
         Root::Dir { path, ownership } => bind(path, *ownership, ids)?,
         Root::Overlay { layers, upper: Upper::None, ownership } if layers.len() == 1 => {
             bind(&layers[0], *ownership, ids)?
@@ -103,7 +116,7 @@ fn root(spec: &Spec, ids: &Ids<'_>) -> Result<OwnedFd, CreateError> {
         Root::Empty { .. } => return Err(step("attach")(io::Error::from_raw_os_error(libc::EINVAL))),
     };
     let mut restrictions = sys::MOUNT_ATTR_NODEV;
-    if matches!(spec.root, Root::Overlay { upper: Upper::None, .. }) {
+    if matches!(root, Root::Overlay { upper: Upper::None, .. }) {
         restrictions |= sys::MOUNT_ATTR_RDONLY;
     }
     sys::mount_restrict(mount.as_fd(), restrictions, Recursion::One).map_err(step("restrict"))?;
@@ -128,6 +141,7 @@ struct Changes {
     upper: OwnedFd,
     work: OwnedFd,
     place: UpperLocation,
+    is_self_contained: bool,
 }
 
 /// The location of the two directories, for a kernel that accepts only paths in the caller's mount namespace.
@@ -198,6 +212,11 @@ fn overlay_of(layers: &[OwnedFd], changes: Option<&Changes>, how: Layers) -> io:
             }
         }
     }
+    if changes.is_some_and(|changes| changes.is_self_contained) {
+        for feature in [c"metacopy", c"redirect_dir", c"index"] {
+            sys::fsconfig_string(context, feature, c"off")?;
+        }
+    }
     if changes.is_some() {
         // No fsync on unmount: upper belongs to one run and is thrown away after a crash anyway.
         sys::fsconfig_flag(context, c"volatile")?;
@@ -247,9 +266,10 @@ fn in_private_mounts<T: Send>(body: impl FnOnce() -> io::Result<T> + Send) -> io
 }
 
 fn changes(upper: &Upper, ids: &Ids<'_>) -> Result<Option<Changes>, CreateError> {
+    let is_self_contained = matches!(upper, Upper::SelfContained { .. });
     match upper {
         Upper::None => Ok(None),
-        Upper::Dirs { upper, work } => {
+        Upper::Dirs { upper, work } | Upper::SelfContained { upper, work } => {
             if work.join("work/incompat/volatile").exists() {
                 return Err(CreateError::StaleWork { work: work.clone() });
             }
@@ -257,7 +277,7 @@ fn changes(upper: &Upper, ids: &Ids<'_>) -> Result<Option<Changes>, CreateError>
             let open =
                 |path: &PathBuf| open_path(path).map_err(|source| CreateError::Open { path: path.clone(), source });
             let place = UpperLocation::Paths(upper.clone(), work.clone());
-            Ok(Some(Changes { upper: open(upper)?, work: open(work)?, place }))
+            Ok(Some(Changes { upper: open(upper)?, work: open(work)?, place, is_self_contained }))
         }
         Upper::Memory { size_bytes } => memory_changes(*size_bytes, ids).map(Some).map_err(step("memory")),
     }
@@ -283,7 +303,7 @@ fn memory_changes(size_bytes: u64, ids: &Ids<'_>) -> io::Result<Changes> {
     let (uid, gid) = (nix::unistd::Uid::from_raw(root), nix::unistd::Gid::from_raw(root));
     let flags = nix::fcntl::AtFlags::empty();
     nix::unistd::fchownat(&memory, "upper", Some(uid), Some(gid), flags)?;
-    Ok(Changes { upper, work, place: UpperLocation::Memory(memory) })
+    Ok(Changes { upper, work, place: UpperLocation::Memory(memory), is_self_contained: false })
 }
 
 fn open_path(path: &Path) -> io::Result<OwnedFd> {

@@ -103,6 +103,14 @@ pub enum Upper {
         /// Scratch space of overlayfs.
         work: PathBuf,
     },
+    /// Like `Dirs`, but `upper` describes all changes by itself, whatever the kernel's defaults are: it has whole files and no
+    /// redirects. It can be read as a layer afterwards.
+    SelfContained {
+        /// The directory that receives the changes.
+        upper: PathBuf,
+        /// An empty directory on the same file system.
+        work: PathBuf,
+    },
     /// Stored in memory, and discarded with the container.
     Memory {
         /// Its size limit.
@@ -170,6 +178,13 @@ pub enum MountKind {
     },
     /// An in-memory file, discarded with the container.
     Text(TextFile),
+    /// A file or a directory of an untrusted tree, with mapped ownership. Links in `path` never lead out of the tree.
+    Subtree {
+        /// The tree: a directory or an overlay.
+        tree: Root,
+        /// The path in it.
+        path: PathBuf,
+    },
 }
 
 /// A file that exists only in memory, such as a password file.

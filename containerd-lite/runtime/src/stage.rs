@@ -8,6 +8,8 @@ mod program;
 mod special;
 mod tree;
 
+pub(crate) use tree::open_in_root;
+
 use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd, RawFd};

@@ -33,6 +33,11 @@ pub(super) fn open(root: impl AsFd, path: &Path, symlinks: Symlinks) -> io::Resu
     open_with(root, path, OFlag::O_PATH, symlinks)
 }
 
+/// Open `path` below `root` as a place, following links as a process with that root would.
+pub(crate) fn open_in_root(root: impl AsFd, path: &Path) -> io::Result<OwnedFd> {
+    open(root, path, Symlinks::Follow)
+}
+
 pub(super) fn open_with(root: impl AsFd, path: &Path, flags: OFlag, symlinks: Symlinks) -> io::Result<OwnedFd> {
     let mut resolve = ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS;
     if symlinks == Symlinks::Refuse {
