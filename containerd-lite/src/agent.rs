@@ -355,10 +355,12 @@ fn tools(options: &Options) -> Result<Tools, AgentError> {
     // Job users can traverse it to reach their own files, but cannot list it.
     os::file::make_dir(&dir("jobs"), 0o711)?;
     os::file::make_dir(&dir("trash"), 0o700)?;
+    os::file::make_dir(&dir("changes"), 0o700)?;
     let blobs = Arc::new(BlobService(BlobClient::service(&options.run_dir)));
     Ok(Tools {
         jobs: dir("jobs"),
         trash: dir("trash"),
+        changes: dir("changes"),
         binary: options.binary.clone(),
         run_dir: options.run_dir.clone(),
         sight: options.sight,

@@ -74,6 +74,9 @@ pub struct SocketView {
 /// A job's hostname, formed from its kind and its id.
 #[must_use]
 pub fn hostname(job: &JobId, spec: &JobSpec) -> String {
+    if let Some(name) = spec.container.as_ref().and_then(|container| container.hostname.clone()) {
+        return name;
+    }
     format!("{}-{}", spec.process_type, job.short()).to_ascii_lowercase().replace('_', "-")
 }
 
@@ -111,7 +114,7 @@ pub fn allowance(spec: &JobSpec) -> Allowance {
         processes: u64::from(resources.pids.unwrap_or(limits::PIDS)),
         files: resources.open_files.unwrap_or(limits::OPEN_FILES),
         // A root without layers is in memory and has a size of its own.
-        scratch_bytes: match (spec.isolation, spec.layers.is_empty()) {
+        scratch_bytes: match (spec.isolation, spec.layers.is_empty() && spec.step.is_none()) {
             (Isolation::Tenant, false) => Some(resources.scratch_bytes.unwrap_or(limits::SCRATCH_BYTES)),
             _ => resources.scratch_bytes.filter(|_| !spec.layers.is_empty()),
         },
@@ -150,7 +153,7 @@ pub fn environment(job: &JobId, spec: &JobSpec, daemon_env: &BTreeMap<String, St
     if let Some(release) = &spec.release {
         add("SLIPWAY_RELEASE", release.to_string());
     }
-    if let Some(service) = &spec.service {
+    if let Some(service) = spec.service.as_ref().filter(|_| spec.container.is_none()) {
         add("PORT", service.port.to_string());
     }
     env
@@ -262,8 +265,14 @@ fn mounts(spec: &JobSpec, resources: &RunResources) -> Vec<Mount> {
         let kind = MountKind::Tmpfs { size_bytes: limits::EMPTY_ROOT_BYTES, mode: 0o1777 };
         mounts.push(Mount { target: PathBuf::from("/tmp"), kind, flags: harmless });
     }
+    let own = mounts.len();
     for (target, source) in &resources.volumes {
-        mounts.push(bind(target, source, Ownership::Mapped, harmless));
+        let is_read_only = spec.container.as_ref().is_some_and(|container| container.read_only.contains(target));
+        mounts.push(bind(target, source, Ownership::Mapped, if is_read_only { read_only } else { harmless }));
+    }
+    for (target, size_bytes) in spec.container.iter().flat_map(|container| &container.tmpfs) {
+        let kind = MountKind::Tmpfs { size_bytes: *size_bytes, mode: 0o1777 };
+        mounts.push(Mount { target: PathBuf::from(target), kind, flags: harmless });
     }
     if spec.platform != PlatformAccess::None {
         mounts.push(bind(BINARY, &resources.binary, Ownership::Mapped, read_only));
@@ -283,6 +292,10 @@ fn mounts(spec: &JobSpec, resources: &RunResources) -> Vec<Mount> {
     // Last: a file of the platform is seen even below a volume.
     for (target, source) in &resources.files {
         mounts.push(bind(target, source, Ownership::Mapped, read_only));
+    }
+    if spec.container.is_some() {
+        // A volume may lie inside a mounted directory.
+        mounts[own..].sort_by_key(|mount| mount.target.components().count());
     }
     mounts
 }

@@ -30,6 +30,7 @@ use crate::secrets;
 use crate::shim::call::{self, Launched, ShimCallError};
 use crate::shim::names;
 use crate::stack::{self, StackOptions};
+use crate::steps;
 use crate::users::UserRanges;
 use crate::volumes::Volumes;
 
@@ -38,6 +39,8 @@ use crate::volumes::Volumes;
 pub(crate) struct Tools {
     pub(crate) jobs: PathBuf,
     pub(crate) trash: PathBuf,
+    /// The changes of build steps that have ended, until they become layers.
+    pub(crate) changes: PathBuf,
     pub(crate) binary: PathBuf,
     pub(crate) run_dir: PathBuf,
     pub(crate) sight: fn(&AppName) -> SocketView,
@@ -109,7 +112,11 @@ impl Tools {
     /// Layers, volumes, scratch space, files: all that is needed before the job can be created.
     pub(crate) fn prepare(&self, claim: &Claim, run: u32) -> Event {
         let place = self.place(claim, run).and_then(|place| {
-            let plan = container_spec::shim_plan(&claim.job, run, &claim.spec, &place);
+            let mut plan = container_spec::shim_plan(&claim.job, run, &claim.spec, &place);
+            if let Some(step) = &claim.spec.step {
+                let layers = |digests: &[Digest]| self.layers_of(digests, LayerForm::Image);
+                steps::container::adapt(&mut plan.spec, step, &place, layers)?;
+            }
             let saved = self.dir(&claim.job).save(names::PLAN, &plan, Durability::Atomic);
             saved.map_err(|error| Failure { reason: os::text::chain(&error), retry: Retry::Later })
         });
@@ -175,7 +182,7 @@ impl Tools {
         for path in [&upper, &work] {
             fs::create_dir_all(path).map_err(io_failure("make", path))?;
         }
-        let files = self.files(claim, &dir)?;
+        let files = [self.files(claim, &dir)?, crate::mounted_files::sources(spec, &layers)?].concat();
         let sight = (self.sight)(&spec.app_name);
         if spec.platform == PlatformAccess::Sockets {
             let services = sight.services.iter().chain(sight.offers).copied().chain([spec.app_name.as_str()]);
@@ -281,6 +288,9 @@ impl Tools {
 
     /// Start the program.
     pub(crate) fn start(&self, job: &JobId, run: u32) -> Event {
+        if let Err(error) = steps::changes::note_mount_points(&self.dir(job)) {
+            return Event::StartFailed { run, reason: Fault::StartFailed.stamp(&error.message) };
+        }
         match call::start(self.dir(job).path()) {
             Ok(()) => Event::Started { run },
             Err(error) => Event::StartFailed { run, reason: Fault::StartFailed.stamp(&os::text::chain(&error)) },
@@ -348,6 +358,11 @@ impl Tools {
         });
         if let Err(error) = removed {
             warn("control group", &error);
+        } else if claim.spec.step.is_some()
+            && end_of(&dir, run) == (DownReason::Exited { code: 0 })
+            && let Err(error) = steps::changes::keep(&dir, &self.changes, job)
+        {
+            warn("changes of a build step", &error);
         }
         if claim.spec.network == NetworkMode::Bridge
             && let Some(net) = &self.net
@@ -373,6 +388,9 @@ impl Tools {
 
     /// Remove discarded trees.
     pub(crate) fn empty_trash(&self) {
+        for abandoned in steps::changes::abandoned(&self.changes) {
+            let _ = self.discard(&abandoned);
+        }
         let Ok(entries) = fs::read_dir(&self.trash) else { return };
         for entry in entries.flatten() {
             if let Err(error) = disk::remove_tree(&entry.path())

@@ -28,6 +28,7 @@ use crate::core::spare::{self, Ran, Spare};
 use crate::disk::{self, DiskError};
 use crate::tree;
 
+mod local;
 mod unpack;
 
 pub use image::archive::TarLimits;

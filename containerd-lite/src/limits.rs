@@ -281,3 +281,12 @@ pub const USER_RANGES: u32 = (0x7fff_0000 - USER_RANGE_FIRST) / USER_RANGE;
 
 /// Size of the empty mount that hides a platform directory: only enough for its subdirectories.
 pub(crate) const HIDDEN_BYTES: u64 = 4_096;
+
+/// Timeout for a build step that has exited to be cleaned up, after which its changes can be read.
+pub(crate) const STEP_END_WAIT: Duration = Duration::from_secs(60);
+
+/// Time after which the changes of a build step are removed if its builder has not asked for them.
+pub(crate) const STEP_CHANGES_AGE: Duration = Duration::from_secs(10 * 60);
+
+/// Size above which an app's cache mounts are emptied before a step. They count towards the step's disk limit.
+pub(crate) const STEP_CACHES_BYTES_MAX: u64 = 4 << 30;

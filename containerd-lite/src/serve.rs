@@ -31,6 +31,7 @@ mod probes;
 mod rename;
 mod services;
 mod staging;
+mod steps;
 mod streams;
 pub(crate) mod volumes;
 
@@ -55,6 +56,7 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .on(&endpoints::STACK_PRUNE, prune_stack)
         .on(&endpoints::LAYER_FETCH, |agent, call, ()| fetch_layer(agent, call))
         .on(&endpoints::LAYERS_FETCH, |agent, _, job| agent.shared.tools.prefetch(&job.layers, job.form))
+        .raw(&endpoints::STEP_LAYER, steps::layer)
         .on(&endpoints::BUILD_SETTINGS, |agent, call, ()| build_settings(agent, call))
         .on(&endpoints::VOLUMES, |agent, call, ()| volumes::list(agent, call))
         .lines(&endpoints::VOLUME_CREATE, volumes::create)

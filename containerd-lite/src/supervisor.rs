@@ -319,6 +319,7 @@ impl Supervisor {
                 last_exit: None,
                 started_ms: 0,
                 ended_ms: now,
+                chosen_port: None,
                 paused: false,
                 limits: Vec::new(),
             });
@@ -433,6 +434,10 @@ impl Supervisor {
             _ => reason,
         };
         let event = match health {
+            _ if entry.claim.spec.container.as_ref().is_some_and(|container| container.check_is_optional) => {
+                self.parts.checks.uncheck(job);
+                Event::Healthy { run }
+            }
             Health::Healthy => Event::Healthy { run },
             Health::Unhealthy { reason } => Event::Unhealthy { run, why: said(reason) },
             Health::StartFailed { reason } => {
@@ -644,6 +649,10 @@ impl Supervisor {
     /// Poll the listening sockets of jobs that fail their check. Jobs on the host network cannot be diagnosed this way.
     fn look_at_ports(&self) {
         for (job, entry) in self.entries.iter().filter(|(_, entry)| entry.job.is_checked()) {
+            // A Compose service may open its ports in any order, or none.
+            if entry.claim.spec.container.is_some() {
+                continue;
+            }
             let port = entry.claim.spec.service.as_ref().map(|service| service.port);
             let (Some(port), Some(pid), NetworkMode::Bridge) = (port, entry.pid, entry.claim.spec.network) else {
                 continue;
@@ -721,7 +730,7 @@ impl Supervisor {
         let layers = self.tools.layers.collection();
         self.tools.users.begin_collection();
         let specs = || self.entries.values().map(|entry| &entry.claim.spec);
-        let named: BTreeSet<Digest> = specs().flat_map(|spec| spec.layers.iter().cloned()).collect();
+        let named: BTreeSet<Digest> = specs().flat_map(types::job::JobSpec::all_layers).cloned().collect();
         let apps: BTreeSet<AppId> = specs().map(|spec| spec.app.clone()).collect();
         let volumes: BTreeSet<VolumeName> =
             specs().flat_map(|spec| spec.volumes.iter().map(|mount| mount.volume.clone())).collect();
@@ -764,6 +773,7 @@ fn status(entry: &Entry) -> JobStatus {
         last_exit: record.last_exit.clone(),
         started_ms: entry.started_ms,
         ended_ms: if entry.state.is_down() { entry.ended_ms } else { 0 },
+        chosen_port: None,
         paused: entry.job.is_paused(),
         limits: entry.limits.clone(),
     }

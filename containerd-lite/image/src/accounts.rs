@@ -1,9 +1,13 @@
 //! Resolves an image's user and group names to ids.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 
-use crate::archive::{ArchiveError, Entry, Kind, Whiteout};
-use crate::limits::ACCOUNTS_BYTES_MAX;
+use crate::archive::{ArchiveError, Entry, Kind, Whiteout, link_target};
+use crate::limits::{ACCOUNTS_BYTES_MAX, LINKED_ACCOUNTS_BYTES_MAX, LINKED_ACCOUNTS_MAX, LINKS_MAX};
+
+const PASSWD_FILE: &[u8] = b"etc/passwd";
+const GROUP_FILE: &[u8] = b"etc/group";
 
 /// The identity that a program runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,70 +34,57 @@ pub struct AccountError {
     pub file: &'static str,
 }
 
-/// The `etc/passwd` and `etc/group` files of the layers added so far.
+/// The `etc/passwd` and `etc/group` files of the layers added so far, and the files that they may link to, as in Nix's images.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accounts {
-    passwd: Option<Vec<u8>>,
-    group: Option<Vec<u8>>,
+    files: BTreeMap<Vec<u8>, Trace>,
 }
 
 /// One layer's change to a file.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Trace {
-    #[default]
-    None,
     Gone,
     Is(Vec<u8>),
-}
-
-impl Trace {
-    /// A whiteout affects only lower layers.
-    fn hide(&mut self) {
-        if *self == Trace::None {
-            *self = Trace::Gone;
-        }
-    }
+    Link(Vec<u8>),
 }
 
 /// One layer's changes to the accounts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Traces {
-    passwd: Trace,
-    group: Trace,
+    files: BTreeMap<Vec<u8>, Trace>,
 }
 
 impl Traces {
-    /// Look at an entry of the layer, and read it if it is one of the two files.
+    /// Look at an entry of the layer, and read it if it may be one of the two files.
     pub(crate) fn look(&mut self, entry: &mut Entry<'_>) -> Result<(), ArchiveError> {
-        let whiteout = entry.name.whiteout()?;
-        let parts = entry.name.parts();
-        let etc: &[&[u8]] = &[b"etc"];
-        match whiteout {
-            Some(Whiteout::Note) => {}
-            Some(Whiteout::Opaque) if parts.len() == 1 || parts.split_last().is_some_and(|(_, dir)| dir == etc) => {
-                self.passwd.hide();
-                self.group.hide();
-            }
-            Some(Whiteout::Hides(name)) => match parts.len() {
-                1 if name == b"etc" => {
-                    self.passwd.hide();
-                    self.group.hide();
-                }
-                2 if parts[..1] == *etc && name == b"passwd" => self.passwd.hide(),
-                2 if parts[..1] == *etc && name == b"group" => self.group.hide(),
-                _ => {}
-            },
-            Some(Whiteout::Opaque) => {}
-            None if parts.len() == 2 && parts[..1] == *etc => {
-                let trace = match parts[1] {
-                    b"passwd" => &mut self.passwd,
-                    b"group" => &mut self.group,
-                    _ => return Ok(()),
-                };
-                *trace = if entry.kind == Kind::File { Trace::Is(text(entry)?) } else { Trace::Gone };
-            }
-            None => {}
+        let Some((parents, last)) = entry.name.split() else { return Ok(()) };
+        let hidden: &[&[u8]] = match (entry.name.whiteout()?, parents) {
+            (None, _) if last.ends_with(b"passwd") || last.ends_with(b"group") => return self.keep(entry),
+            (Some(Whiteout::Opaque), [] | [b"etc"]) | (Some(Whiteout::Hides(b"etc")), []) => &[PASSWD_FILE, GROUP_FILE],
+            (Some(Whiteout::Hides(b"passwd")), [b"etc"]) => &[PASSWD_FILE],
+            (Some(Whiteout::Hides(b"group")), [b"etc"]) => &[GROUP_FILE],
+            _ => &[],
+        };
+        // A whiteout affects only lower layers.
+        for name in hidden {
+            self.files.entry(name.to_vec()).or_insert(Trace::Gone);
         }
+        Ok(())
+    }
+
+    fn keep(&mut self, entry: &mut Entry<'_>) -> Result<(), ArchiveError> {
+        let name = entry.name.parts().join(&b'/');
+        let fits = entry.size <= LINKED_ACCOUNTS_BYTES_MAX && self.files.len() < LINKED_ACCOUNTS_MAX;
+        if name != PASSWD_FILE && name != GROUP_FILE && (!fits || entry.kind == Kind::Directory) {
+            return Ok(());
+        }
+        let trace = match &entry.kind {
+            Kind::File => Trace::Is(text(entry)?),
+            Kind::Symlink(target) => Trace::Link(link_target(&name, target)),
+            Kind::HardLink(target) => Trace::Link(target.parts().join(&b'/')),
+            Kind::Directory | Kind::Device | Kind::Pipe => Trace::Gone,
+        };
+        self.files.insert(name, trace);
         Ok(())
     }
 }
@@ -110,13 +101,18 @@ fn text(entry: &mut Entry<'_>) -> Result<Vec<u8>, ArchiveError> {
 impl Accounts {
     /// Apply the next layer on top of the previous ones.
     pub fn add(&mut self, layer: Traces) {
-        let put = |file: &mut Option<Vec<u8>>, trace: Trace| match trace {
-            Trace::None => {}
-            Trace::Gone => *file = None,
-            Trace::Is(text) => *file = Some(text),
-        };
-        put(&mut self.passwd, layer.passwd);
-        put(&mut self.group, layer.group);
+        self.files.extend(layer.files);
+    }
+
+    fn file<'a>(&'a self, mut name: &'a [u8]) -> Option<&'a [u8]> {
+        for _ in 0..LINKS_MAX {
+            match self.files.get(name)? {
+                Trace::Gone => break,
+                Trace::Is(text) => return Some(text),
+                Trace::Link(target) => name = target,
+            }
+        }
+        None
     }
 
     /// Resolve `USER` or `USER:GROUP`, given as names or ids. The default is root.
@@ -127,7 +123,7 @@ impl Accounts {
         let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
         let user = if user.is_empty() { "0" } else { user };
         let number = user.parse::<u32>().ok();
-        let account = rows(self.passwd.as_deref())
+        let account = rows(self.file(PASSWD_FILE))
             .find(|row| row.first() == Some(&user) || (number.is_some() && numeric(row.get(2)) == number));
         let known = account.as_ref().and_then(|row| numeric(row.get(2)));
         let uid = number.or(known).ok_or_else(|| AccountError {
@@ -138,12 +134,12 @@ impl Accounts {
         let group = group.filter(|group| !group.is_empty());
         let name = account.as_ref().and_then(|row| row.first().copied()).filter(|_| group.is_none());
         let is_member = |row: &Vec<&str>| row.get(3).is_some_and(|all| all.split(',').any(|one| Some(one) == name));
-        let groups = rows(self.group.as_deref()).filter(is_member).filter_map(|row| numeric(row.get(2))).collect();
+        let groups = rows(self.file(GROUP_FILE)).filter(is_member).filter_map(|row| numeric(row.get(2))).collect();
         let gid = match group {
             None => account.as_ref().and_then(|row| numeric(row.get(3))).unwrap_or(0),
             Some(group) => match group.parse() {
                 Ok(gid) => gid,
-                Err(_) => rows(self.group.as_deref())
+                Err(_) => rows(self.file(GROUP_FILE))
                     .find(|row| row.first() == Some(&group))
                     .and_then(|row| numeric(row.get(2)))
                     .ok_or_else(|| AccountError { kind: "group", name: group.to_owned(), file: "/etc/group" })?,

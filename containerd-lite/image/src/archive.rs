@@ -1,6 +1,6 @@
 //! A tar reader that accepts only unambiguous archives.
 //!
-//! The `tar` crate finds the entries, and this module adds the checks. Names must be relative and free of `..`. An entry that two
+//! The `tar` crate finds the entries, and this module adds the checks. Names must be free of `..`, and relative except in an image layer. An entry that two
 //! programs could interpret differently (two names, two sizes, content where there can be none) is rejected. Memory use is bounded.
 
 use std::cell::Cell;
@@ -168,6 +168,21 @@ impl<'a> Name<'a> {
     }
 }
 
+/// The name that a symbolic link at `link` leads to, if no directory on the way is a link itself. It never leaves the root.
+pub(crate) fn link_target(link: &[u8], target: &[u8]) -> Vec<u8> {
+    let is_separator = |byte: &u8| *byte == b'/';
+    let mut parts: Vec<&[u8]> = if target.starts_with(b"/") { Vec::new() } else { link.split(is_separator).collect() };
+    parts.pop();
+    for part in target.split(is_separator) {
+        match part {
+            b"" | b"." => {}
+            b".." => drop(parts.pop()),
+            name => parts.push(name),
+        }
+    }
+    parts.join(&b'/')
+}
+
 /// The type of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind<'a> {
@@ -177,7 +192,7 @@ pub enum Kind<'a> {
     File,
     /// A symbolic link, with its unchecked target.
     Symlink(&'a [u8]),
-    /// A hard link to an earlier entry.
+    /// A hard link to an earlier entry, or in an image layer to a file of a lower layer.
     HardLink(Name<'a>),
     /// A character or block device.
     Device,
@@ -218,6 +233,44 @@ impl Read for Entry<'_> {
 pub fn read<E: From<ArchiveError>>(
     content: &mut dyn Read,
     limits: TarLimits,
+    each: impl FnMut(&mut Entry<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    read_with(content, limits, Absolute::Refused, each)
+}
+
+/// Like [`read`], for the layer of an image. Its names and the targets of its hard links may start with `/`, the image's root.
+///
+/// # Errors
+/// An [`ArchiveError`], or an error of `each`.
+pub fn read_layer<E: From<ArchiveError>>(
+    content: &mut dyn Read,
+    limits: TarLimits,
+    each: impl FnMut(&mut Entry<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    read_with(content, limits, Absolute::InRoot, each)
+}
+
+/// The meaning of a name that starts with `/`.
+#[derive(Clone, Copy)]
+enum Absolute {
+    Refused,
+    InRoot,
+}
+
+impl Absolute {
+    fn name(self, bytes: &[u8]) -> Result<Name<'_>, ArchiveError> {
+        let slashes = match self {
+            Absolute::Refused => 0,
+            Absolute::InRoot => bytes.iter().take_while(|byte| **byte == b'/').count(),
+        };
+        Name::parse(&bytes[slashes..])
+    }
+}
+
+fn read_with<E: From<ArchiveError>>(
+    content: &mut dyn Read,
+    limits: TarLimits,
+    absolute: Absolute,
     mut each: impl FnMut(&mut Entry<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     let allowance = Allowance { headers: Cell::new(0), stream: Cell::new(limits.stream_bytes()) };
@@ -242,9 +295,9 @@ pub fn read<E: From<ArchiveError>>(
         }
         let path = found.path_bytes().into_owned();
         let link = found.link_name_bytes().map(std::borrow::Cow::into_owned);
-        let name = Name::parse(&path)?;
+        let name = absolute.name(&path)?;
         check_extensions(&mut found, &name, &path, link.as_deref())?;
-        let kind = kind(&found, &name, &path, link.as_deref())?;
+        let kind = kind(&found, &name, &path, link.as_deref(), absolute)?;
         let header = found.header();
         let (mode, mtime) = (header.mode().unwrap_or(0o644), header.mtime().unwrap_or(0));
         let (uid, gid, size) = (header.uid().ok(), header.gid().ok(), found.size());
@@ -259,6 +312,7 @@ fn kind<'a, R: Read>(
     name: &Name<'_>,
     path: &'a [u8],
     link: Option<&'a [u8]>,
+    absolute: Absolute,
 ) -> Result<Kind<'a>, ArchiveError> {
     let target = || match link {
         Some(target) if !target.is_empty() && target.len() <= NAME_BYTES_MAX && !target.contains(&0) => Ok(target),
@@ -270,7 +324,7 @@ fn kind<'a, R: Read>(
         EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse if path.ends_with(b"/") => Kind::Directory,
         EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => Kind::File,
         EntryType::Symlink => Kind::Symlink(target()?),
-        EntryType::Link => Kind::HardLink(Name::parse(target()?)?),
+        EntryType::Link => Kind::HardLink(absolute.name(target()?)?),
         EntryType::Char | EntryType::Block => Kind::Device,
         EntryType::Fifo => Kind::Pipe,
         _ => return Err(name.refuse("has an unsupported type")),

@@ -154,7 +154,7 @@ fn check(mut bytes: PipeReader, diff_id: &Digest) -> Result<Checked, LayerError>
     let plain = decode::decoded(&mut bytes).map_err(read)?;
     let mut plain = Hashed { content: plain, hash: Sha256::new(), bytes: 0 };
     let mut accounts = Traces::default();
-    archive::read(&mut plain, limits, |entry| accounts.look(entry))?;
+    archive::read_layer(&mut plain, limits, |entry| accounts.look(entry))?;
     let tail = io::copy(&mut plain.by_ref().take(TAIL_BYTES_MAX + 1), &mut io::sink()).map_err(read)?;
     if tail > TAIL_BYTES_MAX {
         return Err(ArchiveError::TooLarge { limit: TAIL_BYTES_MAX, unit: "bytes after its end" }.into());

@@ -13,17 +13,35 @@ const BUFFER_BYTES: usize = 64 * 1024;
 ///
 /// # Errors
 /// When its first bytes cannot be read.
-pub fn decoded<'a>(mut content: &'a mut dyn Read) -> io::Result<Box<dyn Read + 'a>> {
-    let mut head = Vec::with_capacity(4);
-    (&mut content).take(4).read_to_end(&mut head)?;
-    let gzip = head.starts_with(&[0x1f, 0x8b]);
-    let zstd = matches!(head.as_slice(), [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18]);
+pub fn decoded<'a>(content: &'a mut dyn Read) -> io::Result<Box<dyn Read + 'a>> {
+    let head = head(content)?;
+    let gzip = is_gzip(&head);
+    let zstd = is_zstd(&head);
     let whole = BufReader::with_capacity(BUFFER_BYTES, io::Cursor::new(head).chain(content));
     Ok(match (gzip, zstd) {
         (true, _) => Box::new(flate2::bufread::MultiGzDecoder::new(whole)),
         (_, true) => Box::new(Frames::new(whole)),
         (false, false) => Box::new(whole),
     })
+}
+
+/// Whether content starts as gzip or zstd does. This consumes its first bytes.
+pub(crate) fn is_compressed(content: &mut dyn Read) -> io::Result<bool> {
+    head(content).map(|head| is_gzip(&head) || is_zstd(&head))
+}
+
+fn head(content: &mut dyn Read) -> io::Result<Vec<u8>> {
+    let mut head = Vec::with_capacity(4);
+    content.take(4).read_to_end(&mut head)?;
+    Ok(head)
+}
+
+fn is_gzip(head: &[u8]) -> bool {
+    head.starts_with(&[0x1f, 0x8b])
+}
+
+fn is_zstd(head: &[u8]) -> bool {
+    matches!(head, [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18])
 }
 
 /// The frames of zstd, one after the other.

@@ -1,8 +1,8 @@
-//! An image layout on the disk: a directory, or a tar of one, as `skopeo`, `buildah`, `podman` and `docker save` write.
+//! An image on the disk, as a directory or a tar: an OCI layout, as `skopeo`, `buildah`, `podman` and `docker save` write, or the
+//! format of `docker save` before version 25.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
@@ -10,8 +10,13 @@ use types::Digest;
 
 use crate::document::{Descriptor, Document, DocumentError, OCI_INDEX};
 use crate::find::{Fetched, Root, Source, SourceError};
-use crate::limits::{DOCUMENT_BYTES_MAX, ENTRIES_MAX};
+use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::reference::Reference;
+
+mod docker;
+mod files;
+
+use files::{Files, Section};
 
 /// The annotations that hold an image's tag and full name.
 const TAG: &str = "org.opencontainers.image.ref.name";
@@ -69,9 +74,12 @@ pub enum LayoutError {
 #[derive(Debug)]
 pub struct Layout {
     path: PathBuf,
-    /// The offset and size of each file in a tar, by name.
-    files: Option<BTreeMap<String, (u64, u64)>>,
+    files: Files,
     images: Vec<Descriptor>,
+    /// The names of the blobs that are not in `blobs/`.
+    blob_names: BTreeMap<Digest, String>,
+    /// The manifest that stands for an image in Docker's format.
+    manifest: Option<Vec<u8>>,
 }
 
 #[derive(Deserialize)]
@@ -86,12 +94,15 @@ impl Layout {
     /// # Errors
     /// See [`LayoutError`].
     pub fn open(path: &Path, wanted: Option<&Reference>) -> Result<Layout, LayoutError> {
-        let read = |source| LayoutError::Read { path: path.to_path_buf(), source };
         let other = |why| LayoutError::Other { path: path.to_path_buf(), why };
-        let is_dir = std::fs::metadata(path).map_err(read)?.is_dir();
-        let files = if is_dir { None } else { Some(entries(path)?) };
-        let mut layout = Layout { path: path.to_path_buf(), files, images: Vec::new() };
-        let mark = layout.text("oci-layout")?.ok_or_else(|| other("it has no file `oci-layout`"))?;
+        let files = Files::open(path)?;
+        let mut layout =
+            Layout { path: path.to_path_buf(), files, images: Vec::new(), blob_names: BTreeMap::new(), manifest: None };
+        let Some(mark) = layout.text("oci-layout")? else {
+            let list = layout.text("manifest.json")?;
+            layout.open_saved(&list.ok_or_else(|| other("it has no file `oci-layout` or `manifest.json`"))?, wanted)?;
+            return Ok(layout);
+        };
         let mark: Mark = serde_json::from_slice(&mark).map_err(|_| other("its `oci-layout` cannot be read"))?;
         if !mark.version.starts_with("1.") {
             return Err(other("its version is not 1"));
@@ -148,29 +159,13 @@ impl Layout {
         Ok(Some(text))
     }
 
-    fn open_file(&self, name: &str) -> Result<Option<io::Take<File>>, LayoutError> {
-        let path = if self.files.is_some() { self.path.clone() } else { self.path.join(name) };
-        let place = match &self.files {
-            None => (0, u64::MAX),
-            Some(files) => match files.get(name) {
-                Some(place) => *place,
-                None => return Ok(None),
-            },
-        };
-        let opened = File::open(&path).and_then(|mut file| {
-            file.seek(SeekFrom::Start(place.0))?;
-            Ok(file)
-        });
-        match opened {
-            Ok(file) => Ok(Some(file.take(place.1))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(LayoutError::Read { path, source }),
-        }
+    fn open_file(&self, name: &str) -> Result<Option<Section>, LayoutError> {
+        self.files.get(name).map_err(|source| LayoutError::Read { path: self.path.join(name), source })
     }
 
-    fn part(&self, digest: &Digest) -> Result<io::Take<File>, LayoutError> {
-        let found = self.open_file(&format!("blobs/sha256/{digest}"))?;
-        found.ok_or_else(|| LayoutError::Missing { path: self.path.clone(), text: digest.to_string() })
+    fn part(&self, digest: &Digest) -> Result<Section, LayoutError> {
+        let name = self.blob_names.get(digest).cloned().unwrap_or_else(|| format!("blobs/sha256/{digest}"));
+        self.open_file(&name)?.ok_or_else(|| LayoutError::Missing { path: self.path.clone(), text: digest.to_string() })
     }
 
     fn digest(&self, descriptor: &Descriptor) -> Result<Digest, LayoutError> {
@@ -182,44 +177,15 @@ fn name(image: &Descriptor) -> Option<&str> {
     image.annotation(NAME).or_else(|| image.annotation(TAG))
 }
 
-/// Index the files of a tar, without reading their contents.
-fn entries(path: &Path) -> Result<BTreeMap<String, (u64, u64)>, LayoutError> {
-    let read = |source| LayoutError::Read { path: path.to_path_buf(), source };
-    let other = |why| LayoutError::Other { path: path.to_path_buf(), why };
-    let mut file = File::open(path).map_err(read)?;
-    let mut magic = [0; 4];
-    let compressed = file.read(&mut magic).is_ok() && (magic[..2] == [0x1f, 0x8b] || magic == [0x28, 0xb5, 0x2f, 0xfd]);
-    if compressed {
-        return Err(other("it is compressed; decompress it first"));
-    }
-    file.rewind().map_err(read)?;
-    let mut files = BTreeMap::new();
-    let mut archive = tar::Archive::new(file);
-    // Raw: a layout has short names only, and extended headers would be read into memory whole.
-    for entry in archive.entries_with_seek().map_err(read)?.raw(true) {
-        let entry = entry.map_err(|_| other("it is neither a directory nor a tar"))?;
-        let name = String::from_utf8_lossy(&entry.path_bytes()).trim_start_matches("./").to_owned();
-        if entry.header().entry_type().is_file() {
-            files.insert(name, (entry.raw_file_position(), entry.size()));
-        }
-        if files.len() as u64 > ENTRIES_MAX {
-            return Err(other("it has too many files"));
-        }
-    }
-    if files.contains_key("manifest.json") && !files.contains_key("oci-layout") {
-        return Err(other(
-            "it is in Docker's legacy format; convert it with `skopeo copy docker-archive:IN oci-archive:OUT`",
-        ));
-    }
-    Ok(files)
-}
-
 impl Source for Layout {
     fn root(&self) -> Result<Root, SourceError> {
         Ok(Root::Images(self.images.clone()))
     }
 
     fn document(&self, descriptor: &Descriptor) -> Result<Fetched, SourceError> {
+        if let Some(manifest) = &self.manifest {
+            return Ok(Fetched { bytes: manifest.clone(), media_type: Some(descriptor.media_type.clone()) });
+        }
         let digest = self.digest(descriptor)?;
         let mut bytes = Vec::new();
         let read = self.part(&digest)?.take(DOCUMENT_BYTES_MAX + 1).read_to_end(&mut bytes);

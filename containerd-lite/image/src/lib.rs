@@ -5,6 +5,7 @@
 //! Entry points, in the order of a pull:
 //!
 //! - [`Reference::parse`]: `nginx`, `host:5000/a/b:tag@sha256:...`.
+//! - [`names`]: the stored image that a reference means, and whether a missing one may be pulled.
 //! - [`registry::Registry`] and [`layout::Layout`]: the two kinds of [`Source`].
 //! - [`Image::find`]: from the reference through index and manifest to the configuration, for one [`Platform`].
 //! - [`Layer::fetch`] and [`Content`]: the bytes of a layer, verified against the manifest and the configuration.
@@ -39,8 +40,10 @@ mod content;
 pub mod decode;
 pub mod document;
 mod find;
+pub mod gzip;
 pub mod layout;
 pub mod limits;
+pub mod names;
 mod platform;
 pub mod reference;
 pub mod registry;

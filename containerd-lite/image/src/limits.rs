@@ -5,8 +5,18 @@ use std::time::Duration;
 /// The largest manifest, index or configuration, in bytes. Registries are not required to accept larger manifests.
 pub const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 
-/// The maximum number of layers in an image: overlay mount options have a length limit, and typical images have about a dozen layers.
-pub const LAYERS_MAX: usize = 64;
+/// The maximum number of layers in an image. Docker's storage takes no more, so builders stay within it.
+pub const LAYERS_MAX: usize = 128;
+
+/// Largest archive that is decompressed into a temporary file.
+pub(crate) const ARCHIVE_BYTES_MAX: u64 = 64 << 30;
+
+/// Most links in a row that lead to a file of an archive, or to an image's `etc/passwd`.
+pub(crate) const LINKS_MAX: usize = 8;
+
+/// Most files of a layer that `etc/passwd` or `etc/group` may link to, and the size of each. They are held in memory.
+pub(crate) const LINKED_ACCOUNTS_MAX: usize = 32;
+pub(crate) const LINKED_ACCOUNTS_BYTES_MAX: u64 = 16 << 10;
 
 /// Largest compressed layer: the blob store's limit.
 pub const LAYER_BYTES_MAX: u64 = 4 << 30;

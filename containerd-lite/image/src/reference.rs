@@ -16,13 +16,23 @@ const REPOSITORY_BYTES_MAX: usize = 255;
 const TAG_BYTES_MAX: usize = 128;
 
 /// An image reference: a registry, a repository, and a tag, a digest or both.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Reference {
     registry: String,
     repository: String,
     tag: Option<String>,
     digest: Option<Digest>,
+    /// Whether the text named its registry. `nginx` and `docker.io/nginx` are equal, but only the first can look local.
+    is_qualified: bool,
 }
+
+impl PartialEq for Reference {
+    fn eq(&self, other: &Reference) -> bool {
+        self.is_in_repository_of(other) && (&self.tag, &self.digest) == (&other.tag, &other.digest)
+    }
+}
+
+impl Eq for Reference {}
 
 /// An invalid image reference.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,6 +68,7 @@ impl Reference {
             Some((first, rest)) if is_host(first) => (first, rest),
             _ => (HUB, name),
         };
+        let is_qualified = rest.len() < name.len();
         let (repository, tag) = match rest.split_once(':') {
             Some((repository, tag)) => (repository, Some(tag)),
             None => (rest, None),
@@ -75,7 +86,7 @@ impl Reference {
         let lone = registry == HUB && !repository.contains('/');
         let tag = tag.map(str::to_owned).or_else(|| digest.is_none().then(|| TAG_USUAL.to_owned()));
         let repository = if lone { format!("{LIBRARY}{repository}") } else { repository.to_owned() };
-        Ok(Reference { registry: registry.to_owned(), repository, tag, digest })
+        Ok(Reference { registry: registry.to_owned(), repository, tag, digest, is_qualified })
     }
 
     /// The registry, as `HOST` or `HOST:PORT`.
@@ -100,6 +111,45 @@ impl Reference {
     #[must_use]
     pub fn digest(&self) -> Option<&Digest> {
         self.digest.as_ref()
+    }
+
+    /// `HOST[:PORT]/REPOSITORY`.
+    #[must_use]
+    pub fn location(&self) -> String {
+        format!("{}/{}", self.registry, self.repository)
+    }
+
+    /// The text with its registry, also if that is Docker Hub.
+    #[must_use]
+    pub fn qualified(&self) -> String {
+        let tag = self.tag.as_ref().map(|tag| format!(":{tag}"));
+        let digest = self.digest.as_ref().map(|digest| format!("@sha256:{digest}"));
+        self.location() + &tag.unwrap_or_default() + &digest.unwrap_or_default()
+    }
+
+    /// The text for another program to parse: it names the registry if the original did.
+    #[must_use]
+    pub fn as_written(&self) -> String {
+        if self.is_qualified { self.qualified() } else { self.to_string() }
+    }
+
+    /// Whether the registry is on the machine that resolves the name.
+    #[must_use]
+    pub fn is_loopback(&self) -> bool {
+        outbound::is_loopback(&self.registry)
+    }
+
+    pub(crate) fn is_qualified(&self) -> bool {
+        self.is_qualified
+    }
+
+    pub(crate) fn is_in_repository_of(&self, other: &Reference) -> bool {
+        (&self.registry, &self.repository) == (&other.registry, &other.repository)
+    }
+
+    /// The name within Docker Hub's `library` namespace.
+    pub(crate) fn library_name(&self) -> Option<&str> {
+        self.repository.strip_prefix(LIBRARY).filter(|_| self.registry == HUB)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Starts limit monitoring for jobs and handles the monitors' effects.
 
+use types::JobId;
 use types::job::{Isolation, JobSpec, Lifecycle};
-use types::{JobId, VolumeName};
 
 use super::{Event, Pace, Supervisor, status};
 use crate::container_spec;
@@ -14,9 +14,7 @@ impl Supervisor {
         let Some(entry) = self.entries.get(job) else { return };
         let Some(pid) = entry.pid else { return };
         let spec = &entry.claim.spec;
-        let cache = VolumeName::build_cache(&spec.app)
-            .ok()
-            .filter(|name| spec.volumes.iter().any(|mount| mount.volume == *name));
+        let cache = spec.volumes.iter().map(|mount| &mount.volume).find(|name| name.is_build_cache());
         self.parts.monitors.watch(Watched {
             job: job.clone(),
             run: entry.job.run(),
@@ -24,7 +22,7 @@ impl Supervisor {
             group: container_spec::cgroup(&self.tools.cgroup_root, job, spec),
             allowance: container_spec::allowance(spec),
             dir: self.tools.dir(job),
-            cache: cache.map(|name| self.tools.volumes.path(&name)),
+            cache: cache.map(|name| self.tools.volumes.path(name)),
             app_volumes: app_volumes(spec),
             since,
         });

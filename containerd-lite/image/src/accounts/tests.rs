@@ -8,6 +8,12 @@ fn layer(files: &[(&str, &str)]) -> Traces {
     let mut tar = tar::Builder::new(Vec::new());
     for (name, text) in files {
         let mut header = tar::Header::new_gnu();
+        if let Some(target) = text.strip_prefix("-> ") {
+            header.set_entry_type(tar::EntryType::Symlink);
+            header.set_size(0);
+            tar.append_link(&mut header, name, target).unwrap();
+            continue;
+        }
         header.set_size(text.len() as u64);
         header.set_mode(0o644);
         tar.append_data(&mut header, name, text.as_bytes()).unwrap();
@@ -60,4 +66,14 @@ fn upper_layers_replace_and_hide_the_files() {
         // A whiteout means lower layers, wherever it stands.
         assert_eq!(knows(&[("etc/passwd", "web:x:9:9::/:\n"), (hidden, "")]), Some(9), "{hidden}");
     }
+}
+
+#[test]
+fn links_to_the_files_are_followed_within_the_image() {
+    let store: &[(&str, &str)] =
+        &[("nix/store/a-passwd/etc/passwd", PASSWD), ("nix/store/b-nss/etc/passwd", "-> ../../a-passwd/etc/passwd")];
+    let knows = |target: &str| image(&[store, &[("etc/passwd", target)]]).find("web").map(|user| user.uid).ok();
+    assert_eq!(knows("-> /nix/store/b-nss/etc/passwd"), Some(101));
+    assert_eq!(knows("-> ../../../nix/store/a-passwd/etc/passwd"), Some(101));
+    assert_eq!([knows("-> passwd"), knows("-> /elsewhere/passwd")], [None, None]);
 }

@@ -143,3 +143,27 @@ fn whiteouts_name_a_file_beside_them() {
     }
     assert!(said("a/.wh.b/c").ends_with("is below a whiteout"));
 }
+
+#[test]
+fn names_of_a_layer_may_start_at_its_root_but_never_leave_it() {
+    let layer = |tar: Tar| {
+        let mut seen = Vec::new();
+        let outcome = read_layer::<ArchiveError>(&mut &*tar.0.into_inner().unwrap(), TarLimits::STANDARD, |entry| {
+            let target = if let Kind::HardLink(target) = &entry.kind { target.text() } else { String::new() };
+            seen.push(format!("{}>{target}", entry.name.text()));
+            Ok(())
+        });
+        outcome.map(|()| seen.join(" ")).map_err(|error| error.to_string())
+    };
+    let tar = Tar::new().add("/", EntryType::Directory, b"", "").file("/ko-app/app", "x").file("//./b", "x");
+    assert_eq!(layer(tar.add("/c", EntryType::Link, b"", "/ko-app/app")).unwrap(), "> ko-app/app> b> c>ko-app/app");
+    for tar in [
+        Tar::new().file("/../x", "x"),
+        Tar::new().file("//a/../../x", "x"),
+        Tar::new().add("a", EntryType::Link, b"", "/../etc/shadow"),
+        Tar::new().extended(&[("path", "/../x")]).file("harmless", "x"),
+    ] {
+        assert!(layer(tar).unwrap_err().ends_with("contains `..`"));
+    }
+    assert!(Tar::new().add("a", EntryType::Link, b"", "/b").read().unwrap_err().ends_with("is absolute"));
+}

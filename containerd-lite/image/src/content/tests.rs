@@ -46,13 +46,13 @@ fn layer_ends_well_only_when_both_digests_fit() {
 fn layer_that_could_not_be_unpacked_is_refused_on_its_way() {
     let mut tar = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();
-    header.as_old_mut().name[..4].copy_from_slice(b"/etc");
+    header.as_old_mut().name[..4].copy_from_slice(b"/../");
     header.set_size(0);
     header.set_cksum();
     tar.append(&header, io::empty()).unwrap();
     let bytes = tar.into_inner().unwrap();
     let (ended, found) = pass(&Layer::known(digest_of(&bytes), digest_of(&bytes)), bytes);
-    assert!(!ended && found.unwrap_err().ends_with("is absolute"));
+    assert!(!ended && found.unwrap_err().ends_with("contains `..`"));
 }
 
 #[test]

@@ -1,4 +1,5 @@
-use std::fs;
+use std::fs::{self, File};
+use std::io::Write;
 
 use serde_json::{Value, json};
 use testkit::TempDir;
@@ -79,7 +80,7 @@ fn what_is_no_layout_is_told() {
     assert!(open(dir.path(), None).unwrap_err().contains("no file `oci-layout`"));
     for (name, bytes, words) in [
         ("text", &b"just some text that is long enough for nothing"[..], "neither a directory nor a tar"),
-        ("packed", &[0x1f, 0x8b, 8, 0, 0][..], "compressed"),
+        ("packed", &[0x1f, 0x8b, 8, 0, 0][..], "decompress"),
         ("empty", b"", "no file `oci-layout`"),
     ] {
         let file = dir.path().join(name);
@@ -88,4 +89,91 @@ fn what_is_no_layout_is_told() {
         assert!(error.contains(words), "{name}: {error}");
     }
     assert!(open(&dir.path().join("absent"), None).unwrap_err().contains("absent"));
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    packer.write_all(bytes).unwrap();
+    packer.finish().unwrap()
+}
+
+/// A tar of files. A content of `-> TARGET` is a symbolic link.
+fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {
+    let mut tar = tar::Builder::new(Vec::new());
+    for (name, content) in files {
+        let mut header = tar::Header::new_gnu();
+        if let Some(target) = content.strip_prefix(b"-> ") {
+            header.set_entry_type(tar::EntryType::Symlink);
+            header.set_size(0);
+            tar.append_link(&mut header, name, str::from_utf8(target).unwrap()).unwrap();
+        } else {
+            header.set_size(content.len() as u64);
+            tar.append_data(&mut header, name, *content).unwrap();
+        }
+    }
+    tar.into_inner().unwrap()
+}
+
+/// An archive of `docker save` with the images `web:1` and `db:1`. The third layer of `web:1` is the file `third`.
+fn saved(third: &str) -> Vec<u8> {
+    let [one, two] = [b"1", b"2"].map(|text| archive(&[("a", text)]));
+    let config = |layers: &[&[u8]]| {
+        let diff_ids = Vec::from_iter(layers.iter().map(|layer| format!("sha256:{}", crate::digest_of(layer))));
+        json!({ "os": "linux", "architecture": "amd64", "rootfs": { "diff_ids": diff_ids } }).to_string()
+    };
+    let list = json!([
+        { "Config": "web.json", "RepoTags": ["web:1", "web:latest"], "Layers": ["a/layer.tar", "b.tar.gz", third] },
+        { "Config": "./db.json", "RepoTags": ["db:1"], "Layers": ["c/layer.tar"] },
+    ]);
+    archive(&[
+        ("c/layer.tar", b"-> ../a/layer.tar"),
+        ("a/layer.tar", &one),
+        ("b.tar.gz", &gzip(&two)),
+        ("loop", b"-> loop"),
+        ("out", b"-> /etc/passwd"),
+        ("web.json", config(&[&one, &two, &one]).as_bytes()),
+        ("db.json", config(&[&one]).as_bytes()),
+        ("manifest.json", list.to_string().as_bytes()),
+    ])
+}
+
+/// The name of the image, and the number of its layers, which are all verified.
+fn load(bytes: &[u8], name: Option<&str>) -> Result<(String, usize), String> {
+    let dir = TempDir::new("saved");
+    let file = dir.path().join("saved");
+    fs::write(&file, bytes).unwrap();
+    let wanted = name.map(|name| Reference::parse(name).unwrap());
+    let layout = Layout::open(&file, wanted.as_ref()).map_err(|error| os::text::chain(&error))?;
+    let platform = serde_json::from_value(json!({ "os": "linux", "architecture": "amd64" })).unwrap();
+    let image = crate::Image::find(&layout, &platform).unwrap();
+    for layer in &image.layers {
+        let mut content = crate::Content::new(layer, layer.fetch(&layout).unwrap()).unwrap();
+        let _ = io::copy(&mut content, &mut io::sink());
+        content.finish().map_err(|error| os::text::chain(&error))?;
+    }
+    Ok((layout.name().unwrap().to_owned(), image.layers.len()))
+}
+
+#[test]
+fn archive_of_docker_save_is_read_plain_or_compressed() {
+    let plain = saved("c/layer.tar");
+    for bytes in [gzip(&plain), plain] {
+        assert_eq!(load(&bytes, Some("web:latest")), Ok(("web:latest".to_owned(), 2)));
+        assert_eq!(load(&bytes, Some("db:1")), Ok(("db:1".to_owned(), 1)));
+        assert!(load(&bytes, None).unwrap_err().ends_with("several images: db:1, web:1, web:latest"));
+    }
+}
+
+#[test]
+fn archive_of_docker_save_reaches_no_file_outside_itself() {
+    for (third, words) in [
+        ("../../etc/passwd", "a file outside"),
+        ("/etc/passwd", "a file outside"),
+        ("out", "is missing a blob: out"),
+        ("loop", "is missing a blob: loop"),
+        ("db.json", "read the tar"),
+    ] {
+        let error = load(&saved(third), Some("web:1")).unwrap_err();
+        assert!(error.contains(words), "{third}: {error}");
+    }
 }
