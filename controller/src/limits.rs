@@ -51,6 +51,19 @@ pub(crate) const IMAGE_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The number of newest unused images retained while disk space is sufficient.
 pub(crate) const IMAGES_MAX: usize = 20;
 
+/// An image that a build or a job used within this time does not count against [`IMAGES_MAX`].
+pub(crate) const IMAGE_IN_USE: Duration = Duration::from_secs(14 * 24 * 3600);
+
+/// Registries of one app or of the cluster, and the size of their settings, which are one row.
+pub(crate) const REGISTRIES_MAX: usize = 32;
+pub(crate) const REGISTRIES_BYTES_MAX: usize = 128 << 10;
+
+/// Length of a registry's host and path.
+pub(crate) const REGISTRY_NAME_BYTES_MAX: usize = 512;
+
+/// Length of a registry's user name or password. Cloud providers use keys of a few kilobytes as passwords.
+pub(crate) const REGISTRY_LOGIN_BYTES_MAX: usize = 16 << 10;
+
 /// Minimum retention of an image regardless of disk space: its release may be about to be created.
 pub(crate) const IMAGE_GRACE: Duration = Duration::from_secs(3600);
 

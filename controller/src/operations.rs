@@ -3,6 +3,7 @@
 //! This layer imports `records`, and nothing from `endpoints` or `loops`.
 
 pub(crate) mod apps;
+pub(crate) mod container;
 pub(crate) mod datastores;
 pub(crate) mod deployments;
 pub(crate) mod formations;

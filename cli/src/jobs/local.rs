@@ -107,6 +107,7 @@ fn listed(job: HostJob) -> Job {
         reason: if let JobState::Down(reason) = &status.state { Some(reason.told()) } else { None },
         host_error: None,
         restarts: status.restarts,
+        chosen_port: status.chosen_port,
         paused: status.paused,
         limits: status.limits,
         volumes: spec.volumes.into_iter().map(|mount| mount.volume).collect(),

@@ -93,6 +93,7 @@ impl DeployOptions {
             strategy: care.strategy,
             deploy_timeout: None,
             rollout: (rollout != RolloutChange::default()).then_some(rollout),
+            ..HowToDeploy::default()
         }
     }
 }

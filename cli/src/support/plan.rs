@@ -30,6 +30,7 @@ pub(crate) fn show(context: &Context, controller: &Client, app: &App, new: &NewP
         differences(&changes.differences);
     }
     steps(&plan, &from);
+    plan.notes.iter().flat_map(|note| note.lines()).for_each(term::note);
     term::note("nothing was changed");
     Ok(())
 }

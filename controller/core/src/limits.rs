@@ -53,8 +53,8 @@ pub const FILES_MAX: usize = 32;
 /// See [`FILES_MAX`].
 pub const FILES_BYTES_MAX: usize = 256 * 1024;
 
-/// Maximum number of layers under an artifact: overlayfs allows 500, but the length limit on mount options allows fewer.
-pub const LAYERS_MAX: usize = 64;
+/// Maximum number of layers under an artifact. Docker's images have at most 128; overlayfs allows 500, and a host may add one for each.
+pub const LAYERS_MAX: usize = 128;
 
 /// Longest name of an image: a host, a repository, a tag and a digest.
 pub const IMAGE_NAME_BYTES_MAX: usize = 768;

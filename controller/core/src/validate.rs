@@ -1,5 +1,6 @@
 //! Input validation. Each error names the field and the allowed values.
 
+mod container;
 mod network;
 mod provider;
 mod rollout;
@@ -10,7 +11,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 
 use types::app::{Autoscale, Image, Map, Port, ProcessSpec, Release, ScaleTarget, Stopping};
-use types::job::{CheckKind, FileMount, FileSource, Resources, VolumeMount};
+use types::job::{CheckKind, FileMount, FileSource, HealthCheck, Resources, VolumeMount};
 use types::{ApiError, AppId, ProcessType, VolumeName};
 
 use crate::limits::{
@@ -145,13 +146,13 @@ pub fn release(release: &Release) -> Result<(), Invalid> {
     if release.processes.len() > PROCESS_TYPES_MAX {
         return Err(Invalid::new("processes", format!("has more than {PROCESS_TYPES_MAX} process types")));
     }
-    env("env", &release.env)?;
+    container::release_env(release, "env", &release.env)?;
     meta("meta", &release.meta)?;
     for (process_type, spec) in &release.processes {
         process(&format!("processes.{process_type}"), spec)?;
         let mut all = release.env.clone();
         all.extend(spec.env.clone());
-        env(&format!("processes.{process_type}.env"), &all)?;
+        container::release_env(release, &format!("processes.{process_type}.env"), &all)?;
     }
     secret_files(release)
 }
@@ -180,11 +181,25 @@ fn secret_files(release: &Release) -> Result<(), Invalid> {
 /// Names the first field that is not allowed.
 pub fn process(field: &str, spec: &ProcessSpec) -> Result<(), Invalid> {
     args(&format!("{field}.args"), &spec.args)?;
+    args(&format!("{field}.overrides.entrypoint"), spec.overrides.entrypoint.as_deref().unwrap_or_default())?;
+    args(&format!("{field}.overrides.command"), spec.overrides.command.as_deref().unwrap_or_default())?;
+    if spec.initial_count.is_some_and(|count| count > PROCESS_COUNT_MAX) {
+        return Err(Invalid::new(
+            format!("{field}.initial_count"),
+            format!("must be at most {PROCESS_COUNT_MAX} jobs"),
+        ));
+    }
     if spec.ports.len() > PORTS_MAX {
         return Err(Invalid::new(format!("{field}.ports"), format!("has more than {PORTS_MAX} entries")));
     }
     for (at, one) in spec.ports.iter().enumerate() {
         port(&format!("{field}.ports[{at}]"), one)?;
+    }
+    if let Some(own) = &spec.check {
+        if !matches!(own.kind, CheckKind::Exec { .. }) {
+            return Err(Invalid::new(format!("{field}.check.kind"), "must be exec: other checks belong to a port"));
+        }
+        check(field, own)?;
     }
     if spec.volumes.len() > VOLUMES_MAX {
         return Err(Invalid::new(format!("{field}.volumes"), format!("has more than {VOLUMES_MAX} entries")));
@@ -209,6 +224,7 @@ pub fn process(field: &str, spec: &ProcessSpec) -> Result<(), Invalid> {
             return Err(Invalid::new(format!("{field}.linux_capabilities"), "must be names such as CAP_NET_ADMIN"));
         }
     }
+    spec.container.iter().try_for_each(|settings| container::container(&format!("{field}.container"), settings))?;
     stopping(&format!("{field}.stopping"), &spec.stopping)?;
     resources(&format!("{field}.resources"), &spec.resources)
 }
@@ -330,28 +346,30 @@ fn port(field: &str, port: &Port) -> Result<(), Invalid> {
     if port.proto != "tcp" {
         return Err(Invalid::new(format!("{field}.proto"), "must be tcp"));
     }
-    if let Some(check) = &port.check {
-        if let CheckKind::Exec { args: program } = &check.kind {
-            let field = format!("{field}.check.kind.exec.args");
-            if program.is_empty() {
-                return Err(Invalid::new(field, "is empty: give the program to run and its arguments"));
-            }
-            args(&field, program)?;
+    port.check.iter().try_for_each(|one| check(field, one))
+}
+
+fn check(field: &str, check: &HealthCheck) -> Result<(), Invalid> {
+    if let CheckKind::Exec { args: program } = &check.kind {
+        let field = format!("{field}.check.kind.exec.args");
+        if program.is_empty() {
+            return Err(Invalid::new(field, "is empty: give the program to run and its arguments"));
         }
-        if let CheckKind::Http { path } = &check.kind
-            && (!path.starts_with('/') || path.len() > PATH_BYTES_MAX || path.bytes().any(|b| b <= b' ' || b >= 0x7f))
-        {
-            return Err(Invalid::new(format!("{field}.check.kind.http.path"), "must be a URL path that begins with /"));
-        }
-        for (name, value) in [
-            ("interval_ms", check.interval_ms),
-            ("timeout_ms", check.timeout_ms),
-            ("start_timeout_ms", check.start_timeout_ms),
-            ("threshold", u64::from(check.threshold)),
-        ] {
-            if value == 0 || value > 86_400_000 {
-                return Err(Invalid::new(format!("{field}.check.{name}"), "must be from 1 to 86400000"));
-            }
+        args(&field, program)?;
+    }
+    if let CheckKind::Http { path } = &check.kind
+        && (!path.starts_with('/') || path.len() > PATH_BYTES_MAX || path.bytes().any(|b| b <= b' ' || b >= 0x7f))
+    {
+        return Err(Invalid::new(format!("{field}.check.kind.http.path"), "must be a URL path that begins with /"));
+    }
+    for (name, value) in [
+        ("interval_ms", check.interval_ms),
+        ("timeout_ms", check.timeout_ms),
+        ("start_timeout_ms", check.start_timeout_ms),
+        ("threshold", u64::from(check.threshold)),
+    ] {
+        if value == 0 || value > 86_400_000 {
+            return Err(Invalid::new(format!("{field}.check.{name}"), "must be from 1 to 86400000"));
         }
     }
     Ok(())

@@ -2,9 +2,11 @@
 
 pub(crate) mod artifacts;
 pub(crate) mod download;
+pub(crate) mod pull;
+pub(crate) mod registries;
 pub(crate) mod upload;
 
-use api::controller::{Deleted, KeptImage};
+use api::controller::{AppImages, Deleted, KeptImage};
 use rpc_server::serve::Call;
 use types::access::Role;
 use types::{ApiError, ArtifactId};
@@ -25,6 +27,18 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<KeptImage
         }
     }
     Ok(images)
+}
+
+/// `GET /apps/:app/images`
+pub(crate) fn of_app(controller: &Controller, call: &Call) -> Result<AppImages, ApiError> {
+    images::of_app(controller, &call.by().grant, &controller.app(call.param(0))?.value)
+}
+
+/// `POST /apps/:app/images/:artifact/use`
+pub(crate) fn note_use(controller: &Controller, call: &Call) -> Result<(), ApiError> {
+    let id = ArtifactId::parse(call.param(1)).map_err(|_| ApiError::not_found("image", call.param(1)))?;
+    images::check_use(controller, call, std::slice::from_ref(&id))?;
+    images::note_use(controller, &id)
 }
 
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {

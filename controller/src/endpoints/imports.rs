@@ -31,7 +31,9 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewImport) -> R
     // Artifacts come before the app, because their checks can be slow and unused ones are collected.
     let mut artifacts = Vec::new();
     for artifact in &new.artifacts {
-        let unowned = NewArtifact { app: String::new(), ..artifact.clone() };
+        let mut unowned = NewArtifact { app: String::new(), ..artifact.clone() };
+        // The file must not decide the meaning of an image's name in other apps.
+        unowned.image.iter_mut().for_each(|image| image.scope = types::app::ImageScope::Apps);
         artifacts.push(artifacts::create(controller, call, &unowned)?.id.to_string());
     }
     let created = apps::create_with(controller, call, &new.app, |change, app| {

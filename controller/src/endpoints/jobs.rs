@@ -3,6 +3,7 @@
 pub(crate) mod attach;
 pub(crate) mod logs;
 pub(crate) mod placement;
+mod steps;
 pub(crate) mod tasks;
 pub(crate) mod usage;
 
@@ -102,7 +103,7 @@ fn stop_txn(store: &StoreClient, job: &Job, how: StopOrder) -> Result<Option<Txn
 pub(crate) fn request(controller: &Controller, call: &Call, new: &NewJob, stdio: Stdio) -> Result<OneOff, ApiError> {
     let app = controller.app(call.param(0))?.value;
     let nothing = || ApiError::invalid("args", "is empty: give the program to run and its arguments");
-    let is_on_release = new.artifacts.is_empty() || new.release_env == Some(true);
+    let is_on_release = new.step.is_none() && (new.artifacts.is_empty() || new.release_env == Some(true));
     if new.args.is_empty() && is_on_release {
         return Err(nothing());
     }
@@ -227,7 +228,11 @@ fn on_artifacts(controller: &Controller, call: &Call, app: &App, new: &NewJob) -
     let artifacts = named(controller, call, new)?;
     let label = if new.process_type.is_empty() { "run" } else { &new.process_type };
     let label = ProcessType::parse(label).map_err(|error| ApiError::invalid("process_type", &error.to_string()))?;
-    Ok(template::on_artifacts(app, &artifacts, new, label))
+    let spec = template::on_artifacts(app, &artifacts, new, label);
+    match &new.step {
+        Some(step) => steps::job(call, spec, step),
+        None => Ok(spec),
+    }
 }
 
 /// Submit the request to the scheduler.

@@ -65,6 +65,7 @@ pub(crate) fn draft(controller: &Controller, call: &Call, new: &NewRelease, id: 
         release.artifacts.push(artifact(&controller.store, text)?);
     }
     images::check_use(controller, call, &release.artifacts)?;
+    operations::container::check(controller, call.by(), &app, &mut release, before.as_ref())?;
     let artifacts = controller.artifacts(&release)?;
     flynn::leave_port_out(&mut release, &artifacts);
     complete(controller, &app, new, &mut release)?;

@@ -13,7 +13,7 @@ use crate::endpoints::access::{audit, keys, tokens};
 use crate::endpoints::apps::{self, garbage, links};
 use crate::endpoints::cluster::{backup, network, restore, scheduled_backups, sinks, status};
 use crate::endpoints::formations::{self, autoscale, expanded};
-use crate::endpoints::images::{self, artifacts, download, upload};
+use crate::endpoints::images::{self, artifacts, download, pull, registries, upload};
 use crate::endpoints::jobs::{self, attach, logs, placement, tasks, usage};
 use crate::endpoints::releases::{self, builds, history, plans, stack};
 use crate::endpoints::resources::{self, datastores, operation};
@@ -63,7 +63,7 @@ pub(crate) fn service(controller: Arc<Controller>, listener: Listener) -> Servic
         .on(&endpoints::OPENAPI, |_, _, ()| {
             Ok(rpc::openapi::document("Slipway controller", env!("CARGO_PKG_VERSION"), endpoints::TABLE))
         });
-    let service = grpc::with_methods(with_network(with_builds(service)));
+    let service = grpc::with_methods(with_network(with_builds(with_registries(service))));
     with_flynns(with_storage(with_resources(with_releases(with_objects(service, listener), listener))), listener)
 }
 
@@ -75,6 +75,21 @@ fn with_network(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::APP_NETWORK, |c, call, ()| network::of_app(c, call))
         .on(&endpoints::APP_NETWORK_SET, |c, call, body| network::set_of_app(c, call, &body))
         .on(&endpoints::NETWORK_PROBE, |c, _, ()| network::probe(c))
+}
+
+fn with_registries(service: Service<Controller>) -> Service<Controller> {
+    service
+        .on(&endpoints::APP_IMAGES, |c, call, ()| images::of_app(c, call))
+        .raw(&endpoints::IMAGE_PULL, pull::start)
+        .on(&endpoints::IMAGE_USE, |c, call, ()| images::note_use(c, call))
+        .on(&endpoints::REGISTRIES, |c, call, ()| registries::list(c, call))
+        .on(&endpoints::REGISTRY_SET, |c, call, body| registries::set(c, call, &body))
+        .on(&endpoints::REGISTRY_DELETE, |c, call, ()| registries::delete(c, call))
+        .on(&endpoints::REGISTRY_MIRROR_SET, |c, call, body| registries::set_mirror(c, call, &body))
+        .on(&endpoints::APP_REGISTRIES, |c, call, ()| registries::list(c, call))
+        .on(&endpoints::APP_REGISTRY_SET, |c, call, body| registries::set(c, call, &body))
+        .on(&endpoints::APP_REGISTRY_DELETE, |c, call, ()| registries::delete(c, call))
+        .on(&endpoints::REGISTRY_ACCESS, |c, call, body| registries::access(c, call, &body))
 }
 
 fn with_builds(service: Service<Controller>) -> Service<Controller> {

@@ -91,6 +91,7 @@ pub(crate) fn erase(controller: &Controller, change: Change, app: &App) -> Resul
             .delete_prefix(&cell::TASKS.key(&[id, ""]))
             .delete_prefix(&cell::TASK_PROGRESS.key(&[id, ""]))
             .delete(&REPOSITORIES.key(&[id]))
+            .delete(&api::objects::REGISTRIES.key(&[id]))
             .delete_prefix(&BUILDS.key(&[id, ""]))
     });
     sinks::leave(controller, change, &app.id)

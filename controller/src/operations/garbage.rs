@@ -11,7 +11,7 @@ use controller_core::retention::{self, Past, surplus};
 use os::clock::WallTime;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
-use types::app::{App, Artifact, ArtifactKind, Deployment};
+use types::app::{App, Artifact, Deployment};
 use types::retention::EffectiveRetention;
 use types::{ApiError, AppId, DeploymentId, Digest, ReleaseId};
 
@@ -162,7 +162,7 @@ fn mark_some(controller: &Controller) -> Result<bool, ApiError> {
             releases.iter().flat_map(|row| &row.value.artifacts).map(types::ArtifactId::as_str).collect();
         let artifacts = ARTIFACTS.list(&controller.store, &[])?.0;
         // Images are pulled for releases to come.
-        let stays = |artifact: &Artifact| artifact.kind == ArtifactKind::Image || !old(artifact);
+        let stays = |artifact: &Artifact| artifact.is_named_image() || !old(artifact);
         let (kept, unused): (Vec<_>, Vec<_>) =
             artifacts.iter().partition(|row| used.contains(row.id.as_str()) || stays(&row.value));
         let mut needed: BTreeSet<&Digest> = kept.iter().flat_map(|row| &row.value.layers).collect();

@@ -5,21 +5,23 @@
 //! when all layers exist. Creating it counts as storing them, so that a concurrent removal skips them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use api::blobs::BlobClient;
 use api::cell::{CLAIMS, ONEOFFS};
-use api::controller::KeptImage;
-use api::objects::{APPS, ARTIFACTS, GARBAGE, RELEASES};
+use api::controller::{AppImages, KeptImage};
+use api::objects::{APPS, ARTIFACTS, GARBAGE, IMAGE_USES, RELEASES};
 use controller_core::validate;
 use os::clock::WallTime;
 use rpc_server::serve::Call;
 use store_client::table::Row;
+use store_client::{Repeat, Txn};
 use types::access::{Grant, Role};
-use types::app::{App, Artifact, ArtifactKind, Image, ImageOrigin, Release};
+use types::app::{App, Artifact, Image, ImageOrigin, ImageScope, Release};
 use types::job::{JobSpec, LayerForm, Lifecycle};
 use types::{ApiError, AppId, ArtifactId, Code, Digest, Fault};
 
-use crate::limits::{IMAGE_AGE, IMAGE_GRACE, IMAGE_ROOM_PERCENT, IMAGES_MAX};
+use crate::limits::{IMAGE_AGE, IMAGE_GRACE, IMAGE_IN_USE, IMAGE_ROOM_PERCENT, IMAGES_MAX};
 use crate::operations::garbage::blob_store::remove_blobs;
 use crate::records::apps::system;
 use crate::records::change::{By, Change, json};
@@ -66,6 +68,7 @@ impl Needs {
     pub(crate) fn lets(&self, grant: &Grant, artifact: &Artifact) -> bool {
         let mut owners = self.owners_of(artifact).peekable();
         match owners.peek() {
+            _ if scope_of(artifact) == ImageScope::Shared => true,
             Some(_) => owners.any(|app| grant.allows(Role::AppRead, app)),
             None => grant.apps.is_empty(),
         }
@@ -80,6 +83,9 @@ impl Needs {
     fn check_removal(&self, grant: &Grant, artifact: &Artifact) -> Result<(), ApiError> {
         if !self.lets(grant, artifact) {
             return Err(ApiError::not_found("image", artifact.id.as_str()));
+        }
+        if scope_of(artifact) == ImageScope::Shared {
+            return Err(Fault::RoleTooSmall.error("removing a shared image needs the role cluster-admin"));
         }
         match self.owners_of(artifact).all(|app| grant.allows(Role::AppAdmin, app)) {
             true => Ok(()),
@@ -97,8 +103,13 @@ impl Needs {
     }
 }
 
+/// An artifact that is no image has no name, and is never shared.
+fn scope_of(artifact: &Artifact) -> ImageScope {
+    artifact.image.as_ref().map_or(ImageScope::Apps, |image| image.scope)
+}
+
 fn is_image(row: &Row<Artifact>) -> bool {
-    row.value.kind == ArtifactKind::Image
+    row.value.is_named_image()
 }
 
 /// Whether it says itself that it is for an app of somebody's.
@@ -161,6 +172,32 @@ pub(crate) fn all(controller: &Controller, needs: &Needs) -> Result<Vec<KeptImag
     Ok(rows.into_iter().map(|row| KeptImage { used_by: needs.of(&row.value), artifact: row.value }).collect())
 }
 
+/// The images that names refer to in an app. An image that was stored for other apps is not among them, whoever calls.
+pub(crate) fn of_app(controller: &Controller, grant: &Grant, app: &App) -> Result<AppImages, ApiError> {
+    let needs = Needs::read(controller)?;
+    let mut found = AppImages::default();
+    for KeptImage { artifact, .. } in all(controller, &needs)? {
+        let is_usable = grant.role == Role::ClusterAdmin || needs.lets(grant, &artifact);
+        let list = match scope_of(&artifact) {
+            _ if needs.owners_of(&artifact).any(|owner| owner.id == app.id) => &mut found.images,
+            ImageScope::Operator | ImageScope::Shared if is_usable => &mut found.images,
+            ImageScope::OperatorForApps if is_usable => &mut found.others,
+            _ => continue,
+        };
+        list.push(Artifact { apps: BTreeSet::new(), ..artifact });
+    }
+    Ok(found)
+}
+
+/// Record that an image was used just now.
+pub(crate) fn note_use(controller: &Controller, id: &ArtifactId) -> Result<(), ApiError> {
+    let missing = || ApiError::not_found("image", id.as_str());
+    ARTIFACTS.get(&controller.store, &[id.as_str()])?.filter(is_image).ok_or_else(missing)?;
+    let txn = Txn::new().if_present(&ARTIFACTS.key(&[id.as_str()]));
+    let txn = IMAGE_USES.put_in(txn, &[id.as_str()], &os::clock::wall().unix_millis());
+    controller.store.txn(txn, Repeat::Harmless)?.succeeded.then_some(()).ok_or_else(missing)
+}
+
 /// Announce layers that are about to be stored. Layers that an artifact needs are not garbage.
 pub(crate) fn announce(controller: &Controller, call: &Call, layers: &[Digest]) -> Result<(), ApiError> {
     validate::layers(layers.len())?;
@@ -192,14 +229,16 @@ pub(crate) fn check_layers(controller: &Controller, artifact: &Artifact) -> Resu
 /// An image is a whole root, and a process type needs a command of its own or the image's.
 pub(crate) fn check_release(release: &Release, artifacts: &[Artifact]) -> Result<(), ApiError> {
     let Some(image) = artifacts.iter().find_map(|artifact| artifact.image.as_ref()) else { return Ok(()) };
-    if artifacts.len() > 1 && !artifacts[0].meta.contains_key(types::datastore::META_DATASTORE) {
+    let has_files = artifacts.len() == 2 && artifacts[1].meta.contains_key(types::container::META_FILES);
+    if artifacts.len() > 1 && !has_files && !artifacts[0].meta.contains_key(types::datastore::META_DATASTORE) {
         return Err(ApiError::invalid("artifacts", "has an image and more: an image is all that a release can run"));
     }
-    let silent = release.processes.iter().find(|(_, spec)| spec.args.is_empty() && image.args().is_empty());
+    let silent = release.processes.iter().find(|(_, spec)| spec.command_line(Some(image)).is_empty());
     match silent {
         Some((one, _)) => {
             let field = format!("processes.{one}.args");
-            Err(ApiError::invalid(&field, &format!("is empty, and image {} has no command of its own", image.name)))
+            Err(ApiError::invalid(&field, &format!("is empty, and image {} has no command of its own", image.name))
+                .hint(format!("give one: `slipway deploy {} --type {one} -- COMMAND`", image.name)))
         }
         None => Ok(()),
     }
@@ -228,6 +267,7 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, id: &ArtifactId) -> Re
         let needed: BTreeSet<&Digest> = others.flat_map(|other| &other.value.layers).collect();
         let unneeded: Vec<Digest> = row.value.layers.iter().filter(|one| !needed.contains(one)).cloned().collect();
         let mut change = Change::new().with(|txn| txn.delete(&ARTIFACTS.key(&[id.as_str()])));
+        change = change.with(|txn| txn.delete(&IMAGE_USES.key(&[id.as_str()])));
         for layer in &unneeded {
             // Should we die before they are removed.
             change = change.with(|txn| GARBAGE.put_in(txn, &[layer.as_str()], &now));
@@ -239,21 +279,30 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, id: &ArtifactId) -> Re
     remove_blobs(controller, rows?.into_iter().flatten(), now)
 }
 
-/// Remove images that nothing needs: the old, those that are too many, and while room is short the oldest.
+/// Remove images that nothing needs: the old, those that are too many, and while space is short the oldest. The age of an image
+/// counts from its last use, and one in regular use is never among those that are too many.
 pub(crate) fn collect(controller: &Controller) -> Result<(), ApiError> {
     let now = os::clock::wall();
+    let uses = IMAGE_USES.list(&controller.store, &[])?.0.into_iter();
+    let uses: BTreeMap<String, u64> = uses.map(|row| (row.id, row.value)).collect();
+    let unused_for = |image: &KeptImage| {
+        uses.get(image.artifact.id.as_str()).map(|at| Duration::from_millis(now.unix_millis().saturating_sub(*at)))
+    };
+    let is_in_use = |image: &KeptImage| unused_for(image).is_some_and(|time| time < IMAGE_IN_USE);
     let age = |image: &KeptImage| {
         let made = image.artifact.created_at.as_deref().and_then(WallTime::parse);
-        made.map_or(IMAGE_AGE, |made| now.since(made))
+        unused_for(image).unwrap_or_else(|| made.map_or(IMAGE_AGE, |made| now.since(made)))
     };
     let mut idle = all(controller, &Needs::read(controller)?)?;
     // One from a file may be the only one there is, and its name another one's in a registry.
     let can_be_pulled =
         |image: &KeptImage| image.artifact.image.as_ref().is_none_or(|image| image.origin == ImageOrigin::Registry);
     idle.retain(|image| image.used_by.is_empty() && age(image) >= IMAGE_GRACE && can_be_pulled(image));
+    idle.sort_by_key(|image| (!is_in_use(image), age(image).as_secs() / 60));
+    let in_use = idle.iter().filter(|image| is_in_use(image)).count();
     let blobs = BlobClient::service(&controller.run_dir);
     while let Some(oldest) = idle.pop() {
-        let surplus = idle.len() >= IMAGES_MAX || age(&oldest) >= IMAGE_AGE;
+        let surplus = idle.len() >= in_use + IMAGES_MAX || age(&oldest) >= IMAGE_AGE;
         if !surplus {
             let room = blobs.status()?;
             if room.free_bytes >= room.all_bytes / 100 * IMAGE_ROOM_PERCENT {

@@ -69,7 +69,7 @@ pub(crate) fn check_services(app: &App, release: &Release) -> Result<(), ApiErro
     if template::is_system(app) {
         return Ok(());
     }
-    if release.env.contains_key("PORT") {
+    if release.env.contains_key("PORT") && !release.meta.contains_key(types::compose::META_SERVICE) {
         return Err(port_is_set("env.PORT"));
     }
     let own = format!("{}-", app.service_prefix());

@@ -1,5 +1,6 @@
 //! Lookups of an app's jobs.
 
+mod container;
 pub(crate) mod convert;
 mod pending;
 pub(crate) mod tasks;

@@ -149,6 +149,7 @@ fn say(store: &StoreClient, job: &str, state: JobState) {
         last_exit: None,
         started_ms: wall - lived,
         ended_ms: if state.is_down() { wall } else { 0 },
+        chosen_port: None,
         paused: false,
         limits: Vec::new(),
         state,

@@ -62,6 +62,7 @@ fn settings(contents: &Contents, name: &AppName) -> NewApp {
             settle_s: Some(old.rollout.settle_s),
             limit_s: Some(old.rollout.limit_s),
             canary: Some(old.rollout.canary.clone()),
+            share_volumes: Some(old.rollout.share_volumes),
         }),
         keep: Some(old.keep),
     }

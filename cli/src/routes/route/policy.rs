@@ -22,11 +22,12 @@ enum Unit {
 }
 
 /// Each key with its field and value syntax. A key that ends with a dot is followed by a name.
-const KEYS: [(&str, &str, Unit); 21] = [
+const KEYS: [(&str, &str, Unit); 22] = [
     ("https_only", "https_only", Unit::Switch),
     ("hsts", "hsts_s", Unit::Seconds),
     ("h2c", "h2c", Unit::Switch),
     ("proxy_protocol", "proxy_protocol", Unit::Count),
+    ("target_port", "target_port", Unit::Count),
     ("weights.", "weights", Unit::Percent),
     ("body", "body_bytes", Unit::Bytes),
     ("rate", "rate", Unit::Count),

@@ -12,7 +12,8 @@ use api::certificates::CERTIFICATES;
 use api::controller::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup, Repository};
 use api::objects::{
     ACTIVE_DEPLOYMENTS, APP_DEPLOYMENTS, APP_NETWORKS, APP_RELEASES, APPS, ARTIFACTS, BACKUPS, DEPLOYMENTS, FORMATIONS,
-    LATEST, NETWORK, PROVIDERS, RELEASES, REPOSITORIES, RESOURCES, ROUTES, SINKS, SSH_KEYS, TOKENS, chosen_domain,
+    LATEST, NETWORK, PROVIDERS, REGISTRIES, RELEASES, REPOSITORIES, RESOURCES, ROUTES, SINKS, SSH_KEYS, TOKENS,
+    chosen_domain,
 };
 use rpc_server::serve::{Call, Exchange, LineWriter};
 use serde::Serialize;
@@ -23,6 +24,7 @@ use store_client::table::Table;
 use types::app::{App, ArtifactKind, Release};
 use types::{ApiError, AppId, Code, Digest};
 
+use crate::endpoints::images::registries;
 use crate::endpoints::jobs::tasks;
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::cluster::retention;
@@ -116,7 +118,7 @@ pub(crate) fn objects(
     Walk { controller, store: &store, out: &mut |object| out.send(object) }.objects()?;
     for app in apps.into_iter().map(|row| row.value.id) {
         if let Some(row) = REPOSITORIES.get(&store, &[app.as_str()])? {
-            let repository = Box::new(Repository { cache: None, built: None, ..row.value });
+            let repository = Box::new(Repository { cache: None, steps: Vec::new(), built: None, ..row.value });
             out.send(&BackupObject::Repository { app, repository })?;
         }
     }
@@ -170,6 +172,11 @@ impl Walk<'_> {
         let layers = self.artifacts(&apps)?;
         apps.iter().try_for_each(|app| self.history(app))?;
         self.connections(&apps, &existing)?;
+        for record in oldest_first(self.store, &REGISTRIES)? {
+            if record.app.as_ref().is_none_or(|id| apps.iter().any(|app| app.id == *id)) {
+                self.add(&BackupObject::Registries(registries::opened(self.controller, record)?))?;
+            }
+        }
         oldest_first(self.store, &SSH_KEYS)?.into_iter().try_for_each(|key| self.add(&BackupObject::Key(key)))?;
         oldest_first(self.store, &TOKENS)?.into_iter().try_for_each(|token| self.add(&BackupObject::Token(token)))?;
         apps.iter().try_for_each(|app| self.work(app))?;

@@ -9,12 +9,12 @@ use api::cell::{LINKS, TASKS};
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::controller::{
     BackupFormation, BackupHead, BackupObject, ClusterRestore, DomainMigration, NewArtifact, NewSink, NewTask,
-    Repository, Restored,
+    RegistryRecord, Repository, Restored,
 };
 use api::objects::{
     APP_NAMES, APP_NETWORKS, APPS, ARTIFACTS, DELETING, DEPLOYMENTS, FORMATIONS, KEEP_SETTING, LATEST, NETWORK,
-    PROVIDERS, RELEASES, REPOSITORIES, RESOURCES, RESTORES, ROUTES, SETTINGS, SINKS, SSH_KEYS, TOKEN_NAMES, TOKENS,
-    TokenRecord,
+    PROVIDERS, REGISTRIES, RELEASES, REPOSITORIES, RESOURCES, RESTORES, ROUTES, SETTINGS, SINKS, SSH_KEYS, TOKEN_NAMES,
+    TOKENS, TokenRecord,
 };
 use controller_core::{retention, validate};
 use rpc_server::serve::Call;
@@ -35,7 +35,7 @@ use super::{network, sinks};
 use crate::endpoints;
 use crate::endpoints::access::{keys, tokens};
 use crate::endpoints::apps::{self, links};
-use crate::endpoints::images::artifacts;
+use crate::endpoints::images::{artifacts, registries};
 use crate::endpoints::jobs::tasks;
 use crate::endpoints::routes::domain;
 use crate::limits::{LINKS_MAX, RESOURCES_MAX, SINKS_MAX, TASKS_MAX, TOKENS_MAX};
@@ -128,6 +128,7 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
             target.datastore(datastore, release.as_str(), Some(Source::Backup(*at_ms)))
         }
         BackupObject::Repository { app, repository } => target.repository(app, repository),
+        BackupObject::Registries(record) => target.registries(record),
         BackupObject::Sink(sink) => target.sink(sink),
         BackupObject::Key(key) => target.key(key),
         BackupObject::Token(record) => target.token(record),
@@ -346,6 +347,13 @@ impl Target<'_> {
             let release = self.controller.release_of(&app, release)?.value;
             let (change, warning) = datastores::restore(self.controller, app, &release, wanted, archived)?;
             Ok((change, Restored { warning }))
+        })
+    }
+
+    fn registries(&self, record: &RegistryRecord) -> Result<Restored, ApiError> {
+        self.if_absent(&REGISTRIES, &[RegistryRecord::id_of(record.app.as_ref())], || {
+            record.app.as_ref().map(|app| self.owner(app)).transpose()?;
+            whole(registries::restored(self.controller, record)?)
         })
     }
 

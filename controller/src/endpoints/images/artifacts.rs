@@ -7,7 +7,7 @@ use api::objects::{ARTIFACTS, GARBAGE};
 use controller_core::validate;
 use rpc_server::serve::Call;
 use types::access::Role;
-use types::app::{Artifact, ArtifactKind};
+use types::app::{Artifact, ArtifactKind, ImageScope};
 use types::stack::SLUG_LAYERS_MAX;
 use types::{ApiError, AppId, ArtifactId, Code};
 
@@ -29,7 +29,21 @@ fn owners(controller: &Controller, call: &Call, new: &NewArtifact) -> Result<BTr
 }
 
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewArtifact) -> Result<Artifact, ApiError> {
-    create_for(controller, call, new, owners(controller, call, new)?)
+    let mut new = new.clone();
+    if let Some(image) = &mut new.image {
+        image.scope = scope(call, image.scope, &new.app)?;
+    }
+    create_for(controller, call, &new, owners(controller, call, &new)?)
+}
+
+/// The scope of a new image's name. A caller can name images only for the apps that it may deploy.
+fn scope(call: &Call, requested: ImageScope, app: &str) -> Result<ImageScope, ApiError> {
+    Ok(match requested {
+        ImageScope::Shared => permissions::need_cluster_admin(call.by(), "sharing an image").and(Ok(requested))?,
+        _ if !call.by().grant.apps.is_empty() => ImageScope::Apps,
+        ImageScope::Operator if !app.is_empty() => ImageScope::OperatorForApps,
+        _ => requested,
+    })
 }
 
 /// Make an artifact that is for these apps.

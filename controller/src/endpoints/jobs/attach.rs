@@ -47,6 +47,12 @@ pub(crate) fn exec(controller: &Controller, call: &Call, exchange: &mut Exchange
     }
     let app = controller.app(call.param(0))?.value;
     let job = records::jobs::find(controller, &app, call.param(1))?;
+    if job.args == api::controller::PULL_JOB_ARGS {
+        return Err(ApiError::new(
+            Code::Forbidden,
+            "no command can run in a pull job, which holds a registry's password",
+        ));
+    }
     let host = records::jobs::place(&job)?;
     let client = hosts::client(controller, host);
     let begun = client.upgrade(&api::host::EXEC, &[job.id.as_str()], &[], PROTOCOL, &wish);

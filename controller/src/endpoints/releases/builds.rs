@@ -5,6 +5,8 @@
 pub(crate) mod start;
 
 use api::blobs::BlobClient;
+use std::collections::BTreeSet;
+
 use api::controller::{Build, BuildStatus, Repository};
 use api::keyring::Confidential;
 use api::objects::{APPS, BUILDS, GARBAGE, HOST_KEYS, LATEST, REPOSITORIES};
@@ -88,15 +90,21 @@ pub(crate) fn set_repository(controller: &Controller, call: &Call, new: Reposito
         return Err(ApiError::new(Code::PreconditionFailed, "the repository has changed meanwhile").hint("push again"));
     }
     // Caches are large and change often: a day of them would use up the app's share.
-    let replaced = old.cache.filter(|old| new.cache.as_ref().is_none_or(|new| new.content != old.content));
-    if let Some(Err(error)) = replaced.map(|cache| remove_now(controller, &cache.content.digest)) {
+    let kept = BTreeSet::from_iter(new.cache_blobs());
+    if let Err(error) = remove_now(controller, old.cache_blobs().filter(|blob| !kept.contains(blob))) {
         log::warn!(app:% = app, error:% = error; "old build cache left to the garbage collection");
     }
     Ok(new)
 }
 
-fn remove_now(controller: &Controller, blob: &Digest) -> Result<(), ApiError> {
-    let rows = GARBAGE.get(&controller.store, &[blob.as_str()])?;
+fn remove_now<'a>(controller: &Controller, blobs: impl Iterator<Item = &'a Digest>) -> Result<(), ApiError> {
+    let mut rows = Vec::new();
+    for blob in BTreeSet::from_iter(blobs) {
+        rows.extend(GARBAGE.get(&controller.store, &[blob.as_str()])?);
+    }
+    if rows.is_empty() {
+        return Ok(());
+    }
     blob_store::remove_blobs(controller, rows, os::clock::wall().unix_millis())
 }
 

@@ -48,6 +48,7 @@ pub(crate) fn plan(controller: &Controller, call: &Call, new: &NewPlan) -> Resul
         old_release: app.release,
         strategy: deployment.strategy,
         steps: steps.into_iter().take(STEPS_MAX).map(step).collect(),
+        notes: deployment.progress.notes,
     })
 }
 
@@ -67,5 +68,6 @@ fn scaled(controller: &Controller, app: App, current: Option<Release>, scale: &C
         old_release: app.release,
         strategy: app.strategy,
         steps: steps.into_iter().map(|old| PlanStep { old, ..PlanStep::default() }).collect(),
+        notes: Vec::new(),
     })
 }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use types::app::ImageOrigin;
+use types::app::{ArtifactKind, ImageOrigin};
 
 use super::*;
 use crate::loops::garbage::tests::Fixture;
@@ -33,4 +33,16 @@ fn idle_images_go_when_they_are_old_or_too_many() {
     let short = room.free_bytes < room.all_bytes / 100 * IMAGE_ROOM_PERCENT;
     let idle: &[String] = if short { &[] } else { &ids[2..] };
     assert_eq!(left, [idle, &["used".to_owned(), "young".to_owned()]].concat());
+}
+
+#[test]
+fn base_image_in_regular_use_outlives_its_age() {
+    let fixture = Fixture::new();
+    ["base", "forgotten"].into_iter().for_each(|id| image(&fixture, id, IMAGE_AGE * 2));
+    note_use(&fixture.controller, &ArtifactId::parse("base").unwrap()).unwrap();
+    IMAGE_USES.put(fixture.store(), &["forgotten"], &1, None).unwrap();
+    collect(&fixture.controller).unwrap();
+    let left: Vec<String> = ARTIFACTS.list(fixture.store(), &[]).unwrap().0.into_iter().map(|row| row.id).collect();
+    assert_eq!(left, ["base"]);
+    assert_eq!(IMAGE_USES.list(fixture.store(), &[]).unwrap().0.len(), 1);
 }

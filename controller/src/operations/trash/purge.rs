@@ -76,8 +76,7 @@ fn blobs_of(store: &StoreClient, app: &App) -> Result<BTreeSet<Digest>, ApiError
             .extend(ARTIFACTS.get(store, &[artifact.as_str()])?.iter().flat_map(|row| row.value.own_layers().to_vec()));
     }
     if let Some(repository) = REPOSITORIES.get(store, &id)?.map(|row| row.value) {
-        let contents = repository.packs.into_iter().chain(repository.cache.map(|cache| cache.content));
-        blobs.extend(contents.map(|content| content.digest));
+        blobs.extend(repository.blobs().cloned());
     }
     blobs.extend(BUILDS.list(store, &id)?.0.into_iter().filter_map(|row| row.value.log));
     blobs.extend(api::datastore::ARCHIVE.list(store, &id)?.0.into_iter().map(|row| row.value));

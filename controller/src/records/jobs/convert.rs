@@ -28,6 +28,7 @@ fn of_spec(id: &JobId, spec: &JobSpec, state: &JobState) -> Job {
         reason: None,
         host_error: None,
         restarts: 0,
+        chosen_port: None,
         paused: false,
         limits: Vec::new(),
         volumes: spec.volumes.iter().map(|mount| mount.volume.clone()).collect(),
@@ -86,6 +87,7 @@ impl Placed {
         job.address.clone_from(&status.address);
         job.restarts = status.restarts;
         job.limits.clone_from(&status.limits);
+        job.chosen_port = status.chosen_port;
         job.paused = status.paused;
         dated(&mut job, self.created_ms, status.started_ms, status.ended_ms);
         if let JobState::Down(reason) = &status.state {
@@ -135,6 +137,7 @@ pub(crate) fn from_ended(end: &EndedJob) -> Job {
         reason: None,
         host_error: None,
         restarts: 0,
+        chosen_port: None,
         paused: false,
         limits: Vec::new(),
         volumes: Vec::new(),

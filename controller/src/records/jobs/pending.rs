@@ -76,6 +76,7 @@ fn job(
         reason: Some(reason),
         host_error: None,
         restarts: 0,
+        chosen_port: None,
         paused: false,
         limits: Vec::new(),
         volumes: Vec::new(),

@@ -82,13 +82,7 @@ fn template(
         // Programs in images often know no PORT.
         service.port = *port;
     }
-    job.args = match (&spec.args, is_slug(artifacts)) {
-        (args, false) if args.is_empty() => image.map(Image::args).unwrap_or_default(),
-        (args, false) => args.clone(),
-        // The launcher reads the profile scripts of the slug and finds the command by its process type.
-        (args, true) if args.is_empty() => vec![BINARY.into(), "start".into(), process_type.to_string()],
-        (args, true) => args.clone(),
-    };
+    job.args = command_line(artifacts, process_type, spec);
     if let Some(kind) = app.datastore() {
         // Still a tenant. Its host restarts it, since it can run nowhere else; an image gives it programs and nothing more.
         (job.lifecycle, job.platform) = (Lifecycle::System, PlatformAccess::MemberApi);
@@ -138,15 +132,21 @@ pub(crate) fn once(
 pub(crate) fn command(app: &App, release: &Release, artifacts: &[Artifact], process_type: &ProcessType) -> JobSpec {
     let spec = release.processes.get(process_type);
     let mut job = base(app, release, artifacts, process_type, spec);
-    // As with `run`: volumes belong to jobs that serve.
-    job.volumes = Vec::new();
+    // As with `run`, volumes belong to jobs that serve. A one-shot Compose service has no other job.
+    job.volumes.retain(|_| spec.is_some_and(|spec| spec.container.is_some()));
     job.priority = job.priority.max(PRIORITY_BATCH);
-    job.args = match spec.map(|spec| spec.args.clone()).unwrap_or_default() {
-        args if args.is_empty() && is_slug(artifacts) => vec![BINARY.into(), "start".into(), process_type.to_string()],
-        args if args.is_empty() => image(artifacts).map(Image::args).unwrap_or_default(),
-        args => args,
-    };
+    job.args = command_line(artifacts, process_type, spec.unwrap_or(&ProcessSpec::default()));
     job
+}
+
+fn command_line(artifacts: &[Artifact], process_type: &ProcessType, spec: &ProcessSpec) -> Vec<String> {
+    let line = spec.command_line(image(artifacts));
+    match is_slug(artifacts) && spec.args.is_empty() {
+        false => line,
+        // The launcher reads the profile scripts of the slug and finds the command by its process type.
+        true if line.is_empty() => vec![BINARY.into(), "start".into(), process_type.to_string()],
+        true => [BINARY, "start", "--"].map(String::from).into_iter().chain(line).collect(),
+    }
 }
 
 /// A job that runs once on artifacts of its own, with nothing of a release: how builds run.
@@ -178,6 +178,8 @@ pub(crate) fn on_artifacts(app: &App, artifacts: &[Artifact], new: &NewJob, proc
         resources: new.resources.clone().unwrap_or_default(),
         volumes: new.volumes.clone(),
         service: None,
+        check: None,
+        image: None,
         published: Vec::new(),
         capabilities: Vec::new(),
         stdio: Stdio::Log,
@@ -186,6 +188,8 @@ pub(crate) fn on_artifacts(app: &App, artifacts: &[Artifact], new: &NewJob, proc
         grace_ms: GRACE_MS,
         drain_ms: DRAIN_MS,
         files: new.files.clone(),
+        step: None,
+        container: None,
         priority: PRIORITY_BATCH,
         meta: Map::new(),
     }
@@ -238,7 +242,7 @@ fn base(
         private: true,
     };
     let files = in_files.map(file).collect();
-    JobSpec {
+    let job = JobSpec {
         app: app.id.clone(),
         app_name: app.name.clone(),
         release: Some(release.id.clone()),
@@ -266,6 +270,8 @@ fn base(
         resources: spec.map(|spec| spec.resources.clone()).unwrap_or_default(),
         volumes: spec.map(|spec| volumes(app, process_type, spec)).unwrap_or_default(),
         service: None,
+        check: None,
+        image: None,
         published: Vec::new(),
         capabilities: spec.map(|spec| spec.linux_capabilities.clone()).unwrap_or_default(),
         stdio: Stdio::Log,
@@ -274,9 +280,12 @@ fn base(
         grace_ms: stopping.grace_ms.unwrap_or(GRACE_MS),
         drain_ms: stopping.drain_ms.unwrap_or(DRAIN_MS),
         files,
+        step: None,
+        container: None,
         priority: if system { PRIORITY_SYSTEM } else { priority(spec.map(|spec| spec.priority).unwrap_or_default()) },
         meta: Map::new(),
-    }
+    };
+    super::container::apply(job, release, image, spec)
 }
 
 fn environment(

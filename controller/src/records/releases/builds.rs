@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use api::controller::Repository;
 use api::objects::{BUILDS, REPOSITORIES};
 use store_client::StoreClient;
 use types::{ApiError, Digest};
@@ -10,8 +9,8 @@ use types::{ApiError, Digest};
 /// The blobs that are no layers and are needed all the same.
 pub(crate) fn held(store: &StoreClient) -> Result<BTreeSet<Digest>, ApiError> {
     let mut held: BTreeSet<Digest> = BUILDS.list(store, &[])?.0.into_iter().filter_map(|row| row.value.log).collect();
-    for Repository { packs, cache, .. } in REPOSITORIES.list(store, &[])?.0.into_iter().map(|row| row.value) {
-        held.extend(packs.into_iter().chain(cache.map(|cache| cache.content)).map(|content| content.digest));
+    for repository in REPOSITORIES.list(store, &[])?.0.into_iter().map(|row| row.value) {
+        held.extend(repository.blobs().cloned());
     }
     Ok(held)
 }

@@ -40,7 +40,7 @@ pub(crate) fn from_upload(controller: &Controller, call: &Call, exchange: &mut E
 }
 
 /// Sends the request with the user's credentials, so that the build has the user's permissions and no others.
-fn forward(controller: &Controller, call: &Call, path: &str, body: Body<'_>) -> Result<Response, ApiError> {
+pub(crate) fn forward(controller: &Controller, call: &Call, path: &str, body: Body<'_>) -> Result<Response, ApiError> {
     let names = receiver::TOKEN_HEADERS.into_iter().chain(receiver::INTERNAL_HEADERS);
     let headers = Vec::from_iter(names.filter_map(|name| Some((name, call.header(name)?))));
     let client = Client::service(&controller.run_dir, receiver::SERVICE);

@@ -1,0 +1,168 @@
+//! `process`: an app's process types and their commands. A change creates and deploys a release.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use api::controller::{self as endpoints, NewRelease};
+use api::next_release::{self, ProcessSettings, Settings};
+use clap::{Args, Subcommand};
+use rpc::Client;
+use types::app::{App, ArtifactKind, ProcessSpec};
+use types::process::{Overrides, quoted};
+use types::{ApiError, Fault, ProcessType};
+
+use crate::releases::deployments::DeployOptions;
+use crate::releases::release;
+use crate::support::context::Context;
+use crate::support::failure::invalid;
+use crate::support::term::{self, Format};
+
+#[derive(Debug, Args)]
+pub(crate) struct Processes {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List the process types and their commands
+    List,
+    /// Add a process type with one job, or change its command
+    Set {
+        /// The process type
+        #[arg(value_name = "TYPE")]
+        kind: ProcessType,
+        #[command(flatten)]
+        command: CommandFlags,
+        /// First return to the command of the image or the Procfile, and to the image's health check
+        #[arg(long)]
+        reset: bool,
+        #[command(flatten)]
+        options: DeployOptions,
+    },
+    /// Remove a process type, and stop its jobs; its volumes stay
+    Remove {
+        /// The process type
+        #[arg(value_name = "TYPE")]
+        kind: ProcessType,
+        #[command(flatten)]
+        options: DeployOptions,
+    },
+}
+
+/// The flags that decide how a process type starts.
+#[derive(Debug, Args)]
+pub(crate) struct CommandFlags {
+    /// Program that replaces the image's ENTRYPOINT and CMD; '' for none
+    #[arg(long, value_name = "PROGRAM")]
+    entrypoint: Option<String>,
+    /// Run an image below an init that forwards signals and reaps orphans
+    #[arg(long, conflicts_with = "no_init")]
+    init: bool,
+    /// Run an image's entry point as PID 1, which is the default
+    #[arg(long)]
+    no_init: bool,
+    /// Ignore the image's HEALTHCHECK
+    #[arg(long)]
+    no_healthcheck: bool,
+    /// Arguments that replace the image's CMD and follow its ENTRYPOINT, or that replace the Procfile's command
+    #[arg(last = true, value_name = "ARGS")]
+    arguments: Vec<String>,
+}
+
+impl CommandFlags {
+    pub(crate) fn settings(&self) -> ProcessSettings {
+        let program = |program: &String| Vec::from_iter((!program.is_empty()).then(|| program.clone()));
+        let overrides = Overrides {
+            entrypoint: self.entrypoint.as_ref().map(program),
+            command: (!self.arguments.is_empty()).then(|| self.arguments.clone()),
+        };
+        ProcessSettings {
+            overrides,
+            init: (self.init || self.no_init).then_some(self.init),
+            image_check: self.no_healthcheck.then_some(false),
+            ..ProcessSettings::default()
+        }
+    }
+}
+
+pub(crate) fn process(context: &Context, args: Processes) -> Result<()> {
+    let controller = context.controller()?;
+    let app = context.app(&controller)?;
+    match args.verb.unwrap_or(Verb::List) {
+        Verb::List => list(context, &controller, &app),
+        Verb::Set { kind, command, reset, options } => {
+            let settings = Settings { main_type: Some(kind.clone()), main: command.settings(), ..Settings::default() };
+            release::change(context, &controller, &app, &options, &format!("process set {kind}"), |new| {
+                let is_slug = release::artifact_kind(&controller, &new.artifacts)? == Some(ArtifactKind::Slug);
+                if is_slug {
+                    check_for_slug(new, &kind, &settings.main)?;
+                }
+                if let Some(spec) = new.processes.get_mut(&kind).filter(|_| reset) {
+                    spec.args.clear();
+                    spec.overrides = Overrides::default();
+                    spec.image_check = None;
+                }
+                settings.apply(new, None)
+            })
+        }
+        Verb::Remove { kind, options } => {
+            release::change(context, &controller, &app, &options, &format!("process remove {kind}"), |new| {
+                remove(new, &kind)
+            })
+        }
+    }
+}
+
+fn check_for_slug(new: &NewRelease, kind: &ProcessType, settings: &ProcessSettings) -> Result<(), ApiError> {
+    if settings.init == Some(false) || settings.image_check.is_some() {
+        return Err(invalid("--no-init and --no-healthcheck apply to images, and a buildpack built this app"));
+    }
+    if !new.processes.contains_key(kind) && settings.overrides.is_empty() {
+        return Err(invalid(format!("the Procfile has no command for {kind}"))
+            .hint(format!("give one: `slipway process set {kind} -- COMMAND`")));
+    }
+    Ok(())
+}
+
+fn remove(new: &mut NewRelease, kind: &ProcessType) -> Result<(), ApiError> {
+    next_release::add_default_type(&mut new.processes);
+    if new.processes.remove(kind).is_none() {
+        return Err(ApiError::not_found("process type", kind.as_str()));
+    }
+    if new.processes.keys().all(|other| other.as_str() == "release") {
+        let hint =
+            format!("`slipway scale {kind}=0` stops its jobs; `slipway process set TYPE -- ARGS` adds another type");
+        return Err(Fault::Conflict.error(format!("{kind} is the app's only process type")).hint(hint));
+    }
+    Ok(())
+}
+
+fn list(context: &Context, controller: &Client, app: &App) -> Result<()> {
+    let release = context.configured(controller, app)?;
+    let artifact = release.artifacts.first().map(|id| controller.call(&endpoints::ARTIFACT, &[id.as_str()], &()));
+    let image = artifact.transpose()?.and_then(|artifact| artifact.image);
+    let has_init = |spec: &ProcessSpec| match release.artifacts.is_empty() {
+        true => spec.init,
+        false => Some(image.is_none() || spec.init != Some(false)),
+    };
+    if context.format == Format::Json {
+        let shown = |spec: &ProcessSpec| {
+            let command = spec.command_line(image.as_ref());
+            serde_json::json!({ "command": command, "overrides": spec.overrides, "init": has_init(spec) })
+        };
+        return term::json(&BTreeMap::from_iter(release.processes.iter().map(|(kind, spec)| (kind, shown(spec)))));
+    }
+    let row = |(kind, spec): (&ProcessType, &ProcessSpec)| {
+        let line = spec.command_line(image.as_ref());
+        let command = match line.as_slice() {
+            [] => "default".to_owned(),
+            [_, verb, name] if image.is_none() && verb == "start" && name == kind.as_str() => "default".to_owned(),
+            line => quoted(line),
+        };
+        let init = has_init(spec).map_or("default", |has_init| if has_init { "yes" } else { "no" });
+        vec![kind.to_string(), init.to_owned(), command]
+    };
+    term::table(&["TYPE", "INIT", "COMMAND"], &Vec::from_iter(release.processes.iter().map(row)));
+    Ok(())
+}

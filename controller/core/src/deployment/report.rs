@@ -1,0 +1,221 @@
+//! Notes about a deployment, and advice after the failure of an image. The commands in them work as printed.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use types::app::{Deployment, Image, ProcessSpec, Release};
+use types::job::DownReason;
+use types::process::{quoted, volume_name};
+use types::{AppName, Fault, ProcessType, units};
+
+use super::roll::{count, zero};
+use super::target::can_run;
+use super::{Reason, Waiting};
+
+/// Notes of one deployment, and directories in one note. Both are stored with every step.
+const NOTES_MAX: usize = 16;
+const DIRECTORIES_MAX: usize = 8;
+
+/// Characters of a command line in a message.
+const COMMAND_CHARS_MAX: usize = 200;
+
+/// The defaults of a job, from which advice starts.
+const WEB_PORT: u16 = 8080;
+const MEMORY_BYTES: u64 = 1 << 30;
+const DISK_BYTES: u64 = 16 << 30;
+
+/// A deployment with the objects that it names.
+#[derive(Clone, Copy, Debug)]
+pub struct Report<'a> {
+    /// The app's name.
+    pub app: &'a AppName,
+    /// The deployment.
+    pub deployment: &'a Deployment,
+    /// The outgoing release.
+    pub old: Option<&'a Release>,
+    /// The incoming release.
+    pub new: &'a Release,
+    /// The image of the incoming release.
+    pub image: Option<&'a Image>,
+}
+
+impl Report<'_> {
+    /// Returns the warnings and choices that are known before the deployment starts.
+    #[must_use]
+    pub fn notes(&self) -> Vec<String> {
+        let Report { app, deployment, old, new, image } = *self;
+        if !can_run(new) {
+            return Vec::new();
+        }
+        let is_new_code = old.is_none_or(|old| old.artifacts.first() != new.artifacts.first());
+        let running = old.filter(|old| can_run(old));
+        let mut notes = Vec::new();
+        for (kind, spec) in new.processes.iter().filter(|(kind, _)| kind.as_str() != "release") {
+            let is_added = running.is_none_or(|old| !old.processes.contains_key(kind));
+            if count(&deployment.processes, kind) > 0 {
+                notes.extend(self.ephemeral_volumes(kind, spec));
+            } else if is_added && image.is_some() && spec.initial_count.is_none() {
+                notes.push(format!("{kind} has no jobs; to start one: `slipway scale {kind}=1 --app {app}`"));
+            }
+            if is_new_code && spec.args.is_empty() && !spec.overrides.is_empty() {
+                notes.push(format!("{kind} runs the command that was set for it: {}", self.command(spec)));
+            }
+        }
+        let configured = old.filter(|_| running.is_none()).into_iter().flat_map(|old| &old.processes);
+        for (kind, _) in configured.filter(|(kind, _)| !new.processes.contains_key(*kind) && kind.as_str() != "web") {
+            notes.push(format!(
+                "warning: the settings of {kind} were dropped, because v{} has no such process type",
+                new.version
+            ));
+        }
+        let stopped = deployment.progress.exclusive.iter().filter(|kind| count(&deployment.old_processes, kind) > 0);
+        notes.extend(stopped.map(|kind| {
+            format!(
+                "{kind} mounts a volume, so its old job stops before the new one starts; to let them overlap: \
+                 `slipway deployments set volumes=shared --app {app}`"
+            )
+        }));
+        notes.truncate(NOTES_MAX);
+        notes
+    }
+
+    /// Returns the note about the port that a host chose.
+    #[must_use]
+    pub fn chosen_port(&self, kind: &ProcessType, port: u16) -> String {
+        let app = self.app;
+        format!(
+            "{kind} receives requests on port {port}; to use another: `slipway port set {kind} PORT --primary --app {app}`"
+        )
+    }
+
+    fn ephemeral_volumes(&self, kind: &ProcessType, spec: &ProcessSpec) -> Option<String> {
+        let app = self.app;
+        let mut paths = spec.ephemeral_volumes(self.image?);
+        paths.retain(|path| spec.container.as_ref().is_none_or(|container| !container.tmpfs.contains_key(path)));
+        let more = paths.len().saturating_sub(DIRECTORIES_MAX);
+        paths.truncate(DIRECTORIES_MAX);
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        let mut lines = Vec::from([format!(
+            "warning: the data of {kind} in {}{more} is NOT persistent: the image declares a volume there, and none is attached. \
+             It is lost whenever a job is replaced.",
+            paths.join(", ")
+        )]);
+        lines.extend(paths.iter().map(|path| {
+            let name = volume_name(kind, path);
+            format!("  to attach a new volume: `slipway volume attach {name} {kind} {} --app {app}`", quoted(&[path]))
+        }));
+        if paths.len() > 1 {
+            lines.push(format!("  to attach all of them: `{} --persist --app {app}`", self.deploy()));
+        }
+        (!paths.is_empty()).then(|| lines.join("\n"))
+    }
+
+    /// Returns the next steps after new code in an image has failed. Other failures have the advice of their error code.
+    #[must_use]
+    pub fn advice(&self, reason: &Reason) -> Vec<String> {
+        let (kind, end) = match reason {
+            Reason::Crashed { process_type, reason, .. } => (process_type, Some(reason)),
+            Reason::StepTimeout { waiting: Waiting::Up { process_type, blocked: 0, .. }, last, .. } => {
+                (process_type, last.as_ref())
+            }
+            _ => return Vec::new(),
+        };
+        let is_deploy = self.image.is_some() && self.new.description.starts_with("deploy ");
+        let Some(spec) = self.new.processes.get(kind).filter(|spec| is_deploy && spec.container.is_none()) else {
+            return Vec::new();
+        };
+        let retry = self.retry();
+        let again = if kind.as_str() == "web" { retry.clone() } else { format!("{retry} --type {kind}") };
+        let doubled =
+            |limit: Option<u64>, default: u64| units::format_limit(limit.unwrap_or(default).saturating_mul(2));
+        let command = self.command(spec);
+        let mut lines = match (end.and_then(DownReason::fault), end) {
+            (Some(Fault::WrongPort), Some(DownReason::Failed { reason })) => other_ports(reason)
+                .into_iter()
+                .map(|port| format!("to send requests to port {port}: `{again} --port {port}`"))
+                .collect(),
+            (Some(Fault::OomKilled), _) => {
+                let memory = doubled(spec.resources.memory_bytes, MEMORY_BYTES);
+                Vec::from([format!("to raise the limit: `{again} --memory {memory}`")])
+            }
+            (Some(Fault::ScratchFull), _) => {
+                let disk = doubled(spec.resources.scratch_bytes, DISK_BYTES);
+                Vec::from([format!("to raise the limit: `{again} --limit disk={disk}`")])
+            }
+            (Some(Fault::CommandNotFound | Fault::CommandNotExecutable), _) => Vec::from([format!(
+                "{kind} runs {command}; to run another program: `{again} --entrypoint PROGRAM -- ARGS`"
+            )]),
+            (Some(Fault::Crashed) | None, Some(DownReason::Exited { .. })) => Vec::from([
+                format!("{kind} runs {command}; to give it other arguments: `{again} -- ARGS`"),
+                format!("to set a variable that it needs: `{again} --env NAME=VALUE`"),
+            ]),
+            (Some(Fault::HealthCheckFailed), _) | (None, None | Some(DownReason::Failed { .. })) => {
+                self.never_healthy(kind, spec, &retry, &again)
+            }
+            _ => Vec::new(),
+        };
+        if !lines.is_empty() {
+            lines.push(format!("`slipway log --app {}` shows its output", self.app));
+        }
+        lines
+    }
+
+    fn never_healthy(&self, kind: &ProcessType, spec: &ProcessSpec, retry: &str, again: &str) -> Vec<String> {
+        let mut lines = Vec::new();
+        // Removing `web` is no remedy for an app that serves requests.
+        if kind.as_str() == "web" && zero(&self.deployment.old_processes) {
+            lines.push(format!("if it listens on no port, run it as a worker: `{retry} --worker`"));
+        }
+        let exposed = self.image.and_then(|image| image.ports.first().copied()).unwrap_or(WEB_PORT);
+        let needs_port = spec.ports.is_empty() && spec.check.is_none();
+        let port = if needs_port { format!(" --port {exposed}") } else { String::new() };
+        lines.push(format!("if it starts slowly: `{again}{port} --start-timeout 10m`"));
+        if self.image.is_some_and(|image| image.healthcheck.is_some()) && spec.image_check != Some(false) {
+            lines.push(format!("to ignore the image's HEALTHCHECK: `{again} --no-healthcheck`"));
+        }
+        lines
+    }
+
+    /// The name that the image was deployed by, unless it was built here.
+    fn image_name(&self) -> Option<&str> {
+        let named = self.new.meta.get("image").filter(|_| !self.new.meta.contains_key("git.commit"))?;
+        Some(named.rsplit_once('@').map_or(named.as_str(), |(name, _)| name))
+    }
+
+    fn deploy(&self) -> String {
+        format!("slipway deploy {}", quoted(&[self.image_name().unwrap_or(".")]))
+    }
+
+    /// The command that repeats the deployment. The settings of a first deployment are saved, and those of a later one are not.
+    fn retry(&self) -> String {
+        let mut command = format!("{} --app {}", self.deploy(), self.app);
+        let Some(old) = self.old.filter(|old| can_run(old)) else { return command };
+        if self.image_name().is_some() && (old.processes != self.new.processes || old.env != self.new.env) {
+            command = format!("{command} --from v{}", self.new.version);
+        }
+        self.deployment
+            .progress
+            .scale
+            .iter()
+            .fold(command, |command, (kind, count)| format!("{command} --scale {kind}={count}"))
+    }
+
+    fn command(&self, spec: &ProcessSpec) -> String {
+        let line = quoted(&spec.command_line(self.image));
+        match line.char_indices().nth(COMMAND_CHARS_MAX) {
+            Some((end, _)) => format!("{} ...", &line[..end]),
+            None => line,
+        }
+    }
+}
+
+/// The reachable ports in a message of [`types::listening::advice`].
+fn other_ports(message: &str) -> BTreeSet<u16> {
+    let sockets = message.split_once("; it listens on ").and_then(|(_, rest)| rest.split_once(" and not on port "));
+    let sockets = sockets.into_iter().flat_map(|(sockets, _)| sockets.split(" and "));
+    let sockets = sockets.filter_map(|socket| socket.parse::<SocketAddr>().ok());
+    sockets.filter(|socket| !socket.ip().is_loopback()).map(|socket| socket.port()).take(NOTES_MAX).collect()
+}

@@ -1,0 +1,63 @@
+//! Completes a deployment's record from the app's current state: job counts, exclusive process types and notes.
+
+use controller_core::deployment::{Counts, Report, exclusive_types};
+use controller_core::validate;
+use types::ApiError;
+use types::app::{App, Deployment, Release};
+
+use crate::records::deployments::{self, COMMAND_TYPE};
+use crate::records::state::Controller;
+
+/// Sets the goal of a deployment that starts now. A queued deployment gets it again when its turn comes.
+pub(super) fn set(
+    controller: &Controller,
+    app: &App,
+    release: &Release,
+    deployment: &mut Deployment,
+) -> Result<(), ApiError> {
+    deployments::count(controller, app, release, deployment)?;
+    check_scale(app, release, &deployment.progress.scale)?;
+    deployment.processes.extend(deployment.progress.scale.clone());
+    if is_platforms(app) {
+        return Ok(());
+    }
+    let old = deployment.old_release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
+    let old = old.map(|row| row.value);
+    let replaced = old.as_ref().filter(|old| old.id != release.id && !deployment.rollout.share_volumes);
+    let before = awake(app, &deployment.old_processes);
+    let after = awake(app, &deployment.processes);
+    deployment.progress.exclusive =
+        replaced.map(|old| exclusive_types((old, &before), (release, &after))).unwrap_or_default();
+    let artifacts = controller.artifacts(release)?;
+    let image = artifacts.iter().find_map(|artifact| artifact.image.as_ref());
+    let awake = Deployment { processes: after, ..deployment.clone() };
+    deployment.progress.notes =
+        Report { app: &app.name, deployment: &awake, old: old.as_ref(), new: release, image }.notes();
+    Ok(())
+}
+
+/// System apps and datastores have strategies and counts of their own.
+fn is_platforms(app: &App) -> bool {
+    app.is_system() || app.datastore().is_some()
+}
+
+/// The counts with every sleeping process type awake, since a request may wake one during the deployment.
+fn awake(app: &App, counts: &Counts) -> Counts {
+    let asleep = app.wake.iter().filter(|(kind, _)| counts.get(*kind).is_none_or(|count| *count == 0));
+    counts.clone().into_iter().chain(asleep.map(|(kind, wake)| (kind.clone(), wake.count))).collect()
+}
+
+fn check_scale(app: &App, release: &Release, scale: &Counts) -> Result<(), ApiError> {
+    let command = release.processes.iter().find(|(kind, _)| kind.as_str() == COMMAND_TYPE);
+    let is_command_scaled =
+        command.is_some_and(|(kind, spec)| scale.get(kind).max(spec.initial_count.as_ref()) > Some(&0));
+    if is_command_scaled {
+        let why = "runs once with each new release, and cannot be scaled";
+        return Err(ApiError::invalid(COMMAND_TYPE, why).hint("use `slipway run` for a one-off command"));
+    }
+    if !scale.is_empty() && (is_platforms(app) || app.release.as_ref() == Some(&release.id)) {
+        let why = "needs a new release of an app that is neither a system app nor a datastore";
+        return Err(ApiError::invalid("scale", why).hint("use `slipway scale TYPE=COUNT`"));
+    }
+    Ok(validate::counts(release, scale)?)
+}
