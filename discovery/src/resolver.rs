@@ -9,11 +9,13 @@ use os::signal::Shutdown;
 use crate::core::upstream::search_line;
 use crate::watch::View;
 
+mod aliases;
 mod forward;
 mod tcp;
 mod udp;
 mod upstreams;
 
+pub use aliases::Aliases;
 use upstreams::Upstreams;
 
 /// Configuration of a resolver.
@@ -27,6 +29,8 @@ pub struct Options {
     pub upstreams: Vec<SocketAddr>,
     /// The services to resolve.
     pub view: View,
+    /// The names that only some clients resolve.
+    pub aliases: Aliases,
     /// Stops the resolver's threads.
     pub shutdown: Shutdown,
 }
@@ -71,10 +75,10 @@ impl Resolver {
         let nonblocking = listener.set_nonblocking(true).and_then(|()| socket.set_nonblocking(true));
         nonblocking.map_err(|source| refused("UDP", address, source))?;
 
-        let Options { resolv_conf, upstreams, view, shutdown, .. } = options;
+        let Options { resolv_conf, upstreams, view, aliases, shutdown, .. } = options;
         let upstreams = Upstreams::new(resolv_conf, upstreams, address.ip());
-        let tcp = tcp::Server::new(listener, view.clone(), upstreams.clone(), shutdown.clone());
-        let udp = udp::Server::new(socket, view, upstreams, shutdown);
+        let tcp = tcp::Server::new(listener, view.clone(), aliases.clone(), upstreams.clone(), shutdown.clone());
+        let udp = udp::Server::new(socket, view, aliases, upstreams, shutdown);
         os::thread::spawn("dns-tcp", move || tcp.run()).map_err(|source| ResolverError::Thread { source })?;
         os::thread::spawn("dns-udp", move || udp.run()).map_err(|source| ResolverError::Thread { source })?;
         Ok(Resolver { address })

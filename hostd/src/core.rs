@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod certificates;
+pub(crate) mod compose;
 pub(crate) mod gateway;
 pub(crate) mod keyring;
 pub(crate) mod membership;

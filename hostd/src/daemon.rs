@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::membership::members::{self, Members};
 use crate::membership::recovery::fence::Fence;
 use crate::membership::{admission, gateway, removal};
-use crate::network::{links, policy, reachability, ssh_relay};
+use crate::network::{compose, links, policy, reachability, ssh_relay};
 use crate::permissions::{self, Socket};
 use crate::store::Store;
 use crate::tls::{acme, ca};
@@ -73,14 +73,15 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     let ring = keyring::start(config, &members, &store, &agent, &shutdown).context("serve the keyring")?;
     let listening = agent.serve().context("serve the host's API")?;
     let view = View::follow(&store, &shutdown)?;
-    links::follow(config, &network, &view, &store, &shutdown).context("link jobs to services")?;
+    let projects = compose::Projects::load(config, &network);
+    links::follow(config, &network, &view, &projects, &store, &shutdown).context("link jobs to services")?;
     if config.port.is_some() {
         ssh_relay::relay(config, &view, &shutdown).context("relay pushes to other hosts")?;
     }
     sinks::follow(config, &store, &shutdown).context("ship logs to sinks")?;
     acme::order(config, &store, &shutdown).context("order certificates")?;
     crate::backups::start(config, &agent, &store, &shutdown).context("run backups")?;
-    resolver(&network, view, &shutdown).context("start the resolver")?;
+    resolver(&network, view, projects, &shutdown).context("start the resolver")?;
     let discovering = discovery::serve(
         &paths::discovery_socket(&config.run_dir),
         permissions::of(config, Socket::Discovery),
@@ -236,12 +237,13 @@ fn agent_options(
     })
 }
 
-fn resolver(network: &Network, view: View, shutdown: &Shutdown) -> Result<Resolver> {
+fn resolver(network: &Network, view: View, projects: compose::Projects, shutdown: &Shutdown) -> Result<Resolver> {
     let options = discovery::resolver::Options {
         listen: SocketAddr::from((network.gateway(), 53)),
         resolv_conf: PathBuf::from("/etc/resolv.conf"),
         upstreams: Vec::new(),
         view,
+        aliases: projects.aliases,
         shutdown: shutdown.clone(),
     };
     Ok(Resolver::start(options)?)

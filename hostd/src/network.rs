@@ -1,5 +1,6 @@
 //! Keeps the job network in line with the store: links between apps, the network policy, and reachability of other hosts.
 
+pub(crate) mod compose;
 pub(crate) mod links;
 pub(crate) mod policy;
 pub(crate) mod reachability;

@@ -9,3 +9,4 @@ pub mod name;
 pub mod overlay;
 pub mod ruleset;
 pub mod subnet;
+pub mod virtual_address;

@@ -8,7 +8,7 @@
 //! [`Network::reconcile`] removes interfaces that no live job owns, [`Network::meet`] sets the other hosts,
 //! [`Network::link`] allows traffic between jobs, and [`Network::teardown`] removes everything. [`Network::restrict`]
 //! applies the operator's policy, and [`Network::probe`] tests the network from inside. A job without a network needs
-//! only [`raise_loopback`].
+//! only [`raise_loopback`]. [`Network::translate`] gives jobs fixed addresses for other services.
 //!
 //! ```text
 //!  job's namespace            host's namespace
@@ -55,7 +55,7 @@ mod sysctl;
 mod table;
 mod tool;
 
-pub use crate::core::firewall::{Access, Grants};
+pub use crate::core::firewall::{ANY_PORT, Access, Grants};
 pub use crate::core::overlay::Neighbour;
 pub use crate::core::subnet::Subnet;
 pub use error::NetError;

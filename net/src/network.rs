@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::unistd::Pid;
 use types::JobId;
@@ -11,6 +12,7 @@ use types::job::PublishedPort;
 use crate::core::firewall::Access;
 use crate::core::overlay::{self, Neighbour};
 use crate::core::subnet::Subnet;
+use crate::core::virtual_address::Backends;
 use crate::error::NetError;
 use crate::limits::{ANSWER_WAIT, CALLS_MAX, ECHO_TRIES};
 use crate::netlink::{Netlink, Route};
@@ -18,8 +20,22 @@ use crate::options::Options;
 use crate::owner::{Call, Known, Owner};
 use crate::ping::ping;
 
-/// The services of jobs that jobs of each group may connect to.
+/// The services of jobs that jobs of each group may connect to. The port [`ANY_PORT`](crate::ANY_PORT) opens all ports of a job.
 pub type Reach = BTreeMap<String, BTreeSet<SocketAddrV4>>;
+
+/// The group of each job, by address. The owner thread writes it, and readers never wait for that thread's netlink calls.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Groups(Arc<Mutex<BTreeMap<Ipv4Addr, String>>>);
+
+impl Groups {
+    pub(crate) fn set(&self, address: Ipv4Addr, group: Option<String>) {
+        let mut groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match group {
+            Some(group) => groups.insert(address, group),
+            None => groups.remove(&address),
+        };
+    }
+}
 
 /// A job's attachment to the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +95,7 @@ pub struct Reconciled {
 #[derive(Clone, Debug)]
 pub struct Network {
     calls: SyncSender<Call>,
+    groups: Groups,
     gateway: Ipv4Addr,
     subnet: Subnet,
     dns_port: u16,
@@ -95,8 +112,10 @@ impl Network {
         let (gateway, subnet, dns_port) = (options.gateway(), options.subnet, options.dns_port);
         let (calls, inbox) = sync_channel(CALLS_MAX);
         let (opened, outcome) = sync_channel(1);
+        let groups = Groups::default();
+        let written = groups.clone();
         // A new thread is in the namespace of the one that starts it.
-        os::thread::spawn("net", move || match Owner::open(options) {
+        os::thread::spawn("net", move || match Owner::open(options, written) {
             Ok(owner) => {
                 if opened.send(Ok(())).is_ok() {
                     owner.run(&inbox);
@@ -106,7 +125,7 @@ impl Network {
         })
         .map_err(|source| NetError::Thread { source })?;
         outcome.recv().map_err(|_| NetError::Closed)??;
-        Ok(Network { calls, gateway, subnet, dns_port })
+        Ok(Network { calls, groups, gateway, subnet, dns_port })
     }
 
     /// The bridge's address: every job's gateway, and where the resolver listens.
@@ -154,6 +173,21 @@ impl Network {
     /// If the kernel rejects the change; the call can be retried.
     pub fn link(&self, reach: Reach) -> Result<(), NetError> {
         self.call(|reply| Call::Link { reach, reply })?
+    }
+
+    /// Set the virtual addresses of the jobs of each group. Open connections keep their backends. A job whose rules the kernel
+    /// rejects is logged and tried again.
+    ///
+    /// # Errors
+    /// After [`Network::teardown`].
+    pub fn translate(&self, groups: BTreeMap<String, Backends>) -> Result<(), NetError> {
+        self.call(|reply| Call::Translate { groups, reply })
+    }
+
+    /// The group of the job with this address on this host.
+    #[must_use]
+    pub fn group_of(&self, address: Ipv4Addr) -> Option<String> {
+        self.groups.0.lock().unwrap_or_else(PoisonError::into_inner).get(&address).cloned()
     }
 
     /// Replace the operator's policy. Established connections to other machines stay open.

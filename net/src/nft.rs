@@ -22,7 +22,7 @@ use nix::sys::socket::{
 use nix::sys::time::{TimeVal, TimeValLike};
 
 use crate::core::firewall::{
-    Chain, Hook, LINKS, Link, MARK_MASK, MARK_PRIORITY, Match, Op, Path, Rule, Verdict, Written,
+    ANY_PORT, Chain, Hook, LINKS, Link, MARK_MASK, MARK_PRIORITY, Match, Op, PEERS, Path, Rule, Verdict, Written,
 };
 use crate::core::foreign::{self, Plan};
 use crate::core::subnet::Subnet;
@@ -196,9 +196,14 @@ fn message(table: &str, op: &Op) -> NetlinkMessage<NetfilterMessage> {
     let (inner, flags) = match op {
         Op::AddTable => (NfTablesMessage::NewTable(named()), NLM_F_CREATE),
         Op::DeleteTable => (NfTablesMessage::DeleteTable(named()), 0),
-        Op::AddLinkSet => (NfTablesMessage::NewSet(link_set(table)), NLM_F_CREATE),
-        Op::AddLinks(links) => (NfTablesMessage::NewSetElement(elements(table, links)), NLM_F_CREATE),
-        Op::RemoveLinks(links) => (NfTablesMessage::DeleteSetElement(elements(table, links)), 0),
+        Op::AddLinkSet => {
+            (NfTablesMessage::NewSet(set(table, LINKS, 1, &[IPV4_ADDR, IPV4_ADDR, INET_SERVICE])), NLM_F_CREATE)
+        }
+        Op::AddLinks(links) => (NfTablesMessage::NewSetElement(elements(table, LINKS, links)), NLM_F_CREATE),
+        Op::RemoveLinks(links) => (NfTablesMessage::DeleteSetElement(elements(table, LINKS, links)), 0),
+        Op::AddPeerSet => (NfTablesMessage::NewSet(set(table, PEERS, 2, &[IPV4_ADDR, IPV4_ADDR])), NLM_F_CREATE),
+        Op::AddPeers(links) => (NfTablesMessage::NewSetElement(elements(table, PEERS, links)), NLM_F_CREATE),
+        Op::RemovePeers(links) => (NfTablesMessage::DeleteSetElement(elements(table, PEERS, links)), 0),
         Op::AddChain(chain) => (NfTablesMessage::NewChain(chain_message(table, *chain)), NLM_F_CREATE),
         Op::AddRule(Rule { chain, when, then }) => {
             let expressions = when.iter().flat_map(match_expressions).chain(verdict_expressions(*then)).collect();
@@ -243,34 +248,35 @@ fn hooked_chain(table: &str, name: &str, hook: Option<(&str, InetHookNumber, i32
     ChainMessage { attributes }
 }
 
-/// Both addresses and the port, each in a register of 4 bytes.
-const LINK_KEY_BYTES: u32 = 12;
+// `nft`'s type ids of the parts of a key, 6 bits each, which it needs to display a set.
+const IPV4_ADDR: u32 = 7;
+const INET_SERVICE: u32 = 13;
 
-fn link_set(table: &str) -> SetMessage {
-    // `nft`'s type ids of the key's parts, 6 bits each, which it needs to display the set.
-    const IPV4_ADDR: u32 = 7;
-    const INET_SERVICE: u32 = 13;
+/// Each part of the key takes a register of 4 bytes.
+fn set(table: &str, name: &str, id: u32, key: &[u32]) -> SetMessage {
     SetMessage {
         attributes: vec![
             SetAttribute::Table(table.to_owned()),
-            SetAttribute::Name(LINKS.to_owned()),
-            SetAttribute::KeyType((IPV4_ADDR << 12) | (IPV4_ADDR << 6) | INET_SERVICE),
-            SetAttribute::KeyLen(LINK_KEY_BYTES),
-            SetAttribute::Id(1),
+            SetAttribute::Name(name.to_owned()),
+            SetAttribute::KeyType(key.iter().fold(0, |all, part| (all << 6) | part)),
+            SetAttribute::KeyLen(key.iter().map(|_| 4).sum()),
+            SetAttribute::Id(id),
         ],
     }
 }
 
-fn elements(table: &str, links: &[Link]) -> SetElementMessage {
+fn elements(table: &str, set: &str, links: &[Link]) -> SetElementMessage {
     let element = |link: &Link| {
-        let mut key = [link.from.octets(), link.to.ip().octets(), [0; 4]].concat();
-        key[8..10].copy_from_slice(&link.to.port().to_be_bytes());
+        let mut key = [link.from.octets(), link.to.ip().octets()].concat();
+        if link.to.port() != ANY_PORT {
+            key.extend(link.to.port().to_be_bytes().into_iter().chain([0; 2]));
+        }
         ListAttribute::Element(vec![SetElementAttribute::Key(DataAttribute::Value(key))])
     };
     SetElementMessage {
         attributes: vec![
             SetElementList::Table(table.to_owned()),
-            SetElementList::Set(LINKS.to_owned()),
+            SetElementList::Set(set.to_owned()),
             SetElementList::Elements(links.iter().map(element).collect()),
         ],
     }
@@ -331,6 +337,16 @@ fn match_expressions(when: &Match) -> Vec<Expressions> {
             load(Register::Reg32_02, PAYLOAD_TRANSPORT_HEADER, PORT_DESTINATION_OFFSET, 2),
             Expressions::Lookup(vec![Lookup::Set(LINKS.to_owned()), Lookup::SourceRegister(Register::Reg1)]),
         ],
+        Match::Peer => vec![
+            meta(MetaKey::Nfproto),
+            cmp(Equal, vec![NFPROTO_IPV4]),
+            load(Register::Reg1, PAYLOAD_NETWORK_HEADER, IPV4_SOURCE_OFFSET, 4),
+            load(Register::Reg32_01, PAYLOAD_NETWORK_HEADER, IPV4_DESTINATION_OFFSET, 4),
+            Expressions::Lookup(vec![Lookup::Set(PEERS.to_owned()), Lookup::SourceRegister(Register::Reg1)]),
+        ],
+        Match::SourcePortBelow(limit) => {
+            vec![payload(PAYLOAD_TRANSPORT_HEADER, 1, 1), cmp(Operator::LessThan, vec![*limit])]
+        }
         Match::Icmp => vec![meta(MetaKey::L4Proto), cmp(Equal, vec![IPPROTO_ICMP])],
     }
 }
@@ -375,18 +391,20 @@ fn set_meta(key: MetaKey) -> Expressions {
     Expressions::Meta(vec![Meta::Key(key), Meta::SourceRegister(Register::Reg1)])
 }
 
-fn destination_nat(to: std::net::SocketAddrV4) -> Vec<Expressions> {
+fn destination_nat(address: std::net::Ipv4Addr, port: Option<u16>) -> Vec<Expressions> {
     let load = |register, value| immediate(register, DataAttribute::Value(value));
-    let nat = Expressions::Other {
-        expression_type: "nat".to_owned(),
-        attributes: vec![
-            number(NFTA_NAT_TYPE, NFT_NAT_DNAT),
-            number(NFTA_NAT_FAMILY, NFPROTO_IPV4.into()),
-            number(NFTA_NAT_REG_ADDR_MIN, Register::Reg1.into()),
-            number(NFTA_NAT_REG_PROTO_MIN, Register::Reg2.into()),
-        ],
-    };
-    vec![load(Register::Reg1, to.ip().octets().to_vec()), load(Register::Reg2, to.port().to_be_bytes().to_vec()), nat]
+    let mut expressions = vec![load(Register::Reg1, address.octets().to_vec())];
+    let mut attributes = vec![
+        number(NFTA_NAT_TYPE, NFT_NAT_DNAT),
+        number(NFTA_NAT_FAMILY, NFPROTO_IPV4.into()),
+        number(NFTA_NAT_REG_ADDR_MIN, Register::Reg1.into()),
+    ];
+    if let Some(port) = port {
+        expressions.push(load(Register::Reg2, port.to_be_bytes().to_vec()));
+        attributes.push(number(NFTA_NAT_REG_PROTO_MIN, Register::Reg2.into()));
+    }
+    expressions.push(Expressions::Other { expression_type: "nat".to_owned(), attributes });
+    expressions
 }
 
 fn verdict_expressions(verdict: Verdict) -> Vec<Expressions> {
@@ -405,7 +423,8 @@ fn verdict_expressions(verdict: Verdict) -> Vec<Expressions> {
             ],
         },
         Verdict::Masquerade => Expressions::Other { expression_type: "masq".to_owned(), attributes: Vec::new() },
-        Verdict::SendTo(to) => return destination_nat(to),
+        Verdict::SendTo(to) => return destination_nat(*to.ip(), Some(to.port())),
+        Verdict::SendToAddress(to) => return destination_nat(to, None),
         Verdict::Mark(mark) => {
             let replace = mask_and_xor((!MARK_MASK).to_ne_bytes().to_vec(), mark.bits().to_ne_bytes().to_vec());
             return vec![meta(MetaKey::Mark), replace, set_meta(MetaKey::Mark)];

@@ -16,19 +16,21 @@ use crate::core::firewall::{self, Access, Grants, Interfaces, JobAccess, Link, N
 use crate::core::ipam::Ipam;
 use crate::core::name::{End, JOB_LINK, VETH_PREFIX, address_of, mac, veth};
 use crate::core::overlay::Neighbour;
+use crate::core::virtual_address::Backends;
 use crate::error::NetError;
 use crate::events::{Changes, Events};
 use crate::exempt::{self, Exemptions};
-use crate::limits::{ADDRESS_REST, BURIAL_WAIT, CALLS_MAX, LIVE_WAIT, REAPER_WAIT, TICK};
+use crate::limits::{ADDRESS_REST, ALIAS_BYTES_MAX, BURIAL_WAIT, CALLS_MAX, LIVE_WAIT, REAPER_WAIT, TICK};
 use crate::netlink::{self, Inside, Link as Port, Netlink, Route, Wire, is};
 use crate::netns::Netns;
-use crate::network::{Attachment, Reach, Reconciled};
+use crate::network::{Attachment, Groups, Reach, Reconciled};
 use crate::options::Options;
 use crate::overlay::{self, HostPaths};
 use crate::table::Table;
 use crate::{forwarding, nft, sysctl};
 
 mod repair;
+mod virtual_addresses;
 
 /// A request to the owner thread.
 pub(crate) enum Call {
@@ -44,6 +46,7 @@ pub(crate) enum Call {
     Narrow { narrow: BTreeMap<Ipv4Addr, u32>, reply: SyncSender<Result<(), NetError>> },
     Narrowed { reply: SyncSender<BTreeMap<Ipv4Addr, u32>> },
     Link { reach: Reach, reply: SyncSender<Result<(), NetError>> },
+    Translate { groups: BTreeMap<String, Backends>, reply: SyncSender<()> },
     Restrict { access: Access, reply: SyncSender<Result<(), NetError>> },
     Inspect { reply: SyncSender<Inspection> },
     Mtu { reply: SyncSender<usize> },
@@ -57,6 +60,8 @@ pub(crate) struct Known {
     pub(crate) group: String,
     /// Ports of the host that lead to it.
     pub(crate) published: Vec<PublishedPort>,
+    /// A process in its network namespace.
+    pub(crate) pid: Option<i32>,
     /// Services that it may connect to besides those of its group. For probes; not kept over a restart.
     pub(crate) reach: BTreeSet<SocketAddrV4>,
     /// Access in place of its group's. For probes; not kept over a restart.
@@ -102,6 +107,8 @@ pub(crate) struct Owner {
     ipam: Ipam,
     /// The jobs that are connected.
     jobs: BTreeMap<JobId, Known>,
+    groups: Groups,
+    virtual_addresses: virtual_addresses::VirtualAddresses,
     table: Table,
     /// The index of the VXLAN link.
     overlay: Option<u32>,
@@ -120,7 +127,7 @@ pub(crate) struct Owner {
 
 impl Owner {
     /// Rules come before forwarding, so that nothing passes unfiltered.
-    pub(crate) fn open(options: Options) -> Result<Owner, NetError> {
+    pub(crate) fn open(options: Options, groups: Groups) -> Result<Owner, NetError> {
         let netlink = Netlink::open()?;
         let uplink = bridge::find_uplink(&netlink, &options)?;
         let mtu = bridge::mtu(&options, uplink.as_ref());
@@ -131,6 +138,9 @@ impl Owner {
         let recorded = netlink.link_at(index)?.as_ref().map(forwarding::recorded).unwrap_or_default();
         let interfaces = forwarding::survey(&netlink, &options.bridge, uplink.as_ref(), &recorded)?.interfaces;
         let (ipam, jobs, links) = adopt(&netlink, &options)?;
+        for (job, address) in ipam.held() {
+            groups.set(address, jobs.get(job).map(|known| known.group.clone()));
+        }
         let near = overlay::near(&netlink, &options, uplink.as_ref())?;
         let ways = HostPaths { near, straight: BTreeSet::new(), narrow: overlay::narrowed(&netlink, &options)? };
         let policy = policy(&options, uplink.as_ref(), &ways.near, &ipam, &jobs, &interfaces);
@@ -150,6 +160,8 @@ impl Owner {
             ways,
             ipam,
             jobs,
+            groups,
+            virtual_addresses: virtual_addresses::VirtualAddresses::default(),
             table,
             overlay,
             switched: recorded,
@@ -211,6 +223,11 @@ impl Owner {
             }
             Call::Narrowed { reply } => drop(reply.send(self.ways.narrow.clone())),
             Call::Link { reach, reply } => drop(reply.send(self.link(reach))),
+            Call::Translate { groups, reply } => {
+                self.virtual_addresses.desired = groups;
+                self.changes.any |= self.check_virtual_addresses().is_err();
+                let _ = reply.send(());
+            }
             Call::Restrict { access, reply } => {
                 self.options.access = access;
                 drop(reply.send(self.replace_rules()));
@@ -253,10 +270,12 @@ impl Owner {
 
     /// The address's next owner must not inherit this job's links.
     fn unlink(&mut self, job: &JobId) -> Result<(), NetError> {
+        self.virtual_addresses.applied.remove(job);
         if self.jobs.remove(job).is_some_and(|known| self.has_rules(&known)) {
             self.replace_rules()?;
         }
         let Some(from) = self.ipam.address(job) else { return Ok(()) };
+        self.groups.set(from, None);
         let first = Link { from, to: SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0) };
         let last = Link { from, to: SocketAddrV4::new(Ipv4Addr::BROADCAST, u16::MAX) };
         let gone: Vec<Link> = self.table.links().range(first..=last).copied().collect();
@@ -282,6 +301,7 @@ impl Owner {
 
     fn attach(&mut self, job: &JobId, as_known: Known, pid: Pid) -> Result<Attachment, NetError> {
         let netns = Netns::foreign(pid)?;
+        let as_known = Known { pid: Some(pid.as_raw()), ..as_known };
         // The bridge may have been deleted since the last tick.
         if self.netlink.link_at(self.bridge)?.is_none() {
             self.check();
@@ -295,7 +315,11 @@ impl Owner {
         let has_rules = self.has_rules(&as_known);
         let wired =
             self.link_job(address, &as_known).and_then(|()| self.wire(job, &as_known, &place, &netns)).and_then(|()| {
+                self.groups.set(address, Some(as_known.group.clone()));
                 self.jobs.insert(job.clone(), as_known);
+                // A job that is attached again may have a new namespace.
+                self.virtual_addresses.applied.remove(job);
+                self.translate(job)?;
                 if has_rules { self.replace_rules() } else { Ok(()) }
             });
         if wired.is_err() {
@@ -531,10 +555,12 @@ fn policy(
     policy
 }
 
-/// The interface alias of a veth: the job, its group, and its published ports as `5432:5000`.
+/// The interface alias of a veth: the job, its group, its published ports as `5432:5000`, and `pid=` with its process if that fits.
 fn alias(job: &JobId, known: &Known) -> String {
     let ports = known.published.iter().map(|port| format!(" {}:{}", port.host, port.job));
-    format!("{job} {}{}", known.group, ports.collect::<String>()).trim_end().to_owned()
+    let text = format!("{job} {}{}", known.group, ports.collect::<String>());
+    let with_pid = known.pid.map(|pid| format!("{text} pid={pid}")).filter(|text| text.len() <= ALIAS_BYTES_MAX);
+    with_pid.unwrap_or_else(|| text.trim_end().to_owned())
 }
 
 fn known(alias: &str) -> Option<(JobId, Known)> {
@@ -545,7 +571,8 @@ fn known(alias: &str) -> Option<(JobId, Known)> {
         let (host, job) = word.split_once(':')?;
         Some(PublishedPort { host: host.parse().ok()?, job: job.parse().ok()? })
     };
-    Some((job, Known { group, published: words.filter_map(port).collect(), ..Known::default() }))
+    let pid = words.clone().find_map(|word| word.strip_prefix("pid=")?.parse().ok());
+    Some((job, Known { group, pid, published: words.filter_map(port).collect(), ..Known::default() }))
 }
 
 /// The interfaces on our bridge that have our prefix, and our veths that were taken off it.

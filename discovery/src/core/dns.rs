@@ -6,6 +6,8 @@
 //! | `leader.SERVICE.internal` | the oldest of them | it |
 //! | `INSTANCE.SERVICE.internal` | that one, draining or not | it |
 //!
+//! A client may also have [`Alias`]es, such as the services of its Compose project. They come first, with or without `.internal`.
+//!
 //! Other names under `.internal` are forwarded, since clouds and companies name their machines there. Every name under one of the
 //! cluster's services is answered locally, even while the service has no instance.
 //!
@@ -14,6 +16,7 @@
 //! wrong bits.
 
 use core::net::{IpAddr, SocketAddr};
+use std::collections::BTreeMap;
 
 use api::discovery::InstanceState;
 use simple_dns::rdata::{A, AAAA, RData, SOA, SRV};
@@ -70,9 +73,57 @@ pub enum Scope {
     Searched,
 }
 
-/// Answer one datagram.
+/// The meaning of a name that only some clients have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Alias {
+    /// A fixed address.
+    Address(IpAddr),
+    /// The client's own address.
+    Client,
+    /// The leader of a service.
+    Leader(ServiceName),
+}
+
+/// A client with its aliases, by their names in lower case.
+#[derive(Clone, Copy, Debug)]
+pub struct Client<'a> {
+    /// The client's address.
+    pub address: IpAddr,
+    /// The aliases.
+    pub aliases: &'a BTreeMap<String, Alias>,
+}
+
+impl Client<'_> {
+    /// The address of an alias; `Some(None)` while it has none.
+    #[expect(clippy::option_option, reason = "a name can exist without an address")]
+    fn resolve(self, registry: &Registry, question: &Query<'_>) -> Option<Option<IpAddr>> {
+        let name = String::from_utf8_lossy(&question.labels.join(&b'.')).to_ascii_lowercase();
+        let short = || self.aliases.get(name.strip_suffix(ZONE)?.strip_suffix('.')?);
+        Some(match self.aliases.get(&name).or_else(short)? {
+            Alias::Address(address) => Some(*address),
+            Alias::Client => Some(self.address),
+            Alias::Leader(service) => {
+                let address = registry.leader(service).and_then(|entry| entry.instance.address.parse().ok());
+                address.map(|address: SocketAddr| address.ip())
+            }
+        })
+    }
+}
+
+/// Answer one datagram of a client without aliases.
 #[must_use]
 pub fn answer(registry: &Registry, datagram: &[u8], transport: Transport) -> Outcome {
+    answer_client(registry, None, datagram, transport)
+}
+
+/// Answer one datagram.
+#[must_use]
+pub fn answer_client(
+    registry: &Registry,
+    client: Option<Client<'_>>,
+    datagram: &[u8],
+    transport: Transport,
+) -> Outcome {
     let Some(header) = Header::read(datagram) else { return Outcome::Drop("it is shorter than a header") };
     if header.is_reply() {
         // Replying to replies could make two servers loop forever.
@@ -89,8 +140,11 @@ pub fn answer(registry: &Registry, datagram: &[u8], transport: Transport) -> Out
     if !matches!(question.class, CLASS_IN | CLASS_ANY) || matches!(question.kind, TYPE_AXFR | TYPE_IXFR) {
         return header_only(header, RCODE::Refused);
     }
-    let Some(labels) = question.inside_zone() else { return Outcome::Forward(Scope::Outside) };
-    if !is_ours(registry, &labels) {
+    let alias = client.and_then(|client| client.resolve(registry, &question));
+    let Some(labels) = question.inside_zone().or_else(|| alias.map(|_| Vec::new())) else {
+        return Outcome::Forward(Scope::Outside);
+    };
+    if alias.is_none() && !is_ours(registry, &labels) {
         return Outcome::Forward(if labels.len() == 1 { Scope::Searched } else { Scope::Internal });
     }
     let Ok(edns) = Edns::read(datagram, question.end, header.records) else {
@@ -99,6 +153,11 @@ pub fn answer(registry: &Registry, datagram: &[u8], transport: Transport) -> Out
     let mut reply = Reply::new(header, &question, edns);
     if edns.is_some_and(|edns| edns.version > 0) {
         reply.code_high = BAD_VERSION_HIGH;
+        return reply.finish(transport);
+    }
+    if let Some(address) = alias {
+        let record = address.and_then(|address| address_record(question.name(), address));
+        reply.packet.answers.extend(record.filter(|record| question.wants(record.rdata.type_code())));
         return reply.finish(transport);
     }
     match resolve(registry, &labels) {

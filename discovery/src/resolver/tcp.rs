@@ -10,8 +10,9 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use os::signal::Shutdown;
 
+use super::aliases::Aliases;
 use super::upstreams::Upstreams;
-use crate::core::dns::{Outcome, Scope, Transport, answer, conclude};
+use crate::core::dns::{Outcome, Scope, Transport, conclude};
 use crate::core::upstream::{answers, is_refusal, timeout};
 use crate::limits::{SHUTDOWN_CHECK, TCP_CONNECTIONS_MAX, TCP_CONNECTIONS_PER_CLIENT_MAX, TCP_IDLE, TCP_QUESTIONS_MAX};
 use crate::watch::View;
@@ -19,14 +20,21 @@ use crate::watch::View;
 pub(super) struct Server {
     listener: TcpListener,
     view: View,
+    aliases: Aliases,
     upstreams: Upstreams,
     shutdown: Shutdown,
     clients: Clients,
 }
 
 impl Server {
-    pub(super) fn new(listener: TcpListener, view: View, upstreams: Upstreams, shutdown: Shutdown) -> Server {
-        Server { listener, view, upstreams, shutdown, clients: Clients::default() }
+    pub(super) fn new(
+        listener: TcpListener,
+        view: View,
+        aliases: Aliases,
+        upstreams: Upstreams,
+        shutdown: Shutdown,
+    ) -> Server {
+        Server { listener, view, aliases, upstreams, shutdown, clients: Clients::default() }
     }
 
     pub(super) fn run(self) {
@@ -51,10 +59,11 @@ impl Server {
     /// One connection too many is closed unanswered.
     fn serve(&self, stream: TcpStream, client: SocketAddr) {
         let Some(slot) = self.clients.enter(client.ip()) else { return };
-        let mut connection = Connection { view: self.view.clone(), upstreams: self.upstreams.clone() };
+        let mut connection =
+            Connection { view: self.view.clone(), aliases: self.aliases.clone(), upstreams: self.upstreams.clone() };
         let served = os::thread::spawn("dns-client", move || {
             let _slot = slot;
-            if let Err(error) = connection.serve(stream) {
+            if let Err(error) = connection.serve(stream, client.ip()) {
                 log::debug!(client:% = client, error:% = error; "DNS connection ended");
             }
         });
@@ -66,17 +75,18 @@ impl Server {
 
 struct Connection {
     view: View,
+    aliases: Aliases,
     upstreams: Upstreams,
 }
 
 impl Connection {
-    fn serve(&mut self, mut stream: TcpStream) -> io::Result<()> {
+    fn serve(&mut self, mut stream: TcpStream, client: IpAddr) -> io::Result<()> {
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(TCP_IDLE))?;
         stream.set_write_timeout(Some(TCP_IDLE))?;
         for _ in 0..TCP_QUESTIONS_MAX {
             let Some(query) = read_message(&mut stream)? else { return Ok(()) };
-            let reply = match self.view.with(|registry| answer(registry, &query, Transport::Tcp)) {
+            let reply = match self.aliases.answer(&self.view, client, &query, Transport::Tcp) {
                 Outcome::Reply(bytes) => Some(bytes),
                 Outcome::Drop(_) => None,
                 Outcome::Forward(scope) => conclude(&query, scope, self.forward(&query, scope)),

@@ -7,9 +7,10 @@ use std::os::fd::AsFd;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use os::signal::Shutdown;
 
+use super::aliases::Aliases;
 use super::forward::{Forward, Progress};
 use super::upstreams::Upstreams;
-use crate::core::dns::{Outcome, Scope, Transport, answer, conclude, name_error, question_bytes, server_failure};
+use crate::core::dns::{Outcome, Scope, Transport, conclude, name_error, question_bytes, server_failure};
 use crate::limits::{FORWARDS_MAX, FORWARDS_PER_CLIENT_MAX, SHUTDOWN_CHECK};
 use crate::watch::View;
 
@@ -19,6 +20,7 @@ const QUESTIONS_PER_TURN: usize = 64;
 pub(super) struct Server {
     socket: UdpSocket,
     view: View,
+    aliases: Aliases,
     upstreams: Upstreams,
     shutdown: Shutdown,
     forwards: Vec<Forward>,
@@ -26,9 +28,15 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(socket: UdpSocket, view: View, upstreams: Upstreams, shutdown: Shutdown) -> Server {
+    pub(super) fn new(
+        socket: UdpSocket,
+        view: View,
+        aliases: Aliases,
+        upstreams: Upstreams,
+        shutdown: Shutdown,
+    ) -> Server {
         let buffer = vec![0; usize::from(u16::MAX)];
-        Server { socket, view, upstreams, shutdown, forwards: Vec::new(), buffer }
+        Server { socket, view, aliases, upstreams, shutdown, forwards: Vec::new(), buffer }
     }
 
     pub(super) fn run(mut self) {
@@ -68,7 +76,7 @@ impl Server {
 
     fn take_question(&mut self, length: usize, client: SocketAddr) {
         let datagram = &self.buffer[..length];
-        match self.view.with(|registry| answer(registry, datagram, Transport::Udp)) {
+        match self.aliases.answer(&self.view, client.ip(), datagram, Transport::Udp) {
             Outcome::Reply(bytes) => self.reply(&bytes, client),
             Outcome::Drop(why) => log::debug!(client:% = client, why; "packet dropped"),
             Outcome::Forward(scope) => self.forward(datagram.to_vec(), scope, client),

@@ -26,6 +26,7 @@ impl World {
             resolv_conf: PathBuf::from("/nonexistent/resolv.conf"),
             upstreams,
             view: view.clone(),
+            aliases: discovery::resolver::Aliases::new(|_| None),
             shutdown: shutdown.clone(),
         };
         let resolver = Resolver::start(options).unwrap();

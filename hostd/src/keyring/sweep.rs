@@ -11,7 +11,7 @@ use api::cell::{CLAIMS, FORMATIONS, ONEOFFS, TASKS};
 use api::certificates::CERTIFICATES;
 use api::controller::TrashPart;
 use api::keyring::ROUTERS;
-use api::objects::{APPS, HOST_KEYS, RELEASES, RESOURCE_OPERATIONS, RESOURCES, SINKS, TRASH, TRASH_PARTS};
+use api::objects::{APPS, HOST_KEYS, REGISTRIES, RELEASES, RESOURCE_OPERATIONS, RESOURCES, SINKS, TRASH, TRASH_PARTS};
 use api::trust::{AUTHORITY, OUTSIDE};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -93,6 +93,10 @@ pub(super) fn sweep(store: &StoreClient, ring: &Keyring, seals: &str, mode: Mode
     sweep.rows(&SINKS, |sweep, sink| {
         let owner = sink.id.to_string();
         sink.config.secrets().into_iter().for_each(|text| sweep.text(&owner, text));
+    })?;
+    sweep.rows(&REGISTRIES, |sweep, record| {
+        let owner = record.owner();
+        record.passwords().for_each(|text| sweep.text(&owner, text));
     })?;
     sweep.rows(&CERTIFICATES, |sweep, certificate| sweep.text(ROUTERS, &mut certificate.key.0))?;
     sweep.rows(&SETTINGS, |sweep, settings| {

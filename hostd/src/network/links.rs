@@ -17,7 +17,9 @@ use store_client::StoreClient;
 use store_client::table::Row;
 use types::AppId;
 
+use super::compose::{self, Projects};
 use crate::config::Config;
+use crate::core::compose::open_ports;
 
 /// Interval between checks for shutdown.
 const SHUTDOWN_POLL: Duration = Duration::from_secs(5);
@@ -52,6 +54,7 @@ pub(crate) fn follow(
     config: &Config,
     network: &Network,
     view: &View,
+    projects: &Projects,
     store: &StoreClient,
     shutdown: &Shutdown,
 ) -> Result<()> {
@@ -67,6 +70,9 @@ pub(crate) fn follow(
             }
         }
     })?;
+    let projects_sender = sender.clone();
+    projects.follow(store, shutdown, move || drop(projects_sender.send(None)))?;
+    let projects = projects.clone();
     let (shown, until) = (view.clone(), shutdown.clone());
     os::thread::spawn("links-view", move || {
         let mut revision = 0;
@@ -88,13 +94,18 @@ pub(crate) fn follow(
             }
             // The old rules stay until both links and services have been read.
             let Some(rows) = rows.as_ref().filter(|_| view.revision() > 0) else { continue };
-            let reach = reach(&view, rows);
-            if applied.as_ref() == Some(&reach) {
-                continue;
-            }
-            while let Err(error) = network.link(reach.clone()) {
+            let members = projects.members();
+            let mut reach = reach(&view, rows);
+            view.with(|registry| open_ports(&mut reach, &members, |app| rows.get(app).map(|row| &row.value), registry));
+            let is_new = applied.as_ref() != Some(&reach);
+            while is_new && let Err(error) = network.link(reach.clone()) {
                 log::warn!(error:% = os::text::chain(&error); "cannot apply app links; retrying");
                 os::clock::pause(RETRY_DELAY);
+            }
+            // An instance that has registered since is not open yet. Its event follows.
+            compose::translate(&network, &view, &members, &reach);
+            if !is_new {
+                continue;
             }
             let text = serde_json::to_vec(&reach).unwrap_or_default();
             if let Err(error) = os::file::replace(&file, &text, 0o600, Durability::Atomic) {

@@ -105,11 +105,17 @@ impl Overlay {
 pub struct Link {
     /// The job's address.
     pub from: Ipv4Addr,
-    /// The service's address and port.
+    /// The service's address and port, which may be [`ANY_PORT`].
     pub to: SocketAddrV4,
 }
 
-/// The name of the nftables set of all links.
+/// The port of a link that allows every protocol and port of a job.
+pub const ANY_PORT: u16 = 0;
+
+/// The name of the nftables set of the links with [`ANY_PORT`].
+pub const PEERS: &str = "peers";
+
+/// The name of the nftables set of the other links.
 pub const LINKS: &str = "links";
 
 /// One step of a transaction.
@@ -125,6 +131,12 @@ pub enum Op {
     AddLinks(Vec<Link>),
     /// Remove links from the set; they must exist.
     RemoveLinks(Vec<Link>),
+    /// Create the set of peers.
+    AddPeerSet,
+    /// Add links with [`ANY_PORT`]; existing ones are allowed.
+    AddPeers(Vec<Link>),
+    /// Remove links with [`ANY_PORT`]; they must exist.
+    RemovePeers(Vec<Link>),
     /// Create a chain.
     AddChain(Chain),
     /// Append a rule.
@@ -203,6 +215,10 @@ pub enum Match {
     Icmp,
     /// It goes by TCP from a job to a service that it is linked to.
     Linked,
+    /// It goes from a job to another whose ports are all open to it.
+    Peer,
+    /// The low byte of its source port is below this number.
+    SourcePortBelow(u8),
     /// Its destination is an address of this host.
     ForHost,
     /// Its destination was translated.
@@ -224,6 +240,8 @@ pub enum Verdict {
     Masquerade,
     /// Rewrite the destination (DNAT).
     SendTo(SocketAddrV4),
+    /// Rewrite the destination address, and keep the port.
+    SendToAddress(Ipv4Addr),
     /// It is marked, and the next rule applies.
     Mark(Mark),
 }
@@ -232,7 +250,7 @@ pub enum Verdict {
 #[must_use]
 pub fn replace(policy: &Policy, links: &BTreeSet<Link>) -> Vec<Op> {
     // Adding before deleting makes the delete valid whether or not the table was there.
-    let mut ops = vec![Op::AddTable, Op::DeleteTable, Op::AddTable, Op::AddLinkSet];
+    let mut ops = vec![Op::AddTable, Op::DeleteTable, Op::AddTable, Op::AddLinkSet, Op::AddPeerSet];
     ops.extend(add_links(links.iter().copied()));
     ops.extend(chains(policy).map(Op::AddChain));
     ops.extend(rules(policy).into_iter().chain(marks::rules(policy)).map(Op::AddRule));
@@ -242,21 +260,22 @@ pub fn replace(policy: &Policy, links: &BTreeSet<Link>) -> Vec<Op> {
 /// So many links fit into one message.
 const LINKS_PER_OP: usize = 1_000;
 
-fn parts(links: impl Iterator<Item = Link>) -> Vec<Vec<Link>> {
-    let all: Vec<Link> = links.collect();
-    all.chunks(LINKS_PER_OP).map(<[Link]>::to_vec).collect()
+fn parts(links: impl Iterator<Item = Link>, of_ports: fn(Vec<Link>) -> Op, of_peers: fn(Vec<Link>) -> Op) -> Vec<Op> {
+    let (peers, ports): (Vec<Link>, Vec<Link>) = links.partition(|link| link.to.port() == ANY_PORT);
+    let ports = ports.chunks(LINKS_PER_OP).map(<[Link]>::to_vec).map(of_ports);
+    ports.chain(peers.chunks(LINKS_PER_OP).map(<[Link]>::to_vec).map(of_peers)).collect()
 }
 
 /// Operations that add these links.
 #[must_use]
 pub fn add_links(links: impl Iterator<Item = Link>) -> Vec<Op> {
-    parts(links).into_iter().map(Op::AddLinks).collect()
+    parts(links, Op::AddLinks, Op::AddPeers)
 }
 
 /// Operations that remove these links.
 #[must_use]
 pub fn remove_links(links: impl Iterator<Item = Link>) -> Vec<Op> {
-    parts(links).into_iter().map(Op::RemoveLinks).collect()
+    parts(links, Op::RemoveLinks, Op::RemovePeers)
 }
 
 /// Operations that remove the table.
@@ -305,6 +324,7 @@ fn rules(policy: &Policy) -> Vec<Rule> {
         ),
         rule("job-to-job", vec![Match::Established], Verdict::Accept),
         rule("job-to-job", vec![Match::Linked], Verdict::Accept),
+        rule("job-to-job", vec![Match::Peer], Verdict::Accept),
         rule("job-to-job", vec![], Verdict::Reject),
         rule("input", vec![from()], Verdict::Jump("job-to-host")),
         // The gateway's address is for jobs and for the host itself, not for the host's neighbours.
@@ -330,6 +350,7 @@ fn rules(policy: &Policy) -> Vec<Rule> {
         rule("job-out", vec![Match::NotIpv4], Verdict::Drop),
         rule("job-out", vec![Match::NotSource(*subnet)], Verdict::Drop),
         rule("job-out", vec![Match::Linked], Verdict::Accept),
+        rule("job-out", vec![Match::Peer], Verdict::Accept),
         rule("job-out", vec![to()], Verdict::Reject),
         rule("job-out", vec![Match::Destination(link_local())], Verdict::Reject),
     ]);
@@ -457,6 +478,9 @@ impl fmt::Display for Written<'_> {
             }
             Op::AddLinks(links) => write!(f, "add element inet {table} {LINKS} {{ {} }}", Listed(links)),
             Op::RemoveLinks(links) => write!(f, "delete element inet {table} {LINKS} {{ {} }}", Listed(links)),
+            Op::AddPeerSet => write!(f, "add set inet {table} {PEERS} {{ type ipv4_addr . ipv4_addr; }}"),
+            Op::AddPeers(links) => write!(f, "add element inet {table} {PEERS} {{ {} }}", Listed(links)),
+            Op::RemovePeers(links) => write!(f, "delete element inet {table} {PEERS} {{ {} }}", Listed(links)),
             Op::AddChain(chain) => write!(f, "add chain inet {table} {chain}"),
             Op::AddRule(rule) => write!(f, "add rule inet {table} {rule}"),
         }
@@ -469,7 +493,10 @@ impl fmt::Display for Listed<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, Link { from, to }) in self.0.iter().enumerate() {
             let comma = if at == 0 { "" } else { ", " };
-            write!(f, "{comma}{from} . {} . {}", to.ip(), to.port())?;
+            write!(f, "{comma}{from} . {}", to.ip())?;
+            if to.port() != ANY_PORT {
+                write!(f, " . {}", to.port())?;
+            }
         }
         Ok(())
     }
@@ -528,6 +555,8 @@ impl fmt::Display for Match {
             Match::ForHost => f.write_str("fib daddr type local"),
             Match::Translated => f.write_str("ct status dnat"),
             Match::Linked => write!(f, "ip saddr . ip daddr . tcp dport @{LINKS}"),
+            Match::Peer => write!(f, "ip saddr . ip daddr @{PEERS}"),
+            Match::SourcePortBelow(limit) => write!(f, "@th,8,8 < {limit:#x}"),
         }
     }
 }
@@ -551,6 +580,7 @@ impl fmt::Display for Verdict {
             Verdict::Mark(mark) => write!(f, "meta mark set meta mark & {:#010x} ^ {:#010x}", !MARK_MASK, mark.bits()),
             Verdict::Masquerade => f.write_str("masquerade"),
             Verdict::SendTo(to) => write!(f, "dnat ip to {to}"),
+            Verdict::SendToAddress(to) => write!(f, "dnat ip to {to}"),
         }
     }
 }

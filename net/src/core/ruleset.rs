@@ -166,11 +166,14 @@ fn verdict(immediate: &[u8]) -> Option<Action> {
     }
 }
 
-/// The elements in a message about the set of links.
+/// The elements in a message about a set of links.
 pub fn links(message: &[u8]) -> impl Iterator<Item = Link> {
     attributes(attribute(message, NFTA_SET_ELEM_LIST_ELEMENTS).unwrap_or_default()).filter_map(|(_, element)| {
         let key = attribute(attribute(element, NFTA_SET_ELEM_KEY)?, NFTA_DATA_VALUE)?;
-        let port = u16::from_be_bytes(key.get(8..10)?.try_into().ok()?);
+        let port = key
+            .get(8..)
+            .and_then(<[u8]>::first_chunk)
+            .map_or(super::firewall::ANY_PORT, |port| u16::from_be_bytes(*port));
         Some(Link { from: address(key, 0)?, to: SocketAddrV4::new(address(key, 4)?, port) })
     })
 }

@@ -7,7 +7,7 @@ use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkBuffer};
 use netlink_sys::{Socket, SocketAddr};
 use nix::errno::Errno;
 
-use crate::core::firewall::{LINKS, Link};
+use crate::core::firewall::{LINKS, Link, PEERS};
 use crate::core::{foreign, ruleset};
 use crate::error::NetError;
 use crate::limits::NFT_REPLY_BYTES;
@@ -163,9 +163,10 @@ impl Reader {
         Ok(Some(stdx::hash(all.into_iter().flatten())))
     }
 
-    /// The elements of our set of links.
+    /// The elements of our sets of links.
     pub(crate) fn links(&mut self, table: &str) -> Result<BTreeSet<Link>, NetError> {
-        let replies = self.ask(NFT_MSG_GETSETELEM, Family::Inet as u8, NLM_F_DUMP, &[table, LINKS])?;
+        let mut replies = self.ask(NFT_MSG_GETSETELEM, Family::Inet as u8, NLM_F_DUMP, &[table, LINKS])?;
+        replies.extend(self.ask(NFT_MSG_GETSETELEM, Family::Inet as u8, NLM_F_DUMP, &[table, PEERS])?);
         Ok(replies.iter().flat_map(|reply| ruleset::links(reply)).collect())
     }
 }

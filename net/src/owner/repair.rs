@@ -43,6 +43,7 @@ impl Owner {
             self.check_routes(&mut restored),
             self.check_forwarding(&mut restored),
             self.check_exemptions(),
+            self.check_virtual_addresses(),
         ];
         for what in restored {
             log::warn!(what = what.as_str(); "restored network state");

@@ -5,4 +5,5 @@ mod firewalls;
 mod hosts;
 mod repair;
 mod root;
+mod virtual_addresses;
 mod world;

@@ -232,3 +232,28 @@ fn forwarded_name_under_our_zone_fails_so_that_the_search_goes_on() {
     assert_eq!(all(Scope::Internal), ["NoError", "ServerFailure", ours, ours, "ServerFailure"]);
     assert_eq!(all(Scope::Searched), ["NoError", ours, ours, ours, ours]);
 }
+
+#[test]
+fn aliases_come_first_and_only_for_their_client() {
+    let aliases = [
+        ("blog-web", Alias::Address([240, 0, 0, 1].into())),
+        ("my_db.local", Alias::Leader("blog-web".parse().unwrap())),
+        ("idle", Alias::Leader("idle-web".parse().unwrap())),
+        ("me", Alias::Client),
+    ];
+    let aliases = aliases.map(|(name, alias)| (name.to_owned(), alias)).into();
+    let client = Some(Client { address: [100, 100, 7, 9].into(), aliases: &aliases });
+    let ask =
+        |client, name, kind| show(&answer_client(&registry(), client, &query(name, kind, CLASS_IN), Transport::Udp));
+    for (name, address) in [
+        ("Blog-Web.internal", "240.0.0.1"),
+        ("blog-web", "240.0.0.1"),
+        ("my_db.local", "100.100.7.3"),
+        ("me", "100.100.7.9"),
+    ] {
+        assert!(ask(client, name, A_RECORD).contains(address), "{name}: {}", ask(client, name, A_RECORD));
+    }
+    let empty = ask(None, "internal", A_RECORD);
+    assert_eq!([ask(client, "me", 28), ask(client, "idle", A_RECORD)], [empty.clone(), empty]);
+    assert_eq!([ask(None, "me", A_RECORD), ask(client, "me.example", A_RECORD)], ["forward"; 2]);
+}

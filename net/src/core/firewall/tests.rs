@@ -16,7 +16,8 @@ fn policy() -> Policy {
 
 fn links() -> BTreeSet<Link> {
     let from = Ipv4Addr::new(100, 100, 7, 2);
-    [5, 6].map(|last| Link { from, to: SocketAddrV4::new(Ipv4Addr::new(100, 100, 8, last), 8080) }).into()
+    let link = |(last, port)| Link { from, to: SocketAddrV4::new(Ipv4Addr::new(100, 100, 8, last), port) };
+    [(5, 8080), (6, 8080), (6, ANY_PORT)].map(link).into()
 }
 
 /// Without the marking chains, which `marks_cover_our_interfaces_and_ports_only` shows.
@@ -31,7 +32,9 @@ fn rules_in_force_are_these() {
 delete table inet slipway
 add table inet slipway
 add set inet slipway links { type ipv4_addr . ipv4_addr . inet_service; }
+add set inet slipway peers { type ipv4_addr . ipv4_addr; }
 add element inet slipway links { 100.100.7.2 . 100.100.8.5 . 8080, 100.100.7.2 . 100.100.8.6 . 8080 }
+add element inet slipway peers { 100.100.7.2 . 100.100.8.6 }
 add chain inet slipway job-to-job
 add chain inet slipway job-to-host
 add chain inet slipway job-out
@@ -45,6 +48,7 @@ add chain inet slipway published-here { type nat hook output priority -100; poli
 add rule inet slipway prerouting iifname "slipway0" ip daddr 100.100.7.0/24 ip daddr != 100.100.7.1 jump job-to-job
 add rule inet slipway job-to-job ct state established,related accept
 add rule inet slipway job-to-job ip saddr . ip daddr . tcp dport @links accept
+add rule inet slipway job-to-job ip saddr . ip daddr @peers accept
 add rule inet slipway job-to-job reject with icmpx admin-prohibited
 add rule inet slipway input iifname "slipway0" jump job-to-host
 add rule inet slipway input iifname != "slipway0" iifname != "lo" ip daddr 100.100.7.1 drop
@@ -62,6 +66,7 @@ add rule inet slipway job-out ct state established,related accept
 add rule inet slipway job-out meta nfproto != ipv4 drop
 add rule inet slipway job-out ip saddr != 100.100.7.0/24 drop
 add rule inet slipway job-out ip saddr . ip daddr . tcp dport @links accept
+add rule inet slipway job-out ip saddr . ip daddr @peers accept
 add rule inet slipway job-out oifname "slipway0" reject with icmpx admin-prohibited
 add rule inet slipway job-out ip daddr 169.254.0.0/16 reject with icmpx admin-prohibited
 add rule inet slipway job-out accept
@@ -147,7 +152,7 @@ fn every_jump_goes_to_a_chain_made_before_it() {
                     assert!(made.contains(&target), "{rule}");
                 }
             }
-            Op::AddTable | Op::DeleteTable | Op::AddLinkSet | Op::AddLinks(_) | Op::RemoveLinks(_) => {}
+            _ => {}
         }
     }
 }

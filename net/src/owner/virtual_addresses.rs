@@ -1,0 +1,50 @@
+//! Keeps the virtual addresses in the namespaces of jobs up to date.
+
+use std::collections::BTreeMap;
+
+use nix::unistd::Pid;
+use types::JobId;
+
+use super::Owner;
+use crate::core::name::{End, JOB_LINK, mac};
+use crate::core::virtual_address::{self, Backends};
+use crate::error::NetError;
+use crate::netns::Netns;
+use crate::nft;
+
+/// The desired virtual addresses by group, and those that each job has.
+#[derive(Default)]
+pub(super) struct VirtualAddresses {
+    pub(super) desired: BTreeMap<String, Backends>,
+    pub(super) applied: BTreeMap<JobId, Backends>,
+}
+
+impl Owner {
+    /// A job that fails does not keep the others from being updated. The next check tries it again.
+    pub(super) fn check_virtual_addresses(&mut self) -> Result<(), NetError> {
+        let jobs: Vec<JobId> = self.jobs.keys().cloned().collect();
+        let outcomes: Vec<_> = jobs.iter().map(|job| self.translate(job)).collect();
+        outcomes.into_iter().collect()
+    }
+
+    pub(super) fn translate(&mut self, job: &JobId) -> Result<(), NetError> {
+        let (Some(known), Some(address)) = (self.jobs.get(job), self.ipam.address(job)) else { return Ok(()) };
+        let desired = self.virtual_addresses.desired.get(&known.group);
+        if desired == self.virtual_addresses.applied.get(job) {
+            return Ok(());
+        }
+        // The job may have ended, and its pid may belong to another process.
+        let Some(netns) = known.pid.and_then(|pid| Netns::foreign(Pid::from_raw(pid)).ok()) else { return Ok(()) };
+        let link = netns.within(|| self.netlink.beside())??.link(JOB_LINK)?;
+        if link.is_none_or(|link| link.mac != mac(End::Job, address)) {
+            return Ok(());
+        }
+        let ops = virtual_address::replace(desired.unwrap_or(&Backends::new()));
+        netns.within(|| nft::apply(&self.options.table, &ops))??;
+        match desired.cloned() {
+            Some(backends) => self.virtual_addresses.applied.insert(job.clone(), backends),
+            None => self.virtual_addresses.applied.remove(job),
+        };
+        Ok(())
+    }
+}
