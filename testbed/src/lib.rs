@@ -26,6 +26,7 @@ pub mod etcd;
 mod gateway;
 pub mod hosts;
 pub mod http;
+pub mod images;
 pub mod leftovers;
 pub mod load;
 pub mod minio;

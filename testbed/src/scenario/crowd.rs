@@ -307,6 +307,7 @@ fn up(claim: &Claim) -> JobStatus {
         last_exit: None,
         started_ms: os::clock::wall().unix_millis(),
         ended_ms: 0,
+        chosen_port: None,
         paused: false,
         limits: Vec::new(),
     }

@@ -1,50 +1,9 @@
 //! Images: pulled from a registry inside the cluster's network, run, deployed, served, removed.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Stdio};
-
+use testbed::images::Registry;
 use testbed::{Cluster, shell};
 
 use crate::{ANSWER, shared};
-
-/// A registry in the network of a cluster; it ends with the value.
-struct Registry {
-    child: Child,
-    port: u16,
-}
-
-impl Registry {
-    fn start(cluster: &Cluster) -> Registry {
-        let (config, data) = (cluster.path("registry.yml"), cluster.path("registry"));
-        let text = format!(
-            "version: 0.1\nstorage:\n  filesystem:\n    rootdirectory: {}\nhttp:\n  addr: 127.0.0.1:0\n  secret: x\n",
-            data.display()
-        );
-        std::fs::write(&config, text).unwrap();
-        // What enters the namespaces is its parent, and takes it along when it is killed.
-        let mut command = cluster.command("setpriv".as_ref());
-        command.args(["--pdeathsig", "KILL", "docker-registry", "serve", config.to_str().unwrap()]);
-        let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut log = BufReader::new(child.stderr.take().unwrap());
-        let mut line = String::new();
-        let port = loop {
-            line.clear();
-            assert_ne!(log.read_line(&mut line).unwrap(), 0, "the registry ended");
-            if let Some((_, rest)) = line.split_once("listening on 127.0.0.1:") {
-                break rest.chars().take_while(char::is_ascii_digit).collect::<String>().parse().unwrap();
-            }
-        };
-        os::thread::spawn("registry-log", move || std::io::copy(&mut log, &mut std::io::sink())).unwrap();
-        Registry { child, port }
-    }
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
 
 /// Layouts of a web server as other tools make them, in two versions.
 const MAKE: &str = r#"
