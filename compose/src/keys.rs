@@ -1,6 +1,7 @@
 //! Checks a tree against the table of keys, and reports the keys that are not honoured.
 
 use crate::Error;
+use crate::limits::NAME_BYTES_MAX;
 use crate::node::{Field, Value};
 use crate::reader::Reader;
 
@@ -54,7 +55,7 @@ pub(crate) fn check(root: &Field) -> Result<(), Error> {
 }
 
 pub(crate) fn check_include(list: &Field) -> Result<(), Error> {
-    check_shape(list, table::INCLUDE)
+    check_shape(list, Shape::Either(&table::INCLUDE, &Shape::Null))
 }
 
 pub(crate) fn check_extends(extends: &Field) -> Result<(), Error> {
@@ -100,8 +101,11 @@ fn check_shape(field: &Field, shape: Shape) -> Result<(), Error> {
         Shape::List(shape) => field.items().iter().try_for_each(|item| check_shape(item, *shape)),
         Shape::Pairs => field.entries().iter().try_for_each(|(_, entry)| check_shape(entry, Shape::Scalar)),
         Shape::Named(shape) => field.entries().iter().try_for_each(|(name, entry)| {
-            if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
-                return Err(entry.error("a name may contain only letters, digits, `.`, `_` and `-`"));
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+            if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.chars().all(is_allowed) {
+                return Err(
+                    entry.error(format!("a name must have 1 to {NAME_BYTES_MAX} letters, digits, `.`, `_` and `-`"))
+                );
             }
             check_shape(entry, *shape)
         }),

@@ -14,6 +14,9 @@ pub(crate) const DEPTH_MAX: usize = 32;
 /// The number of enabled services, which bounds the time to order them. Large real projects have about 70.
 pub(crate) const SERVICES_MAX: usize = 500;
 
+/// The name of a service or of another object, which is repeated in the path of each of its keys.
+pub(crate) const NAME_BYTES_MAX: usize = 255;
+
 /// The size of one value after interpolation.
 pub(crate) const VALUE_BYTES_MAX: usize = 1 << 20;
 

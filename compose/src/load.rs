@@ -35,15 +35,28 @@ pub struct Options {
 /// Reads a project. The caller must show its `notes`, and must not deploy it if it has `refusals`.
 pub fn load(source: &dyn Source, options: &Options) -> Result<Project, Error> {
     let mut reader = Reader::new(source, &options.working_directory);
-    let (files, scope) = locate(&mut reader, options)?;
+    let mut result = read_project(&mut reader, options);
+    match &mut result {
+        Ok(project) => {
+            project.refusals = in_order(std::mem::take(&mut reader.refusals));
+            project.refusals.iter_mut().for_each(|refusal| reader.explain(refusal));
+            project.notes = in_order(reader.notes);
+        }
+        Err(Error::Missing(finding) | Error::Invalid(finding)) => reader.explain(finding),
+    }
+    result
+}
+
+fn read_project(reader: &mut Reader, options: &Options) -> Result<Project, Error> {
+    let (files, scope) = locate(reader, options)?;
     let scope = Rc::new(scope);
     let mut documents = Vec::new();
     for file in &files {
         documents.extend(reader.documents(file, &scope.directory, &scope, None)?);
     }
-    let name = project_name(&mut reader, options, &scope, &documents)?;
+    let name = project_name(reader, options, &scope, &documents)?;
     reader.name = Some(name.clone());
-    let Some(root) = Assembler::new(&mut reader).assemble(documents)? else {
+    let Some(root) = Assembler::new(reader).assemble(documents)? else {
         let location = Location { file: reader.display(&files[0]), line: 0 };
         return Err(Finding::new("the file is empty")
             .at(location)
@@ -57,9 +70,7 @@ pub fn load(source: &dyn Source, options: &Options) -> Result<Project, Error> {
         profiles => profiles.to_vec(),
     };
     let mut project = Project { name, directory: scope.directory.clone(), files, ..Project::default() };
-    decode::project(&mut reader, &root, &scope, &profiles, &mut project)?;
-    project.notes = in_order(reader.notes);
-    project.refusals = in_order(reader.refusals);
+    decode::project(reader, &root, &scope, &profiles, &mut project)?;
     Ok(project)
 }
 

@@ -1,6 +1,6 @@
 //! The state of one load: access to files and variables, the size limit, and the findings so far.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
@@ -30,6 +30,8 @@ pub(crate) struct Reader<'a> {
     reads: usize,
     /// The unset variables that have a note.
     unset: BTreeSet<String>,
+    /// An unset variable of each line that has one.
+    unset_by_line: BTreeMap<Location, String>,
 }
 
 impl<'a> Reader<'a> {
@@ -43,6 +45,7 @@ impl<'a> Reader<'a> {
             refusals: Vec::new(),
             reads: 0,
             unset: BTreeSet::new(),
+            unset_by_line: BTreeMap::new(),
         }
     }
 
@@ -117,7 +120,11 @@ impl<'a> Reader<'a> {
         into: &mut Variables,
     ) -> Result<(), Error> {
         let bytes = self.read(path, cause)?;
-        let text = encoding::decode_lossy(&bytes);
+        let mut text = encoding::decode_lossy(&bytes);
+        if !text.contains('\n') {
+            // Lines that end with a carriage return alone would all be the value of the first variable.
+            text = text.replace('\r', "\n");
+        }
         let is_damaged = encoding::decode(&bytes).is_err();
         let file = self.display(path);
         let place = |line| Location { file: file.clone(), line };
@@ -194,6 +201,14 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Adds the likely cause to a finding about a line with an unset variable.
+    pub(crate) fn explain(&self, finding: &mut Finding) {
+        if let Some(name) = finding.location.as_ref().and_then(|location| self.unset_by_line.get(location)) {
+            finding.message.push_str(&format!(" (the variable {name} on this line is not set)"));
+            finding.hint = Some(format!("Set {name} in the environment or in the file .env."));
+        }
+    }
+
     /// Returns an interpolated text, and adds a note at the first use of each unset variable.
     fn accept(
         &mut self,
@@ -204,6 +219,7 @@ impl<'a> Reader<'a> {
         let finding = |message, hint| Finding { location: Some(location.clone()), key: key.to_owned(), message, hint };
         let interpolated = result.map_err(|failure| finding(failure.message, Some(failure.hint)))?;
         for name in interpolated.unset {
+            self.unset_by_line.entry(location.clone()).or_insert_with(|| name.clone());
             if self.unset.insert(name.clone()) {
                 self.budget.spend(NODE_BYTES + key.len(), || location.clone())?;
                 let hint = "Set it in the environment or in the file .env, or write `$$` for a dollar sign.".to_owned();

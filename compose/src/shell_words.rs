@@ -31,7 +31,6 @@ pub(crate) fn split(text: &str) -> Result<Words, &'static str> {
                 word.get_or_insert_default();
             }
             (Some('"'), '"') | (Some('\''), '\'') => closer = None,
-            (Some('`'), '"' | '\'') => {}
             (None, ';' | '&' | '|' | '<' | '>') => {
                 // A word such as the `2` of `2>` belongs to the operator.
                 word.take_if(|word| c == '>' && word.starts_with(|c: char| c.is_ascii_digit()));

@@ -37,6 +37,10 @@ impl Decoder<'_, '_> {
     pub(super) fn pairs(&mut self, parent: &Field, key: &str) -> Result<BTreeMap<String, Option<String>>, Error> {
         let mut pairs = BTreeMap::new();
         for (name, entry) in parent.entries_of(key) {
+            // `- ${NAME:+KEY=VALUE}` leaves an empty entry.
+            if name.is_empty() && matches!(entry.node.value, Value::Null) {
+                continue;
+            }
             if name.is_empty() || name.ends_with(char::is_whitespace) {
                 return Err(entry.error("expected NAME=VALUE, with a name and without a space before the `=`"));
             }

@@ -114,7 +114,7 @@ impl Decoder<'_, '_> {
             let finding = field.finding(format!("{} does not exist", self.reader.display(&source)));
             self.reader.refusals.push(finding.with_hint("Create it, or remove `create_host_path: false`."));
         }
-        Ok(MountKind::Bind { source })
+        Ok(MountKind::Bind { source: if is_foreign { written.source.into() } else { source } })
     }
 
     /// Returns whether a path is inside the main project or the included one, also after following symbolic links.

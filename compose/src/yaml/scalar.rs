@@ -34,7 +34,11 @@ fn integer(text: &str) -> Option<String> {
         _ => (10, unsigned),
     };
     let magnitude = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))?;
-    Some(format!("{}{magnitude}", if text.starts_with('-') { "-" } else { "" }))
+    if text.starts_with('-') {
+        (magnitude <= 1 << 63).then(|| format!("-{magnitude}"))
+    } else {
+        Some(magnitude.to_string())
+    }
 }
 
 /// Prints the shortest form, with an exponent for very small and for large numbers.
