@@ -4,7 +4,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -14,8 +14,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::fcntl::{OFlag, openat};
+use nix::mount::MsFlags;
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::{Mode, mkdirat};
+use nix::unistd::symlinkat;
 
 use crate::error::CreateError;
 use crate::plan::Sent;
@@ -155,7 +157,7 @@ fn overlay(layers: &[PathBuf], upper: &Upper, own: Ownership, ids: &Ids<'_>) -> 
     let changes = changes(upper, ids)?;
     let detached = |own| layers.iter().map(|layer| bind(layer, own, ids)).collect::<Result<Vec<_>, _>>();
     if !LAYERS_NEED_ATTACHING.load(Ordering::Relaxed) {
-        match overlay_of(&detached(own)?, changes.as_ref(), Layers::Detached) {
+        match overlay_of_detached(&detached(own)?, changes.as_ref()) {
             Ok(mount) => return Ok(mount),
             // Errors of older kernels for a detached layer or one given as a descriptor; the last is from kernels before 6.5.
             Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EBADF | libc::EOPNOTSUPP)) => {}
@@ -164,7 +166,7 @@ fn overlay(layers: &[PathBuf], upper: &Upper, own: Ownership, ids: &Ids<'_>) -> 
     }
     let attached = |own| -> Result<OwnedFd, CreateError> {
         let layers = detached(own)?;
-        in_private_mounts(|| overlay_of(&layers, changes.as_ref(), Layers::Attached)).map_err(step("overlay"))
+        in_private_mounts(|| overlay_of_attached(&layers, changes.as_ref())).map_err(step("overlay"))
     };
     match attached(own) {
         Ok(mount) => {
@@ -182,78 +184,65 @@ fn overlay(layers: &[PathBuf], upper: &Upper, own: Ownership, ids: &Ids<'_>) -> 
     }
 }
 
-#[derive(Clone, Copy)]
-enum Layers {
-    Detached,
-    /// Attach them below a tmpfs of this thread's own mount namespace first.
-    Attached,
+/// The options that depend on the writable layer, besides its directories.
+fn options(changes: &Changes) -> Vec<(&'static CStr, Option<&'static CStr>)> {
+    let features = [c"metacopy", c"redirect_dir", c"index"].into_iter().filter(|_| changes.is_self_contained);
+    // No fsync on unmount: upper belongs to one run and is thrown away after a crash anyway.
+    features.map(|feature| (feature, Some(c"off"))).chain([(c"volatile", None)]).collect()
 }
 
-fn overlay_of(layers: &[OwnedFd], changes: Option<&Changes>, how: Layers) -> io::Result<OwnedFd> {
+fn overlay_of_detached(layers: &[OwnedFd], changes: Option<&Changes>) -> io::Result<OwnedFd> {
     let context = sys::fsopen(c"overlay")?;
     let context = context.as_fd();
-    match how {
-        // overlayfs wants the top layer first, the spec names the bottom first.
-        Layers::Detached => {
-            for layer in layers.iter().rev() {
-                sys::fsconfig_fd(context, c"lowerdir+", layer.as_fd())?;
-            }
-            if let Some(changes) = changes {
-                sys::fsconfig_fd(context, c"upperdir", changes.upper.as_fd())?;
-                sys::fsconfig_fd(context, c"workdir", changes.work.as_fd())?;
-            }
-        }
-        Layers::Attached => {
-            sys::fsconfig_string(context, c"lowerdir", &attach_layers(layers)?)?;
-            if let Some(changes) = changes {
-                let (upper, work) = attach_changes(&changes.place)?;
-                sys::fsconfig_string(context, c"upperdir", &upper)?;
-                sys::fsconfig_string(context, c"workdir", &work)?;
-            }
-        }
+    // overlayfs wants the top layer first, the spec names the bottom first.
+    for layer in layers.iter().rev() {
+        sys::fsconfig_fd(context, c"lowerdir+", layer.as_fd())?;
     }
-    if changes.is_some_and(|changes| changes.is_self_contained) {
-        for feature in [c"metacopy", c"redirect_dir", c"index"] {
-            sys::fsconfig_string(context, feature, c"off")?;
+    if let Some(changes) = changes {
+        sys::fsconfig_fd(context, c"upperdir", changes.upper.as_fd())?;
+        sys::fsconfig_fd(context, c"workdir", changes.work.as_fd())?;
+        for (key, value) in options(changes) {
+            match value {
+                Some(value) => sys::fsconfig_string(context, key, value)?,
+                None => sys::fsconfig_flag(context, key)?,
+            }
         }
-    }
-    if changes.is_some() {
-        // No fsync on unmount: upper belongs to one run and is thrown away after a crash anyway.
-        sys::fsconfig_flag(context, c"volatile")?;
     }
     sys::fsmount(context, 0)
 }
 
-/// Runs where [`attach_layers`] has entered its tmpfs.
-fn attach_changes(place: &UpperLocation) -> io::Result<(CString, CString)> {
-    match place {
-        UpperLocation::Paths(upper, work) => {
-            Ok((CString::new(upper.as_os_str().as_bytes())?, CString::new(work.as_os_str().as_bytes())?))
-        }
-        UpperLocation::Memory(memory) => {
-            let name = Path::new("m");
-            fs::create_dir(name)?;
-            sys::move_mount(memory.as_fd(), open_path(name)?.as_fd())?;
-            Ok((c"m/upper".to_owned(), c"m/work".to_owned()))
-        }
-    }
-}
-
-/// Put every layer at a name as short as can be, because one option string is limited to 255 bytes, and enter there.
-fn attach_layers(layers: &[OwnedFd]) -> io::Result<CString> {
-    let context = sys::fsopen(c"tmpfs")?;
-    let board = sys::fsmount(context.as_fd(), 0)?;
+/// For older kernels, in a private mount namespace: everything gets a short name in a tmpfs. mount(2) takes a page of options, which
+/// is enough for 500 such names; fsconfig(2) takes only 255 bytes for all layers.
+fn overlay_of_attached(layers: &[OwnedFd], changes: Option<&Changes>) -> io::Result<OwnedFd> {
+    let board = sys::fsmount(sys::fsopen(c"tmpfs")?.as_fd(), 0)?;
     sys::move_mount(board.as_fd(), open_path(Path::new("/sys"))?.as_fd())?;
-    nix::unistd::fchdir(&board)?;
+    let attach = |name: &str, mount: &OwnedFd| {
+        mkdirat(&board, name, Mode::S_IRWXU)?;
+        sys::move_mount(mount.as_fd(), openat(&board, name, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?.as_fd())
+    };
     let mut names = Vec::new();
-    for (index, layer) in layers.iter().enumerate() {
-        let name = format!("{index}");
-        mkdirat(&board, name.as_str(), Mode::S_IRWXU)?;
-        sys::move_mount(layer.as_fd(), open_path(Path::new(&name))?.as_fd())?;
-        names.push(name);
+    for (index, layer) in layers.iter().enumerate().rev() {
+        names.push(index.to_string());
+        attach(&index.to_string(), layer)?;
     }
-    names.reverse();
-    Ok(CString::new(names.join(":"))?)
+    let mut text = format!("lowerdir={}", names.join(":"));
+    if let Some(changes) = changes {
+        let (upper, work) = match &changes.place {
+            UpperLocation::Paths(upper, work) => (std::path::absolute(upper)?, std::path::absolute(work)?),
+            UpperLocation::Memory(memory) => attach("m", memory).map(|()| ("m/upper".into(), "m/work".into()))?,
+        };
+        symlinkat(&upper, &board, "upper")?;
+        symlinkat(&work, &board, "work")?;
+        text.push_str(",upperdir=upper,workdir=work");
+        for (key, value) in options(changes) {
+            let value = value.map(|value| format!("={}", value.to_string_lossy())).unwrap_or_default();
+            text.push_str(&format!(",{}{value}", key.to_string_lossy()));
+        }
+    }
+    mkdirat(&board, "root", Mode::S_IRWXU)?;
+    nix::unistd::fchdir(&board)?;
+    nix::mount::mount(Some("overlay"), "root", Some("overlay"), MsFlags::empty(), Some(text.as_str()))?;
+    sys::open_tree(board.as_fd(), c"root", Recursion::One)
 }
 
 /// Run `body` on a thread of its own with a private copy of the mounts, which is gone when it returns.
