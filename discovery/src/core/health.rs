@@ -9,13 +9,19 @@
 use core::time::Duration;
 
 use stdx::{Instant, Machine};
-use types::job::HealthCheck;
+use types::job::{CheckKind, HealthCheck};
 
 /// The first probe comes at once and the next ones soon: a job that starts in 20 ms is seen in 40.
 const START_PAUSE_FIRST: Duration = Duration::from_millis(10);
 
 /// Maximum delay between startup probes, so that a slow start is still detected promptly.
 const START_PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// The same for a check that starts a program, which would otherwise compete with the starting job for its CPU.
+const START_PAUSE_MAX_EXEC: Duration = Duration::from_millis(500);
+
+/// Maximum delay between the probes of an unhealthy job. With a long interval it would be replaced before its recovery is seen.
+const RECOVERY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Minimum probe interval of a check.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -77,6 +83,7 @@ pub struct HealthMachine {
     interval: Duration,
     timeout: Duration,
     threshold: u32,
+    start_pause_max: Duration,
     state: State,
     /// Counts probes, so that a late result of an abandoned one is known.
     number: u64,
@@ -96,6 +103,11 @@ impl HealthMachine {
             interval: Duration::from_millis(check.interval_ms).max(INTERVAL_MIN),
             timeout: Duration::from_millis(check.timeout_ms).max(INTERVAL_MIN),
             threshold: check.threshold.max(1),
+            start_pause_max: if matches!(check.kind, CheckKind::Exec { .. }) {
+                START_PAUSE_MAX_EXEC
+            } else {
+                START_PAUSE_MAX
+            },
             state: State::Starting { until: now.after(start), pause: START_PAUSE_FIRST },
             number: 0,
             probing: false,
@@ -125,7 +137,7 @@ impl HealthMachine {
             State::Starting { pause, .. } => {
                 // Failures do not count until the start timeout has passed.
                 self.next = now.after(*pause);
-                *pause = (*pause * 2).min(START_PAUSE_MAX).min(self.interval);
+                *pause = (*pause * 2).min(self.start_pause_max).min(self.interval);
             }
             State::Healthy { failures } => {
                 *failures += 1;
@@ -135,6 +147,9 @@ impl HealthMachine {
                 }
             }
             State::Unhealthy | State::Failed => {}
+        }
+        if self.state == State::Unhealthy {
+            self.next = now.after(self.interval.min(RECOVERY_PAUSE_MAX));
         }
         self.last_failure = reason;
     }
@@ -189,5 +204,32 @@ impl Machine for HealthMachine {
             State::Starting { until, .. } => Some(next.map_or(until, |next| next.min(until))),
             State::Healthy { .. } | State::Unhealthy => next,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Run the next probe with this result, and return the time until the one after it.
+    fn probe(machine: &mut HealthMachine, passes: bool) -> Duration {
+        let now = machine.deadline().unwrap();
+        machine.handle(now, Event::Tick, &mut Vec::new());
+        let number = machine.number;
+        let result = if passes { Event::Passed { number } } else { Event::Failed { number, reason: String::new() } };
+        machine.handle(now, result, &mut Vec::new());
+        machine.deadline().unwrap().since(now)
+    }
+
+    #[test]
+    fn long_interval_delays_neither_the_start_nor_the_recovery() {
+        let check =
+            HealthCheck { interval_ms: 30_000, threshold: 2, ..HealthCheck::new(CheckKind::Exec { args: Vec::new() }) };
+        let mut machine = HealthMachine::new(Instant::START, &check);
+        assert_eq!((0..20).map(|_| probe(&mut machine, false)).max(), Some(START_PAUSE_MAX_EXEC));
+        assert_eq!(
+            [true, false, false, false, true].map(|passes| probe(&mut machine, passes).as_secs()),
+            [30, 30, 5, 5, 30]
+        );
     }
 }
