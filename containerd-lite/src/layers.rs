@@ -3,6 +3,7 @@
 //! ```text
 //! DATA_DIR/layers/<sha256>/          complete: it was renamed here after everything in it was synced
 //! DATA_DIR/layers/<sha256>-image/    the same, of an image: its tar may have whiteouts
+//! DATA_DIR/layers/<sha256>-image.needs  its entries that depend on lower layers, if any; written before the rename
 //! DATA_DIR/layers/tmp-<sha256>-<n>/  being unpacked, or left by a power cut; removed at start
 //! ```
 //!
@@ -28,8 +29,12 @@ use crate::core::spare::{self, Ran, Spare};
 use crate::disk::{self, DiskError};
 use crate::tree;
 
+pub(crate) mod copy;
 mod local;
+mod needs;
+pub(crate) mod patch;
 mod unpack;
+pub(crate) mod view;
 
 pub use image::archive::TarLimits;
 pub use unpack::UnpackError;
@@ -156,8 +161,10 @@ impl Layers {
             serial: Arc::new(AtomicU64::new(u64::from(std::process::id()) << 32)),
         };
         for entry in fs::read_dir(dir).map_err(failed("list", dir))?.flatten() {
-            if entry.file_name().to_str().is_some_and(|name| name.starts_with("tmp-")) {
-                disk::remove_tree(&entry.path()).map_err(failed("remove", &entry.path()))?;
+            let path = entry.path();
+            let is_orphan = path.extension() == Some(needs::EXTENSION.as_ref()) && !path.with_extension("").exists();
+            if is_orphan || entry.file_name().to_str().is_some_and(|name| name.starts_with("tmp-")) {
+                disk::remove_tree(&path).map_err(failed("remove", &path))?;
             }
         }
         Ok(layers)
@@ -240,16 +247,17 @@ impl Layers {
         let rest = io::copy(&mut content, &mut io::sink());
         let hash = content.hash.finalize();
         let got = Digest::parse(&HEXLOWER.encode(&hash)).expect("a SHA-256 in hexadecimal is a digest");
-        match (unpacked, rest) {
+        let needs = match (unpacked, rest) {
             (Err(UnpackError::Disk(full)), _) => return Err(full.into()),
             (Err(error), _) if got == *digest => return Err(fault(error)),
             (_, Err(source)) => return Err(fault(image::archive::ArchiveError::Read { source }.into())),
             (_, Ok(_)) if got != *digest => return Err(LayerError::OtherBytes { digest: digest.clone(), got }),
             (Err(error), _) => return Err(fault(error)),
-            (Ok(()), Ok(_)) => {}
-        }
+            (Ok(needs), Ok(_)) => needs,
+        };
         disk::sync_filesystem(tmp).map_err(failed("sync", tmp))?;
         let path = self.path(digest, form);
+        needs.save(&path).map_err(failed("describe", &path))?;
         fs::rename(tmp, &path).map_err(failed("name", &path))?;
         os::file::sync_dir(&self.dir).map_err(|error| failed("sync", &self.dir)(error.source))
     }
@@ -334,6 +342,12 @@ impl Collection {
         drop(recent);
         // Otherwise a power failure could undo the rename and not the removal of the files.
         os::file::sync_dir(&layers.dir).map_err(|error| failed("sync", &layers.dir)(error.source))?;
+        let recent = layers.recent();
+        // A job may have requested the layer again by now.
+        if !recent.contains(digest) {
+            disk::remove_tree(&path.with_extension(needs::EXTENSION)).map_err(failed("remove", &path))?;
+        }
+        drop(recent);
         disk::remove_tree(&tmp).map_err(failed("remove", &tmp))?;
         Ok(true)
     }

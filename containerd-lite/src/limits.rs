@@ -290,3 +290,29 @@ pub(crate) const STEP_CHANGES_AGE: Duration = Duration::from_secs(10 * 60);
 
 /// Size above which an app's cache mounts are emptied before a step. They count towards the step's disk limit.
 pub(crate) const STEP_CACHES_BYTES_MAX: u64 = 4 << 30;
+
+/// Hard limit on the open files of an image's process, unless its process type sets a limit: systemd's and Docker's default.
+pub(crate) const IMAGE_OPEN_FILES_HARD: u64 = 524_288;
+
+/// Maximum total size of the names of a layer's implied directories and of its hard links into lower layers, which are held in memory.
+pub(crate) const NEEDS_BYTES_MAX: usize = 32 << 20;
+
+/// Maximum number of file lookups to stack an image's layers or to fill one volume: about a minute's work.
+pub(crate) const LAYER_LOOKUPS_MAX: u64 = 20_000_000;
+
+/// Maximum number of files in the patches of one job. Each is created at every start.
+pub(crate) const PATCH_ENTRIES_MAX: u64 = 500_000;
+
+/// Maximum bytes that the patches of one job copy. Files are copied only where they cannot be linked.
+pub(crate) const PATCH_BYTES_MAX: u64 = 4 << 30;
+
+/// The first and the longest pause between scans of a starting job's ports.
+pub(crate) const PORT_SCAN_FIRST: Duration = Duration::from_millis(50);
+pub(crate) const PORT_SCAN_LONGEST: Duration = Duration::from_millis(500);
+
+/// Time for which a job must be idle before a port is chosen that its image does not prefer.
+pub(crate) const PORT_SETTLE: Duration = Duration::from_secs(2);
+
+/// Maximum number of ports that one scan connects to, and the timeout of each step of a connection.
+pub(crate) const PORT_PROBES_MAX: usize = 8;
+pub(crate) const PORT_PROBE_WAIT: Duration = Duration::from_secs(1);

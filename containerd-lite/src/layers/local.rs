@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use types::job::LayerForm;
 use types::{ApiError, Code, Digest};
 
+use super::needs::Needs;
 use super::{LayerError, Layers, UnpackError, failed, unpack};
 use crate::disk;
 
@@ -15,6 +16,7 @@ use crate::disk;
 pub(crate) struct Unnamed<'a> {
     layers: &'a Layers,
     dir: PathBuf,
+    needs: Needs,
 }
 
 impl Layers {
@@ -23,12 +25,13 @@ impl Layers {
         disk::check_space(&self.dir)?;
         let dir = self.dir.join(format!("tmp-local-{}", self.serial.fetch_add(1, Ordering::Relaxed)));
         fs::create_dir(&dir).map_err(failed("make", &dir))?;
-        let layer = Unnamed { layers: self, dir };
+        let mut layer = Unnamed { layers: self, dir, needs: Needs::default() };
         match unpack::unpack(content, &layer.dir, LayerForm::Image, self.limits, &|| disk::check_space(&self.dir)) {
-            Ok(()) => io::copy(content, &mut io::sink()).map_err(failed("read", &layer.dir))?,
+            Ok(needs) => layer.needs = needs,
             Err(UnpackError::Disk(full)) => return Err(full.into()),
             Err(error) => return Err(ApiError::new(Code::LayerFailed, os::text::chain(&error))),
-        };
+        }
+        io::copy(content, &mut io::sink()).map_err(failed("read", &layer.dir))?;
         Ok(layer)
     }
 }
@@ -43,6 +46,7 @@ impl Unnamed<'_> {
             return Ok(());
         }
         disk::sync_filesystem(&self.dir).map_err(failed("sync", &self.dir))?;
+        self.needs.save(&path).map_err(failed("describe", &path))?;
         match fs::rename(&self.dir, &path) {
             Err(_) if path.is_dir() => Ok(()),
             // The blob store gets the layer too, so the new name need not survive a power failure.

@@ -19,6 +19,7 @@ use crate::limits::SPARE_LAYERS_PERCENT;
 
 mod gnu;
 mod image;
+mod stacked;
 
 struct FakeBlobs {
     content: Vec<u8>,

@@ -1,17 +1,19 @@
 //! Unpacks an untrusted tar into a directory.
 //!
 //! [`image::archive`] validates each entry. Every name is opened below the directory by `openat2` with
-//! `RESOLVE_IN_ROOT`, so symlinks cannot escape it, even if they change concurrently. Set-uid and set-gid bits and
-//! extended attributes are dropped: jobs gain no privileges from them, and on the host they would apply to other users.
+//! `RESOLVE_IN_ROOT`, so symlinks cannot escape it, even if they change concurrently. The set-uid and set-gid bits
+//! of files and all extended attributes are dropped: jobs gain no privileges from them, and on the host they would apply to other users.
 //!
 //! Whiteouts in image layers are converted to the overlayfs format after all other entries, because they apply only to
 //! lower layers, whatever their order in the tar. Devices and FIFOs in images are skipped: a job has its own `/dev`,
-//! and a device node created here would refer to a host device.
+//! and a device node created here would refer to a host device. Entries that depend on lower layers are returned as [`Needs`].
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::path::Path;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
 
 use image::archive::{self, ArchiveError, Entry, Kind, Name, TarLimits, Whiteout};
 use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, OpenHow, ResolveFlag, openat2};
@@ -20,8 +22,9 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat};
 use types::job::LayerForm;
 
+use super::needs::Needs;
 use crate::disk::DiskError;
-use crate::limits::{USER_RANGE, WHITEOUT_BYTES_MAX};
+use crate::limits::{NEEDS_BYTES_MAX, USER_RANGE, WHITEOUT_BYTES_MAX};
 
 /// Bytes written between checks of free space.
 const SPACE_CHECK_BYTES: u64 = 64 << 20;
@@ -55,6 +58,10 @@ struct Unpacker<'a> {
     /// Names of whiteouts, and their bytes together.
     whiteouts: Vec<Vec<u8>>,
     whiteout_bytes: usize,
+    /// The root's path as the kernel reports it.
+    root_path: PathBuf,
+    needs: Needs,
+    needs_bytes: usize,
 }
 
 /// Unpack a plain or compressed tar into the empty directory `dir`.
@@ -67,7 +74,7 @@ pub(super) fn unpack(
     form: LayerForm,
     limits: TarLimits,
     check_space: &dyn Fn() -> Result<(), DiskError>,
-) -> Result<(), UnpackError> {
+) -> Result<Needs, UnpackError> {
     let make = |source: nix::Error| UnpackError::Make { name: ".".to_owned(), source: source.into() };
     let root = nix::fcntl::open(dir, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty());
     let root = root.map_err(make)?;
@@ -79,9 +86,32 @@ pub(super) fn unpack(
     )
     .map_err(make)?;
     let mut plain = image::decode::decoded(content).map_err(|source| ArchiveError::Read { source })?;
-    let mut unpacker = Unpacker { root, form, bytes: 0, check_space, whiteouts: Vec::new(), whiteout_bytes: 0 };
-    archive::read(&mut plain, limits, |entry| unpacker.entry(entry))?;
-    unpacker.hide()
+    let root_path = path_of(&root).map_err(make)?;
+    let mut unpacker = Unpacker {
+        root,
+        form,
+        bytes: 0,
+        check_space,
+        whiteouts: Vec::new(),
+        whiteout_bytes: 0,
+        root_path,
+        needs: Needs::default(),
+        needs_bytes: 0,
+    };
+    match form {
+        LayerForm::Plain => archive::read(&mut plain, limits, |entry| unpacker.entry(entry))?,
+        LayerForm::Image => archive::read_layer(&mut plain, limits, |entry| unpacker.entry(entry))?,
+    }
+    unpacker.hide()?;
+    Ok(unpacker.needs)
+}
+
+fn path_of(file: &OwnedFd) -> nix::Result<PathBuf> {
+    nix::fcntl::readlink(format!("/proc/self/fd/{}", file.as_raw_fd()).as_str()).map(PathBuf::from)
+}
+
+fn as_path(bytes: &[u8]) -> PathBuf {
+    OsString::from_vec(bytes.to_vec()).into()
 }
 
 fn failed(name: &Name<'_>) -> impl Fn(nix::Error) -> UnpackError {
@@ -106,6 +136,7 @@ impl Unpacker<'_> {
             return if entry.kind == Kind::Directory { Ok(()) } else { Err(name.refuse("names no file").into()) };
         };
         let parent = self.make_parents(&name, parents)?;
+        self.settle(&name, &parent, last)?;
         let owner = owner(entry);
         match entry.kind.clone() {
             Kind::Directory => self.directory(&name, &parent, last, entry.mode, owner),
@@ -131,8 +162,35 @@ impl Unpacker<'_> {
         openat2(&self.root, path, how)
     }
 
+    /// The path of an entry in the layer, without the links that its name went through.
+    fn real_path(&self, name: &Name<'_>, parent: &OwnedFd, last: &[u8]) -> Result<PathBuf, UnpackError> {
+        let parent = path_of(parent).map_err(failed(name))?;
+        let parent = parent.strip_prefix(&self.root_path).map_err(|_| failed(name)(nix::Error::EXDEV))?;
+        Ok(parent.join(as_path(last)))
+    }
+
+    /// Count a path that is added to the needs.
+    fn needed(&mut self, path: PathBuf) -> Result<PathBuf, UnpackError> {
+        self.needs_bytes += path.as_os_str().len();
+        if self.needs_bytes > NEEDS_BYTES_MAX {
+            let limit = NEEDS_BYTES_MAX as u64;
+            return Err(ArchiveError::TooLarge { limit, unit: "bytes of names that depend on lower layers" }.into());
+        }
+        Ok(path)
+    }
+
+    /// A later entry makes an earlier one of its name independent of lower layers.
+    fn settle(&mut self, name: &Name<'_>, parent: &OwnedFd, last: &[u8]) -> Result<(), UnpackError> {
+        if self.needs_bytes > 0 {
+            let path = self.real_path(name, parent, last)?;
+            self.needs.implied.remove(&path);
+            self.needs.links.remove(&path);
+        }
+        Ok(())
+    }
+
     /// The directory of these components, made where missing.
-    fn make_parents(&self, name: &Name<'_>, parents: &[&[u8]]) -> Result<OwnedFd, UnpackError> {
+    fn make_parents(&mut self, name: &Name<'_>, parents: &[&[u8]]) -> Result<OwnedFd, UnpackError> {
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY;
         match self.open_in_root(&relative(parents), flags) {
             Err(nix::Error::ENOENT) => {}
@@ -145,6 +203,10 @@ impl Unpacker<'_> {
                 mkdirat(&above, parents[depth], Mode::from_bits_truncate(0o700)).map_err(failed(name))?;
                 let made = open_directory(&above, parents[depth]).map_err(failed(name))?;
                 nix::sys::stat::fchmod(&made, Mode::from_bits_truncate(mode)).map_err(failed(name))?;
+                if self.form == LayerForm::Image {
+                    let path = self.needed(self.real_path(name, &above, parents[depth])?)?;
+                    self.needs.implied.insert(path);
+                }
             }
         }
         self.open_in_root(&relative(parents), flags).map_err(failed(name))
@@ -177,8 +239,8 @@ impl Unpacker<'_> {
             Err(error) => return Err(failed(name)(error)),
         };
         fchown(&dir, Some(owner.0), Some(owner.1)).map_err(failed(name))?;
-        // The sticky bit protects files in shared directories and grants nothing.
-        let mode = Mode::from_bits_truncate(mode & 0o1777);
+        // On a directory the sticky bit protects files and the set-gid bit passes on the group. Neither grants anything.
+        let mode = Mode::from_bits_truncate(mode & 0o3777);
         nix::sys::stat::fchmod(&dir, mode).map_err(failed(name))
     }
 
@@ -221,8 +283,22 @@ impl Unpacker<'_> {
         }
     }
 
-    fn hard_link(&self, name: &Name<'_>, parent: &OwnedFd, last: &[u8], target: &Name<'_>) -> Result<(), UnpackError> {
+    fn hard_link(
+        &mut self,
+        name: &Name<'_>,
+        parent: &OwnedFd,
+        last: &[u8],
+        target: &Name<'_>,
+    ) -> Result<(), UnpackError> {
         let found = self.open_in_root(&relative(target.parts()), OFlag::O_PATH | OFlag::O_NOFOLLOW);
+        if self.form == LayerForm::Image && matches!(found, Err(nix::Error::ENOENT)) {
+            self.clear(name, parent, last)?;
+            let target = as_path(&target.parts().join(&b'/'));
+            let target = self.needed(self.needs.links.get(&target).cloned().unwrap_or(target))?;
+            let link = self.needed(self.real_path(name, parent, last)?)?;
+            self.needs.links.insert(link, target);
+            return Ok(());
+        }
         let found = found.map_err(failed(name))?;
         let kind = nix::sys::stat::fstat(&found).map_err(failed(name))?.st_mode & libc::S_IFMT;
         if kind == libc::S_IFDIR {
@@ -254,10 +330,8 @@ impl Unpacker<'_> {
             let name = Name::parse(&whole)?;
             let Some((parents, _)) = name.split() else { continue };
             match name.whiteout()? {
-                Some(Whiteout::Opaque) if parents.is_empty() => {
-                    // overlayfs has no such mark for its root.
-                    return Err(name.refuse("hides all lower layers").into());
-                }
+                // overlayfs has no such mark for its root.
+                Some(Whiteout::Opaque) if parents.is_empty() => self.needs.hides_all = true,
                 Some(Whiteout::Opaque) => {
                     let dir = self.make_parents(&name, parents)?;
                     self.hide_below(&name, &dir, b".")?;
@@ -266,7 +340,10 @@ impl Unpacker<'_> {
                     let parent = self.make_parents(&name, parents)?;
                     match mknodat(&parent, hidden, SFlag::S_IFCHR, Mode::empty(), makedev(0, 0)) {
                         // This layer has an entry of that name. Only a directory would merge with lower layers.
-                        Err(nix::Error::EEXIST) => self.hide_below(&name, &parent, hidden)?,
+                        Err(nix::Error::EEXIST) => {
+                            self.settle(&name, &parent, hidden)?;
+                            self.hide_below(&name, &parent, hidden)?;
+                        }
                         made => made.map_err(failed(&name))?,
                     }
                 }
@@ -287,8 +364,8 @@ impl Unpacker<'_> {
     }
 }
 
-/// The mode of a parent directory without an entry of its own. It overrides the mode in lower layers, which is unknown
-/// here, so directories that programs rely on get their conventional mode.
+/// The mode of a parent directory without an entry of its own. It applies if no lower layer has the directory, so
+/// directories that programs rely on get their conventional mode.
 fn implied_mode(parts: &[&[u8]]) -> u32 {
     match relative(parts).as_slice() {
         b"./tmp" | b"./var/tmp" => 0o1777,

@@ -128,13 +128,15 @@ fn fuzz_tar_gives_names_that_go_down_only() {
     let mut taken = 0;
     for seed in 0..seeds() {
         let bytes = damage(&mut Rng::new(seed), &tar, &NAMES);
-        let _ = archive::read::<ArchiveError>(&mut &*bytes, limits, |entry| {
+        let mut check = |entry: &mut archive::Entry<'_>| {
             taken += 1;
             let parts = |name: &archive::Name<'_>| name.parts().iter().any(|part| leads_out(part));
             assert!(!parts(&entry.name), "seed {seed}");
             assert!(!matches!(&entry.kind, Kind::HardLink(target) if parts(target)), "seed {seed}");
             entry.read_to_end(&mut Vec::new()).map(drop).map_err(|source| ArchiveError::Read { source })
-        });
+        };
+        let _ = archive::read(&mut &*bytes, limits, &mut check);
+        let _ = archive::read_layer(&mut &*bytes, limits, &mut check);
         let mut text = Vec::new();
         let _ = decode::decoded(&mut &*bytes).unwrap().take(1 << 20).read_to_end(&mut text);
     }

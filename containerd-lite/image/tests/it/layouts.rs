@@ -22,6 +22,10 @@ fn folders_and_archives_of_other_tools_are_read() {
     }
     let old = dir.path().join("docker.tar");
     run("skopeo", &["copy", &from, &format!("docker-archive:{}:a:1", old.display())]);
-    let error = Layout::open(&old, None).unwrap_err().to_string();
-    assert!(error.contains("skopeo copy docker-archive:"), "{error}");
+    run("gzip", &["--keep", old.to_str().unwrap()]);
+    for path in [old.with_extension("tar.gz"), old] {
+        let layout = Layout::open(&path, None).unwrap();
+        assert_eq!(layout.name(), Some("docker.io/library/a:1"));
+        assert_eq!(take(&layout).unwrap().bytes, first.bytes);
+    }
 }

@@ -64,7 +64,7 @@ fn whiteouts_reach_nothing_but_what_is_beside_them() {
         ("a/.wh...", "is a whiteout without a valid target"),
         ("a/.wh.b/c", "is below a whiteout"),
         ("a/../.wh.b", "contains `..`"),
-        (".wh..wh..opq", "hides all lower layers"),
+        ("/../.wh.b", "contains `..`"),
     ] {
         let error = bench.unpack_as(IMAGE, &[(name, FILE, 0, "")]).unwrap_err();
         assert!(error.ends_with(rule), "{name}: {error}");
@@ -116,9 +116,10 @@ fn devices_and_pipes_of_images_are_left_out() {
 #[test]
 fn hidden_names_are_no_way_to_a_device() {
     let bench = Bench::new();
-    // A link to what a whiteout became would be one itself; whiteouts come last, so there is nothing to link to.
-    let error = bench.unpack_as(IMAGE, &[(".wh.a", FILE, 0, ""), ("b", HARD, 0o644, "a")]).unwrap_err();
-    assert!(error.contains("create \"b\""), "{error}");
+    // A link to a whiteout would be one itself.
+    let layer = bench.unpack_as(IMAGE, &[(".wh.a", FILE, 0, ""), ("b", HARD, 0o644, "a")]).unwrap();
+    let error = crate::layers::patch::stack(&[layer], &bench.dir.path().join("patches")).unwrap_err();
+    assert!(error.message.contains("is not a file of a lower layer"), "{error}");
     let path = bench.unpack_as(IMAGE, &[(".wh.a", FILE, 0, ""), ("b", FILE, 0o644, "b")]).unwrap();
     let hidden = fs::symlink_metadata(path.join("a")).unwrap();
     assert!(hidden.file_type().is_char_device() && hidden.rdev() == 0, "it is the device that no driver has");
