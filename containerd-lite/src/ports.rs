@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+
+use crate::core::job::Protocol;
+use crate::limits::PORT_PROBE_WAIT;
 
 /// A line of /proc/net/tcp. To fill a larger buffer the kernel would search its table of all connections, for milliseconds.
 const LINE_BYTES: usize = 150;
@@ -122,6 +125,30 @@ fn parse_address(text: &str) -> Option<IpAddr> {
 #[must_use]
 pub fn fault(port: u16, pid: i32) -> Option<String> {
     types::listening::advice(port, &listening(pid))
+}
+
+/// Send an HTTP request to a port of a job. `None` if it does not respond.
+#[must_use]
+pub fn protocol(address: SocketAddr) -> Option<Protocol> {
+    let mut stream = TcpStream::connect_timeout(&address, PORT_PROBE_WAIT).ok()?;
+    stream.set_read_timeout(Some(PORT_PROBE_WAIT)).ok()?;
+    // A server that greets first may have closed the connection already.
+    let _ = stream.write_all(b"GET / HTTP/1.0\r\nUser-Agent: slipway-health\r\n\r\n");
+    let mut response = [0; 1024];
+    let length = stream.read(&mut response).ok()?;
+    protocol_of(&response[..length])
+}
+
+fn protocol_of(response: &[u8]) -> Option<Protocol> {
+    let text = String::from_utf8_lossy(response);
+    if text.is_empty() {
+        return None;
+    }
+    // Servers that expect TLS explain so in plain HTTP.
+    let expects_tls =
+        text.split(' ').nth(1) == Some("400") && ["HTTPS", "TLS", "SSL-"].iter().any(|word| text.contains(word));
+    let is_http = text.starts_with("HTTP/") || "HTTP/".starts_with(&*text);
+    Some(if is_http && !expects_tls { Protocol::Http } else { Protocol::Other })
 }
 
 #[cfg(test)]

@@ -27,6 +27,9 @@ pub struct Record {
     /// Whether this run is draining or was ordered to stop.
     #[serde(default)]
     pub stopping: bool,
+    /// The port that was chosen for this run's service, if its job runs an image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
     /// The exit reason of the previous run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_exit: Option<DownReason>,

@@ -19,7 +19,7 @@ use runtime::cgroup::Cgroup;
 use stdx::{Instant, Machine, Rng};
 use store_client::StoreClient;
 use types::host::Claim;
-use types::job::{CheckKind, DownReason, HealthCheck, JobState, JobStatus, Lifecycle, NetworkMode};
+use types::job::{CheckKind, DownReason, HealthCheck, JobSpec, JobState, JobStatus, Lifecycle, NetworkMode};
 use types::limit::AtLimit;
 use types::{AppId, Digest, Fault, HostId, JobId, VolumeName};
 
@@ -46,6 +46,7 @@ use crate::workers::Workers;
 
 mod monitoring;
 mod pausing;
+mod port_scan;
 mod recover;
 mod suspend;
 
@@ -117,6 +118,13 @@ struct Entry {
     pid: Option<i32>,
     /// The limits that the job is hitting.
     limits: Vec<AtLimit>,
+}
+
+impl Entry {
+    /// The port of the job's service.
+    fn port(&self) -> Option<u16> {
+        self.claim.spec.service.as_ref().map(|service| self.job.chosen_port().unwrap_or(service.port))
+    }
 }
 
 pub(crate) struct Supervisor {
@@ -427,7 +435,7 @@ impl Supervisor {
         let Some(entry) = self.entries.get(job) else { return };
         let run = entry.job.run();
         // The output of a command check may contain secrets, and the reason is widely visible.
-        let said = |reason: String| match entry.claim.spec.service.as_ref().and_then(|service| service.check.as_ref()) {
+        let said = |reason: String| match entry.claim.spec.health_check() {
             Some(HealthCheck { kind: CheckKind::Exec { .. }, .. }) => {
                 secrets::without_values(&self.tools.ring, &entry.claim.spec, &reason)
             }
@@ -441,14 +449,17 @@ impl Supervisor {
             Health::Healthy => Event::Healthy { run },
             Health::Unhealthy { reason } => Event::Unhealthy { run, why: said(reason) },
             Health::StartFailed { reason } => {
-                let port = entry.claim.spec.service.as_ref().map(|service| service.port);
-                let sockets = port.zip(entry.pid).map(|(port, pid)| (port, ports::listening(pid)));
+                let sockets = entry.port().zip(entry.pid).map(|(port, pid)| (port, ports::listening(pid)));
                 let reason = said(reason);
                 let why = match sockets.map(|(port, sockets)| (port, types::listening::advice(port, &sockets), sockets.is_empty())) {
                     Some((_, Some(advice), _)) => Fault::WrongPort.stamp(&format!("{reason}{advice}")),
                     Some((port, None, true)) => Fault::HealthCheckFailed.stamp(&format!(
                         "{reason}; it has opened no port in that time: listen on 0.0.0.0:{port}, or allow a slow start a longer start timeout"
                     )),
+                    Some((port, None, false)) if has_image_check(&entry.claim.spec) => {
+                        let JobSpec { process_type, app_name, .. } = &entry.claim.spec;
+                        format!("{reason}; to replace the image's HEALTHCHECK: `slipway port set {process_type} {port} --check tcp --app {app_name}`")
+                    }
                     _ => reason,
                 };
                 Event::NeverHealthy { run, why }
@@ -525,6 +536,7 @@ impl Supervisor {
             Effect::Freeze { .. } => self.set_still(job, Hold::Pause),
             Effect::Thaw { .. } => self.set_still(job, Hold::Resume),
             Effect::WatchHealth { run } => self.watch_health(job, run),
+            Effect::ScanPorts { run, probe } => self.scan_ports(job, run, probe),
             Effect::StopHealth => self.parts.checks.uncheck(job),
             Effect::Register { run } => {
                 self.publish(job, true);
@@ -600,7 +612,7 @@ impl Supervisor {
     }
 
     fn socket(&self, entry: &Entry) -> Option<SocketAddr> {
-        let port = entry.claim.spec.service.as_ref()?.port;
+        let port = entry.port()?;
         let ip = match entry.claim.spec.network {
             NetworkMode::Bridge => IpAddr::V4(entry.address?),
             NetworkMode::Host => self.parts.address,
@@ -611,9 +623,11 @@ impl Supervisor {
 
     fn watch_health(&mut self, job: &JobId, run: u32) {
         let Some(entry) = self.entries.get(job) else { return };
-        let check = entry.claim.spec.service.as_ref().and_then(|service| service.check.as_ref());
-        let (Some(check), Some(socket)) = (check, self.socket(entry)) else { return };
+        let Some(check) = entry.claim.spec.health_check() else { return };
         let is_program = matches!(check.kind, CheckKind::Exec { .. });
+        // A command needs no address, and a job without a service has none.
+        let unused = is_program.then_some(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
+        let Some(socket) = self.socket(entry).or(unused) else { return };
         if entry.claim.spec.network == NetworkMode::Loopback && !is_program {
             // The job is unreachable from outside, even for health checks, so it counts as healthy while it runs.
             self.events.push_back((job.clone(), Event::Healthy { run }));
@@ -653,8 +667,8 @@ impl Supervisor {
             if entry.claim.spec.container.is_some() {
                 continue;
             }
-            let port = entry.claim.spec.service.as_ref().map(|service| service.port);
-            let (Some(port), Some(pid), NetworkMode::Bridge) = (port, entry.pid, entry.claim.spec.network) else {
+            let (Some(port), Some(pid), NetworkMode::Bridge) = (entry.port(), entry.pid, entry.claim.spec.network)
+            else {
                 continue;
             };
             let (run, group) =
@@ -762,6 +776,12 @@ enum Pace {
     Quick,
 }
 
+/// Whether a web job's check is its image's. With a check of its own, the host has no ports to choose from.
+fn has_image_check(spec: &JobSpec) -> bool {
+    let is_command = spec.health_check().is_some_and(|check| matches!(check.kind, CheckKind::Exec { .. }));
+    is_command && spec.image.as_ref().is_some_and(|image| !image.ports.is_empty())
+}
+
 fn status(entry: &Entry) -> JobStatus {
     let record = entry.job.record();
     JobStatus {
@@ -773,7 +793,7 @@ fn status(entry: &Entry) -> JobStatus {
         last_exit: record.last_exit.clone(),
         started_ms: entry.started_ms,
         ended_ms: if entry.state.is_down() { entry.ended_ms } else { 0 },
-        chosen_port: None,
+        chosen_port: record.port,
         paused: entry.job.is_paused(),
         limits: entry.limits.clone(),
     }

@@ -25,9 +25,10 @@ use crate::stored::Record;
 mod end;
 mod event;
 mod pause;
+mod port_search;
 mod wrong_port;
 
-pub use event::{Effect, EndSignal, Event, Found, Hold, Retry};
+pub use event::{Effect, EndSignal, Event, Found, Hold, Protocol, Retry};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
@@ -68,6 +69,7 @@ struct Facts {
     awaits_client: bool,
     is_service: bool,
     check: Option<Duration>,
+    candidates: Option<port_search::Candidates>,
     grace: Duration,
     drain: Duration,
 }
@@ -85,6 +87,7 @@ pub struct Job {
     doomed: Option<DownReason>,
     last_check: String,
     wrong_port: Option<wrong_port::WrongPort>,
+    search: Option<port_search::Search>,
     preparing_since: Option<Instant>,
     started: Option<Instant>,
     backoff: Backoff,
@@ -95,15 +98,13 @@ impl Job {
     /// Create the state machine from a stored `record`; [`Event::Found`] starts it.
     #[must_use]
     pub fn new(spec: &JobSpec, record: Record, rng: Rng) -> Job {
-        let service = spec.service.as_ref();
         Job {
             facts: Facts {
                 lifecycle: spec.lifecycle,
                 awaits_client: spec.stdio != Stdio::Log,
-                is_service: service.is_some(),
-                check: service
-                    .and_then(|s| s.check.as_ref())
-                    .map(|check| Duration::from_millis(check.start_timeout_ms)),
+                is_service: spec.service.is_some(),
+                check: spec.health_check().map(|check| Duration::from_millis(check.start_timeout_ms)),
+                candidates: port_search::Candidates::of(spec),
                 grace: Duration::from_millis(spec.grace_ms),
                 drain: Duration::from_millis(spec.drain_ms),
             },
@@ -115,6 +116,7 @@ impl Job {
             doomed: None,
             last_check: String::new(),
             wrong_port: None,
+            search: None,
             preparing_since: None,
             started: None,
             backoff: Backoff::new(limits::RESTART_FIRST, limits::RESTART_LONGEST),
@@ -229,6 +231,8 @@ impl Job {
         self.record.announced = false;
         self.record.paused = false;
         self.record.stopping = false;
+        self.record.port = None;
+        self.search = None;
         self.doomed = None;
         self.last_check.clear();
         self.wrong_port = None;
@@ -262,6 +266,7 @@ impl Job {
         match self.facts.check {
             Some(limit) => {
                 self.phase = Phase::Checking { until: now.after(limit + limits::CHECK_SLACK) };
+                self.begin_search(now, limit);
                 self.watch_health(effects);
             }
             None => self.healthy(effects),
@@ -301,6 +306,7 @@ impl Job {
 
     fn unhealthy(&mut self, now: Instant, why: String, effects: &mut Vec<Effect>) {
         self.last_check = why;
+        self.check_failed();
         let serving = matches!(self.phase, Phase::Registering | Phase::Announcing { .. } | Phase::Up);
         if let (true, Some(limit)) = (serving, self.facts.check) {
             self.deregister(effects);
@@ -345,13 +351,14 @@ impl Job {
                     self.stop(now, order, effects);
                 }
             }
-            (Event::Healthy { .. }, Phase::Checking { .. }) => self.healthy(effects),
+            (Event::Healthy { .. }, Phase::Checking { .. }) => self.check_passed(effects),
             (Event::Unhealthy { why, .. }, _) => self.unhealthy(now, why, effects),
             (Event::NeverHealthy { why, .. }, Phase::Checking { .. }) => {
                 self.last_check = why;
                 self.never_healthy(now, effects);
             }
             (Event::Looked { fault, cpu, .. }, _) => self.looked(now, fault, cpu, effects),
+            (Event::Scanned { found, cpu, .. }, _) => self.scanned(now, found, cpu, effects),
             (Event::Registered { .. }, Phase::Registering) => {
                 self.phase = Phase::Announcing { until: now.after(limits::SEEN_WAIT) };
             }
@@ -385,6 +392,7 @@ impl Job {
                 let reason = format!("no client attached within {} s", limits::ATTACH_WAIT.as_secs());
                 self.clean(Outcome::Ended(DownReason::Failed { reason }), effects);
             }
+            Phase::Checking { until } if now < until => self.scan(effects),
             Phase::Checking { .. } => self.never_healthy(now, effects),
             Phase::Announcing { .. } => self.up(effects),
             Phase::Draining { .. } => self.end(now, effects),
@@ -412,9 +420,9 @@ impl Machine for Job {
 
     fn deadline(&self) -> Option<Instant> {
         match self.phase {
+            Phase::Checking { until } => Some(self.scan_due().map_or(until, |due| due.min(until))),
             Phase::Waiting { until }
             | Phase::AwaitingClient { until }
-            | Phase::Checking { until }
             | Phase::Announcing { until }
             | Phase::Draining { until }
             | Phase::Ending { until }

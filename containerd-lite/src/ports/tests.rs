@@ -24,3 +24,19 @@ fn a_port_is_held_by_who_listens_and_nobody_else() {
     drop(listener);
     assert_eq!(holder(port), None);
 }
+
+#[test]
+fn first_bytes_of_a_response_tell_its_protocol() {
+    use crate::core::job::Protocol::{Http, Other};
+    for (response, wanted) in [
+        (&b"HTTP/1.1 404 Not Found\r\n"[..], Some(Http)),
+        (b"HTTP/1.1 400 Bad Request\r\n\r\nno Host header", Some(Http)),
+        (b"HTT", Some(Http)),
+        (b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.", Some(Other)),
+        (b"SSH-2.0-OpenSSH\r\n", Some(Other)),
+        (b"\x15\x03\x01\x00\x02\x02\x46", Some(Other)),
+        (b"", None),
+    ] {
+        assert_eq!(super::protocol_of(response), wanted, "{response:?}");
+    }
+}

@@ -5,6 +5,7 @@
 mod bench;
 mod job;
 mod limit_monitor;
+mod port_search;
 mod root_agent;
 mod root_shim;
 mod store;

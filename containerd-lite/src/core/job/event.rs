@@ -1,5 +1,6 @@
 //! Events and effects of the job state machine.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use types::host::StopOrder;
@@ -83,6 +84,15 @@ pub enum Event {
         /// The CPU time that the job has used.
         cpu: Duration,
     },
+    /// The ports of a job whose service has none yet were scanned.
+    Scanned {
+        /// The run number.
+        run: u32,
+        /// The ports that are open beyond loopback, with the protocol of those that were probed and responded.
+        found: BTreeMap<u16, Option<Protocol>>,
+        /// The CPU time that the job has used.
+        cpu: Duration,
+    },
     /// The instance is registered in service discovery.
     Registered {
         /// The run number.
@@ -145,6 +155,15 @@ pub enum Found {
     Ended(DownReason),
 }
 
+/// The protocol in which a port responded to an HTTP request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// Plain HTTP.
+    Http,
+    /// Any other, including HTTPS.
+    Other,
+}
+
 /// A request to pause or resume a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
@@ -198,6 +217,13 @@ pub enum Effect {
     WatchHealth {
         /// The run number.
         run: u32,
+    },
+    /// List the job's open ports.
+    ScanPorts {
+        /// The run number.
+        run: u32,
+        /// The ports to send an HTTP request to.
+        probe: Vec<u16>,
     },
     /// Stop health checking.
     StopHealth,
@@ -255,6 +281,7 @@ impl Event {
             | Event::Unhealthy { run, .. }
             | Event::NeverHealthy { run, .. }
             | Event::Looked { run, .. }
+            | Event::Scanned { run, .. }
             | Event::Registered { run }
             | Event::Seen { run }
             | Event::Marked { run }

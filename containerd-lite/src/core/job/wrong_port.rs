@@ -23,7 +23,7 @@ pub(super) struct WrongPort {
 impl Job {
     /// Handle a poll of the job's sockets: the problem found, if any, and the job's CPU time.
     pub(super) fn looked(&mut self, now: Instant, fault: Option<String>, cpu: Duration, effects: &mut Vec<Effect>) {
-        let (Some(fault), Phase::Checking { .. }) = (fault, &self.phase) else {
+        let (Some(fault), Phase::Checking { .. }) = (fault.filter(|_| !self.has_usable_port()), &self.phase) else {
             self.wrong_port = None;
             return;
         };
