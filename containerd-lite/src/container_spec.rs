@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use nix::sys::resource::Resource::RLIMIT_NOFILE;
+use nix::sys::resource::getrlimit;
 use runtime::cgroup::{CgroupSpec, CpuQuota, Limits};
 use runtime::{
-    Access, Capabilities, Mount, MountFlags, MountKind, Network, NewPrivileges, OwnerExit, Ownership, Program,
-    Resource, Rlimit, Root, Seccomp, Spec, Upper, User, UserNamespace,
+    Access, Capabilities, Directory, Init, Mount, MountFlags, MountKind, Network, NewPrivileges, OwnerExit, Ownership,
+    Program, Resource, Rlimit, Root, Seccomp, Spec, Upper, User, UserNamespace,
 };
 use types::JobId;
-use types::job::{Isolation, JobSpec, Lifecycle, NetworkMode, PlatformAccess, Stdio};
+use types::job::{FirstProcess, Isolation, JobSpec, LayerForm, Lifecycle, NetworkMode, PlatformAccess, Stdio};
 use types::limit::LimitKind;
 
 use crate::core::limit_monitor::{Allowance, Raise};
@@ -51,6 +53,8 @@ pub struct RunResources {
     pub volumes: Vec<(String, PathBuf)>,
     /// Files, as pairs of mount point and host path.
     pub files: Vec<(String, PathBuf)>,
+    /// The host paths of those files that the job may write to.
+    pub writable_files: Vec<PathBuf>,
     /// The parent cgroup of all jobs.
     pub cgroup_root: String,
     /// The path of the keyring.
@@ -137,7 +141,13 @@ pub fn environment(job: &JobId, spec: &JobSpec, daemon_env: &BTreeMap<String, St
     if matches!(spec.stdio, Stdio::Terminal { .. }) {
         env.entry("TERM".to_owned()).or_insert_with(|| "xterm-256color".to_owned());
     }
-    let mut add = |name: &str, value: String| drop(env.insert(name.to_owned(), value));
+    let mut add = |name: &str, value: String| {
+        // Programs in images take the address to listen on from these two.
+        let is_kept = spec.image.is_some() && matches!(name, "HOSTNAME" | "PORT") && env.contains_key(name);
+        if !is_kept {
+            env.insert(name.to_owned(), value);
+        }
+    };
     add("HOSTNAME", hostname(job, spec));
     // The scheduler numbers the jobs of a formation. Those that run once need only differ.
     if let Some(name) =
@@ -163,6 +173,13 @@ pub fn environment(job: &JobId, spec: &JobSpec, daemon_env: &BTreeMap<String, St
 #[must_use]
 pub fn program(spec: &JobSpec, args: Vec<String>, env: BTreeMap<String, String>) -> Program {
     let open_files = spec.resources.open_files.unwrap_or(limits::OPEN_FILES);
+    let hard = match (spec.resources.open_files, spec.layer_form) {
+        // The daemon may lack the privilege to exceed its own limit.
+        (None, LayerForm::Image) => {
+            getrlimit(RLIMIT_NOFILE).map_or(0, |(_, own)| own).clamp(open_files, limits::IMAGE_OPEN_FILES_HARD)
+        }
+        _ => open_files,
+    };
     Program {
         args,
         env: env.into_iter().map(|(name, value)| format!("{name}={value}")).collect(),
@@ -172,7 +189,7 @@ pub fn program(spec: &JobSpec, args: Vec<String>, env: BTreeMap<String, String>)
         seccomp: Seccomp::Default,
         new_privileges: NewPrivileges::Denied,
         rlimits: vec![
-            Rlimit { resource: Resource::Nofile, soft: open_files, hard: open_files },
+            Rlimit { resource: Resource::Nofile, soft: open_files, hard },
             // Core files would fill the scratch space, where users cannot retrieve them.
             Rlimit { resource: Resource::Core, soft: 0, hard: 0 },
         ],
@@ -216,6 +233,8 @@ pub fn container_spec(job: &JobId, spec: &JobSpec, resources: &RunResources) -> 
     if is_tenant && spec.network != NetworkMode::Host {
         // Low ports mean nothing in a network of one's own.
         sysctls.insert("net.ipv4.ip_unprivileged_port_start".to_owned(), "0".to_owned());
+        // `ping` cannot be set-uid here, so every group gets ICMP echo sockets. They pass the same firewall.
+        sysctls.insert("net.ipv4.ping_group_range".to_owned(), format!("0 {}", limits::USER_RANGE - 1));
     }
     Spec {
         root,
@@ -243,8 +262,25 @@ pub fn container_spec(job: &JobId, spec: &JobSpec, resources: &RunResources) -> 
             (Isolation::Tenant, _) => Some(300),
         },
         owner_exit: OwnerExit::Kill,
+        init: init(spec),
+        directories: directories(spec),
         program: program(spec, spec.args.clone(), environment(job, spec, &resources.daemon_env)),
     }
+}
+
+fn init(spec: &JobSpec) -> Init {
+    match (spec.image.as_ref().map(|image| image.first_process).unwrap_or_default(), spec.stdio) {
+        (FirstProcess::Init, _) | (FirstProcess::InitWithTerminal, Stdio::Terminal { .. }) => Init::Runtime,
+        (FirstProcess::Program | FirstProcess::InitWithTerminal, _) => Init::None,
+    }
+}
+
+/// The directories that an image names and need not have. A declared volume is for the job's user to write to.
+fn directories(spec: &JobSpec) -> Vec<Directory> {
+    let volumes = spec.image.iter().flat_map(|image| &image.directories);
+    let volumes = volumes.map(|path| Directory { path: path.into(), uid: spec.uid, gid: spec.gid });
+    let has_own = spec.layer_form == LayerForm::Image && spec.step.is_none() && !spec.working_dir.is_empty();
+    volumes.chain(has_own.then(|| Directory { path: spec.working_dir.clone().into(), uid: 0, gid: 0 })).collect()
 }
 
 fn bind(target: &str, source: &Path, ownership: Ownership, flags: MountFlags) -> Mount {
@@ -291,7 +327,8 @@ fn mounts(spec: &JobSpec, resources: &RunResources) -> Vec<Mount> {
     }
     // Last: a file of the platform is seen even below a volume.
     for (target, source) in &resources.files {
-        mounts.push(bind(target, source, Ownership::Mapped, read_only));
+        let flags = if resources.writable_files.contains(source) { harmless } else { read_only };
+        mounts.push(bind(target, source, Ownership::Mapped, flags));
     }
     if spec.container.is_some() {
         // A volume may lie inside a mounted directory.

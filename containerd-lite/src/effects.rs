@@ -23,7 +23,7 @@ use crate::container_spec::{self, RunResources, SocketView};
 use crate::core::job::{EndSignal, Event, Hold, Retry};
 use crate::disk;
 use crate::jobdir::{JobDir, ShimLock};
-use crate::layers::{LayerError, Layers};
+use crate::layers::{LayerError, Layers, patch};
 use crate::limits::SHIM_LEAVES;
 use crate::monitors::Stopped;
 use crate::secrets;
@@ -114,7 +114,7 @@ impl Tools {
         let place = self.place(claim, run).and_then(|place| {
             let mut plan = container_spec::shim_plan(&claim.job, run, &claim.spec, &place);
             if let Some(step) = &claim.spec.step {
-                let layers = |digests: &[Digest]| self.layers_of(digests, LayerForm::Image);
+                let layers = |digests: &[Digest]| self.patched(&claim.job, self.layers_of(digests, LayerForm::Image)?);
                 steps::container::adapt(&mut plan.spec, step, &place, layers)?;
             }
             let saved = self.dir(&claim.job).save(names::PLAN, &plan, Durability::Atomic);
@@ -153,6 +153,11 @@ impl Tools {
         digests.iter().map(dir).collect()
     }
 
+    /// The directories to mount for the layers of an image. Patches last as long as the job's scratch space.
+    fn patched(&self, job: &JobId, layers: Vec<PathBuf>) -> Result<Vec<PathBuf>, Failure> {
+        Ok(patch::stack(&layers, &self.dir(job).scratch().join(format!("patches-{}", os::entropy::uuid())))?)
+    }
+
     /// Fetch the layers of a job that has no claim yet.
     pub(crate) fn prefetch(&self, digests: &[Digest], form: LayerForm) -> Result<(), ApiError> {
         let fetched = self.layers_of(digests, form);
@@ -183,6 +188,10 @@ impl Tools {
             fs::create_dir_all(path).map_err(io_failure("make", path))?;
         }
         let files = [self.files(claim, &dir)?, crate::mounted_files::sources(spec, &layers)?].concat();
+        let layers = if spec.layer_form == LayerForm::Image { self.patched(&claim.job, layers)? } else { layers };
+        for mount in spec.volumes.iter().filter(|_| spec.image.is_some()) {
+            self.volumes.seed(&mount.volume, &layers, &mount.path)?;
+        }
         let sight = (self.sight)(&spec.app_name);
         if spec.platform == PlatformAccess::Sockets {
             let services = sight.services.iter().chain(sight.offers).copied().chain([spec.app_name.as_str()]);
@@ -201,6 +210,7 @@ impl Tools {
             user_base,
             volumes,
             files,
+            writable_files: if spec.layer_form == LayerForm::Image { dir.network_files().into() } else { Vec::new() },
             cgroup_root: self.cgroup_root.clone(),
             ring: self.ring.clone(),
             daemon_env: self.stack.operator_env.clone(),

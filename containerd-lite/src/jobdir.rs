@@ -13,7 +13,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -130,6 +130,19 @@ impl JobDir {
     #[must_use]
     pub fn files(&self) -> PathBuf {
         self.path.join("files")
+    }
+
+    /// The files that describe the job's network. The job of an image may write to them.
+    #[must_use]
+    pub fn network_files(&self) -> [PathBuf; 3] {
+        ["resolv.conf", "hosts", "hostname"].map(|name| self.files().join(name))
+    }
+
+    /// The disk usage of [`JobDir::network_files`] in bytes, beyond one block each.
+    #[must_use]
+    pub fn network_files_growth(&self) -> u64 {
+        let growth = |meta: fs::Metadata| (meta.blocks() * 512).saturating_sub(meta.blksize());
+        self.network_files().iter().filter_map(|path| fs::metadata(path).ok()).map(growth).sum()
     }
 
     /// The directory of the job's changes to its root file system.

@@ -271,6 +271,12 @@ impl MonitoredRun {
         let Some(group) = &self.group else { return Reading::default() };
         let refusals = group.refusals();
         let oom_kills = refusals.oom_kills.unwrap_or(0);
+        let limit = self.watched.allowance.files;
+        // The process of an image may have raised its own limit.
+        let files = |pid| match process::open_files(pid) {
+            count if count > limit / 2 && process::open_files_limit(pid) > Some(limit) => 0,
+            count => count,
+        };
         let peak = || group.stats().memory_peak_bytes.unwrap_or(self.watched.allowance.memory_bytes);
         Reading {
             oom_kills,
@@ -278,7 +284,7 @@ impl MonitoredRun {
             refused: refusals.pids.unwrap_or(0),
             throttled: Duration::from_micros(refusals.throttled_us.unwrap_or(0)),
             cpu: self.cpu,
-            files: group.pids().into_iter().map(process::open_files).max().unwrap_or(0),
+            files: group.pids().into_iter().map(files).max().unwrap_or(0),
             scratch_bytes: self.count.bytes,
         }
     }
@@ -293,13 +299,14 @@ impl MonitoredRun {
         let (job, run, cpu) = (self.watched.job.clone(), self.watched.run, self.cpu);
         let (scratch, orders) = (self.watched.dir.scratch().join("upper"), orders.clone());
         let (group, cache) = (self.watched.group.clone(), self.watched.cache.clone());
+        let dir = self.watched.dir.clone();
         slow.push(move || {
             let begun = os::clock::now();
             let named = cache.iter().chain([&scratch]).map(|folder| tree::size(folder)).sum::<Result<u64, _>>();
             let count = named.map(|named| {
                 let pids = Cgroup::open(&group).map(|group| group.pids()).unwrap_or_default();
                 let disk = cache.and_then(|cache| cache.metadata().ok()).map(|meta| meta.dev());
-                let bytes = named + process::nameless_bytes(&pids, disk);
+                let bytes = named + dir.network_files_growth() + process::nameless_bytes(&pids, disk);
                 let at = os::clock::now();
                 Count { bytes, at, took: at.since(begun), cpu, written }
             });

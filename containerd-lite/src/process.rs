@@ -39,6 +39,13 @@ pub fn open_files(pid: i32) -> u64 {
     }
 }
 
+/// The soft limit on a process's open files; `None` if it has exited.
+#[must_use]
+pub fn open_files_limit(pid: i32) -> Option<u64> {
+    let limits = fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
+    limits.lines().find_map(|line| line.strip_prefix("Max open files"))?.split_whitespace().next()?.parse().ok()
+}
+
 /// Bytes of deleted files that these processes still have open or mapped on the job's root file system and, if given,
 /// on device `disk`.
 #[must_use]

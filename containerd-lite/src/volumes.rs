@@ -19,6 +19,7 @@ pub(crate) mod homes;
 pub(crate) mod maintenance;
 mod moves;
 mod rename;
+mod seed;
 pub mod snapshots;
 pub mod staging;
 pub(crate) mod transfer;

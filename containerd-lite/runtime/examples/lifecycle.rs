@@ -86,6 +86,8 @@ fn spec(rootfs: PathBuf, network: Network) -> Spec {
         }),
         oom_score_adj: None,
         owner_exit: OwnerExit::Kill,
+        init: runtime::Init::Runtime,
+        directories: Vec::new(),
         program: Program {
             args: vec![String::from("/bin/true")],
             env: vec![String::from("PATH=/bin")],

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize};
@@ -16,10 +17,10 @@ use crate::launch::{self, IdText, Spaces, StageBinary, Staged};
 use crate::limits::KILL_WAIT;
 use crate::plan::{self, Create, Facts, Order, Sent, StdioPlan};
 use crate::rootfs::{self, Ids, host_id};
-use crate::spec::{Network, Program, Resource, Rlimit, Seccomp, Spec, UserNamespace, WindowSize};
+use crate::spec::{Init, Network, Program, Resource, Rlimit, Seccomp, Spec, UserNamespace, WindowSize};
 use crate::stage::{Fault, FaultAt, Report};
 use crate::sys::{self, Ended};
-use crate::{console::Console, seccomp};
+use crate::{console::Console, dropped_signal, seccomp};
 
 /// Creates containers. One per process is enough; it holds the init stage's binary and the compiled seccomp filter.
 #[derive(Debug)]
@@ -108,6 +109,9 @@ impl SavedContainer {
 pub struct Running {
     held: Held,
     ended: Option<Exit>,
+    init: Init,
+    /// The signal in whose place the container was killed; 0 if none.
+    ended_by: AtomicI32,
 }
 
 #[derive(Debug)]
@@ -246,7 +250,13 @@ impl Runtime {
         let launch = |step: &'static str| move |source| CreateError::Launch { step, source };
         let mut fds = stdio.into_fds(spec.user_namespace, &spec.program).map_err(launch("prepare stdio"))?;
         fds.extend(mounts);
-        let create = Create { steps, stdio: stdio_plan, owner_exit: spec.owner_exit, program: spec.program.clone() };
+        let create = Create {
+            steps,
+            stdio: stdio_plan,
+            owner_exit: spec.owner_exit,
+            init: spec.init,
+            program: spec.program.clone(),
+        };
         let borrowed: Vec<BorrowedFd<'_>> = fds.iter().map(AsFd::as_fd).collect();
         let filter = self.filter(spec.program.seccomp);
         let sent = staged.channel.send(&Order::Create(create), filter, &borrowed);
@@ -370,6 +380,8 @@ impl Stdio {
         for fd in &fds {
             if sys::device_of(fd)?.0 == libc::S_IFIFO {
                 std::os::unix::fs::fchown(fd, Some(uid), Some(gid))?;
+                // An entry point often drops to another user. Only a process that has the pipe, or may trace one, can name it.
+                nix::sys::stat::fchmod(fd, nix::sys::stat::Mode::from_bits_truncate(0o622))?;
             }
         }
         Ok(fds)
@@ -425,10 +437,17 @@ impl Created {
     pub fn start(self) -> Result<Running, StartError> {
         let Created { held, program, cwd, .. } = self;
         let sent = held.staged.channel.send_byte();
-        let answer = sent.and_then(|()| held.staged.channel.receive::<Report>());
+        let mut answer = sent.and_then(|()| held.staged.channel.receive::<Report>());
+        let running = |held, init| Ok(Running { held, ended: None, init, ended_by: AtomicI32::new(0) });
+        if matches!(&answer, Ok(Some(received)) if matches!(received.body, Report::Executing)) {
+            answer = held.staged.channel.receive::<Report>();
+            if matches!(answer, Ok(None)) {
+                return running(held, Init::None);
+            }
+        }
         let error = match answer {
             Ok(Some(received)) => match received.body {
-                Report::Started => return Ok(Running { held, ended: None }),
+                Report::Started => return running(held, Init::Runtime),
                 Report::NotStarted(fault) => start_error(fault, program, cwd),
                 Report::Failed { step, errno } => {
                     StartError::Setup { step, source: io::Error::from_raw_os_error(errno) }
@@ -481,7 +500,7 @@ pub(crate) fn start_error(fault: Fault, program: String, cwd: PathBuf) -> StartE
 }
 
 impl Running {
-    /// Pid of the container's first process, on the host; the program is its child.
+    /// Pid of the container's first process, on the host: the program, or the init whose child it is.
     #[must_use]
     pub fn pid(&self) -> i32 {
         self.held.staged.pid
@@ -505,11 +524,16 @@ impl Running {
         self.held.cgroup.as_ref()
     }
 
-    /// Send a signal to the program. Succeeds if it has already exited.
+    /// Send a signal to the program. Succeeds if it has already exited. A program that is PID 1 and has no handler for a request
+    /// to end, such as SIGTERM, ends as any other process would.
     ///
     /// # Errors
     /// If the signal number is invalid.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
+        if self.init == Init::None && self.ended.is_none() && dropped_signal::is_dropped(self.pid(), signal) {
+            self.ended_by.store(signal, Ordering::Relaxed);
+            return self.kill();
+        }
         // Signal 9 and 19 cannot be forwarded, because nobody can receive them; 9 means the whole container.
         signal_pidfd(self.pidfd(), signal)
     }
@@ -542,7 +566,11 @@ impl Running {
         if self.ended.is_none()
             && let Some(ended) = sys::wait_pidfd(self.pidfd(), flags)?
         {
-            self.ended = Some(reported(&self.held.staged.channel).unwrap_or(exit_of(ended)));
+            self.ended = Some(match (self.init, exit_of(ended), *self.ended_by.get_mut()) {
+                (Init::Runtime, own, _) => reported(&self.held.staged.channel).unwrap_or(own),
+                (Init::None, Exit::Signaled(libc::SIGKILL), signal @ 1..) => Exit::Signaled(signal),
+                (Init::None, exit, _) => exit,
+            });
         }
         Ok(self.ended)
     }

@@ -47,6 +47,7 @@ pub mod cgroup;
 mod channel;
 pub mod console;
 mod container;
+mod dropped_signal;
 mod error;
 mod join;
 mod launch;
@@ -66,8 +67,8 @@ pub use error::{CreateError, DeleteError, ExecError, StartError};
 pub use join::Joined;
 pub use launch::StageBinary;
 pub use spec::{
-    Access, Capabilities, Mount, MountFlags, MountKind, Network, NewPrivileges, OwnerExit, Ownership, Program,
-    Resource, Rlimit, Root, Seccomp, Spec, TextFile, Upper, User, UserNamespace, WindowSize,
+    Access, Capabilities, Directory, Init, Mount, MountFlags, MountKind, Network, NewPrivileges, OwnerExit, Ownership,
+    Program, Resource, Rlimit, Root, Seccomp, Spec, TextFile, Upper, User, UserNamespace, WindowSize,
 };
 
 pub use stage::init_stage;

@@ -11,7 +11,8 @@ use crate::cgroup::{Controller, Hierarchies};
 use crate::limits::{LAYERS_MAX, MOUNTS_MAX, WORDS_MAX};
 use crate::oci::hooks::Hook;
 use crate::spec::{
-    Access, MountFlags, MountKind, Network, OwnerExit, Program, Root, Spec, User, UserNamespace, WindowSize,
+    Access, Directory, Init, MountFlags, MountKind, Network, OwnerExit, Program, Root, Spec, User, UserNamespace,
+    WindowSize,
 };
 use crate::sys;
 
@@ -91,6 +92,7 @@ pub(crate) struct Create {
     pub(crate) steps: Vec<Step>,
     pub(crate) stdio: StdioPlan,
     pub(crate) owner_exit: OwnerExit,
+    pub(crate) init: Init,
     pub(crate) program: Program,
 }
 
@@ -180,6 +182,8 @@ pub(crate) enum Step {
     Terminal(WindowSize),
     /// Make the directory if it is missing.
     WorkingDirectory(PathBuf),
+    /// Make the directory if it is missing and that is possible.
+    Directory(Directory),
     Sysctl {
         name: String,
         value: String,
@@ -317,7 +321,10 @@ pub(crate) fn plan<'a>(spec: &'a Spec, stdio: StdioPlan, facts: &Facts<'_>) -> (
             MountKind::Dev => Step::Dev { target, attributes, devices: spec.devices.clone() },
             MountKind::Devpts => Step::Devpts { target, attributes },
             MountKind::Mqueue => Step::Fresh(Fresh::new("mqueue", target, attributes)),
-            MountKind::Cgroup => cgroup_step(spec, facts, target, attributes),
+            MountKind::Cgroup => {
+                steps.extend(cgroup_steps(spec, facts, target, attributes));
+                continue;
+            }
             MountKind::Bind { source, ownership } => {
                 sent.push(Sent::Bind { source, ownership: *ownership });
                 Step::Bind { target, attributes, fd: sent.len() - 1 }
@@ -333,6 +340,7 @@ pub(crate) fn plan<'a>(spec: &'a Spec, stdio: StdioPlan, facts: &Facts<'_>) -> (
         };
         steps.push(step);
     }
+    steps.extend(spec.directories.iter().cloned().map(Step::Directory));
     if let StdioPlan::Terminal(size) = stdio {
         steps.push(Step::Terminal(size));
     }
@@ -353,30 +361,38 @@ fn sysfs_is_own(spec: &Spec) -> bool {
 }
 
 /// The v1 hierarchies that the group joined, or the v2 tree.
-fn cgroup_step(spec: &Spec, facts: &Facts<'_>, target: PathBuf, attributes: u64) -> Step {
+fn cgroup_steps(spec: &Spec, facts: &Facts<'_>, target: PathBuf, attributes: u64) -> Vec<Step> {
     let mut hierarchies: Vec<Vec<String>> = Vec::new();
+    let mut masks = Vec::new();
     if let (Some(host), Some(group)) = (facts.hierarchies, &spec.cgroup) {
         let mut mounts: Vec<&PathBuf> = Vec::new();
-        for controller in [Controller::Memory, Controller::Cpu, Controller::Pids] {
-            let limited = match controller {
+        for controller in
+            [Controller::Memory, Controller::Cpu, Controller::Pids, Controller::Cpuacct, Controller::Cpuset]
+        {
+            let is_wanted = match controller {
                 Controller::Memory => group.limits.memory_bytes.is_some(),
                 Controller::Cpu => group.limits.cpu_quota.is_some() || group.limits.cpu_weight.is_some(),
-                _ => group.limits.pids.is_some(),
+                Controller::Pids => group.limits.pids.is_some(),
+                // The JVM ignores all limits unless these two are mounted as well.
+                _ => !hierarchies.is_empty(),
             };
             if let Some(mount) = host.v1.get(&controller)
-                && limited
+                && is_wanted
                 && !mounts.contains(&mount)
             {
                 mounts.push(mount);
                 let together = host.v1.iter().filter(|(_, other)| *other == mount);
-                hierarchies.push(together.map(|(controller, _)| controller.name().to_owned()).collect());
+                let names = Vec::from_iter(together.map(|(controller, _)| controller.name().to_owned()));
+                // The container has no group of its own there, and must not see those of others.
+                masks.extend((controller == Controller::Cpuset).then(|| Step::MaskPath(target.join(names.join(",")))));
+                hierarchies.push(names);
             }
         }
     }
     if hierarchies.is_empty() {
-        return Step::Fresh(Fresh::new("cgroup2", target, attributes));
+        return vec![Step::Fresh(Fresh::new("cgroup2", target, attributes))];
     }
-    Step::CgroupV1 { target, attributes, hierarchies }
+    [vec![Step::CgroupV1 { target, attributes, hierarchies }], masks].concat()
 }
 
 fn attributes(flags: MountFlags) -> u64 {

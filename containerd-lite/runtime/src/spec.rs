@@ -37,8 +37,35 @@ pub struct Spec {
     pub oom_score_adj: Option<i32>,
     /// The container's fate when the process that created it exits.
     pub owner_exit: OwnerExit,
+    /// Whether an init is the container's PID 1.
+    #[serde(default)]
+    pub init: Init,
+    /// Directories to create after all mounts. Those that exist or cannot be created are skipped.
+    #[serde(default)]
+    pub directories: Vec<Directory>,
     /// The program to run.
     pub program: Program,
+}
+
+/// Whether an init is the container's PID 1.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Init {
+    /// The runtime's init is PID 1. It forwards signals to the program and reaps orphans.
+    #[default]
+    Runtime,
+    /// The program is PID 1. [`OwnerExit::Kill`] then holds only until it changes its user.
+    None,
+}
+
+/// A directory that the container needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Directory {
+    /// Its path inside the root. Symlinks resolve inside the root.
+    pub path: PathBuf,
+    /// Its owner, in ids of the container.
+    pub uid: u32,
+    /// Its group.
+    pub gid: u32,
 }
 
 /// A program to run inside a container: the first one, or one added by [`crate::Runtime::exec`].

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::channel::{Channel, Received};
 use crate::plan::{Create, Join, JoinedUser, Order, StdioPlan};
-use crate::spec::{NewPrivileges, Program};
+use crate::spec::{Init, NewPrivileges, OwnerExit, Program};
 use crate::{INIT_STAGE_ARG, seccomp, sys};
 use bundle::{PidVisibility, Restrictions};
 use program::Bind;
@@ -51,6 +51,8 @@ pub(crate) enum Report {
     Joined(i32),
     /// The program runs.
     Started,
+    /// The stage becomes the program. The channel closes if that succeeds.
+    Executing,
     /// The program could not be run.
     NotStarted(Fault),
 }
@@ -164,7 +166,22 @@ fn create(channel: &Channel, plan: &Create, filter: &[u8], mut fds: Vec<OwnedFd>
     if channel.await_byte().is_err() {
         return Ok(()); // The owner went away before the start.
     }
-    pid1::run(channel, plan, stdio)
+    match plan.init {
+        Init::Runtime => pid1::run(channel, plan, stdio),
+        Init::None => become_first_process(channel, plan, stdio),
+    }
+}
+
+fn become_first_process(channel: &Channel, plan: &Create, stdio: ProgramStdio) -> Result<(), StepError> {
+    channel.send(&Report::Executing, &[], &[]).at(|| String::from("report"))?;
+    // Last, because a change of user clears it.
+    let end_with_owner = || {
+        let set = nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL);
+        set.map_err(|errno| program::fault(FaultAt::Session)(errno.into()))
+    };
+    let bind = (plan.owner_exit == OwnerExit::Kill).then(|| Box::new(end_with_owner) as Bind<'_>);
+    let fault = program::become_program(&plan.program, stdio, program::Last { bind, ..program::Last::default() });
+    channel.send(&Report::NotStarted(fault), &[], &[]).at(|| String::from("report"))
 }
 
 /// Become an additional program of a container. Its processes may be able to trace any process that they see

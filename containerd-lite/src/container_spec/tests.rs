@@ -18,6 +18,7 @@ fn place() -> RunResources {
         user_base: 0x4000_0000,
         volumes: vec![("/cache".to_owned(), PathBuf::from("/volumes/cache"))],
         files: vec![("/etc/hosts".to_owned(), PathBuf::from("/files/hosts"))],
+        writable_files: Vec::new(),
         cgroup_root: "slipway".to_owned(),
         ring: PathBuf::from("/data/trust/ring"),
         daemon_env: [("https_proxy", "http://proxy.test"), ("OTHER", "x")]
@@ -83,6 +84,29 @@ fn only_datastore_members_inherit_the_proxy() {
     let env = environment(&job(), &spec, &place().daemon_env);
     assert_eq!(env["https_proxy"], "http://proxy.test");
     assert!(!env.contains_key("OTHER"));
+}
+
+#[test]
+fn image_keeps_its_variables_and_is_pid_1_unless_it_needs_an_init() {
+    use runtime::Init;
+    use types::job::{FirstProcess, ImageRun, Stdio};
+    let mut spec = test_spec();
+    spec.env.insert("HOSTNAME".to_owned(), "0.0.0.0".to_owned());
+    let hostname = |spec: &_| environment(&job(), spec, &place().daemon_env).remove("HOSTNAME").unwrap();
+    assert_eq!(
+        (hostname(&spec).as_str(), container_spec(&job(), &spec, &place()).init),
+        ("web-01234567", Init::Runtime)
+    );
+    for (first_process, wanted) in [
+        (FirstProcess::Init, [Init::Runtime, Init::Runtime]),
+        (FirstProcess::Program, [Init::None, Init::None]),
+        (FirstProcess::InitWithTerminal, [Init::None, Init::Runtime]),
+    ] {
+        spec.image = Some(ImageRun { first_process, ..ImageRun::default() });
+        let init = |stdio| container_spec(&job(), &types::job::JobSpec { stdio, ..spec.clone() }, &place()).init;
+        assert_eq!([Stdio::Attached, Stdio::Terminal { rows: 1, columns: 1 }].map(init), wanted);
+        assert_eq!(hostname(&spec), "0.0.0.0");
+    }
 }
 
 #[test]

@@ -264,7 +264,8 @@ fn count(jobs: &Path, targets: Vec<CountTarget>) -> Found {
             _ => 0,
         };
         let pids = group.and_then(|group| Cgroup::open(&group).ok()).map(|group| group.pids()).unwrap_or_default();
-        found.insert(storage, named + process::nameless_bytes(&pids, Some(disk)));
+        let beside = if let Storage::Root(job) = &storage { JobDir::of(jobs, job).network_files_growth() } else { 0 };
+        found.insert(storage, named + beside + process::nameless_bytes(&pids, Some(disk)));
     }
     Ok(found)
 }

@@ -60,6 +60,7 @@ impl Bench {
             user_base: 0x5000_0000,
             volumes: Vec::new(),
             files: Vec::new(),
+            writable_files: Vec::new(),
             cgroup_root: self.cgroup_root.clone(),
             ring: self.dir.path().join("ring"),
             daemon_env: [].into(),

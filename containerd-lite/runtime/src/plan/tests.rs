@@ -18,6 +18,8 @@ fn spec() -> Spec {
         cgroup: None,
         oom_score_adj: None,
         owner_exit: OwnerExit::Kill,
+        init: crate::Init::Runtime,
+        directories: Vec::new(),
         program: Program {
             args: vec![String::from("true")],
             env: Vec::new(),

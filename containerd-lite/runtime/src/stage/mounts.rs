@@ -89,6 +89,7 @@ fn describe(step: &Step) -> String {
         Step::Link { path, .. } => format!("link {}", path.display()),
         Step::Terminal(_) => String::from("open a terminal"),
         Step::WorkingDirectory(path) => format!("make working directory {}", path.display()),
+        Step::Directory(directory) => format!("make directory {}", directory.path.display()),
         Step::Sysctl { name, .. } => format!("set {name}"),
         Step::ReadOnlyPath(path) => format!("make {} read-only", path.display()),
         Step::MaskPath(path) => format!("mask {}", path.display()),
@@ -137,6 +138,11 @@ impl Work<'_> {
             Step::Link { path, leads_to } => special::link(self.root()?, path, leads_to),
             Step::Terminal(size) => self.open_terminal(*size),
             Step::WorkingDirectory(path) => tree::place(self.root()?, path, Kind::Dir, Symlinks::Follow).map(drop),
+            Step::Directory(directory) => {
+                // A program that needs the directory reports its absence better than a failed start could.
+                special::directory(self.root()?, directory).ok();
+                Ok(())
+            }
             Step::Sysctl { name, value } => sysctl(name, value),
             Step::ReadOnlyPath(path) => self.read_only(path),
             Step::MaskPath(path) => self.mask(path),
@@ -220,6 +226,10 @@ impl Work<'_> {
             let mount = fresh(c"cgroup", &options, attributes)?;
             let place = tree::place(&board, Path::new(&controllers.join(",")), Kind::Dir, Symlinks::Refuse)?;
             sys::move_mount(mount.as_fd(), place.as_fd())?;
+            // Programs look for each controller under its own name.
+            for name in controllers.iter().filter(|_| controllers.len() > 1) {
+                symlinkat(controllers.join(",").as_str(), &board, name.as_str())?;
+            }
         }
         if attributes & sys::MOUNT_ATTR_RDONLY != 0 {
             sys::mount_restrict(board.as_fd(), sys::MOUNT_ATTR_RDONLY, Recursion::One)?;

@@ -1,4 +1,4 @@
-//! Files that bundles need below the new root besides mounts: device nodes, symlinks, and a tmpfs initialized with a
+//! Files that containers need below the new root besides mounts: device nodes, directories, symlinks, and a tmpfs initialized with a
 //! copy of the directory that it covers. Every operation starts at a descriptor and follows no symlink of the image.
 
 use std::ffi::CStr;
@@ -16,6 +16,7 @@ use nix::unistd::{Gid, Uid, UnlinkatFlags, fchownat, symlinkat, unlinkat};
 use super::tree::{self, Kind, Symlinks};
 use crate::limits::COPY_DEPTH_MAX;
 use crate::plan::Device;
+use crate::spec::Directory;
 
 /// Create a device node, replacing any that the image has there.
 ///
@@ -56,6 +57,14 @@ fn make_device(parent: &OwnedFd, name: &Path, device: &Device) -> nix::Result<Fo
         made => made,
     }
     .map(|()| Found::Nothing)
+}
+
+/// Make a directory with its owner, unless something is there.
+pub(super) fn directory(root: impl AsFd, directory: &Directory) -> io::Result<()> {
+    let (parent, name) = parent_of(root, &directory.path)?;
+    mkdirat(&parent, name, Mode::from_bits_truncate(0o755))?;
+    let uid = Uid::from_raw(directory.uid);
+    Ok(fchownat(&parent, name, Some(uid), Some(Gid::from_raw(directory.gid)), AtFlags::AT_SYMLINK_NOFOLLOW)?)
 }
 
 /// Make a symlink unless something is there.

@@ -92,6 +92,8 @@ impl Bed {
             cgroup: Some(self.group(Limits::default())),
             oom_score_adj: None,
             owner_exit: OwnerExit::Kill,
+            init: runtime::Init::Runtime,
+            directories: Vec::new(),
             program: program(script),
         }
     }

@@ -42,6 +42,54 @@ fn root_sigterm_reaches_a_shell() {
 }
 
 #[test]
+fn root_program_without_an_init_is_pid_1_and_still_ends_on_request() {
+    if !granted("root_program_without_an_init_is_pid_1_and_still_ends_on_request") {
+        return;
+    }
+    let bed = Bed::new("rt-pid1");
+    let first = |script: &str| runtime::Spec { init: runtime::Init::None, ..bed.spec(script) };
+    assert_eq!(
+        bed.run(&first("echo $$ >/proc/1/fd/1; ls /proc/1/fd | grep -c '^3$'; exit 5")),
+        (Exit::Exited(5), "1\n0\n".to_owned())
+    );
+    let mut missing = first("");
+    missing.program.args = vec!["foo".to_owned()];
+    assert!(matches!(bed.create(&missing).0.start(), Err(StartError::NotFound { .. })));
+
+    let mut job = bed.start(&first("trap 'echo caught; exit 3' TERM; echo up; while :; do sleep 0.01; done"));
+    assert_eq!(job.line(), "up");
+    let (mut output, stdio) = pipes();
+    let mut joined = bed.runtime.exec(job.running.target(), &program("echo joined >/proc/1/fd/1"), stdio).unwrap();
+    output.read_to_end(&mut Vec::new()).unwrap();
+    assert_eq!((joined.wait().unwrap(), job.line()), (Exit::Exited(0), "joined".to_owned()));
+    job.running.signal(libc::SIGTERM).unwrap();
+    assert_eq!(job.finish(), (Exit::Exited(3), "caught\n".to_owned()));
+
+    let mut job = bed.start(&first("exec sleep 1000"));
+    let exit = wait_until("the program is asleep and ends", LONG, || {
+        job.running.signal(libc::SIGTERM).unwrap();
+        job.running.try_wait().unwrap()
+    });
+    assert_eq!(exit, Exit::Signaled(15));
+    job.finish();
+}
+
+#[test]
+fn root_missing_directories_are_made_inside_the_root_only() {
+    if !granted("root_missing_directories_are_made_inside_the_root_only") {
+        return;
+    }
+    let bed = Bed::new("rt-dirs");
+    fs::create_dir(bed.path("outside")).unwrap();
+    std::os::unix::fs::symlink(bed.path("outside"), bed.path("root/way")).unwrap();
+    let mut spec = bed.spec("stat -c '%n %u' /a /a/b /bin");
+    let directory = |path: &str| runtime::Directory { path: path.into(), uid: 1000, gid: 1000 };
+    spec.directories = ["/a/b", "/bin", "/way/x", "/proc/x", "/bin/sh/x", "/"].map(directory).into();
+    assert_eq!(bed.run(&spec), (Exit::Exited(0), "/a 0\n/a/b 1000\n/bin 0\n".to_owned()));
+    assert_eq!(fs::read_dir(bed.path("outside")).unwrap().count(), 0);
+}
+
+#[test]
 fn root_orphans_are_reaped() {
     if !granted("root_orphans_are_reaped") {
         return;
