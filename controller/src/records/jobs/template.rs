@@ -15,6 +15,8 @@ use types::job::{
 use types::stack::{APP_DIR, APP_UID, META_RUNTIMES};
 use types::{ProcessType, ServiceName, VolumeName};
 
+mod image_run;
+
 /// The platform's binary inside a job.
 pub(crate) const BINARY: &str = "/usr/local/bin/slipway";
 
@@ -75,13 +77,7 @@ fn template(
     job.service = service(app, process_type, spec);
     let ports = spec.ports.iter().filter_map(|port| Some(PublishedPort { host: port.host_port?, job: port.port }));
     job.published = ports.collect();
-    let image = image(artifacts);
-    if let (Some(service), Some(port)) = (&mut job.service, image.and_then(|image| image.ports.first()))
-        && spec.ports.is_empty()
-    {
-        // Programs in images often know no PORT.
-        service.port = *port;
-    }
+    image_run::adapt_to_formation(&mut job, image(artifacts), spec);
     job.args = command_line(artifacts, process_type, spec);
     if let Some(kind) = app.datastore() {
         // Still a tenant. Its host restarts it, since it can run nowhere else; an image gives it programs and nothing more.
@@ -125,6 +121,7 @@ pub(crate) fn once(
     } else {
         args.to_vec()
     };
+    image_run::adapt_to_one_off(&mut job, image(artifacts));
     job
 }
 
@@ -158,7 +155,7 @@ pub(crate) fn on_artifacts(app: &App, artifacts: &[Artifact], new: &NewJob, proc
         _ => (new.uid, new.uid, Vec::new()),
     };
     let args = if new.args.is_empty() { image.map(Image::args).unwrap_or_default() } else { new.args.clone() };
-    JobSpec {
+    let mut job = JobSpec {
         app: app.id.clone(),
         app_name: app.name.clone(),
         release: None,
@@ -179,7 +176,7 @@ pub(crate) fn on_artifacts(app: &App, artifacts: &[Artifact], new: &NewJob, proc
         volumes: new.volumes.clone(),
         service: None,
         check: None,
-        image: None,
+        image: image.map(|image| image_run::settings(image, false)),
         published: Vec::new(),
         capabilities: Vec::new(),
         stdio: Stdio::Log,
@@ -192,7 +189,9 @@ pub(crate) fn on_artifacts(app: &App, artifacts: &[Artifact], new: &NewJob, proc
         container: None,
         priority: PRIORITY_BATCH,
         meta: Map::new(),
-    }
+    };
+    image_run::adapt_to_one_off(&mut job, image);
+    job
 }
 
 /// The smaller the number, the more it matters.
@@ -202,6 +201,12 @@ fn priority(chosen: Priority) -> u8 {
         Priority::Normal => PRIORITY_SERVICE,
         Priority::Low => PRIORITY_SERVICE + 20,
     }
+}
+
+/// The `init` setting of a job. One without a process type follows the release, and gets no init unless all process types have one.
+fn init(app: &App, release: &Release, spec: Option<&ProcessSpec>) -> Option<bool> {
+    let of_release = || release.processes.values().filter_map(|spec| spec.init).min();
+    spec.map_or_else(of_release, |spec| spec.init).filter(|_| !is_system(app) && app.datastore().is_none())
 }
 
 fn is_slug(artifacts: &[Artifact]) -> bool {
@@ -271,7 +276,7 @@ fn base(
         volumes: spec.map(|spec| volumes(app, process_type, spec)).unwrap_or_default(),
         service: None,
         check: None,
-        image: None,
+        image: image.zip(init(app, release, spec)).map(|(image, init)| image_run::settings(image, init)),
         published: Vec::new(),
         capabilities: spec.map(|spec| spec.linux_capabilities.clone()).unwrap_or_default(),
         stdio: Stdio::Log,

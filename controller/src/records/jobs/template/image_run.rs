@@ -45,11 +45,8 @@ pub(super) fn adapt_to_one_off(job: &mut JobSpec, image: Option<&Image>) {
 
 /// Set the port and the health check of a formation's job, which has its service already.
 pub(super) fn adapt_to_formation(job: &mut JobSpec, image: Option<&Image>, spec: &ProcessSpec) {
-    let of_port = spec.ports.first().and_then(|port| port.check.clone());
-    let own = of_port.or_else(|| spec.check.clone());
-    let inherited = image.and_then(|image| inherited_check(image, spec, own.as_ref(), job.service.is_some()));
-    let has_inherited = inherited.is_some();
-    let check = inherited.or(own);
+    let check = check(image, spec, job.service.is_some());
+    let has_inherited = check.as_ref() != own_check(spec);
     let Some(service) = &mut job.service else {
         job.check = check;
         return;
@@ -81,18 +78,19 @@ pub(super) fn adapt_to_formation(job: &mut JobSpec, image: Option<&Image>, spec:
     }
 }
 
-/// The image's check, if it applies to a process type whose own check is `own`.
-pub(super) fn inherited_check(
-    image: &Image,
-    spec: &ProcessSpec,
-    own: Option<&HealthCheck>,
-    has_port: bool,
-) -> Option<HealthCheck> {
+fn own_check(spec: &ProcessSpec) -> Option<&HealthCheck> {
+    spec.ports.first().and_then(|port| port.check.as_ref()).or(spec.check.as_ref())
+}
+
+/// The check of a process type: its image's where that applies, or else its own.
+pub(super) fn check(image: Option<&Image>, spec: &ProcessSpec, has_port: bool) -> Option<HealthCheck> {
+    let own = own_check(spec);
     let applies = match spec.image_check {
         Some(is_wanted) => is_wanted && own.is_none_or(|own| own.kind == CheckKind::Tcp),
         None => spec.init.is_some() && has_port && own.is_none(),
     };
-    let mut check = convert(image.healthcheck.as_ref().filter(|_| applies)?, &image.shell)?;
+    let inherited = image.filter(|_| applies).and_then(|image| convert(image.healthcheck.as_ref()?, &image.shell));
+    let Some(mut check) = inherited else { return own.cloned() };
     check.start_timeout_ms = check.start_timeout_ms.max(own.map_or(0, |own| own.start_timeout_ms));
     Some(check)
 }
