@@ -161,7 +161,7 @@ fn sim(args: &[String]) -> Result<()> {
 
 fn fuzz(args: &[String]) -> Result<()> {
     let Some(parser) = args.first() else {
-        bail!("which parser? http1, http2, proxy, router, dns, git, procfile, files or raft")
+        bail!("which parser? http1, http2, proxy, router, dns, git, procfile, files, compose or raft")
     };
     let minutes = match args.get(1..) {
         Some([flag, value]) if flag == "--minutes" => value.clone(),
@@ -169,7 +169,7 @@ fn fuzz(args: &[String]) -> Result<()> {
         Some(other) => bail!("fuzz takes --minutes N, not {other:?}"),
     };
     let (package, filter) = match parser.as_str() {
-        "http1" | "http2" | "router" => (parser.as_str(), "fuzz_"),
+        "http1" | "http2" | "router" | "compose" => (parser.as_str(), "fuzz_"),
         "proxy" => ("router-core", "fuzz_proxy"),
         "dns" => ("discovery", "fuzz_dns"),
         "git" => ("gitd", "fuzz_"),
