@@ -152,8 +152,8 @@ fn lists_of_lists_end() {
 #[test]
 fn too_many_layers_are_refused() {
     let mut registry = FakeRegistry::default();
-    let all: Vec<u8> = (0..=64).collect();
+    let all: Vec<u8> = (0..=128).collect();
     let image = registry.image("amd64", &all);
     registry.index(&[("linux/amd64", image)]);
-    assert!(registry.find("amd64").unwrap_err().contains("65 layers"));
+    assert!(registry.find("amd64").unwrap_err().contains("129 layers"));
 }

@@ -171,7 +171,7 @@ fn archive_of_docker_save_reaches_no_file_outside_itself() {
         ("/etc/passwd", "a file outside"),
         ("out", "is missing a blob: out"),
         ("loop", "is missing a blob: loop"),
-        ("db.json", "read the tar"),
+        ("db.json", "does not match"),
     ] {
         let error = load(&saved(third), Some("web:1")).unwrap_err();
         assert!(error.contains(words), "{third}: {error}");
