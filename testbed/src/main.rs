@@ -2,11 +2,13 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a tool for people at a terminal")]
 #![forbid(unsafe_code)]
 
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use testbed::cluster::Options;
+use testbed::scenario::dockerfiles::{self, Selection};
 use testbed::scenario::{
     crowd, density, deploys, errors, examples, hostile, idle, kills, large, losses, machine, matrix, move_faults,
     overlay, power, propagation, rollbacks, rollouts, rollovers, samples, scan, soak, starts, store,
@@ -21,7 +23,14 @@ cargo xtask testbed VERB
   push-matrix [N]             every git client by SSH and HTTPS; N pushes (20) at once to N apps, and to one
   push-samples SAMPLE...      push third-party apps unchanged, each GIT-URL[#DIR][,NAME=VALUE]...
   push-large [N]              N times (3) 100,000 files and 1 GB, beside plain git over ssh
-  push-hostile                hostile packs, refs, options and builds, beside an app that must not notice
+  push-hostile [--dockerfiles WORD,..|all]
+                              hostile packs, refs, options, builds and Dockerfiles, beside an app that must not notice; or only the
+                              Dockerfiles whose names have one of the words
+  dockerfiles [--buildah PATH] [--only WORD,..] [--cases DIR]
+                              build the Dockerfiles of testbed/tests/dockerfiles with buildah and here, and compare the images
+  dockerfile-speed [N] [--buildah PATH] [--python LAYOUT]
+                              N rounds (7) of a cold build and of a change to the last COPY, alternating with `buildah build --layers`;
+                              with the OCI layout of a Python image, also of a Flask app
   deploys [N] [RATE]          N deploys in a row (20) under RATE requests a second (200), then a rollback
   rollouts [--deploys N] [--rollbacks N] [--scales N] [--drains N] [--kills N] [--routers N] [--rate N] [--sockets N]
            [--requests N] [--seed S]
@@ -93,6 +102,7 @@ fn run() -> Result<()> {
             return persistent::keep(usize::try_from(number(1, 3))?, args.iter().any(|arg| arg == "--disks"));
         }
         Some(verb) if verb.starts_with("push-") => return pushes(&verb["push-".len()..], &args[1..]),
+        Some("dockerfiles" | "dockerfile-speed") => return beside_buildah(&args, number(1, 7)),
         Some("deploys") => return deploys(number(1, 20), number(2, 200)),
         Some("rollouts") => return rollouts(&args),
         Some("powercuts") => return powercuts(number(1, 50), &args),
@@ -171,12 +181,38 @@ fn pushes(kind: &str, args: &[String]) -> Result<()> {
             (matrix::crowd(&cluster, number(20) as usize), failed)
         }
         "hostile" => {
-            let report = hostile::run(&cluster, hostile::Depth::Full);
-            (report.to_string(), report.broke.len())
+            let only = flag(args, "--dockerfiles")?;
+            let words = only.filter(|words| *words != "all").map(|words| Vec::from_iter(words.split(',')));
+            let mut reports =
+                vec![hostile::dockerfiles::run(&cluster, words.as_deref().map_or(Selection::All, Selection::Named))];
+            reports.extend(only.is_none().then(|| hostile::run(&cluster, hostile::Depth::Full)));
+            (reports.iter().map(ToString::to_string).collect(), reports.iter().map(|report| report.broke.len()).sum())
         }
         _ => bail!("there is no verb push-{kind}\n{USAGE}"),
     };
     print!("{told}");
+    cluster.purge();
+    if failed > 0 {
+        bail!("{failed} failed");
+    }
+    Ok(())
+}
+
+fn beside_buildah(args: &[String], rounds: u32) -> Result<()> {
+    let buildah = Path::new(flag(args, "--buildah")?.unwrap_or("buildah"));
+    let python = flag(args, "--python")?.map(Path::new);
+    let words = flag(args, "--only")?.map(|words| Vec::from_iter(words.split(',')));
+    let cases =
+        flag(args, "--cases")?.map_or_else(|| testbed::shell::root().join("testbed/tests/dockerfiles"), PathBuf::from);
+    let mut cluster = Cluster::start(Options::default());
+    let (text, failed) = if args[0] == "dockerfiles" {
+        let report =
+            dockerfiles::run(&cluster, buildah, &cases, words.as_deref().map_or(Selection::All, Selection::Named));
+        (report.to_string(), report.failed.len())
+    } else {
+        (dockerfiles::speed::run(&cluster, buildah, python, rounds.try_into()?), 0)
+    };
+    print!("{text}");
     cluster.purge();
     if failed > 0 {
         bail!("{failed} failed");
@@ -427,7 +463,7 @@ fn look_around() {
     let mut command = cluster.command("bash".as_ref());
     let binary = testbed::shell::binary();
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let dirs = binary.parent().map(std::path::Path::to_path_buf).into_iter().chain(std::env::split_paths(&path));
+    let dirs = binary.parent().map(Path::to_path_buf).into_iter().chain(std::env::split_paths(&path));
     command.env("PATH", std::env::join_paths(dirs).unwrap_or_else(|_| path.clone()));
     // Whatever the shell says, the cluster ends with it.
     let _ = command.status();

@@ -5,6 +5,7 @@ pub mod crowd;
 pub mod density;
 pub mod deploys;
 pub mod disasters;
+pub mod dockerfiles;
 pub mod errors;
 pub mod examples;
 pub mod hostile;

@@ -1,5 +1,7 @@
 //! Hostile pushes and builds, beside an app that must not notice.
 
+pub mod dockerfiles;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
