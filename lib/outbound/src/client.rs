@@ -100,11 +100,37 @@ impl Client {
     /// # Errors
     /// If the last attempt got no response.
     pub fn send(&self, method: &str, url: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<Response, Error> {
+        self.repeat(method, url, headers, body, &[])
+    }
+
+    /// Like [`Client::send`], but a status of 429 or 503 is returned at once, for a caller that has its own waits.
+    ///
+    /// # Errors
+    /// If the last attempt got no response.
+    pub fn send_until_throttled(
+        &self,
+        method: &str,
+        url: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<Response, Error> {
+        self.repeat(method, url, headers, body, &[429, 503])
+    }
+
+    fn repeat(
+        &self,
+        method: &str,
+        url: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+        final_statuses: &[u16],
+    ) -> Result<Response, Error> {
         let url: Uri = url.parse().map_err(|error| Error::invalid("URL", error))?;
         let mut retry = Retry::new(method, os::entropy::seed());
         loop {
             let result = self.attempt(method, &url, headers, body);
             let outcome = match &result {
+                Ok(response) if final_statuses.contains(&response.status) => return result,
                 Ok(response) => Outcome::Response { status: response.status, retry_after: response.retry_after() },
                 Err(error) if error.is_interruption() => Outcome::Interrupted,
                 Err(_) => Outcome::Failed,
@@ -172,10 +198,11 @@ impl Response {
         self.headers(name).next()
     }
 
-    /// The wait that the server requests. It is not capped.
+    /// The wait that the server requests. It is not capped. A date is compared with the server's own clock, if it sends `Date`.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
-        parse_retry_after(self.header("retry-after")?, os::clock::wall())
+        let now = self.header("date").and_then(parse_date).unwrap_or_else(os::clock::wall);
+        parse_retry_after(self.header("retry-after")?, now)
     }
 
     /// The body, truncated to `limit` bytes.
@@ -207,13 +234,16 @@ pub fn form_encode(pairs: &[(&str, &str)]) -> String {
     pairs.collect::<Vec<_>>().join("&")
 }
 
-/// Seconds, or a date like `Sun, 06 Nov 1994 08:49:37 GMT` (RFC 9110, 10.2.3).
+/// Seconds or a date (RFC 9110, 10.2.3).
 fn parse_retry_after(text: &str, now: WallTime) -> Option<Duration> {
-    let [_, day, month, year, time, "GMT"] = text.split(' ').collect::<Vec<_>>()[..] else {
-        return text.parse().ok().map(Duration::from_secs);
-    };
+    text.parse().ok().map(Duration::from_secs).or_else(|| Some(parse_date(text)?.since(now)))
+}
+
+/// A date like `Sun, 06 Nov 1994 08:49:37 GMT`.
+fn parse_date(text: &str) -> Option<WallTime> {
+    let [_, day, month, year, time, "GMT"] = text.split(' ').collect::<Vec<_>>()[..] else { return None };
     let month = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(' ').position(|name| name == month)? + 1;
-    Some(WallTime::parse(&format!("{year}-{month:02}-{day}T{time}Z"))?.since(now))
+    WallTime::parse(&format!("{year}-{month:02}-{day}T{time}Z"))
 }
 
 #[cfg(test)]
