@@ -18,7 +18,7 @@ use types::{ApiError, Fault, ProcessType};
 
 use crate::data::volume;
 use crate::jobs::limit;
-use crate::releases::images::{self, Access};
+use crate::releases::images;
 use crate::support::context::Context;
 use crate::support::term;
 use crate::support::terminal::{self, Event};
@@ -149,12 +149,11 @@ pub fn stay(stream: LocalStream, early: Vec<u8>, tty: bool) -> Result<u32> {
 
 /// An image that the cluster has is not pulled again.
 pub(crate) fn image_artifact(context: &Context, controller: &Client, name: &Reference) -> Result<String> {
-    let artifact = match images::here(controller, name)? {
-        Some(artifact) => artifact,
-        None => images::pull(context, controller, name, &Access::default()).inspect_err(|_| {
+    let artifact = images::cached(context, controller, name).inspect_err(|error| {
+        if error.downcast_ref::<ApiError>().is_none_or(|error| error.fault() != Fault::ImageNotFound) {
             term::note(&format!("`slipway image pull {name}` takes options for its registry; then run this again"));
-        })?,
-    };
+        }
+    })?;
     Ok(artifact.id.to_string())
 }
 

@@ -1,29 +1,31 @@
 //! `image`: container images from registries and files.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
-use api::controller::{self as endpoints, KeptImage, NewArtifact};
+use anyhow::Result;
+use api::controller::{self as endpoints, KeptImage, PullPolicy};
 use clap::{Args, Subcommand};
-use image::Reference;
-use image::layout::Layout;
-use image::registry::Registry;
+use image::layout::{Layout, LayoutError};
+use image::{Reference, SourceError, names};
 use rpc::Client;
-use types::app::{Artifact, Image, ImageOrigin};
+use types::app::{App, Artifact, Image, ImageOrigin, ImageScope};
 use types::units::format_size;
 use types::{ApiError, Fault};
 
 use crate::support::context::Context;
+use crate::support::failure::invalid;
 use crate::support::term::{self, Format};
 
 mod access;
-mod failure;
+mod catalog;
+mod pull;
+pub(crate) mod registry;
 mod transfer;
 
 pub(crate) use access::Access;
-pub(crate) use transfer::signal;
+pub(crate) use image::signal;
 
-use failure::refused;
+use catalog::Catalog;
 
 /// Characters of a digest that name an image.
 const DIGEST_PREFIX_MIN: usize = 6;
@@ -42,14 +44,20 @@ enum Verb {
         name: Reference,
         #[command(flatten)]
         access: Access,
+        /// Let every app use the image
+        #[arg(long)]
+        shared: bool,
     },
-    /// Import an image from an OCI layout directory or archive, as skopeo, buildah and podman write them
+    /// Import an image from a directory or an archive, as docker, podman, buildah and skopeo write them
     Import {
         /// The directory or archive
         path: PathBuf,
         /// Name for the image, which also selects one of several; default: its own name
         #[arg(long)]
         name: Option<Reference>,
+        /// Let every app use the image
+        #[arg(long)]
+        shared: bool,
     },
     /// List images, newest first
     List,
@@ -63,93 +71,129 @@ enum Verb {
 
 pub(crate) fn image(context: &Context, args: Images) -> Result<()> {
     let controller = context.controller()?;
+    let catalog = |shared: bool| {
+        let scope = if shared { ImageScope::Shared } else { ImageScope::Operator };
+        let app = context.app_if_named().map(|_| context.app(&controller)).transpose()?;
+        Catalog::read(&controller, app, scope)
+    };
     match args.verb.unwrap_or(Verb::List) {
-        Verb::Pull { name, access } => {
-            let artifact = pull(context, &controller, &name, &access)?;
-            told(context, "Pulled", &give(context, &controller, artifact)?)
+        Verb::Pull { name, access, shared } => {
+            let catalog = catalog(shared)?;
+            report(context, &catalog, "Pulled", &pull::obtain(context, &catalog, &name, &access, PullPolicy::Always)?)
         }
-        Verb::Import { path, name } => {
-            let layout = Layout::open(&path, name.as_ref()).map_err(|error| refused(error.into()))?;
-            let name = match name {
-                Some(name) => name,
-                None => name_of(&layout, &path)?,
-            };
-            term::step(&format!("Importing {name} from {}", path.display()));
-            let artifact = transfer::keep(context, &controller, &name, ImageOrigin::File, &layout)?;
-            told(context, "Imported", &give(context, &controller, artifact)?)
+        Verb::Import { path, name, shared } => {
+            let catalog = catalog(shared)?;
+            let layout =
+                Layout::open(&path, name.as_ref()).map_err(|error| ApiError::from(SourceError::from(error)))?;
+            let name = name.map_or_else(|| name_of(&layout, &path), Ok)?;
+            report(context, &catalog, "Imported", &import(context, &catalog, &layout, &path, &name)?)
         }
         Verb::List => list(context, &controller),
         Verb::Remove { names } => names.iter().try_for_each(|name| remove(&controller, name)),
     }
 }
 
-/// With --app, let that app's deployers use the image before any release has it.
-fn give(context: &Context, controller: &Client, artifact: Artifact) -> Result<Artifact> {
-    let Some(app) = context.app_if_named() else { return Ok(artifact) };
-    let Artifact { id, kind, layers, size, meta, image, .. } = artifact;
-    let new = NewArtifact { id: id.to_string(), kind, layers, size, meta, image, app };
-    Ok(controller.clone().repeating().call(&endpoints::ARTIFACT_CREATE, &[], &new)?)
+fn import(context: &Context, catalog: &Catalog, layout: &Layout, path: &Path, name: &Reference) -> Result<Artifact> {
+    term::step(&format!("Importing {name} from {}", path.display()));
+    transfer::run(context, catalog, name, ImageOrigin::File, layout)
 }
 
-/// Pull an image. Layers that the cluster has are not sent again.
-pub(crate) fn pull(context: &Context, controller: &Client, name: &Reference, access: &Access) -> Result<Artifact> {
-    // Only a host can store a new image, so no registry is asked in vain.
-    if here(controller, name)?.is_none() {
-        context.local_host().with_context(|| format!("pull {name}"))?;
-    }
-    term::step(&format!("Pulling {name} from {}", name.registry()));
-    let registry = Registry::open(name, access.options(name)?).map_err(|error| refused(error.into()))?;
-    transfer::keep(context, controller, name, ImageOrigin::Registry, &registry)
+/// The image that a name means in an app, after a pull if the policy calls for one.
+pub(crate) fn obtain(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    name: &Reference,
+    access: &Access,
+    policy: PullPolicy,
+) -> Result<Artifact> {
+    pull::obtain(context, &Catalog::read(controller, Some(app.clone()), ImageScope::Operator)?, name, access, policy)
 }
 
-/// The image for a new release. A tag is resolved again, because it may have moved.
+/// The image for a new release of the selected app. A tag is resolved again, because it may have moved.
 pub(crate) fn current(context: &Context, controller: &Client, name: &Reference, access: &Access) -> Result<Artifact> {
-    let here = here(controller, name)?;
-    // An imported image is in no registry, and its name there may belong to someone else.
-    let final_one = |artifact: &Artifact| {
-        name.digest().is_some() || artifact.image.as_ref().is_some_and(|image| image.origin == ImageOrigin::File)
-    };
-    match here {
-        Some(artifact) if final_one(&artifact) => Ok(artifact),
-        _ => pull(context, controller, name, access),
+    obtain(context, controller, &context.app(controller)?, name, access, PullPolicy::Newer)
+}
+
+/// The cluster's copy of an image, which is pulled if there is none. The app is optional.
+pub(crate) fn cached(context: &Context, controller: &Client, name: &Reference) -> Result<Artifact> {
+    let app = context.app_name().ok().map(|_| context.app(controller)).transpose()?;
+    let catalog = Catalog::read(controller, app, ImageScope::Operator)?;
+    let artifact = pull::obtain(context, &catalog, name, &Access::default(), PullPolicy::Missing)?;
+    if let Some(app) = &catalog.app {
+        // A failure only shortens the image's retention.
+        let _ = controller.call(&endpoints::IMAGE_USE, &[app.id.as_str(), artifact.id.as_str()], &());
     }
+    Ok(artifact)
 }
 
-/// The newest image of that name that the cluster has.
+/// The image that a name means in an app, if the cluster has it.
 pub(crate) fn here(controller: &Client, name: &Reference) -> Result<Option<Artifact>> {
-    let images = controller.call(&endpoints::IMAGES, &[], &())?;
-    Ok(images.into_iter().map(|one| one.artifact).find(|one| one.image.as_ref().is_some_and(|one| means(name, one))))
+    Ok(Catalog::read(controller, None, ImageScope::Operator)?.find(name, PullPolicy::Missing).cloned())
 }
 
-fn means(name: &Reference, image: &Image) -> bool {
-    let Ok(own) = Reference::parse(&image.name) else { return false };
-    let same = (name.registry(), name.repository()) == (own.registry(), own.repository());
-    same && match name.digest() {
-        Some(digest) => *digest == image.digest || own.digest() == Some(digest),
-        None => name.tag() == own.tag(),
+/// An image in a directory or an archive that was given to `deploy`.
+pub(crate) struct ImageFile {
+    layout: Layout,
+    path: PathBuf,
+}
+
+impl ImageFile {
+    /// Opens an image; `None` for source code, which may have a `manifest.json` of its own.
+    pub(crate) fn open(path: &Path) -> Result<Option<ImageFile>> {
+        // A pipe can be read only once.
+        if !path.is_file() && !path.is_dir() {
+            return Ok(None);
+        }
+        match Layout::open(path, None) {
+            Ok(layout) => Ok(Some(ImageFile { layout, path: path.to_owned() })),
+            Err(error) if matches!(error, LayoutError::Several { .. }) || path.join("oci-layout").is_file() => {
+                let hint = format!("slipway image import {} --name NAME:TAG, then deploy that name", path.display());
+                Err(ApiError::from(SourceError::from(error)).hint(hint).into())
+            }
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Imports the image for the selected app, and returns it with its name.
+    pub(crate) fn import(&self, context: &Context, access: &Access, is_dry_run: bool) -> Result<(Reference, Artifact)> {
+        if access.is_given() {
+            return Err(invalid("the flags for a registry cannot be used with an image in a file").into());
+        }
+        let controller = context.controller()?;
+        let app = context.app(&controller)?;
+        let name =
+            name_of(&self.layout, &self.path).or_else(|_| Reference::parse(&format!("localhost/{}", app.name)))?;
+        if is_dry_run {
+            let hint = format!("slipway image import {} --name {name} --app {}", self.path.display(), app.name);
+            return Err(invalid("an image in a file must be imported before its deployment can be planned")
+                .hint(hint)
+                .into());
+        }
+        let catalog = Catalog::read(&controller, Some(app), ImageScope::Operator)?;
+        import(context, &catalog, &self.layout, &self.path, &name).map(|artifact| (name, artifact))
     }
 }
 
 /// The image's own name, or else its file's.
-fn name_of(layout: &Layout, path: &std::path::Path) -> Result<Reference> {
+fn name_of(layout: &Layout, path: &Path) -> Result<Reference, ApiError> {
     let noted = layout.name().unwrap_or("latest");
     let file = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_ascii_lowercase();
+    let file = file.strip_suffix(".tar").unwrap_or(&file);
     let whole = noted.contains([':', '/']).then(|| Reference::parse(noted).ok()).flatten();
-    match whole.or_else(|| Reference::parse(&format!("{file}:{noted}")).ok()) {
-        Some(name) => Ok(name),
-        None => {
-            bail!(Fault::Validation.error(format!("{} has no image name", path.display())).hint("give --name NAME:TAG"))
-        }
-    }
+    whole.or_else(|| Reference::parse(&format!("{file}:{noted}")).ok()).ok_or_else(|| {
+        Fault::Validation.error(format!("{} has no image name", path.display())).hint("give --name NAME:TAG")
+    })
 }
 
-fn told(context: &Context, done: &str, artifact: &Artifact) -> Result<()> {
+fn report(context: &Context, catalog: &Catalog, done: &str, artifact: &Artifact) -> Result<()> {
     if context.format == Format::Json {
         return term::json(artifact);
     }
     let Some(image) = &artifact.image else { return Ok(()) };
     term::out(&format!("{done} {}  {}  {}", image.name, image.digest.short(), format_size(artifact.size)));
-    term::note(&format!("next: slipway deploy {} --app NAME", image.name));
+    let app = catalog.app.as_ref().map_or("NAME", |app| app.name.as_str());
+    term::note(&format!("next: slipway deploy {} --app {app}", image.name));
     Ok(())
 }
 
@@ -182,7 +226,7 @@ fn remove(controller: &Client, text: &str) -> Result<()> {
     let digest = text.strip_prefix("sha256:").unwrap_or(text);
     let is_meant = |image: &Image| {
         let by_digest = digest.len() >= DIGEST_PREFIX_MIN && image.digest.as_str().starts_with(digest);
-        by_digest || name.as_ref().is_some_and(|name| means(name, image))
+        by_digest || name.as_ref().is_some_and(|name| names::means(name, image))
     };
     let images = controller.call(&endpoints::IMAGES, &[], &())?;
     let (mut removed, mut kept) = (0, None);

@@ -39,6 +39,11 @@ pub struct Descriptor {
 }
 
 impl Descriptor {
+    pub(crate) fn of(digest: &Digest, size: u64) -> Descriptor {
+        let text = format!("sha256:{digest}");
+        Descriptor { media_type: String::new(), text, size, platform: None, annotations: None }
+    }
+
     /// The digest of its bytes.
     ///
     /// # Errors

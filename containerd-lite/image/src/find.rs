@@ -14,6 +14,14 @@ use crate::registry::RegistryError;
 
 /// A source of images. Its data is untrusted.
 pub trait Source: Sync {
+    /// The digest of the root document, if the source can report it without sending the document.
+    ///
+    /// # Errors
+    /// If the source is unreachable.
+    fn head(&self) -> Result<Option<Digest>, SourceError> {
+        Ok(None)
+    }
+
     /// The document or list that the reference names.
     ///
     /// # Errors
@@ -60,6 +68,9 @@ pub enum SourceError {
     /// An error from an image layout on disk.
     #[error(transparent)]
     Layout(#[from] LayoutError),
+    /// An error from a relay.
+    #[error(transparent)]
+    Relay(Box<types::ApiError>),
 }
 
 /// A failure to resolve an image.
@@ -134,6 +145,8 @@ pub enum ImageError {
 pub struct Image {
     /// The digest of its manifest.
     pub digest: Digest,
+    /// The digest of the index that the reference names, if it names one.
+    pub index: Option<Digest>,
     /// Its runtime settings.
     pub settings: Settings,
     /// Its layers, lowest first.
@@ -180,10 +193,10 @@ impl Image {
     /// # Errors
     /// See [`ImageError`].
     pub fn find(source: &dyn Source, platform: &Platform) -> Result<Image, ImageError> {
-        let mut list = match source.root()? {
-            Root::Images(list) => list,
+        let (mut list, index) = match source.root()? {
+            Root::Images(list) => (list, None),
             Root::Document(fetched) => match parse(&fetched)? {
-                Document::Index(list) => list,
+                Document::Index(list) => (list, Some(digest_of(&fetched.bytes))),
                 Document::Manifest { config, layers } => {
                     return Image::of(source, platform, digest_of(&fetched.bytes), &config, layers);
                 }
@@ -197,7 +210,7 @@ impl Image {
             list = match parse(&fetched)? {
                 Document::Index(list) => list,
                 Document::Manifest { config, layers } => {
-                    return Image::of(source, platform, digest, &config, layers);
+                    return Ok(Image { index, ..Image::of(source, platform, digest, &config, layers)? });
                 }
             };
         }
@@ -224,7 +237,7 @@ impl Image {
             return Err(ImageError::Platform { wanted: platform.clone(), offered: vec![config.platform.to_string()] });
         }
         let layers = stack(layers, config.diff_ids())?;
-        Ok(Image { digest, settings: config.settings(), layers })
+        Ok(Image { digest, index: None, settings: config.settings(), layers })
     }
 
     /// The compressed size of all layers, in bytes.

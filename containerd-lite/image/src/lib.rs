@@ -1,12 +1,13 @@
 //! OCI images: references, registries and layouts, verification of manifests and layers, and a safe tar reader.
 //!
-//! The crate knows no apps, jobs or layer storage: the caller decides where the bytes go. It builds for Linux, macOS and Windows.
+//! The crate knows no jobs or layer storage: the caller decides where the bytes go. It builds for Linux, macOS and Windows.
 //!
 //! Entry points, in the order of a pull:
 //!
 //! - [`Reference::parse`]: `nginx`, `host:5000/a/b:tag@sha256:...`.
 //! - [`names`]: the stored image that a reference means, and whether a missing one may be pulled.
-//! - [`registry::Registry`] and [`layout::Layout`]: the two kinds of [`Source`].
+//! - [`registry::Registry`], [`relay::Relay`] and [`layout::Layout`]: the kinds of [`Source`].
+//! - [`transfer::Transfer`]: all of the following steps, up to the artifact.
 //! - [`Image::find`]: from the reference through index and manifest to the configuration, for one [`Platform`].
 //! - [`Layer::fetch`] and [`Content`]: the bytes of a layer, verified against the manifest and the configuration.
 //! - [`Accounts`]: resolves the image's user to ids.
@@ -39,6 +40,7 @@ mod config;
 mod content;
 pub mod decode;
 pub mod document;
+mod failure;
 mod find;
 pub mod gzip;
 pub mod layout;
@@ -47,6 +49,9 @@ pub mod names;
 mod platform;
 pub mod reference;
 pub mod registry;
+pub mod relay;
+mod runtime;
+pub mod transfer;
 
 pub use accounts::{Accounts, User};
 pub use config::Settings;
@@ -55,6 +60,7 @@ pub use document::Descriptor;
 pub use find::{Fetched, Image, ImageError, Layer, Root, Source, SourceError};
 pub use platform::Platform;
 pub use reference::Reference;
+pub use runtime::{runtime_image, signal};
 
 /// The digest of some bytes.
 #[must_use]

@@ -54,6 +54,25 @@ pub(crate) const STALLS_MAX: u32 = 4;
 /// The wait before a download is resumed, multiplied by the number of stalls.
 pub(crate) const RESUME_DELAY: Duration = Duration::from_millis(250);
 
+/// Attempts of a request that is throttled with a `Retry-After`, and without one.
+pub(crate) const THROTTLED_TRIES_MAX: u32 = 10;
+pub(crate) const UNTIMED_TRIES_MAX: u32 = 4;
+
+/// The total wait of one throttled request. Limits per second or minute pass within it; a quota for hours fails at once.
+pub(crate) const THROTTLED_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// Attempts to store an image whose layers are deleted meanwhile.
+pub(crate) const TRANSFER_TRIES_MAX: u32 = 4;
+
+/// The interval between reports of a transfer's progress.
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Largest line to or from a relay: it may hold a registry's login and CA certificates.
+pub(crate) const RELAY_LINE_BYTES_MAX: u64 = 512 << 10;
+
+/// Largest piece of a blob that a relay sends at once.
+pub(crate) const RELAY_CHUNK_BYTES: usize = 128 << 10;
+
 /// Largest error response or token that is read.
 pub(crate) const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 

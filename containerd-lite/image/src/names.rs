@@ -37,11 +37,11 @@ pub fn is_final(name: &Reference, artifact: &Artifact) -> bool {
     name.digest().is_some() || artifact.image.as_ref().is_some_and(|image| image.origin == ImageOrigin::File)
 }
 
-/// Checks that a name which none of `stored` has may be looked up in its registry.
+/// Checks that a name which none of `stored` has may be looked up in its registry. `app` is for the hint.
 ///
 /// # Errors
 /// If the name looks local.
-pub fn check_pull(name: &Reference, stored: &[Artifact]) -> Result<(), ApiError> {
+pub fn check_pull(name: &Reference, stored: &[Artifact], app: Option<&str>) -> Result<(), ApiError> {
     let names = |origin| {
         let images = stored.iter().filter_map(|artifact| artifact.image.as_ref());
         Vec::from_iter(
@@ -52,13 +52,14 @@ pub fn check_pull(name: &Reference, stored: &[Artifact]) -> Result<(), ApiError>
     let Some(reason) = looks_local(name, &imported, &names(ImageOrigin::Registry)) else { return Ok(()) };
     let similar = imported.iter().find(|other| is_similar(name, other));
     let similar = similar.map(|other| format!("did you mean {other}? Otherwise ")).unwrap_or_default();
+    let app = app.map(|app| format!(" --app {app}")).unwrap_or_default();
     let pull = match name.registry() {
         HUB => format!("write {} to pull it from Docker Hub", name.qualified()),
         _ => "add the port to pull it from a registry on this machine".to_owned(),
     };
     Err(Fault::ImageNotFound
         .error(format!("image {name} is not in the cluster, and was not pulled: {reason}"))
-        .hint(format!("{similar}import it with `slipway image import PATH --name {name}`, or {pull}")))
+        .hint(format!("{similar}import it with `slipway image import PATH --name {name}{app}`, or {pull}")))
 }
 
 /// The reason that a name is taken for a local one.

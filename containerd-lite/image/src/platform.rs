@@ -22,7 +22,13 @@ impl Platform {
     /// The platform of this program.
     #[must_use]
     pub fn host() -> Platform {
-        let architecture = match std::env::consts::ARCH {
+        Platform::linux(std::env::consts::ARCH)
+    }
+
+    /// Linux on an architecture, by the name that Rust gives it.
+    #[must_use]
+    pub fn linux(architecture: &str) -> Platform {
+        let architecture = match architecture {
             "x86_64" => "amd64",
             "x86" => "386",
             "aarch64" => "arm64",

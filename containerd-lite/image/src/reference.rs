@@ -127,10 +127,12 @@ impl Reference {
         self.location() + &tag.unwrap_or_default() + &digest.unwrap_or_default()
     }
 
-    /// The text for another program to parse: it names the registry if the original did.
-    #[must_use]
-    pub fn as_written(&self) -> String {
-        if self.is_qualified { self.qualified() } else { self.to_string() }
+    /// The same image on a mirror, which is given as `HOST[:PORT][/PATH]`.
+    ///
+    /// # Errors
+    /// If the mirror is malformed.
+    pub fn at_mirror(&self, mirror: &str) -> Result<Reference, ReferenceError> {
+        Reference::parse(&self.qualified().replacen(&self.registry, mirror, 1))
     }
 
     /// Whether the registry is on the machine that resolves the name.

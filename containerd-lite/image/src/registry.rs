@@ -6,6 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use data_encoding::BASE64;
 use outbound::{Response, Uri, host_of};
 use serde::Deserialize;
+use types::Digest;
 
 use crate::digest_of;
 use crate::document::{Descriptor, INDEXES, MANIFESTS};
@@ -16,6 +17,7 @@ use crate::reference::{HUB, Reference};
 mod challenge;
 mod credentials;
 mod http;
+mod throttle;
 
 pub use challenge::{Challenge, challenges};
 pub use credentials::{Credentials, in_file};
@@ -132,6 +134,13 @@ impl Registry {
         Ok(Registry { http, home, reference, credentials, authorization: Mutex::new(None) })
     }
 
+    /// Pass a line to `report` before each wait that the registry demands.
+    #[must_use]
+    pub fn reporting(mut self, report: fn(&str)) -> Registry {
+        self.http.report = report;
+        self
+    }
+
     fn url(&self, kind: &str, name: &str) -> Result<Uri, RegistryError> {
         let url = format!("{}{}/{kind}/{name}", self.home, self.reference.repository());
         url.parse().map_err(|_| RegistryError::InvalidResponse {
@@ -140,24 +149,28 @@ impl Registry {
         })
     }
 
-    /// GET from byte `from` on, logging in if the registry requires it.
+    /// Send a request, logging in if the registry requires it.
+    fn send(&self, method: &str, url: &Uri, headers: &[(&str, &str)]) -> Result<Response, RegistryError> {
+        let send = || {
+            let authorization = self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            self.http.follow(method, url, headers, authorization.as_deref())
+        };
+        let response = send()?;
+        if response.status != 401 {
+            return Ok(response);
+        }
+        self.log_in(&response)?;
+        send()
+    }
+
+    /// GET from byte `from` on.
     fn get(&self, url: &Uri, accept: &str, from: u64) -> Result<Response, RegistryError> {
         let range = format!("bytes={from}-");
         let mut headers = vec![("accept", accept)];
         if from > 0 {
             headers.push(("range", &range));
         }
-        let send = || {
-            let authorization = self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            self.http.follow(url, &headers, authorization.as_deref())
-        };
-        let response = send()?;
-        let response = if response.status == 401 {
-            self.log_in(&response)?;
-            send()?
-        } else {
-            response
-        };
+        let response = self.send("GET", url, &headers)?;
         match response.status {
             200 | 206 => Ok(response),
             status => Err(self.refusal(url, status, &error_detail(response))),
@@ -239,8 +252,7 @@ impl Registry {
     }
 
     fn manifest(&self, name: &str) -> Result<Fetched, RegistryError> {
-        let accept = [INDEXES, MANIFESTS].concat().join(", ");
-        let mut reply = self.get(&self.url("manifests", name)?, &accept, 0)?;
+        let mut reply = self.get(&self.url("manifests", name)?, &manifest_types(), 0)?;
         let kind = reply.header("content-type");
         let media_type = kind.map(|kind| kind.split(';').next().unwrap_or(kind).trim().to_owned());
         let host = host_of(&self.home);
@@ -250,6 +262,19 @@ impl Registry {
             return Err(RegistryError::InvalidResponse { host, reason: "the manifest is too large" });
         }
         Ok(Fetched { bytes, media_type })
+    }
+
+    /// The index or manifest that the reference names.
+    pub(crate) fn root_document(&self) -> Result<Fetched, RegistryError> {
+        let Some(digest) = self.reference.digest() else {
+            return self.manifest(self.reference.tag().unwrap_or("latest"));
+        };
+        let fetched = self.manifest(&format!("sha256:{digest}"))?;
+        if digest_of(&fetched.bytes) != *digest {
+            let reason = "the manifest does not match the requested digest";
+            return Err(RegistryError::InvalidResponse { host: host_of(&self.home), reason });
+        }
+        Ok(fetched)
     }
 
     fn open_blob(&self, digest: &str, from: u64) -> Result<Box<dyn Read + Send>, RegistryError> {
@@ -267,20 +292,18 @@ impl Registry {
 }
 
 impl Source for Registry {
-    fn root(&self) -> Result<Root, SourceError> {
-        let fetched = match (self.reference.digest(), self.reference.tag()) {
-            (Some(digest), _) => {
-                let fetched = self.manifest(&format!("sha256:{digest}"))?;
-                if digest_of(&fetched.bytes) != *digest {
-                    let host = host_of(&self.home);
-                    let reason = "the manifest does not match the requested digest";
-                    return Err(RegistryError::InvalidResponse { host, reason }.into());
-                }
-                fetched
-            }
-            (None, tag) => self.manifest(tag.unwrap_or("latest"))?,
+    /// Docker Hub does not count a HEAD as a pull. After any status but 200, the GET reports the cause.
+    fn head(&self) -> Result<Option<Digest>, SourceError> {
+        let (None, Some(tag)) = (self.reference.digest(), self.reference.tag()) else {
+            return Ok(self.reference.digest().cloned());
         };
-        Ok(Root::Document(fetched))
+        let response = self.send("HEAD", &self.url("manifests", tag)?, &[("accept", &manifest_types())])?;
+        let digest = response.header("docker-content-digest").filter(|_| response.status == 200);
+        Ok(digest.and_then(|text| Digest::parse(text.strip_prefix("sha256:")?).ok()))
+    }
+
+    fn root(&self) -> Result<Root, SourceError> {
+        Ok(Root::Document(self.root_document()?))
     }
 
     fn document(&self, descriptor: &Descriptor) -> Result<Fetched, SourceError> {
@@ -299,6 +322,10 @@ impl Source for Registry {
             content: Some(content),
         }))
     }
+}
+
+fn manifest_types() -> String {
+    [INDEXES, MANIFESTS].concat().join(", ")
 }
 
 /// A validated digest, for use in a URL.

@@ -37,7 +37,7 @@ fn cluster_client_serves_an_apps_own_admin() {
     has(&admin("slipway auth:whoami").ok(), &["ann", "role app-admin for ", "one", "two", "; expires 20"]);
     has(&admin("unset SLIPWAY_API_PIN; slipway apps").failed(), &["SLIPWAY_API_PIN must be set"]);
     has(&admin("slipway host status").failed(), &["(hosts_only)"]);
-    has(&admin("slipway deploy -a two 127.0.0.1:1/none").failed(), &["(hosts_only)"]);
+    has(&admin("slipway deploy -a two 127.0.0.1:1/none").failed(), &["(registry_unreachable)"]);
 
     // The link to its database is neither listed nor lost.
     let _ = admin("slipway addons:create heroku-redis -a one").ok();

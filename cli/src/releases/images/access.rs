@@ -1,9 +1,10 @@
-//! The credentials, CAs and proxy for a registry. All of them are the caller's own.
+//! The flags and files that decide how a registry is reached from this machine.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use clap::Args;
+use api::controller::{Registries, RegistryAccess};
+use clap::{Args, ValueEnum};
 use image::Reference;
 use image::registry::{Credentials, Options, PlainHttp, in_file};
 use types::Fault;
@@ -28,17 +29,59 @@ pub(crate) struct Access {
     /// Use HTTP instead of HTTPS; detected automatically for a registry on this machine
     #[arg(long)]
     plain_http: bool,
+    /// Pull in a job of the app, or on this machine; default: where the credentials are
+    #[arg(long, value_name = "SIDE")]
+    via: Option<Puller>,
+}
+
+/// The side that connects to the registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Puller {
+    Cluster,
+    Client,
 }
 
 impl Access {
-    /// The connection options for an image's registry.
-    pub(super) fn options(&self, name: &Reference) -> Result<Options> {
+    /// Whether any flag was given.
+    pub(super) fn is_given(&self) -> bool {
+        self.has_settings() || self.via.is_some()
+    }
+
+    fn has_settings(&self) -> bool {
+        self.username.is_some() || self.ca.is_some() || self.plain_http
+    }
+
+    /// The side that `--via` chooses.
+    pub(super) fn via(&self) -> Result<Option<Puller>> {
+        if self.via == Some(Puller::Cluster) && self.has_settings() {
+            let error =
+                Fault::Validation.error("--username, --ca and --plain-http apply only to a pull on this machine");
+            bail!(error.hint("store them for the cluster with `slipway registry login` or `slipway registry trust`"));
+        }
+        Ok(self.via)
+    }
+
+    /// Whether other tools on this machine have a login or a CA for an image's registry.
+    pub(super) fn is_configured_here(name: &Reference) -> Result<bool> {
+        Ok(stored(name)?.is_some() || !extra_cas(name.registry(), None)?.is_empty())
+    }
+
+    /// The location of an image and the options for a connection from this machine. The cluster's mirror and CAs
+    /// serve a caller without a login of its own.
+    pub(super) fn connection(&self, name: &Reference, registries: &Registries) -> Result<(Reference, Options)> {
         let credentials = match &self.username {
             Some(username) => Some(Credentials::Password { username: username.clone(), password: password()? }),
             None => stored(name)?,
         };
-        let plain_http = if self.plain_http { PlainHttp::Registry } else { PlainHttp::Loopback };
-        Ok(Options { credentials, extra_cas: extra_cas(name.registry(), self.ca.as_deref())?, plain_http })
+        // The cluster's settings must not weaken a connection that carries the caller's own password.
+        let of_cluster =
+            if credentials.is_none() { registries.access(&name.location()).0 } else { RegistryAccess::default() };
+        let location = of_cluster.mirror.as_ref().map_or_else(|| Ok(name.clone()), |mirror| name.at_mirror(mirror))?;
+        let is_plain = self.plain_http || of_cluster.settings.plain_http;
+        let mut extra_cas = extra_cas(location.registry(), self.ca.as_deref())?;
+        extra_cas.extend(of_cluster.settings.ca.bytes());
+        let plain_http = if is_plain { PlainHttp::Registry } else { PlainHttp::Loopback };
+        Ok((location, Options { credentials, extra_cas, plain_http }))
     }
 }
 
@@ -47,7 +90,7 @@ fn variable(names: &[&str]) -> Option<String> {
     names.iter().find_map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
 }
 
-fn password() -> Result<String> {
+pub(super) fn password() -> Result<String> {
     let password = input::value()?;
     if password.is_empty() {
         bail!(Fault::Validation.error("standard input has no password"));
@@ -97,11 +140,16 @@ fn extra_cas(registry: &str, named: Option<&Path>) -> Result<Vec<u8>> {
         }
     }
     if let Some(file) = named {
-        let text = rpc::pem::normalize(&input::bytes(file)?).into_bytes();
-        if !text.windows(11).any(|part| part == b"CERTIFICATE") {
-            bail!(Fault::Validation.error(format!("{} has no PEM certificate", file.display())));
-        }
-        add(file, text);
+        add(file, certificates(file)?.into_bytes());
     }
     Ok(all)
+}
+
+/// The PEM certificates in a file.
+pub(super) fn certificates(file: &Path) -> Result<String> {
+    let text = rpc::pem::normalize(&input::bytes(file)?);
+    if !text.contains("CERTIFICATE") {
+        bail!(Fault::Validation.error(format!("{} has no PEM certificate", file.display())));
+    }
+    Ok(text)
 }

@@ -23,7 +23,7 @@ fn name_that_looks_local_is_not_pulled() {
     let imported = ["shop:1", "acme/billing:7", "localhost/worker:2", "redis:ours", "ghcr.io/acme/web:1"];
     let mut stored = Vec::from(imported.map(|name| artifact(name, ImageOrigin::File)));
     stored.push(artifact("brand-new:1", ImageOrigin::Registry));
-    let check = |text: &str| check_pull(&Reference::parse(text).unwrap(), &stored);
+    let check = |text: &str| check_pull(&Reference::parse(text).unwrap(), &stored, None);
     for text in [
         "nginx",
         "nginx:1.27",
@@ -68,8 +68,7 @@ fn digest_selects_a_manifest_or_its_index_within_one_repository() {
 }
 
 #[test]
-fn written_name_keeps_its_registry() {
-    for (text, written) in [("myapp", "myapp:latest"), ("docker.io/myapp:1", "docker.io/library/myapp:1")] {
-        assert_eq!(Reference::parse(text).unwrap().as_written(), written);
-    }
+fn mirror_keeps_the_repository_and_the_tag() {
+    let mirrored = Reference::parse("node:22").unwrap().at_mirror("hub.example:5000/cache").unwrap();
+    assert_eq!(mirrored.to_string(), "hub.example:5000/cache/library/node:22");
 }

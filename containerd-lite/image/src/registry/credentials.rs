@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use data_encoding::BASE64;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::reference::{HUB, Reference};
 
 /// Credentials for one registry.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credentials {
     /// A user and a password, or a token that is used as one.
     Password {
@@ -26,6 +26,17 @@ pub enum Credentials {
 }
 
 impl Credentials {
+    /// A server's message without the secret, also in the form of basic authentication.
+    pub(crate) fn mask(&self, text: &str) -> String {
+        match self {
+            Credentials::Password { username, password } => {
+                let basic = BASE64.encode(format!("{username}:{password}").as_bytes());
+                text.replace(&basic, "***").replace(password, "***")
+            }
+            Credentials::Identity { token } => text.replace(token, "***"),
+        }
+    }
+
     /// A description for messages, without the secret.
     #[must_use]
     pub fn who(&self) -> String {

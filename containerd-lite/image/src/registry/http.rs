@@ -1,7 +1,8 @@
-//! Requests to a registry: the choice of HTTP or HTTPS, and redirects.
+//! Requests to a registry: the choice of HTTP or HTTPS, redirects, and waits after throttling.
 
 use outbound::{Client, Response, Trust, Uri, form_encode, host_of, is_loopback};
 
+use super::throttle::Throttle;
 use super::{Options, RegistryError, error_detail};
 use crate::limits::REDIRECTS_MAX;
 
@@ -18,18 +19,19 @@ pub enum PlainHttp {
 pub(super) struct Http {
     client: Client,
     plain: PlainHttp,
+    pub(super) report: fn(&str),
 }
 
 impl Http {
     pub(super) fn new(options: &Options) -> Result<Http, RegistryError> {
         let trust = Trust::System { extra: options.extra_cas.clone() };
         let client = Client::new(outbound::Options { trust, ..outbound::Options::default() })?;
-        Ok(Http { client, plain: options.plain_http })
+        Ok(Http { client, plain: options.plain_http, report: |line| log::info!("{line}") })
     }
 
     /// The URL scheme for a registry. One on loopback is probed.
     pub(super) fn scheme(&self, host: &str) -> &'static str {
-        let probe = || self.client.send("GET", &format!("https://{host}/v2/"), &[], &[]);
+        let probe = || self.client.send_until_throttled("GET", &format!("https://{host}/v2/"), &[], &[]);
         let has_no_tls = || is_loopback(host) && matches!(probe(), Err(outbound::Error::NoTls { .. }));
         if self.plain == PlainHttp::Registry || has_no_tls() { "http" } else { "https" }
     }
@@ -47,9 +49,10 @@ impl Http {
         Err(RegistryError::Redirect { host: host_of(from), to, reason })
     }
 
-    /// GET, following redirects. `authorization` is sent to the first origin only.
+    /// GET or HEAD, following redirects. `authorization` is sent to the first origin only.
     pub(super) fn follow(
         &self,
+        method: &str,
         first: &Uri,
         headers: &[(&str, &str)],
         authorization: Option<&str>,
@@ -57,7 +60,8 @@ impl Http {
         let mut url = first.clone();
         for _ in 0..=REDIRECTS_MAX {
             let is_same_origin = (url.scheme(), url.authority()) == (first.scheme(), first.authority());
-            let response = self.get(&url.to_string(), headers, authorization.filter(|_| is_same_origin))?;
+            let response =
+                self.send(method, &url.to_string(), headers, authorization.filter(|_| is_same_origin), &[])?;
             match response.status {
                 301 | 302 | 303 | 307 | 308 => {}
                 // Only the registry itself may request credentials.
@@ -88,19 +92,46 @@ impl Http {
         authorization: Option<&str>,
     ) -> Result<Response, RegistryError> {
         let separator = if url.query().is_some() { '&' } else { '?' };
-        self.get(&format!("{url}{separator}{}", form_encode(query)), &[], authorization)
+        self.send("GET", &format!("{url}{separator}{}", form_encode(query)), &[], authorization, &[])
     }
 
-    fn get(&self, url: &str, headers: &[(&str, &str)], authorization: Option<&str>) -> Result<Response, RegistryError> {
+    /// Send one request, and repeat it while the server throttles it. A throttled request had no effect, so a POST is repeated too.
+    fn send(
+        &self,
+        method: &str,
+        url: &str,
+        headers: &[(&str, &str)],
+        authorization: Option<&str>,
+        body: &[u8],
+    ) -> Result<Response, RegistryError> {
         let mut headers = headers.to_vec();
         headers.extend(authorization.map(|value| ("authorization", value)));
-        Ok(self.client.send("GET", url, &headers, &[])?)
+        let mut throttle = Throttle::default();
+        loop {
+            let response = self.client.send_until_throttled(method, url, &headers, body)?;
+            let status = response.status;
+            let cause = match status {
+                429 => "limits requests",
+                503 => "is unavailable",
+                _ => return Ok(response),
+            };
+            let host = url.parse().as_ref().map(host_of).unwrap_or_default();
+            let requested = response.retry_after();
+            let Some(wait) = throttle.next(requested) else {
+                let demand = requested.map(|wait| format!(" and demands a wait of {} s", wait.as_secs()));
+                let detail = demand.unwrap_or_default() + &error_detail(response);
+                return Err(RegistryError::Status { host, status, detail });
+            };
+            drop(response);
+            (self.report)(&format!("{host} {cause} (status {status}): waiting {:.0} s", wait.as_secs_f64()));
+            os::clock::pause(wait);
+        }
     }
 
     /// POST a form.
     pub(super) fn post(&self, url: &Uri, form: &[(&str, &str)]) -> Result<Response, RegistryError> {
         let headers = [("content-type", "application/x-www-form-urlencoded")];
-        Ok(self.client.send("POST", &url.to_string(), &headers, form_encode(form).as_bytes())?)
+        self.send("POST", &url.to_string(), &headers, None, form_encode(form).as_bytes())
     }
 }
 

@@ -5,5 +5,7 @@ mod bed;
 mod fuzz;
 mod layouts;
 mod log_in;
+mod mock;
 mod pull;
 mod token;
+mod transfers;
