@@ -9,7 +9,9 @@ pub mod one_down_one_up;
 mod phase;
 mod reason;
 mod rehearsal;
+mod report;
 mod roll;
+mod target;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -26,7 +28,9 @@ use crate::barrier::Pace;
 pub use machine::Deployer;
 pub use reason::{Reason, Waiting};
 pub use rehearsal::{Stage, rehearse};
+pub use report::Report;
 pub use roll::{Plan, plan, plan_back};
+pub use target::{exclusive_types, target_counts};
 
 /// Jobs per process type.
 pub type Counts = BTreeMap<ProcessType, u32>;
@@ -48,6 +52,8 @@ pub struct Order {
     pub canary: Vec<Trial>,
     /// Process types whose requests can be split between the releases.
     pub shared: BTreeSet<ProcessType>,
+    /// Process types whose outgoing jobs must have exited before any incoming job starts, whatever the strategy.
+    pub exclusive: BTreeSet<ProcessType>,
     /// Timeout for a job's first successful health check.
     pub start_timeout: Duration,
     /// The old release's counts before the deployment, which a rollback restores.

@@ -20,7 +20,7 @@ use types::{ApiError, AppId, ArtifactId, Code, DeploymentId, ReleaseId};
 
 use crate::operations::deployments::queue::{self, Queue};
 use crate::operations::deployments::{self, DeployRequest};
-use crate::operations::releases::{check_services, check_size};
+use crate::operations::releases::{check_services, check_size, default_init};
 use crate::operations::{self, garbage, images};
 use crate::records::apps::services;
 use crate::records::change::{Change, json, now_text};
@@ -42,6 +42,24 @@ pub(crate) struct Draft {
 
 /// Validate a request and build the release; nothing is written.
 pub(crate) fn draft(controller: &Controller, call: &Call, new: &NewRelease, id: &ReleaseId) -> Result<Draft, ApiError> {
+    draft_from(controller, call, new, id, Origin::Client)
+}
+
+/// The source of a new release.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Client,
+    /// An exported app, which must run as it did.
+    Import,
+}
+
+fn draft_from(
+    controller: &Controller,
+    call: &Call,
+    new: &NewRelease,
+    id: &ReleaseId,
+    origin: Origin,
+) -> Result<Draft, ApiError> {
     let app = controller.app(&new.app_id)?.value;
     permissions::check(call.by(), Role::AppDeploy, &app, &new.app_id)?;
     let queue = queue::of(controller, &app)?;
@@ -68,7 +86,18 @@ pub(crate) fn draft(controller: &Controller, call: &Call, new: &NewRelease, id: 
     operations::container::check(controller, call.by(), &app, &mut release, before.as_ref())?;
     let artifacts = controller.artifacts(&release)?;
     flynn::leave_port_out(&mut release, &artifacts);
-    complete(controller, &app, new, &mut release)?;
+    let source = complete(controller, &app, new, &mut release)?;
+    match origin {
+        Origin::Client => default_init(&app, &mut release, &artifacts, source.as_ref().or(before.as_ref())),
+        // An import brings the counts that the app had.
+        Origin::Import if !artifacts.is_empty() => {
+            release.processes.values_mut().for_each(|spec| spec.initial_count = None)
+        }
+        Origin::Import => {}
+    }
+    if !new.deploy && !new.how.scale.is_empty() {
+        return Err(ApiError::invalid("scale", "needs deploy: counts belong to a deployment"));
+    }
     validate::release(&release)?;
     images::check_release(&release, &artifacts)?;
     check_services(&app, &release)?;
@@ -98,6 +127,15 @@ fn files(new: &NewRelease, before: Option<&Release>) -> Map {
 }
 
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRelease) -> Result<Release, ApiError> {
+    create_from(controller, call, new, Origin::Client)
+}
+
+/// Create the release of an imported app.
+pub(crate) fn import(controller: &Controller, call: &Call, new: &NewRelease) -> Result<Release, ApiError> {
+    create_from(controller, call, new, Origin::Import)
+}
+
+fn create_from(controller: &Controller, call: &Call, new: &NewRelease, origin: Origin) -> Result<Release, ApiError> {
     if new.app_id.is_empty() {
         return Err(ApiError::invalid("app_id", "is required: the name or id of the app"));
     }
@@ -111,7 +149,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRelease) -> 
             let same = row.value.app_id == app.id;
             return if same { Ok((Change::new(), (app, row.value))) } else { Err(id_taken("release", &row.id)) };
         }
-        let Draft { app, change, release, made_from } = draft(controller, call, new, &id)?;
+        let Draft { app, change, release, made_from } = draft_from(controller, call, new, &id, origin)?;
         if !new.deploy {
             return Ok((change, (app, release)));
         }
@@ -124,9 +162,14 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRelease) -> 
     secrets::shown(controller, call, &app, release)
 }
 
-/// Restore the fields that a client dropped when it sent back a release, and describe its changes.
-fn complete(controller: &Controller, app: &App, new: &NewRelease, release: &mut Release) -> Result<(), ApiError> {
-    let Some(read_at) = new.created_at.as_deref() else { return Ok(()) };
+/// Restore the fields that a client dropped when it sent back a release, and describe its changes. Returns the release that it read.
+fn complete(
+    controller: &Controller,
+    app: &App,
+    new: &NewRelease,
+    release: &mut Release,
+) -> Result<Option<Release>, ApiError> {
+    let Some(read_at) = new.created_at.as_deref() else { return Ok(None) };
     let read =
         releases::of_app(&controller.store, app)?.into_iter().find(|known| flynn::is_source(known, Some(read_at)));
     for (process_type, known) in read.iter().flat_map(|read| &read.processes) {
@@ -135,10 +178,10 @@ fn complete(controller: &Controller, app: &App, new: &NewRelease, release: &mut 
         }
     }
     if release.description.is_empty() {
-        let read = read.map(|read| secrets::open(controller, read)).transpose()?;
+        let read = read.clone().map(|read| secrets::open(controller, read)).transpose()?;
         release.description = flynn::describe(read.as_ref(), release);
     }
-    Ok(())
+    Ok(read)
 }
 
 /// Reject a release that is based on another than the current one, since it would undo a later change.

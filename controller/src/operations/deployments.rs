@@ -1,5 +1,6 @@
 //! Creates, reads, pauses and aborts deployment records. The deployer executes them.
 
+mod goal;
 pub(crate) mod queue;
 pub(crate) mod wake;
 
@@ -104,7 +105,7 @@ fn first_step(
     if deployment.progress.command.is_some() {
         return Ok(change);
     }
-    let order = deployments::order(app, deployment, release);
+    let order = deployments::order(app, deployment, release, &controller.artifacts(release)?);
     let old = Side { wanted: deployment.old_processes.clone(), ..Side::default() };
     let before = Observed { old, ..Observed::default() };
     let Plan::Set { old, new } = core_plan(&order, &before) else { return Ok(change) };
@@ -159,7 +160,7 @@ fn command(
     id: &DeploymentId,
 ) -> Result<Option<ReleaseCommand>, ApiError> {
     let has_one = release.processes.keys().any(|one| one.as_str() == COMMAND_TYPE);
-    if !has_one || app.release.as_ref() == Some(&release.id) {
+    if !has_one || release.artifacts.is_empty() || app.release.as_ref() == Some(&release.id) {
         return Ok(None);
     }
     let brought = |one: &Deployment| one.new_release == release.id && one.status == DeploymentStatus::Complete;
@@ -196,13 +197,13 @@ fn plan(
         deploy_batch_size: batch_size(app, &rollout),
         deploy_timeout,
         rollout,
-        progress: Progress::default(),
+        progress: Progress { scale: how.scale.clone(), ..Progress::default() },
         error: None,
         created_by: asked.by.to_owned(),
         created_at: Some(now_text()),
         finished_at: None,
     };
-    deployments::count(controller, app, release, &mut deployment)?;
+    goal::set(controller, app, release, &mut deployment)?;
     Ok(deployment)
 }
 

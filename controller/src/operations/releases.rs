@@ -4,7 +4,7 @@ use api::controller::HowToDeploy;
 use api::objects::RELEASES;
 use controller_core::limits::RELEASE_BYTES_MAX;
 use controller_core::validate;
-use types::app::{App, Deployment, Map, Release};
+use types::app::{App, Artifact, ArtifactKind, Deployment, Map, Release};
 use types::{ApiError, Code, DeploymentId, ReleaseId};
 
 use crate::operations::deployments::{self, DeployRequest};
@@ -45,6 +45,22 @@ pub(crate) fn deploy_env(
     let id = DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id");
     let asked = DeployRequest { how: &HowToDeploy::default(), by, made_from: None };
     deployments::begin(controller, releases::add(change, &release), app.clone(), &release, id, asked)
+}
+
+/// Let a newly deployed image run without an init. A release with the image of `base`, the release that it was made from, runs as
+/// that one does.
+pub(crate) fn default_init(app: &App, release: &mut Release, artifacts: &[Artifact], base: Option<&Release>) {
+    let is_image = artifacts.first().is_some_and(|artifact| artifact.kind == ArtifactKind::Image);
+    if !is_image || app.is_system() || app.datastore().is_some() {
+        return;
+    }
+    let same = base.filter(|base| base.artifacts.first() == release.artifacts.first());
+    let is_old = same.is_some_and(|base| base.processes.values().any(|spec| spec.init.is_none()));
+    for (kind, spec) in &mut release.processes {
+        // Older clients drop the field.
+        let known = same.and_then(|base| base.processes.get(kind)).map(|known| known.init);
+        spec.init = spec.init.or(known.unwrap_or((!is_old).then_some(false)));
+    }
 }
 
 /// Reject a release that exceeds one store transaction, which would otherwise fail in the middle of a deployment.
@@ -93,7 +109,7 @@ pub(crate) fn check_services(app: &App, release: &Release) -> Result<(), ApiErro
 
 fn port_is_set(field: &str) -> ApiError {
     ApiError::invalid(field, "is set by the platform: the router sends requests to the port that it gives out")
-        .hint("listen on $PORT, and leave it out of the environment (slipway env unset PORT)")
+        .hint("leave PORT out of the environment, and listen on $PORT; to choose its value: `slipway port set web NUMBER --primary`")
 }
 
 /// Remove a release as a part of a change. Its row among the app's numbers stays, so that the number does not name

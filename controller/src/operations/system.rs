@@ -205,7 +205,7 @@ fn roll(
         new_release: release.id.clone(),
         strategy: app.strategy,
         status: DeploymentStatus::Pending,
-        processes: deployments::target(Some(&old), &counts, release),
+        processes: controller_core::deployment::target_counts(Some(&old), &counts, release),
         tags: flynn::tags(app, release),
         old_processes: counts.clone(),
         deploy_batch_size: 1,

@@ -6,10 +6,10 @@ use std::time::Duration;
 use api::controller::Job;
 use api::discovery::SHARES;
 use api::objects::{APP_DEPLOYMENTS, DEPLOYMENTS, FORMATIONS};
-use controller_core::deployment::{Counts, Order};
+use controller_core::deployment::{Order, target_counts};
 use serde::Serialize;
 use store_client::{Repeat, StoreClient, Txn};
-use types::app::{App, Deployment, Event, Release};
+use types::app::{App, Artifact, Deployment, Event, Release};
 use types::job::{CheckKind, HealthCheck};
 use types::{ApiError, AppId, DeploymentId, ProcessType, ReleaseId, ServiceName};
 
@@ -108,26 +108,14 @@ pub(crate) fn count(
     };
     deployment.old_release = old.as_ref().map(|release| release.id.clone());
     deployment.old_processes = formation.map(|row| row.value.processes).unwrap_or_default();
-    deployment.processes = target(old.as_ref(), &deployment.old_processes, release);
+    deployment.processes = target_counts(old.as_ref(), &deployment.old_processes, release);
     Ok(())
 }
 
-/// The counts stay as they are for the process types that the new release has. The first release that can run
-/// anything gets one web job.
-pub(crate) fn target(old: Option<&Release>, counts: &Counts, release: &Release) -> BTreeMap<ProcessType, u32> {
-    let first = old.is_none_or(|old| old.processes.is_empty());
-    if first && counts.values().all(|count| *count == 0) {
-        let web = release.processes.keys().find(|one| one.as_str() == "web");
-        return web.map(|one| (one.clone(), 1)).into_iter().collect();
-    }
-    let known = |one: &&ProcessType| release.processes.contains_key(*one);
-    counts.keys().filter(known).map(|one| (one.clone(), counts[one])).collect()
-}
-
 /// The input of a deployment's state machine.
-pub(crate) fn order(app: &App, deployment: &Deployment, release: &Release) -> Order {
+pub(crate) fn order(app: &App, deployment: &Deployment, release: &Release, artifacts: &[Artifact]) -> Order {
     let rollout = &deployment.rollout;
-    let start_timeout = template::start_timeout(release);
+    let start_timeout = template::start_timeout(release, artifacts);
     // A job that was given more than the default time to start must not run into the deployment's timeout first.
     let usual = Duration::from_millis(HealthCheck::new(CheckKind::Tcp).start_timeout_ms);
     let least = if start_timeout > usual && app.datastore().is_none() { start_timeout + usual } else { Duration::ZERO };
@@ -139,6 +127,7 @@ pub(crate) fn order(app: &App, deployment: &Deployment, release: &Release) -> Or
         settle: Duration::from_secs(rollout.settle_s.into()),
         canary: rollout.canary.clone(),
         shared: shared(app, release).into_keys().collect(),
+        exclusive: deployment.progress.exclusive.clone(),
         start_timeout,
         original: deployment.old_processes.clone(),
         target: deployment.processes.clone(),

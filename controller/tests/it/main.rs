@@ -29,6 +29,7 @@ mod rollouts;
 mod routes;
 mod scaling;
 mod secrets;
+mod settings;
 mod sleeps;
 mod system;
 mod trash;

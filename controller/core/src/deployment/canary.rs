@@ -16,7 +16,9 @@ use crate::barrier::Overlap;
 /// Returns the new jobs needed to serve `percent` of the requests.
 #[must_use]
 pub fn jobs(order: &Order, percent: u8) -> Counts {
-    let is_shared = |one: &ProcessType| order.shared.contains(one) && count(&order.original, one) > 0;
+    let is_shared = |one: &ProcessType| {
+        order.shared.contains(one) && !order.exclusive.contains(one) && count(&order.original, one) > 0
+    };
     let part = |count: u32| u32::try_from((u64::from(count) * u64::from(percent)).div_ceil(100)).unwrap_or(count);
     let shared = order.target.iter().filter(|(one, count)| **count > 0 && is_shared(one));
     shared.map(|(one, count)| (one.clone(), part(*count).max(1))).collect()

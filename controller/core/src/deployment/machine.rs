@@ -170,7 +170,9 @@ impl Deployer {
         let retires = match next {
             Plan::Set { old, .. } => observed.old.wanted.iter().any(|(one, count)| old.get(one) < Some(count)),
             // The last new job came after the last old one went.
-            Plan::Done | Plan::LetGo(_) => self.order.pace().overlap == Overlap::Forbidden,
+            Plan::Done | Plan::LetGo(_) => {
+                self.order.pace().overlap == Overlap::Forbidden || !self.order.exclusive.is_empty()
+            }
             _ => false,
         };
         let comes = observed.new.wanted.values().any(|count| *count > 0);
@@ -197,7 +199,7 @@ impl Deployer {
             Plan::LetGo(waiting) if self.waits_for_routers(now, observed, &waiting, effects) => {}
             // Old and new jobs must never overlap, however long the last one takes to exit: its host kills it after the grace
             // period.
-            Plan::Wait(waiting @ Waiting::Down { .. }) if self.order.pace().overlap == Overlap::Forbidden => {
+            Plan::Wait(waiting) if self.prevents_overlap(&waiting) => {
                 self.wait(waiting, effects);
             }
             Plan::Wait(waiting) if observed.step < timeout => {
@@ -219,6 +221,11 @@ impl Deployer {
                 effects.push(Effect::Fail(reason));
             }
         }
+    }
+
+    fn prevents_overlap(&self, waiting: &Waiting) -> bool {
+        let Waiting::Down { process_type, .. } = waiting else { return false };
+        self.order.pace().overlap == Overlap::Forbidden || self.order.exclusive.contains(process_type)
     }
 
     /// Whether to keep waiting for routers to drain jobs. A stuck router must not block the deployment.

@@ -5,6 +5,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use types::ProcessType;
+
 use super::{Counts, Deployer, Effect, Observed, Order};
 use crate::barrier::Types;
 
@@ -36,6 +38,11 @@ fn step(order: &Order, observed: &Observed, old: &Counts, new: &Counts) -> Strin
     if observed.share.is_some() || (order.pace().types == Types::Together && grows) {
         let counts: Vec<String> = new.iter().map(|(one, count)| format!("{one}={count}")).collect();
         return format!("start {}", counts.join(" "));
+    }
+    let stopped = order.exclusive.iter().filter(|one| observed.old.wanted(one) > 0 && !old.contains_key(*one));
+    let stopped = Vec::from_iter(stopped.map(ProcessType::as_str));
+    if !stopped.is_empty() {
+        return format!("stop {}", stopped.join(" "));
     }
     if order.pace().types == Types::Together {
         return "stop the old jobs".to_owned();

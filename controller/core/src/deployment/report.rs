@@ -148,6 +148,11 @@ impl Report<'_> {
             (Some(Fault::CommandNotFound | Fault::CommandNotExecutable), _) => Vec::from([format!(
                 "{kind} runs {command}; to run another program: `{again} --entrypoint PROGRAM -- ARGS`"
             )]),
+            (Some(Fault::LayerFailed), _) => {
+                return Vec::from([format!(
+                    "`slipway host log` on the job's host shows the cause; to try again: `{retry}`"
+                )]);
+            }
             (Some(Fault::Crashed) | None, Some(DownReason::Exited { .. })) => Vec::from([
                 format!("{kind} runs {command}; to give it other arguments: `{again} -- ARGS`"),
                 format!("to set a variable that it needs: `{again} --env NAME=VALUE`"),

@@ -52,8 +52,14 @@ pub fn plan(order: &Order, observed: &Observed) -> Plan {
     if let Some(next) = canary::plan(order, observed) {
         return next;
     }
+    match vacate(&order.exclusive, &observed.old, &observed.new) {
+        Next::Set { leaving, coming } => return Plan::Set { old: leaving, new: coming },
+        Next::Wait(waiting) => return Plan::Wait(waiting),
+        Next::Done => {}
+    }
     let move_ = Move {
         pace: order.pace(),
+        exclusive: &order.exclusive,
         before: &order.original,
         after: &order.target,
         leaving: &observed.old,
@@ -70,6 +76,12 @@ pub fn plan(order: &Order, observed: &Observed) -> Plan {
 #[must_use]
 pub fn plan_back(order: &Order, observed: &Observed) -> Plan {
     let mut pace = order.pace();
+    let exclusive = &order.exclusive;
+    match vacate(exclusive, &observed.new, &observed.old) {
+        Next::Set { leaving, coming } => return Plan::Set { old: coming, new: leaving },
+        Next::Wait(waiting) => return Plan::Wait(waiting),
+        Next::Done => {}
+    }
     if pace.overlap == Overlap::Allowed {
         // A rollback is urgent: use the largest steps that the strategy's bounds allow.
         pace = Pace { batch: u32::MAX, types: Types::Together, ..pace };
@@ -81,8 +93,14 @@ pub fn plan_back(order: &Order, observed: &Observed) -> Plan {
             return Plan::Set { old: order.original.clone(), new: Counts::new() };
         }
     }
-    let move_ =
-        Move { pace, before: &order.target, after: &order.original, leaving: &observed.new, coming: &observed.old };
+    let move_ = Move {
+        pace,
+        exclusive,
+        before: &order.target,
+        after: &order.original,
+        leaving: &observed.new,
+        coming: &observed.old,
+    };
     match move_.next() {
         Next::Set { leaving, coming } => Plan::Set { old: coming, new: leaving },
         Next::Wait(waiting) => Plan::Wait(waiting),
@@ -128,9 +146,28 @@ enum Next {
     Done,
 }
 
+/// Stops the outgoing jobs of the exclusive process types, and waits until they have exited.
+fn vacate(exclusive: &BTreeSet<ProcessType>, leaving: &Side, coming: &Side) -> Next {
+    if exclusive.iter().any(|one| leaving.wanted(one) > 0) {
+        let others = leaving.wanted.iter().filter(|(one, _)| !exclusive.contains(*one));
+        let leaving = others.map(|(one, count)| (one.clone(), *count)).collect();
+        return Next::Set { leaving, coming: coming.wanted.clone() };
+    }
+    for one in exclusive {
+        // After an abort, a job of the incoming side may still be stopping.
+        let surplus = coming.seen(one).present().saturating_sub(coming.expected(one));
+        let left = leaving.seen(one).present() + surplus;
+        if left > 0 {
+            return Next::Wait(Waiting::Down { process_type: one.clone(), left, wanted: 0 });
+        }
+    }
+    Next::Done
+}
+
 /// A move of jobs from a side that leaves to a side that comes.
 struct Move<'a> {
     pace: Pace,
+    exclusive: &'a BTreeSet<ProcessType>,
     before: &'a Counts,
     after: &'a Counts,
     leaving: &'a Side,
@@ -141,8 +178,11 @@ impl Move<'_> {
     fn next(&self) -> Next {
         let sides = [self.before, self.after, &self.leaving.wanted, &self.coming.wanted];
         let all: BTreeSet<&ProcessType> = sides.iter().flat_map(|counts| counts.keys()).collect();
+        let mut all = Vec::from_iter(all);
+        // The exclusive types are down, and the others may need them to start.
+        all.sort_by_key(|one| !self.exclusive.contains(*one));
         let groups: Vec<Vec<&ProcessType>> = match self.pace.types {
-            Types::Together => [all.into_iter().collect()].into(),
+            Types::Together => [all].into(),
             Types::OneAfterAnother => all.into_iter().map(|one| [one].into()).collect(),
         };
         for group in groups {

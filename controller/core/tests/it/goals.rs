@@ -152,7 +152,7 @@ fn sim_volume_never_has_two_jobs() {
     let mut outcomes = BTreeSet::new();
     testkit::sweep("sim_volume_never_has_two_jobs", |seed| {
         outcomes.insert(deploy_with_volume(seed, kinds("db store"))?);
-        Ok(())
+        Ok::<(), String>(())
     });
     assert!(outcomes.len() == 2 || std::env::var("SIM_SEED").is_ok(), "some must complete, and some must fail");
     let is_caught = |seed| deploy_with_volume(seed, BTreeSet::new()).is_err_and(|why| why.contains("two jobs"));

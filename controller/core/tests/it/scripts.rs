@@ -128,6 +128,7 @@ impl Session {
             settle: Duration::from_secs(u64::from(option("settle", 0))),
             canary: trials(options),
             shared: ["web".parse().unwrap()].into(),
+            ..Order::default()
         };
         let hosts = |key: &str| counts(options.iter().find_map(|text| text.strip_prefix(key)).unwrap_or("-"));
         let hosts = [(Which::Old, hosts("old-hosts=")), (Which::New, hosts("new-hosts="))];

@@ -34,7 +34,7 @@ pub(crate) fn set_for(
             && records::formations::service_of(app, &release, &kind).is_none()
         {
             let error = ApiError::new(Code::Validation, format!("{kind} of {} receives no requests", app.name));
-            return Err(error.hint("scale it by CPU usage: slipway autoscale set TYPE --cpu 70"));
+            return Err(error.hint("scale it by CPU usage: slipway autoscale set TYPE --max 5 --cpu 70"));
         }
         app.autoscale.insert(kind, *rule);
         Ok(())

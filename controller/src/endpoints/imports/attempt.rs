@@ -109,7 +109,7 @@ impl<'a> Attempt<'a> {
         for service in new.processes.values_mut().filter_map(|spec| spec.service.as_mut()) {
             *service = self.prefixes.service(service)?;
         }
-        let release = releases::create(self.controller, &self.call, &new)?;
+        let release = releases::import(self.controller, &self.call, &new)?;
         self.heartbeat()?;
         Ok(release.id)
     }

@@ -27,7 +27,7 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Shown>, A
 }
 
 fn find(controller: &Controller, app: &App, name: &str) -> Result<Row<Task>, ApiError> {
-    let missing = || ApiError::not_found("task", name).hint(format!("slipway task --app {} lists them", app.name));
+    let missing = || ApiError::not_found("task", name).hint(format!("`slipway task --app {}` lists them", app.name));
     // What is no name names no task.
     let name = TaskName::parse(name).map_err(|_| missing())?;
     TASKS.get(&controller.store, &[app.id.as_str(), name.as_str()])?.ok_or_else(missing)

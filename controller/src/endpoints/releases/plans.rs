@@ -41,7 +41,7 @@ pub(crate) fn plan(controller: &Controller, call: &Call, new: &NewPlan) -> Resul
     let how = new.release.as_ref().map_or_else(HowToDeploy::default, |new| new.how.clone());
     let asked = DeployRequest { how: &how, by: &call.by().name, made_from: None };
     let deployment = deployments::planned(controller, &app, &release, id, &asked)?;
-    let steps = rehearse(&records::deployments::order(&app, &deployment, &release));
+    let steps = rehearse(&records::deployments::order(&app, &deployment, &release, &controller.artifacts(&release)?));
     let old = current.map(|current| secrets::open(controller, current)).transpose()?;
     Ok(Plan {
         changes: between(old.as_ref(), &secrets::open(controller, release)?, Values::Hidden),

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 
 use api::cell::{self, ENDED, LEADERS, ONEOFFS};
-use api::discovery::SHARES;
+use api::discovery::{SHARES, WANTED};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, DEPLOYMENTS, RELEASES};
-use controller_core::deployment::Counts;
+use controller_core::deployment::{Counts, Report};
 use store_client::table::Row;
 use types::app::{App, Artifact, Deployment, DeploymentStatus, Release, Share, Strategy};
 use types::cell::{OneOff, OneOffState};
@@ -23,6 +23,9 @@ use crate::records::jobs::{tasks, template};
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{flynn, formations};
+
+/// The id of an app's row of wanted services while a deployment has stopped their jobs.
+const WANTED_ID: &str = "deployment";
 
 /// Reject writes by a controller that is no longer the leader.
 pub(super) fn still_leads(controller: &Controller, term: u64) -> Result<(), ApiError> {
@@ -88,6 +91,13 @@ impl Subject {
         let new = whole(&record.new_release)?;
         let old = record.old_release.as_ref().map(&mut whole).transpose()?;
         Ok(Subject { app, new, old, rows })
+    }
+
+    /// The input of a deployment's notes and advice.
+    pub(super) fn report<'a>(&'a self, deployment: &'a Deployment) -> Report<'a> {
+        let (new, artifacts) = &self.new;
+        let image = artifacts.iter().find_map(|artifact| artifact.image.as_ref());
+        Report { app: &self.app.name, deployment, old: self.old.as_ref().map(|(old, _)| old), new, image }
     }
 }
 
@@ -165,10 +175,21 @@ impl Act<'_> {
                 }
                 change = formations::put_spec(&self.controller.store, change, &subject.app, release, counts, &spec)?;
             }
-            Ok(change)
+            Ok(self.hold_requests(change))
         })?;
         log::info!(deployment:% = after.id, old:? = counts.0, new:? = counts.1; "formations set");
         Ok((after, revision))
+    }
+
+    /// Let routers hold the requests of exclusive process types, which have no job for a moment.
+    fn hold_requests(&self, change: Change) -> Change {
+        let Deployment { app, progress, processes, .. } = self.before;
+        if progress.exclusive.is_empty() {
+            return change;
+        }
+        let mut services = shared(&self.subject.app, &self.subject.new.0);
+        services.retain(|kind, _| progress.exclusive.contains(kind) && processes.get(kind) > Some(&0));
+        change.with(|txn| WANTED.put_in(txn, &[app.as_str(), WANTED_ID], &services.into_values().collect()))
     }
 
     /// Have a part of the new requests go to the new release, or let all its jobs be alike.
@@ -259,7 +280,11 @@ impl Act<'_> {
 
     /// All jobs are alike again, and the next deployment may begin.
     fn clear(&self, change: Change) -> Change {
-        let change = change.with(|txn| txn.delete(&ACTIVE_DEPLOYMENTS.key(&[self.before.app.as_str()])));
+        let app = self.before.app.as_str();
+        let mut change = change.with(|txn| txn.delete(&ACTIVE_DEPLOYMENTS.key(&[app])));
+        if !self.before.progress.exclusive.is_empty() {
+            change = change.with(|txn| txn.delete(&WANTED.key(&[app, WANTED_ID])));
+        }
         let shares = self.before.progress.share.is_some();
         if shares { unshare(change, self.services()) } else { change }
     }

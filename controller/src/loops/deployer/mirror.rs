@@ -310,6 +310,13 @@ impl Mirror {
         found.into_iter().map(|(_, failure)| failure).collect()
     }
 
+    /// The ports that hosts chose for the process types of the new release.
+    pub(super) fn chosen_ports<'a>(&'a self, record: &'a Deployment) -> BTreeMap<&'a ProcessType, u16> {
+        let claims = self.claims_of(&record.app, &record.new_release);
+        let port = |id: &str| self.status.get(id).filter(|row| row.value.state == JobState::Up)?.value.chosen_port;
+        claims.filter_map(|(id, claim)| Some((&claim.value.spec.process_type, port(id)?))).collect()
+    }
+
     /// A job of the new release that says most about it: one that is not up.
     pub(super) fn any_job(&self, record: &Deployment) -> Option<JobId> {
         let failed = self.failures(record, 0).pop().map(|failure| failure.job);

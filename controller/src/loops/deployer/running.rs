@@ -66,7 +66,7 @@ impl Running {
     pub(super) fn load(controller: &Controller, active: &Row<DeploymentId>) -> Result<Running, ApiError> {
         let record = controller.deployment(active.value.as_str())?.value;
         let subject = execute::Subject::load(controller, &record)?;
-        let order = deployments::order(&subject.app, &record, &subject.new.0);
+        let order = deployments::order(&subject.app, &record, &subject.new.0, &subject.new.1);
         let machine = match record.status {
             DeploymentStatus::RollingBack => Moves::going_back(order, record.error.clone().unwrap_or_default()),
             _ => Moves::new(order),
@@ -216,7 +216,7 @@ impl Running {
                 self.words = job.map_or(LogTail::None, |job| log_tail::ask(context, &after, job));
                 after
             }
-            Effect::Finish => act.finish(after)?,
+            Effect::Finish => act.finish(self.with_chosen_ports(context, after))?,
             Effect::Fail(_) if self.words.awaited().is_some() => {
                 // Who hears that it failed is to read why. Its machine comes to the same end again.
                 self.retry_at = self.words.awaited();
@@ -232,10 +232,20 @@ impl Running {
         Ok(())
     }
 
+    fn with_chosen_ports(&self, context: &Context<'_>, mut after: Deployment) -> Deployment {
+        let report = self.subject.report(&self.record);
+        let ports = context.mirror.chosen_ports(&self.record);
+        after.progress.notes.extend(ports.into_iter().map(|(kind, port)| report.chosen_port(kind, port)));
+        after
+    }
+
     /// The record as it is when another step begins.
     fn stepped(&self, observed: &Observed, effect: &Effect) -> Deployment {
         let mut after = self.record.clone();
         let progress = &mut after.progress;
+        if let Effect::Rollback(reason) = effect {
+            progress.advice = self.subject.report(&self.record).advice(reason);
+        }
         (progress.step_ms, progress.all_ms, progress.waiting) = (0, millis(observed.all), None);
         if let (Some(command), Command::Over) = (&mut progress.command, &observed.command) {
             // Its job's record does not stay for ever.

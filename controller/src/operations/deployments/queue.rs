@@ -6,9 +6,9 @@ use store_client::table::Row;
 use types::app::{App, Deployment, DeploymentStatus};
 use types::{ApiError, Code, DeploymentId, Fault, ReleaseId};
 
-use super::{start, turn_back};
+use super::{goal, start, turn_back};
 use crate::records::change::{Change, now_text};
-use crate::records::deployments::{self, tell};
+use crate::records::deployments::tell;
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 
@@ -120,7 +120,7 @@ pub(crate) fn advance(controller: &Controller, row: &Row<DeploymentId>) -> Resul
         ));
     }
     let begun = controller.release(deployment.new_release.as_str()).and_then(|release| {
-        deployments::count(controller, &app, &release.value, &mut deployment)?;
+        goal::set(controller, &app, &release.value, &mut deployment)?;
         start(controller, change.clone(), app, &release.value, deployment.clone())
     });
     match begun {

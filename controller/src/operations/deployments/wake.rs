@@ -25,6 +25,10 @@ pub(crate) fn wake(controller: &Controller, app: &App, kind: &ProcessType, count
         if old.id == new.id || !old.processes.contains_key(kind) || counts.get(kind).is_some_and(|now| *now > 0) {
             return Ok((Change::new(), true));
         }
+        if deployment.progress.exclusive.contains(kind) && deployment.old_processes.get(kind) > Some(&0) {
+            // The deployment has stopped it, and starts it again when its volume is free.
+            return Ok((Change::new(), true));
+        }
         counts.insert(kind.clone(), count);
         deployment.old_processes.insert(kind.clone(), count);
         if new.processes.contains_key(kind) {

@@ -372,8 +372,13 @@ pub(crate) fn service(app: &App, process_type: &ProcessType, spec: &ProcessSpec)
 }
 
 /// How long the slowest process type of a release may take to answer its health check for the first time.
-pub(crate) fn start_timeout(release: &Release) -> Duration {
-    let checks = release.processes.values().flat_map(|spec| &spec.ports).filter_map(|port| port.check.as_ref());
-    let longest = checks.map(|check| check.start_timeout_ms).max();
+pub(crate) fn start_timeout(release: &Release, artifacts: &[Artifact]) -> Duration {
+    let of_process = |(process_type, spec): (&ProcessType, &ProcessSpec)| {
+        let has_port = is_web(process_type) || !spec.ports.is_empty() || spec.service.is_some();
+        let check = image_run::check(image(artifacts), spec, has_port);
+        let of_ports = spec.ports.iter().filter_map(|port| port.check.as_ref());
+        of_ports.chain(&check).map(|check| check.start_timeout_ms).max()
+    };
+    let longest = release.processes.iter().filter_map(of_process).max();
     Duration::from_millis(longest.unwrap_or_else(|| HealthCheck::new(CheckKind::Tcp).start_timeout_ms))
 }
