@@ -383,8 +383,9 @@ fn cgroup_steps(spec: &Spec, facts: &Facts<'_>, target: PathBuf, attributes: u64
                 mounts.push(mount);
                 let together = host.v1.iter().filter(|(_, other)| *other == mount);
                 let names = Vec::from_iter(together.map(|(controller, _)| controller.name().to_owned()));
-                // The container has no group of its own there, and must not see those of others.
-                masks.extend((controller == Controller::Cpuset).then(|| Step::MaskPath(target.join(names.join(",")))));
+                // The container may have no group of its own in those two, and must not see the groups of others.
+                let is_masked = matches!(controller, Controller::Cpuacct | Controller::Cpuset);
+                masks.extend(is_masked.then(|| Step::MaskPath(target.join(names.join(",")))));
                 hierarchies.push(names);
             }
         }

@@ -40,7 +40,8 @@ fn root_program_can_read_its_own_limit() {
     let bed = Bed::new("rt-view");
     let script = "cat /sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max 2>/dev/null; \
         (echo 1 > /sys/fs/cgroup/memory/memory.limit_in_bytes) 2>/dev/null && echo wrote; \
-        (echo 1 > /sys/fs/cgroup/memory.max) 2>/dev/null && echo wrote; grep -c slipway /proc/self/cgroup";
+        (echo 1 > /sys/fs/cgroup/memory.max) 2>/dev/null && echo wrote; \
+        find /sys/fs/cgroup -mindepth 2 -type d; grep -c slipway /proc/self/cgroup";
     let mut spec = bed.spec(script);
     spec.cgroup = Some(bed.group(Limits { memory_bytes: Some(16 << 20), ..Limits::default() }));
     let flags = MountFlags { read_only: true, nosuid: true, nodev: true, noexec: true };
