@@ -22,7 +22,7 @@ pub(crate) fn locate(workspace: &mut Workspace, request: &BuildRequest) -> Resul
         Failure::new(
             FailureCode::SourceInvalid,
             what,
-            format!("slipway env set {APP_DIR_SETTING}=DIRECTORY names another"),
+            format!("`slipway env set {APP_DIR_SETTING}=DIRECTORY` names another"),
         )
     };
     workspace.dir = types::stack::app_dir(&request.env).map_err(invalid)?;

@@ -185,6 +185,9 @@ fn become_app_user() -> Result<(), Failure> {
             // An earlier build may have locked itself out.
             fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).map_err(at("own", folder))?;
         }
+        // The cache mounts of an earlier Dockerfile belong to other users.
+        let mounts = Path::new(CACHE_DIR).join(types::step::CACHE_MOUNTS_DIR);
+        files::remove_tree(&mounts).map_err(at("remove", &mounts))?;
         // A user namespace may forbid it, and then there are no groups to lose.
         let _ = setgroups(&[]);
         setgid(Gid::from_raw(APP_UID)).map_err(denied)?;

@@ -250,7 +250,11 @@ fn hint(names: &[&str]) -> Option<String> {
         }
     }
     if names.contains(&"Dockerfile") {
-        return Some("a Dockerfile is not used: add the file of your language named above".to_string());
+        return Some("to build the Dockerfile instead: slipway env set SLIPWAY_BUILDER=dockerfile".to_string());
+    }
+    if let Some(path) = names.iter().find(|name| name.contains("Dockerfile")) {
+        let path = types::process::quoted(&[path]);
+        return Some(format!("to build a Dockerfile instead: slipway env set SLIPWAY_DOCKERFILE={path}"));
     }
     if names.iter().any(|name| name.ends_with(".py")) {
         return Some("Python files were found: add a requirements.txt (it may be empty)".to_string());

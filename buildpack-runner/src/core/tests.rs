@@ -103,3 +103,10 @@ fn lines_of_buildpacks_are_understood_through_colours() {
     assert_eq!(line::parse(b"       Cache cleared"), Line::Other);
     assert_eq!(line::parse(b"\xff\xfe"), Line::Other);
 }
+
+#[test]
+fn builder_knows_every_file_that_selects_a_buildpack() {
+    for mark in super::pack::Pack::ALL.into_iter().flat_map(super::pack::Pack::marks) {
+        assert!(types::stack::BUILDPACK_FILES.split_whitespace().any(|known| known == *mark), "{mark}");
+    }
+}

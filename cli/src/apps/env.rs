@@ -19,6 +19,8 @@ use crate::support::term::{self, Format};
 
 mod import;
 
+pub(crate) use import::read as read_file;
+
 pub(crate) use import::Import;
 
 #[derive(Debug, Args)]
@@ -150,7 +152,7 @@ fn set(
         scope.of(new)?.extend(given.clone());
         Ok(())
     })?;
-    for name in names.iter().filter(|name| types::stack::BUILD_SETTINGS.contains(name)) {
+    for name in names.iter().filter(|name| types::stack::is_build_setting(name)) {
         term::note(&format!("{name} takes effect with the next build"));
     }
     Ok(())

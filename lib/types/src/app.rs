@@ -174,7 +174,8 @@ impl Artifact {
     /// Whether it is an image that was pulled or imported. One that a push built lasts only as long as its releases.
     #[must_use]
     pub fn is_named_image(&self) -> bool {
-        self.kind == ArtifactKind::Image && !self.meta.contains_key(META_DOCKERFILE)
+        let is_derived = [META_DOCKERFILE, crate::container::META_FILES].iter().any(|key| self.meta.contains_key(*key));
+        self.kind == ArtifactKind::Image && !is_derived
     }
 
     /// The layers stored in the blob store. Any layers below them are stack layers, which hosts build.

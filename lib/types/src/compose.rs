@@ -104,6 +104,8 @@ pub struct ComposeService {
 pub struct ComposeBuild {
     /// A digest of the context and the settings. The image is built again when it changes.
     pub digest: String,
+    /// Whether to build even if the digest is unchanged.
+    pub force: bool,
     /// The config variables with the build's settings.
     pub settings: Map,
     /// The secrets of the build, by id.
@@ -222,19 +224,20 @@ pub enum ComposeEvent {
         /// A human-readable description.
         text: String,
     },
-    /// The last line if images must be built first, by service. The client builds them and repeats the request with their artifacts.
-    Builds(BTreeMap<String, ComposeBuildOrder>),
+    /// The last line if images are missing, by service. The client pulls or builds them, and repeats the request with their artifacts.
+    Images(BTreeMap<String, ComposeImageOrder>),
     /// The last line after a success.
     Done(Vec<ComposeStatus>),
 }
 
-/// A build that the client must run.
+/// An image that the client must pull or build.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ComposeBuildOrder {
-    /// The app to build for.
+pub struct ComposeImageOrder {
+    /// The app that needs it.
     pub app: AppName,
-    /// An undeployed release whose config variables are the build's settings and secrets.
-    pub release: ReleaseId,
+    /// For a build, an undeployed release whose config variables are the build's settings and secrets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<ReleaseId>,
 }
 
 /// The state of one service.

@@ -55,9 +55,38 @@ pub const START_COMMAND: &str = "SLIPWAY_START_COMMAND";
 /// The config variable with a command that builds the app.
 pub const BUILD_COMMAND: &str = "SLIPWAY_BUILD_COMMAND";
 
-/// The config variables that only a push reads.
-pub const BUILD_SETTINGS: [&str; 6] =
-    [APP_DIR_SETTING, BUILD_COMMAND, "SLIPWAY_PACKAGES", "SLIPWAY_LOCALES", "SLIPWAY_STACK", "SLIPWAY_START_TIMEOUT"];
+/// The config variable that chooses the builder: `dockerfile` or `buildpacks`.
+pub const BUILDER: &str = "SLIPWAY_BUILDER";
+
+/// The config variable with the path of the Dockerfile in the repository.
+pub const DOCKERFILE: &str = "SLIPWAY_DOCKERFILE";
+
+/// The config variable with the directory of the repository that is the build context.
+pub const BUILD_CONTEXT: &str = "SLIPWAY_BUILD_CONTEXT";
+
+/// The config variable with the stage of the Dockerfile to build.
+pub const BUILD_TARGET: &str = "SLIPWAY_BUILD_TARGET";
+
+/// The start of the config variables that are build arguments. The rest is the argument's name.
+pub const BUILD_ARG_PREFIX: &str = "SLIPWAY_BUILD_ARG_";
+
+/// Whether only a build reads this config variable.
+#[must_use]
+pub fn is_build_setting(name: &str) -> bool {
+    let of_buildpacks = [BUILD_COMMAND, "SLIPWAY_PACKAGES", "SLIPWAY_LOCALES", "SLIPWAY_STACK"];
+    let of_dockerfiles = [DOCKERFILE, BUILD_CONTEXT, BUILD_TARGET];
+    [APP_DIR_SETTING, BUILDER, "SLIPWAY_START_TIMEOUT"]
+        .iter()
+        .chain(&of_buildpacks)
+        .chain(&of_dockerfiles)
+        .any(|one| *one == name)
+        || name.starts_with(BUILD_ARG_PREFIX)
+}
+
+/// The files that make a buildpack build an app, the most telling first.
+pub const BUILDPACK_FILES: &str = ".buildpacks requirements.txt Pipfile pyproject.toml setup.py go.mod Cargo.toml Gemfile pom.xml \
+    gradlew build.gradle build.gradle.kts composer.json index.php package.json deno.json deno.jsonc deno.lock Staticfile \
+    static.json .static index.html public/index.html main.go main.ts";
 
 /// The app's directory in its repository with a final `/`, or nothing for the top.
 ///

@@ -42,7 +42,7 @@ impl Import {
     }
 }
 
-fn read(path: &Path) -> Result<Map> {
+pub(crate) fn read(path: &Path) -> Result<Map> {
     let text = input::text(path)?;
     if text.trim_start().starts_with('{') {
         let variables = settings_json::parse(&text).and_then(settings_json::typed);

@@ -136,8 +136,8 @@ faults! {
             ["`git push slipway main` deploys a repository, `slipway deploy IMAGE` an image"];
         /// The process type does not exist in this release.
         ProcessTypeNotFound = "process_type_not_found", NotFound,
-            "Each line of the Procfile defines one process type. Without a Procfile, the app has `web`.",
-            ["`slipway scale` lists the process types"];
+            "Each line of the Procfile defines one process type. Without a Procfile, as with an image, the app has `web`.",
+            ["`slipway process` lists the process types; `slipway process set TYPE -- ARGS` adds one"];
         /// Another deployment of the app is in progress.
         DeploymentUnderWay = "deployment_under_way", Conflict,
             "An app runs one deployment at a time, so that its current release is unambiguous.",
@@ -162,8 +162,8 @@ faults! {
             ["push or deploy again to retry"];
         /// The release command failed.
         ReleaseCommandFailed = "release_command_failed", DeployFailed,
-            "The Procfile's `release: COMMAND` runs before a release goes live, for example to migrate a database. It exited with an error.",
-            ["see its output above, fix the error and push again; the current release is unchanged"];
+            "The command of the process type `release` runs before a release goes live, for example to migrate a database. It exited with an error.",
+            ["see its output above, fix the error, and push or deploy again; the current release is unchanged"];
         /// The new release failed to start.
         DeployFailed = "deploy_failed", DeployFailed,
             "The message gives the reason and the job's last output. The old release is still serving.",
@@ -192,13 +192,15 @@ faults! {
             ["`slipway log` shows its last output"];
         /// The command was not found.
         CommandNotFound = "command_not_found", StartFailed,
-            "Exit code 127: the program is not in the job's PATH. A job contains the app and its stack layers, not the host's files.",
+            "Exit code 127: the program is not in the job's PATH. A job contains its image, or the app and its stack layers, and not the host's files.",
             ["inspect the job: `slipway run -- sh -c 'ls; echo $PATH'`",
+             "`slipway process` shows the commands; to replace an image's program: `slipway deploy IMAGE --entrypoint PROGRAM`",
              "shell built-ins, pipes and variables need a shell: sh -c '...'"];
         /// The command cannot be executed.
         CommandNotExecutable = "command_not_executable", StartFailed,
             "Exit code 126: the file exists but is not a program, was built for another architecture, or lacks the execute permission.",
-            ["run `git update-index --chmod=+x FILE`, commit and push; or name the interpreter: `slipway run -- sh FILE`"];
+            ["make the file executable and deploy again, or name its interpreter: `slipway run -- sh FILE`",
+             "in a repository: `git update-index --chmod=+x FILE`; in a Dockerfile: `COPY --chmod=755`"];
         /// The job was terminated by a signal.
         EndedBySignal = "ended_by_signal", StartFailed,
             "An exit code above 128 is 128 plus the signal number: 134 is SIGABRT, 139 is SIGSEGV. The usual cause is a bug in the program or a native library.",
@@ -214,16 +216,18 @@ faults! {
         /// The job exceeded its disk limit.
         ScratchFull = "scratch_full", StartFailed,
             "Writes to a job's root file system, including /tmp, are limited, and are discarded when the job ends.",
-            ["raise the limit: `slipway limit set TYPE disk=4G`; store persistent data in a volume: `slipway volume create NAME`"];
+            ["raise the limit: `slipway limit set TYPE disk=4G`; store persistent data in a volume: `slipway volume attach NAME TYPE PATH`"];
         /// The job failed its health check.
         HealthCheckFailed = "health_check_failed", StartFailed,
             "The job is running but did not pass the check within its start timeout.",
             ["`slipway port` shows the check, and `slipway log` the job's output",
-             "for a slow start: `slipway port set web 8080 --start-timeout 5m`, or before the first push `slipway env set SLIPWAY_START_TIMEOUT=5m`"];
+             "for a slow start: `slipway port set TYPE PORT --start-timeout 5m`, also before the first deployment",
+             "for an image that listens on no port: `slipway deploy IMAGE --worker`"];
         /// The job is listening on the wrong port or address.
         WrongPort = "wrong_port", StartFailed,
             "Requests are sent to the job's network address, on the port in the PORT variable. The job listens on another port, or only on loopback.",
-            ["listen on 0.0.0.0 at $PORT; or configure the port: `slipway port set web 3000`"];
+            ["listen on 0.0.0.0 at $PORT; or configure the port: `slipway port set TYPE PORT --primary`",
+             "to change the port together with the code: `slipway deploy IMAGE --port PORT`, or `slipway deploy . --port PORT`"];
         /// The job was lost with its host.
         HostLost = "host_lost", StartFailed,
             "The host lost power or network connectivity while the job was running. Jobs of a formation are restarted on other hosts; one-off jobs are not.",
@@ -235,7 +239,8 @@ faults! {
         /// A layer of the job's root file system is unavailable.
         LayerFailed = "layer_failed", LayerFailed,
             "The layer could not be downloaded, unpacked or built. For a stack layer, the message names its build log; the usual cause is an unreachable package source.",
-            ["check that the host can reach Debian's archive, conda-forge and PyPI; docs/stack.md lists the mirror settings"];
+            ["fix the cause in the message, and deploy again; `slipway host log` on the job's host shows details",
+             "for a stack layer, check that the host can reach Debian's archive, conda-forge and PyPI; docs/stack.md lists the mirror settings"];
         /// A value is encrypted with a key that the host does not have.
         SecretKeyMissing = "secret_key_missing", SecretKeyMissing,
             "Hosts get the cluster's encryption keys from one another, and no reachable host has this key.",
@@ -343,6 +348,16 @@ faults! {
         CompileFailed = "compile_failed", BuildFailed,
             "The buildpack exited with an error; see its output above. The old release is still serving.",
             ["fix the error, commit, and push again"];
+        /// A Dockerfile cannot be built as it is written.
+        DockerfileInvalid = "dockerfile_invalid", BuildFailed,
+            "The Dockerfile, its settings, its ignore file or heroku.yml has an error, or uses something that is not supported. \
+             The message names the file and the line. The old release is still serving.",
+            ["fix that line, commit, and push again"];
+        /// A step of a Dockerfile failed.
+        StepFailed = "step_failed", BuildFailed,
+            "An instruction of the Dockerfile failed; see its output above. The steps before it are cached. \
+             The old release is still serving.",
+            ["fix the error, commit, and push again"];
         /// The build could not reach the network.
         NoNetwork = "no_network", BuildFailed,
             "A download failed because DNS did not respond or the server was unreachable. The old release is still serving.",
@@ -387,7 +402,7 @@ faults! {
         /// A size limit was exceeded.
         OverLimit = "over_limit", OverLimit,
             "The message names the limit: for a push, a file, an environment, or the data stored for a service.",
-            ["exclude large files with `.slugignore`, or move them to a volume or object storage"];
+            ["exclude large files with `.slugignore` or `.dockerignore`, or move them to a volume or object storage"];
     }
     "Hosts and the cluster" {
         /// This machine is not connected to a cluster.
@@ -634,7 +649,7 @@ faults! {
         /// The app refused the connection.
         BackendRefused = "backend_refused", Unavailable,
             "HTTP 502. The job is running, but nothing is listening on its port.",
-            ["listen on 0.0.0.0 at the port in $PORT; `slipway log` shows the app's output"];
+            ["listen on 0.0.0.0 at the port in $PORT, or name its port: `slipway port set web PORT --primary`; `slipway log` shows the app's output"];
         /// The app closed the connection without a response.
         BackendClosed = "backend_closed", Unavailable,
             "HTTP 502. The job exited or dropped the request.",
