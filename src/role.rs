@@ -37,6 +37,12 @@ pub(crate) enum Command {
     /// Build the source on standard input
     #[command(hide = true)]
     Builder,
+    /// Fetch an image for the git receiver, whose requests arrive on standard input
+    #[command(hide = true)]
+    Puller,
+    /// Perform the step of a Dockerfile on standard input
+    #[command(hide = true)]
+    BuildStep,
     /// Run the container runtime standalone, as an OCI runtime: see `slipway oci --help`
     #[command(disable_help_flag = true)]
     Oci {
@@ -210,6 +216,11 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
         Command::Gitd(args) => return gitd(args),
         Command::Member(args) => return member::run(args),
         Command::Builder => return Ok(build()),
+        Command::Puller => gitd::serve_pull()?,
+        Command::BuildStep => {
+            let has_succeeded = dockerfile::step::main(&mut std::io::stdin().lock(), &mut std::io::stdout())?;
+            return Ok(if has_succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        }
         // Taken by `hidden_stage`, unless flags of ours stood before it.
         Command::Oci { args } => return Ok(runtime::oci::main(args)),
         Command::Start { command, process_type } => return start(command, process_type),

@@ -22,6 +22,7 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("trust", 3),
     ("bucket", 4),
     ("compose", 4),
+    ("dockerfile", 4),
     ("runtime", 4),
     ("image", 4),
     ("net", 4),
@@ -59,6 +60,10 @@ pub(crate) const WITHIN: &[(&str, &str)] = &[
     ("rpc-server", "store-client"),
     ("rpc-server", "api"),
     ("outbound", "rpc"),
+    ("dockerfile", "image"),
+    ("builder", "image"),
+    ("builder", "dockerfile"),
+    ("builder", "compose"),
     ("hostd", "backup"),
 ];
 

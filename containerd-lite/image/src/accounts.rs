@@ -99,6 +99,15 @@ fn text(entry: &mut Entry<'_>) -> Result<Vec<u8>, ArchiveError> {
 }
 
 impl Accounts {
+    /// The accounts in the contents of `etc/passwd` and `etc/group`.
+    #[must_use]
+    pub fn of_files(passwd: Option<Vec<u8>>, group: Option<Vec<u8>>) -> Accounts {
+        let files = [(PASSWD_FILE, passwd), (GROUP_FILE, group)];
+        Accounts {
+            files: files.into_iter().filter_map(|(name, text)| Some((name.to_vec(), Trace::Is(text?)))).collect(),
+        }
+    }
+
     /// Apply the next layer on top of the previous ones.
     pub fn add(&mut self, layer: Traces) {
         self.files.extend(layer.files);
