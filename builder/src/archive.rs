@@ -1,0 +1,134 @@
+//! The source as a spooled tar with an index. Nothing of it is unpacked in the receiver.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::ops::Bound;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use dockerfile::core::select::{self, Node, Tree};
+use types::{ApiError, Fault};
+
+use crate::error::{disk_full, failed};
+use crate::limits::INDEX_BYTES_MAX;
+use crate::spool;
+
+/// An estimate of the memory that an entry needs besides its names.
+const ENTRY_BYTES: usize = 128;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) node: Node,
+    /// The mode that a checkout has: git records only whether a file is executable.
+    pub(crate) mode: u32,
+    pub(crate) size: u64,
+    offset: u64,
+}
+
+pub(crate) struct Archive {
+    file: File,
+    /// The entries of each directory.
+    directories: BTreeMap<PathBuf, BTreeMap<OsString, Entry>>,
+}
+
+const DIRECTORY: Entry = Entry { node: Node::Directory, mode: 0o755, size: 0, offset: 0 };
+
+impl Archive {
+    /// Spools a tar in `directory`.
+    pub(crate) fn spool(directory: &Path, tar: &mut dyn Read) -> Result<Archive, ApiError> {
+        let unreadable = failed("read the source");
+        let free = spool::free_bytes(directory)?;
+        let mut file = spool::temp_file(directory)?;
+        let mut input = io::BufReader::with_capacity(256 << 10, tar.take(free));
+        if io::copy(&mut input, &mut file).map_err(unreadable)? == free {
+            return Err(disk_full("build"));
+        }
+        file.rewind().map_err(unreadable)?;
+        let mut directories: BTreeMap<PathBuf, BTreeMap<OsString, Entry>> = BTreeMap::new();
+        let mut bytes = 0;
+        for entry in tar::Archive::new(&file).entries_with_seek().map_err(unreadable)? {
+            let entry = entry.map_err(unreadable)?;
+            let kind = entry.header().entry_type();
+            let (node, mode) = match entry.link_name().map_err(unreadable)? {
+                Some(target) if kind.is_symlink() => (Node::Symlink(target.into_owned()), 0o777),
+                _ if kind.is_dir() => (Node::Directory, 0o755),
+                _ if !kind.is_file() => continue,
+                _ => (Node::File, if entry.header().mode().map_err(unreadable)? & 0o100 == 0 { 0o644 } else { 0o755 }),
+            };
+            let path = entry.path().map_err(unreadable)?;
+            bytes += ENTRY_BYTES + entry.path_bytes().len() + entry.link_name_bytes().map_or(0, |target| target.len());
+            if bytes > INDEX_BYTES_MAX {
+                return Err(Fault::SourceTooLarge.error("the commit has too many files for a Dockerfile build"));
+            }
+            if let Some((parent, name)) = path.parent().zip(path.file_name()) {
+                let entry = Entry { node, mode, size: entry.size(), offset: entry.raw_file_position() };
+                directories.entry(parent.to_owned()).or_default().insert(name.to_owned(), entry);
+            }
+        }
+        Ok(Archive { file, directories })
+    }
+
+    pub(crate) fn entry(&self, path: &Path) -> Option<&Entry> {
+        match path.parent().zip(path.file_name()) {
+            Some((parent, name)) => self.directories.get(parent)?.get(name),
+            None => Some(&DIRECTORY),
+        }
+    }
+
+    /// The paths of everything below a directory, each after its parent.
+    pub(crate) fn below<'a>(&'a self, top: &'a Path) -> impl Iterator<Item = PathBuf> + 'a {
+        let all = self.directories.range::<Path, _>((Bound::Included(top), Bound::Unbounded));
+        let inside = all.take_while(move |(directory, _)| directory.starts_with(top));
+        inside.flat_map(|(directory, entries)| entries.keys().map(|name| directory.join(name)))
+    }
+
+    pub(crate) fn content(&self, entry: &Entry) -> impl Read + '_ {
+        Content { file: &self.file, offset: entry.offset }.take(entry.size)
+    }
+
+    /// Reads a file of settings, following links. Returns `None` if there is no such file.
+    pub(crate) fn read(&self, path: &str) -> Result<Option<Vec<u8>>, ApiError> {
+        let found = select::resolve(self, Path::new(path)).filter(|(_, node)| *node == Node::File);
+        let Some(entry) = found.and_then(|(real, _)| self.entry(&real)) else { return Ok(None) };
+        let limit = dockerfile::limits::TEXT_BYTES_MAX;
+        if entry.size > limit as u64 {
+            return Err(Fault::DockerfileInvalid.error(format!("{path} is larger than {} KiB", limit >> 10)));
+        }
+        let mut bytes = Vec::new();
+        self.content(entry).read_to_end(&mut bytes).map_err(failed("read the source"))?;
+        Ok(Some(bytes))
+    }
+
+    /// Like [`Archive::read`], for text in any encoding that editors write.
+    pub(crate) fn text(&self, path: &str) -> Result<Option<String>, ApiError> {
+        let decode =
+            |bytes: Vec<u8>| types::text::decode(&bytes).map_err(|error| dockerfile::core::plan::invalid(path, &error));
+        self.read(path)?.map(decode).transpose()
+    }
+}
+
+impl Tree for Archive {
+    fn node(&self, path: &Path) -> Option<Node> {
+        self.entry(path).map(|entry| entry.node.clone())
+    }
+
+    fn children(&self, directory: &Path) -> Result<Vec<OsString>, String> {
+        Ok(self.directories.get(directory).into_iter().flat_map(BTreeMap::keys).cloned().collect())
+    }
+}
+
+/// A reader with its own position in a shared file.
+struct Content<'a> {
+    file: &'a File,
+    offset: u64,
+}
+
+impl Read for Content<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_at(out, self.offset)?;
+        self.offset += count as u64;
+        Ok(count)
+    }
+}

@@ -1,0 +1,212 @@
+//! The build context of a Dockerfile: a directory of the source, without the files that its ignore file excludes.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use dockerfile::core::pattern::Ignore;
+use dockerfile::core::select::{self, Node, SelectError, Tree};
+use dockerfile::request::Sources;
+use sha2::{Digest as _, Sha256};
+use types::app::Map;
+use types::{ApiError, Fault};
+
+use crate::archive::{Archive, Entry};
+use crate::cancel::Cancel;
+use crate::core::image_settings::{Settings, join};
+use crate::error::failed;
+
+const LFS_POINTER: &[u8] = b"version https://git-lfs.github.com/spec/v1\n";
+
+pub(crate) struct BuildContext<'a> {
+    archive: &'a Archive,
+    /// Its directory in the source.
+    top: PathBuf,
+    /// The path of the ignore file, if there is one.
+    pub(crate) ignore_file: Option<String>,
+    /// The paths in the source that are excluded, and have nothing in them that is not.
+    hidden: BTreeSet<PathBuf>,
+    submodules: &'a Map,
+    uses_lfs: bool,
+    /// The time of every file. A compiler's cache must not take a changed file for an old one, so it is that of the build.
+    modified: u64,
+}
+
+/// Files of the context, as pairs of their paths in it and their names in a tar.
+pub(crate) type Files = Vec<(PathBuf, PathBuf)>;
+
+impl<'a> BuildContext<'a> {
+    pub(crate) fn open(
+        archive: &'a Archive,
+        settings: &Settings,
+        submodules: &'a Map,
+        cancel: &Cancel,
+    ) -> Result<BuildContext<'a>, ApiError> {
+        let Some((top, Node::Directory)) = select::resolve(archive, Path::new(&settings.context)) else {
+            let text = format!("the build context {:?} is not a directory of the repository", settings.context);
+            return Err(Fault::DockerfileInvalid.error(text));
+        };
+        let of_context = [".dockerignore", ".containerignore"].map(|name| join(&settings.context, name));
+        let mut ignore_file = None;
+        let mut hidden = BTreeSet::new();
+        for path in [format!("{}.dockerignore", settings.dockerfile)].into_iter().chain(of_context) {
+            let Some(text) = archive.text(&path)? else { continue };
+            let ignore = Ignore::parse(text.lines()).map_err(|error| dockerfile::core::plan::invalid(&path, &error))?;
+            for (count, path) in archive.below(&top).enumerate() {
+                if count % 1_000 == 0 {
+                    cancel.check()?;
+                }
+                if ignore.excludes(&path.strip_prefix(&top).unwrap_or(&path).to_string_lossy()) {
+                    hidden.insert(path);
+                } else {
+                    path.ancestors().skip(1).take_while(|parent| hidden.remove(*parent)).for_each(drop);
+                }
+            }
+            ignore_file = Some(path);
+            break;
+        }
+        let uses_lfs = archive
+            .read(".gitattributes")
+            .ok()
+            .flatten()
+            .is_some_and(|text| text.windows(10).any(|word| word == b"filter=lfs"));
+        let modified = os::clock::wall().unix_millis() / 1_000;
+        Ok(BuildContext { archive, top, ignore_file, hidden, submodules, uses_lfs, modified })
+    }
+
+    fn entry(&self, path: &Path) -> Option<&'a Entry> {
+        let path = self.top.join(path);
+        self.archive.entry(&path).filter(|_| !self.hidden.contains(&path))
+    }
+
+    /// The files that a `COPY` or an `ADD` reads.
+    pub(crate) fn select(&self, sources: &Sources) -> Result<Files, ApiError> {
+        let selected = select::select(self, sources).map_err(|error| match error {
+            SelectError::Missing(source) => self.missing(&source),
+            SelectError::Invalid(cause) => Fault::DockerfileInvalid.error(cause),
+        })?;
+        let files = Vec::from_iter(selected.into_iter().map(|one| (one.path, one.role.entry_name(&one.name))));
+        self.check_complete(&files).and(Ok(files))
+    }
+
+    /// The files that a bind mount of `path` shows, with the directories above them, and the path without links.
+    pub(crate) fn subtree(&self, path: &str) -> Result<(Files, String), ApiError> {
+        let (real, _) = select::resolve(self, Path::new(path)).ok_or_else(|| self.missing(path))?;
+        let mut paths =
+            Vec::from_iter(real.ancestors().filter(|parent| parent.file_name().is_some()).map(Path::to_owned));
+        paths.reverse();
+        let whole = self.top.join(&real);
+        let below = self.archive.below(&whole).filter(|path| !self.hidden.contains(path));
+        paths.extend(below.filter_map(|path| path.strip_prefix(&self.top).ok().map(Path::to_owned)));
+        let files = Vec::from_iter(paths.into_iter().map(|path| (path.clone(), path)));
+        self.check_complete(&files).and(Ok((files, format!("/{}", real.display()))))
+    }
+
+    fn missing(&self, source: &str) -> ApiError {
+        let path = self.top.join(join("", source));
+        if let Some(submodule) = self.submodules.keys().find(|submodule| path.starts_with(submodule)) {
+            return submodule_error(submodule);
+        }
+        match self.ignore_file.as_ref().filter(|_| self.hidden.contains(&path)) {
+            Some(file) => Fault::DockerfileInvalid.error(format!("{source} is excluded by {file}")),
+            None => Fault::DockerfileInvalid.error(format!("{source} is not in the build context")).hint(
+                "a push has only the files that are committed, and `slipway deploy .` only those that git does not ignore",
+            ),
+        }
+    }
+
+    /// Refuses files whose content a push does not have.
+    fn check_complete(&self, files: &Files) -> Result<(), ApiError> {
+        for (path, _) in files {
+            let whole = self.top.join(path);
+            let name = whole.to_string_lossy();
+            if self.submodules.contains_key(name.trim_end_matches('/')) {
+                return Err(submodule_error(&name));
+            }
+            let Some(entry) = self.entry(path).filter(|entry| self.uses_lfs && entry.size < 1_024) else { continue };
+            let mut start = [0; LFS_POINTER.len()];
+            if self.archive.content(entry).read_exact(&mut start).is_ok() && start == LFS_POINTER {
+                return Err(Fault::SourceIncomplete
+                    .error(format!("{name} is in Git LFS, which is not served here"))
+                    .hint("`slipway deploy .` uploads the files of your checkout; or exclude it in .dockerignore"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A digest of the names, modes and contents of files.
+    pub(crate) fn digest(&self, files: &Files) -> Result<String, ApiError> {
+        let mut hash = Hash(Sha256::new());
+        self.write(files, 0, &mut hash).map_err(failed("read the source"))?;
+        Ok(data_encoding::HEXLOWER.encode(&hash.0.finalize()))
+    }
+
+    pub(crate) fn write_tar(&self, files: &Files, out: &mut dyn Write) -> io::Result<()> {
+        self.write(files, self.modified, out)
+    }
+
+    fn write(&self, files: &Files, modified: u64, out: &mut dyn Write) -> io::Result<()> {
+        let mut tar = tar::Builder::new(out);
+        for (path, name) in files {
+            let entry = self.entry(path).ok_or(io::ErrorKind::NotFound)?;
+            let mut header = tar::Header::new_gnu();
+            header.set_mode(entry.mode);
+            header.set_uid(0);
+            header.set_gid(0);
+            header.set_mtime(modified);
+            header.set_size(if entry.node == Node::File { entry.size } else { 0 });
+            match &entry.node {
+                Node::File => {
+                    let content = io::BufReader::with_capacity(128 << 10, self.archive.content(entry));
+                    tar.append_data(&mut header, name, content)?;
+                }
+                Node::Directory => {
+                    header.set_entry_type(tar::EntryType::Directory);
+                    tar.append_data(&mut header, name, io::empty())?;
+                }
+                Node::Symlink(target) => {
+                    header.set_entry_type(tar::EntryType::Symlink);
+                    match header.set_link_name_literal(target.as_os_str().as_bytes()) {
+                        Ok(()) => tar.append_data(&mut header, name, io::empty())?,
+                        Err(_) => tar.append_link(&mut header, name, target)?,
+                    }
+                }
+            }
+        }
+        tar.finish()
+    }
+}
+
+fn submodule_error(path: &str) -> ApiError {
+    Fault::SourceIncomplete
+        .error(format!("{path} is a submodule, whose files a push does not have"))
+        .hint("`slipway deploy .` uploads the submodules of your checkout; or exclude it in .dockerignore")
+}
+
+impl Tree for BuildContext<'_> {
+    fn node(&self, path: &Path) -> Option<Node> {
+        self.entry(path).map(|entry| entry.node.clone())
+    }
+
+    fn children(&self, directory: &Path) -> Result<Vec<OsString>, String> {
+        let directory = self.top.join(directory);
+        let mut names = self.archive.children(&directory)?;
+        names.retain(|name| !self.hidden.contains(&directory.join(name)));
+        Ok(names)
+    }
+}
+
+struct Hash(Sha256);
+
+impl Write for Hash {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
