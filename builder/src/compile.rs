@@ -19,7 +19,7 @@ use types::{ApiError, ArtifactId, Code, Digest, VolumeName};
 
 use crate::context::Context;
 use crate::core::layers;
-use crate::core::release::{BINARY, Slug};
+use crate::core::release::{BINARY, Product, with_launcher};
 use crate::error::failed;
 use crate::job::AttachedJob;
 use crate::limits::ATTEMPTS_MAX;
@@ -29,7 +29,7 @@ use crate::spool;
 use crate::stack::Stack;
 
 /// The CPU weight of a build job. Other jobs have 100.
-const BUILD_CPU_WEIGHT: u32 = 10;
+pub(crate) const BUILD_CPU_WEIGHT: u32 = 10;
 
 /// The command of a build job.
 pub(crate) const JOB_ARGS: [&str; 2] = [BINARY, "builder"];
@@ -57,9 +57,10 @@ impl<'a> Pipeline<'a> {
         id: &str,
         env: &Map,
         generation: u64,
-    ) -> Result<(Slug, Option<PendingCache<'a>>), ApiError> {
+    ) -> Result<(Product, Option<PendingCache<'a>>), ApiError> {
         let Pipeline { context, output, .. } = *self;
         let current = self.current_slug()?;
+        self.state.steps.clear();
         let stack = Stack { generation, distribution: self.distribution(current.as_ref(), env)? };
         let reusable = current.as_ref().filter(|_| !self.options.contains(&BuildOption::NoCache));
         let known = reusable.map(layers::reusable).unwrap_or_default();
@@ -95,9 +96,10 @@ impl<'a> Pipeline<'a> {
                     self.phases.enter_after(clock::now(), &built.phases, "Publishing");
                     let artifacts = vec![self.publish(&mut job, &built, &known, stack)?];
                     self.state.cache.iter_mut().for_each(|cache| cache.hosts.extend([job.host.clone()]));
-                    let slug = Slug {
+                    let slug = Product {
                         artifacts,
-                        process_types: built.process_types.into_keys().collect(),
+                        commands: built.process_types.into_keys().map(with_launcher).collect(),
+                        image: None,
                         pins: built.pins,
                         default_env: built.default_env,
                     };

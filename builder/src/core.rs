@@ -2,10 +2,14 @@
 
 pub(crate) mod addons;
 pub(crate) mod checks;
+pub(crate) mod choice;
 pub(crate) mod failure;
+pub(crate) mod heroku_yml;
+pub(crate) mod image_settings;
 pub(crate) mod layers;
 pub(crate) mod manifest;
 pub(crate) mod release;
 pub(crate) mod rollout;
 pub(crate) mod secrets;
 pub(crate) mod stack;
+pub(crate) mod step_cache;

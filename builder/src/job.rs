@@ -12,7 +12,7 @@ use api::controller::{self as controller_api, Job, NewJob};
 use api::host as host_api;
 use os::clock;
 use rpc::attach::{Frame, PROTOCOL, Stream, read_frame, write_bytes};
-use types::{ApiError, Code, HostId};
+use types::{ApiError, Code, HostId, JobId};
 
 use crate::context::Context;
 use crate::error::{disk_full, failed};
@@ -35,6 +35,7 @@ const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Its standard error goes to the build output.
 pub(crate) struct AttachedJob<'a> {
     job: JobGuard<'a>,
+    pub(crate) id: JobId,
     pub(crate) host: HostId,
     output: &'a Output<'a>,
     frames: Chain<Cursor<Vec<u8>>, UnixStream>,
@@ -96,10 +97,11 @@ impl<'a> AttachedJob<'a> {
         let job = NewJob { id: os::entropy::uuid(), attach: true, wait_s, ..job };
         let uuid = context.builder.controller.call(&controller_api::JOB_RUN, &[context.app.id.as_str()], &job)?.uuid;
         let job = JobGuard { context, uuid, name, status: None };
-        let (host, stream, early) = connect(&job, output)?;
+        let (id, host, stream, early) = connect(&job, output)?;
         let watch = watch(context, &stream).map_err(failed("watch a job"))?;
         let mut terminal = AttachedJob {
             job,
+            id,
             host,
             output,
             frames: Cursor::new(early).chain(stream),
@@ -197,7 +199,7 @@ fn watch(context: &Context<'_>, stream: &UnixStream) -> io::Result<SyncSender<()
 }
 
 /// Waits until the job is placed, and attaches to it on its host.
-fn connect(job: &JobGuard<'_>, output: &Output<'_>) -> Result<(HostId, UnixStream, Vec<u8>), ApiError> {
+fn connect(job: &JobGuard<'_>, output: &Output<'_>) -> Result<(JobId, HostId, UnixStream, Vec<u8>), ApiError> {
     let JobGuard { context: Context { builder, cancel, .. }, name, .. } = job;
     // The scheduler times out first, and reports the reason.
     let deadline = clock::now().after(limits::PLACEMENT_TIMEOUT + limits::CONTROLLER_TIMEOUT);
@@ -218,7 +220,7 @@ fn connect(job: &JobGuard<'_>, output: &Output<'_>) -> Result<(HostId, UnixStrea
         if let Some(host) = &now.host_id {
             let client = builder.host_client(host);
             match client.upgrade(&host_api::ATTACH, &[now.id.as_str()], &[], PROTOCOL, &()) {
-                Ok((stream, early)) => return Ok((host.clone(), stream, early)),
+                Ok((stream, early)) => return Ok((now.id, host.clone(), stream, early)),
                 Err(error) if error.is_not_found() || error.is_retryable() => {}
                 Err(error) => return Err(error.into()),
             }

@@ -1,8 +1,9 @@
-//! The build pipeline: turns source code into a slug, a release and a deployment, and records the build.
+//! The build pipeline: turns source code into a slug or an image, a release and a deployment, and records the build.
 //!
 //! ```text
-//! Source ── add-ons ── stack layers ── build job ── slug ── release ── deployment ── formation, cron, postdeploy
-//!                           └───── retry ─────┘
+//! Source ── add-ons ─┬─ stack layers ── build job ── slug ───────┬─ release ── deployment ── formation, cron, postdeploy
+//!                    │       └───── retry ─────┘                 │
+//!                    └─ Dockerfile ── a job per step ── image ───┘
 //! ```
 //! A caller creates one [`Builder`], and a [`Context`] for each client. It takes the app's [`BuildLock`], and passes a
 //! [`Source`] to [`run`]. Progress goes to an [`Output`]. The pipeline does not know how the source arrived or is stored.
@@ -13,11 +14,14 @@
 #![forbid(unsafe_code)]
 
 mod addons;
+mod archive;
+mod build_context;
 pub mod cancel;
 mod compile;
 mod context;
 mod core;
 pub mod error;
+mod image_build;
 mod job;
 mod limits;
 mod lock;
@@ -30,11 +34,14 @@ mod run;
 mod source;
 pub mod spool;
 mod stack;
+mod stages;
+mod step;
 
 pub use context::{Builder, Context, Options};
 pub use core::release::{BINARY, BRANCH_KEY, source_of};
 pub use limits::CONTROLLER_TIMEOUT;
 pub use lock::BuildLock;
 pub use output::{Output, Sink};
-pub use run::{Input, run, stop_orphaned_jobs};
+pub use pull::{resolve_image, serve_pull};
+pub use run::{Goal, Input, run, stop_orphaned_jobs};
 pub use source::{BuildOption, BuildState, Outcome, Revision, Source};

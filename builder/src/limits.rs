@@ -43,3 +43,19 @@ pub(crate) const ERROR_CHARS_MAX: usize = 300;
 
 /// Size of a stored build log. The end of the output is kept.
 pub(crate) const LOG_BYTES_MAX: usize = 1 << 20;
+
+/// Entries of an app's layer cache. They are one row of the store, and a large Dockerfile has about 40 steps.
+pub(crate) const CACHED_STEPS_MAX: usize = 300;
+
+/// Memory of a job that only copies files.
+pub(crate) const COPY_MEMORY_BYTES: u64 = 512 << 20;
+
+/// Length of a step's reply.
+pub(crate) const STEP_REPLY_BYTES_MAX: u64 = 64 << 10;
+
+/// Length of an instruction in the build output, and in the list of phases.
+pub(crate) const STEP_CHARS_MAX: usize = 160;
+pub(crate) const PHASE_CHARS_MAX: usize = 50;
+
+/// Size of all paths and link targets of a source. They are indexed in the receiver's memory.
+pub(crate) const INDEX_BYTES_MAX: usize = 64 << 20;

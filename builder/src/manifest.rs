@@ -8,7 +8,8 @@ use types::app::{Map, Release};
 use types::manifest::{Cron, META_IMPORTED, Manifest, Script};
 
 use crate::context::Context;
-use crate::core::manifest;
+use crate::core::release::Product;
+use crate::core::{image_settings, manifest};
 use crate::job::AttachedJob;
 use crate::pipeline::Pipeline;
 
@@ -28,7 +29,8 @@ impl Pipeline<'_> {
     }
 
     /// Runs after a deployment. An invalid manifest, passed as `None`, changes nothing.
-    pub(crate) fn apply_manifest(&mut self, manifest: Option<&Manifest>, release: &Release) {
+    pub(crate) fn apply_manifest(&mut self, manifest: Option<&Manifest>, release: &Release, product: &Product) {
+        let is_image = product.image.is_some();
         let Pipeline { context, output, .. } = *self;
         let report = |step: &str, outcome: Result<(), ApiError>| {
             outcome.unwrap_or_else(|error| output.warn(&format!("{step}: {}", error.told())));
@@ -43,12 +45,16 @@ impl Pipeline<'_> {
         }
         let Some(Manifest { cron, scripts, .. }) = manifest else { return };
         report("the cron entries of app.json were not applied", self.schedule(DECLARED, cron, release));
+        if is_image && scripts.dokku.predeploy.is_some() {
+            output.warn("the predeploy script of app.json was not run: use a RUN instruction or a release command");
+        }
         let once = scripts.postdeploy.as_ref().filter(|_| self.is_new());
         let once = once.map(|(Script::Line(command) | Script::Described { command })| command);
         for line in once.into_iter().chain(&scripts.dokku.postdeploy) {
             self.enter("postdeploy");
             output.step("Running postdeploy");
-            let job = NewJob { args: vec![line.clone()], release: release.id.to_string(), ..NewJob::default() };
+            let args = if is_image { image_settings::words(line) } else { vec![line.clone()] };
+            let job = NewJob { args, release: release.id.to_string(), ..NewJob::default() };
             report("postdeploy failed", AttachedJob::start(context, job, "script", output).and_then(AttachedJob::run));
         }
     }

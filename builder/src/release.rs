@@ -28,18 +28,22 @@ impl Pipeline<'_> {
             self.output.warn(&warning);
         }
         let deployment = self.follow(&release)?;
+        deployment.progress.notes.iter().for_each(|note| self.output.warn(note));
         if deployment.status == DeploymentStatus::Complete {
             return Ok(release);
         }
         let reason = deployment.error.as_deref().unwrap_or("it did not become healthy");
         if spec.web_port.is_none()
+            && spec.settings.main.ports.is_empty()
             && let Some(port) = rollout::port_to_follow(reason, &release, self.current.as_ref())
         {
             self.output.warn(&format!("web listens on port {port}, not on $PORT: routing requests to port {port}"));
             return self.release(&ReleaseSpec { web_port: Some(port), ..*spec }, build);
         }
         self.output.detail("rolled back");
-        Err(rollout::failure(reason, &release, &self.context.app.name))
+        let error = rollout::failure(reason, &release, &self.context.app.name);
+        let advice = &deployment.progress.advice;
+        Err(if advice.is_empty() { error } else { error.hint(advice.join("\n")) })
     }
 
     /// Creates the release and its deployment from the latest release, so that changes made during the build are kept.
@@ -50,15 +54,12 @@ impl Pipeline<'_> {
         let mut is_reported = false;
         loop {
             cancel.check()?;
+            let current = self.context.release()?;
+            let before = self.artifact_of(current.as_ref())?.map(|artifact| artifact.kind);
             let request = NewRelease {
                 id: if spec.web_port.is_some() { os::entropy::uuid() } else { build.id.clone() },
                 app_id: app.id.to_string(),
-                ..spec.next(
-                    app.service_prefix(),
-                    self.context.release()?.as_ref(),
-                    build,
-                    self.revision.branch.as_deref(),
-                )?
+                ..spec.next(app.service_prefix(), (current.as_ref(), before), build, self.revision.branch.as_deref())?
             };
             let error = match user_controller.call(&endpoints::RELEASE_CREATE, &[], &request) {
                 Ok(release) => return Ok(release),

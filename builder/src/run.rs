@@ -5,18 +5,20 @@ use std::io::Cursor;
 use std::time::Duration;
 
 use api::controller::{self as endpoints, Build, BuildResult, BuildStatus, BuiltTree};
+use api::next_release::Settings;
 use api::phases::{Phases, summary};
 use os::clock;
-use types::ApiError;
 use types::app::Release;
 use types::manifest::{self, Manifest};
 use types::stack::Distribution;
+use types::{ApiError, ArtifactId};
 
 use crate::cancel;
 use crate::compile::{JOB_ARGS, PendingCache};
 use crate::context::{Builder, Context};
+use crate::core::choice::Method;
 use crate::core::failure;
-use crate::core::release::{self, ReleaseSpec, Slug};
+use crate::core::release::{self, Product, ReleaseSpec};
 use crate::core::secrets::Secrets;
 use crate::error::failed;
 use crate::limits::{ERROR_CHARS_MAX, SUBJECT_CHARS_MAX};
@@ -25,6 +27,21 @@ use crate::output::{Output, seconds};
 use crate::pipeline::Pipeline;
 use crate::source::{BuildOption, BuildState, Outcome, Revision, Source};
 use crate::stack::Stack;
+
+/// The purpose of a build.
+#[derive(Clone, Debug)]
+pub enum Goal {
+    /// Release and deploy the result, with these changes to its process types.
+    Deploy(Box<Settings>),
+    /// Only build the Dockerfile, with the config variables of this release of the app.
+    Image(String),
+}
+
+impl Default for Goal {
+    fn default() -> Goal {
+        Goal::Deploy(Box::default())
+    }
+}
 
 /// The parameters of one build.
 pub struct Input<'a> {
@@ -36,6 +53,8 @@ pub struct Input<'a> {
     pub state: BuildState,
     /// The user's options.
     pub options: BTreeSet<BuildOption>,
+    /// The purpose.
+    pub goal: Goal,
     /// The app's current release.
     pub current: Option<Release>,
     /// The timing of the steps so far, such as receiving the source.
@@ -50,10 +69,10 @@ pub fn run<'a>(
     source: &'a mut dyn Source,
     input: Input<'_>,
 ) -> BuildResult {
-    let Input { lock: _lock, revision, state, options, current, phases } = input;
+    let Input { lock: _lock, revision, state, options, goal, current, phases } = input;
     let mut secrets = Secrets::default();
     current.iter().for_each(|release| secrets.add_release(release));
-    Pipeline { context, output, source, revision, state, options, current, phases, secrets }.run()
+    Pipeline { context, output, source, revision, state, options, current, phases, secrets }.run(&goal)
 }
 
 /// Stops the build jobs that an earlier process left running. Call it before the first build.
@@ -62,7 +81,9 @@ pub fn run<'a>(
 /// If the controller is unreachable.
 pub fn stop_orphaned_jobs(builder: &Builder) -> Result<(), ApiError> {
     let controller = &builder.controller;
-    for job in controller.call(&endpoints::ACTIVE_JOBS, &[], &())?.iter().filter(|job| job.args == JOB_ARGS) {
+    for job in controller.call(&endpoints::ACTIVE_JOBS, &[], &())?.iter().filter(|job| {
+        [JOB_ARGS, dockerfile::request::JOB_ARGS, endpoints::PULL_JOB_ARGS].iter().any(|args| job.args == args)
+    }) {
         log::info!(app:% = job.app_name, job:% = job.id; "orphaned build job stopped");
         let _ = controller.call_query(&endpoints::JOB_STOP, &[job.app.as_str(), job.id.as_str()], &[("now", "1")], &());
     }
@@ -70,7 +91,7 @@ pub fn stop_orphaned_jobs(builder: &Builder) -> Result<(), ApiError> {
 }
 
 impl Pipeline<'_> {
-    fn run(mut self) -> BuildResult {
+    fn run(mut self, goal: &Goal) -> BuildResult {
         let Pipeline { context, output, .. } = self;
         let mut build = Build {
             id: os::entropy::uuid(),
@@ -80,14 +101,21 @@ impl Pipeline<'_> {
             created_at: clock::wall().to_string(),
             ..Build::default()
         };
-        let outcome = self.deploy(&mut build).map_err(|error| self.explain(error, &mut build));
-        if outcome.is_err() {
-            self.save(Outcome::Failed);
+        let mut artifact = None;
+        let outcome = match goal {
+            Goal::Deploy(settings) => self.deploy(&mut build, settings).map(Some),
+            Goal::Image(release) => self.image_only(&mut build, release).map(|id| artifact = id).and(Ok(None)),
+        };
+        let outcome = outcome.map_err(|error| self.explain(error, &mut build));
+        if !matches!(outcome, Ok(Some(_))) {
+            self.save(Outcome::NotDeployed);
         }
-        let ending = outcome.as_ref().map(|release| (release.version, self.closing_lines(release)));
+        let closing = |release: &Release| (release.version, self.closing_lines(release));
+        let ending = outcome.as_ref().map(|release| release.as_ref().map(closing));
         let (phases, total) = self.phases.clone().end(clock::now());
         match ending {
-            Ok((version, lines)) => {
+            Ok(None) => {}
+            Ok(Some((version, lines))) => {
                 output.step("Time per step");
                 output.detail(&summary(&phases, total).join("\n"));
                 let total = seconds(Duration::from_millis(total));
@@ -101,7 +129,7 @@ impl Pipeline<'_> {
         if let Err(error) = self.record(&build) {
             log::warn!(app:% = context.app.name, error:% = error; "build not recorded");
         }
-        BuildResult { build, error: outcome.err(), artifact: None }
+        BuildResult { build, error: outcome.err(), artifact }
     }
 
     fn save(&mut self, outcome: Outcome) {
@@ -115,7 +143,18 @@ impl Pipeline<'_> {
         Ok(builder.controller.call(&endpoints::BUILD_SET, &[app.id.as_str(), &build.id], build)?)
     }
 
-    fn deploy(&mut self, build: &mut Build) -> Result<Release, ApiError> {
+    fn image_only(&mut self, build: &mut Build, release: &str) -> Result<Option<ArtifactId>, ApiError> {
+        self.record(build)?;
+        let found = self.context.builder.controller.call(&endpoints::RELEASE, &[release], &());
+        let found = found.ok().filter(|found| found.app_id == self.context.app.id);
+        let env = found.ok_or_else(|| ApiError::not_found("release", release))?.env;
+        self.secrets.add("", &env);
+        let product = self.build_image(&env)?;
+        build.status = BuildStatus::Deployed;
+        Ok(product.artifacts.into_iter().next())
+    }
+
+    fn deploy(&mut self, build: &mut Build, settings: &Settings) -> Result<Release, ApiError> {
         let Pipeline { context, output, .. } = *self;
         self.record(build)?;
         let env = &mut self.current.as_ref().map(|release| release.env.clone()).unwrap_or_default();
@@ -138,25 +177,34 @@ impl Pipeline<'_> {
         let tree = self.revision.tree.clone();
         let built = |release: &Release| BuiltTree { tree: tree.clone(), generation, release: release.id.clone() };
         let is_same = |current: &&Release| self.options.is_empty() && self.state.built == Some(built(current));
-        let (mut slug, cache) = match self.current.as_ref().filter(is_same) {
+        let (mut product, cache) = match self.current.as_ref().filter(is_same) {
             Some(current) => {
                 output.detail(&format!(
                     "Cache hit: v{} has the same files and settings; `slipway rebuild` builds anyway",
                     current.version
                 ));
-                (Slug::of(current, &self.state.pins), None)
+                let image = self.current_slug()?.and_then(|artifact| artifact.image);
+                (Product::of(current, image, &self.state.pins), None)
             }
-            None => self.compile(&build.id, env, generation)?,
+            None => match self.method(env, manifest.as_ref())? {
+                Method::Buildpacks => self.compile(&build.id, env, generation)?,
+                Method::Dockerfile => {
+                    if manifest.is_none() {
+                        output.warn("app.json is not used, because it is not valid");
+                    }
+                    (self.build_image(env)?, None)
+                }
+            },
         };
-        slug.default_env.extend(defaults);
+        product.default_env.extend(defaults);
         let checks = manifest.as_ref().map(|manifest| &manifest.healthchecks);
-        let spec = ReleaseSpec { slug: &slug, checks, start_timeout_ms, web_port: None };
+        let spec = ReleaseSpec { product: &product, settings, checks, start_timeout_ms, web_port: None };
         let release = self.release_and_save_cache(cache, &spec, build)?;
         build.status = BuildStatus::Deployed;
-        self.state.built = release::has_build_env(&release.env, env, &slug.default_env).then(|| built(&release));
-        self.state.pins = slug.pins;
+        self.state.built = release::has_build_env(&release.env, env, &product.default_env).then(|| built(&release));
+        self.state.pins.clone_from(&product.pins);
         self.save(Outcome::Deployed);
-        self.apply_manifest(manifest.as_ref(), &release);
+        self.apply_manifest(manifest.as_ref(), &release, &product);
         Ok(release)
     }
 

@@ -15,6 +15,9 @@ pub trait Source {
     /// If the source cannot be read.
     fn file(&self, path: &str) -> Result<Option<Vec<u8>>, ApiError>;
 
+    /// The names in a directory, which is empty or ends with `/`. There are none if it does not exist.
+    fn names(&self, directory: &str) -> Vec<String>;
+
     /// Opens a tar stream of all files, once for each build job. An incomplete stream must end in a read error.
     ///
     /// # Errors
@@ -63,8 +66,8 @@ pub struct BuildState {
 pub enum Outcome {
     /// Its release is the current one.
     Deployed,
-    /// It failed or was cancelled.
-    Failed,
+    /// It failed or was cancelled, or no deployment was requested.
+    NotDeployed,
 }
 
 /// Changes how caches are used. Each option forces a build of a tree that is already running.

@@ -5,7 +5,7 @@ use std::sync::mpsc::SyncSender;
 use api::controller as endpoints;
 use api::host::{self as host_api, StackProgress};
 use os::clock;
-use types::app::{Artifact, Map};
+use types::app::{Artifact, Map, Release};
 use types::stack::{Deployed, Distribution, Layer, META_LAYERS, META_RUNTIMES, Runtime};
 use types::{ApiError, Code, Digest};
 
@@ -22,7 +22,11 @@ pub(crate) struct Stack {
 
 impl Pipeline<'_> {
     pub(crate) fn current_slug(&self) -> Result<Option<Artifact>, ApiError> {
-        let id = self.current.as_ref().and_then(|release| release.artifacts.first());
+        self.artifact_of(self.current.as_ref())
+    }
+
+    pub(crate) fn artifact_of(&self, release: Option<&Release>) -> Result<Option<Artifact>, ApiError> {
+        let id = release.and_then(|release| release.artifacts.first());
         Ok(id.map(|id| self.context.builder.controller.call(&endpoints::ARTIFACT, &[id.as_str()], &())).transpose()?)
     }
 
@@ -31,7 +35,7 @@ impl Pipeline<'_> {
         if distribution != Distribution::CURRENT {
             let current = Distribution::CURRENT.as_str();
             self.output.detail(&format!(
-                "This app keeps the PHP of the host's distribution; slipway env set {STACK_SETTING}={current} moves it"
+                "This app keeps the PHP of the host's distribution; `slipway env set {STACK_SETTING}={current}` moves it"
             ));
         }
         Ok(distribution)

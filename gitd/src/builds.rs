@@ -1,15 +1,15 @@
-//! Builds that the controller's API starts: of an uploaded archive, or of a commit in the repository.
+//! Builds that the controller's API starts: of an uploaded archive, or of a commit in the repository. Also pulls of images.
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::path::Path;
 
-use api::controller::{BuildResult, NewBuild};
+use api::controller::{BuildResult, NewBuild, NewPull};
 use api::phases::Phases;
 use api::receiver::{INTERNAL_HEADERS, TOKEN_HEADERS};
 use builder::error::{disk_full, failed};
-use builder::{BRANCH_KEY, BuildLock, BuildOption, Input, Output, spool};
+use builder::{BRANCH_KEY, BuildLock, BuildOption, Goal, Input, Output, spool};
 use os::clock;
 use rpc_server::serve::{Call, Exchange};
 use types::app::Release;
@@ -29,6 +29,14 @@ use crate::source::Commit;
 pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let session = &open(receiver, call)?;
     let options = options(call.flag("no_cache"), call.flag("update_buildpacks"));
+    let goal = match (call.query("release"), call.query("settings")) {
+        (Some(release), _) => Goal::Image(release.to_owned()),
+        (_, Some(json)) => Goal::Deploy(
+            serde_json::from_str(json)
+                .map_err(|error| ApiError::invalid("settings", &format!("is not valid: {error}")))?,
+        ),
+        _ => Goal::default(),
+    };
     let subject = call.query("subject").map(str::trim).filter(|subject| !subject.is_empty()).unwrap_or("upload");
     let subject = os::text::printable(subject, SUBJECT_CHARS_MAX);
     let (sink, queue) = events::channel();
@@ -47,7 +55,8 @@ pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'
         }
         output.step(&format!("Received {}", format_size(bytes)));
         workspace.git.disable_conversions()?;
-        Started { session, output, lock, options, current, phases }.run(Commit { workspace, id, tree, refs }, None)
+        Started { session, output, lock, options, goal, current, phases }
+            .run(Commit { workspace, id, tree, refs }, None)
     })
 }
 
@@ -76,7 +85,20 @@ pub(crate) fn rebuild(receiver: &Receiver, call: &Call, exchange: &mut Exchange<
         let tree = workspace.tree(&id)?;
         let refs = refs::with_branch(&workspace.record.refs, branch.as_deref(), &id);
         let commit = Commit { workspace, id, tree, refs };
-        Started { session, output, lock, options, current, phases }.run(commit, branch.as_deref())
+        Started { session, output, lock, options, goal: Goal::default(), current, phases }
+            .run(commit, branch.as_deref())
+    })
+}
+
+/// Serves [`api::receiver::PULL`].
+pub(crate) fn pull(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
+    let new: NewPull = exchange.json_body()?;
+    let name = image::Reference::parse(&new.name).map_err(|error| ApiError::invalid("name", error.rule))?;
+    let context = &open(receiver, call)?.context;
+    let (sink, queue) = events::channel();
+    let output = &Output::new(&sink);
+    events::stream(exchange, &context.cancel, &sink, queue, || {
+        builder::resolve_image(context, output, &name, new.policy)
     })
 }
 
@@ -139,16 +161,18 @@ struct Started<'a> {
     output: &'a Output<'a>,
     lock: BuildLock<'a>,
     options: BTreeSet<BuildOption>,
+    goal: Goal,
     current: Option<Release>,
     phases: Phases,
 }
 
 impl Started<'_> {
     fn run(self, mut commit: Commit<'_>, branch: Option<&str>) -> Result<BuildResult, ApiError> {
-        let Started { session, output, lock, options, current, phases } = self;
+        let Started { session, output, lock, options, goal, current, phases } = self;
         // The branch can follow only a remembered commit, and a merge of packs keeps only those.
         refs::remember(&mut commit.workspace.record, &commit.id);
-        let input = Input { lock, revision: commit.revision(branch)?, state: commit.state(), options, current, phases };
+        let input =
+            Input { lock, revision: commit.revision(branch)?, state: commit.state(), options, goal, current, phases };
         Ok(builder::run(&session.context, output, &mut commit, input))
     }
 }

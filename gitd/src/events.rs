@@ -5,11 +5,11 @@ use std::sync::Mutex;
 use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::time::Duration;
 
-use api::controller::{BuildEvent, BuildResult};
 use builder::Sink;
 use builder::cancel::Cancel;
 use builder::error::failed;
 use rpc_server::serve::Exchange;
+use serde::Serialize;
 use types::ApiError;
 
 use crate::gate::lock;
@@ -23,7 +23,15 @@ const FIRST_EVENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The keep-alive interval. Behind a proxy, only a failed write reveals a disconnect.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-type Item = Result<BuildEvent, ApiError>;
+/// The JSON of `api::controller::BuildEvent` and `PullEvent`, which differ only in their result.
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Event {
+    Output(String),
+    Result(serde_json::Value),
+}
+
+type Item = Result<Event, ApiError>;
 
 /// Turns build output into events.
 pub(crate) struct EventSink {
@@ -48,7 +56,7 @@ impl Sink for EventSink {
         let is_incomplete = std::str::from_utf8(tail).is_err_and(|error| error.error_len().is_none());
         let end = bytes.len() - if is_incomplete { tail.len() } else { 0 };
         // The queue is dropped when the client disconnects.
-        let _ = self.sender.send(Ok(BuildEvent::Output(String::from_utf8_lossy(&bytes[..end]).into_owned())));
+        let _ = self.sender.send(Ok(Event::Output(String::from_utf8_lossy(&bytes[..end]).into_owned())));
         bytes.drain(..end);
     }
 
@@ -57,15 +65,15 @@ impl Sink for EventSink {
 }
 
 /// Runs `build` on another thread, and responds with its events.
-pub(crate) fn stream(
+pub(crate) fn stream<T: Serialize>(
     exchange: &mut Exchange<'_>,
     cancel: &Cancel,
     sink: &EventSink,
     queue: Queue,
-    build: impl FnOnce() -> Result<BuildResult, ApiError> + Send,
+    build: impl FnOnce() -> Result<T, ApiError> + Send,
 ) -> Result<(), ApiError> {
     std::thread::scope(|scope| {
-        let run = || drop(sink.sender.send(build().map(|result| BuildEvent::Result(Box::new(result)))));
+        let run = || drop(sink.sender.send(build().map(|result| Event::Result(serde_json::json!(result)))));
         os::thread::scoped(scope, "build", run).map_err(failed("start a thread"))?;
         let outcome = respond(exchange, &queue);
         // This has no effect on a build that has ended.
@@ -79,13 +87,13 @@ pub(crate) fn stream(
 fn respond(exchange: &mut Exchange<'_>, queue: &Queue) -> Result<(), ApiError> {
     let next = |timeout| match queue.0.recv_timeout(timeout) {
         Ok(item) => item,
-        Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => Ok(BuildEvent::Output(String::new())),
+        Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => Ok(Event::Output(String::new())),
     };
     let mut event = next(FIRST_EVENT_TIMEOUT)?;
     let mut out = exchange.stream("application/x-ndjson");
     loop {
         let line = serde_json::to_string(&event).expect("an event is plain JSON") + "\n";
-        if out.write_all(line.as_bytes()).is_err() || matches!(event, BuildEvent::Result(_)) {
+        if out.write_all(line.as_bytes()).is_err() || matches!(event, Event::Result(_)) {
             return Ok(());
         }
         event = next(KEEP_ALIVE_INTERVAL)?;
@@ -100,7 +108,7 @@ mod tests {
     fn character_that_is_split_across_writes_stays_whole() {
         let (sink, queue) = channel();
         [&b"a\xe2"[..], b"\x82", b"\xac\xff", b"b"].into_iter().for_each(|bytes| sink.send(bytes));
-        let expected = ["a", "", "\u{20ac}\u{fffd}", "b"].map(|text| Ok(BuildEvent::Output(text.to_owned())));
+        let expected = ["a", "", "\u{20ac}\u{fffd}", "b"].map(|text| Ok(Event::Output(text.to_owned())));
         assert_eq!(Vec::from_iter(queue.0.try_iter()), expected);
     }
 }

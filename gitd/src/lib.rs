@@ -37,6 +37,7 @@ mod source;
 mod sshd;
 pub mod unauthenticated;
 
+pub use builder::serve_pull;
 pub use limits::REPOSITORY_BYTES_MAX;
 pub use options::Options;
 pub use serve::run;

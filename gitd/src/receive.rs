@@ -92,6 +92,14 @@ fn take<'a>(
     });
     let commit = Commit { workspace, id: update.new.clone(), tree, refs };
     let revision = commit.revision(Some(update.short()))?;
-    let input = Input { lock, revision, state: commit.state(), options: options.collect(), current, phases };
+    let input = Input {
+        lock,
+        revision,
+        state: commit.state(),
+        options: options.collect(),
+        goal: builder::Goal::default(),
+        current,
+        phases,
+    };
     Ok((commit, input))
 }

@@ -63,6 +63,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), ApiError> {
         .on(&api::receiver::HOST_KEY, move |_, _, ()| Ok(public_key.clone()))
         .raw(&api::receiver::BUILD, builds::rebuild)
         .raw(&api::receiver::UPLOAD, builds::upload)
+        .raw(&api::receiver::PULL, builds::pull)
         .listen(&api::paths::service_socket(&options.run_dir, api::receiver::SERVICE, &options.job), shutdown)
         .map_err(listen)?;
     let ended = port::serve(&receiver, shutdown);

@@ -43,6 +43,11 @@ impl Source for Commit<'_> {
         self.tree.manifests.iter().find(|other| *other == path).map(read).transpose()
     }
 
+    fn names(&self, directory: &str) -> Vec<String> {
+        let list = self.workspace.git.head(&["ls-tree", "-z", "--name-only", &format!("{}:{directory}", self.id)]);
+        list.unwrap_or_default().split_terminator('\0').map(str::to_owned).collect()
+    }
+
     fn archive(&self) -> Result<Box<dyn Read + Send>, ApiError> {
         let git = &self.workspace.git;
         Ok(Box::new(git.start(git.command(&["archive", "--format=tar", &self.id]))?))
@@ -55,8 +60,8 @@ impl Source for Commit<'_> {
         *record = Repository { pins, layers, cache, steps, built, ..std::mem::take(record) };
         match outcome {
             Outcome::Deployed => record.refs = std::mem::take(&mut self.refs),
-            Outcome::Failed if self.workspace.is_pruned => return Ok(()),
-            Outcome::Failed => {}
+            Outcome::NotDeployed if self.workspace.is_pruned => return Ok(()),
+            Outcome::NotDeployed => {}
         }
         self.workspace.save()
     }

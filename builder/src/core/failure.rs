@@ -19,7 +19,9 @@ pub(crate) fn with_state(error: ApiError, state: &str, build: &str) -> ApiError 
     let state = format!("{state}; build log: slipway builds log {build:.8}");
     let is_generic = error.fault().entry().todo.first() == Some(&error.advice());
     let is_replaceable = is_generic && !matches!(error.fault(), Fault::NoNetwork | Fault::LayerFailed);
-    match is_replaceable && (error.message.contains('\n') || error.fault() == Fault::CompileFailed) {
+    match is_replaceable
+        && (error.message.contains('\n') || matches!(error.fault(), Fault::CompileFailed | Fault::StepFailed))
+    {
         true => error.hint(state),
         false => error.also(&state),
     }

@@ -1,11 +1,12 @@
-//! Computes the next release from a slug and the current release.
+//! Computes the next release from the product of a build and the current release.
 //!
-//! A build replaces the slug and the set of process types. Config variables, limits and ports keep their values.
+//! A build replaces the artifact and the set of process types. Config variables, limits and ports keep their values.
 
 use std::collections::BTreeMap;
 
 use api::controller::{Build, NewRelease};
-use types::app::{Map, Port, ProcessSpec, Release};
+use api::next_release::{Processes, Settings, carry_over};
+use types::app::{ArtifactKind, Image, Map, Port, ProcessSpec, Release};
 use types::manifest::Check;
 use types::{ApiError, AppName, ArtifactId, Code, Fault, ProcessType, ServiceName};
 
@@ -29,27 +30,41 @@ pub(crate) const START_TIMEOUT: &str = "SLIPWAY_START_TIMEOUT";
 /// The default `PORT` of web processes.
 const WEB_PORT: u16 = 8080;
 
-/// The result of compiling.
+/// A slug or an image, with its process types.
 #[derive(Default)]
-pub(crate) struct Slug {
+pub(crate) struct Product {
     pub(crate) artifacts: Vec<ArtifactId>,
-    pub(crate) process_types: Vec<String>,
+    /// The command of each process type that the source declares. It is empty for an image's own.
+    pub(crate) commands: BTreeMap<String, Vec<String>>,
+    /// The configuration, if it is an image.
+    pub(crate) image: Option<Image>,
     pub(crate) default_env: Map,
     pub(crate) pins: Map,
 }
 
-impl Slug {
-    /// The slug of an existing release.
-    pub(crate) fn of(release: &Release, pins: &Map) -> Slug {
-        let process_types = release.processes.keys().map(ToString::to_string).collect();
-        Slug { artifacts: release.artifacts.clone(), process_types, default_env: Map::new(), pins: pins.clone() }
+impl Product {
+    /// The product that an existing release runs.
+    pub(crate) fn of(release: &Release, image: Option<Image>, pins: &Map) -> Product {
+        let commands = release.processes.iter().map(|(kind, spec)| (kind.to_string(), spec.args.clone())).collect();
+        Product { artifacts: release.artifacts.clone(), commands, image, default_env: Map::new(), pins: pins.clone() }
     }
+
+    fn kind(&self) -> ArtifactKind {
+        if self.image.is_some() { ArtifactKind::Image } else { ArtifactKind::Slug }
+    }
+}
+
+/// A process type of a slug, with the command that starts it.
+pub(crate) fn with_launcher(kind: String) -> (String, Vec<String>) {
+    (kind.clone(), vec![BINARY.to_owned(), "start".to_owned(), kind])
 }
 
 /// The settings that a build contributes to its release.
 #[derive(Clone, Copy)]
 pub(crate) struct ReleaseSpec<'a> {
-    pub(crate) slug: &'a Slug,
+    pub(crate) product: &'a Product,
+    /// The settings that came with the request.
+    pub(crate) settings: &'a Settings,
     /// The health checks of `app.json`; `None` if the file is invalid.
     pub(crate) checks: Option<&'a BTreeMap<String, Vec<Check>>>,
     pub(crate) start_timeout_ms: Option<u64>,
@@ -77,15 +92,16 @@ pub(crate) fn has_build_env(released: &Map, build_env: &Map, defaults: &Map) -> 
 
 impl ReleaseSpec<'_> {
     /// The request for the next release, without its ID and its app's ID. It fails if `current` is replaced first.
+    /// `before` is the kind of artifact that `current` runs.
     pub(crate) fn next(
         &self,
         app: &AppName,
-        current: Option<&Release>,
+        (current, before): (Option<&Release>, Option<ArtifactKind>),
         build: &Build,
         branch: Option<&str>,
     ) -> Result<NewRelease, ApiError> {
-        let processes = self.processes(app, current)?;
-        let mut env = self.slug.default_env.clone();
+        let processes = self.processes(app, current, before)?;
+        let mut env = self.product.default_env.clone();
         // The platform assigns the port.
         env.remove("PORT");
         env.extend(current.map(|release| release.env.clone()).unwrap_or_default());
@@ -100,8 +116,8 @@ impl ReleaseSpec<'_> {
         let is_declared = |kind: &&str| self.checks.is_some_and(|checks| checks.contains_key(*kind));
         let declared = Vec::from_iter(processes.keys().map(ProcessType::as_str).filter(is_declared)).join(",");
         meta.extend((!declared.is_empty()).then(|| (DECLARED_CHECKS_KEY.to_owned(), declared)));
-        Ok(NewRelease {
-            artifacts: self.slug.artifacts.iter().map(ToString::to_string).collect(),
+        let mut new = NewRelease {
+            artifacts: self.product.artifacts.iter().map(ToString::to_string).collect(),
             env,
             meta,
             processes,
@@ -109,35 +125,58 @@ impl ReleaseSpec<'_> {
             expects: Some(current.map(|release| release.id.to_string()).unwrap_or_default()),
             deploy: true,
             ..NewRelease::default()
-        })
+        };
+        self.settings.apply(&mut new, self.product.image.as_ref())?;
+        check_web(current.filter(|_| before.is_some() && !self.settings.replaces_web), &new.processes).and(Ok(new))
     }
 
     fn processes(
         &self,
         app: &AppName,
         current: Option<&Release>,
-    ) -> Result<BTreeMap<ProcessType, ProcessSpec>, ApiError> {
+        before: Option<ArtifactKind>,
+    ) -> Result<Processes, ApiError> {
         let declared_before = current.and_then(|release| release.meta.get(DECLARED_CHECKS_KEY));
+        let after = self.product.kind();
         let mut processes = BTreeMap::new();
-        for kind in &self.slug.process_types {
+        for (kind, args) in &self.product.commands {
             let kind = ProcessType::parse(kind).map_err(|error| ApiError::new(Code::Procfile, error.to_string()))?;
-            let mut spec = process(app, &kind, current.and_then(|release| release.processes.get(&kind)).cloned())?;
+            let mut spec = current.and_then(|release| release.processes.get(&kind)).cloned().unwrap_or_default();
+            if before == Some(ArtifactKind::Slug) && after == ArtifactKind::Image {
+                // The port and its check were those of the buildpack's command.
+                spec.ports.retain(|port| port.port != WEB_PORT || port.host_port.is_some());
+            }
+            spec.args.clone_from(args);
+            self.add_service(app, &kind, &mut spec)?;
             if let Some(port) = spec.ports.first_mut() {
                 self.configure_port(&kind, port, declared_before.map_or("", String::as_str));
             }
             processes.insert(kind, spec);
         }
-        let has_web =
-            |processes: &BTreeMap<ProcessType, ProcessSpec>| processes.keys().any(|kind| kind.as_str() == "web");
-        let is_served = |release: &&Release| has_web(&release.processes) && !types::stack::may_lack_web(&release.env);
-        if let Some(current) = current.filter(is_served).filter(|_| !has_web(&processes)) {
-            let error =
-                Fault::NoWeb.error(format!("v{} has a process type web, and this commit has none", current.version));
-            return Err(error.hint(
-                "add `web: COMMAND` to the Procfile; to remove web on purpose: slipway env set SLIPWAY_NO_WEB=1",
-            ));
-        }
+        current.iter().for_each(|current| carry_over(&mut processes, current, before, after));
         Ok(processes)
+    }
+
+    /// Gives a web process type its service and its port. The host finds the port of an image, unless a check needs it before.
+    fn add_service(&self, app: &AppName, kind: &ProcessType, spec: &mut ProcessSpec) -> Result<(), ApiError> {
+        if kind.as_str() != "web" && !kind.as_str().ends_with("-web") {
+            return Ok(());
+        }
+        if spec.service.is_none() {
+            let name = ServiceName::parse(&format!("{app}-{kind}"));
+            spec.service = Some(name.map_err(|error| ApiError::new(Code::Procfile, error.to_string()))?);
+        }
+        let image = self.product.image.as_ref();
+        let has_checks = self.checks.is_some_and(|checks| checks.contains_key(kind.as_str()));
+        if spec.ports.is_empty() && (image.is_none() || has_checks || self.start_timeout_ms.is_some()) {
+            let of_image = image.and_then(|image| image.env.get("PORT")?.parse().ok());
+            let port = of_image.or(image.and_then(|image| image.ports.last().copied())).unwrap_or(WEB_PORT);
+            spec.ports.push(Port { port, proto: "tcp".to_owned(), host_port: None, check: Some(checks::default()) });
+            if image.is_some_and(|image| image.healthcheck.is_some()) {
+                spec.image_check.get_or_insert(true);
+            }
+        }
+        Ok(())
     }
 
     /// Sets a service's port and health check. `declared_before` lists the types whose checks an earlier `app.json` set.
@@ -147,7 +186,8 @@ impl ReleaseSpec<'_> {
         let declared =
             self.checks.and_then(|all| all.get(kind.as_str()).map(Vec::as_slice).or(had_checks.then_some(&[])));
         if let Some(declared) = declared {
-            let mut check = checks::combine(declared, &[BINARY, "start", "--"]);
+            let launcher: &[&str] = if self.product.image.is_some() { &[] } else { &[BINARY, "start", "--"] };
+            let mut check = checks::combine(declared, launcher);
             // The CLI may have set a longer timeout.
             check.start_timeout_ms =
                 check.start_timeout_ms.max(port.check.as_ref().map_or(0, |before| before.start_timeout_ms));
@@ -159,19 +199,13 @@ impl ReleaseSpec<'_> {
     }
 }
 
-fn process(app: &AppName, kind: &ProcessType, before: Option<ProcessSpec>) -> Result<ProcessSpec, ApiError> {
-    let mut spec = before.unwrap_or_default();
-    spec.args = vec![BINARY.to_owned(), "start".to_owned(), kind.to_string()];
-    let serves = kind.as_str() == "web" || kind.as_str().ends_with("-web");
-    if serves && spec.service.is_none() {
-        let name = ServiceName::parse(&format!("{app}-{kind}"));
-        spec.service = Some(name.map_err(|error| ApiError::new(Code::Procfile, error.to_string()))?);
-    }
-    if serves && spec.ports.is_empty() {
-        let check = Some(checks::default());
-        spec.ports.push(Port { port: WEB_PORT, proto: "tcp".to_owned(), host_port: None, check });
-    }
-    Ok(spec)
+/// Refuses a release without `web` after one that served requests.
+fn check_web(current: Option<&Release>, processes: &Processes) -> Result<(), ApiError> {
+    let has_web = |processes: &Processes| processes.keys().any(|kind| kind.as_str() == "web");
+    let is_served = |release: &&Release| has_web(&release.processes) && !types::stack::may_lack_web(&release.env);
+    let Some(current) = current.filter(is_served).filter(|_| !has_web(processes)) else { return Ok(()) };
+    let error = Fault::NoWeb.error(format!("v{} has a process type web, and this commit has none", current.version));
+    Err(error.hint("add `web: COMMAND` to the Procfile; to remove web on purpose: slipway env set SLIPWAY_NO_WEB=1"))
 }
 
 #[cfg(test)]

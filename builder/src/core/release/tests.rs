@@ -8,18 +8,29 @@ fn map(pairs: &[(&str, &str)]) -> Map {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-fn slug(kinds: &[&str]) -> Slug {
-    Slug { process_types: kinds.iter().map(|kind| (*kind).to_owned()).collect(), ..Slug::default() }
+fn slug(kinds: &[&str]) -> Product {
+    Product { commands: kinds.iter().map(|kind| with_launcher((*kind).to_owned())).collect(), ..Product::default() }
 }
 
-fn spec(slug: &Slug) -> ReleaseSpec<'_> {
-    ReleaseSpec { slug, checks: None, start_timeout_ms: None, web_port: None }
+fn spec(slug: &Product) -> ReleaseSpec<'_> {
+    ReleaseSpec {
+        product: slug,
+        settings: Box::leak(Box::default()),
+        checks: None,
+        start_timeout_ms: None,
+        web_port: None,
+    }
 }
 
 /// The release that the controller would create.
 fn next(spec: &ReleaseSpec<'_>, current: Option<&Release>) -> Result<Release, ApiError> {
     let build = Build { commit: "c".repeat(40), ..Build::default() };
-    let new = spec.next(&AppName::parse("shop").unwrap(), current, &build, Some("main"))?;
+    let new = spec.next(
+        &AppName::parse("shop").unwrap(),
+        (current, current.map(|_| ArtifactKind::Slug)),
+        &build,
+        Some("main"),
+    )?;
     let json = serde_json::json!({
         "id": ID, "app_id": ID, "version": 1, "artifacts": [], "env": new.env, "meta": new.meta, "processes": new.processes,
         "description": new.description, "created_at": "2026-01-01T00:00:00Z",
@@ -47,7 +58,7 @@ fn only_web_types_get_a_service_and_a_port() {
 
 #[test]
 fn current_variables_and_a_followed_port_outlast_a_build() {
-    let slug = Slug { default_env: map(&[("A", "default"), ("B", "default"), ("PORT", "1")]), ..slug(&["web"]) };
+    let slug = Product { default_env: map(&[("A", "default"), ("B", "default"), ("PORT", "1")]), ..slug(&["web"]) };
     let current = Release { env: map(&[("A", "set")]), ..first(&["web", "worker"]) };
     let followed = next(&ReleaseSpec { web_port: Some(3000), ..spec(&slug) }, Some(&current)).unwrap();
     let release = next(&spec(&slug), Some(&followed)).unwrap();
