@@ -37,6 +37,10 @@ pub(crate) struct Case {
     pub(crate) files: BTreeMap<String, String>,
     /// Shell commands that complete the source.
     pub(crate) script: String,
+    /// Commands of the CLI that run for the app before the build, each as words.
+    pub(crate) commands: Vec<Vec<String>>,
+    /// Flags of `slipway deploy`.
+    pub(crate) flags: Vec<String>,
     /// The Dockerfile for buildah, if it is another one.
     pub(crate) peer: Option<String>,
     /// The name under which later cases use buildah's image.
@@ -122,6 +126,8 @@ fn apply(case: &mut Case, key: &str, value: &str, earlier: &[Case]) {
         "context" => case.context = Some(text),
         "dockerfile" => case.dockerfile = text,
         "sh" => case.script.extend([value, "\n"]),
+        "slipway" => case.commands.push(value.split(' ').map(str::to_owned).collect()),
+        "flag" => case.flags.push(text),
         "image" => case.image = Some(text),
         "like" => {
             case.files.clone_from(&earlier.iter().find(|other| other.name == value).expect("an earlier case").files)

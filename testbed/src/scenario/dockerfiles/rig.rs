@@ -73,7 +73,7 @@ impl<'a> Rig<'a> {
 
     /// Run a command for the app.
     pub(crate) fn slipway(&self, args: &[&str]) -> Output {
-        self.cluster.slipway(&[args, &["--app", self.app]].concat())
+        self.cluster.slipway(&[&["--app", self.app], args].concat())
     }
 
     /// Set a config variable, given as `NAME=VALUE`.
@@ -107,7 +107,12 @@ impl<'a> Rig<'a> {
             self.settings = settings;
         }
         let source = self.write(case);
-        let output = self.slipway(&["deploy", source.to_str().unwrap()]);
+        for command in &case.commands {
+            let _ = self.slipway(&Vec::from_iter(command.iter().map(String::as_str))).ok();
+        }
+        let mut args = vec!["deploy", source.to_str().unwrap()];
+        args.extend(case.flags.iter().map(String::as_str));
+        let output = self.slipway(&args);
         (source, output)
     }
 
