@@ -28,7 +28,7 @@ mod merge;
 mod model;
 mod node;
 mod reader;
-mod shell_words;
+pub mod shell_words;
 mod source;
 mod units;
 

@@ -5,13 +5,18 @@
 
 /// The words of a command.
 #[derive(Debug, Default)]
-pub(crate) struct Words {
+pub struct Words {
+    /// The words, without their quotes.
     pub words: Vec<String>,
     /// The unquoted operator at which the rest of the text was dropped.
     pub operator: Option<char>,
 }
 
-pub(crate) fn split(text: &str) -> Result<Words, &'static str> {
+/// Splits a command into words.
+///
+/// # Errors
+/// If a quotation is not closed, or a character needs quotes.
+pub fn split(text: &str) -> Result<Words, &'static str> {
     let mut result = Words::default();
     let mut word: Option<String> = None;
     // The character that ends the open quotation or substitution.

@@ -5,6 +5,7 @@
 pub(crate) mod access;
 mod apps;
 pub(crate) mod cluster;
+mod compose;
 mod deployments;
 mod events;
 mod flynn;

@@ -20,7 +20,7 @@ use crate::endpoints::resources::{self, datastores, operation};
 use crate::endpoints::routes::{self, acme, domain, maintenance, traffic};
 use crate::endpoints::trash;
 use crate::endpoints::volumes::{self, storage};
-use crate::endpoints::{deployments, events, grpc, imports};
+use crate::endpoints::{compose, deployments, events, grpc, imports};
 use crate::records;
 use crate::records::cluster::retention;
 use crate::records::flynn::{self, Listener};
@@ -63,8 +63,17 @@ pub(crate) fn service(controller: Arc<Controller>, listener: Listener) -> Servic
         .on(&endpoints::OPENAPI, |_, _, ()| {
             Ok(rpc::openapi::document("Slipway controller", env!("CARGO_PKG_VERSION"), endpoints::TABLE))
         });
+    let service = with_compose(service);
     let service = grpc::with_methods(with_network(with_builds(with_registries(service))));
     with_flynns(with_storage(with_resources(with_releases(with_objects(service, listener), listener))), listener)
+}
+
+fn with_compose(service: Service<Controller>) -> Service<Controller> {
+    service
+        .on(&endpoints::COMPOSE, |c, call, ()| compose::list(c, call))
+        .on(&endpoints::COMPOSE_PLAN, |c, call, body| compose::plan(c, call, &body))
+        .lines(&endpoints::COMPOSE_UP, |c, call, body, out| compose::up(c, call, &body, out))
+        .on(&endpoints::COMPOSE_DOWN, |c, call, ()| compose::down(c, call))
 }
 
 fn with_network(service: Service<Controller>) -> Service<Controller> {

@@ -2,6 +2,8 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod cell;
+mod compose;
+mod goals;
 mod resource_operations;
 mod scripts;
 mod sim;

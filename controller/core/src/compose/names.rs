@@ -1,0 +1,117 @@
+//! The names of a project's apps, the order of its services, and the names under which they reach each other.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use types::app::App;
+use types::compose::{ComposeProject, ComposeService, META_PROJECT, META_SERVICE};
+use types::{ApiError, AppName, Code, Fault};
+
+/// Most services of a project. Each is linked to the others, and an app has at most 64 links.
+const SERVICES_MAX: usize = 50;
+
+/// Longest host name (RFC 1035).
+const HOST_BYTES_MAX: usize = 253;
+
+/// The name of a service's app: `PROJECT-SERVICE`, with dashes for other punctuation.
+///
+/// # Errors
+/// If that is not a valid name.
+pub fn app_name(project: &str, service: &str) -> Result<AppName, ApiError> {
+    let joined = format!("{project}-{service}").to_ascii_lowercase();
+    let name = Vec::from_iter(joined.split(['-', '_', '.']).filter(|word| !word.is_empty())).join("-");
+    AppName::parse(&name).map_err(|error| {
+        let text =
+            format!("service {service:.80} would be the app {name:.100}, which is not a valid name: {}", error.rule);
+        Fault::NameInvalid.error(text).hint("choose another project name with --project-name, or rename the service")
+    })
+}
+
+/// The service that an app stands for in a project. A renamed app remains a member. A copy of one has its metadata, but is not.
+#[must_use]
+pub fn is_member<'a>(project: &str, app: &'a App) -> Option<&'a String> {
+    let service =
+        app.meta.get(META_SERVICE).filter(|_| app.meta.get(META_PROJECT).is_some_and(|own| own == project))?;
+    let name = app_name(project, service).ok()?;
+    (app.name == name || *app.service_prefix() == name).then_some(service)
+}
+
+/// Check the names and references of a project. Returns its services, each after those that it depends on.
+pub(super) fn order<'a>(name: &str, project: &'a ComposeProject) -> Result<Vec<&'a String>, ApiError> {
+    let services = &project.services;
+    if services.len() > SERVICES_MAX {
+        return Err(ApiError::new(Code::OverLimit, format!("the project has more than {SERVICES_MAX} services"))
+            .hint("split it into several projects"));
+    }
+    let mut apps = BTreeMap::new();
+    for (service, spec) in services {
+        let app = app_name(name, service)?;
+        if let Some(other) = apps.insert(app.clone(), service) {
+            let error = Fault::NameTaken.error(format!("services {other} and {service} would both be the app {app}"));
+            return Err(error.hint("rename one of them"));
+        }
+        let mut needed = spec.depends_on.keys().chain(spec.links.values());
+        if let Some(missing) = needed.find(|other| !services.contains_key(*other)) {
+            return Err(ApiError::invalid(
+                &format!("services.{service}"),
+                &format!("needs the unknown service {missing:.80}"),
+            ));
+        }
+        let aliases = spec.networks.values().flatten().chain(spec.links.keys());
+        let is_host = |name: &&String| {
+            (1..=HOST_BYTES_MAX).contains(&name.len())
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        };
+        if let Some(odd) = aliases.chain(&spec.container_name).chain(&spec.hostname).find(|name| !is_host(name)) {
+            return Err(ApiError::invalid(
+                &format!("services.{service}"),
+                &format!("has the invalid host name {odd:.80}"),
+            ));
+        }
+    }
+    let mut order: Vec<&String> = Vec::new();
+    while order.len() < services.len() {
+        let is_ready = |(service, spec): &(&String, &ComposeService)| {
+            !order.contains(service) && spec.depends_on.keys().all(|other| order.contains(&other))
+        };
+        let ready = Vec::from_iter(services.iter().filter(is_ready).map(|(service, _)| service));
+        if ready.is_empty() {
+            return Err(ApiError::invalid("depends_on", "has a cycle"));
+        }
+        order.extend(ready);
+    }
+    Ok(order)
+}
+
+/// The services that share a network with `service`, including itself.
+pub(super) fn peers<'a>(
+    project: &'a ComposeProject,
+    service: &'a str,
+) -> impl Iterator<Item = (&'a String, &'a ComposeService)> {
+    let own = &project.services[service].networks;
+    project
+        .services
+        .iter()
+        .filter(move |(name, other)| *name == service || other.networks.keys().any(|network| own.contains_key(network)))
+}
+
+/// The host names that `service` resolves, each with the service that it leads to. The name of a service wins over an alias, and a link
+/// over both.
+pub(super) fn hosts<'a>(project: &'a ComposeProject, service: &'a str) -> BTreeMap<String, &'a String> {
+    let own = &project.services[service];
+    let mut hosts = BTreeMap::new();
+    for (name, other) in peers(project, service) {
+        let shared = other.networks.iter().filter(|(network, _)| own.networks.contains_key(*network));
+        for alias in shared.flat_map(|(_, aliases)| aliases).chain(&other.container_name).chain(&other.hostname) {
+            hosts.entry(alias.to_ascii_lowercase()).or_insert(name);
+        }
+    }
+    let names = BTreeSet::from_iter(peers(project, service).map(|(name, _)| name));
+    hosts.extend(names.iter().map(|name| (name.to_ascii_lowercase(), *name)));
+    hosts.extend(
+        own.links.iter().filter(|(_, to)| names.contains(to)).map(|(alias, to)| (alias.to_ascii_lowercase(), to)),
+    );
+    hosts
+}

@@ -1,0 +1,151 @@
+//! The steps of a plan, and the choice of the next one.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use types::app::Map;
+use types::compose::ComposeChange;
+use types::{ProcessType, ResourceId};
+
+use super::managed::NewDatabase;
+use super::ports::Address;
+use super::state::Settings;
+use super::target::Target;
+
+/// One transaction on the app of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Create the app with this metadata.
+    Create(Map),
+    /// Have the client pull or build the image.
+    Image,
+    /// Change the app's settings.
+    Configure(Settings),
+    /// Add a route.
+    Publish(Address),
+    /// Remove a route.
+    Unpublish(Address),
+    /// Start the operation that adds a resource.
+    Provision(NewDatabase),
+    /// Attach the resource of another service.
+    Attach(ResourceId),
+    /// Detach the resource of another service.
+    Detach(ResourceId),
+    /// Create a release and start its deployment.
+    Deploy(Box<Target>),
+    /// Set job counts of the current release.
+    Scale(BTreeMap<ProcessType, u32>),
+    /// Move the app to the trash.
+    Remove,
+}
+
+/// The phases of a run, in their order. The documentation of the module describes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "the table of the module has them side by side")]
+pub enum Phase {
+    Create,
+    Image,
+    Prepare,
+    Start,
+    Finish,
+    Retire,
+}
+
+/// The outstanding work of a project.
+#[derive(Clone, Debug, Default)]
+pub struct Plan {
+    /// The services, each after those that it depends on. Removed ones come last.
+    pub services: Vec<ServicePlan>,
+}
+
+/// The outstanding work of one service.
+#[derive(Clone, Debug)]
+pub struct ServicePlan {
+    /// The description for users.
+    pub change: ComposeChange,
+    /// The steps, in their order. Those that need an app or a resource which does not exist yet appear once it does.
+    pub steps: Vec<(Phase, Step)>,
+    /// The services that start first, each with whether this one needs it to succeed.
+    pub after: BTreeMap<String, bool>,
+    /// Whether a deployment or a resource operation of its app is in progress.
+    pub is_busy: bool,
+}
+
+/// The action that a run takes next.
+#[derive(Clone, Debug)]
+pub enum Next<'a> {
+    /// Take a step of a service.
+    Take(&'a ServicePlan, &'a Step),
+    /// End the run, so that the client pulls or builds the images of these services.
+    Images(Vec<&'a ServicePlan>),
+    /// Wait for a deployment or a resource operation.
+    Wait,
+    /// End the run: these services failed, and those were left as they are because they depend on them.
+    Fail {
+        /// The services whose deployment or resource failed.
+        failed: Vec<&'a str>,
+        /// The services that were not deployed.
+        skipped: Vec<&'a str>,
+    },
+    /// Nothing is outstanding.
+    Done,
+}
+
+impl Step {
+    /// Whether it starts work that may fail later. A run takes such a step once for each service.
+    #[must_use]
+    pub fn is_attempt(&self) -> bool {
+        matches!(self, Step::Deploy(_) | Step::Provision(_))
+    }
+}
+
+impl ServicePlan {
+    fn first(&self, phase: Phase) -> Option<&Step> {
+        self.steps.iter().find(|(own, _)| *own == phase).map(|(_, step)| step)
+    }
+}
+
+impl Plan {
+    /// Choose the next action. `tried` are the services for which this run has made its attempt.
+    #[must_use]
+    pub fn next(&self, tried: &BTreeSet<String>) -> Next<'_> {
+        let take = |phase| self.services.iter().find_map(|service| Some(Next::Take(service, service.first(phase)?)));
+        let images = Vec::from_iter(self.services.iter().filter(|service| service.first(Phase::Image).is_some()));
+        take(Phase::Create)
+            .or_else(|| (!images.is_empty()).then_some(Next::Images(images)))
+            .or_else(|| take(Phase::Prepare))
+            .or_else(|| self.start(tried))
+            .or_else(|| take(Phase::Finish))
+            .or_else(|| take(Phase::Retire))
+            .unwrap_or(Next::Done)
+    }
+
+    /// Services that do not depend on each other are deployed at the same time.
+    fn start(&self, tried: &BTreeSet<String>) -> Option<Next<'_>> {
+        let mut failed = Vec::new();
+        let mut skipped = Vec::new();
+        let mut pending = BTreeSet::new();
+        for service in &self.services {
+            let name = service.change.service.as_str();
+            let has_ended_badly =
+                |other: &String| failed.contains(&other.as_str()) || skipped.contains(&other.as_str());
+            let is_blocked = service.after.iter().any(|(other, is_required)| *is_required && has_ended_badly(other));
+            match service.first(Phase::Start) {
+                _ if service.is_busy => drop(pending.insert(name)),
+                None => {}
+                Some(step) if step.is_attempt() && tried.contains(name) => failed.push(name),
+                Some(_) if is_blocked => skipped.push(name),
+                Some(_) if service.after.keys().any(|other| pending.contains(other.as_str())) => {
+                    drop(pending.insert(name))
+                }
+                Some(step) => return Some(Next::Take(service, step)),
+            }
+        }
+        if !pending.is_empty() {
+            return Some(Next::Wait);
+        }
+        (!failed.is_empty()).then_some(Next::Fail { failed, skipped })
+    }
+}

@@ -1,0 +1,356 @@
+//! Compares each service with its app, and lists the steps between them.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use types::app::Map;
+use types::compose::{ComposeAction, ComposeChange, ComposeProject, META_HOSTS, META_PROJECT, META_SERVICE};
+use types::{ApiError, AppName};
+
+use super::managed::{Login, NewDatabase, Replacement};
+use super::names;
+use super::ports::{self, Address, META_PUBLISHED};
+use super::schedule::{Phase, Plan, ServicePlan, Step};
+use super::state::{Cluster, META_MANAGED, META_REPLICAS, META_STOPPED, Member, Settings};
+use super::target::{Inputs, META_AFTER, is_one_shot};
+
+/// The services that are managed resources.
+type Databases<'a> = BTreeMap<&'a str, NewDatabase>;
+
+/// Plan the changes that make the apps in `cluster` match a project.
+///
+/// # Errors
+/// If the project cannot be mapped to apps.
+pub fn plan(name: &str, project: &ComposeProject, cluster: &Cluster) -> Result<Plan, ApiError> {
+    let mut order = names::order(name, project)?;
+    let databases = databases(project, cluster)?;
+    // Any service may use them, with or without `depends_on`.
+    order.sort_by_key(|service| !databases.contains_key(service.as_str()));
+    let mut plan = Plan::default();
+    for service in order {
+        let inputs = Inputs { name, project, cluster, service };
+        let app =
+            inputs.member().map_or_else(|| names::app_name(name, service), |member| Ok(member.app.name.clone()))?;
+        let mut own = ServicePlan::new(service, app, inputs.member());
+        if inputs.member().is_none() {
+            let meta = [(META_PROJECT, name), (META_SERVICE, service), (META_PUBLISHED, "url")];
+            own.steps.push((Phase::Create, Step::Create(meta.map(|(key, value)| (key.into(), value.into())).into())));
+        }
+        match databases.get(service.as_str()) {
+            Some(database) => own.replace(inputs, database),
+            None => own.run(inputs, &databases, &plan)?,
+        }
+        own.classify();
+        plan.services.push(own);
+    }
+    let is_orphan = |service: &String| !project.services.contains_key(service) && !project.disabled.contains(service);
+    for (service, member) in cluster.members.iter().filter(|(service, _)| is_orphan(service)) {
+        let mut own = ServicePlan::new(service, member.app.name.clone(), Some(member));
+        if project.remove_orphans {
+            own.retire(member, member.holds_data());
+        } else if member.jobs() > 0 || !member.holds_data() {
+            own.change.action = ComposeAction::Orphan;
+            own.change.notes.push("is not in the files, and stays as it is; --remove-orphans removes it".into());
+        }
+        own.is_busy &= !own.steps.is_empty();
+        plan.services.push(own);
+    }
+    Ok(plan)
+}
+
+/// Plan the removal of a project. The apps that hold data are only stopped, unless `removes_data` is true for them.
+#[must_use]
+pub fn down(cluster: &Cluster, removes_data: impl Fn(&Member) -> bool) -> Plan {
+    let retire = |(service, member): (&String, &Member)| {
+        let mut own = ServicePlan::new(service, member.app.name.clone(), Some(member));
+        own.retire(member, member.holds_data() && !removes_data(member));
+        own
+    };
+    let mut services = Vec::from_iter(cluster.members.iter().map(retire));
+    // Clients go before the databases that they write to.
+    services.sort_by_key(|own| cluster.members[&own.change.service].holds_data());
+    Plan { services }
+}
+
+fn databases<'a>(project: &'a ComposeProject, cluster: &Cluster) -> Result<Databases<'a>, ApiError> {
+    if let Some(unknown) = project.managed.iter().find(|service| !project.services.contains_key(*service)) {
+        return Err(ApiError::invalid("managed", &format!("names the unknown service {unknown:.80}")));
+    }
+    let mut databases = Databases::new();
+    for (service, spec) in &project.services {
+        let existing = cluster.members.get(service).and_then(Member::database);
+        if existing.is_none() && !project.managed.contains(service) {
+            continue;
+        }
+        let mut new = NewDatabase::of(service, spec).and_then(|new| match existing {
+            Some((kind, _)) if kind != new.kind.as_str() => {
+                Err(ApiError::invalid("managed", &format!("service {service} is a managed {kind}")))
+            }
+            _ => Ok(new),
+        });
+        if let Some(member) = cluster.members.get(service).filter(|_| existing.is_some()) {
+            let hint = format!(
+                "to run its image instead, remove the resource that `slipway resource --app {}` lists",
+                member.app.name
+            );
+            new = new.map_err(|error| error.hint(hint));
+        }
+        let mut new = new?;
+        let mut others = cluster.members.values().filter_map(Member::database).map(|(kind, _)| kind);
+        if others.any(|kind| kind == new.kind.as_str()) || databases.values().any(|other| other.kind == new.kind) {
+            // An alias has no digits, so `db1` and `db2` become `DBB` and `DBC`.
+            let letter = |byte: u8| {
+                char::from(if byte.is_ascii_digit() {
+                    byte - b'0' + b'A'
+                } else if byte.is_ascii_alphabetic() {
+                    byte
+                } else {
+                    b'_'
+                })
+            };
+            new.alias = Some(service.to_ascii_uppercase().bytes().map(letter).collect::<String>() + "_DB");
+        }
+        databases.insert(service, new);
+    }
+    Ok(databases)
+}
+
+impl ServicePlan {
+    fn new(service: &str, app: AppName, member: Option<&Member>) -> ServicePlan {
+        let change = ComposeChange {
+            service: service.into(),
+            app,
+            action: ComposeAction::Unchanged,
+            changes: Vec::new(),
+            notes: Vec::new(),
+            managed: member.is_some_and(|member| member.database().is_some()),
+        };
+        ServicePlan {
+            change,
+            steps: Vec::new(),
+            after: BTreeMap::new(),
+            is_busy: member.is_some_and(|member| member.is_busy),
+        }
+    }
+
+    fn add(&mut self, phase: Phase, step: Step, change: &str) {
+        self.steps.push((phase, step));
+        if !change.is_empty() && !self.change.changes.iter().any(|known| known == change) {
+            self.change.changes.push(change.into());
+        }
+    }
+
+    fn configure(&mut self, phase: Phase, settings: Settings, change: &str) {
+        if settings != Settings::default() {
+            self.add(phase, Step::Configure(settings), change);
+        }
+    }
+
+    fn deploys(&self) -> bool {
+        self.steps.iter().any(|(_, step)| step.is_attempt())
+    }
+
+    fn classify(&mut self) {
+        self.change.action = match self.steps.first() {
+            Some((Phase::Create, _)) => ComposeAction::Create,
+            _ if self.deploys() => ComposeAction::Deploy,
+            None if self.change.changes.is_empty() => ComposeAction::Unchanged,
+            _ => ComposeAction::Update,
+        };
+        if self.change.action == ComposeAction::Create {
+            self.change.changes.clear();
+        }
+    }
+
+    fn stop(&mut self, phase: Phase, member: &Member) {
+        if member.counts.values().any(|count| *count > 0) {
+            self.add(phase, Step::Scale(member.counts.keys().map(|kind| (kind.clone(), 0)).collect()), "");
+        }
+    }
+
+    fn retire(&mut self, member: &Member, is_kept: bool) {
+        let data = match member.database() {
+            Some((kind, _)) => format!("its managed {kind}"),
+            None if member.volumes.is_empty() => "its resources".into(),
+            None => format!("its volumes ({})", Vec::from_iter(member.volumes.iter().map(String::as_str)).join(", ")),
+        };
+        if !is_kept {
+            self.change.action = ComposeAction::Remove;
+            self.change.notes.extend(member.holds_data().then(|| format!("moves to the trash with {data}")));
+            return self.add(Phase::Retire, Step::Remove, "");
+        }
+        self.stop(Phase::Retire, member);
+        let mut settings = Settings::default();
+        if let Some(release) = member.app.release.as_ref().filter(|_| member.has_completed()) {
+            settings.set(&member.app, META_STOPPED, release.to_string());
+        }
+        self.configure(Phase::Retire, settings, "");
+        self.change.action = if self.steps.is_empty() { ComposeAction::Unchanged } else { ComposeAction::Stop };
+        self.change.notes.push(format!("the app is kept with {data}"));
+    }
+
+    /// The steps of a service that is a managed resource.
+    fn replace(&mut self, inputs: Inputs<'_>, database: &NewDatabase) {
+        let kind = database.kind.as_str();
+        let own = inputs.own();
+        self.change.managed = true;
+        if let Some(member) = inputs.member() {
+            let mut settings = Settings::default();
+            settings.set(&member.app, META_MANAGED, kind.into());
+            self.configure(Phase::Prepare, settings, "");
+            self.publish(member, &BTreeSet::new());
+            self.stop(Phase::Start, member);
+        }
+        if inputs.member().is_some_and(|member| member.database().is_some()) {
+            return;
+        }
+        self.add(Phase::Start, Step::Provision(database.clone()), &format!("managed {kind}"));
+        let engine = match (kind, database.version) {
+            ("postgres", None) => "postgres of the newest version".into(),
+            ("mysql", _) => "MariaDB".into(),
+            (_, version) => format!("{kind}{}", version.map(|major| format!(" {major}")).unwrap_or_default()),
+        };
+        let notes = [
+            (true, format!("is a managed {engine} instead of the image {}, under the same host names", own.image)),
+            (
+                own.files.is_some() || own.command.is_some(),
+                "its command and mounted files, such as init scripts, are not used".into(),
+            ),
+            (own.ports.iter().any(|port| !port.is_private), "its ports are not published".into()),
+            (
+                inputs.member().is_some_and(|member| !member.volumes.is_empty()),
+                "the resource starts empty: the data in the service's volumes is kept, but not copied".into(),
+            ),
+        ];
+        self.change.notes.extend(notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note));
+    }
+
+    /// The steps of a service that runs its image. `earlier` has the services that it depends on.
+    fn run(&mut self, inputs: Inputs<'_>, databases: &Databases<'_>, earlier: &Plan) -> Result<(), ApiError> {
+        let own = inputs.own();
+        self.after = own.depends_on.iter().map(|(other, dependency)| (other.clone(), !dependency.optional)).collect();
+        let addresses = ports::addresses(own, self.change.app.as_str(), &mut self.change.notes);
+        let (variables, secrets) = self.connect(inputs, databases);
+        let mut target = inputs.target(variables, secrets, &mut self.change.notes)?;
+        let restarts = own.depends_on.iter().filter(|(_, dependency)| dependency.restart).map(|(other, _)| {
+            let is_coming = earlier.services.iter().any(|plan| plan.change.service == *other && plan.deploys());
+            let release = inputs.cluster.members.get(other).and_then(|member| member.app.release.as_ref());
+            release.filter(|_| !is_coming).map_or("new", types::ReleaseId::as_str)
+        });
+        let restarts = Vec::from_iter(restarts).join(" ");
+        target.meta.extend((!restarts.is_empty()).then(|| (META_AFTER.into(), restarts)));
+        if target.artifact.is_none() {
+            self.add(Phase::Image, Step::Image, "");
+        }
+        let differences = inputs.differences(&target);
+        if let Some(member) = inputs.member() {
+            self.link(inputs, member, databases)?;
+            if differences.is_empty() && member.jobs() != target.jobs {
+                self.add(Phase::Start, Step::Scale(target.counts()), &format!("replicas {}", target.jobs));
+            }
+        }
+        if !differences.is_empty() {
+            if target.is_exclusive() && target.jobs == 1 && inputs.member().is_some_and(|member| member.jobs() == 1) {
+                self.change.notes.push("has a volume, so its old job stops before the new one starts".into());
+            }
+            self.change.changes.splice(0..0, differences);
+            self.add(Phase::Start, Step::Deploy(Box::new(target)), "");
+        }
+        inputs.member().into_iter().for_each(|member| self.publish(member, &addresses));
+        Ok(())
+    }
+
+    /// Attach the managed resources that the service uses. Returns its variables and secrets with their credentials.
+    fn connect(&mut self, inputs: Inputs<'_>, databases: &Databases<'_>) -> (Map, Map) {
+        let own = inputs.own();
+        let hosts = names::hosts(inputs.project, inputs.service);
+        let mut variables = own.environment.clone();
+        let mut secrets = own.secrets.clone();
+        for (name, database) in databases {
+            let resource = inputs.cluster.members.get(*name).and_then(Member::database).map(|(_, resource)| resource);
+            let replacement = Replacement {
+                name,
+                service: &inputs.project.services[*name],
+                kind: database.kind,
+                hosts: hosts.iter().filter(|(_, to)| to.as_str() == *name).map(|(host, _)| host.clone()).collect(),
+                login: resource.and_then(Login::of).unwrap_or_else(Login::planned),
+            };
+            let is_used = !replacement.hosts.is_empty() && replacement.is_used_by(own);
+            if is_used {
+                self.after.insert((*name).into(), true);
+                self.change.notes.extend(replacement.rewrite(&mut variables, &mut secrets));
+            }
+            let Some((resource, member)) = resource.zip(inputs.member()) else { continue };
+            for (name, value) in resource.env.iter().filter(|_| is_used) {
+                variables.entry(name.clone()).or_insert_with(|| value.clone());
+            }
+            match (is_used, resource.apps.contains(&member.app.id)) {
+                (true, false) => self.add(Phase::Start, Step::Attach(resource.id.clone()), "resources"),
+                (false, true) => self.add(Phase::Finish, Step::Detach(resource.id.clone()), "resources"),
+                _ => {}
+            }
+        }
+        (variables, secrets)
+    }
+
+    /// A new route waits for the new jobs, so that it cannot expose another port of the old ones.
+    fn publish(&mut self, member: &Member, addresses: &BTreeSet<Address>) {
+        let published = Address::published(&member.app);
+        published
+            .difference(addresses)
+            .for_each(|address| self.add(Phase::Prepare, Step::Unpublish(*address), "routes"));
+        addresses.difference(&published).for_each(|address| self.add(Phase::Start, Step::Publish(*address), "routes"));
+    }
+
+    /// Names and links are added before any job starts, and removed after the last one was replaced. Those of services that stay outside the
+    /// request, such as those of another profile, are left alone.
+    fn link(&mut self, inputs: Inputs<'_>, member: &Member, databases: &Databases<'_>) -> Result<(), ApiError> {
+        let Inputs { project, cluster, service, .. } = inputs;
+        let mut hosts = Map::new();
+        for (host, to) in names::hosts(project, service) {
+            let login =
+                cluster.members.get(to).and_then(Member::database).and_then(|(_, resource)| Login::of(resource));
+            let name = match login {
+                _ if to == service => String::new(),
+                Some(login) => login.service,
+                None if is_one_shot(project, to) => continue,
+                None => inputs.discovery_name(to)?.to_string(),
+            };
+            hosts.insert(host, name);
+        }
+        let peers =
+            BTreeSet::from_iter(names::peers(project, service).map(|(peer, _)| peer).filter(|peer| *peer != service));
+        let stays = |other: &String| {
+            !project.services.contains_key(other) && (project.disabled.contains(other) || !project.remove_orphans)
+        };
+        let mut prepare = Settings::default();
+        let mut finish = Settings::default();
+        let mut staying = BTreeSet::new();
+        for (other, app) in cluster.members.iter().map(|(other, member)| (other, &member.app)) {
+            match (peers.contains(other) && !databases.contains_key(other.as_str()), member.links.contains(&app.id)) {
+                _ if stays(other) => drop(staying.insert(inputs.discovery_name(other)?.to_string())),
+                (true, false) => drop(prepare.link.insert(app.id.clone())),
+                (false, true) => drop(finish.unlink.insert(app.id.clone())),
+                _ => {}
+            }
+        }
+        let mut all =
+            Map::from_iter(types::compose::hosts(&member.app.meta).map(|(host, to)| (host.into(), to.into())));
+        all.extend(hosts.clone());
+        let text = |hosts: &Map| Vec::from_iter(hosts.iter().map(|(host, to)| format!("{host}={to}"))).join(" ");
+        prepare.set(&member.app, META_HOSTS, text(&all));
+        all.retain(|host, to| hosts.contains_key(host) || staying.contains(to));
+        finish.set(&member.app, META_HOSTS, text(&all));
+        let is_same = prepare == Settings::default() && finish == Settings::default();
+        self.change.changes.extend((!is_same).then(|| "network".into()));
+
+        prepare.set(&member.app, META_MANAGED, String::new());
+        finish.set(&member.app, META_REPLICAS, inputs.own().replicas.unwrap_or(1).to_string());
+        self.configure(Phase::Prepare, prepare, "");
+        self.configure(Phase::Finish, finish, "");
+        Ok(())
+    }
+}

@@ -1,0 +1,304 @@
+//! The release that a service should have, and its differences from the current one.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use types::app::{Image, Map, ProcessSpec, Release, Stopping};
+use types::compose::{ComposeFiles, ComposeProject, ComposeService, META_SERVICE};
+use types::container::{Container, RunAs};
+use types::job::Resources;
+use types::process::Overrides;
+use types::{ApiError, ArtifactId, ProcessType, ServiceName};
+
+use super::state::{Cluster, MAIN, META_REPLICAS, Member, ONE_SHOT, WEB};
+use super::{names, ports, volumes};
+
+/// The keys of a release with the variables and the limits that came from the file. Others were set by a user, and are carried over.
+const META_VARIABLES: &str = "compose.variables";
+const META_LIMITS: &str = "compose.limits";
+/// The key of a release with the digest of the build of its image.
+const META_BUILD: &str = "compose.build";
+/// The key of a release with the releases of the services after which it restarts.
+pub(super) const META_AFTER: &str = "compose.after";
+
+/// The prefix of the variables that hold secrets.
+const SECRET: &str = "COMPOSE_SECRET_";
+
+/// The variables that a list of changes names.
+const NAMED_MAX: usize = 6;
+
+/// The release of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
+    /// The image, once it has been pulled or built.
+    pub artifact: Option<ArtifactId>,
+    /// The files to mount.
+    pub files: Option<ComposeFiles>,
+    /// The config variables.
+    pub env: Map,
+    /// The paths of the variables that are mounted as files.
+    pub secret_paths: Map,
+    /// The release's metadata.
+    pub meta: Map,
+    /// The process type that runs the service.
+    pub process_type: ProcessType,
+    /// Its settings. A user without a home directory has yet to be looked up in the image.
+    pub spec: ProcessSpec,
+    /// The number of jobs.
+    pub jobs: u32,
+}
+
+/// The inputs of one service's release.
+#[derive(Clone, Copy)]
+pub(super) struct Inputs<'a> {
+    pub(super) name: &'a str,
+    pub(super) project: &'a ComposeProject,
+    pub(super) cluster: &'a Cluster,
+    pub(super) service: &'a str,
+}
+
+/// Whether a service is expected to exit: another waits for that, or it is a setup task that never restarts and that nothing connects to.
+pub(super) fn is_one_shot(project: &ComposeProject, service: &str) -> bool {
+    let own = &project.services[service];
+    let mut waiters = project.services.values().filter_map(|other| other.depends_on.get(service)).peekable();
+    let serves = !(own.ports.is_empty()
+        && own.expose.is_empty()
+        && own.healthcheck.test.first().is_none_or(|form| form == "NONE"));
+    let is_task = own.never_restarts && !serves && !own.depends_on.is_empty() && waiters.peek().is_none();
+    own.replicas != Some(0) && (is_task || waiters.any(|dependency| dependency.completes))
+}
+
+impl<'a> Inputs<'a> {
+    pub(super) fn own(self) -> &'a ComposeService {
+        &self.project.services[self.service]
+    }
+
+    pub(super) fn member(self) -> Option<&'a Member> {
+        self.cluster.members.get(self.service)
+    }
+
+    fn current(self) -> Option<&'a Release> {
+        self.member()?.release.as_ref()
+    }
+
+    fn current_image(self, index: usize) -> Option<(&'a ArtifactId, &'a Image)> {
+        self.cluster.images.get_key_value(self.current()?.artifacts.get(index)?)
+    }
+
+    fn listed(self, key: &str) -> BTreeSet<&'a str> {
+        self.current().and_then(|release| release.meta.get(key)).into_iter().flat_map(|text| text.split(' ')).collect()
+    }
+
+    /// The name in service discovery of any service of the project.
+    pub(super) fn discovery_name(self, service: &str) -> Result<ServiceName, ApiError> {
+        let planned = names::app_name(self.name, service)?;
+        let prefix = self.cluster.members.get(service).map_or(&planned, |member| member.app.service_prefix());
+        Ok(ServiceName::parse(&format!("{prefix}-{WEB}")).expect("an app's name and a word are a service's name"))
+    }
+
+    /// The current artifact stays if the request has the same image, or the same inputs of a build.
+    fn image(self) -> Option<(&'a ArtifactId, &'a Image)> {
+        let current = self.current_image(0);
+        match (self.own().artifact.as_ref().and_then(|id| self.cluster.images.get_key_value(id)), &self.own().build) {
+            (Some(given), _) => current.filter(|(_, image)| image.digest == given.1.digest).or(Some(given)),
+            (None, Some(build)) => {
+                current.filter(|_| !build.force && self.listed(META_BUILD).contains(build.digest.as_str()))
+            }
+            (None, None) => None,
+        }
+    }
+
+    /// `variables` and `secrets` are those of the file, after the changes for managed resources.
+    pub(super) fn target(self, mut variables: Map, secrets: Map, notes: &mut Vec<String>) -> Result<Target, ApiError> {
+        let own = self.own();
+        let image = self.image();
+        variables.extend(own.build.iter().flat_map(|build| build.settings.clone()));
+        // A release never stores the image's own PORT.
+        variables
+            .retain(|name, value| name != "PORT" || image.and_then(|(_, image)| image.env.get(name)) != Some(value));
+        let mut secret_paths = Map::new();
+        for (number, (path, content)) in secrets.into_iter().enumerate() {
+            variables.insert(format!("{SECRET}{number}"), content);
+            secret_paths.insert(format!("{SECRET}{number}"), path);
+        }
+        let mut meta = Map::from([(META_SERVICE.into(), self.service.into())]);
+        meta.insert(META_VARIABLES.into(), Vec::from_iter(variables.keys().map(String::as_str)).join(" "));
+        meta.extend(own.build.as_ref().map(|build| (META_BUILD.into(), build.digest.clone())));
+        let from_file = self.listed(META_VARIABLES);
+        let carried =
+            |map: &Map| Map::from_iter(map.clone().into_iter().filter(|(name, _)| !from_file.contains(name.as_str())));
+        let mut env = self.current().map(|release| carried(&release.env)).unwrap_or_default();
+        env.extend(variables);
+        secret_paths.extend(self.current().map(|release| carried(&release.files)).unwrap_or_default());
+
+        let kind = match ports::http_port(own) {
+            _ if is_one_shot(self.project, self.service) => ONE_SHOT,
+            Some(_) => WEB,
+            None => MAIN,
+        };
+        let mut spec = self.process(kind, image, notes)?;
+        meta.insert(META_LIMITS.into(), self.limits(&mut spec.resources));
+        Ok(Target {
+            artifact: image.map(|(id, _)| id.clone()),
+            files: own.files.clone(),
+            env,
+            secret_paths,
+            meta,
+            process_type: ProcessType::parse(kind).expect("a word is a process type"),
+            spec,
+            jobs: if kind == ONE_SHOT { 0 } else { self.jobs() },
+        })
+    }
+
+    /// A count that a user or the autoscaler has set stays while the file's is unchanged.
+    fn jobs(self) -> u32 {
+        let replicas = self.own().replicas.unwrap_or(1);
+        let is_applied = |member: &&Member| member.app.meta.get(META_REPLICAS) == Some(&replicas.to_string());
+        let is_on = |member: &&Member| member.jobs() > 0 || !member.app.wake.is_empty();
+        self.member().filter(is_applied).filter(is_on).map_or(replicas, Member::jobs)
+    }
+
+    fn process(
+        self,
+        kind: &str,
+        image: Option<(&ArtifactId, &Image)>,
+        notes: &mut Vec<String>,
+    ) -> Result<ProcessSpec, ApiError> {
+        let own = self.own();
+        let before = self.member().and_then(Member::process).map(|(_, spec)| spec.clone()).unwrap_or_default();
+        let is_same_image =
+            image.is_some_and(|(id, _)| self.current_image(0).is_some_and(|(current, _)| current == id));
+        let known = before.container.as_ref().and_then(|container| container.user.clone()).filter(|_| is_same_image);
+        let user = |name: &String| {
+            known.filter(|user| user.name == *name).unwrap_or_else(|| RunAs { name: name.clone(), ..RunAs::default() })
+        };
+        let image = image.map(|(_, image)| image);
+        let (port, check_is_optional) = ports::checked_port(own, image);
+        let serves = kind != ONE_SHOT;
+        let mut container = Container {
+            user: own.user.as_ref().map(user),
+            working_dir: own.working_dir.clone(),
+            hostname: own.hostname.clone(),
+            mounts: own.files.iter().flat_map(|files| files.paths.clone()).collect(),
+            tmpfs: own.tmpfs.clone(),
+            read_only: BTreeSet::new(),
+            volume_owners: BTreeMap::new(),
+            check_is_optional: serves && check_is_optional,
+        };
+        let mut spec = ProcessSpec {
+            overrides: Overrides { entrypoint: own.entrypoint.clone(), command: own.command.clone() },
+            ports: serves.then_some(port).into_iter().collect(),
+            service: serves.then_some(self.discovery_name(self.service)?),
+            stopping: Stopping { drain_ms: before.stopping.drain_ms, ..own.stopping },
+            init: Some(own.init),
+            image_check: Some(false),
+            tags: before.tags,
+            priority: before.priority,
+            resources: before.resources,
+            ..ProcessSpec::default()
+        };
+        volumes::add((self.project, self.cluster), self.service, image, (&mut spec, &mut container), notes)?;
+        if !serves {
+            notes.push("runs once for each new release, and must exit with status 0".into());
+        }
+        Ok(ProcessSpec { container: Some(container), ..spec })
+    }
+
+    /// Apply the file's limits to the current ones. Returns their names.
+    fn limits(self, resources: &mut Resources) -> String {
+        fn merge<T: Copy>(
+            name: &'static str,
+            own: Option<T>,
+            current: &mut Option<T>,
+            before: &BTreeSet<&str>,
+        ) -> Option<&'static str> {
+            *current = own.or(current.filter(|_| !before.contains(name)));
+            own.map(|_| name)
+        }
+        let own = &self.own().resources;
+        let before = self.listed(META_LIMITS);
+        let names = [
+            merge("memory", own.memory_bytes, &mut resources.memory_bytes, &before),
+            merge("cpu", own.cpu_milli, &mut resources.cpu_milli, &before),
+            merge("weight", own.cpu_weight, &mut resources.cpu_weight, &before),
+            merge("processes", own.pids, &mut resources.pids, &before),
+            merge("files", own.open_files, &mut resources.open_files, &before),
+            merge("scratch", own.scratch_bytes, &mut resources.scratch_bytes, &before),
+        ];
+        Vec::from_iter(names.into_iter().flatten()).join(" ")
+    }
+
+    /// The reasons for a new release. It needs none if this is empty.
+    pub(super) fn differences(self, target: &Target) -> Vec<String> {
+        let current = self.member().and_then(|member| Some((member, member.release.as_ref()?, member.process()?)));
+        let Some((member, release, (kind, old))) = current else { return ["first release".into()].into() };
+        let new = &target.spec;
+        let [old_container, new_container] = [old, new].map(|spec| spec.container.clone().unwrap_or_default());
+        let differing = BTreeSet::from_iter(
+            release.env.keys().chain(target.env.keys()).filter(|name| release.env.get(*name) != target.env.get(*name)),
+        );
+        let (secrets, variables): (Vec<&str>, Vec<&str>) =
+            differing.into_iter().map(String::as_str).partition(|name| name.starts_with(SECRET));
+        let more = if variables.len() > NAMED_MAX { " ..." } else { "" };
+        let environment = format!("environment {}{more}", variables[..variables.len().min(NAMED_MAX)].join(" "));
+        let is_image_new = release.artifacts.first() != target.artifact.as_ref();
+        let is_built_again = release.meta.get(META_BUILD) != target.meta.get(META_BUILD);
+        let layer = self.current_image(1).map(|(_, files)| &files.digest);
+        let is_off =
+            if kind.as_str() == ONE_SHOT { !member.has_completed() } else { member.jobs() == 0 && target.jobs > 0 };
+        let parts = [
+            (if self.own().build.is_some() { "build" } else { "image" }, is_image_new || is_built_again),
+            ("command", old.overrides != new.overrides || old.args != new.args),
+            (&environment, !variables.is_empty()),
+            ("secrets", !secrets.is_empty() || release.files != target.secret_paths),
+            (
+                "mounted files",
+                layer != target.files.as_ref().map(|files| &files.layer)
+                    || old_container.mounts != new_container.mounts,
+            ),
+            ("limits", old.resources != new.resources),
+            ("restart after a dependency", release.meta.get(META_AFTER) != target.meta.get(META_AFTER)),
+            ("start", is_off),
+        ];
+        // These depend on the image, which may not be known yet.
+        let of_image = [
+            ("ports or health check", old.ports != new.ports || *kind != target.process_type),
+            ("volumes", old.volumes != new.volumes),
+            ("user", old_container.user.map(|user| user.name) != new_container.user.map(|user| user.name)),
+        ];
+        let all = parts.into_iter().chain(of_image.into_iter().filter(|_| target.artifact.is_some()));
+        let differences = Vec::from_iter(all.filter(|(_, differs)| *differs).map(|(part, _)| String::from(part)));
+        if differences.is_empty() && old != new { ["settings".into()].into() } else { differences }
+    }
+}
+
+impl Target {
+    /// The target as a release with the id of another, for validation.
+    #[must_use]
+    pub fn release(&self, like: Release) -> Release {
+        Release {
+            artifacts: self.artifact.iter().cloned().collect(),
+            env: self.env.clone(),
+            files: self.secret_paths.clone(),
+            meta: self.meta.clone(),
+            processes: [(self.process_type.clone(), self.spec.clone())].into(),
+            ..like
+        }
+    }
+
+    /// The job counts of its deployment.
+    #[must_use]
+    pub fn counts(&self) -> BTreeMap<ProcessType, u32> {
+        (self.process_type.as_str() != ONE_SHOT).then(|| (self.process_type.clone(), self.jobs)).into_iter().collect()
+    }
+
+    /// Whether two jobs at a time could damage its data.
+    #[must_use]
+    pub fn is_exclusive(&self) -> bool {
+        let is_read_only =
+            |path| self.spec.container.as_ref().is_some_and(|container| container.read_only.contains(path));
+        self.spec.volumes.iter().any(|volume| !is_read_only(&volume.path))
+    }
+}

@@ -1,0 +1,306 @@
+//! Compose projects in a model of the store. Runs are cut off at any step, deployments fail, and the files change between runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use controller_core::compose::{Address, Cluster, Member, Next, Step, Target, app_name, down, plan};
+use serde_json::{from_value, json};
+use stdx::Rng;
+use types::app::{Image, ImageOrigin};
+use types::compose::{ComposeAction, ComposeDependency, ComposeProject, ComposeService, hosts};
+use types::{ApiError, Fault};
+
+const NAME: &str = "shop";
+
+#[derive(Clone, Default)]
+struct World {
+    cluster: Cluster,
+    /// The deployments in progress.
+    deploying: BTreeMap<String, Target>,
+    /// The services whose deployments fail.
+    broken: BTreeSet<String>,
+    /// The services that were deployed, in order.
+    deployed: Vec<String>,
+    serial: u32,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum End {
+    Done,
+    Failed,
+    CutOff,
+}
+
+impl World {
+    fn take(&mut self, project: &ComposeProject, service: &str, step: &Step) {
+        self.serial += 1;
+        if let Step::Create(meta) = step {
+            let app =
+                json!({ "id": format!("a{}", self.serial), "name": app_name(NAME, service).unwrap(), "meta": meta });
+            let app = from_value(app).unwrap();
+            let member = Member {
+                app,
+                release: None,
+                counts: [].into(),
+                is_busy: false,
+                links: [].into(),
+                volumes: [].into(),
+                resources: Vec::new(),
+            };
+            assert!(self.cluster.members.insert(service.to_owned(), member).is_none());
+            return;
+        }
+        if let Step::Deploy(_) = step {
+            self.check_start(project, service);
+        }
+        let member = self.cluster.members.get_mut(service).unwrap();
+        match step {
+            Step::Configure(settings) => settings.apply(&mut member.app, &mut member.links),
+            Step::Publish(address) => address.add_to(&mut member.app),
+            Step::Unpublish(address) => address.remove_from(&mut member.app),
+            Step::Scale(counts) => member.counts.extend(counts.clone()),
+            Step::Remove => drop(self.cluster.members.remove(service)),
+            Step::Deploy(target) => {
+                assert!(!std::mem::replace(&mut member.is_busy, true), "{service} is deployed twice at once");
+                self.deploying.insert(service.to_owned(), (**target).clone());
+                self.deployed.push(service.to_owned());
+            }
+            other => panic!("unexpected {other:?}"),
+        }
+    }
+
+    /// A service starts only after those that it depends on, and only when it can reach them.
+    fn check_start(&self, project: &ComposeProject, service: &str) {
+        let own = &project.services[service];
+        let member = &self.cluster.members[service];
+        for (name, dependency) in &own.depends_on {
+            let other = &self.cluster.members[name];
+            let is_ready =
+                if dependency.completes { other.has_completed() } else { other.jobs() > 0 || other.has_completed() };
+            assert!(is_ready && !other.is_busy, "{service} starts before {name}");
+            let is_peer = project.services[name].networks.keys().any(|network| own.networks.contains_key(network));
+            assert!(!is_peer || member.links.contains(&other.app.id), "{service} cannot reach {name}");
+        }
+    }
+
+    fn finish_one(&mut self, rng: &mut Rng) {
+        let service = self.deploying.keys().nth(rng.index(self.deploying.len())).unwrap().clone();
+        let target = self.deploying.remove(&service).unwrap();
+        self.serial += 1;
+        let member = self.cluster.members.get_mut(&service).unwrap();
+        member.is_busy = false;
+        if self.broken.contains(&service) {
+            return;
+        }
+        let release =
+            target.release(from_value(json!({ "id": format!("r{}", self.serial), "app_id": member.app.id })).unwrap());
+        member.app.release = Some(release.id.clone());
+        member.release = Some(release);
+        member.counts = target.counts();
+        let own = member.app.id.clone();
+        for name in target.spec.volumes.iter().filter_map(|volume| volume.name.clone()) {
+            let owner = target.spec.container.as_ref().unwrap().volume_owners.get(&name).unwrap_or(&own);
+            self.cluster.members.values_mut().find(|member| member.app.id == *owner).unwrap().volumes.insert(name);
+        }
+    }
+
+    fn run(&mut self, project: &ComposeProject, rng: &mut Rng, actions_max: usize) -> End {
+        for id in project.services.values().flat_map(|service| &service.artifact) {
+            let image = Image::new(id.to_string(), format!("{:0>64}", id.as_str()).parse().unwrap(), ImageOrigin::File);
+            self.cluster.images.insert(id.clone(), image);
+        }
+        let mut tried = BTreeSet::new();
+        for _ in 0..actions_max {
+            let plan = plan(NAME, project, &self.cluster).unwrap();
+            match plan.next(&tried) {
+                Next::Take(service, step) => {
+                    tried.extend(step.is_attempt().then(|| service.change.service.clone()));
+                    self.take(project, &service.change.service, step);
+                }
+                Next::Wait => self.finish_one(rng),
+                Next::Images(_) => panic!("all images are given"),
+                Next::Fail { failed, .. } => {
+                    assert!(failed.iter().all(|service| self.broken.contains(*service)), "{failed:?}");
+                    return End::Failed;
+                }
+                Next::Done => return End::Done,
+            }
+        }
+        End::CutOff
+    }
+
+    fn converge(&mut self, project: &ComposeProject) -> Vec<String> {
+        self.deployed.clear();
+        assert_eq!(self.run(project, &mut Rng::new(0), 1_000), End::Done);
+        self.deployed.clone()
+    }
+}
+
+fn random_service(rng: &mut Rng, earlier: &[&String]) -> ComposeService {
+    let mut service: ComposeService = from_value(json!({
+        "artifact": format!("{}", rng.below(2)),
+        "environment": { format!("V{}", rng.below(2)): "x" },
+        "ports": ([json!([]), json!([{ "target": 80 }]), json!([{ "target": 22, "published": rng.below(2) + 1 }, { "target": 80 }])][rng.index(3)]),
+        "volumes": ([json!([]), json!([]), json!([{ "source": "shared", "path": "/data" }]), json!([{ "path": "/own" }])][rng.index(4)]),
+        "networks": ([json!({ "front": [] }), json!({ "back": [] }), json!({ "front": [], "back": [] })][rng.index(3)]),
+        "replicas": rng.below(3) + 1,
+    }))
+    .unwrap();
+    for other in earlier {
+        let dependency = ComposeDependency { completes: rng.chance(1, 6), restart: rng.chance(1, 6), optional: false };
+        service.depends_on.extend(rng.chance(1, 3).then(|| ((*other).clone(), dependency)));
+    }
+    service
+}
+
+fn random_project(rng: &mut Rng) -> ComposeProject {
+    let mut names = ["web", "db", "my_cache", "init", "worker"].map(String::from);
+    rng.shuffle(&mut names);
+    let mut project = ComposeProject { remove_orphans: true, ..ComposeProject::default() };
+    for name in names.into_iter().take(1 + rng.index(5)) {
+        let service = random_service(rng, &Vec::from_iter(project.services.keys()));
+        project.services.insert(name, service);
+    }
+    project
+}
+
+fn check_result(world: &World, project: &ComposeProject) {
+    let members = &world.cluster.members;
+    assert!(
+        members.values().filter(|member| member.volumes.contains("shared")).count() <= 1,
+        "a shared volume was split"
+    );
+    for (name, member) in members {
+        let Some(own) = project.services.get(name) else {
+            assert!(member.jobs() == 0 && !member.volumes.is_empty(), "the orphan {name} stays");
+            continue;
+        };
+        assert!(member.has_completed() || Some(member.jobs()) == own.replicas, "{name} has {} jobs", member.jobs());
+        assert_eq!(member.release.as_ref().unwrap().env, own.environment);
+        let published = Vec::from_iter(Address::of(own).iter().map(ToString::to_string)).join(" ");
+        assert_eq!(member.app.meta["compose.published"], published);
+        for (other, app) in
+            members.iter().filter(|(other, _)| *other != name).map(|(other, member)| (other, &member.app))
+        {
+            let is_peer = project
+                .services
+                .get(other)
+                .is_some_and(|other| other.networks.keys().any(|network| own.networks.contains_key(network)));
+            assert_eq!(member.links.contains(&app.id), is_peer, "{name} to {other}");
+            assert_eq!(
+                hosts(&member.app.meta).any(|(host, _)| host == other),
+                is_peer && !members[other].has_completed()
+            );
+        }
+    }
+}
+
+#[test]
+fn sim_compose_converges_after_any_interruption_and_keeps_data() {
+    testkit::sweep("sim_compose_converges_after_any_interruption_and_keeps_data", |seed| {
+        let mut rng = Rng::new(seed);
+        let mut world = World::default();
+        let volumes = |world: &World| {
+            Vec::from_iter(
+                world
+                    .cluster
+                    .members
+                    .values()
+                    .flat_map(|member| member.volumes.iter().map(|name| (member.app.id.clone(), name.clone()))),
+            )
+        };
+        for _ in 0..3 {
+            let project = random_project(&mut rng);
+            let before = volumes(&world);
+            for _ in 0..rng.below(4) {
+                world.broken = project.services.keys().filter(|_| rng.chance(1, 8)).cloned().collect();
+                let actions = rng.index(30);
+                world.run(&project, &mut rng, actions);
+            }
+            world.broken.clear();
+            assert_eq!(world.run(&project, &mut rng, 1_000), End::Done);
+            check_result(&world, &project);
+            assert_eq!(world.run(&project, &mut rng, 1), End::Done, "an unchanged project has steps");
+            if rng.chance(1, 3) {
+                for service in down(&world.cluster, |_| false).services {
+                    service.steps.iter().for_each(|(_, step)| world.take(&project, &service.change.service, step));
+                }
+                assert!(world.cluster.members.values().all(|member| member.jobs() == 0 && !member.has_completed()));
+            }
+            assert!(before.iter().all(|volume| volumes(&world).contains(volume)), "a volume was lost");
+        }
+    });
+}
+
+fn project(services: &serde_json::Value) -> ComposeProject {
+    let mut project: ComposeProject = from_value(json!({ "services": services })).unwrap();
+    for service in project.services.values_mut() {
+        service.artifact = "1".parse().ok();
+        service.networks.entry("default".to_owned()).or_default();
+    }
+    project
+}
+
+#[test]
+fn change_deploys_only_its_service_and_keeps_what_users_have_set() {
+    let mut project = project(&json!({
+        "db": { "container_name": "PG" },
+        "web": { "environment": { "A": "1", "B": "1" }, "resources": { "pids": 9 }, "depends_on": { "db": {} }, "links": { "sql": "db" } },
+    }));
+    let mut world = World::default();
+    assert_eq!(world.converge(&project), ["db", "web"]);
+    assert_eq!(
+        world.cluster.members["web"].app.meta["compose.hosts"],
+        "db=shop-db-web pg=shop-db-web sql=shop-db-web web="
+    );
+
+    let web = world.cluster.members.get_mut("web").unwrap();
+    web.counts.values_mut().for_each(|count| *count = 5);
+    let release = web.release.as_mut().unwrap();
+    release.env.insert("OWN".to_owned(), "1".to_owned());
+    release.processes.values_mut().for_each(|spec| spec.resources.memory_bytes = Some(1 << 30));
+    assert!(world.converge(&project).is_empty());
+
+    let own = project.services.get_mut("web").unwrap();
+    own.environment.remove("B");
+    own.resources.pids = None;
+    project.services.insert("cache".to_owned(), project.services["db"].clone());
+    let planned = plan(NAME, &project, &world.cluster).unwrap().services.pop().unwrap().change;
+    assert_eq!(
+        (planned.action, planned.changes.join(", ").as_str()),
+        (ComposeAction::Deploy, "environment B, limits, network")
+    );
+    assert_eq!(world.converge(&project), ["cache", "web"]);
+    let web = &world.cluster.members["web"];
+    let limits = &web.process().unwrap().1.resources;
+    assert_eq!(Vec::from_iter(web.release.as_ref().unwrap().env.keys()), ["A", "OWN"]);
+    assert_eq!((web.jobs(), limits.memory_bytes, limits.pids), (5, Some(1 << 30), None));
+}
+
+#[test]
+fn service_outside_the_request_stays_reachable_until_it_is_removed() {
+    let mut project = project(&json!({ "admin": {}, "web": {} }));
+    let mut world = World::default();
+    world.converge(&project);
+    project.services.remove("admin");
+    for (is_disabled, remove_orphans, hosts) in
+        [(false, false, "admin=shop-admin-web web="), (true, true, "admin=shop-admin-web web="), (false, true, "web=")]
+    {
+        project.disabled = is_disabled.then(|| "admin".to_owned()).into_iter().collect();
+        project.remove_orphans = remove_orphans;
+        assert!(world.converge(&project).is_empty());
+        assert_eq!(world.cluster.members["web"].app.meta["compose.hosts"], hosts);
+        assert_eq!(world.cluster.members.contains_key("admin"), hosts != "web=");
+    }
+}
+
+#[test]
+fn projects_that_cannot_be_apps_are_refused() {
+    let refusal = |name, services| {
+        plan(name, &project(&services), &Cluster::default()).map(drop).as_ref().map_err(ApiError::fault).copied()
+    };
+    assert_eq!(refusal("1shop", json!({ "web": {} })), Err(Fault::NameInvalid));
+    assert_eq!(refusal(NAME, json!({ "w".repeat(36): {} })), Err(Fault::NameInvalid));
+    assert_eq!(refusal(NAME, json!({ "a_b": {}, "a-b": {} })), Err(Fault::NameTaken));
+    assert_eq!(refusal(NAME, json!({ "a": { "depends_on": { "a": {} } } })), Err(Fault::Validation));
+    assert_eq!(refusal(NAME, json!({ "a": { "container_name": "x=y z" } })), Err(Fault::Validation));
+}

@@ -1,0 +1,296 @@
+//! Takes one step of a plan, with the caller's permissions.
+
+use std::collections::BTreeSet;
+
+use api::cell::LINKS;
+use api::controller::{
+    CURRENT, HowToDeploy, NewApp, NewArtifact, NewRelease, NewResourceOperation, NewRoute, NewScale,
+};
+use controller_core::compose::{Address, Cluster, Member, NewDatabase, Settings, Step, Target};
+use controller_core::validate;
+use rpc_server::serve::Call;
+use serde_json::json;
+use types::access::Role;
+use types::app::{App, Artifact, ArtifactKind, Image, ImageOrigin, ImageScope, Map};
+use types::compose::{ComposeChange, ComposeFiles, ComposeService, META_SERVICE};
+use types::container::META_FILES;
+use types::provider::Provider;
+use types::resource_operation::ResourceAction;
+use types::rollout::RolloutChange;
+use types::route::{Policy, Route, RouteKind};
+use types::{ApiError, AppName, Code, ReleaseId, ResourceId};
+
+use super::accounts;
+use crate::endpoints::apps::links;
+use crate::endpoints::images::artifacts;
+use crate::endpoints::{self, formations, releases, resources};
+use crate::limits::LINKS_MAX;
+use crate::operations::trash;
+use crate::records::change::{self, Change, now_text};
+use crate::records::jobs::template::service_name;
+use crate::records::state::Controller;
+use crate::records::{self, apps, permissions, routes};
+
+/// The timeout of each step of a deployment. It covers the download of a large image by a host.
+const DEPLOY_TIMEOUT_SECS: u32 = 600;
+
+/// The time for which old jobs go on after the new ones are up, in which all hosts move their virtual addresses.
+const SETTLE_SECS: u32 = 2;
+
+/// Work that a step has started.
+#[derive(Clone, Debug)]
+pub(super) enum Started {
+    /// The deployment of a release.
+    Deployment(ReleaseId, u64),
+    /// A resource operation.
+    Operation(String),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Executor<'a> {
+    pub(super) controller: &'a Controller,
+    pub(super) call: &'a Call,
+}
+
+pub(super) fn new_app(name: &AppName, meta: &Map) -> NewApp {
+    NewApp {
+        name: Some(name.to_string()),
+        meta: Some(meta.clone()),
+        deploy_timeout: Some(DEPLOY_TIMEOUT_SECS),
+        rollout: Some(RolloutChange { settle_s: Some(SETTLE_SECS), ..RolloutChange::default() }),
+        ..NewApp::default()
+    }
+}
+
+/// The release that passes settings and secrets to a build. It is never deployed.
+pub(super) fn build_release(app: &App, service: &str, spec: &ComposeService) -> NewRelease {
+    NewRelease {
+        app_id: app.id.to_string(),
+        env: spec
+            .build
+            .iter()
+            .flat_map(|build| build.secrets.iter().chain(&build.settings))
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect(),
+        files: Some(Map::new()),
+        meta: [(META_SERVICE.to_owned(), service.to_owned())].into(),
+        description: "build settings of compose up".to_owned(),
+        ..NewRelease::default()
+    }
+}
+
+/// The provider of a new resource, and its settings.
+pub(super) fn provider(
+    controller: &Controller,
+    database: &NewDatabase,
+) -> Result<(Provider, serde_json::Value), ApiError> {
+    let found =
+        records::resources::providers(controller)?.into_iter().find(|one| one.built_in() == Some(database.kind));
+    let provider = found.ok_or_else(|| ApiError::not_found("provider", database.kind.as_str()))?;
+    Ok((
+        provider,
+        json!({ "alias": database.alias, "version": database.version, "postgis": database.postgis.then_some(true) }),
+    ))
+}
+
+impl Executor<'_> {
+    pub(super) fn execute(
+        self,
+        cluster: &Cluster,
+        change: &ComposeChange,
+        step: &Step,
+    ) -> Result<Option<Started>, ApiError> {
+        let Executor { controller, call } = self;
+        if let Step::Create(meta) = step {
+            return endpoints::apps::create(controller, call, &new_app(&change.app, meta)).map(|_| None);
+        }
+        let member = &cluster.members[&change.service];
+        let app = &member.app;
+        let is_deployment = matches!(step, Step::Deploy(_) | Step::Scale(_))
+            || matches!(step, Step::Configure(settings) if settings.is_bookkeeping());
+        permissions::check(
+            call.by(),
+            if is_deployment { Role::AppDeploy } else { Role::AppAdmin },
+            app,
+            app.name.as_str(),
+        )?;
+        match step {
+            Step::Create(_) | Step::Image => {}
+            Step::Configure(settings) => self.configure(cluster, app, settings)?,
+            Step::Publish(address) => self.publish(app, *address)?,
+            Step::Unpublish(address) => self.unpublish(app, *address)?,
+            Step::Provision(database) => return self.provision(app, database).map(Some),
+            Step::Attach(id) => drop(resources::attach(controller, &self.call_for_resource(cluster, id, app))?),
+            Step::Detach(id) => drop(resources::detach(controller, &self.call_for_resource(cluster, id, app))?),
+            Step::Deploy(target) => return self.deploy(member, change, target).map(Some),
+            Step::Scale(counts) => {
+                let new = NewScale { new_processes: counts.clone(), ..NewScale::default() };
+                formations::scale(controller, &call.with_params(&[app.id.as_str(), CURRENT]), &new)?;
+            }
+            Step::Remove => drop(trash::delete::app(controller, call.into(), app)?),
+        }
+        Ok(None)
+    }
+
+    /// Commit a change together with the app that `build` has edited.
+    fn change_app(self, app: &App, build: impl Fn(&mut App) -> Result<Change, ApiError>) -> Result<(), ApiError> {
+        let committed = self.controller.writer.commit(self.call, || {
+            let mut app = self.controller.app(app.id.as_str())?.value;
+            let change = build(&mut app)?;
+            validate::meta("meta", &app.meta)?;
+            app.updated_at = Some(now_text());
+            Ok((
+                change.with(|txn| apps::put(txn, &app)).tell(Some(&app.id), "app", app.id.as_str(), change::json(&app)),
+                (),
+            ))
+        });
+        committed.map(drop)
+    }
+
+    fn configure(self, cluster: &Cluster, app: &App, settings: &Settings) -> Result<(), ApiError> {
+        for other in
+            cluster.members.values().map(|member| &member.app).filter(|other| settings.link.contains(&other.id))
+        {
+            permissions::check(self.call.by(), Role::AppAdmin, other, other.name.as_str())?;
+        }
+        self.change_app(app, |app| {
+            let before =
+                LINKS.get(&self.controller.store, &[app.id.as_str()])?.map(|row| row.value).unwrap_or_default();
+            let mut linked: BTreeSet<_> = before.clone();
+            settings.apply(app, &mut linked);
+            if linked.len() > LINKS_MAX.max(before.len()) {
+                return Err(ApiError::new(
+                    Code::OverLimit,
+                    format!("app {} would have more than {LINKS_MAX} links", app.name),
+                ));
+            }
+            Ok(if linked == before { Change::new() } else { links::put(app, &linked) })
+        })
+    }
+
+    /// The route that an address stands for, if the app has it.
+    fn route(self, app: &App, address: Address) -> Result<Option<Route>, ApiError> {
+        let domain = format!("{}.{}", app.name, self.controller.domain()?);
+        let is_meant = |route: &Route| match address {
+            Address::Url => route.owns_domain() && route.domain == domain,
+            Address::Tcp { target, .. } => route.kind == RouteKind::Tcp && route.policy.target_port == Some(target),
+        };
+        Ok(routes::of_app(&self.controller.store, app)?.into_iter().find(is_meant))
+    }
+
+    fn publish(self, app: &App, address: Address) -> Result<(), ApiError> {
+        self.change_app(app, |app| {
+            address.add_to(app);
+            if self.route(app, address)?.is_some() {
+                return Ok(Change::new());
+            }
+            let Address::Tcp { target, published } = address else {
+                return routes::add_default(self.controller, Change::new(), app);
+            };
+            let establish = |port| {
+                let policy = Some(Policy { target_port: Some(target), ..Policy::default() });
+                let new = NewRoute { kind: "tcp".to_owned(), port, policy, ..NewRoute::default() };
+                let route = routes::new_route(
+                    app,
+                    service_name(app, "web").expect("an app's name and a word are a service's name"),
+                    "",
+                );
+                endpoints::routes::establish(self.controller, self.call, app, route, &new).map(|(change, _)| change)
+            };
+            establish(published).or_else(|error| if error.retryable { Err(error) } else { establish(0) })
+        })
+    }
+
+    fn unpublish(self, app: &App, address: Address) -> Result<(), ApiError> {
+        self.change_app(app, |app| {
+            address.remove_from(app);
+            Ok(self.route(app, address)?.iter().fold(Change::new(), |change, route| routes::remove(change, app, route)))
+        })
+    }
+
+    fn provision(self, app: &App, database: &NewDatabase) -> Result<Started, ApiError> {
+        let (provider, config) = provider(self.controller, database)?;
+        let provider = provider.id.to_string();
+        let new = NewResourceOperation {
+            id: String::new(),
+            action: ResourceAction::Add,
+            provider,
+            resource: String::new(),
+            config,
+        };
+        let operation = resources::operation::start(self.controller, &self.call.with_params(&[app.id.as_str()]), &new)?;
+        Ok(Started::Operation(operation.id))
+    }
+
+    fn call_for_resource(self, cluster: &Cluster, id: &ResourceId, app: &App) -> Call {
+        let resource =
+            cluster.members.values().flat_map(|member| &member.resources).find(|resource| resource.id == *id);
+        self.call.with_params(&[
+            resource.map_or("", |resource| resource.provider.as_str()),
+            id.as_str(),
+            app.id.as_str(),
+        ])
+    }
+
+    fn deploy(self, member: &Member, change: &ComposeChange, target: &Target) -> Result<Started, ApiError> {
+        let Executor { controller, call } = self;
+        let current =
+            member.release.as_ref().map(|release| controller.artifacts(release)).transpose()?.unwrap_or_default();
+        let image = target.artifact.as_ref().expect("images come before deployments");
+        let mut spec = target.spec.clone();
+        if let Some(user) =
+            spec.container.as_mut().and_then(|container| container.user.as_mut()).filter(|user| user.home.is_empty())
+        {
+            *user = accounts::resolve(
+                controller,
+                &artifacts::one(controller, &call.with_params(&[image.as_str()]))?,
+                &user.name,
+            )?;
+        }
+        let files = target.files.as_ref().map(|files| self.files(&member.app, files, current.get(1))).transpose()?;
+        let reasons =
+            if change.changes.is_empty() { String::new() } else { format!(": {:.200}", change.changes.join(", ")) };
+        let new = NewRelease {
+            app_id: member.app.id.to_string(),
+            artifacts: [image]
+                .into_iter()
+                .chain(files.as_ref().map(|files| &files.id))
+                .map(ToString::to_string)
+                .collect(),
+            env: target.env.clone(),
+            files: Some(target.secret_paths.clone()),
+            meta: target.meta.clone(),
+            processes: [(target.process_type.clone(), spec)].into(),
+            description: format!("compose up{reasons}"),
+            expects: Some(member.app.release.as_ref().map(ToString::to_string).unwrap_or_default()),
+            deploy: true,
+            how: HowToDeploy {
+                scale: target.counts(),
+                rollout: (!target.is_exclusive())
+                    .then(|| RolloutChange { share_volumes: Some(true), ..RolloutChange::default() }),
+                ..HowToDeploy::default()
+            },
+            ..NewRelease::default()
+        };
+        let release = releases::create(controller, call, &new)?;
+        Ok(Started::Deployment(release.id, release.version))
+    }
+
+    /// The artifact with a service's mounted files.
+    fn files(self, app: &App, files: &ComposeFiles, current: Option<&Artifact>) -> Result<Artifact, ApiError> {
+        if let Some(current) = current.filter(|current| current.layers == [files.layer.clone()]) {
+            return Ok(current.clone());
+        }
+        let image = Image::new(format!("{} mounted files", app.name), files.layer.clone(), ImageOrigin::File);
+        let new = NewArtifact {
+            id: String::new(),
+            kind: ArtifactKind::Image,
+            layers: vec![files.layer.clone()],
+            size: files.size,
+            meta: [(META_FILES.to_owned(), "true".to_owned())].into(),
+            image: Some(Image { scope: ImageScope::Apps, ..image }),
+            app: app.id.to_string(),
+        };
+        artifacts::create(self.controller, self.call, &new)
+    }
+}

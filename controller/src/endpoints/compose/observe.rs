@@ -1,0 +1,130 @@
+//! Reads the apps of a project from the store.
+
+use std::collections::BTreeSet;
+
+use api::cell::{LINKS, VOLUMES};
+use api::objects::{APPS, ARTIFACTS};
+use controller_core::compose::{Cluster, Member, is_member};
+use rpc_server::serve::Call;
+use types::app::App;
+use types::compose::{ComposeAddress, ComposeProject, ComposeStatus};
+use types::route::{Route, RouteKind};
+use types::{ApiError, VolumeName};
+
+use crate::endpoints::routes;
+use crate::operations::deployments::queue;
+use crate::records::lookup::find_app_by_id;
+use crate::records::resources::{self, operation};
+use crate::records::state::Controller;
+use crate::records::{jobs, secrets};
+
+/// Whether a deployment or a resource operation of the app is in progress.
+pub(super) fn is_busy(controller: &Controller, app: &App) -> Result<bool, ApiError> {
+    let is_operating = operation::of_app(&controller.store, &app.id)?.iter().any(|one| !one.phase.is_final());
+    Ok(is_operating || queue::of(controller, app)?.first().is_some())
+}
+
+/// With a `request`, the values of variables are opened, and its images are read too.
+pub(super) fn cluster(
+    controller: &Controller,
+    name: &str,
+    request: Option<&ComposeProject>,
+) -> Result<Cluster, ApiError> {
+    let store = &controller.store;
+    // Before everything else: an app that is not busy then has the result of its last deployment.
+    let mut apps = Vec::new();
+    for app in APPS.list(store, &[])?.0.into_iter().map(|row| row.value) {
+        if let Some(service) = is_member(name, &app) {
+            apps.push((service.clone(), is_busy(controller, &app)?, app.id.clone()));
+        }
+    }
+    let homes = VOLUMES.list(store, &[])?.0.into_iter().filter(|row| !row.value.unwanted);
+    let volumes = Vec::from_iter(homes.filter_map(|row| VolumeName::parse(&row.id).ok()));
+    let all_resources = resources::rows(store)?;
+    let mut cluster = Cluster::default();
+    for (service, is_busy, id) in apps {
+        let Some(app) = find_app_by_id(store, &id)?.map(|row| row.value) else { continue };
+        let mut release =
+            app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?.map(|row| row.value);
+        let formation = release.as_ref().map(|release| controller.formation(&app, release)).transpose()?.flatten();
+        let mut resources =
+            Vec::from_iter(all_resources.iter().map(|row| &row.value).filter(|one| one.apps.contains(&id)).cloned());
+        if request.is_some() {
+            release = release.map(|release| secrets::open(controller, release)).transpose()?;
+            resources =
+                resources.into_iter().map(|one| secrets::open_resource(controller, one)).collect::<Result<_, _>>()?;
+        }
+        let cache = VolumeName::build_cache(&id).ok();
+        let own = volumes.iter().filter(|volume| volume.is_of(&id) && Some(*volume) != cache.as_ref());
+        let member = Member {
+            counts: formation.map(|row| row.value.processes).unwrap_or_default(),
+            links: LINKS.get(store, &[id.as_str()])?.map(|row| row.value).unwrap_or_default(),
+            volumes: own
+                .map(|volume| volume.within(&id).to_owned())
+                .filter(|name| !name.starts_with("build-cache"))
+                .collect(),
+            app,
+            release,
+            is_busy,
+            resources,
+        };
+        cluster.members.insert(service, member);
+    }
+    let current = cluster.members.values().flat_map(|member| &member.release).flat_map(|release| &release.artifacts);
+    let requested =
+        request.into_iter().flat_map(|project| project.services.values()).flat_map(|service| &service.artifact);
+    for id in BTreeSet::from_iter(current.chain(requested).cloned()) {
+        let image = ARTIFACTS.get(store, &[id.as_str()])?.and_then(|row| row.value.image);
+        cluster.images.extend(image.map(|image| (id, image)));
+    }
+    Ok(cluster)
+}
+
+/// The number of a service's jobs that are up.
+pub(super) fn jobs_up(controller: &Controller, member: &Member) -> Result<u32, ApiError> {
+    let kind = member.process().map(|(kind, _)| kind);
+    let jobs = jobs::of_app(controller, &member.app, false)?;
+    Ok(jobs.iter().filter(|job| job.state == "up" && Some(&job.process_type) == kind).map(|_| 1).sum())
+}
+
+pub(super) fn status(controller: &Controller, call: &Call, cluster: &Cluster) -> Result<Vec<ComposeStatus>, ApiError> {
+    let domain = controller.domain()?;
+    let mut all = Vec::new();
+    for (service, member) in &cluster.members {
+        let up = jobs_up(controller, member)?;
+        let desired = member.jobs();
+        let state = match member.process() {
+            _ if member.is_busy => "deploying",
+            _ if member.database().is_some() => "managed",
+            None => "not deployed",
+            _ if member.has_completed() => "completed",
+            _ if desired == 0 => "stopped",
+            _ if up < desired => "degraded",
+            _ => "running",
+        };
+        let image = member.release.as_ref().and_then(|release| cluster.images.get(release.artifacts.first()?));
+        let image = member.database().map(|(kind, _)| kind).or(image.map(|image| image.name.as_str()));
+        let port = member.process().and_then(|(_, spec)| spec.ports.first()).map(|port| port.port);
+        let address = |route: &Route| {
+            let url = match route.kind {
+                RouteKind::Http => route.url(controller.http_port, controller.https_port),
+                RouteKind::Tcp => format!("tcp://{}.{domain}:{}", member.app.name, route.port),
+            };
+            Some(ComposeAddress { url, target: route.policy.target_port.or(port)? })
+        };
+        all.push(ComposeStatus {
+            service: service.clone(),
+            app: member.app.name.clone(),
+            state: state.to_owned(),
+            image: image.unwrap_or_default().to_owned(),
+            version: member.release.as_ref().map_or(0, |release| release.version),
+            up,
+            desired,
+            addresses: routes::list(controller, &call.with_params(&[member.app.id.as_str()]))?
+                .iter()
+                .filter_map(address)
+                .collect(),
+        });
+    }
+    Ok(all)
+}
