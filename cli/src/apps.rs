@@ -2,6 +2,7 @@
 
 pub(crate) mod app;
 pub(crate) mod archive;
+pub(crate) mod compose;
 pub(crate) mod env;
 pub(crate) mod export;
 pub(crate) mod import;

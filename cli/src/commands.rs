@@ -9,12 +9,12 @@ use clap::builder::TypedValueParser;
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 
 use crate::access::{key, login, token};
-use crate::apps::{app, env, export, import, meta, open, rename, secrets};
+use crate::apps::{app, compose, env, export, import, meta, open, rename, secrets};
 use crate::cluster::{backup, backups, clusters, doctor, sink, status};
 use crate::data::{datastore, resource, trash, volume};
 use crate::help::usage::{self, Parsed};
 use crate::help::{complete, docs, explain, groups, man, tree};
-use crate::jobs::{autoscale, cp, exec, limit, log, place, port, ps, run, task, top, why};
+use crate::jobs::{autoscale, cp, exec, limit, log, place, port, process, ps, run, task, top, why};
 use crate::releases::{builds, deploy, deployments, images, release, stack};
 use crate::routes::{acme, domain, link, maintenance, network, route};
 use crate::support::context::Context;
@@ -101,6 +101,8 @@ enum Command {
     Secrets(secrets::Secrets),
     /// Show or change resource limits and shutdown settings
     Limit(limit::Limit),
+    /// Show or change process types and their commands
+    Process(process::Processes),
     /// Show or change ports and health checks
     Port(port::Ports),
     /// Show or change the host tags and the priority of a process type
@@ -111,10 +113,14 @@ enum Command {
     Stack(stack::Stack),
     /// Deploy an image, or build and deploy a directory or an archive
     Deploy(deploy::Deploy),
+    /// Deploy the services of a Compose file, list them and remove them
+    Compose(compose::Compose),
     /// Build and deploy the current source again, or an earlier commit
     Rebuild(builds::Rebuild),
     /// Pull, import, list and remove container images
     Image(images::Images),
+    /// Store the logins, CAs and mirror with which the cluster pulls images
+    Registry(images::registry::Registry),
     /// Manage persistent volumes and their snapshots
     Volume(volume::Volume),
     /// List, compare and delete releases, and set their retention
@@ -237,7 +243,9 @@ fn run(program: &'static Program, args: Vec<OsString>) -> Result<ExitCode> {
         let before = args.len() - command.len();
         let word = args[..before].iter().rposition(|word| word == "plan");
         word.into_iter().for_each(|at| drop(args.remove(at)));
-        args.push("--dry-run".into());
+        // The words after `--` are a job's arguments.
+        let after = command.iter().skip(1).skip_while(|word| *word != "--").count();
+        args.insert(args.len() - after, "--dry-run".into());
         return run(program, args);
     }
     let format = if globals.json { Format::Json } else { Format::Table };
@@ -290,13 +298,16 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Env(args) => env::env(context, args),
         Command::Secrets(args) => secrets::secrets(context, args),
         Command::Limit(args) => limit::limit(context, args),
+        Command::Process(args) => process::process(context, args),
         Command::Port(args) => port::port(context, args),
         Command::Place(args) => place::place(context, &args),
         Command::Builds(args) => builds::builds(context, args),
         Command::Rebuild(args) => builds::rebuild(context, args),
         Command::Stack(args) => stack::stack(context, &args),
+        Command::Compose(args) => compose::compose(context, args),
         Command::Deploy(args) => deploy::deploy(context, &args),
         Command::Image(args) => images::image(context, args),
+        Command::Registry(args) => images::registry::registry(context, args),
         Command::Volume(args) => volume::volume(context, args),
         Command::Releases(args) => release::releases(context, &args),
         Command::Rollback(args) => release::rollback(context, &args),

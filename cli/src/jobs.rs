@@ -8,6 +8,7 @@ pub(crate) mod local;
 pub(crate) mod log;
 pub(crate) mod place;
 pub(crate) mod port;
+pub(crate) mod process;
 pub mod ps;
 pub mod run;
 pub(crate) mod task;

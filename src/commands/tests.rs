@@ -4,6 +4,7 @@ use cli::help::examples;
 use types::Fault;
 
 mod habits;
+mod hints;
 mod released;
 
 fn command() -> Command {

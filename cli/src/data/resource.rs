@@ -1,6 +1,6 @@
 //! `resource` and `provider`: databases and the like, made for an app by a service that knows how.
 
-mod operation;
+pub(crate) mod operation;
 
 use std::time::Duration;
 

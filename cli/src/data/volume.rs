@@ -14,6 +14,7 @@ use clap::{Args, Subcommand};
 use rpc::Client;
 use types::app::{App, ProcessVolume};
 use types::job::VolumeMount;
+use types::process::normal_path;
 use types::units::format_size;
 use types::{ApiError, AppId, Fault, ProcessType, SnapshotName, VolumeName};
 
@@ -111,7 +112,9 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
             let (from, host) = (from.unwrap_or_default(), host.unwrap_or_default());
             create(&patient, &app, &name, &NewAppVolume { from, host, replace: false })?;
             term::out(&format!("Created {name}"));
-            term::note(&format!("next: slipway volume attach {name} TYPE PATH, or slipway run --volume {name}:PATH"));
+            term::note(&format!(
+                "next: `slipway volume attach {name} TYPE PATH`, or `slipway run --volume {name}:PATH -- COMMAND`"
+            ));
             Ok(())
         }
         Verb::Attach { name, kind, path, options } => attach(context, &controller, &app, &options, &name, &kind, path),
@@ -269,14 +272,19 @@ fn attach(
     path: String,
 ) -> Result<()> {
     full(&app.id, name)?;
+    let is_at_path = |volume: &ProcessVolume| normal_path(&volume.path) == normal_path(&path);
     release::change(context, controller, app, options, &format!("attach {name} to {kind} at {path}"), |new| {
-        let process = new.processes.get_mut(kind).ok_or_else(|| ApiError::not_found("process type", kind.as_str()))?;
+        let process = release::process(new, kind)?;
         let wanted = ProcessVolume { path: path.clone(), name: Some(name.to_owned()), each_host: false };
-        if let Some(other) = process.volumes.iter().find(|volume| volume.path == path && **volume != wanted) {
+        if let Some(other) = process.volumes.iter().find(|volume| is_at_path(volume) && volume.name != wanted.name) {
+            let hint = match &other.name {
+                Some(other) => format!("first run `slipway volume detach {other} {kind} --app {}`", app.name),
+                None => "choose another path, or remove that volume with `slipway releases update FILE`".to_owned(),
+            };
             let other = other.name.as_deref().unwrap_or("another volume");
-            return Err(ApiError::new(types::Code::Conflict, format!("{kind} has {other} at {path} already")));
+            return Err(Fault::Conflict.error(format!("{kind} has {other} at {path} already")).hint(hint));
         }
-        if !process.volumes.contains(&wanted) {
+        if !process.volumes.iter().any(is_at_path) {
             process.volumes.push(wanted);
         }
         Ok(())
@@ -292,7 +300,7 @@ fn detach(
     kind: &ProcessType,
 ) -> Result<()> {
     release::change(context, controller, app, options, &format!("detach {name} from {kind}"), |new| {
-        let process = new.processes.get_mut(kind).ok_or_else(|| ApiError::not_found("process type", kind.as_str()))?;
+        let process = release::process(new, kind)?;
         let before = process.volumes.len();
         process.volumes.retain(|volume| volume.name.as_deref() != Some(name));
         if process.volumes.len() == before {

@@ -10,8 +10,8 @@ const WIDTH: usize = 100;
 /// Each group with its commands, the most used first.
 const GROUPS: [(&str, &str); 9] = [
     ("Apps", "create apps info open env secrets rename delete undelete trash remote meta export import"),
-    ("Releases", "deploy rebuild releases rollback restart deployments builds plan image stack build"),
-    ("Jobs", "ps log scale run exec top task why autoscale limit port place kill cp"),
+    ("Releases", "deploy compose rebuild releases rollback restart deployments builds plan image registry stack build"),
+    ("Jobs", "ps log scale run exec top task why autoscale process limit port place kill cp"),
     ("Routes", "route acme domain maintenance link network"),
     ("Data", "resource pg redis mysql volume provider"),
     ("Access", "login logout whoami key token audit"),

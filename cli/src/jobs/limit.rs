@@ -47,18 +47,14 @@ pub(crate) fn limit(context: &Context, args: Limit) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let (kind, pairs, options) = match args.verb.unwrap_or(Verb::List) {
-        Verb::List => return list(context, &context.deployed(&controller, &app)?),
+        Verb::List => return list(context, &context.configured(&controller, &app)?),
         Verb::Set { kind, pairs, options } => (kind, pairs, options),
     };
-    let (stops, limits): (Vec<&String>, Vec<&String>) = pairs.iter().partition(|pair| stopping::is_meant(pair));
-    let (mut probe, mut stop_probe) = (Resources::default(), Stopping::default());
-    limits.iter().try_for_each(|pair| apply(&mut probe, pair))?;
-    stops.iter().try_for_each(|pair| stopping::apply(&mut stop_probe, pair))?;
+    pairs.iter().try_for_each(|pair| apply_any(&mut Resources::default(), &mut Stopping::default(), pair))?;
     release::change(context, &controller, &app, &options, &format!("limit {kind} {}", pairs.join(" ")), |new| {
         let process = release::process(new, &kind)?;
-        // They were all tried on the probe.
-        limits.iter().for_each(|pair| drop(apply(&mut process.resources, pair)));
-        stops.iter().for_each(|pair| drop(stopping::apply(&mut process.stopping, pair)));
+        // They were all parsed above.
+        pairs.iter().for_each(|pair| drop(apply_any(&mut process.resources, &mut process.stopping, pair)));
         Ok(())
     })
 }
@@ -108,6 +104,11 @@ const SIZES: [(&str, u64, u32); 4] =
 /// The names of the sizes.
 pub(crate) fn sizes() -> PossibleValuesParser {
     PossibleValuesParser::new(SIZES.map(|(name, ..)| name))
+}
+
+/// Parse and apply a limit or a shutdown setting.
+pub(crate) fn apply_any(limits: &mut Resources, stopping: &mut Stopping, pair: &str) -> Result<()> {
+    if stopping::is_meant(pair) { stopping::apply(stopping, pair) } else { apply(limits, pair) }
 }
 
 /// Parse and apply one typed limit.

@@ -31,7 +31,7 @@ pub(crate) fn place(context: &Context, args: &Placement) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let Some(kind) = args.kind.as_ref().filter(|_| !args.tags.is_empty() || args.priority.is_some()) else {
-        return list(context, &app, &context.deployed(&controller, &app)?, args.kind.as_ref());
+        return list(context, &app, &context.configured(&controller, &app)?, args.kind.as_ref());
     };
     let tags = args.tags.iter().map(|tag| crate::support::context::pair(tag));
     let tags = tags.collect::<Result<Vec<_>, _>>()?;

@@ -37,6 +37,9 @@ enum Verb {
         /// Publish the port on this host port (1024 or above) of each host that runs such a job
         #[arg(long, value_name = "PORT")]
         host_port: Option<u16>,
+        /// Make it the first port, which receives requests; other ports stay
+        #[arg(long)]
+        primary: bool,
         #[command(flatten)]
         options: DeployOptions,
     },
@@ -56,10 +59,13 @@ pub(crate) fn port(context: &Context, args: Ports) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let mut timeout = None;
+    let mut is_primary = false;
+    let first = std::cell::Cell::new(None);
     let (kind, number, options, wanted) = match args.verb.unwrap_or(Verb::List) {
-        Verb::List => return list(context, &context.deployed(&controller, &app)?),
-        Verb::Set { kind, port, check, start_timeout, host_port, options } => {
+        Verb::List => return list(context, &context.configured(&controller, &app)?),
+        Verb::Set { kind, port, check, start_timeout, host_port, primary, options } => {
             timeout = start_timeout;
+            is_primary = primary;
             let check = check.map(|text| read(&text).map(HealthCheck::new)).transpose()?;
             (kind, port, options, Some((check, host_port)))
         }
@@ -88,12 +94,21 @@ pub(crate) fn port(context: &Context, args: Ports) -> Result<()> {
         if let Some((port, millis)) = ports.iter_mut().find(|one| one.port == number).zip(timeout) {
             port.check.get_or_insert_with(|| HealthCheck::new(CheckKind::Tcp)).start_timeout_ms = millis;
         }
+        if is_primary {
+            ports.sort_by_key(|one| one.port != number);
+        }
+        first.set(ports.first().map(|one| one.port).filter(|_| at.is_none()));
         Ok(())
-    })
+    })?;
+    if let Some(first) = first.get().filter(|first| *first != number) {
+        let command = format!("slipway port set {kind} {number} --primary --app {}", app.name);
+        term::note(&format!("{kind} still receives requests on its first port, {first}; to change that: `{command}`"));
+    }
+    Ok(())
 }
 
 /// Read a check as people type it.
-fn read(text: &str) -> Result<CheckKind> {
+pub(crate) fn read(text: &str) -> Result<CheckKind> {
     Ok(match text.split_once(':') {
         None if text == "tcp" => CheckKind::Tcp,
         Some(("http", path)) => CheckKind::Http { path: path.to_owned() },

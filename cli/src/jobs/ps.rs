@@ -5,17 +5,19 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::controller::{self as endpoints, Job, NewPlan, NewScale};
+use api::next_release::Settings;
 use clap::Args;
 use rpc::Client;
-use types::app::{App, Release};
+use types::app::{App, ProcessSpec, Release};
 use types::limit::AtLimit;
 use types::rollout::WhenBusy;
-use types::{Fault, ProcessType, ReleaseId};
+use types::{ApiError, Fault, ProcessType, ReleaseId};
 
 use crate::help::explain::advise;
 use crate::jobs::limit;
 use crate::jobs::local::LocalApp;
-use crate::releases::deployments;
+use crate::releases::deployments::{self, DeployOptions};
+use crate::releases::release;
 use crate::support::context::{Context, named};
 use crate::support::failure::invalid;
 use crate::support::plan;
@@ -135,26 +137,20 @@ fn timeout(text: &str) -> Result<u64, types::units::UnitError> {
 pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    let release = context.deployed(&controller, &app)?;
+    let release = context.configured(&controller, &app)?;
     if args.counts.is_empty() {
         return show_scale(context, &controller, &app, &release);
     }
-    let mut wanted = BTreeMap::new();
-    for pair in &args.counts {
-        let (kind, count) = pair.split_once('=').ok_or_else(|| invalid(format!("{pair:?} is not TYPE=COUNT")))?;
-        let count: u32 = count.parse().map_err(|_| invalid(format!("{count:?} is not a number of jobs")))?;
-        let kind: ProcessType = kind.parse()?;
-        if release.processes.is_empty() {
-            return Err(Fault::NothingToRun.error(format!("{} has nothing to run yet", app.name)).into());
-        }
-        // The release that is on its way may have others.
-        if !release.processes.contains_key(&kind) && !args.queue {
-            let known: Vec<&str> = release.processes.keys().map(ProcessType::as_str).collect();
-            let text =
-                format!("{} v{} has no process type {kind}; it has {}", app.name, release.version, known.join(", "));
-            return Err(Fault::ProcessTypeNotFound.error(text).into());
-        }
-        wanted.insert(kind, count);
+    let wanted = args.counts.iter().map(|pair| parse_count(pair)).collect::<Result<BTreeMap<_, _>, _>>()?;
+    // A first deployment in progress takes queued counts, as any other does.
+    if release.artifacts.is_empty() && !(args.queue && deployments::is_busy(&controller, &app)?) {
+        return set_initial_counts(context, &controller, &app, args, &wanted);
+    }
+    // The release that is on its way may have other types.
+    if let Some(kind) = wanted.keys().find(|kind| !release.processes.contains_key(*kind) && !args.queue) {
+        let known = Vec::from_iter(release.processes.keys().map(ProcessType::as_str)).join(", ");
+        let text = format!("{} v{} has no process type {kind}; it has {known}", app.name, release.version);
+        return Err(Fault::ProcessTypeNotFound.error(text).into());
     }
     if args.dry_run {
         return plan::show(context, &controller, &app, &NewPlan { scale: wanted, ..NewPlan::default() });
@@ -186,14 +182,51 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
     Ok(())
 }
 
+/// Parse TYPE=COUNT.
+pub(crate) fn parse_count(pair: &str) -> Result<(ProcessType, u32), ApiError> {
+    let (kind, count) = pair.split_once('=').ok_or_else(|| invalid(format!("{pair:?} is not TYPE=COUNT")))?;
+    let count = count.parse().map_err(|_| invalid(format!("{count:?} is not a number of jobs")))?;
+    Ok((ProcessType::parse(kind).map_err(|error| invalid(error.to_string()))?, count))
+}
+
+/// Save the counts of an app that has never been deployed.
+fn set_initial_counts(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    args: &Scale,
+    counts: &BTreeMap<ProcessType, u32>,
+) -> Result<()> {
+    if args.wake {
+        return Err(Fault::NothingToRun.error(format!("{} cannot sleep before its first deployment", app.name)).into());
+    }
+    let mut options = DeployOptions::default();
+    options.dry_run = args.dry_run;
+    let settings = Settings { counts: counts.clone(), ..Settings::default() };
+    let description = format!("scale {}", args.counts.join(" "));
+    release::change(context, controller, app, &options, &description, |new| settings.apply(new, None))
+}
+
+/// The job counts of an app's current release.
+pub(crate) fn counts(controller: &Client, app: &App) -> Result<BTreeMap<ProcessType, u32>> {
+    let Some(release) = &app.release else { return Ok(BTreeMap::new()) };
+    match controller.call(&endpoints::FORMATION, &[app.id.as_str(), release.as_str()], &()) {
+        Ok(formation) => Ok(formation.processes),
+        Err(error) if error.is_not_found() => Ok(BTreeMap::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
 fn show_scale(context: &Context, controller: &Client, app: &App, release: &Release) -> Result<()> {
-    let counts = match controller.call(&endpoints::FORMATION, &[app.id.as_str(), release.id.as_str()], &()) {
-        Ok(formation) => formation.processes,
-        Err(error) if error.is_not_found() => BTreeMap::new(),
-        Err(error) => return Err(error.into()),
+    let running = counts(controller, app)?;
+    let count = |kind: &ProcessType, spec: &ProcessSpec| match release.artifacts.is_empty() {
+        true => spec.initial_count.unwrap_or(u32::from(kind.as_str() == "web")),
+        false => running.get(kind).copied().unwrap_or(0),
     };
-    let counts: BTreeMap<&ProcessType, u32> =
-        release.processes.keys().map(|kind| (kind, counts.get(kind).copied().unwrap_or(0))).collect();
+    let counts = BTreeMap::from_iter(release.processes.iter().map(|(kind, spec)| (kind, count(kind, spec))));
+    if release.artifacts.is_empty() {
+        term::note(&format!("{} has not been deployed; its first deployment starts these jobs", app.name));
+    }
     if context.format == Format::Json {
         return term::json(&counts);
     }

@@ -1,41 +1,63 @@
 //! `deploy`: deploys an image, or builds and deploys a directory or an archive.
 
+mod dockerfile;
 mod files;
 mod pack;
+mod settings;
 mod target;
 mod upload;
 
+use std::collections::BTreeMap;
+use std::path::Path;
+
 use anyhow::Result;
-use api::controller as endpoints;
+use api::controller::NewRelease;
+use api::next_release::{self, Settings};
 use clap::Args;
 use image::Reference;
-use types::app::ArtifactKind;
-use types::{ApiError, Code, ProcessType};
+use types::app::{Artifact, Map};
+use types::{ApiError, Code};
 
+use self::dockerfile::DockerfileFlags;
+use self::settings::SettingsFlags;
 use self::target::{Target, Tracked};
+use crate::jobs::ps;
 use crate::releases::builds::CacheFlags;
 use crate::releases::deployments::{DeployOptions, RolloutOptions};
-use crate::releases::images::{self, Access};
+use crate::releases::images::{self, Access, ImageFile};
 use crate::releases::release;
 use crate::support::context::Context;
 use crate::support::term;
 
-/// The metadata key that says which image a release runs.
-const META_IMAGE: &str = "image";
+/// The description of a release that saves the flags of a deployment.
+const SETTINGS: &str = "settings for the next deployment";
 
 #[derive(Debug, Args)]
 pub(crate) struct Deploy {
-    /// An image such as nginx:1.27, or the path of a directory or a tar archive: ., ./DIR, ../app.tar.gz, /PATH
+    /// An image such as nginx:1.27, or the path of a directory or a tar archive with source code or an image: ., ./DIR, ../app.tar.gz, /PATH
     #[arg(value_name = "IMAGE|PATH", value_parser = Target::parse)]
     image: Target,
     #[command(flatten)]
-    image_flags: Tracked<ImageFlags>,
+    image_flags: Box<Tracked<ImageFlags>>,
     #[command(flatten)]
-    cache_flags: Tracked<CacheFlags>,
+    source_flags: Box<Tracked<SourceFlags>>,
+    #[command(flatten)]
+    settings: Box<SettingsFlags>,
+}
+
+#[derive(Debug, Args)]
+struct SourceFlags {
+    #[command(flatten)]
+    cache: CacheFlags,
+    #[command(flatten)]
+    dockerfile: DockerfileFlags,
 }
 
 #[derive(Debug, Args)]
 struct ImageFlags {
+    /// Start from the settings and variables of this release, such as one that failed: v5
+    #[arg(long, value_name = "RELEASE")]
+    from: Option<String>,
     #[command(flatten)]
     access: Access,
     #[command(flatten)]
@@ -47,45 +69,126 @@ struct ImageFlags {
 pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
     match &args.image {
         Target::Image(image) => {
-            args.cache_flags.reject("a directory or an archive")?;
-            deploy_image(context, image, &args.image_flags.flags)
+            args.source_flags.reject("a directory or an archive")?;
+            let (settings, variables) = args.settings.read()?;
+            deploy_image(context, image, None, &args.image_flags.flags, &settings, &variables)
+        }
+        Target::Path(path) if target::is_compose_file(path) && !path.is_dir() => {
+            let mut given = args.image_flags.given.iter().chain(&args.source_flags.given);
+            if given.any(|flag| flag != "--dry-run") || args.settings.read()? != Default::default() {
+                let error = crate::support::failure::invalid("a Compose file takes no flags here but --dry-run");
+                return Err(error
+                    .hint("put the settings in the file; `slipway help compose` lists its own flags")
+                    .into());
+            }
+            crate::apps::compose::deploy(context, path, args.image_flags.flags.options.dry_run)
         }
         Target::Path(path) => {
+            let (settings, variables) = args.settings.read()?;
+            if let Some(file) = ImageFile::open(path)? {
+                args.source_flags.reject("source code")?;
+                let flags = &args.image_flags.flags;
+                let (name, artifact) = file.import(context, &flags.access, flags.options.dry_run)?;
+                return deploy_image(context, &name, Some(artifact), flags, &settings, &variables);
+            }
             args.image_flags.reject("an image")?;
-            upload::deploy(context, path, &args.cache_flags.flags)
+            deploy_source(context, path, &args.source_flags.flags, &settings, &variables)
         }
     }
 }
 
-fn deploy_image(context: &Context, image: &Reference, args: &ImageFlags) -> Result<()> {
-    if let Some(name) = image.to_string().strip_suffix(":latest").filter(|name| std::path::Path::new(name).is_dir()) {
+fn deploy_image(
+    context: &Context,
+    image: &Reference,
+    imported: Option<Artifact>,
+    args: &ImageFlags,
+    settings: &Settings,
+    variables: &Map,
+) -> Result<()> {
+    if let Some(name) =
+        image.to_string().strip_suffix(":latest").filter(|name| imported.is_none() && Path::new(name).is_dir())
+    {
         term::note(&format!("{name} is read as an image; to deploy the directory: slipway deploy ./{name}"));
     }
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    let artifact = match args.options.dry_run {
-        false => images::current(context, &controller, image, &args.access)?,
+    let artifact = match (imported, args.options.dry_run) {
+        (Some(artifact), _) => artifact,
+        (None, false) => images::current(context, &controller, image, &args.access)?,
         // To get it would be a change.
-        true => images::here(&controller, image)?.ok_or_else(|| {
+        (None, true) => images::stored(&controller, &app, image)?.ok_or_else(|| {
             let text = format!("image {image} is not in the cluster, so its deployment cannot be planned");
-            ApiError::new(Code::NotFound, text).hint(format!("slipway image pull {image}"))
+            ApiError::new(Code::NotFound, text).hint(format!("slipway image pull {image} --app {}", app.name))
         })?,
     };
-    let web = ProcessType::parse("web")?;
-    let options = args.options.with(&args.care);
-    release::change(context, &controller, &app, &options, &format!("deploy {image}"), |new| {
-        let before =
-            new.artifacts.first().map(|id| controller.call(&endpoints::ARTIFACT, &[id.as_str()], &())).transpose()?;
-        if before.is_none_or(|before| before.kind != ArtifactKind::Image) {
-            // The other process types are commands of what was pushed. What `web` may use stays as it was set.
-            let mut process = new.processes.remove(&web).unwrap_or_default();
-            (process.args, process.ports) = (Vec::new(), Vec::new());
-            new.processes = [(web.clone(), process)].into();
-            new.meta.retain(|key, _| !key.starts_with("git") && key != "pushed.by");
+    let from = args.from.as_deref().map(|name| release::named(&controller, &app, name)).transpose()?;
+    let name = image.to_string();
+    let edit = |new: &mut NewRelease| {
+        let mut artifacts = new.artifacts.clone();
+        if let Some(from) = &from {
+            artifacts = from.artifacts.iter().map(ToString::to_string).collect();
+            new.processes.clone_from(&from.processes);
+            new.env.clone_from(&from.env);
+            new.files = Some(from.files.clone());
         }
-        new.artifacts = vec![artifact.id.to_string()];
-        let digest = artifact.image.as_ref().map(|image| image.digest.to_string()).unwrap_or_default();
-        new.meta.insert(META_IMAGE.to_owned(), format!("{image}@sha256:{digest}"));
-        Ok::<(), ApiError>(())
+        new.env.extend(variables.clone());
+        next_release::deploy_image(new, release::artifact_kind(&controller, &artifacts)?, &name, &artifact, settings)
+    };
+    let options = args.options.with(&args.care);
+    let is_configured = !settings.is_empty() || !variables.is_empty() || from.is_some();
+    if is_configured && !options.dry_run {
+        // A failed first deployment leaves no current release, so its settings are saved in one without the image.
+        release::change(context, &controller, &app, &DeployOptions::step(), SETTINGS, |new| {
+            if new.artifacts.is_empty() {
+                let mut deployed = new.clone();
+                edit(&mut deployed)?;
+                *new = NewRelease {
+                    env: deployed.env,
+                    files: deployed.files,
+                    processes: deployed.processes,
+                    ..new.clone()
+                };
+            }
+            Ok(())
+        })?;
+    }
+    let counts = ps::counts(&controller, &app)?;
+    release::change(context, &controller, &app, &options, &format!("deploy {image}"), |new| {
+        let content = |new: &NewRelease| (new.artifacts.clone(), new.processes.clone(), new.env.clone());
+        let before = content(new);
+        edit(new)?;
+        // Counts that hold already are no reason for a release.
+        if content(new) == before && new.how.scale.iter().all(|(kind, count)| counts.get(kind).unwrap_or(&0) == count) {
+            new.how.scale.clear();
+        }
+        Ok(())
     })
+}
+
+fn deploy_source(
+    context: &Context,
+    path: &Path,
+    flags: &SourceFlags,
+    settings: &Settings,
+    variables: &Map,
+) -> Result<()> {
+    let mut changes = BTreeMap::from_iter(variables.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
+    changes.extend(flags.dockerfile.variables()?);
+    // The upload reports a missing path.
+    if path.exists() && (!changes.is_empty() || !settings.is_empty()) {
+        let controller = context.controller()?;
+        let app = context.app(&controller)?;
+        // The build reads its variables from the current release. The settings of process types may not suit the code that runs, so
+        // they take effect with the new code.
+        release::change(context, &controller, &app, &DeployOptions::step(), SETTINGS, |new| {
+            for (name, value) in &changes {
+                match value {
+                    Some(value) => new.env.insert(name.clone(), value.clone()),
+                    None => new.env.remove(name),
+                };
+            }
+            if new.artifacts.is_empty() { settings.apply(new, None) } else { Ok(()) }
+        })?;
+    }
+    upload::deploy(context, path, &flags.cache, settings)
 }

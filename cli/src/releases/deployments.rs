@@ -42,6 +42,9 @@ pub(crate) struct DeployOptions {
     pub(crate) dry_run: bool,
     #[arg(skip)]
     care: RolloutOptions,
+    /// Whether the change prepares another deployment, which prints the result of the command.
+    #[arg(skip)]
+    pub(crate) is_step: bool,
 }
 
 /// Overrides of the app's deployment settings.
@@ -59,6 +62,9 @@ pub(crate) struct RolloutOptions {
     /// Time that new jobs must stay up before old ones stop: 10s
     #[arg(long, value_name = "TIME", value_parser = types::units::seconds)]
     settle: Option<u32>,
+    /// Start the new job of a volume while the old one still runs
+    #[arg(long)]
+    share_volumes: bool,
 }
 
 fn strategy(text: &str) -> Result<Strategy, String> {
@@ -71,6 +77,11 @@ fn name_of(strategy: Strategy) -> String {
 }
 
 impl DeployOptions {
+    /// The options of a change that prepares another deployment.
+    pub(crate) fn step() -> DeployOptions {
+        DeployOptions { is_step: true, ..DeployOptions::default() }
+    }
+
     pub(crate) fn with(&self, care: &RolloutOptions) -> DeployOptions {
         DeployOptions { care: care.clone(), ..self.clone() }
     }
@@ -81,9 +92,14 @@ impl DeployOptions {
     }
 
     pub(crate) fn how(&self) -> HowToDeploy {
-        let (care, rollout) = (&self.care, RolloutChange::default());
-        let rollout =
-            RolloutChange { batch_size: care.batch, settle_s: care.settle, canary: care.canary.clone(), ..rollout };
+        let care = &self.care;
+        let rollout = RolloutChange {
+            batch_size: care.batch,
+            settle_s: care.settle,
+            canary: care.canary.clone(),
+            share_volumes: care.share_volumes.then_some(true),
+            ..RolloutChange::default()
+        };
         HowToDeploy {
             when_busy: match (self.queue, self.replace) {
                 (true, _) => WhenBusy::Queue,
@@ -128,7 +144,7 @@ enum Verb {
         /// Deployment id or a prefix of it; default: the running one
         id: Option<String>,
     },
-    /// Show or change the app's deployment settings: strategy=in-batches batch=2 timeout=120s settle=10s limit=1h canary=10%:60s,50%:5m
+    /// Show or change the app's deployment settings: strategy=in-batches batch=2 timeout=120s settle=10s limit=1h canary=10%:60s,50%:5m volumes=shared
     Set {
         /// NAME=VALUE; the value `off` removes a setting
         #[arg(value_name = "NAME=VALUE")]
@@ -284,6 +300,8 @@ fn show(context: &Context, controller: &Client, app: &App, one: &Deployment) -> 
     if let Some(error) = &one.error {
         line("Why", &error.replace('\n', "\n          "));
     }
+    progress.advice.iter().for_each(|advice| line("Next", advice));
+    progress.notes.iter().for_each(|note| line("Note", &note.replace('\n', "\n          ")));
     Ok(())
 }
 
@@ -299,6 +317,9 @@ fn described(strategy: Strategy, rollout: &types::rollout::Rollout, batch: u32, 
     }
     if rollout.settle_s > 0 {
         text.push_str(&format!("; new jobs stay up for {} s first", rollout.settle_s));
+    }
+    if rollout.share_volumes {
+        text.push_str("; old and new jobs share volumes");
     }
     text.push_str(&format!("; {timeout} s for each step"));
     if rollout.limit_s > 0 {
@@ -347,9 +368,12 @@ fn apply(new: &mut NewApp, rollout: &mut RolloutChange, pair: &str) -> Result<()
             let steps = value.into_iter().flat_map(|text| text.split(','));
             rollout.canary = Some(steps.map(str::parse).collect::<Result<_, _>>().map_err(invalid)?);
         }
+        ("volumes", Some("shared")) => rollout.share_volumes = Some(true),
+        ("volumes", None | Some("exclusive")) => rollout.share_volumes = Some(false),
+        ("volumes", Some(other)) => bail!(invalid(format!("volumes: {other:?} is neither shared nor exclusive"))),
         (other, _) => {
             bail!(Fault::Validation.error(format!(
-                "there is no setting {other:?}; the settings are strategy, batch, timeout, settle, limit and canary"
+                "there is no setting {other:?}; the settings are strategy, batch, timeout, settle, limit, canary and volumes"
             )))
         }
     }
@@ -364,7 +388,9 @@ pub(crate) fn failure(release: &Release, ended: &Deployment) -> Option<ApiError>
     let why = ended.error.as_deref().unwrap_or("it did not come up");
     let fault = Fault::stamped(why).unwrap_or(Fault::DeployFailed);
     let error = fault.error(format!("v{} was not deployed: {why}", release.version));
-    Some(if ended.old_release.is_some() { error.also("the old release still serves") } else { error })
+    let error = if ended.progress.advice.is_empty() { error } else { error.hint(ended.progress.advice.join("\n")) };
+    let has_jobs = ended.old_processes.values().any(|count| *count > 0);
+    Some(if has_jobs { error.also("the old release still serves") } else { error })
 }
 
 /// Follow a deployment to its end, and fail if it does.
@@ -382,13 +408,25 @@ pub(crate) fn end(
         true => deployment,
         false => follow(controller, app, deployment)?,
     };
-    if context.format == Format::Json {
+    if context.format == Format::Json && !options.is_step {
         term::json(&ended)?;
     }
     if let Some(error) = failure(release, &ended) {
         return Err(error.into());
     }
+    if !options.is_step {
+        ended.progress.notes.iter().flat_map(|note| note.lines()).for_each(term::note);
+    }
     match ended.status {
+        DeploymentStatus::Complete
+            if release.artifacts.is_empty() && (options.is_step || !release.processes.is_empty()) =>
+        {
+            term::note(&format!(
+                "{} v{} saved; its settings apply from the first deployment",
+                app.name, release.version
+            ));
+            Ok(())
+        }
         DeploymentStatus::Complete => {
             let took = term::duration(os::clock::now().since(start));
             term::note(&format!("{} v{} deployed in {took}", app.name, release.version));
@@ -452,9 +490,10 @@ mod tests {
         assert_eq!((new.strategy, new.deploy_timeout), (Some(Strategy::InBatches), Some(300)));
         assert_eq!((rollout.batch_size, rollout.settle_s, rollout.limit_s), (Some(2), Some(10), Some(0)));
         assert_eq!(read(&["strategy=canary"]).unwrap().1.canary, Some(CANARY.into()));
+        assert_eq!(read(&["volumes=shared"]).unwrap().1.share_volumes, Some(true));
         assert_eq!(read(&["canary=off"]).unwrap().1.canary, Some(Vec::new()));
         assert_eq!(read(&["canary=5%:1m"]).unwrap().1.canary, Some(vec![Trial { percent: 5, hold_s: 60 }]));
-        for bad in ["strategy=quick", "batch=x", "settle=1x", "canary=10%", "speed=1", "batch"] {
+        for bad in ["strategy=quick", "batch=x", "settle=1x", "canary=10%", "speed=1", "batch", "volumes=both"] {
             assert!(read(&[bad]).is_err(), "{bad}");
         }
     }

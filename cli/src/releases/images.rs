@@ -128,8 +128,8 @@ pub(crate) fn cached(context: &Context, controller: &Client, name: &Reference) -
 }
 
 /// The image that a name means in an app, if the cluster has it.
-pub(crate) fn here(controller: &Client, name: &Reference) -> Result<Option<Artifact>> {
-    Ok(Catalog::read(controller, None, ImageScope::Operator)?.find(name, PullPolicy::Missing).cloned())
+pub(crate) fn stored(controller: &Client, app: &App, name: &Reference) -> Result<Option<Artifact>> {
+    Ok(Catalog::read(controller, Some(app.clone()), ImageScope::Operator)?.find(name, PullPolicy::Missing).cloned())
 }
 
 /// An image in a directory or an archive that was given to `deploy`.

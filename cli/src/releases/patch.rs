@@ -30,7 +30,12 @@ pub(crate) fn update(context: &Context, file: &Path, options: &DeployOptions) ->
     }
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    change(context, &controller, &app, options, "update", |new| patched(new, &patch))
+    change(context, &controller, &app, options, "update", |new| {
+        if new.artifacts.is_empty() && patch.get("processes").is_some() {
+            api::next_release::add_default_type(&mut new.processes);
+        }
+        patched(new, &patch)
+    })
 }
 
 fn patched(new: &mut NewRelease, patch: &Value) -> Result<(), ApiError> {

@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use api::controller::{self as endpoints, NewDeployment, NewPlan, NewRelease};
+use api::next_release;
 use clap::{Args, Subcommand};
 use rpc::{CallError, Client};
-use types::app::{App, DESCRIPTION_BYTES_MAX, Map, ProcessSpec, Release};
+use types::app::{App, ArtifactKind, DESCRIPTION_BYTES_MAX, Map, ProcessSpec, Release};
 use types::retention::rollback_target;
 use types::{ApiError, Code, Fault, ProcessType};
 
@@ -154,10 +155,7 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
     let current = context.deployed(&controller, &app)?;
     let releases = controller.call(&endpoints::APP_RELEASES, &[app.id.as_str()], &())?;
     let target = match &args.release {
-        Some(wanted) => releases
-            .iter()
-            .find(|release| release.id.as_str() == wanted || format!("v{}", release.version) == *wanted)
-            .ok_or_else(|| Fault::ReleaseNotFound.error(format!("{} has no release {wanted}", app.name)))?,
+        Some(wanted) => find(&app, &releases, wanted)?,
         None => {
             let deployments = controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?;
             rollback_target(&releases, &deployments, Some(&current.id)).ok_or_else(|| {
@@ -190,6 +188,24 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
     end(context, &controller, &app, target, deployment, &options, start)
 }
 
+/// The release with this id, or this number as `v3`.
+fn find<'a>(app: &App, releases: &'a [Release], name: &str) -> Result<&'a Release, ApiError> {
+    let found = releases.iter().find(|release| release.id.as_str() == name || format!("v{}", release.version) == name);
+    found.ok_or_else(|| Fault::ReleaseNotFound.error(format!("{} has no release {name}", app.name)))
+}
+
+/// An app's release with the values of its variables.
+pub(crate) fn named(controller: &Client, app: &App, name: &str) -> Result<Release> {
+    let releases = controller.call(&endpoints::APP_RELEASES, &[app.id.as_str()], &())?;
+    Ok(controller.call(&endpoints::RELEASE, &[find(app, &releases, name)?.id.as_str()], &())?)
+}
+
+/// The kind of code in a release with these artifacts.
+pub(crate) fn artifact_kind(controller: &Client, artifacts: &[String]) -> Result<Option<ArtifactKind>, ApiError> {
+    let first = artifacts.first().map(|id| controller.call(&endpoints::ARTIFACT, &[id.as_str()], &()));
+    Ok(first.transpose()?.map(|artifact| artifact.kind))
+}
+
 /// Create and deploy an edited copy of the app's latest release, including one that is still being deployed.
 /// A concurrent change is never overwritten: the edit is applied again on top of it.
 pub(crate) fn change(
@@ -211,6 +227,9 @@ pub(crate) fn change(
         edit(&mut after)?;
         let is_busy = coming.map(|release| release.id) != app.release;
         // The pending release may fail, so this is still a change. The controller refuses it, with advice.
+        if after == before && options.is_step {
+            return Ok(());
+        }
         if after == before && (!is_busy || options.follows()) {
             term::note("nothing to change");
             return Ok(());
@@ -228,9 +247,7 @@ pub(crate) fn change(
 
 /// One process type of a new release.
 pub(crate) fn process<'a>(new: &'a mut NewRelease, kind: &ProcessType) -> Result<&'a mut ProcessSpec, ApiError> {
-    let known: Vec<&str> = new.processes.keys().map(ProcessType::as_str).collect();
-    let missing = ApiError::not_found("process type", kind.as_str()).hint(format!("there are: {}", known.join(", ")));
-    new.processes.get_mut(kind).ok_or(missing)
+    next_release::process(new, kind)
 }
 
 /// A description that the controller takes, however many variables it names.

@@ -217,6 +217,14 @@ impl Context {
         }
     }
 
+    /// The release with an app's settings. An app without process types has `web`, with the defaults.
+    pub(crate) fn configured(&self, controller: &Client, app: &App) -> Result<Release> {
+        let blank = || serde_json::from_value(serde_json::json!({ "id": app.id, "app_id": app.id }));
+        let mut release = self.release(controller, app)?.map_or_else(blank, Ok)?;
+        api::next_release::add_default_type(&mut release.processes);
+        Ok(release)
+    }
+
     /// The current release of an app that must have one.
     pub(crate) fn deployed(&self, controller: &Client, app: &App) -> Result<Release> {
         let none = || Fault::NothingToRun.error(format!("{} has no release yet", app.name));

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use clap::Args;
+use types::stack::{BUILD_ARG_PREFIX, BUILD_CONTEXT, BUILD_TARGET, BUILDER, DOCKERFILE};
 
 use super::settings;
 use crate::support::failure::invalid;
-
-const BUILDER: &str = "SLIPWAY_BUILDER";
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Build settings, which later builds keep; an empty value resets one")]
@@ -33,16 +32,12 @@ pub(super) struct DockerfileFlags {
 impl DockerfileFlags {
     /// The config variables to set, and without a value those to remove.
     pub(super) fn variables(&self) -> Result<BTreeMap<String, Option<String>>> {
-        let named = [
-            ("SLIPWAY_DOCKERFILE", &self.dockerfile),
-            ("SLIPWAY_BUILD_CONTEXT", &self.context),
-            ("SLIPWAY_BUILD_TARGET", &self.target),
-        ];
+        let named = [(DOCKERFILE, &self.dockerfile), (BUILD_CONTEXT, &self.context), (BUILD_TARGET, &self.target)];
         let value = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let given = named.into_iter().filter_map(|(name, text)| Some((name.to_owned(), value(text.as_ref()?))));
         let arguments = settings::variables("--build-arg", &self.build_args)?.into_iter();
         let mut all = BTreeMap::from_iter(given);
-        all.extend(arguments.map(|(name, value)| (format!("SLIPWAY_BUILD_ARG_{name}"), Some(value))));
+        all.extend(arguments.map(|(name, value)| (format!("{BUILD_ARG_PREFIX}{name}"), Some(value))));
         let needs_dockerfile = all.values().any(Option::is_some);
         let builder = match self.builder.as_deref() {
             Some("buildpacks") if needs_dockerfile => {

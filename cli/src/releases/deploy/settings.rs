@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use api::next_release::{ProcessSettings, Settings};
 use clap::Args;
+use compose::shell_words::{self, Words};
 use types::app::{Map, Port};
 use types::job::CheckKind;
 use types::process::{Overrides, normal_path};
@@ -199,11 +200,11 @@ fn parse_volume(text: &str) -> Result<(String, Option<String>), String> {
 
 fn parse_process(text: &str) -> Result<(ProcessType, Vec<String>), String> {
     let (kind, line) = text.split_once('=').ok_or("use TYPE=ARGS, such as 'worker=bin/jobs --verbose'")?;
-    let words = shlex::split(line).ok_or("the arguments have an unclosed quote")?;
+    let Words { words, operator } = shell_words::split(line)?;
     if words.is_empty() {
         return Err(format!("the arguments are missing; --type {kind} runs the image's own command"));
     }
-    if let Some(operator) = words.iter().find(|word| ["&&", "||", "|", ";", ">", "&"].contains(&word.as_str())) {
+    if let Some(operator) = operator {
         return Err(format!("no shell reads the arguments, so {operator} has no effect; write {kind}=sh -c '...'"));
     }
     Ok((ProcessType::parse(kind).map_err(|error| error.to_string())?, words))

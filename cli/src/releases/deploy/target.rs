@@ -20,7 +20,8 @@ impl Target {
     pub(super) fn parse(text: &str) -> Result<Target, String> {
         let first = text.split(['/', '\\']).next().unwrap_or_default();
         let is_drive = matches!(text.as_bytes(), [letter, b':', b'/' | b'\\', ..] if letter.is_ascii_alphabetic());
-        if !text.is_empty() && matches!(first, "" | "." | "..") {
+        if !text.is_empty() && matches!(first, "" | "." | "..") || is_compose_file(text.as_ref()) && !text.contains(':')
+        {
             return Ok(Target::Path(text.into()));
         }
         match Reference::parse(text) {
@@ -31,11 +32,15 @@ impl Target {
     }
 }
 
+pub(super) fn is_compose_file(path: &std::path::Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml")
+}
+
 /// A group of flags, with the names of those that are on the command line.
 #[derive(Debug)]
 pub(super) struct Tracked<T> {
     pub(super) flags: T,
-    given: Vec<String>,
+    pub(super) given: Vec<String>,
 }
 
 impl<T> Tracked<T> {

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use api::controller::BUILD_UPLOAD;
+use api::next_release::Settings;
 use flate2::Compression;
 use flate2::read::GzEncoder;
 use rpc::client::{Body, with_query};
@@ -19,7 +20,7 @@ use crate::support::context::Context;
 use crate::support::failure::invalid;
 use crate::support::term;
 
-pub(super) fn deploy(context: &Context, path: &Path, flags: &CacheFlags) -> Result<()> {
+pub(super) fn deploy(context: &Context, path: &Path, flags: &CacheFlags, settings: &Settings) -> Result<()> {
     let unreadable = |error: io::Error| invalid(format!("cannot read {}: {error}", path.display()));
     let metadata = fs::metadata(path).map_err(unreadable)?;
     let controller = context.controller()?;
@@ -36,7 +37,9 @@ pub(super) fn deploy(context: &Context, path: &Path, flags: &CacheFlags) -> Resu
     let subject = format!("upload of {}", real.file_name().unwrap_or(real.as_os_str()).display());
     let switches = [("no_cache", flags.no_cache), ("update_buildpacks", flags.update_buildpacks)];
     let switches = switches.into_iter().filter_map(|(name, is_set)| is_set.then_some((name, "1")));
-    let query = Vec::from_iter(switches.chain([("subject", subject.as_str())]));
+    let settings = (!settings.is_empty()).then(|| serde_json::to_string(settings)).transpose()?;
+    let settings = settings.as_deref().map(|json| ("settings", json));
+    let query = Vec::from_iter(switches.chain([("subject", subject.as_str())]).chain(settings));
     let mut content = LocalContent { content, error: None };
     let response = controller.request(
         &BUILD_UPLOAD.method,

@@ -1,0 +1,219 @@
+//! `compose`: deploys the services of Compose files. This reads the files and uploads; the controller plans and takes the steps.
+
+mod archive;
+mod context;
+mod images;
+mod mounts;
+mod request;
+mod show;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use api::controller as endpoints;
+use clap::{Args, Subcommand};
+use compose::{Disk, Finding, Project};
+use rpc::client::Body;
+use rpc::{CallError, Client};
+use types::compose::{ComposeAction, ComposeEvent, ComposeImageOrder, ComposeStatus};
+use types::{ApiError, Fault};
+
+use self::request::Request;
+use crate::data::resource::operation::explain_old_controller;
+use crate::support::context::Context;
+use crate::support::failure::invalid;
+use crate::support::term::{self, Format};
+
+#[derive(Debug, Args)]
+pub(crate) struct Compose {
+    #[command(flatten)]
+    files: Files,
+    #[command(subcommand)]
+    verb: Option<Verb>,
+}
+
+#[derive(Debug, Default, Args)]
+struct Files {
+    /// Compose file; repeat to merge several. Default: the nearest compose.yaml and its override file
+    #[arg(short, long, global = true, value_name = "FILE")]
+    file: Vec<PathBuf>,
+    /// Project name, which starts the names of its apps. Default: `name` in the file, or its directory's name
+    #[arg(short, long, global = true, value_name = "NAME")]
+    project_name: Option<String>,
+    /// Directory at which relative paths start. Default: that of the first file
+    #[arg(long, global = true, value_name = "DIR")]
+    project_directory: Option<PathBuf>,
+    /// Enable the services of a profile
+    #[arg(long, global = true, value_name = "NAME")]
+    profile: Vec<String>,
+    /// File with the variables for interpolation. Default: .env
+    #[arg(long, global = true, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Deploy each service as the app PROJECT-SERVICE, or apply the differences
+    Up(Up),
+    /// List the services with their state and addresses
+    Ps,
+    /// Print the merged and interpolated project as JSON, and check that it can run here
+    Config,
+    /// Move the project's apps to the trash; those with volumes or databases are only stopped
+    Down {
+        /// Also move the apps with volumes and managed databases to the trash
+        #[arg(short, long)]
+        volumes: bool,
+        /// Show the changes without making them
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+#[derive(Debug, Default, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+struct Up {
+    /// Replace a postgres, redis, mysql or mariadb service with a managed resource; later runs keep it
+    #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
+    managed: Vec<String>,
+    /// Build the images even if their contexts are unchanged
+    #[arg(long)]
+    build: bool,
+    /// Check whether the tags of the images have moved
+    #[arg(long)]
+    pull: bool,
+    /// Remove the services that the files do not define; those with volumes are only stopped
+    #[arg(long)]
+    remove_orphans: bool,
+    /// Show the changes without making them
+    #[arg(long)]
+    dry_run: bool,
+    /// Accepted for scripts: services always run in the background, and the command waits until they are up
+    #[arg(short, long, alias = "wait", hide = true)]
+    detach: bool,
+}
+
+pub(crate) fn compose(context: &Context, args: Compose) -> Result<()> {
+    match args.verb.unwrap_or(Verb::Ps) {
+        Verb::Up(flags) => up(context, &args.files, &flags),
+        Verb::Ps => {
+            let name = args.files.name()?;
+            let services = context.controller()?.call(&endpoints::COMPOSE, &[&name], &()).map_err(explain)?;
+            show::services(context, &name, &services)
+        }
+        Verb::Config => {
+            let project = args.files.load()?;
+            term::json(&project)?;
+            Request::new(&project, &Up::default()).map(drop)
+        }
+        Verb::Down { volumes, dry_run } => {
+            let query = [("volumes", volumes), ("dry_run", dry_run)]
+                .map(|(name, is_set)| (name, if is_set { "1" } else { "0" }));
+            let plan = context
+                .controller()?
+                .call_query(&endpoints::COMPOSE_DOWN, &[&args.files.name()?], &query, &())
+                .map_err(explain)?;
+            show::down(context, &plan, dry_run)
+        }
+    }
+}
+
+/// `slipway deploy compose.yaml`
+pub(crate) fn deploy(context: &Context, file: &Path, dry_run: bool) -> Result<()> {
+    up(context, &Files { file: vec![file.to_owned()], ..Files::default() }, &Up { dry_run, ..Up::default() })
+}
+
+fn explain(error: CallError) -> anyhow::Error {
+    explain_old_controller(error, "compose")
+}
+
+/// The error for keys that cannot be read or honoured.
+fn refusal(findings: &[Finding]) -> ApiError {
+    let lines = Vec::from_iter(findings.iter().map(ToString::to_string));
+    let mut hints = Vec::from_iter(findings.iter().filter_map(|finding| finding.hint.as_deref()));
+    hints.sort_unstable();
+    hints.dedup();
+    hints.push("nothing was changed; edit the file, or replace the key in an override file");
+    invalid(lines.join("\n")).hint(hints.join("\n"))
+}
+
+impl Files {
+    fn load(&self) -> Result<Project> {
+        let options = compose::Options {
+            working_directory: std::env::current_dir().context("find the working directory")?,
+            files: self.file.clone(),
+            name: self.project_name.clone(),
+            project_directory: self.project_directory.clone(),
+            env_files: self.env_file.clone(),
+            profiles: self.profile.clone(),
+        };
+        compose::load(&Disk, &options).map_err(|error| {
+            let hint = error.finding().hint.as_deref().unwrap_or("correct the file, or name another with --file");
+            invalid(error.to_string()).hint(hint).into()
+        })
+    }
+
+    /// A project that is named needs no files.
+    fn name(&self) -> Result<String> {
+        self.project_name.clone().map_or_else(|| Ok(self.load()?.name), Ok)
+    }
+}
+
+fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
+    let project = files.load()?;
+    let mut request = Request::new(&project, flags)?;
+    let controller = context.controller()?;
+    let name = project.name.as_str();
+    images::find(&controller, &controller.call(&endpoints::COMPOSE, &[name], &()).map_err(explain)?, &mut request)?;
+    let plan = controller.call(&endpoints::COMPOSE_PLAN, &[name], &request.project)?;
+    images::check(&controller, &project, &plan, &request)?;
+    if flags.dry_run {
+        return show::preview(context, &plan);
+    }
+    show::plan(&plan, term::note);
+    images::forget_movable(&project, flags.pull, &mut request);
+    for change in plan.services.iter().filter(|change| !change.managed) {
+        let is_needed = matches!(change.action, ComposeAction::Create | ComposeAction::Deploy);
+        if let Some((digest, content)) = request.layers.get(&change.service).filter(|_| is_needed) {
+            let upload = &endpoints::LAYER_CREATE;
+            let headers = [("Content-Type", "application/x-tar")];
+            controller.request(&upload.method, &upload.fill(&[digest.as_str()]), &headers, Body::Bytes(content))?;
+        }
+    }
+    let services = loop {
+        match follow(&controller, name, &request)? {
+            Outcome::Done(services) => break services,
+            Outcome::Images(orders) => {
+                images::provide(context, &controller, &project, flags.pull, &orders, &mut request)?
+            }
+        }
+    };
+    if context.format == Format::Json {
+        return term::json(&serde_json::json!({ "plan": plan, "services": services }));
+    }
+    show::services(context, name, &services)
+}
+
+enum Outcome {
+    Images(BTreeMap<String, ComposeImageOrder>),
+    Done(Vec<ComposeStatus>),
+}
+
+fn follow(controller: &Client, name: &str, request: &Request) -> Result<Outcome> {
+    for event in controller.clone().timeout(None).lines(&endpoints::COMPOSE_UP, &[name], &[], &request.project)? {
+        match event {
+            Ok(ComposeEvent::Progress { service, text }) if !text.is_empty() => {
+                term::note(&format!("{service}: {text}"))
+            }
+            Ok(ComposeEvent::Images(orders)) => return Ok(Outcome::Images(orders)),
+            Ok(ComposeEvent::Done(services)) => return Ok(Outcome::Done(services)),
+            Err(CallError::Refused(error)) => return Err(error.into()),
+            // A keep-alive, or an event of a newer version.
+            Ok(_) | Err(CallError::Decode { .. }) => {}
+            Err(_) => break,
+        }
+    }
+    let error = Fault::Unavailable.error("the connection to the controller was lost before the project was deployed");
+    Err(error.hint("run the command again: it follows the deployments in progress, and finishes the rest").into())
+}

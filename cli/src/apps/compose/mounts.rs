@@ -1,0 +1,185 @@
+//! Sorts the mounts of a service into volumes, secrets and local files, and packs the files into a layer.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use compose::{FileReference, Mount, MountKind, Project};
+use types::compose::{ComposeFiles, ComposeService, ComposeVolume};
+use types::container::FILES_DIR;
+use types::units::format_size;
+
+use super::archive::{self, Archive, Choice, Entry};
+use super::request::Reader;
+
+/// The most that one service mounts. Each change uploads all of it again, and the layer is built in memory.
+const BYTES_MAX: u64 = 64 << 20;
+const FILES_MAX: usize = 20_000;
+
+/// The size of a tmpfs without one. Its contents count against the job's memory limit.
+const TMPFS_BYTES: u64 = 1 << 30;
+
+/// Files that only keep an empty directory in git.
+const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
+
+fn is_missing_or_empty(path: &Path) -> bool {
+    match fs::read_dir(path) {
+        Ok(mut entries) => {
+            entries.all(|entry| entry.is_ok_and(|entry| PLACEHOLDERS.iter().any(|name| entry.file_name() == *name)))
+        }
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
+}
+
+/// The files of a layer, and the mount path of each of its entries.
+#[derive(Default)]
+struct Layer {
+    archive: Archive,
+    paths: Vec<String>,
+}
+
+impl Layer {
+    fn add(&mut self, path: &str, entry: Entry) -> String {
+        let name = format!("{FILES_DIR}/{}", self.paths.len());
+        self.paths.push(path.to_owned());
+        self.archive.entries.extend([(FILES_DIR.to_owned(), Entry::Directory), (name.clone(), entry)]);
+        name
+    }
+
+    fn add_local(&mut self, path: &str, source: &Path) -> io::Result<()> {
+        if source.is_dir() {
+            let name = self.add(path, Entry::Directory);
+            self.archive.add_contents(&format!("{name}/"), source, FILES_MAX, |_| Choice::Include)?;
+        } else {
+            self.add(path, Entry::file(source)?);
+        }
+        if self.archive.bytes() > BYTES_MAX {
+            return Err(io::Error::other(format!(
+                "the service's mounted files have more than {}",
+                format_size(BYTES_MAX)
+            )));
+        }
+        match self.archive.entries.keys().find(|name| name.contains("/.wh.")) {
+            Some(name) => Err(io::Error::other(format!(
+                "the name {} is reserved in layers",
+                name.rsplit('/').next().unwrap_or(name)
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// A mount inside a read-only directory needs its mount point to be there already.
+    fn add_mount_point(&mut self, path: &str, entry: &Entry) {
+        for (number, outer) in self.paths.iter().enumerate() {
+            let root = format!("{FILES_DIR}/{number}");
+            let is_directory = self.archive.entries.get(&root) == Some(&Entry::Directory);
+            let Some(rest) = path.strip_prefix(&format!("{outer}/")).filter(|_| is_directory) else { continue };
+            for (end, _) in rest.match_indices('/') {
+                self.archive.entries.entry(format!("{root}/{}", &rest[..end])).or_insert(Entry::Directory);
+            }
+            self.archive.entries.entry(format!("{root}/{rest}")).or_insert_with(|| entry.clone());
+        }
+    }
+}
+
+/// The content of a secret.
+pub(super) fn secret(project: &Project, reference: &FileReference) -> io::Result<String> {
+    let object = project.secrets.get(&reference.source).cloned().unwrap_or_default();
+    let Some(file) = object.file else { return Ok(object.content.unwrap_or_default()) };
+    let bytes = fs::File::open(&file).and_then(crate::support::input::bounded);
+    let bytes = bytes.map_err(|error| io::Error::other(format!("{}: {error}", file.display())))?;
+    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    text.ok_or_else(|| {
+        io::Error::other(format!(
+            "{} is binary, and a secret must be text; mount it under `configs`, which is not encrypted",
+            file.display()
+        ))
+    })
+}
+
+impl Reader<'_> {
+    /// Add the mounts of the service to `spec`. Returns its layer, if it has local files.
+    pub(super) fn mounts(&mut self, spec: &mut ComposeService) -> Option<Vec<u8>> {
+        let mut layer = Layer::default();
+        for (index, mount) in self.service.volumes.iter().enumerate() {
+            self.mount(&format!("volumes[{index}]"), mount, spec, &mut layer);
+        }
+        spec.tmpfs.extend(self.service.shm_size.filter(|bytes| *bytes > 0).map(|bytes| ("/dev/shm".to_owned(), bytes)));
+        for (index, config) in self.service.configs.iter().enumerate() {
+            let object = self.project.configs.get(&config.source).cloned().unwrap_or_default();
+            let mode = if config.mode.is_some_and(|mode| mode & 0o111 != 0) { 0o755 } else { 0o644 };
+            let added = match object.file {
+                Some(file) => layer.add_local(&config.target, &file),
+                None => {
+                    layer.add(&config.target, Entry::Text { text: object.content.unwrap_or_default(), mode });
+                    Ok(())
+                }
+            };
+            self.check(&format!("configs[{index}]"), added);
+            self.note_owner(&format!("configs[{index}]"), config);
+        }
+        for (index, reference) in self.service.secrets.iter().enumerate() {
+            let content = self.check(&format!("secrets[{index}]"), secret(self.project, reference));
+            spec.secrets.extend(content.map(|content| (reference.target.clone(), content)));
+            self.note_owner(&format!("secrets[{index}]"), reference);
+        }
+        if layer.paths.is_empty() {
+            return None;
+        }
+        let file = Entry::Text { text: String::new(), mode: 0o644 };
+        let is_directory =
+            |number| layer.archive.entries.get(&format!("{FILES_DIR}/{number}")) == Some(&Entry::Directory);
+        let mut inner =
+            Vec::from_iter(layer.paths.iter().enumerate().map(|(number, path)| (path.clone(), is_directory(number))));
+        inner.extend(
+            spec.volumes.iter().map(|volume| &volume.path).chain(spec.tmpfs.keys()).map(|path| (path.clone(), true)),
+        );
+        inner.extend(spec.secrets.keys().map(|path| (path.clone(), false)));
+        for (path, is_directory) in inner {
+            layer.add_mount_point(&path, if is_directory { &Entry::Directory } else { &file });
+        }
+        let mut content = Vec::new();
+        self.check("volumes", layer.archive.write(&mut content))?;
+        spec.files =
+            Some(ComposeFiles { layer: archive::digest(&content), size: content.len() as u64, paths: layer.paths });
+        Some(content)
+    }
+
+    fn mount(&mut self, key: &str, mount: &Mount, spec: &mut ComposeService, layer: &mut Layer) {
+        let volume = |source| ComposeVolume { source, path: mount.target.clone(), read_only: mount.read_only };
+        match &mount.kind {
+            MountKind::Volume { source, nocopy } => {
+                spec.volumes.push(volume(source.clone()));
+                if *nocopy {
+                    self.note(key, "nocopy has no effect: a new volume starts with the image's files");
+                }
+            }
+            MountKind::Tmpfs { size, mode } => {
+                spec.tmpfs.insert(mount.target.clone(), size.filter(|bytes| *bytes > 0).unwrap_or(TMPFS_BYTES));
+                if mount.read_only || mode.is_some_and(|mode| mode != 0o1777) {
+                    self.note(key, "a tmpfs is always writable, with the mode 1777");
+                }
+            }
+            // A host path is already refused, and must not be read.
+            MountKind::Bind { .. } if !self.project.refusals.is_empty() => {}
+            MountKind::Bind { source } if is_missing_or_empty(source) => {
+                let relative = source.strip_prefix(&self.project.directory).unwrap_or(source);
+                spec.volumes.push(volume(Some(format!("./{}", relative.to_string_lossy().replace('\\', "/")))));
+            }
+            MountKind::Bind { source } => {
+                let added = layer.add_local(&mount.target, source);
+                let hint = "use a named volume for data, or copy the files into the image";
+                self.check(key, added.map_err(|error| io::Error::other(format!("{error}; {hint}"))));
+                if !mount.read_only {
+                    self.note(key, "is mounted as a read-only copy; if the service writes there, use a named volume");
+                }
+            }
+        }
+    }
+
+    fn note_owner(&mut self, key: &str, reference: &FileReference) {
+        if reference.uid.or(reference.gid).is_some() || reference.mode.is_some_and(|mode| mode & 0o004 == 0) {
+            self.note(key, "uid, gid and mode have no effect: all users of the job can read the file");
+        }
+    }
+}
