@@ -1,0 +1,299 @@
+//! Compose projects, deployed by the client-only binary with a token.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+use testbed::load::Load;
+use testbed::shell::{self, Output};
+use testbed::{Cluster, Hosts, images};
+
+use crate::ANSWER;
+
+/// `web` resolves `api` once, as nginx does, and answers with the page of `api`.
+const SHOP: &str = r#"
+name: shop
+x-base: &base {image: "box:1", stop_grace_period: 1s}
+services:
+  web:
+    <<: *base
+    command: [/srv/start]
+    environment: {PORT: "81", app.mode: "${MODE:-test}"}
+    ports: ["8080:80", "3222:22", "127.0.0.1:9000:9000"]
+    volumes: ["./web:/srv:ro", "shared:/shared:ro"]
+    user: app
+    working_dir: /tmp
+    networks: [front]
+    depends_on: {api: {condition: service_healthy}}
+  api:
+    <<: *base
+    command: [sh, -c, "sleep 1; echo $$VERSION > /www/index.html; exec httpd -f -p 5000 -h /www"]
+    environment: {VERSION: "${VERSION}"}
+    healthcheck: {test: "wget -qO- http://api:5000", interval: 1s}
+    deploy: {replicas: "${REPLICAS:-2}", resources: {limits: {memory: 64M}}}
+    networks: {front: {}, back: {aliases: [backend.local]}}
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  migrate:
+    <<: *base
+    command: [sh, -c, "wget -qO- http://db:7000 >> /shared/migrated"]
+    volumes: ["shared:/shared"]
+    networks: [back]
+    depends_on: [db]
+  db:
+    <<: *base
+    hostname: store
+    command: [sh, -c, "echo start >> /data/starts; cp /run/secrets/password /www/index.html; exec httpd -f -p 7000 -h /www"]
+    expose: [7000]
+    volumes: ["./data:/data"]
+    secrets: [password]
+    configs: [{source: motd, target: /etc/motd}]
+    tmpfs: [/scratch]
+    networks: [back]
+networks: {front: {}, back: {}}
+volumes: {shared: {}}
+secrets: {password: {file: ./password}}
+configs: {motd: {content: welcome}}
+"#;
+
+const START: &str = r#"#!/bin/sh
+nslookup -type=a api. | sed -n 's/^Address: \(2[0-9.]*\)$/\1/p' > api
+httpd -p 22 -h /www
+exec httpd -f -p 80 -h /srv
+"#;
+
+const PROXY: &str = r#"#!/bin/sh
+page=$(wget -qO- "http://$(cat /tmp/api):5000") || printf 'Status: 502 Bad Gateway\r\n'
+printf 'Content-Length: %s\r\n\r\n%s' "${#page}" "$page"
+"#;
+
+/// A directory on a machine that has only the client and a token.
+struct Laptop<'a> {
+    host: &'a Cluster,
+    dir: PathBuf,
+    variables: Vec<(&'static str, String)>,
+}
+
+impl<'a> Laptop<'a> {
+    fn new(host: &'a Cluster, dir: &str, role: &str) -> Laptop<'a> {
+        let made = host.json(&["token", "create", &format!("{role}-{:.8}", os::entropy::uuid()), "--role", role]);
+        let value = |value: &Value| value.as_str().unwrap().to_owned();
+        let variables = vec![
+            ("SLIPWAY_API_ADDRESS", value(&made["address"])),
+            ("SLIPWAY_API_PIN", value(&made["pin"])),
+            ("SLIPWAY_API_TOKEN", value(&made["token"]["secret"])),
+        ];
+        Laptop { host, dir: host.path(dir), variables }
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        let path = self.dir.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, &content).unwrap();
+        let mode = if content.as_ref().starts_with(b"#!") { 0o700 } else { 0o600 };
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+    }
+
+    fn sh(&self, script: &str) -> Output {
+        let mut command = self.host.command("sh".as_ref());
+        command.args(["-ec", &format!("cd \"$DIR\"; slipway() {{ \"$CLIENT\" \"$@\"; }}\n{script}")]);
+        shell::run(command.envs(self.variables.clone()).env("CLIENT", shell::client_binary()).env("DIR", &self.dir))
+    }
+
+    /// Everything that a successful command prints.
+    #[expect(clippy::print_stdout, reason = "a failed test shows the commands before it")]
+    fn said(&self, command: &str) -> String {
+        let text = self.sh(&format!("slipway {command} 2>&1")).ok();
+        println!("$ slipway {command}\n{text}");
+        text
+    }
+
+    /// The jobs of an app that are up.
+    fn jobs(&self, app: &str) -> Vec<String> {
+        let jobs: Vec<Value> = serde_json::from_str(&self.sh(&format!("slipway ps --json -a {app}")).ok()).unwrap();
+        jobs.iter().filter(|job| job["state"] == "up").map(|job| job["id"].as_str().unwrap().to_owned()).collect()
+    }
+
+    fn inside(&self, app: &str, script: &str) -> Output {
+        self.sh(&format!("slipway exec -a {app} {} -- sh -c '{script}'", self.jobs(app)[0]))
+    }
+}
+
+#[track_caller]
+fn has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is not in:\n{text}");
+    }
+}
+
+#[test]
+fn cluster_compose_project_runs_across_hosts_and_changes_one_service_at_a_time() {
+    let mut hosts = Hosts::start(2);
+    let host = &hosts.hosts[0];
+    images::import(host, "box:1", &[images::busybox()], &json!({}));
+    let laptop = Laptop::new(host, "shop", "app-admin");
+    let files = [("compose.yaml", SHOP), (".env", "VERSION=one"), ("password", "s3same"), ("web/start", START)];
+    files.into_iter().for_each(|(name, text)| laptop.write(name, text));
+    laptop.write("web/cgi-bin/index.cgi", PROXY);
+    laptop.write("web/logo", b"\xff\0\x01");
+
+    refusals(&laptop);
+    has(&laptop.said("deploy compose.yaml --dry-run"), &["create shop-db", "./data is missing or empty"]);
+    assert_eq!(host.json(&["apps"]), json!([]), "refusals and dry runs change nothing");
+    // The run continues without its client, and the next one joins it.
+    let killed = r#"mkfifo out; "$CLIENT" compose up 2> out & grep -m1 "db: deploying" out; kill $!"#;
+    let _ = laptop.sh(killed).ok();
+    has(&laptop.said("compose up"), &["http://shop-web.", "tcp://shop-web.", ":3222 -> 22", "completed", "2/2"]);
+    assert_eq!(host.get("shop-web").unwrap().body, "one");
+    services(&laptop);
+    isolation(&laptop);
+    change_under_load(&laptop);
+    failure(&laptop);
+    removal(&laptop);
+    drop(laptop);
+    hosts.purge();
+}
+
+fn refusals(laptop: &Laptop<'_>) {
+    for (service, expected) in [
+        ("{image: 'box:1', privileged: true}", "bad.yaml:1: services.x.privileged"),
+        ("{image: 'localhost/none:dev'}", "service x has no image"),
+        ("{image: 'box:1'}", "has no command"),
+        ("{image: 'box:1', command: a, mem_limit: 9000g}", "(no_memory_left)"),
+    ] {
+        laptop.write("bad.yaml", format!("services: {{x: {service}}}"));
+        has(&laptop.sh("slipway compose -f compose.yaml -f bad.yaml up").failed(), &[expected]);
+    }
+    has(&laptop.sh("slipway compose up --managed db").failed(), &["does not run the image postgres"]);
+    let taken = "slipway create --no-remote shop-db; slipway compose up 2>&1 || slipway delete --yes --purge shop-db";
+    has(&laptop.sh(taken).ok(), &["app name shop-db is taken", "--project-name"]);
+    has(&Laptop::new(laptop.host, "shop", "app-deploy").sh("slipway compose up").failed(), &["(role_too_small)"]);
+}
+
+fn services(laptop: &Laptop<'_>) {
+    let script = "id -u; pwd; echo $HOME $PORT; tr \"\\0\" \"\\n\" < /proc/1/environ | grep app.mode; od -An -tx1 /srv/logo; \
+        cat /shared/migrated; touch /srv/x /shared/x 2>&1 | grep -c Read-only";
+    assert_eq!(laptop.inside("shop-web", script).ok(), "1000\n/tmp\n/home/app 81\napp.mode=test\n ff 00 01\ns3same2\n");
+    let script = "hostname; cat /etc/motd; echo $PORT; stat -fc %T /scratch; wget -qO- http://backend.local:5000";
+    assert_eq!(laptop.inside("shop-db", script).ok(), "store\nwelcome\ntmpfs\none\n");
+    assert_eq!(laptop.host.inside("curl", &["-s", "http://127.0.0.1:3222/"]).ok(), "hello\n");
+    assert_eq!(laptop.host.json(&["route", "-a", "shop-db"]), json!([]));
+}
+
+fn isolation(laptop: &Laptop<'_>) {
+    let _ = laptop.inside("shop-web", "! wget -qO- http://db:7000 && ! wget -qO- http://shop-db-web:7000").ok();
+    let other = "name: other\nservices:\n  db: {image: 'box:1', command: 'httpd -f -p 7000 -h /www', stop_grace_period: 0s}\n  \
+        probe:\n    image: box:1\n    restart: 'no'\n    depends_on: [db]\n    \
+        command: [sh, -c, 'wget -qO- http://db:7000 | grep hello && ! wget -qO- http://shop-db-web:7000']";
+    laptop.write("other.yaml", other);
+    has(&laptop.said("compose up -f other.yaml"), &["probe: v1 has completed"]);
+    has(&laptop.said("compose down -p other"), &["Deleted other-db", "Deleted other-probe"]);
+}
+
+fn change_under_load(laptop: &Laptop<'_>) {
+    let jobs = || ["shop-web", "shop-db", "shop-api"].map(|app| laptop.jobs(app));
+    let before = jobs();
+    let changes = || laptop.host.json(&["audit"]);
+    let audit = changes();
+    assert_eq!(laptop.said("compose up").matches(" unchanged ").count(), 4);
+    assert_eq!(changes(), audit, "an unchanged file changes nothing");
+
+    let ci = Laptop::new(laptop.host, "shop", "app-deploy");
+    let load = Load::start(&laptop.host.net, 80, "shop-web.slipway.localhost", 2, 20);
+    laptop.write(".env", "VERSION=two");
+    has(
+        &ci.said("compose up"),
+        &["deploy shop-api: environment VERSION", "unchanged shop-web", "unchanged shop-migrate"],
+    );
+    assert_eq!(laptop.host.get("shop-web").unwrap().body, "two");
+    let after = jobs();
+    assert!(after[..2] == before[..2] && after[2].iter().all(|job| !before[2].contains(job)), "{before:?} {after:?}");
+    laptop.write("web/logo", "new");
+    has(&ci.said("compose up"), &["deploy shop-web: mounted files", "unchanged shop-api"]);
+    laptop.write(".env", "VERSION=two\nREPLICAS=3");
+    has(&ci.said("compose up"), &["update shop-api: replicas 3", "3/3"]);
+    let seen = load.stop();
+    assert!(seen.requests > 0 && seen.failed() == 0, "{seen:?}");
+    assert!(after[2].iter().all(|job| laptop.jobs("shop-api").contains(job)));
+}
+
+fn failure(laptop: &Laptop<'_>) {
+    laptop.write(
+        "bad.yaml",
+        "services: {migrate: {command: [sh, -c, 'echo no table; exit 3']}, api: {environment: {VERSION: three}}}",
+    );
+    let said = laptop.sh("slipway compose up -f compose.yaml -f bad.yaml").failed();
+    has(&said, &["service migrate: v2 was not deployed", "not deployed because of this: api"]);
+    assert_eq!(laptop.host.get("shop-web").unwrap().body, "two");
+}
+
+fn removal(laptop: &Laptop<'_>) {
+    has(
+        &laptop.said("compose down"),
+        &["Deleted shop-web", "Deleted shop-api", "Stopped shop-db", "Stopped shop-migrate"],
+    );
+    testkit::wait_until("db has stopped", ANSWER, || laptop.jobs("shop-db").is_empty().then_some(()));
+    laptop.write("small.yaml", "services: {web: !reset null, api: {deploy: {replicas: 1}}}");
+    has(
+        &laptop.said("compose up -f compose.yaml -f small.yaml"),
+        &["deploy shop-db: start", "deploy shop-migrate: start"],
+    );
+    assert_eq!(laptop.inside("shop-db", "cat /data/starts").ok(), "start\nstart\n");
+
+    laptop.write("small.yaml", "services: {web: !reset null, api: !reset null}");
+    has(&laptop.said("compose up -f compose.yaml -f small.yaml"), &["orphan shop-api"]);
+    has(
+        &laptop.said("compose up -f compose.yaml -f small.yaml --remove-orphans"),
+        &["moved app shop-api to the trash"],
+    );
+    has(&laptop.said("compose down --volumes"), &["Deleted shop-db: moves to the trash with its volumes (dir-data)"]);
+    assert_eq!(laptop.said("compose ps --json").trim(), "[]");
+    has(&laptop.said("trash"), &["shop-db", "shop-migrate"]);
+}
+
+/// `web` talks to Redis by hand, with the host name and the password of its variables.
+const BLOG: &str = r#"
+name: blog
+services:
+  web:
+    build: {context: ./web, args: {WORD: "${WORD}"}}
+    command: [httpd, -f, -p, "80", -h, /www]
+    environment: {REDIS_HOST: cache, REDIS_PASSWORD: old}
+    ports: ["80"]
+    stop_grace_period: 0s
+  cache: {image: "redis:7", command: redis-server --requirepass old}
+"#;
+
+#[test]
+fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource() {
+    let mut hosts = Hosts::start(1);
+    let host = &hosts.hosts[0];
+    host.load_layers(&["redis"]);
+    images::import(host, "box:1", &[images::busybox()], &json!({}));
+    let laptop = Laptop::new(host, "blog", "app-admin");
+    let dockerfile = "FROM box:1\nARG WORD\nCOPY . /src\nRUN echo $WORD $(ls /src) > /www/index.html\n";
+    let files =
+        [("web/Dockerfile", dockerfile), ("web/.dockerignore", "notes"), ("web/.gitignore", "dist"), ("web/dist", "")];
+    files
+        .into_iter()
+        .chain([("compose.yaml", BLOG), (".env", "WORD=first")])
+        .for_each(|(name, text)| laptop.write(name, text));
+
+    let said = laptop.said("compose up --managed cache");
+    has(
+        &said,
+        &["is a managed redis instead of the image redis:7", "credentials of the managed cache in REDIS_PASSWORD"],
+    );
+    assert_eq!(host.get("blog-web").unwrap().body, "first Dockerfile dist\n");
+    let ping = r#"printf "AUTH $REDIS_PASSWORD\r\nPING\r\nQUIT\r\n" | nc $REDIS_HOST 6379"#;
+    has(&laptop.inside("blog-web", ping).ok(), &["+OK\r\n+PONG"]);
+
+    laptop.write("web/notes", "ignored");
+    assert_eq!(laptop.said("compose up").matches(" unchanged ").count(), 2, "the resource stays without the flag");
+    laptop.write(".env", "WORD=second");
+    has(&laptop.said("compose up"), &["deploy blog-web: build", "unchanged blog-cache"]);
+    assert_eq!(host.get("blog-web").unwrap().body, "second Dockerfile dist\n");
+    has(&laptop.said("compose down"), &["Deleted blog-web", "Left blog-cache: the app is kept with its managed redis"]);
+    drop(laptop);
+    hosts.purge();
+}
