@@ -173,9 +173,10 @@ fn mark_some(controller: &Controller) -> Result<bool, ApiError> {
         {
             change = change.with(|txn| txn.delete(&ARTIFACTS.key(&[&row.id])));
             // Slugs share layers, and a transaction writes a key once.
-            for slug in row.value.own_layers().iter().filter(|slug| needed.insert(slug)) {
-                change = change.with(|txn| GARBAGE.put_in(txn, &[slug.as_str()], &now.unix_millis()));
-            }
+            let layers = row.value.own_layers().iter().filter(|layer| needed.insert(layer));
+            change = change.with(|txn| {
+                txn.for_each(layers, |txn, layer| GARBAGE.put_in(txn, &[layer.as_str()], &now.unix_millis()))
+            });
         }
         Ok((change, left.next().is_some()))
     });

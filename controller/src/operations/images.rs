@@ -205,11 +205,8 @@ pub(crate) fn announce(controller: &Controller, call: &Call, layers: &[Digest]) 
     controller.writer.commit(call, || {
         let artifacts = ARTIFACTS.list(&controller.store, &[])?.0;
         let needed: BTreeSet<&Digest> = artifacts.iter().flat_map(|row| &row.value.layers).collect();
-        let change = layers
-            .iter()
-            .filter(|layer| !needed.contains(layer))
-            .fold(Change::new(), |change, layer| change.with(|txn| GARBAGE.put_in(txn, &[layer.as_str()], &now)));
-        Ok((change, ()))
+        let new = BTreeSet::from_iter(layers.iter().filter(|layer| !needed.contains(layer)));
+        Ok((Change::new().with(|txn| txn.for_each(new, |txn, layer| GARBAGE.put_in(txn, &[layer.as_str()], &now))), ()))
     })?;
     Ok(())
 }
@@ -265,13 +262,11 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, id: &ArtifactId) -> Re
         }
         let others = artifacts.iter().filter(|other| other.id != row.id);
         let needed: BTreeSet<&Digest> = others.flat_map(|other| &other.value.layers).collect();
-        let unneeded: Vec<Digest> = row.value.layers.iter().filter(|one| !needed.contains(one)).cloned().collect();
+        let unneeded: BTreeSet<Digest> = row.value.layers.iter().filter(|one| !needed.contains(one)).cloned().collect();
         let mut change = Change::new().with(|txn| txn.delete(&ARTIFACTS.key(&[id.as_str()])));
         change = change.with(|txn| txn.delete(&IMAGE_USES.key(&[id.as_str()])));
-        for layer in &unneeded {
-            // Should we die before they are removed.
-            change = change.with(|txn| GARBAGE.put_in(txn, &[layer.as_str()], &now));
-        }
+        // In case the controller dies before they are removed.
+        change = change.with(|txn| txn.for_each(&unneeded, |txn, layer| GARBAGE.put_in(txn, &[layer.as_str()], &now)));
         Ok((change.tell(None, "artifact_deletion", id.as_str(), json(&row.value)), unneeded))
     })?;
     let rows: Result<Vec<_>, _> =

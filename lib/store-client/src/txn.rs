@@ -120,6 +120,23 @@ impl Txn {
         self
     }
 
+    /// Add the writes of `write` for each item. Many go into nested transactions, which count as one write each.
+    #[must_use]
+    pub fn for_each<T>(mut self, items: impl IntoIterator<Item = T>, write: impl Fn(Txn, T) -> Txn) -> Txn {
+        /// etcd allows a nested transaction only the operations that its parent leaves of 128.
+        const NESTED_MAX: usize = 32;
+        let writes = items.into_iter().fold(Txn::new(), write).then;
+        if writes.len() <= NESTED_MAX {
+            self.then.extend(writes);
+            return self;
+        }
+        for group in writes.chunks(NESTED_MAX) {
+            let nested = Txn { then: group.to_vec(), ..Txn::new() }.into_request();
+            self.then.push(RequestOp { request_txn: Some(nested), ..RequestOp::default() });
+        }
+        self
+    }
+
     /// Read a key when the comparisons failed.
     #[must_use]
     pub fn or_read(mut self, key: &str) -> Txn {

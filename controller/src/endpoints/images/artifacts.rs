@@ -98,10 +98,9 @@ pub(crate) fn create_for(
             return Ok((images::give(Change::new(), &row.value, &artifact.apps), row.value));
         }
         let mut change = Change::new().with(|txn| ARTIFACTS.put_in(txn, &[artifact.id.as_str()], &artifact));
-        for layer in &artifact.layers {
-            // What is referred to again is no garbage any more.
-            change = change.with(|txn| txn.delete(&GARBAGE.key(&[layer.as_str()])));
-        }
+        // A layer that is referred to again is not garbage.
+        change =
+            change.with(|txn| txn.for_each(&artifact.layers, |txn, layer| txn.delete(&GARBAGE.key(&[layer.as_str()]))));
         Ok((change.tell(None, "artifact", artifact.id.as_str(), json(&artifact)), artifact.clone()))
     })?;
     if is_image
