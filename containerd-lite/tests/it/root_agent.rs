@@ -30,6 +30,7 @@ use types::{Digest, HostId, JobId, ServiceName, VolumeName};
 use crate::bench::{PATIENCE, binary, rootfs, script};
 use crate::store::Store;
 
+mod images;
 mod limits;
 mod pause;
 mod secrets;
