@@ -289,10 +289,20 @@ pub(crate) fn collect(controller: &Controller) -> Result<(), ApiError> {
         unused_for(image).unwrap_or_else(|| made.map_or(IMAGE_AGE, |made| now.since(made)))
     };
     let mut idle = all(controller, &Needs::read(controller)?)?;
-    // One from a file may be the only one there is, and its name another one's in a registry.
-    let can_be_pulled =
-        |image: &KeptImage| image.artifact.image.as_ref().is_none_or(|image| image.origin == ImageOrigin::Registry);
-    idle.retain(|image| image.used_by.is_empty() && age(image) >= IMAGE_GRACE && can_be_pulled(image));
+    // An imported image may be the only copy, so it stays until a newer import takes its name in all of its apps.
+    let mut newer: BTreeMap<String, BTreeSet<AppId>> = BTreeMap::new();
+    idle.retain(|kept| {
+        let is_replaceable = kept.artifact.image.as_ref().is_none_or(|image| {
+            if image.origin == ImageOrigin::Registry {
+                return true;
+            }
+            let taken = newer.entry(image.name.clone()).or_default();
+            let is_superseded = !kept.artifact.apps.is_empty() && kept.artifact.apps.is_subset(taken);
+            taken.extend(kept.artifact.apps.iter().cloned());
+            is_superseded && matches!(image.scope, ImageScope::Apps | ImageScope::OperatorForApps)
+        });
+        is_replaceable && kept.used_by.is_empty() && age(kept) >= IMAGE_GRACE
+    });
     idle.sort_by_key(|image| (!is_in_use(image), age(image).as_secs() / 60));
     let in_use = idle.iter().filter(|image| is_in_use(image)).count();
     let blobs = BlobClient::service(&controller.run_dir);

@@ -46,3 +46,19 @@ fn base_image_in_regular_use_outlives_its_age() {
     assert_eq!(left, ["base"]);
     assert_eq!(IMAGE_USES.list(fixture.store(), &[]).unwrap().0.len(), 1);
 }
+
+#[test]
+fn import_stays_until_a_newer_one_takes_its_name_in_the_same_app() {
+    let fixture = Fixture::new();
+    for (id, app) in [("elsewhere", "b"), ("superseded", "a"), ("newest", "a")] {
+        let slug = fixture.artifact(id, id.as_bytes(), IMAGE_AGE * 2);
+        let image =
+            Image { scope: ImageScope::Apps, ..Image::new("web:1".into(), slug.layers[1].clone(), ImageOrigin::File) };
+        let apps = [AppId::parse(app).unwrap()].into();
+        let artifact = Artifact { kind: ArtifactKind::Image, image: Some(image), apps, ..slug };
+        ARTIFACTS.put(fixture.store(), &[id], &artifact, None).unwrap();
+    }
+    collect(&fixture.controller).unwrap();
+    let left: Vec<String> = ARTIFACTS.list(fixture.store(), &[]).unwrap().0.into_iter().map(|row| row.id).collect();
+    assert_eq!(left, ["elsewhere", "newest"]);
+}
