@@ -50,6 +50,7 @@ cargo xtask testbed VERB
                               latency on 100 streams
   errors [PART]               provoke some 95 failures (PART: apps, machine or hosts): each must report its code and a next step
                               within 10 s
+  image-transfer [MB]         bytes that a laptop exchanges to deploy an image of MB megabytes (500) after one 1 MB layer changed
   idle                        memory and CPU of an idle host, and the size of the binary
   store [--minutes N] [--members N] [--seed S] [--only FAULT,..] [--peer etcd|careless]
                               N minutes (30) of faults on a replicated store of 3 or 5 members, and a check of its history;
@@ -111,6 +112,7 @@ fn run() -> Result<()> {
         Some("density") => density(number(1, 200)),
         Some("errors") => return explained(args.get(1).map(String::as_str)),
         Some("idle") => idle(),
+        Some("image-transfer") => return image_transfer(number(1, 500)),
         Some("crowd") => crowded(number(1, 1_000)),
         Some("store") => return store(&args),
         Some("soak") => return soaked(&args),
@@ -328,6 +330,18 @@ fn crowded(apps: u32) {
     let size = crowd::Size { apps: apps as usize, ..crowd::Size::FULL };
     print!("{}", crowd::run(&cluster, size));
     cluster.purge();
+}
+
+fn image_transfer(megabytes: u32) -> Result<()> {
+    let mut hosts = Hosts::start(1);
+    let laptop = testbed::server::Laptop::default().for_user_with_client();
+    let report = testbed::scenario::image_transfer::run(&hosts.hosts[0], &laptop, megabytes.try_into()?);
+    print!("{report}");
+    hosts.purge();
+    if !report.holds() {
+        bail!("the change took more than 2 MB");
+    }
+    Ok(())
 }
 
 fn idle() {

@@ -10,6 +10,7 @@ pub mod errors;
 pub mod examples;
 pub mod hostile;
 pub mod idle;
+pub mod image_transfer;
 pub mod kills;
 pub mod large;
 pub mod losses;

@@ -21,6 +21,7 @@ mod network;
 mod openapi;
 mod permissions;
 mod pushes;
+mod registries;
 mod remote_access;
 mod resource_operations;
 mod resources;

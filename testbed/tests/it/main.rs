@@ -32,6 +32,7 @@ mod postgres;
 mod providers;
 mod pushes;
 mod quorum;
+mod registries;
 mod rollouts;
 mod routes;
 mod secrets;

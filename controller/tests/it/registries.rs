@@ -1,0 +1,131 @@
+//! The settings of registries, and the apps in which an image's name holds.
+
+use api::controller::{self as endpoints, BackupObject, RegistryLogin, RegistryMirror, RegistrySettings};
+use api::keyring::Confidential;
+use api::objects::REGISTRIES;
+use rpc::Client;
+use types::access::Role;
+use types::app::{Artifact, ImageScope};
+use types::{Code, Fault};
+
+use crate::images::{Gallery, new_image};
+use crate::permissions::{outside, token};
+use crate::world::{World, refusal};
+
+const CA: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+
+fn login(password: &str) -> RegistrySettings {
+    let login = RegistryLogin { username: "ann".into(), password: Confidential(password.into()) };
+    RegistrySettings { login: Some(login), ..RegistrySettings::default() }
+}
+
+/// The mirror, the password and the use of HTTP for an app's pull.
+fn access(world: &World, app: &str, repository: &str) -> (Option<String>, Option<String>, bool) {
+    let access = world.client.call(&endpoints::REGISTRY_ACCESS, &[app], &repository.to_owned()).unwrap();
+    (access.mirror, access.settings.login.map(|login| login.password.0), access.settings.plain_http)
+}
+
+#[test]
+fn password_goes_only_where_its_owner_sends_it() {
+    let world = World::new();
+    let root = &world.client;
+    world.app("blog");
+    world.app("shop");
+    let blog = outside(world.dir.path(), &token(&world, "blog", Role::AppDeploy, &["blog"]));
+    let of_cluster = RegistrySettings { ca: CA.into(), ..login("s3cret-all") };
+    root.call(&endpoints::REGISTRY_SET, &["reg.example/base"], &of_cluster).unwrap();
+    let listed = blog.call(&endpoints::APP_REGISTRY_SET, &["blog", "reg.example/blog"], &login("s3cret-blog")).unwrap();
+    assert_eq!(Vec::from_iter(listed.registries.iter().map(|one| one.username.as_deref())), [Some("ann"), None]);
+    let password = |app, repository| access(&world, app, repository).1;
+    assert_eq!(password("blog", "reg.example/blog/web").unwrap(), "s3cret-blog");
+    assert_eq!(password("shop", "reg.example/base/web").unwrap(), "s3cret-all");
+    for repository in ["reg.example/blog/web", "reg.example/basement/web", "reg.example.org/base/web"] {
+        assert_eq!(password("shop", repository), None, "{repository}");
+    }
+
+    // Neither the cluster's password nor the app's can be moved to an unencrypted connection.
+    let plain = RegistrySettings { plain_http: true, ..RegistrySettings::default() };
+    blog.call(&endpoints::APP_REGISTRY_SET, &["blog", "reg.example"], &plain).unwrap();
+    assert_eq!(access(&world, "blog", "reg.example/base/web"), (None, None, true));
+    assert_eq!(access(&world, "blog", "reg.example/blog/web"), (None, Some("s3cret-blog".into()), false));
+    assert_eq!(
+        refusal(blog.call(&endpoints::APP_REGISTRY_SET, &["blog", "reg.example/blog"], &plain)).code,
+        Code::Conflict
+    );
+
+    root.call(&endpoints::REGISTRY_SET, &["docker.io"], &login("s3cret-hub")).unwrap();
+    root.call(&endpoints::REGISTRY_MIRROR_SET, &[], &RegistryMirror { url: Some("http://hub.example/c".into()) })
+        .unwrap();
+    blog.call(&endpoints::APP_REGISTRY_SET, &["blog", "docker.io/ann"], &login("s3cret-ann")).unwrap();
+    assert_eq!(access(&world, "blog", "docker.io/library/node"), (Some("hub.example/c".into()), None, true));
+    assert_eq!(access(&world, "blog", "docker.io/ann/web"), (None, Some("s3cret-ann".into()), false));
+
+    let admin = outside(world.dir.path(), &token(&world, "admin", Role::ClusterAdmin, &[]));
+    let refused = refusal(admin.call(&endpoints::REGISTRY_ACCESS, &["blog"], &"reg.example/blog/web".to_owned()));
+    assert_eq!(refused.code, Code::Forbidden);
+    for row in world.store.list("objects/").unwrap().records {
+        assert!(!String::from_utf8_lossy(&row.value).contains("s3cret"), "{} is not sealed", row.key);
+    }
+}
+
+#[test]
+fn logins_survive_a_backup_and_the_trash_but_not_a_purge() {
+    let old = World::new();
+    old.app("blog");
+    old.client.call(&endpoints::APP_REGISTRY_SET, &["blog", "reg.example"], &login("s3cret")).unwrap();
+    old.client.call(&endpoints::REGISTRY_MIRROR_SET, &[], &RegistryMirror { url: Some("hub.example".into()) }).unwrap();
+    let new = World::new();
+    for object in old.client.lines(&endpoints::BACKUP_OBJECTS, &[], &[], &()).unwrap().map(Result::unwrap) {
+        if matches!(object, BackupObject::App(_) | BackupObject::Registries(_)) {
+            new.client.call_query(&endpoints::RESTORE_OBJECT, &["none"], &[("partial", "1")], &object).unwrap();
+        }
+    }
+    assert_eq!(access(&new, "blog", "reg.example/web").1.unwrap(), "s3cret");
+    assert_eq!(access(&new, "blog", "docker.io/library/node"), (Some("hub.example".into()), None, false));
+    assert!(
+        !format!("{:?}", REGISTRIES.list(&new.store, &[]).unwrap().0[0].value.clone().passwords().next())
+            .contains("s3cret")
+    );
+
+    let id = old.client.call(&endpoints::APP_DELETE, &["blog"], &()).unwrap().id;
+    assert!(REGISTRIES.get(&old.store, &[&id]).unwrap().is_some());
+    old.app("blog");
+    assert_eq!(access(&old, "blog", "reg.example/web").1, None);
+    old.client.call(&endpoints::TRASH_PURGE, &[&id], &()).unwrap();
+    assert!(REGISTRIES.get(&old.store, &[&id]).unwrap().is_none());
+}
+
+#[test]
+fn name_of_one_app_means_nothing_in_another() {
+    let gallery = Gallery::new();
+    let world = &gallery.world;
+    let root = &world.client;
+    let [blog, shop] = ["blog", "shop"].map(|name| {
+        world.app(name);
+        outside(world.dir.path(), &token(world, name, Role::AppAdmin, &[name]))
+    });
+    let layers = [gallery.store("layer")];
+    let create = |client: &Client, name: &str, app: &str, scope| {
+        let mut new = new_image(name, &layers, &[]);
+        new.app = app.into();
+        new.image.as_mut().unwrap().scope = scope;
+        client.call(&endpoints::ARTIFACT_CREATE, &[], &new)
+    };
+    create(root, "operator:1", "", ImageScope::Operator).unwrap();
+    create(root, "given:1", "blog", ImageScope::Operator).unwrap();
+    let shared = create(root, "shared:1", "", ImageScope::Shared).unwrap();
+    let private = create(&blog, "node:22", "", ImageScope::Operator).unwrap();
+    assert_eq!(refusal(create(&blog, "node:22", "", ImageScope::Shared)).fault(), Fault::RoleTooSmall);
+
+    let names = |client: &Client, app: &str| {
+        let found = client.call(&endpoints::APP_IMAGES, &[app], &()).unwrap();
+        let names = |list: Vec<Artifact>| Vec::from_iter(list.into_iter().map(|one| one.image.unwrap().name)).join(" ");
+        [found.images, found.others].map(names)
+    };
+    assert_eq!(names(&blog, "blog"), ["node:22 shared:1 given:1", ""]);
+    assert_eq!(names(&shop, "shop"), ["shared:1", ""]);
+    assert_eq!(names(root, "shop"), ["shared:1 operator:1", "given:1"]);
+    assert_eq!(refusal(shop.call(&endpoints::IMAGE_USE, &["shop", private.id.as_str()], &())).code, Code::NotFound);
+    shop.call(&endpoints::IMAGE_USE, &["shop", shared.id.as_str()], &()).unwrap();
+    assert_eq!(refusal(shop.call(&endpoints::IMAGE_DELETE, &[shared.id.as_str()], &())).fault(), Fault::RoleTooSmall);
+}
