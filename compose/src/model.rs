@@ -291,17 +291,23 @@ pub struct FileReference {
 }
 
 /// A secret or a config. Unless it is refused, it has either a `file` or a `content`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileObject {
     /// The local file, which the caller reads.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<PathBuf>,
     /// The variable that `content` came from.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,
     /// The text of the key `content`, or the value of that variable.
-    #[serde(skip)]
     pub content: Option<String>,
+}
+
+/// Writes the source as the Compose file has it, and so never the value of a variable.
+impl Serialize for FileObject {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let file = self.file.as_ref().map(|path| ("file", path.display().to_string()));
+        let variable = self.environment.clone().map(|name| ("environment", name));
+        serializer.collect_map(file.or(variable).or_else(|| self.content.clone().map(|text| ("content", text))))
+    }
 }
 
 /// A dependency on another service.

@@ -93,7 +93,9 @@ fn secrets_and_configs_have_targets_and_contents() {
     assert_eq!(project.secrets["key"].file, Some("/srv/Shop/key.txt".into()));
     assert_eq!(project.secrets["token"].content.as_deref(), Some("outer"));
     assert_eq!(project.configs["motd"].content.as_deref(), Some("hi outer $5"));
-    assert!(!serde_json::to_string(&project).unwrap().contains("outer"));
+    let printed = serde_json::to_value(&project).unwrap();
+    assert_eq!(printed["secrets"], json!({"key": {"file": "/srv/Shop/key.txt"}, "token": {"environment": "OUTER"}}));
+    assert_eq!(printed["configs"], json!({"motd": {"content": "hi outer $5"}}));
 }
 
 #[test]
