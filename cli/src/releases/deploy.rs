@@ -47,6 +47,9 @@ pub(crate) struct Deploy {
 
 #[derive(Debug, Args)]
 struct SourceFlags {
+    /// Also upload this file or directory although git ignores it, such as build output for a Dockerfile
+    #[arg(long, value_name = "PATH")]
+    include: Vec<std::path::PathBuf>,
     #[command(flatten)]
     cache: CacheFlags,
     #[command(flatten)]
@@ -190,5 +193,5 @@ fn deploy_source(
             if new.artifacts.is_empty() { settings.apply(new, None) } else { Ok(()) }
         })?;
     }
-    upload::deploy(context, path, &flags.cache, settings)
+    upload::deploy(context, path, &flags.include, &flags.cache, settings)
 }

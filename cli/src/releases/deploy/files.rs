@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use ignore::WalkBuilder;
+
+use crate::support::failure::invalid;
 
 /// The files to upload, by their paths from the root.
 #[derive(Debug, Default)]
@@ -33,6 +35,31 @@ pub(super) fn select(root: &Path) -> Result<Selection> {
 }
 
 impl Selection {
+    /// Adds a file or everything in a directory, whatever the ignore files say. `name` is relative to `root`.
+    pub(super) fn include(&mut self, root: &Path, name: &Path) -> Result<()> {
+        let name = PathBuf::from_iter(name.components().filter(|part| *part != Component::CurDir));
+        let is_inside = name.components().all(|part| matches!(part, Component::Normal(part) if part != ".git"));
+        if !is_inside
+            || name.ancestors().skip(1).any(|parent| parent.file_name().is_some() && root.join(parent).is_symlink())
+        {
+            return Err(invalid(format!("--include {} is not a path inside {}", name.display(), root.display())).into());
+        }
+        let mut pending = vec![name];
+        while let Some(name) = pending.pop() {
+            let unreadable = |error| invalid(format!("cannot read {}: {error}", root.join(&name).display()));
+            let metadata = fs::symlink_metadata(root.join(&name)).map_err(unreadable)?;
+            if metadata.is_dir() {
+                for entry in fs::read_dir(root.join(&name)).map_err(unreadable)? {
+                    let entry = entry.map_err(unreadable)?.file_name();
+                    pending.extend((entry != ".git").then(|| name.join(entry)));
+                }
+            } else if metadata.is_file() || metadata.is_symlink() {
+                self.files.entry(name).or_insert(File { metadata, git_mode: None });
+            }
+        }
+        Ok(())
+    }
+
     fn add_directory(&mut self, root: &Path, relative: &Path) -> Result<()> {
         let directory = root.join(relative);
         let names = match git_files(&directory) {

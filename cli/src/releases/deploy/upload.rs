@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use api::controller::BUILD_UPLOAD;
@@ -20,13 +20,20 @@ use crate::support::context::Context;
 use crate::support::failure::invalid;
 use crate::support::term;
 
-pub(super) fn deploy(context: &Context, path: &Path, flags: &CacheFlags, settings: &Settings) -> Result<()> {
+pub(super) fn deploy(
+    context: &Context,
+    path: &Path,
+    included: &[PathBuf],
+    flags: &CacheFlags,
+    settings: &Settings,
+) -> Result<()> {
     let unreadable = |error: io::Error| invalid(format!("cannot read {}: {error}", path.display()));
     let metadata = fs::metadata(path).map_err(unreadable)?;
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let (content, summary): (Box<dyn Read>, _) = match metadata.is_dir() {
-        true => directory(path)?,
+        true => directory(path, included)?,
+        false if !included.is_empty() => return Err(invalid("--include applies only to a directory").into()),
         false => (
             Box::new(fs::File::open(path).map_err(unreadable)?),
             format!("the archive {} ({})", path.display(), format_size(metadata.len())),
@@ -56,8 +63,9 @@ pub(super) fn deploy(context: &Context, path: &Path, flags: &CacheFlags, setting
 }
 
 /// The compressed archive of a directory, and a description of its content.
-fn directory(path: &Path) -> Result<(Box<dyn Read>, String)> {
-    let selection = files::select(path)?;
+fn directory(path: &Path, included: &[PathBuf]) -> Result<(Box<dyn Read>, String)> {
+    let mut selection = files::select(path)?;
+    included.iter().try_for_each(|name| selection.include(path, name))?;
     for submodule in &selection.missing_submodules {
         let name = os::text::printable(&submodule.to_string_lossy(), 200);
         term::note(&format!("skipping the submodule {name}, which is not checked out: git submodule update --init"));
