@@ -10,7 +10,6 @@ use dockerfile::core::pattern::Ignore;
 use dockerfile::core::select::{self, Node, SelectError, Tree};
 use dockerfile::request::Sources;
 use sha2::{Digest as _, Sha256};
-use types::app::Map;
 use types::{ApiError, Fault};
 
 use crate::archive::{Archive, Entry};
@@ -28,7 +27,6 @@ pub(crate) struct BuildContext<'a> {
     pub(crate) ignore_file: Option<String>,
     /// The paths in the source that are excluded, and have nothing in them that is not.
     hidden: BTreeSet<PathBuf>,
-    submodules: &'a Map,
     uses_lfs: bool,
     /// The time of every file. A compiler's cache must not take a changed file for an old one, so it is that of the build.
     modified: u64,
@@ -41,7 +39,6 @@ impl<'a> BuildContext<'a> {
     pub(crate) fn open(
         archive: &'a Archive,
         settings: &Settings,
-        submodules: &'a Map,
         cancel: &Cancel,
     ) -> Result<BuildContext<'a>, ApiError> {
         let Some((top, Node::Directory)) = select::resolve(archive, Path::new(&settings.context)) else {
@@ -73,12 +70,17 @@ impl<'a> BuildContext<'a> {
             .flatten()
             .is_some_and(|text| text.windows(10).any(|word| word == b"filter=lfs"));
         let modified = os::clock::wall().unix_millis() / 1_000;
-        Ok(BuildContext { archive, top, ignore_file, hidden, submodules, uses_lfs, modified })
+        Ok(BuildContext { archive, top, ignore_file, hidden, uses_lfs, modified })
     }
 
     fn entry(&self, path: &Path) -> Option<&'a Entry> {
         let path = self.top.join(path);
         self.archive.entry(&path).filter(|_| !self.hidden.contains(&path))
+    }
+
+    /// Whether a directory of the source is in the context, or has the context in it.
+    pub(crate) fn overlaps(&self, directory: &Path) -> bool {
+        self.top.starts_with(directory) || (directory.starts_with(&self.top) && !self.hidden.contains(directory))
     }
 
     /// The files that a `COPY` or an `ADD` reads.
@@ -106,13 +108,10 @@ impl<'a> BuildContext<'a> {
 
     fn missing(&self, source: &str) -> ApiError {
         let path = self.top.join(join("", source));
-        if let Some(submodule) = self.submodules.keys().find(|submodule| path.starts_with(submodule)) {
-            return submodule_error(submodule);
-        }
         match self.ignore_file.as_ref().filter(|_| self.hidden.contains(&path)) {
             Some(file) => Fault::DockerfileInvalid.error(format!("{source} is excluded by {file}")),
             None => Fault::DockerfileInvalid.error(format!("{source} is not in the build context")).hint(
-                "a push has only the files that are committed, and `slipway deploy .` only those that git does not ignore",
+                "a push has only committed files; to upload files that git ignores: `slipway deploy . --include PATH`",
             ),
         }
     }
@@ -122,9 +121,6 @@ impl<'a> BuildContext<'a> {
         for (path, _) in files {
             let whole = self.top.join(path);
             let name = whole.to_string_lossy();
-            if self.submodules.contains_key(name.trim_end_matches('/')) {
-                return Err(submodule_error(&name));
-            }
             let Some(entry) = self.entry(path).filter(|entry| self.uses_lfs && entry.size < 1_024) else { continue };
             let mut start = [0; LFS_POINTER.len()];
             if self.archive.content(entry).read_exact(&mut start).is_ok() && start == LFS_POINTER {
@@ -177,12 +173,6 @@ impl<'a> BuildContext<'a> {
         }
         tar.finish()
     }
-}
-
-fn submodule_error(path: &str) -> ApiError {
-    Fault::SourceIncomplete
-        .error(format!("{path} is a submodule, whose files a push does not have"))
-        .hint("`slipway deploy .` uploads the submodules of your checkout; or exclude it in .dockerignore")
 }
 
 impl Tree for BuildContext<'_> {

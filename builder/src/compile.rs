@@ -153,7 +153,7 @@ impl<'a> Pipeline<'a> {
         Ok(self.context.builder.controller.call(&endpoints::ARTIFACT_CREATE, &[], &new)?.id)
     }
 
-    fn new_job(&self, layers: Vec<Digest>, stack: Stack) -> Result<NewJob, ApiError> {
+    pub(crate) fn new_job(&self, layers: Vec<Digest>, stack: Stack) -> Result<NewJob, ApiError> {
         let Context { builder, app, .. } = self.context;
         let settings = builder.host.call_query(
             &host_api::BUILD_SETTINGS,

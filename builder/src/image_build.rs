@@ -56,15 +56,23 @@ impl Pipeline<'_> {
     pub(crate) fn build_image(&mut self, env: &Map) -> Result<Product, ApiError> {
         let Pipeline { context, output, .. } = *self;
         self.enter("Reading the Dockerfile");
-        let archive = Archive::spool(&context.builder.options.spool_dir, &mut self.source.archive()?)?;
+        let mut archive = Archive::spool(&context.builder.options.spool_dir, &mut self.source.archive()?)?;
         let directory = types::stack::app_dir(env).unwrap_or_default();
         let heroku = archive.read(&format!("{directory}{}", heroku_yml::FILE))?;
         let heroku = heroku.map(|bytes| heroku_yml::parse(&bytes)).transpose()?.unwrap_or_default();
         heroku.warnings.iter().for_each(|warning| output.warn(warning));
         let declared = self.declared_commands(&archive, &directory, &heroku)?;
         let settings = image_settings::read(env, &heroku, &|path| !matches!(archive.read(path), Ok(None)))?;
-        let submodules = self.revision.submodules.clone();
-        let files = BuildContext::open(&archive, &settings, &submodules, &context.cancel)?;
+        let mut submodules = self.revision.submodules.clone();
+        if !submodules.is_empty() {
+            // A context inside a submodule does not exist yet.
+            let files = BuildContext::open(&archive, &settings, &context.cancel).ok();
+            submodules.retain(|path, _| files.as_ref().is_none_or(|files| files.overlaps(path.as_ref())));
+        }
+        if !submodules.is_empty() {
+            self.fetch_submodules(&mut archive, submodules)?;
+        }
+        let files = BuildContext::open(&archive, &settings, &context.cancel)?;
         let (plan, images) = self.plan(&archive, &settings)?;
         argument_warnings(&plan, &settings, env).for_each(|warning| output.warn(&os::text::plain(&warning)));
         let starts_empty = self.options.contains(&BuildOption::NoCache);

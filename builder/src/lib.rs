@@ -36,6 +36,7 @@ pub mod spool;
 mod stack;
 mod stages;
 mod step;
+mod submodules;
 
 pub use context::{Builder, Context, Options};
 pub use core::release::{BINARY, BRANCH_KEY, source_of};

@@ -59,3 +59,6 @@ pub(crate) const PHASE_CHARS_MAX: usize = 50;
 
 /// Size of all paths and link targets of a source. They are indexed in the receiver's memory.
 pub(crate) const INDEX_BYTES_MAX: usize = 64 << 20;
+
+/// Size of the tar of a commit, or of its submodules: the 4 GiB of files that a commit may have, with their headers.
+pub(crate) const SOURCE_TAR_BYTES_MAX: u64 = 5 << 30;

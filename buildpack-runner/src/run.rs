@@ -79,6 +79,12 @@ fn build(input: &mut dyn BufRead, output: &mut Output<'_>) -> Result<Done, Failu
     let request = source::request(input)?;
     let deadline = os::clock::now().after(Duration::from_secs(request.limits.seconds));
     let cache = Cache::open(CACHE_DIR.as_ref(), request.cache, input)?;
+    if request.only_submodules {
+        let around =
+            Surroundings { workspace, request: &request, plan: Plan::default(), deadline, exports: Vec::new() };
+        let layers = vec![source::with_submodules(input, &around, output)?];
+        return Ok(Done { built: Built::default(), layers, cache });
+    }
     // The last build may have been killed for its size.
     cache.trim_if_interrupted(request.limits, output)?;
     let (plan, manifest, source_bytes) = unpack(input, &mut workspace, &request, output)?;

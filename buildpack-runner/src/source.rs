@@ -10,7 +10,7 @@ use crate::buildpack::Surroundings;
 use crate::core::ignore::Kind;
 use crate::core::reference::shown;
 use crate::failure::{Failure, FailureCode, at};
-use crate::limits::{FILES_MAX, REQUEST_BYTES_MAX};
+use crate::limits::{FILES_MAX, REQUEST_BYTES_MAX, SOURCE_BYTES_MAX};
 use crate::output::Output;
 use crate::{app_files, fetch, files};
 use types::units::format_size;
@@ -106,11 +106,34 @@ pub(crate) fn submodules(around: &Surroundings<'_>, output: &mut Output<'_>) -> 
     for (path, commit) in around.request.submodules.iter().filter(|(path, _)| build.join(path).is_dir()) {
         output.step("Fetching submodule", &format!("Fetching submodule {path} at {commit:.7}"));
         submodule(path, commit, around).map_err(|why| {
-            let todo = "give it an https URL in .gitmodules, commit its files, or name it in .slugignore";
+            let todo =
+                "give it an https URL in .gitmodules, commit its files, or name it in .slugignore or .dockerignore";
             Failure::new(FailureCode::SourceIncomplete, format!("the submodule {path} cannot be fetched: {why}"), todo)
         })?;
     }
     Ok(())
+}
+
+/// Unpack a `.gitmodules`, and fetch the submodules of the request beside it. Returns all entries.
+pub(crate) fn with_submodules(
+    input: &mut dyn Read,
+    around: &Surroundings<'_>,
+    output: &mut Output<'_>,
+) -> Result<Vec<files::Entry>, Failure> {
+    let top = around.workspace.top();
+    unpack(input, top, SOURCE_BYTES_MAX)?;
+    for path in around.request.submodules.keys().map(|path| top.join(path)) {
+        fs::create_dir_all(&path).map_err(at("create", &path))?;
+    }
+    output.release();
+    submodules(around, output)?;
+    let mut entries = Vec::new();
+    let walked = files::walk(top, &mut |entry| {
+        let is_kept = !entry.path.ends_with(".git");
+        entries.extend(is_kept.then(|| entry.clone()));
+        is_kept
+    });
+    walked.map_err(at("read", top)).and(Ok(entries))
 }
 
 fn submodule(path: &str, commit: &str, around: &Surroundings<'_>) -> Result<(), String> {

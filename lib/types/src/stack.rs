@@ -219,6 +219,9 @@ pub struct BuildRequest {
     /// The commit of each submodule, by path.
     #[serde(default)]
     pub submodules: Map,
+    /// Whether to build nothing, and only fetch the submodules. The reply is followed by one tar with the source and them.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub only_submodules: bool,
     /// The version that each buildpack URL resolved to when first used: a commit, or the SHA-256 of an archive.
     #[serde(default)]
     pub pins: Map,
