@@ -269,6 +269,7 @@ fn repository_host_key_and_cache_outlive_their_hosts() {
     assert!(said.lines().next().unwrap().trim_end().ends_with(" B"), "{said}");
     app.change(&[]);
     assert!(!app.deploy(&["-o", "no-cache"]).contains("found"));
+    crate::dockerfiles::assert_layer_cache_is_shared(&hosts);
 }
 
 #[test]
