@@ -175,6 +175,12 @@ fn cluster_pulls_from_the_mirror(site: &Site<'_>) {
     assert_eq!(two("slipway run --image httpd:2 -- cat /www/index.html").ok(), "moved");
     has(&two("slipway image pull httpd:none").failed(), &["(image_not_found)"]);
 
+    // The job resolves names in its empty root, and reaches only the services of its own app.
+    let by_name =
+        "slipway registry trust one-web.internal:8080 --plain-http; slipway image pull one-web.internal:8080/x";
+    has(&one(by_name).failed(), &["(image_not_found)", "one-web.internal:8080 has no"]);
+    has(&two(by_name).failed(), &["(registry_unreachable)"]);
+
     let _ = host.slipway(&["network", "deny", &site.address]).ok();
     wait_until("the policy to stop the job", ANSWER, || {
         two("slipway image pull httpd:2").stderr.contains("(registry_unreachable)").then_some(())

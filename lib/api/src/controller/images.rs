@@ -94,10 +94,10 @@ impl RegistryRecord {
         app.map_or("cluster", AppId::as_str)
     }
 
-    /// The owner for which the passwords are sealed. It differs from that of config variables, so no job can open them.
+    /// The owner for which the passwords are sealed. It has the form of an ID, as hosts require, but is no app's, so no job can open them.
     #[must_use]
     pub fn owner(&self) -> String {
-        format!("the registries of {}", RegistryRecord::id_of(self.app.as_ref()))
+        format!("registries-{}", RegistryRecord::id_of(self.app.as_ref()))
     }
 
     /// The passwords, for sealing and opening in place.
