@@ -78,7 +78,7 @@ fn mark(volume: &Path, value: &[u8]) -> io::Result<()> {
 /// An empty directory of root would be useless to any other user, so the volume then stays with the job's user.
 fn adopt_empty(volume: &Path, source: &Metadata) -> io::Result<()> {
     if source.uid() == 0 && source.gid() == 0 {
-        return fs::set_permissions(volume, fs::Permissions::from_mode(source.mode() & 0o7777));
+        return fs::set_permissions(volume, fs::Permissions::from_mode((source.mode() & 0o7777) | 0o700));
     }
     copy::attributes(source, volume)
 }
