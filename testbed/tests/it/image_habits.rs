@@ -46,7 +46,8 @@ impl<'a> Trial<'a> {
     /// The output of a script in the web job.
     fn exec(&self, script: &str) -> String {
         self.wait("the previous job to end", || self.web_jobs().len() == 1);
-        self.slipway(&["exec", "web", "--", "sh", "-c", script]).ok()
+        // By its id, because an unhealthy job is not found by its process type.
+        self.slipway(&["exec", self.web_jobs()[0]["id"].as_str().unwrap(), "--", "sh", "-c", script]).ok()
     }
 
     fn web_jobs(&self) -> Vec<Value> {
