@@ -13,9 +13,10 @@ use sha2::{Digest as _, Sha256};
 use types::{ApiError, Fault};
 
 use crate::archive::{Archive, Entry};
-use crate::cancel::Cancel;
 use crate::core::image_settings::{Settings, join};
+use crate::deadline::Deadline;
 use crate::error::failed;
+use crate::limits::SOURCE_TAR_BYTES_MAX;
 
 const LFS_POINTER: &[u8] = b"version https://git-lfs.github.com/spec/v1\n";
 
@@ -39,7 +40,7 @@ impl<'a> BuildContext<'a> {
     pub(crate) fn open(
         archive: &'a Archive,
         settings: &Settings,
-        cancel: &Cancel,
+        deadline: &Deadline<'_>,
     ) -> Result<BuildContext<'a>, ApiError> {
         let Some((top, Node::Directory)) = select::resolve(archive, Path::new(&settings.context)) else {
             let text = format!("the build context {:?} is not a directory of the repository", settings.context);
@@ -52,8 +53,8 @@ impl<'a> BuildContext<'a> {
             let Some(text) = archive.text(&path)? else { continue };
             let ignore = Ignore::parse(text.lines()).map_err(|error| dockerfile::core::plan::invalid(&path, &error))?;
             for (count, path) in archive.below(&top).enumerate() {
-                if count % 1_000 == 0 {
-                    cancel.check()?;
+                if count % 100 == 0 {
+                    deadline.check()?;
                 }
                 if ignore.excludes(&path.strip_prefix(&top).unwrap_or(&path).to_string_lossy()) {
                     hidden.insert(path);
@@ -116,8 +117,15 @@ impl<'a> BuildContext<'a> {
         }
     }
 
-    /// Refuses files whose content a push does not have.
+    /// Refuses files whose content a push does not have, and sources that repeat large files.
     fn check_complete(&self, files: &Files) -> Result<(), ApiError> {
+        if files.iter().filter_map(|(path, _)| self.entry(path)).map(|entry| entry.size).sum::<u64>()
+            > SOURCE_TAR_BYTES_MAX
+        {
+            return Err(
+                Fault::SourceTooLarge.error(format!("the sources have more than {} GiB", SOURCE_TAR_BYTES_MAX >> 30))
+            );
+        }
         for (path, _) in files {
             let whole = self.top.join(path);
             let name = whole.to_string_lossy();

@@ -18,6 +18,7 @@ use crate::core::heroku_yml::{self, HerokuYml};
 use crate::core::image_settings::{self, Settings};
 use crate::core::release::Product;
 use crate::core::step_cache::StepCache;
+use crate::deadline::Deadline;
 use crate::pipeline::Pipeline;
 use crate::pull::{self, Freshness};
 use crate::source::BuildOption;
@@ -56,6 +57,7 @@ impl Pipeline<'_> {
     pub(crate) fn build_image(&mut self, env: &Map) -> Result<Product, ApiError> {
         let Pipeline { context, output, .. } = *self;
         self.enter("Reading the Dockerfile");
+        let deadline = &Deadline::start(context);
         let mut archive = Archive::spool(&context.builder.options.spool_dir, &mut self.source.archive()?)?;
         let directory = types::stack::app_dir(env).unwrap_or_default();
         let heroku = archive.read(&format!("{directory}{}", heroku_yml::FILE))?;
@@ -66,13 +68,13 @@ impl Pipeline<'_> {
         let mut submodules = self.revision.submodules.clone();
         if !submodules.is_empty() {
             // A context inside a submodule does not exist yet.
-            let files = BuildContext::open(&archive, &settings, &context.cancel).ok();
+            let files = BuildContext::open(&archive, &settings, deadline).ok();
             submodules.retain(|path, _| files.as_ref().is_none_or(|files| files.overlaps(path.as_ref())));
         }
         if !submodules.is_empty() {
             self.fetch_submodules(&mut archive, submodules)?;
         }
-        let files = BuildContext::open(&archive, &settings, &context.cancel)?;
+        let files = BuildContext::open(&archive, &settings, deadline)?;
         let (plan, images) = self.plan(&archive, &settings)?;
         argument_warnings(&plan, &settings, env).for_each(|warning| output.warn(&os::text::plain(&warning)));
         let starts_empty = self.options.contains(&BuildOption::NoCache);
@@ -80,6 +82,7 @@ impl Pipeline<'_> {
         let inputs = Inputs {
             context,
             output,
+            deadline,
             settings: &settings,
             files: &files,
             images: &images,

@@ -20,6 +20,7 @@ pub mod cancel;
 mod compile;
 mod context;
 mod core;
+mod deadline;
 pub mod error;
 mod image_build;
 mod job;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::time::Duration;
 
 use api::controller::{Account, CachedStep, NewStep};
 use api::phases::Phases;
@@ -10,7 +9,6 @@ use dockerfile::core::plan::{Action, Mount, MountContent, Origin, PROXY_ARGUMENT
 use dockerfile::request::{Copy, Directory, Request, Run, SOURCE_DIR, TEMPORARY_DIR, Task};
 use image::gzip::Gzip;
 use os::clock;
-use stdx::Instant;
 use types::app::{Artifact, Map};
 use types::step::{BuildStep, StepMount, StepNetwork, StepSource};
 use types::units::format_size;
@@ -21,11 +19,12 @@ use crate::context::Context;
 use crate::core::image_settings::{Settings, secret_name};
 use crate::core::secrets::Secrets;
 use crate::core::step_cache::{StepCache, key};
+use crate::deadline::Deadline;
 use crate::error::failed;
 use crate::limits::{PHASE_CHARS_MAX, STEP_CHARS_MAX};
 use crate::output::Output;
 use crate::spool;
-use crate::step::{self, Runner};
+use crate::step::Runner;
 
 /// A root file system.
 #[derive(Clone, Debug)]
@@ -44,6 +43,7 @@ pub(crate) struct Root {
 pub(crate) struct Inputs<'a> {
     pub(crate) context: &'a Context<'a>,
     pub(crate) output: &'a Output<'a>,
+    pub(crate) deadline: &'a Deadline<'a>,
     pub(crate) settings: &'a Settings,
     pub(crate) files: &'a BuildContext<'a>,
     /// The base images, by their names in the Dockerfile.
@@ -62,7 +62,6 @@ pub(crate) struct Stages<'a, 'b> {
     built: Vec<Root>,
     /// Whether the next step with a cache mount empties all of them.
     pub(crate) resets_caches: bool,
-    deadline: Instant,
     /// The bytes of files that further layers may have.
     bytes_left: u64,
 }
@@ -76,16 +75,15 @@ struct Work {
     reads: Vec<String>,
     /// The files of the build context that it copies.
     files: Files,
-    /// The files of the build context that it mounts, by the index of the mount.
-    mounted: Vec<(usize, Files)>,
+    /// The indexes of its mounts of the build context, which have no layer yet.
+    mounted: Vec<usize>,
 }
 
 impl<'a, 'b> Stages<'a, 'b> {
     pub(crate) fn new(inputs: Inputs<'a>, cache: &'b mut StepCache, phases: &'b mut Phases) -> Stages<'a, 'b> {
         let limits = inputs.context.builder.options.limits;
-        let deadline = clock::now().after(Duration::from_secs(limits.seconds));
         let bytes_left = limits.disk_bytes;
-        Stages { inputs, cache, phases, runner: None, built: Vec::new(), resets_caches: false, deadline, bytes_left }
+        Stages { inputs, cache, phases, runner: None, built: Vec::new(), resets_caches: false, bytes_left }
     }
 
     /// Builds all stages, and returns the files of the last with its user.
@@ -103,7 +101,8 @@ impl<'a, 'b> Stages<'a, 'b> {
     }
 
     fn check(&self, action: &Action) -> Result<(), ApiError> {
-        let Inputs { files, env, .. } = self.inputs;
+        let Inputs { files, env, deadline, .. } = self.inputs;
+        deadline.check()?;
         match action {
             Action::Copy { copy, from: Origin::Context } => files.select(&copy.sources).map(drop),
             Action::Run { run, .. } => {
@@ -142,7 +141,7 @@ impl<'a, 'b> Stages<'a, 'b> {
         // A WORKDIR is created by the next job, which saves it one of its own.
         let mut directories = Vec::new();
         for (number, step) in (1..).zip(&stage.steps) {
-            self.inputs.context.cancel.check()?;
+            self.inputs.deadline.check()?;
             let count = stage.steps.len();
             self.inputs.output.step(&format!("[{label}{number}/{count}] {}", shown(&step.text, STEP_CHARS_MAX)));
             if matches!(step.action, Action::Run { .. } | Action::Copy { .. }) {
@@ -183,9 +182,10 @@ impl<'a, 'b> Stages<'a, 'b> {
             let source = match content {
                 MountContent::Host(source) => source.clone(),
                 MountContent::Bind { from: Origin::Context, path } => {
+                    self.inputs.deadline.check()?;
                     let (files, path) = self.inputs.files.subtree(path)?;
                     work.reads.push(self.inputs.files.digest(&files)?);
-                    work.mounted.push((work.settings.mounts.len(), files));
+                    work.mounted.push(work.settings.mounts.len());
                     StepSource::Layers { layers: Vec::new(), path }
                 }
                 MountContent::Bind { from, path } => {
@@ -267,13 +267,10 @@ impl<'a, 'b> Stages<'a, 'b> {
         mut work: Work,
     ) -> Result<CachedStep, ApiError> {
         let Inputs { context, output, files, .. } = self.inputs;
-        let seconds = self.deadline.since(clock::now()).as_secs();
-        if seconds == 0 {
-            return Err(step::timeout(context.builder.options.limits.seconds));
-        }
-        for (index, mounted) in &work.mounted {
-            if let StepSource::Layers { layers, .. } = &mut work.settings.mounts[*index].source {
-                layers.push(self.store_files(mounted)?);
+        let seconds = self.inputs.deadline.check()?;
+        for index in &work.mounted {
+            if let StepSource::Layers { layers, path } = &mut work.settings.mounts[*index].source {
+                layers.push(self.store_files(&files.subtree(path)?.0)?);
             }
         }
         let has_caches = work.settings.mounts.iter().any(|mount| matches!(mount.source, StepSource::Cache { .. }));

@@ -16,6 +16,7 @@ use types::{ApiError, Code, Fault, VolumeName};
 use crate::compile::BUILD_CPU_WEIGHT;
 use crate::context::Context;
 use crate::core::layers;
+use crate::deadline::timeout;
 use crate::error::failed;
 use crate::job::AttachedJob;
 use crate::limits::{COPY_MEMORY_BYTES, LAYER_IDLE_TIMEOUT, STEP_REPLY_BYTES_MAX};
@@ -108,12 +109,6 @@ impl<'a> Runner<'a> {
             serde_json::from_reader(response).map_err(|error| failed("receive the step's layer")(error.into()))?;
         Ok(Performed { account, layer: layer?, file })
     }
-}
-
-/// The error for a build that has used up its time.
-pub(crate) fn timeout(seconds: u64) -> ApiError {
-    Fault::LimitReached
-        .error(format!("the build took longer than its limit of {}", api::phases::duration(seconds * 1_000)))
 }
 
 fn read_reply(job: &mut AttachedJob<'_>) -> Result<Reply, ApiError> {

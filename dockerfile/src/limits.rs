@@ -27,9 +27,15 @@ pub(crate) const NESTING_MAX: usize = 16;
 /// Length of a value to which `${NAME#pattern}` and the like are applied. Some try each position.
 pub(crate) const MATCHED_BYTES_MAX: usize = 2 << 10;
 
-/// Length of such a pattern, and their number in one build.
+/// Length of such a pattern.
 pub(crate) const WILDCARD_BYTES_MAX: usize = 256;
-pub(crate) const WILDCARDS_MAX: usize = 1_000;
+
+/// Bytes of all values that a build's variables expand to. A pattern counts as [`WILDCARD_COST_BYTES`].
+pub(crate) const EXPANDED_BYTES_MAX: usize = 32 << 20;
+pub(crate) const WILDCARD_COST_BYTES: usize = 32 << 10;
+
+/// Length of a pattern for paths: that of a path.
+pub(crate) const PATTERN_BYTES_MAX: usize = 4 << 10;
 
 /// Patterns of an ignore file, and the size of their automaton.
 pub(crate) const PATTERNS_MAX: usize = 5_000;
@@ -38,13 +44,20 @@ pub(crate) const AUTOMATON_BYTES_MAX: usize = 8 << 20;
 /// Sources of one `COPY` or `ADD`. Each may have to be compared with every file.
 pub(crate) const SOURCES_MAX: usize = 200;
 
-/// Entries that one `COPY` or `ADD` selects: as many as a layer can have.
-pub(crate) const ENTRIES_MAX: usize = 1_000_000;
+/// Memory for the paths that one `COPY` or `ADD` selects, and the bytes of the paths that it may look at. Links and wildcards
+/// can multiply a small tree. Each path counts as [`PATH_COST_BYTES`] more than its length.
+pub(crate) const SELECTED_BYTES_MAX: usize = 128 << 20;
+pub(crate) const VISITED_BYTES_MAX: usize = 1 << 30;
+pub(crate) const PATH_COST_BYTES: usize = 64;
+
+/// Output of one command, as of a buildpack.
+pub(crate) const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 
 /// Links in one path, as in Linux.
 pub(crate) const LINKS_MAX: usize = 40;
 
-/// Exposed ports of an image.
+/// Declared volumes and exposed ports of an image.
+pub(crate) const VOLUMES_MAX: usize = 64;
 pub(crate) const PORTS_MAX: usize = 64;
 
 /// Redirects of a download.

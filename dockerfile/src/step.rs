@@ -43,6 +43,10 @@ fn at<E: std::error::Error>(action: &str, path: &Path) -> impl FnOnce(E) -> Stri
 /// # Errors
 /// If the request cannot be read, or the reply cannot be written.
 pub fn main(input: &mut dyn BufRead, reply: &mut dyn Write) -> io::Result<bool> {
+    // A step changes the root file system and ends every other process, so it must never run on a host.
+    if !std::env::current_exe().is_ok_and(|path| path == Path::new(types::step::BINARY)) {
+        return Err(io::Error::other("this command runs only in the job of a build step"));
+    }
     let mut line = Vec::new();
     input.read_until(b'\n', &mut line)?;
     let result = match perform(&serde_json::from_slice(&line)?, input) {

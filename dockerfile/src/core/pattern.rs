@@ -7,7 +7,7 @@ use regex_automata::{Anchored, Input, MatchKind, PatternSet};
 use types::process::normal_path;
 use types::text::LineError;
 
-use crate::limits::{AUTOMATON_BYTES_MAX, PATTERNS_MAX, WILDCARD_BYTES_MAX};
+use crate::limits::{AUTOMATON_BYTES_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX, WILDCARD_BYTES_MAX};
 
 /// The characters that a `*` does not match.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -19,6 +19,9 @@ enum Separator {
 
 /// Translates a pattern into a regular expression.
 fn translate(pattern: &str, separator: Separator) -> Result<String, String> {
+    if pattern.len() > PATTERN_BYTES_MAX {
+        return Err(format!("a pattern is longer than {PATTERN_BYTES_MAX} bytes"));
+    }
     let any = if separator == Separator::Slash { "[^/]" } else { "." };
     let literal = |out: &mut String, c: char| out.push_str(&format!("\\x{{{:x}}}", u32::from(c)));
     let mut out = String::new();

@@ -178,7 +178,7 @@ struct Planner<'a> {
     arguments: Vec<Map>,
     found: BTreeMap<String, Image>,
     plan: Plan,
-    wildcards: &'a Cell<usize>,
+    expanded: &'a Cell<usize>,
     steps: usize,
     bytes: usize,
 }
@@ -206,7 +206,7 @@ pub fn plan(text: &str, options: &Options, images: Images<'_>) -> Result<Plan, A
         arguments: Vec::new(),
         found: BTreeMap::new(),
         plan: Plan { stages: Vec::new(), declared: BTreeSet::new(), unset: BTreeSet::new() },
-        wildcards: &Cell::new(0),
+        expanded: &Cell::new(0),
         steps: 0,
         bytes: 0,
     };
@@ -272,7 +272,7 @@ impl Planner<'_> {
         expand: impl FnOnce(Expander<'_>) -> T,
     ) -> T {
         let lookup = |name: &str| lookup(name).map(String::as_str);
-        expand(Expander { escape: self.escape, lookup: &lookup, wildcards: self.wildcards })
+        expand(Expander { escape: self.escape, lookup: &lookup, expanded: self.expanded })
     }
 
     /// Expands a word with the variables of a stage.

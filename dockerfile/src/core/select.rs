@@ -1,10 +1,11 @@
 //! Selects the files that a `COPY` or an `ADD` reads, in the build context or in the root of another stage.
 
+use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
 use std::path::{Component, Path, PathBuf};
 
 use super::pattern::{Ignore, PathPattern, has_wildcards};
-use crate::limits::{ENTRIES_MAX, LINKS_MAX};
+use crate::limits::{LINKS_MAX, PATH_COST_BYTES, PATTERN_BYTES_MAX, SELECTED_BYTES_MAX, VISITED_BYTES_MAX};
 use crate::request::Sources;
 
 /// Files by their relative paths. No path that is passed leads through a link.
@@ -119,8 +120,45 @@ pub fn resolve(tree: &dyn Tree, path: &Path) -> Option<(PathBuf, Node)> {
 /// # Errors
 /// If a source is missing, a pattern is invalid, or there are too many files.
 pub fn select(tree: &dyn Tree, sources: &Sources) -> Result<Vec<Selected>, SelectError> {
+    let tree = Metered { tree, bytes: Cell::new(0) };
+    let selected = select_in(&tree, sources);
+    if tree.bytes.get() > VISITED_BYTES_MAX { Err(too_many().into()) } else { selected }
+}
+
+/// A tree that is empty once too much of it was looked at.
+struct Metered<'a> {
+    tree: &'a dyn Tree,
+    bytes: Cell<usize>,
+}
+
+impl Metered<'_> {
+    fn charge(&self, bytes: usize) -> bool {
+        self.bytes.set(self.bytes.get() + bytes);
+        self.bytes.get() <= VISITED_BYTES_MAX
+    }
+}
+
+impl Tree for Metered<'_> {
+    fn node(&self, path: &Path) -> Option<Node> {
+        let node = self.tree.node(path);
+        let target = if let Some(Node::Symlink(target)) = &node { cost(target) * 8 } else { 0 };
+        node.filter(|_| self.charge(cost(path) + target))
+    }
+
+    fn children(&self, directory: &Path) -> Result<Vec<OsString>, String> {
+        let names = self.tree.children(directory)?;
+        let bytes = names.iter().map(|name| cost(directory) + name.len()).sum();
+        if self.charge(bytes) { Ok(names) } else { Err(too_many()) }
+    }
+}
+
+fn cost(path: &Path) -> usize {
+    path.as_os_str().len() + PATH_COST_BYTES
+}
+
+fn select_in(tree: &dyn Tree, sources: &Sources) -> Result<Vec<Selected>, SelectError> {
     let excluded = Ignore::parse(sources.excluded.iter().map(String::as_str)).map_err(|error| error.cause)?;
-    let mut selection = Selection { tree, excluded, selected: Vec::new() };
+    let mut selection = Selection { tree, excluded, selected: Vec::new(), bytes: 0 };
     for source in &sources.paths {
         let (kept, pattern) = match source.split_once("/./").filter(|_| sources.keeps_parents) {
             Some((base, rest)) => (types::process::normal_path(base), format!("{base}/{rest}")),
@@ -128,6 +166,9 @@ pub fn select(tree: &dyn Tree, sources: &Sources) -> Result<Vec<Selected>, Selec
         };
         let pattern = types::process::normal_path(&pattern);
         let pattern = &pattern[1..];
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(format!("a source is longer than {PATTERN_BYTES_MAX} bytes").into());
+        }
         // `[id].js` is a file's name more often than a pattern.
         let is_literal = !has_wildcards(pattern) || resolve(tree, Path::new(pattern)).is_some();
         let paths =
@@ -162,20 +203,22 @@ fn expand(tree: &dyn Tree, pattern: &str, is_deep: bool) -> Result<Vec<PathBuf>,
         let is_deep = is_deep && part.contains("**");
         let matcher = PathPattern::new(if is_deep { rest } else { part })?;
         let mut next = Vec::new();
+        let mut bytes = 0;
         for path in paths {
             let Some((real, Node::Directory)) = resolve(tree, &path) else { continue };
             let mut pending = vec![PathBuf::new()];
             while let Some(below) = pending.pop() {
                 for name in tree.children(&real.join(&below))?.into_iter().map(|name| below.join(name)) {
                     if matcher.matches(&name.to_string_lossy()) {
+                        bytes += cost(&path) + cost(&name);
+                        if bytes > SELECTED_BYTES_MAX / 2 {
+                            return Err(too_many());
+                        }
                         next.push(path.join(name));
                     } else if is_deep && tree.node(&real.join(&name)) == Some(Node::Directory) {
                         pending.push(name);
                     }
                 }
-            }
-            if next.len() > ENTRIES_MAX {
-                return Err(too_many());
             }
         }
         paths = next;
@@ -185,19 +228,21 @@ fn expand(tree: &dyn Tree, pattern: &str, is_deep: bool) -> Result<Vec<PathBuf>,
 }
 
 fn too_many() -> String {
-    format!("the sources have more than {ENTRIES_MAX} files")
+    "the sources have too many files".to_owned()
 }
 
 struct Selection<'a> {
     tree: &'a dyn Tree,
     excluded: Ignore,
     selected: Vec<Selected>,
+    bytes: usize,
 }
 
 impl Selection<'_> {
     fn push(&mut self, path: PathBuf, role: Role, name: PathBuf) -> Result<(), String> {
+        self.bytes += cost(&path) + cost(&name);
         self.selected.push(Selected { path, role, name });
-        if self.selected.len() > ENTRIES_MAX { Err(too_many()) } else { Ok(()) }
+        if self.bytes > SELECTED_BYTES_MAX { Err(too_many()) } else { Ok(()) }
     }
 
     fn add(&mut self, name: &OsStr, (real, node): (PathBuf, Node)) -> Result<(), String> {

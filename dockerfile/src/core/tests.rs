@@ -237,3 +237,12 @@ fn sources_are_resolved_inside_their_tree() {
     assert_eq!(selected("src/**/c.c", &[], true).unwrap(), "tree/src=src tree/src/x=src/x tree/src/x/c.c=src/x/c.c");
     assert_eq!(selected("src/./x/c.c", &[], true).unwrap(), "tree/x=src/x tree/x/c.c=src/x/c.c");
 }
+
+#[test]
+fn links_and_wildcards_cannot_multiply_a_tree_without_end() {
+    let name = "n".repeat(200);
+    let links = (0..10).map(|number| (PathBuf::from(format!("{name}{number}")), Node::Symlink(".".into())));
+    let files = Files(links.chain([(PathBuf::new(), Node::Directory)]).collect());
+    let sources = Sources { paths: vec!["*/".repeat(30)], ..Sources::default() };
+    assert_eq!(select::select(&files, &sources), Err(SelectError::Invalid("the sources have too many files".into())));
+}

@@ -5,7 +5,7 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 use super::pattern::Wildcard;
-use crate::limits::{MATCHED_BYTES_MAX, NESTING_MAX, WILDCARDS_MAX, WORD_BYTES_MAX};
+use crate::limits::{EXPANDED_BYTES_MAX, MATCHED_BYTES_MAX, NESTING_MAX, WILDCARD_COST_BYTES, WORD_BYTES_MAX};
 
 /// The text up to the first white space, and the rest without leading white space.
 pub(super) fn first(text: &str) -> (&str, &str) {
@@ -63,8 +63,8 @@ pub(super) struct Expander<'a> {
     pub(super) escape: char,
     /// Gives the value of a variable that is set.
     pub(super) lookup: &'a dyn Fn(&str) -> Option<&'a str>,
-    /// The number of patterns that the build has used.
-    pub(super) wildcards: &'a Cell<usize>,
+    /// The bytes that the build has expanded so far.
+    pub(super) expanded: &'a Cell<usize>,
 }
 
 type Input<'a> = Peekable<Chars<'a>>;
@@ -133,11 +133,21 @@ impl Expander<'_> {
         }
     }
 
+    fn charge(&self, bytes: usize) -> Result<(), String> {
+        self.expanded.set(self.expanded.get() + bytes);
+        if self.expanded.get() <= EXPANDED_BYTES_MAX {
+            Ok(())
+        } else {
+            Err("too many variables are expanded".to_owned())
+        }
+    }
+
     /// Expands the text after a `$`.
     fn variable(&self, input: &mut Input<'_>, syntax: Syntax, depth: usize) -> Result<String, String> {
         let is_braced = input.next_if_eq(&'{').is_some();
         let name = name(input);
         let value = (self.lookup)(&name);
+        self.charge(value.map_or(0, str::len))?;
         if !is_braced {
             return Ok(if name.is_empty() { "$" } else { value.unwrap_or_default() }.to_owned());
         }
@@ -148,7 +158,9 @@ impl Expander<'_> {
         let operator = input.next().ok_or("a ${ is not closed")?;
         let value = value.filter(|value| !(has_colon && value.is_empty()));
         let text = value.unwrap_or_default();
-        let is_doubled = matches!(operator, '#' | '%' | '/') && input.next_if_eq(&operator).is_some();
+        let has_pattern = matches!(operator, '#' | '%' | '/');
+        self.charge(if has_pattern { WILDCARD_COST_BYTES } else { 0 })?;
+        let is_doubled = has_pattern && input.next_if_eq(&operator).is_some();
         let mut operand = |stops, syntax| self.until(input, stops, syntax, depth + 1);
         match operator {
             '}' if !has_colon => Ok(text.to_owned()),
@@ -160,9 +172,6 @@ impl Expander<'_> {
                 value.map(str::to_owned).ok_or_else(|| format!("{name} is not set: {message}"))
             }
             '#' | '%' | '/' if text.len() > MATCHED_BYTES_MAX => Err(format!("{name} is too long for a pattern")),
-            '#' | '%' | '/' if self.wildcards.replace(self.wildcards.get() + 1) == WILDCARDS_MAX => {
-                Err(format!("more than {WILDCARDS_MAX} variables are expanded with patterns"))
-            }
             '#' | '%' if !has_colon => {
                 let pattern = Wildcard::new(&operand(&['}'], Syntax::Pattern)?.0)?;
                 let trim = if operator == '#' { Wildcard::trim_start } else { Wildcard::trim_end };

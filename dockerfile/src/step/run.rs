@@ -15,6 +15,7 @@ use nix::unistd::{Gid, Pid, Uid, setgid, setgroups, setuid};
 use types::app::Map;
 
 use super::{Failure, accounts, at, install};
+use crate::limits::OUTPUT_BYTES_MAX;
 use crate::request::{CA_BUNDLE, HOST_CA_BUNDLE, Request, Run, TEMPORARY_DIR};
 
 /// The CA bundles of Debian and Alpine, and of Red Hat's distributions.
@@ -116,14 +117,25 @@ fn become_user(account: &Account) -> nix::Result<()> {
 /// Relays the command's output until it ends. Processes that it leaves behind are killed, as in Docker.
 fn wait(mut child: Child, output: io::PipeReader, timeout: Duration) -> Result<ExitStatus, Failure> {
     let failed = |error: io::Error| Failure::Failed(format!("wait for the command: {error}"));
-    let relay = os::thread::spawn("output", move || indent(output, &mut io::stderr())).map_err(failed)?;
+    let relay = move || {
+        let mut output = output.take(OUTPUT_BYTES_MAX);
+        let _ = indent(&mut output, &mut io::stderr());
+        output.limit() == 0 && kill_all()
+    };
+    let relay = os::thread::spawn("output", relay).map_err(failed)?;
     let (sender, ended) = mpsc::sync_channel(1);
     os::thread::spawn("command", move || sender.send(child.wait())).map_err(failed)?;
     let status = ended.recv_timeout(timeout);
-    // This reaches every process of the job but this one and its init.
-    let _ = kill(Pid::from_raw(-1), Signal::SIGKILL);
-    let _ = relay.join();
+    kill_all();
+    if relay.join().unwrap_or(false) {
+        return Err(format!("the command printed more than {} MiB", OUTPUT_BYTES_MAX >> 20).into());
+    }
     status.map_err(|_| Failure::TimedOut)?.map_err(failed)
+}
+
+/// Kills every process of the job but this one and its init. Returns whether there was one.
+fn kill_all() -> bool {
+    kill(Pid::from_raw(-1), Signal::SIGKILL).is_ok()
 }
 
 /// Copies text with each line indented, and ends its last line.

@@ -4,7 +4,7 @@ use types::app::ImageHealthcheck;
 
 use crate::core::flags::Flags;
 use crate::core::instruction::Command;
-use crate::limits::PORTS_MAX;
+use crate::limits::{PORTS_MAX, VOLUMES_MAX};
 
 pub(super) fn healthcheck(flags: &Flags, command: &Command) -> Result<ImageHealthcheck, String> {
     let millis = |name| {
@@ -66,6 +66,9 @@ pub(super) fn expose(ports: &mut Vec<u16>, text: &str) -> Result<(), String> {
 pub(super) fn add_volume(volumes: &mut Vec<String>, path: String) -> Result<(), String> {
     if path.trim().is_empty() {
         return Err("the path of a VOLUME is empty".to_owned());
+    }
+    if volumes.len() >= VOLUMES_MAX {
+        return Err(format!("there are more than {VOLUMES_MAX} volumes"));
     }
     if let Err(at) = volumes.binary_search(&path) {
         volumes.insert(at, path);

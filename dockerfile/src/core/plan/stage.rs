@@ -129,7 +129,6 @@ impl Planner<'_> {
                 for word in words {
                     let path = self.expand(state, word)?;
                     config::add_volume(&mut state.config.volumes, path)?;
-                    state.check_size()?;
                 }
             }
             Instruction::User(user) => state.config.user = self.expand(state, user)?,
@@ -146,12 +145,7 @@ impl Planner<'_> {
 
     /// Expands names and values, all with the variables before the instruction.
     fn pairs(&self, state: &State, pairs: &[(String, String)]) -> Result<Map, String> {
-        let mut expanded = State::with_arguments(Map::new());
-        for (name, value) in pairs {
-            expanded.arguments.insert(self.expand(state, name)?, self.expand(state, value)?);
-            expanded.check_size()?;
-        }
-        Ok(expanded.arguments)
+        pairs.iter().map(|(name, value)| Ok((self.expand(state, name)?, self.expand(state, value)?))).collect()
     }
 
     /// Applies an `ARG`. The value is the user's, else the default, else that of the global argument.
@@ -168,7 +162,6 @@ impl Planner<'_> {
                 Some(value) => drop(state.arguments.insert(name, value)),
                 None => drop(self.plan.unset.insert(name)),
             }
-            state.check_size()?;
         }
         Ok(())
     }
