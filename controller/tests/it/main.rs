@@ -3,6 +3,7 @@
 
 mod apps;
 mod backups;
+mod compose;
 mod deploys;
 mod events;
 mod failures;

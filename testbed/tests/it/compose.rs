@@ -171,9 +171,12 @@ fn refusals(laptop: &Laptop<'_>) {
 }
 
 fn services(laptop: &Laptop<'_>) {
-    let script = "id -u; pwd; echo $HOME $PORT; tr \"\\0\" \"\\n\" < /proc/1/environ | grep app.mode; od -An -tx1 /srv/logo; \
+    let script = "id -u; pwd; echo $HOME $PORT; od -An -tx1 /srv/logo; \
         cat /shared/migrated; touch /srv/x /shared/x 2>&1 | grep -c Read-only";
-    assert_eq!(laptop.inside("shop-web", script).ok(), "1000\n/tmp\n/home/app 81\napp.mode=test\n ff 00 01\ns3same2\n");
+    assert_eq!(laptop.inside("shop-web", script).ok(), "1000\n/tmp\n/home/app 81\n ff 00 01\ns3same2\n");
+    // A shell drops a variable with such a name.
+    let variables = laptop.sh(&format!("slipway exec -a shop-web {} -- busybox env", laptop.jobs("shop-web")[0]));
+    has(&variables.ok(), &["app.mode=test\n"]);
     let script = "hostname; cat /etc/motd; echo $PORT; stat -fc %T /scratch; wget -qO- http://backend.local:5000";
     assert_eq!(laptop.inside("shop-db", script).ok(), "store\nwelcome\ntmpfs\none\n");
     assert_eq!(laptop.host.inside("curl", &["-s", "http://127.0.0.1:3222/"]).ok(), "hello\n");

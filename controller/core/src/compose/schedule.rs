@@ -126,20 +126,18 @@ impl Plan {
     fn start(&self, tried: &BTreeSet<String>) -> Option<Next<'_>> {
         let mut failed = Vec::new();
         let mut skipped = Vec::new();
-        let mut pending = BTreeSet::new();
+        let mut pending = Vec::new();
         for service in &self.services {
             let name = service.change.service.as_str();
             let has_ended_badly =
                 |other: &String| failed.contains(&other.as_str()) || skipped.contains(&other.as_str());
             let is_blocked = service.after.iter().any(|(other, is_required)| *is_required && has_ended_badly(other));
             match service.first(Phase::Start) {
-                _ if service.is_busy => drop(pending.insert(name)),
+                _ if service.is_busy => pending.push(name),
                 None => {}
                 Some(step) if step.is_attempt() && tried.contains(name) => failed.push(name),
                 Some(_) if is_blocked => skipped.push(name),
-                Some(_) if service.after.keys().any(|other| pending.contains(other.as_str())) => {
-                    drop(pending.insert(name))
-                }
+                Some(_) if service.after.keys().any(|other| pending.contains(&other.as_str())) => pending.push(name),
                 Some(step) => return Some(Next::Take(service, step)),
             }
         }

@@ -1,0 +1,145 @@
+//! Compose projects: interrupted runs, failing services, roles and shared volumes.
+
+use std::collections::BTreeMap;
+
+use api::controller::{self as endpoints, NewRelease};
+use rpc::{CallError, Client};
+use serde_json::json;
+use sha2::Digest as _;
+use stdx::Rng;
+use types::access::Role;
+use types::app::{ProcessSpec, ProcessVolume};
+use types::compose::{ComposeAction, ComposeEvent, ComposeProject, ComposeStatus};
+use types::container::Container;
+use types::{ArtifactId, Code, Digest, Fault};
+
+use crate::images::new_image;
+use crate::permissions::{outside, token};
+use crate::world::{World, refusal};
+
+fn image(world: &World) -> ArtifactId {
+    let stop = os::signal::Shutdown::new();
+    let role = crate::images::start_blobs(world, &stop);
+    let layer = Digest::parse(&data_encoding::HEXLOWER.encode(&sha2::Sha256::digest("a"))).unwrap();
+    api::blobs::BlobClient::service(world.dir.path()).put(&layer, &mut "a".as_bytes()).unwrap();
+    let artifact = world.client.call(&endpoints::ARTIFACT_CREATE, &[], &new_image("base:1", &[layer], &["serve"]));
+    stop.ask();
+    role.join().unwrap();
+    artifact.unwrap().id
+}
+
+/// A database, a migration that needs it, and a site that needs both.
+fn shop(image: &ArtifactId, colour: &str) -> ComposeProject {
+    let service = |mut own: serde_json::Value| {
+        own["image"] = json!("base:1");
+        own["artifact"] = json!(image);
+        own["networks"] = json!({ "default": [] });
+        own
+    };
+    let services = json!({
+        "db": service(json!({ "expose": [5432] })),
+        "migrate": service(json!({ "depends_on": { "db": {} }, "environment": { "COLOUR": colour } })),
+        "web": service(json!({
+            "depends_on": { "migrate": { "completes": true } },
+            "environment": { "COLOUR": colour },
+            "ports": [{ "target": 80, "published": 8080 }],
+            "replicas": 2,
+        })),
+    });
+    serde_json::from_value(json!({ "services": services })).unwrap()
+}
+
+fn up(client: &Client, name: &str, project: &ComposeProject) -> Result<BTreeMap<String, ComposeStatus>, CallError> {
+    let events = client.lines(&endpoints::COMPOSE_UP, &[name], &[], project)?.collect::<Result<Vec<_>, _>>()?;
+    let Some(ComposeEvent::Done(all)) = events.last() else { panic!("{events:?}") };
+    Ok(all.iter().map(|one| (one.service.clone(), one.clone())).collect())
+}
+
+fn summary(all: &BTreeMap<String, ComposeStatus>) -> Vec<(&str, u64, u32, usize)> {
+    all.values().map(|one| (one.state.as_str(), one.version, one.up, one.addresses.len())).collect()
+}
+
+fn assert_unchanged(world: &World, name: &str, project: &ComposeProject) {
+    let plan = world.client.call(&endpoints::COMPOSE_PLAN, &[name], project).unwrap();
+    assert!(plan.services.iter().all(|one| one.action == ComposeAction::Unchanged), "{plan:?}");
+}
+
+#[test]
+fn a_second_run_finishes_what_a_killed_controller_began() {
+    let world = World::without_controller();
+    let job = "h1-22222222-k0";
+    let mut child = world.process(job);
+    let image = image(&world);
+    let mut rng = Rng::new(27);
+    for round in 0..3 {
+        let name = format!("shop{round}");
+        let project = shop(&image, "red");
+        let events = world.client.lines(&endpoints::COMPOSE_UP, &[&name], &[], &project).unwrap();
+        let before_the_kill = round * 5 + usize::try_from(rng.below(5)).unwrap();
+        events.take(before_the_kill + 1).for_each(|event| drop(event.unwrap()));
+        child.kill();
+        child = world.process(job);
+        let all = up(&world.client, &name, &project).unwrap();
+        assert_eq!(summary(&all), [("running", 1, 1, 0), ("completed", 1, 0, 0), ("running", 1, 2, 1)], "{name}");
+        assert_unchanged(&world, &name, &project);
+    }
+}
+
+#[test]
+fn a_failed_service_holds_back_only_those_that_depend_on_it() {
+    let world = World::new();
+    let image = image(&world);
+    up(&world.client, "shop", &shop(&image, "red")).unwrap();
+    let mut broken = shop(&image, "blue");
+    broken.services.get_mut("migrate").unwrap().environment.insert("BEHAVE".into(), "crash".into());
+    let error = refusal(up(&world.client, "shop", &broken));
+    assert!(error.message.starts_with("service migrate: v2 was not deployed"), "{error:?}");
+    assert!(format!("{error:?}").contains("not deployed because of this: web"), "{error:?}");
+    assert_unchanged(&world, "shop", &shop(&image, "red"));
+    let all = up(&world.client, "shop", &shop(&image, "blue")).unwrap();
+    assert_eq!(summary(&all), [("running", 1, 1, 0), ("completed", 3, 0, 0), ("running", 2, 2, 1)]);
+}
+
+#[test]
+fn roles_are_checked_before_anything_changes() {
+    let world = World::new();
+    let image = image(&world);
+    let caller = |name, role, apps: &[&str]| outside(world.dir.path(), &token(&world, name, role, apps));
+    let deployer = caller("deployer", Role::AppDeploy, &[]);
+    assert_eq!(refusal(up(&deployer, "shop", &shop(&image, "red"))).code, Code::Forbidden);
+    assert!(world.client.call(&endpoints::APPS, &[], &()).unwrap().iter().all(|app| app.name.as_str() != "shop-db"));
+    up(&caller("admin", Role::AppAdmin, &[]), "shop", &shop(&image, "red")).unwrap();
+
+    let mut published = shop(&image, "blue");
+    published.services.get_mut("db").unwrap().ports = serde_json::from_value(json!([{ "target": 5432 }])).unwrap();
+    assert_eq!(refusal(up(&deployer, "shop", &published)).code, Code::Forbidden);
+    let limited = caller("limited", Role::AppAdmin, &["shop-web"]);
+    assert_eq!(refusal(up(&limited, "shop", &shop(&image, "blue"))).fault(), Fault::NameTaken);
+    assert_eq!(refusal(limited.call(&endpoints::COMPOSE_DOWN, &["shop"], &())).fault(), Fault::NameTaken);
+    assert_eq!(limited.call(&endpoints::COMPOSE, &["shop"], &()).unwrap().len(), 1);
+    assert_unchanged(&world, "shop", &shop(&image, "red"));
+
+    let all = up(&deployer, "shop", &shop(&image, "blue")).unwrap();
+    assert_eq!(summary(&all), [("running", 1, 1, 0), ("completed", 2, 0, 0), ("running", 2, 2, 1)]);
+}
+
+#[test]
+fn a_release_cannot_mount_a_volume_of_an_app_outside_its_project() {
+    let world = World::new();
+    let image = image(&world);
+    up(&world.client, "shop", &shop(&image, "red")).unwrap();
+    let blog = world.app("blog");
+    for (app, owner) in [("blog", world.app_id("shop-db")), ("shop-web", blog.id)] {
+        let container = Container { volume_owners: [("data".to_owned(), owner)].into(), ..Container::default() };
+        let volumes = vec![ProcessVolume { path: "/data".into(), name: Some("data".into()), each_host: false }];
+        let spec = ProcessSpec { container: Some(container), volumes, ..ProcessSpec::default() };
+        let new = NewRelease {
+            app_id: app.into(),
+            artifacts: vec![image.to_string()],
+            processes: [("web".parse().unwrap(), spec)].into(),
+            ..NewRelease::default()
+        };
+        let error = refusal(world.client.call(&endpoints::RELEASE_CREATE, &[], &new));
+        assert!(error.message.contains("must name apps of the same Compose project"), "{error:?}");
+    }
+}
