@@ -15,6 +15,9 @@ use types::app::{Artifact, ImageHealthcheck};
 use super::tree::Tree;
 use crate::Cluster;
 
+/// The label that buildah adds, also to the base images that it builds for later cases.
+const BUILDAH_LABEL: &str = "io.buildah.version";
+
 /// The layers and the configuration of an image.
 #[derive(Debug)]
 pub(crate) struct Image {
@@ -44,6 +47,7 @@ impl Image {
         };
         let layers = artifact.layers.iter().map(download).collect();
         let mut image = artifact.image.expect("the artifact is an image");
+        image.labels.remove(BUILDAH_LABEL);
         if image.has_default_home {
             image.env.remove("HOME");
         }
@@ -75,7 +79,7 @@ impl Image {
         let object = |key: &str| config[key].as_object().cloned().unwrap_or_default();
         let env = words(&config["Env"]);
         let mut labels = object("Labels");
-        labels.remove("io.buildah.version");
+        labels.remove(BUILDAH_LABEL);
         let settings = json!({
             "Entrypoint": words(&config["Entrypoint"]),
             "Cmd": words(&config["Cmd"]),
