@@ -153,7 +153,15 @@ impl<'a, 'b> Stages<'a, 'b> {
                     directories.push(directory.clone());
                     continue;
                 }
-                Action::Run { run, mounts, network } => self.run_work(run, mounts, *network),
+                Action::Run { run, mounts, network } => {
+                    // The runtime would create a working directory as a mount point: for root, and not as part of the layer.
+                    let has_mounts = !mounts.is_empty() || !run.secrets.is_empty();
+                    let created = match has_mounts && !directories.is_empty() {
+                        true => self.settle(&mut root, std::mem::take(&mut directories), ""),
+                        false => Ok(()),
+                    };
+                    created.and_then(|()| self.run_work(run, mounts, *network))
+                }
                 Action::Copy { copy, from } => self.copy_work(copy, from),
             };
             let done = work.and_then(|work| self.perform(&mut root, std::mem::take(&mut directories), work, user));
@@ -166,13 +174,18 @@ impl<'a, 'b> Stages<'a, 'b> {
         if needs_user || !directories.is_empty() {
             self.phases.enter(clock::now(), "Finishing the stage");
             let user = if is_target { user } else { "" };
-            let settings = BuildStep { network: StepNetwork::None, ..BuildStep::default() };
-            let work = Work { settings, reads: vec![user.to_owned()], ..Work::default() };
             let is_cause = |step: &&Step| step.text.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("USER"));
             let cause = stage.steps.iter().rfind(is_cause).or(stage.steps.last()).expect("a stage has its FROM");
-            self.perform(&mut root, directories, work, user).map_err(|error| self.located(cause, error))?;
+            self.settle(&mut root, directories, user).map_err(|error| self.located(cause, error))?;
         }
         Ok(root)
+    }
+
+    /// A step without an instruction: it creates working directories, and resolves a user.
+    fn settle(&mut self, root: &mut Root, directories: Vec<Directory>, user: &str) -> Result<(), ApiError> {
+        let settings = BuildStep { network: StepNetwork::None, ..BuildStep::default() };
+        let work = Work { settings, reads: vec![user.to_owned()], ..Work::default() };
+        self.perform(root, directories, work, user).map(drop)
     }
 
     fn run_work(&self, run: &Run, mounts: &[Mount], network: StepNetwork) -> Result<Work, ApiError> {

@@ -38,6 +38,8 @@ pub(crate) fn adapt<E: From<ApiError>>(
     // The step sees only the directories of the cache volume that it mounts.
     let is_hidden = |target: &Path| {
         resources.volumes.iter().any(|(path, _)| target == Path::new(path))
+            // Other jobs without layers get a tmpfs there.
+            || target == Path::new("/tmp")
             || (step.network == StepNetwork::None && NETWORK_FILES.iter().any(|path| target == Path::new(path)))
     };
     spec.mounts.retain(|mount| !is_hidden(&mount.target));

@@ -121,7 +121,7 @@ fn refusals_name_their_line() {
         ("FROM base\nRUN --security=insecure a", "2: --security=insecure"),
         ("FROM base\nRUN --mount=type=ssh,required a", "2: an ssh mount"),
         ("FROM base\nRUN --mount=type=cache,target=/proc/x a", "2: nothing can be mounted"),
-        ("FROM base\nRUN --mount=type=cache,target=/c,from=x a", "2: a cache mount does not support the option from"),
+        ("FROM base\nRUN --mount=type=cache,target=/c,size=1 a", "2: a cache mount does not support the option size"),
         ("FROM base\nCOPY --form=x a b", "2: COPY has no flag --form"),
         ("FROM base\nCOPY --chmod=999 a b", "2: --chmod=999"),
         ("FROM base\nCOPY a", "2: COPY needs a source"),

@@ -136,7 +136,12 @@ impl Planner<'_> {
                 let mode = options.mode(0o755)?;
                 let id = options.text("id").unwrap_or_else(|| path.clone());
                 let name = image::digest_of(format!("{uid}:{gid}:{mode}:{id}").as_bytes());
-                MountContent::Host(StepSource::Cache { name, uid, gid, mode })
+                let path = normal_path(&options.text("source").unwrap_or_default());
+                match options.text("from") {
+                    // A cache may be new in any build, and this one always is.
+                    Some(name) => MountContent::Bind { from: self.origin(state, &name)?, path },
+                    None => MountContent::Host(StepSource::Cache { name, uid, gid, mode }),
+                }
             }
             _ => {
                 let parse = |size: String| types::units::bytes(&size).map_err(|error| format!("size={size}: {error}"));
