@@ -234,6 +234,8 @@ fn check_folders(faults: &mut Vec<String>) {
         "net",
         "gitd",
         "buildpack-runner",
+        "dockerfile",
+        "compose",
         "pg-appliance",
         "testbed",
         "vagrant",
