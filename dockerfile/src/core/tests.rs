@@ -127,7 +127,7 @@ fn refusals_name_their_line() {
         ("FROM base\nCOPY a", "2: COPY needs a source"),
         ("FROM base\nADD https://example.test/a.git /a", "2: the git repository"),
         ("FROM base AS a\nCOPY --from=b x y\nFROM a AS b", "2: the stage b depends on itself"),
-        ("FROM base\nENV A=${B:?give it}", "2: B is not set: give it"),
+        ("FROM base\nENV A=\"${B:?give it}\"", "2: B is not set: give it"),
         ("FROM base\nENV A=\"b", "2: a double quote"),
         ("FROM base\nEXPOSE http", "2: \"http\" is not a port"),
         (&format!("FROM base\nENV A=ab\n{doubling}"), "19: the variables expand"),
