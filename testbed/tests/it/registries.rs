@@ -248,7 +248,6 @@ fn throttled_pulls_wait(site: &Site<'_>) {
 }
 
 fn base_images_are_pulled(site: &Site<'_>) {
-    site.host.make_key();
     let dockerfile = "FROM httpd:2\nCOPY page /www/page\n";
     let app = App::from_files(site.host, "three", &[("Dockerfile", dockerfile), ("page", "1")]);
     has(&app.deploy(&[]), &["Pulling httpd:2", "in a job of three"]);
