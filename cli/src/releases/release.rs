@@ -91,7 +91,9 @@ pub(crate) struct Restart {
 pub(crate) fn restart(context: &Context, args: &Restart) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    context.deployed(&controller, &app)?;
+    if context.deployed(&controller, &app)?.artifacts.is_empty() {
+        return Err(Fault::NothingToRun.error(format!("{} has nothing to restart yet", app.name)).into());
+    }
     let now = os::clock::wall().to_string();
     change(context, &controller, &app, &args.options, "restart", |new| {
         new.meta.insert("restarted-at".to_owned(), now.clone());

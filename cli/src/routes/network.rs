@@ -87,7 +87,9 @@ fn change(context: &Context, controller: &Client, verb: Verb) -> Result<String> 
         Verb::List => String::new(),
         Verb::Deny { .. } if context.app_if_named().is_some() => {
             let error = Fault::Validation.error("a destination is denied to all apps, and cannot be denied to one");
-            bail!(error.hint("leave out --app and SLIPWAY_APP; `slipway network allow --for APP` makes exceptions"))
+            bail!(error.hint(
+                "leave out --app and SLIPWAY_APP; `slipway network allow DESTINATION --for APP` makes exceptions"
+            ))
         }
         Verb::Deny { destination } => {
             let destination = normal(destination);

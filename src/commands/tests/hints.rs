@@ -12,8 +12,12 @@ const SKIPPED: [&str; 8] = ["target", "testbed", "xtask", "tests", "tests.rs", "
 /// Strings that contain the product's name and no command.
 const NO_COMMANDS: [&str; 1] = ["slipway key ring 1"];
 
-/// Format arguments that hold the start of a command.
-const PREFIXES: [(&str, &str); 2] = [("`{again}", "`slipway deploy IMAGE"), ("`{retry}", "`slipway deploy IMAGE")];
+/// Format arguments that hold several words.
+const EXPANSIONS: [(&str, &str); 3] = [
+    ("`{again}", "`slipway deploy IMAGE"),
+    ("`{retry}", "`slipway deploy IMAGE"),
+    ("{ended} {target}", "TIME --app APP"),
+];
 
 /// The values that are tried for a placeholder such as `NAME` or `{kind}`.
 const VALUES: [&str; 14] = [
@@ -39,8 +43,9 @@ const ENDS: [&str; 7] = ["\n", "; ", ", ", ")", " #", " (", ". "];
 fn sources(dir: &Path, all: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).unwrap().map(Result::unwrap) {
         let name = entry.file_name().into_string().unwrap();
-        let is_cargos = name == "build.rs" && !dir.join("Cargo.toml").exists();
-        if name.starts_with('.') || (SKIPPED.contains(&name.as_str()) && !is_cargos) {
+        // Only the `build.rs` beside a manifest is a build script.
+        let is_module = name == "build.rs" && !dir.join("Cargo.toml").exists();
+        if name.starts_with('.') || (SKIPPED.contains(&name.as_str()) && !is_module) {
             continue;
         }
         match entry.file_type().unwrap().is_dir() {
@@ -96,7 +101,7 @@ fn unescape(body: &str) -> (String, &str) {
 
 /// The commands in a text, without their redirections.
 fn commands(text: &str) -> Vec<String> {
-    let text = PREFIXES.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value));
+    let text = EXPANSIONS.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value));
     let mut all = Vec::new();
     for (index, part) in text.split('`').enumerate() {
         for (at, name) in part.match_indices("slipway ") {
