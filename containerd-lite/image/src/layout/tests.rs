@@ -177,3 +177,33 @@ fn archive_of_docker_save_reaches_no_file_outside_itself() {
         assert!(error.contains(words), "{third}: {error}");
     }
 }
+
+#[test]
+fn fuzz_saved_archive_gives_an_error_or_the_same_layers() {
+    let dir = TempDir::new("saved");
+    let file = dir.path().join("saved");
+    let intact = saved("c/layer.tar");
+    let platform = serde_json::from_value(json!({ "os": "linux", "architecture": "amd64" })).unwrap();
+    let wanted = Reference::parse("web:1").unwrap();
+    let used = Vec::from_iter((0..intact.len()).filter(|at| intact[*at] != 0));
+    let mut found = 0;
+    for seed in 0..500 {
+        let mut rng = stdx::Rng::new(seed);
+        let mut bytes = intact.clone();
+        bytes[used[rng.index(used.len())]] = b"./\"0a\0"[rng.index(6)];
+        fs::write(&file, &bytes).unwrap();
+        let Ok(layout) = Layout::open(&file, Some(&wanted)) else { continue };
+        let Ok(image) = crate::Image::find(&layout, &platform) else { continue };
+        for layer in &image.layers {
+            let mut content = crate::Content::new(layer, layer.fetch(&layout).unwrap()).unwrap();
+            let mut read = Vec::new();
+            if content.read_to_end(&mut read).is_ok() {
+                let mut plain = Vec::new();
+                crate::decode::decoded(&mut read.as_slice()).unwrap().read_to_end(&mut plain).unwrap();
+                assert!([b"1", b"2"].iter().any(|text| plain == archive(&[("a", *text)])), "seed {seed}");
+                found += 1;
+            }
+        }
+    }
+    assert!(found > 50, "the mutator leaves too little intact: {found}");
+}
