@@ -27,4 +27,4 @@ pub use ports::Address;
 pub use schedule::{Next, Phase, Plan, ServicePlan, Step};
 pub use state::{Cluster, Member, Settings};
 pub use steps::{down, plan};
-pub use target::Target;
+pub use target::{Target, may_complete};

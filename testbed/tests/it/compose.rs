@@ -186,10 +186,11 @@ fn services(laptop: &Laptop<'_>) {
 fn isolation(laptop: &Laptop<'_>) {
     let _ = laptop.inside("shop-web", "! wget -qO- http://db:7000 && ! wget -qO- http://shop-db-web:7000").ok();
     let other = "name: other\nservices:\n  db: {image: 'box:1', command: 'httpd -f -p 7000 -h /www', stop_grace_period: 0s}\n  \
-        probe:\n    image: box:1\n    restart: 'no'\n    depends_on: [db]\n    \
+        probe:\n    image: box:1\n    depends_on: [db]\n    \
         command: [sh, -c, 'wget -qO- http://db:7000 | grep hello && ! wget -qO- http://shop-db-web:7000']";
     laptop.write("other.yaml", other);
-    has(&laptop.said("compose up -f other.yaml"), &["probe: v1 has completed"]);
+    has(&laptop.said("compose up -f other.yaml"), &["probe: v1 exits with status 0", "probe: v2 has completed"]);
+    assert_eq!(laptop.said("compose up -f other.yaml").matches(" unchanged ").count(), 2);
     has(&laptop.said("compose down -p other"), &["Deleted other-db", "Deleted other-probe"]);
 }
 

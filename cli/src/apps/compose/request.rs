@@ -57,6 +57,7 @@ impl Request {
             request.project.services.insert(name.clone(), spec);
         }
         notes.sort();
+        notes.dedup_by(is_repeated);
         for note in notes {
             term::note(&format!(
                 "note: {note}{}",
@@ -64,8 +65,18 @@ impl Request {
             ));
         }
         refusals.sort();
+        refusals.dedup_by(is_repeated);
         if refusals.is_empty() { Ok(request) } else { Err(refusal(&refusals).into()) }
     }
+}
+
+/// A range of ports has one finding for each port.
+fn is_repeated(one: &mut Finding, other: &mut Finding) -> bool {
+    let service = |finding: &Finding| finding.key.split_once(".ports[").map(|(service, _)| service.to_owned());
+    one.location == other.location
+        && one.message == other.message
+        && service(one).is_some()
+        && service(one) == service(other)
 }
 
 fn millis(time: Option<Duration>) -> Option<u64> {
@@ -159,10 +170,7 @@ impl Reader<'_> {
             self.note("platform", "has no effect: the image for the cluster's platform is used");
         }
         if service.restart == Some(Restart::OnFailure) {
-            self.note(
-                "restart",
-                "a service that exits with status 0 is restarted too, unless another waits for its completion",
-            );
+            self.note("restart", "a service that has come up is restarted after an exit with status 0 too");
         }
     }
 

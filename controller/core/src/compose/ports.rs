@@ -33,6 +33,9 @@ const DECLARED_PORT_WAIT_MS: u64 = 60_000;
 const IMAGE_PORT_WAIT_MS: u64 = 15_000;
 const NO_PORT_WAIT_MS: u64 = 1_000;
 
+/// The same for a service that has dependencies and no port. It may be a setup task, which is recognized only if it exits before it is up.
+const TASK_WAIT_MS: u64 = 10_000;
+
 /// Docker's defaults for a health check.
 const INTERVAL_MS: u64 = 30_000;
 const RETRIES: u32 = 3;
@@ -140,7 +143,8 @@ pub(super) fn checked_port(service: &ComposeService, image: Option<&Image>) -> (
         Some(check) => (check, false),
         None if http.is_some_and(|port| !port.is_private) => (tcp(START_MS), false),
         None if declared.is_some() => (tcp(DECLARED_PORT_WAIT_MS), true),
-        None => (tcp(if of_image.is_some() { IMAGE_PORT_WAIT_MS } else { NO_PORT_WAIT_MS }), true),
+        None if of_image.is_some() => (tcp(IMAGE_PORT_WAIT_MS), true),
+        None => (tcp(if service.depends_on.is_empty() { NO_PORT_WAIT_MS } else { TASK_WAIT_MS }), true),
     };
     let port = declared.or(of_image).unwrap_or(UNUSED_PORT);
     (Port { port, proto: "tcp".into(), host_port: None, check: Some(check) }, is_optional)

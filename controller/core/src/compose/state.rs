@@ -29,6 +29,8 @@ pub struct Cluster {
     pub members: BTreeMap<String, Member>,
     /// The artifacts of the request and of the current releases.
     pub images: BTreeMap<ArtifactId, Image>,
+    /// The services whose deployment failed in this run because each of their jobs exited with status 0.
+    pub exited: BTreeSet<String>,
 }
 
 /// The app of a service.

@@ -15,7 +15,7 @@ use super::names;
 use super::ports::{self, Address, META_PUBLISHED};
 use super::schedule::{Phase, Plan, ServicePlan, Step};
 use super::state::{Cluster, META_MANAGED, META_REPLICAS, META_STOPPED, Member, Settings};
-use super::target::{Inputs, META_AFTER, is_one_shot};
+use super::target::{Inputs, META_AFTER};
 
 /// The services that are managed resources.
 type Databases<'a> = BTreeMap<&'a str, NewDatabase>;
@@ -316,7 +316,7 @@ impl ServicePlan {
             let name = match login {
                 _ if to == service => String::new(),
                 Some(login) => login.service,
-                None if is_one_shot(project, to) => continue,
+                None if Inputs { service: to, ..inputs }.is_one_shot() => continue,
                 None => inputs.discovery_name(to)?.to_string(),
             };
             hosts.insert(host, name);

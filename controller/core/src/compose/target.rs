@@ -59,18 +59,36 @@ pub(super) struct Inputs<'a> {
     pub(super) service: &'a str,
 }
 
-/// Whether a service is expected to exit: another waits for that, or it is a setup task that never restarts and that nothing connects to.
-pub(super) fn is_one_shot(project: &ComposeProject, service: &str) -> bool {
-    let own = &project.services[service];
-    let mut waiters = project.services.values().filter_map(|other| other.depends_on.get(service)).peekable();
-    let serves = !(own.ports.is_empty()
-        && own.expose.is_empty()
-        && own.healthcheck.test.first().is_none_or(|form| form == "NONE"));
-    let is_task = own.never_restarts && !serves && !own.depends_on.is_empty() && waiters.peek().is_none();
-    own.replicas != Some(0) && (is_task || waiters.any(|dependency| dependency.completes))
+/// Whether a service shows no sign of accepting connections, so that an exit with status 0 may be the end of its work.
+#[must_use]
+pub fn may_complete(service: &ComposeService) -> bool {
+    let is_checked = service.healthcheck.test.first().is_some_and(|form| form != "NONE");
+    service.ports.is_empty() && service.expose.is_empty() && !is_checked
 }
 
 impl<'a> Inputs<'a> {
+    /// Whether the service is expected to exit: another waits for that, it was seen to do so, or it is a setup task that never restarts.
+    pub(super) fn is_one_shot(self) -> bool {
+        let own = self.own();
+        let mut waiters =
+            self.project.services.values().filter_map(|other| other.depends_on.get(self.service)).peekable();
+        let is_task = own.never_restarts && !own.depends_on.is_empty() && waiters.peek().is_none();
+        let exits = may_complete(own) && (is_task || self.has_run_once() || self.cluster.exited.contains(self.service));
+        own.replicas != Some(0) && (exits || waiters.any(|dependency| dependency.completes))
+    }
+
+    /// Whether the current release ran the same program to its end.
+    fn has_run_once(self) -> bool {
+        let Some((kind, spec)) = self.member().and_then(Member::process) else { return false };
+        let overrides = self.overrides();
+        let is_same_program = overrides != Overrides::default() || self.image() == self.current_image(0);
+        kind.as_str() == ONE_SHOT && spec.overrides == overrides && is_same_program
+    }
+
+    fn overrides(self) -> Overrides {
+        Overrides { entrypoint: self.own().entrypoint.clone(), command: self.own().command.clone() }
+    }
+
     pub(super) fn own(self) -> &'a ComposeService {
         &self.project.services[self.service]
     }
@@ -134,7 +152,7 @@ impl<'a> Inputs<'a> {
         secret_paths.extend(self.current().map(|release| carried(&release.files)).unwrap_or_default());
 
         let kind = match ports::http_port(own) {
-            _ if is_one_shot(self.project, self.service) => ONE_SHOT,
+            _ if self.is_one_shot() => ONE_SHOT,
             Some(_) => WEB,
             None => MAIN,
         };
@@ -188,7 +206,7 @@ impl<'a> Inputs<'a> {
             check_is_optional: serves && check_is_optional,
         };
         let mut spec = ProcessSpec {
-            overrides: Overrides { entrypoint: own.entrypoint.clone(), command: own.command.clone() },
+            overrides: self.overrides(),
             ports: serves.then_some(port).into_iter().collect(),
             service: serves.then_some(self.discovery_name(self.service)?),
             stopping: Stopping { drain_ms: before.stopping.drain_ms, ..own.stopping },

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use api::cell::{LINKS, VOLUMES};
+use api::cell::{ENDED, LINKS, VOLUMES};
 use api::objects::{APPS, ARTIFACTS};
 use controller_core::compose::{Cluster, Member, is_member};
 use rpc_server::serve::Call;
 use types::app::App;
 use types::compose::{ComposeAddress, ComposeProject, ComposeStatus};
+use types::host::EndCause;
+use types::job::DownReason;
 use types::route::{Route, RouteKind};
-use types::{ApiError, VolumeName};
+use types::{ApiError, ReleaseId, VolumeName};
 
 use crate::endpoints::routes;
 use crate::operations::deployments::queue;
@@ -78,6 +80,18 @@ pub(super) fn cluster(
         cluster.images.extend(image.map(|image| (id, image)));
     }
     Ok(cluster)
+}
+
+/// Whether jobs of a release have ended by themselves, and all with status 0.
+pub(super) fn has_exited_cleanly(
+    controller: &Controller,
+    member: &Member,
+    release: &ReleaseId,
+) -> Result<bool, ApiError> {
+    let ended = ENDED.list(&controller.store, &[member.app.id.as_str()])?.0.into_iter().map(|row| row.value);
+    let mut own =
+        ended.filter(|job| job.release.as_ref() == Some(release) && job.cause == EndCause::Unasked).peekable();
+    Ok(own.peek().is_some() && own.all(|job| job.reason == DownReason::Exited { code: 0 }))
 }
 
 /// The number of a service's jobs that are up.

@@ -8,7 +8,7 @@ use rpc_server::serve::Call;
 use stdx::Instant;
 use types::app::{Deployment, DeploymentStatus};
 use types::compose::{ComposeEvent, ComposeImageOrder, ComposeProject};
-use types::{ApiError, Code, Fault};
+use types::{ApiError, Code, Fault, ReleaseId};
 
 use super::check::of_service;
 use super::execute::{Executor, Started, build_release};
@@ -44,6 +44,7 @@ struct Run<'a> {
     overlapped: BTreeSet<String>,
     retried: BTreeSet<String>,
     scaled: BTreeSet<String>,
+    exited: BTreeSet<String>,
     errors: BTreeMap<String, ApiError>,
     steps: usize,
 }
@@ -65,6 +66,7 @@ pub(super) fn run(
         overlapped: BTreeSet::new(),
         retried: BTreeSet::new(),
         scaled: BTreeSet::new(),
+        exited: BTreeSet::new(),
         errors: BTreeMap::new(),
         steps: 0,
     };
@@ -99,8 +101,9 @@ impl Run<'_> {
 
     fn advance(&mut self) -> Result<Option<ComposeEvent>, ApiError> {
         let name = self.call.param(0);
-        let cluster = observe::cluster(self.controller, name, Some(self.project))?;
+        let mut cluster = observe::cluster(self.controller, name, Some(self.project))?;
         self.report_ended(&cluster)?;
+        cluster.exited.clone_from(&self.exited);
         let plan = compose::plan(name, self.project, &cluster)?;
         match plan.next(&self.tried) {
             Next::Take(service, step) => self.take(&cluster, service, step).map(|()| None),
@@ -177,6 +180,10 @@ impl Run<'_> {
                         .into_iter()
                         .find(|one| one.new_release == release);
                     match found.filter(|one| one.status != DeploymentStatus::Complete) {
+                        Some(_) if self.is_found_to_exit(&service, member, &release)? => {
+                            self.tried.remove(&service);
+                            Ok(format!("v{version} exits with status 0, so it is deployed as a service that runs once"))
+                        }
                         Some(failed) => Err(not_deployed(member, &failed, version)),
                         None if member.has_completed() => Ok(format!("v{version} has completed")),
                         None if member.jobs() == 0 => Ok(format!("v{version} is deployed, with no jobs")),
@@ -199,6 +206,13 @@ impl Run<'_> {
             self.errors.extend(outcome.err().map(|error| (service, error)));
         }
         Ok(())
+    }
+
+    /// Whether a failed deployment shows for the first time that the service is a task.
+    fn is_found_to_exit(&mut self, service: &str, member: &Member, release: &ReleaseId) -> Result<bool, ApiError> {
+        Ok(compose::may_complete(&self.project.services[service])
+            && observe::has_exited_cleanly(self.controller, member, release)?
+            && self.exited.insert(service.to_owned()))
     }
 
     /// Wait until one of the busy apps is idle.
