@@ -66,15 +66,19 @@ fn settings_without_code_survive_a_failed_deployment_and_give_the_first_counts()
 }
 
 #[test]
-fn only_job_of_a_volume_stops_first_unless_sharing_was_chosen() {
-    let world = World::new();
-    let slug = slug(&world);
+fn only_job_of_a_volume_of_an_image_stops_first_unless_sharing_was_chosen() {
+    let gallery = Gallery::new();
+    let world = &gallery.world;
+    let slug = slug(world);
+    let image = gallery.create("db", &[gallery.store("db")], &["run"]).unwrap().id.to_string();
     let new = request(Some(&slug), &json!({ "web": { "volumes": [{ "path": "/data", "name": "data" }] } }));
     let phases = |new: &NewRelease| {
-        let (_, ended) = deploy(&world, new);
+        let (_, ended) = deploy(world, new);
         (ended.status, Vec::from_iter(ended.progress.phases.into_iter().map(|phase| phase.what)).join(", "))
     };
     assert_eq!(phases(&new), (DeploymentStatus::Complete, "start web=1".to_owned()));
+    assert_eq!(phases(&new), (DeploymentStatus::Complete, "start web=1, stop the old jobs".to_owned()), "a slug");
+    let new = NewRelease { artifacts: vec![image], ..new };
     assert_eq!(phases(&new), (DeploymentStatus::Complete, "stop web, start web=1".to_owned()));
     let crashing = NewRelease { env: map(&[("BEHAVE", "crash")]), ..new.clone() };
     assert_eq!(phases(&crashing), (DeploymentStatus::Failed, "stop web, start web=1, go back".to_owned()));

@@ -24,6 +24,12 @@ pub(super) fn set(
     let old = deployment.old_release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
     let old = old.map(|row| row.value);
     let replaced = old.as_ref().filter(|old| old.id != release.id && !deployment.rollout.share_volumes);
+    // Buildpack apps and earlier releases of images rely on deployments without a gap.
+    let mut is_guarded = runs_as_container(controller, release)?;
+    if let Some(old) = replaced {
+        is_guarded |= runs_as_container(controller, old)?;
+    }
+    let replaced = replaced.filter(|_| is_guarded);
     let before = awake(app, &deployment.old_processes);
     let after = awake(app, &deployment.processes);
     deployment.progress.exclusive =
@@ -34,6 +40,12 @@ pub(super) fn set(
     deployment.progress.notes =
         Report { app: &app.name, deployment: &awake, old: old.as_ref(), new: release, image }.notes();
     Ok(())
+}
+
+/// Whether a release runs an image as Docker does.
+fn runs_as_container(controller: &Controller, release: &Release) -> Result<bool, ApiError> {
+    let has_init_setting = release.processes.values().any(|spec| spec.init.is_some());
+    Ok(has_init_setting && controller.artifacts(release)?.iter().any(|artifact| artifact.image.is_some()))
 }
 
 /// System apps and datastores have strategies and counts of their own.
