@@ -129,7 +129,7 @@ faults! {
         /// There is no earlier release to roll back to.
         NoReleaseBefore = "no_release_before", NotFound,
             "Only one release of this app has been deployed.",
-            ["specify a release: `slipway rollback v1`; `slipway releases` lists the releases"];
+            ["specify a release: `slipway rollback RELEASE`; `slipway releases` lists the releases"];
         /// The app has nothing to run yet.
         NothingToRun = "nothing_to_run", Conflict,
             "Neither source code nor an image has been deployed since the app was created.",
@@ -212,7 +212,7 @@ faults! {
         /// The job exceeded its memory limit.
         OomKilled = "oom_killed", StartFailed,
             "Exit code 137 at the memory limit: the kernel's out-of-memory killer terminated the job.",
-            ["raise the limit: `slipway limit set TYPE memory=2G`, or `slipway run --limit memory=2G`"];
+            ["raise the limit: `slipway limit set TYPE memory=2G`, or `slipway run --limit memory=2G -- COMMAND`"];
         /// The job exceeded its disk limit.
         ScratchFull = "scratch_full", StartFailed,
             "Writes to a job's root file system, including /tmp, are limited, and are discarded when the job ends.",
