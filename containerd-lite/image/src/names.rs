@@ -62,6 +62,12 @@ pub fn check_pull(name: &Reference, stored: &[Artifact], app: Option<&str>) -> R
         .hint(format!("{similar}import it with `slipway image import PATH --name {name}{app}`, or {pull}")))
 }
 
+/// Whether a name is that of an official image of Docker Hub.
+#[must_use]
+pub fn is_official(name: &Reference) -> bool {
+    name.library_name().is_some_and(|short| OFFICIAL.split_whitespace().any(|official| official == short))
+}
+
 /// The reason that a name is taken for a local one.
 fn looks_local(name: &Reference, imported: &[Reference], pulled: &[Reference]) -> Option<&'static str> {
     if name.registry() == LOCAL_REGISTRY && !pulled.iter().any(|other| other.is_in_repository_of(name)) {
@@ -72,7 +78,7 @@ fn looks_local(name: &Reference, imported: &[Reference], pulled: &[Reference]) -
     }
     let is_imported = imported.iter().any(|other| other.is_in_repository_of(name));
     match name.library_name() {
-        Some(short) if OFFICIAL.split_whitespace().any(|official| official == short) => {
+        Some(_) if is_official(name) => {
             (is_imported && name.tag() == Some("latest")).then_some("it was imported with another tag")
         }
         _ if is_imported => Some("it was imported with another tag"),

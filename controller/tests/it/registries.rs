@@ -1,9 +1,12 @@
 //! The settings of registries, and the apps in which an image's name holds.
 
-use api::controller::{self as endpoints, BackupObject, RegistryLogin, RegistryMirror, RegistrySettings};
+use api::controller::{
+    self as endpoints, BackupObject, NewJob, PULL_JOB_ARGS, RegistryLogin, RegistryMirror, RegistrySettings,
+};
 use api::keyring::Confidential;
 use api::objects::REGISTRIES;
 use rpc::Client;
+use rpc::attach::PROTOCOL;
 use types::access::Role;
 use types::app::{Artifact, ImageScope};
 use types::{Code, Fault};
@@ -82,10 +85,9 @@ fn logins_survive_a_backup_and_the_trash_but_not_a_purge() {
     }
     assert_eq!(access(&new, "blog", "reg.example/web").1.unwrap(), "s3cret");
     assert_eq!(access(&new, "blog", "docker.io/library/node"), (Some("hub.example".into()), None, false));
-    assert!(
-        !format!("{:?}", REGISTRIES.list(&new.store, &[]).unwrap().0[0].value.clone().passwords().next())
-            .contains("s3cret")
-    );
+    for row in new.store.list(REGISTRIES.prefix()).unwrap().records {
+        assert!(!String::from_utf8_lossy(&row.value).contains("s3cret"), "{} is not sealed", row.key);
+    }
 
     let id = old.client.call(&endpoints::APP_DELETE, &["blog"], &()).unwrap().id;
     assert!(REGISTRIES.get(&old.store, &[&id]).unwrap().is_some());
@@ -128,4 +130,15 @@ fn name_of_one_app_means_nothing_in_another() {
     assert_eq!(refusal(shop.call(&endpoints::IMAGE_USE, &["shop", private.id.as_str()], &())).code, Code::NotFound);
     shop.call(&endpoints::IMAGE_USE, &["shop", shared.id.as_str()], &()).unwrap();
     assert_eq!(refusal(shop.call(&endpoints::IMAGE_DELETE, &[shared.id.as_str()], &())).fault(), Fault::RoleTooSmall);
+}
+
+#[test]
+fn pull_job_cannot_be_entered() {
+    let world = World::new();
+    world.blog(1);
+    let new = NewJob { args: PULL_JOB_ARGS.map(str::to_owned).into(), attach: true, ..NewJob::default() };
+    let job = world.client.call(&endpoints::JOB_RUN, &["blog"], &new).unwrap();
+    let exec = serde_json::from_str(r#"{"args": ["cat"]}"#).unwrap();
+    let refused = refusal(world.client.upgrade(&endpoints::JOB_EXEC, &["blog", &job.uuid], &[], PROTOCOL, &exec));
+    assert!(refused.code == Code::Forbidden && refused.message.contains("pull job"), "{refused}");
 }

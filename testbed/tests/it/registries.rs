@@ -90,10 +90,11 @@ impl Site<'_> {
         self.host.get(app).unwrap().body
     }
 
-    /// The requests that Slipway has sent to the public registry.
+    /// The requests that Slipway has sent to the public registry, except for `redis`, which it lacks.
     fn requests(&self) -> Vec<String> {
         let log = std::fs::read_to_string(self.laptop.path("public.log")).unwrap();
         let requests = log.lines().filter(|line| line.contains("HTTP/1.1\" ") && line.contains("slipway/"));
+        let requests = requests.filter(|line| !line.contains("/library/redis/"));
         Vec::from_iter(requests.map(|line| line.split('"').nth(1).unwrap().to_owned()))
     }
 }
@@ -146,6 +147,14 @@ fn imported_names_hold_in_one_app(site: &Site<'_>) {
     let path = laptop.path("one");
     let _ = host.slipway(&["image", "import", path.to_str().unwrap(), "--name", "tools:1", "--shared"]).ok();
     assert_eq!(two("slipway run --image tools:1 -- cat /www/index.html").ok(), "imported");
+
+    // An operator can take an import to another app, but only under a name that no registry could answer for.
+    let run_in_two = |name: &str| {
+        let _ = host.slipway(&["image", "import", path.to_str().unwrap(), "--name", name, "--app", "one"]).ok();
+        host.slipway(&["run", "--app", "two", "--image", name, "--", "cat", "/www/index.html"])
+    };
+    assert_eq!(run_in_two("staged:1").ok(), "imported");
+    has(&run_in_two("redis").failed(), &["has no", "(image_not_found)"]);
 }
 
 fn cluster_pulls_from_the_mirror(site: &Site<'_>) {

@@ -57,14 +57,16 @@ impl Catalog {
     pub(super) fn find(&self, name: &Reference, policy: PullPolicy) -> Option<&Artifact> {
         let can_stand_in = |artifact: &&Artifact| match artifact.image.as_ref().map(|image| image.origin) {
             Some(ImageOrigin::Registry) => policy == PullPolicy::Missing,
-            _ => self.check_pull(name).is_err(),
+            _ => !names::is_official(name) && self.check_pull(name).is_err(),
         };
         names::find(name, &self.stored.images).or_else(|| names::find(name, &self.stored.others).filter(can_stand_in))
     }
 
     /// Refuses a missing name that looks local.
     pub(super) fn check_pull(&self, name: &Reference) -> Result<(), ApiError> {
-        let stored = [self.stored.images.as_slice(), &self.stored.others].concat();
+        // An import for another app has no effect on the name of an official image.
+        let others = if names::is_official(name) { &[] } else { self.stored.others.as_slice() };
+        let stored = [self.stored.images.as_slice(), others].concat();
         names::check_pull(name, &stored, self.app.as_ref().map(|app| app.name.as_str()))
     }
 }
