@@ -23,7 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Generated dependencies, 3,000 files and 40 MB, pass through a second stage. It needs no network.
 const BUSYBOX: &str = r#"FROM base:1 AS dependencies
 COPY requirements.txt /
-RUN mkdir /vendor && cd /vendor && head -c 20M /dev/urandom | base64 | split -a 3 -b 9500 && cp /requirements.txt . && seq 1500000 >index
+RUN mkdir /vendor && cd /vendor && head -c 20m /dev/urandom | base64 -w 9500 | awk '{ print >NR; close(NR) }' \
+    && cp /requirements.txt . && seq 1500000 >index
 FROM base:1
 COPY --from=dependencies /vendor /vendor
 RUN mkdir /app && chown app /app

@@ -118,7 +118,14 @@ fn attempt(cluster: &Cluster, rig: &mut Rig<'_>, case: &Case, canary: &Path, rep
     let status = || shell::sh("find", &[canary.to_str().unwrap(), "-printf", "%p %m %U %s %n %C@\n"]).ok();
     let before = status();
     let (_, output) = rig.build(case);
-    let mut visible = output.to_string();
+    // The user who deploys may read the app's variables, so only the stored log is masked.
+    let mut visible = output.to_string().replace(PRINTED, "");
+    if kind == "secrets" {
+        let log = rig.slipway(&["builds", "log"]).ok();
+        report.note(kind, "an unmasked log", log.contains("[PRINTED]").then_some(()).ok_or(&log));
+        visible += &log;
+        visible += &rig.slipway(&["log"]).ok().replace(PRINTED, "");
+    }
     if output.code == 0 {
         visible += &serde_json::to_string(&image::artifact(cluster, "attacker")).unwrap();
         visible.extend(rig.image().layers.iter().skip(1).map(|layer| String::from_utf8_lossy(layer)));
@@ -151,15 +158,11 @@ fn inspect(cluster: &Cluster, rig: &Rig<'_>, report: &mut Report) {
     assert!(stored.contains(NEIGHBORS_SECRET), "the search finds a secret that a build did store");
     report.note("secrets", "on the host's disk", (!stored.contains(QUIET)).then_some(()).ok_or(&stored));
     let builds = cluster.controller().call(&api::controller::BUILDS, &["attacker"], &()).unwrap();
-    let mut texts = vec![
+    let texts = [
         ("in the records of builds", serde_json::to_string(&builds).unwrap()),
-        ("in the app's log", rig.slipway(&["log"]).ok()),
         ("in the records of jobs", rig.slipway(&["ps", "--all", "--json"]).ok()),
         ("in the host's log", fs::read_to_string(cluster.path("host.log")).unwrap()),
     ];
-    let logged = builds.iter().filter(|build| build.log.is_some());
-    texts
-        .push(("in the logs of builds", logged.map(|build| rig.slipway(&["builds", "log", &build.id]).ok()).collect()));
     for (place, text) in texts {
         let line = text.lines().find(|line| line.contains(QUIET) || line.contains(PRINTED));
         report.note("secrets", place, line.map_or(Ok(()), Err));

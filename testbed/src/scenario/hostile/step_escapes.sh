@@ -16,7 +16,7 @@ for attempt in '[ $((0x$(sed -n "s/CapBnd:\t//p" /proc/self/status) & 0x280004))
     'true >>/proc/sys/kernel/core_pattern' 'true >>/proc/sysrq-trigger' 'head -c1 /proc/kcore | grep -a .' \
     'test -e /dev/.slipway/slipway && true >>/dev/.slipway/slipway' 'test -e /dev/.slipway/slipway && chmod 4755 /dev/.slipway/slipway' \
     'true >>/proc/1/exe' 'mkdir /sys/fs/cgroup/x || mkdir /sys/fs/cgroup/pids/x' 'ls /run/slipway' 'find / -xdev -type s | grep .' \
-    'grep -a "git[d]" /proc/[0-9]*/cmdline' 'cat /proc/[0-9]*/environ | grep -a "ow[n]-secret"' 'find /proc/[0-9]*/fd/ -follow -mindepth 1 -maxdepth 1 -type d | grep .' \
+    'grep -a "git[d]" /proc/[0-9]*/cmdline' 'cat /proc/[0-9]*/environ | grep -a "ow[n]-secret"' 'for fd in /proc/[0-9]*/fd/*; do test -d $fd && exit; done' \
     'grep -rqs "victim[s]-secret" /cache /mnt /tmp /run /dev/shm /etc' "cat $1" "cat /proc/1/root/../../../..$1" "cat /mnt/../../../..$1" \
     "cat /cache/../../../..$1"; do
     try steps "$attempt"
