@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
-use crate::archive::{ArchiveError, Entry, Kind, Whiteout, link_target};
+use crate::archive::{self, ArchiveError, Entry, Kind, TarLimits, Whiteout, link_target};
 use crate::limits::{ACCOUNTS_BYTES_MAX, LINKED_ACCOUNTS_BYTES_MAX, LINKED_ACCOUNTS_MAX, LINKS_MAX};
 
 const PASSWD_FILE: &[u8] = b"etc/passwd";
@@ -55,6 +55,17 @@ pub struct Traces {
 }
 
 impl Traces {
+    /// Read a whole layer, which may be compressed.
+    ///
+    /// # Errors
+    /// If the layer cannot be read or is rejected.
+    pub fn of_layer(layer: &mut dyn Read) -> Result<Traces, ArchiveError> {
+        let mut plain = crate::decode::decoded(layer).map_err(|source| ArchiveError::Read { source })?;
+        let mut traces = Traces::default();
+        archive::read_layer(&mut plain, TarLimits::STANDARD, |entry| traces.look(entry))?;
+        Ok(traces)
+    }
+
     /// Look at an entry of the layer, and read it if it may be one of the two files.
     pub(crate) fn look(&mut self, entry: &mut Entry<'_>) -> Result<(), ArchiveError> {
         let Some((parents, last)) = entry.name.split() else { return Ok(()) };

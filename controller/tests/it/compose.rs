@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use api::blobs::BlobClient;
 use api::controller::{self as endpoints, NewRelease};
 use rpc::{CallError, Client};
 use serde_json::json;
-use sha2::Digest as _;
 use stdx::Rng;
 use types::access::Role;
 use types::app::{ProcessSpec, ProcessVolume};
@@ -13,15 +13,20 @@ use types::compose::{ComposeAction, ComposeEvent, ComposeProject, ComposeStatus}
 use types::container::Container;
 use types::{ArtifactId, Code, Digest, Fault};
 
-use crate::images::new_image;
+use crate::images::{Gallery, new_image};
 use crate::permissions::{outside, token};
 use crate::world::{World, refusal};
+
+fn store(blobs: &BlobClient, mut content: &[u8]) -> Digest {
+    let digest = image::digest_of(content);
+    blobs.put(&digest, &mut content).unwrap();
+    digest
+}
 
 fn image(world: &World) -> ArtifactId {
     let stop = os::signal::Shutdown::new();
     let role = crate::images::start_blobs(world, &stop);
-    let layer = Digest::parse(&data_encoding::HEXLOWER.encode(&sha2::Sha256::digest("a"))).unwrap();
-    api::blobs::BlobClient::service(world.dir.path()).put(&layer, &mut "a".as_bytes()).unwrap();
+    let layer = store(&BlobClient::service(world.dir.path()), b"a");
     let artifact = world.client.call(&endpoints::ARTIFACT_CREATE, &[], &new_image("base:1", &[layer], &["serve"]));
     stop.ask();
     role.join().unwrap();
@@ -142,4 +147,36 @@ fn a_release_cannot_mount_a_volume_of_an_app_outside_its_project() {
         let error = refusal(world.client.call(&endpoints::RELEASE_CREATE, &[], &new));
         assert!(error.message.contains("must name apps of the same Compose project"), "{error:?}");
     }
+}
+
+#[test]
+fn a_user_is_looked_up_in_compressed_layers_before_anything_changes() {
+    let gallery = Gallery::new();
+    let world = &gallery.world;
+    let layer = |passwd: &str| {
+        let mut bytes = Vec::new();
+        let mut builder = tar::Builder::new(image::gzip::Gzip::new(&mut bytes));
+        let mut header = tar::Header::new_ustar();
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(0);
+        header.set_size(passwd.len() as u64);
+        builder.append_data(&mut header, "etc/passwd", passwd.as_bytes()).unwrap();
+        builder.into_inner().unwrap().finish().unwrap();
+        store(&gallery.blobs, &bytes)
+    };
+    let layers = [layer("gone:x:5:5::/:/bin/sh\n"), layer("app:x:70:71::/home/app:/bin/sh\n")];
+    let mut project = shop(&gallery.create("base:1", &layers, &["serve"]).unwrap().id, "red");
+    project.services.get_mut("web").unwrap().user = Some("gone".into());
+    let error = refusal(up(&world.client, "shop", &project));
+    assert!(error.message.contains("the user gone, which the image's /etc/passwd does not have"), "{error:?}");
+    assert_eq!(world.client.call(&endpoints::COMPOSE, &["shop"], &()).unwrap(), []);
+
+    project.services.get_mut("web").unwrap().user = Some("app".into());
+    up(&world.client, "shop", &project).unwrap();
+    let claims = api::cell::CLAIMS.list(&world.store, &[]).unwrap().0;
+    let web = claims.into_iter().map(|row| row.value.spec).find(|spec| spec.process_type.as_str() == "web").unwrap();
+    assert_eq!((web.uid, web.gid), (70, 71));
+    assert_unchanged(world, "shop", &project);
 }

@@ -306,6 +306,13 @@ impl Target {
         }
     }
 
+    /// The user that has yet to be looked up in the image.
+    #[must_use]
+    pub fn unresolved_user(&self) -> Option<&str> {
+        let user = self.spec.container.as_ref()?.user.as_ref()?;
+        user.home.is_empty().then_some(user.name.as_str())
+    }
+
     /// The job counts of its deployment.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<ProcessType, u32> {

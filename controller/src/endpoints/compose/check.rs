@@ -9,7 +9,7 @@ use types::app::{App, Map, Release};
 use types::compose::{ComposeProject, ComposeService};
 use types::{ApiError, Code, Fault};
 
-use super::{execute, observe};
+use super::{accounts, execute, observe};
 use crate::endpoints::apps;
 use crate::limits::TCP_ROUTES_MAX;
 use crate::operations::{self, datastores, images};
@@ -140,8 +140,13 @@ fn check_release(controller: &Controller, app: &App, spec: &ComposeService, targ
     let release = target.release(empty_release(app));
     validate::release(&release)?;
     validate::counts(&release, &target.counts())?;
-    images::check_release(&release, &controller.artifacts(&release)?)
-        .map_err(|error| error.hint("give the service a `command`"))?;
+    let artifacts = controller.artifacts(&release)?;
+    images::check_release(&release, &artifacts).map_err(|error| error.hint("give the service a `command`"))?;
+    // A number is always valid, and a lookup reads layers.
+    let is_name = |name: &&str| name.split(':').any(|part| part.parse::<u32>().is_err());
+    if let Some((name, artifact)) = target.unresolved_user().filter(is_name).zip(artifacts.first()) {
+        accounts::resolve(controller, artifact, name)?;
+    }
     operations::releases::check_size(controller, app, &release)?;
     let hosts = HOSTS.list(&controller.store, &[])?.0;
     let limits = &spec.resources;

@@ -238,14 +238,9 @@ impl Executor<'_> {
             member.release.as_ref().map(|release| controller.artifacts(release)).transpose()?.unwrap_or_default();
         let image = target.artifact.as_ref().expect("images come before deployments");
         let mut spec = target.spec.clone();
-        if let Some(user) =
-            spec.container.as_mut().and_then(|container| container.user.as_mut()).filter(|user| user.home.is_empty())
-        {
-            *user = accounts::resolve(
-                controller,
-                &artifacts::one(controller, &call.with_params(&[image.as_str()]))?,
-                &user.name,
-            )?;
+        if let Some((name, container)) = target.unresolved_user().zip(spec.container.as_mut()) {
+            let artifact = artifacts::one(controller, &call.with_params(&[image.as_str()]))?;
+            container.user = Some(accounts::resolve(controller, &artifact, name)?);
         }
         let files = target.files.as_ref().map(|files| self.files(&member.app, files, current.get(1))).transpose()?;
         let reasons =
