@@ -185,7 +185,7 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
         match follow(&controller, name, &request)? {
             Outcome::Done(services) => break services,
             Outcome::Images(orders) => {
-                images::provide(context, &controller, &project, flags.pull, &orders, &mut request)?
+                images::provide(context, &controller, (&project, &plan), flags.pull, &orders, &mut request)?
             }
         }
     };

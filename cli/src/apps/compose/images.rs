@@ -13,7 +13,7 @@ use rpc::Client;
 use rpc::client::{Body, with_query};
 use serde::Deserialize;
 use types::app::{Artifact, ImageScope};
-use types::compose::{ComposeImageOrder, ComposePlan, ComposeStatus};
+use types::compose::{ComposeAction, ComposeImageOrder, ComposePlan, ComposeStatus};
 use types::units::format_size;
 use types::{ApiError, AppName, ArtifactId, Fault, ReleaseId};
 
@@ -80,16 +80,21 @@ pub(super) fn forget_movable(project: &Project, forced: bool, request: &mut Requ
 }
 
 /// Pull and build the ordered images, and name them in the request. Pulls come first, because they fail sooner.
+///
+/// New apps share one pull of an image. An existing app may have its own registry settings, which must not decide for another.
 pub(super) fn provide(
     context: &Context,
     controller: &Client,
-    project: &Project,
+    (project, plan): (&Project, &ComposePlan),
     forced: bool,
     orders: &BTreeMap<String, ComposeImageOrder>,
     request: &mut Request,
 ) -> Result<()> {
     let (builds, pulls): (Vec<_>, Vec<_>) = orders.iter().partition(|(_, order)| order.release.is_some());
+    let mut pulled: BTreeMap<String, ArtifactId> = BTreeMap::new();
     for (name, order) in pulls.into_iter().chain(builds) {
+        let is_new =
+            plan.services.iter().any(|change| change.service == *name && change.action == ComposeAction::Create);
         let unknown =
             || Fault::Unavailable.error(format!("the controller ordered the image of {name}, which needs none"));
         let spec = request.project.services.get_mut(name).filter(|spec| spec.artifact.is_none()).ok_or_else(unknown)?;
@@ -99,11 +104,15 @@ pub(super) fn provide(
                 term::step(&format!("Building {name} from {} of files", format_size(archive.bytes())));
                 build(controller, &order.app, release, service, archive)
             }
+            _ if is_new && pulled.contains_key(&spec.image) => Ok(pulled[&spec.image].clone()),
             _ if follows_tag(service, forced) => pull(context, controller, &order.app, &spec.image, PullPolicy::Newer),
             _ => pull(context, controller, &order.app, &spec.image, PullPolicy::Missing),
         };
         spec.artifact =
             Some(artifact.with_context(|| format!("nothing was deployed, because service {name} has no image"))?);
+        pulled.extend(
+            spec.artifact.clone().filter(|_| is_new && spec.build.is_none()).map(|id| (spec.image.clone(), id)),
+        );
     }
     Ok(())
 }

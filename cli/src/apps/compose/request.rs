@@ -169,7 +169,15 @@ impl Reader<'_> {
         if service.platform.is_some() {
             self.note("platform", "has no effect: the image for the cluster's platform is used");
         }
-        if service.restart == Some(Restart::OnFailure) {
+        let is_needed = self.project.services.values().any(|other| other.depends_on.contains_key(self.name));
+        let serves = !service.ports.is_empty() || !service.expose.is_empty() || service.healthcheck.is_some();
+        let may_be_task = !is_needed && !serves && !service.depends_on.is_empty();
+        if may_be_task && matches!(service.restart, None | Some(Restart::OnFailure)) {
+            self.note(
+                "restart",
+                "is restarted when it exits; if it is a task that must run only once, set restart to \"no\"",
+            );
+        } else if service.restart == Some(Restart::OnFailure) {
             self.note("restart", "a service that has come up is restarted after an exit with status 0 too");
         }
     }
