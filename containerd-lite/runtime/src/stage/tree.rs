@@ -8,6 +8,7 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat, openat2};
 use nix::sys::stat::{Mode, mkdirat};
+use nix::sys::statfs::{PROC_SUPER_MAGIC, SYSFS_MAGIC, fstatfs};
 
 /// openat2 answers EAGAIN when a rename elsewhere raced with a `..`.
 const RACES_MAX: u32 = 64;
@@ -57,6 +58,7 @@ pub(super) fn open_with(root: impl AsFd, path: &Path, flags: OFlag, symlinks: Sy
 pub(super) fn place(root: impl AsFd, path: &Path, kind: Kind, symlinks: Symlinks) -> io::Result<OwnedFd> {
     match open(root.as_fd(), path, symlinks) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Ok(found) if is_linked_into_kernel(root.as_fd(), path, &found)? => return Err(Errno::EXDEV.into()),
         other => return fitting(other?, kind),
     }
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
@@ -74,6 +76,12 @@ pub(super) fn place(root: impl AsFd, path: &Path, kind: Kind, symlinks: Symlinks
     };
     made?;
     fitting(open(&parent, Path::new(name), Symlinks::Refuse)?, kind)
+}
+
+/// Whether a link of the image has led a path into procfs or sysfs, where a mount would hide the kernel's files.
+fn is_linked_into_kernel(root: impl AsFd, path: &Path, found: &OwnedFd) -> io::Result<bool> {
+    let is_kernels = [PROC_SUPER_MAGIC, SYSFS_MAGIC].contains(&fstatfs(found)?.filesystem_type());
+    Ok(is_kernels && open(root, path, Symlinks::Refuse).is_err())
 }
 
 fn fitting(found: OwnedFd, kind: Kind) -> io::Result<OwnedFd> {
