@@ -93,12 +93,24 @@ impl<'a> AttachedJob<'a> {
         name: &'static str,
         output: &'a Output<'a>,
     ) -> Result<AttachedJob<'a>, ApiError> {
+        let timeout = Duration::from_secs(context.builder.options.limits.seconds) + OVERTIME;
+        AttachedJob::start_with_timeout(context, job, name, output, timeout)
+    }
+
+    /// Like [`AttachedJob::start`]. The connection is closed when the job has run for `timeout`.
+    pub(crate) fn start_with_timeout(
+        context: &'a Context<'a>,
+        job: NewJob,
+        name: &'static str,
+        output: &'a Output<'a>,
+        timeout: Duration,
+    ) -> Result<AttachedJob<'a>, ApiError> {
         let wait_s = u32::try_from(limits::PLACEMENT_TIMEOUT.as_secs()).unwrap_or(u32::MAX);
         let job = NewJob { id: os::entropy::uuid(), attach: true, wait_s, ..job };
         let uuid = context.builder.controller.call(&controller_api::JOB_RUN, &[context.app.id.as_str()], &job)?.uuid;
         let job = JobGuard { context, uuid, name, status: None };
         let (id, host, stream, early) = connect(&job, output)?;
-        let watch = watch(context, &stream).map_err(failed("watch a job"))?;
+        let watch = watch(context, &stream, timeout).map_err(failed("watch a job"))?;
         let mut terminal = AttachedJob {
             job,
             id,
@@ -183,11 +195,11 @@ impl Read for AttachedJob<'_> {
 }
 
 /// Closes the connection on cancellation, on timeout, or when the returned sender is dropped. This unblocks its users.
-fn watch(context: &Context<'_>, stream: &UnixStream) -> io::Result<SyncSender<()>> {
+fn watch(context: &Context<'_>, stream: &UnixStream, timeout: Duration) -> io::Result<SyncSender<()>> {
     let stream = stream.try_clone()?;
     let cancel = context.cancel.clone();
     let (end, ended) = mpsc::sync_channel(0);
-    let deadline = clock::now().after(Duration::from_secs(context.builder.options.limits.seconds) + OVERTIME);
+    let deadline = clock::now().after(timeout);
     os::thread::spawn("job-watch", move || {
         while ended.recv_timeout(SLOW_POLL_INTERVAL) == Err(RecvTimeoutError::Timeout)
             && !cancel.is_cancelled()

@@ -300,7 +300,9 @@ impl<'a, 'b> Stages<'a, 'b> {
         let sends_files = matches!(&request.task, Task::Copy(copy) if !copy.is_mounted);
         let feed = |out: &mut dyn Write| if sends_files { files.write_tar(&work.files, out) } else { Ok(()) };
         let step = NewStep { layers: root.layers.clone(), settings: work.settings };
-        let mut done = runner.run(step, &request, &feed, self.bytes_left)?;
+        let mut done = runner
+            .run(step, &request, &feed, self.bytes_left)
+            .or_else(|error| self.inputs.deadline.check().and(Err(error)))?;
         self.bytes_left = self.bytes_left.saturating_sub(done.layer.file_bytes);
         // A copy that gives the same files as before keeps the cache of the steps after it, whatever else has changed in its source.
         let is_copy = matches!(request.task, Task::Copy(_));

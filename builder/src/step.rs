@@ -84,7 +84,9 @@ impl<'a> Runner<'a> {
             }),
             ..NewJob::default()
         };
-        let mut job = AttachedJob::start(self.context, new, "step", self.output)?;
+        // A command that runs as root can stop the program that enforces the timeout.
+        let timeout_of_job = std::time::Duration::from_secs(request.seconds + 3);
+        let mut job = AttachedJob::start_with_timeout(self.context, new, "step", self.output, timeout_of_job)?;
         let host = builder.host_client(&job.host).timeout(Some(LAYER_IDLE_TIMEOUT));
         let path = host_api::STEP_LAYER.fill(&[job.id.as_str()]) + &format!("?limit={bytes_max}");
         let input = job.input()?;
