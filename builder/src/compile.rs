@@ -99,6 +99,7 @@ impl<'a> Pipeline<'a> {
                     let slug = Product {
                         artifacts,
                         commands: built.process_types.into_keys().map(with_launcher).collect(),
+                        overrides_command: false,
                         image: None,
                         pins: built.pins,
                         default_env: built.default_env,

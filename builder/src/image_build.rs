@@ -7,7 +7,7 @@ use dockerfile::core::plan::{self, PROXY_ARGUMENTS, Plan};
 use image::{Platform, Reference};
 use types::app::{Artifact, ArtifactKind, Image, ImageOrigin, ImageScope, META_DOCKERFILE, Map};
 use types::manifest::{META_IMPORTED, Manifest};
-use types::stack::{BUILD_ARG_PREFIX, DOCKERFILE};
+use types::stack::{BUILD_ARG_PREFIX, DOCKERFILE, NO_PROCFILE};
 use types::units::format_size;
 use types::{ApiError, Code, Fault};
 
@@ -63,7 +63,7 @@ impl Pipeline<'_> {
         let heroku = archive.read(&format!("{directory}{}", heroku_yml::FILE))?;
         let heroku = heroku.map(|bytes| heroku_yml::parse(&bytes)).transpose()?.unwrap_or_default();
         heroku.warnings.iter().for_each(|warning| output.warn(warning));
-        let declared = self.declared_commands(&archive, &directory, &heroku)?;
+        let declared = self.declared_commands(&archive, env, &heroku)?;
         let settings = image_settings::read(env, &heroku, &|path| !matches!(archive.read(path), Ok(None)))?;
         let mut submodules = self.revision.submodules.clone();
         if !submodules.is_empty() {
@@ -101,16 +101,27 @@ impl Pipeline<'_> {
         let artifact = self.publish_image(root, config, &settings)?;
         let image = artifact.image.expect("an image's artifact has its configuration");
         let commands = image_settings::process_types(&image, &declared);
-        Ok(Product { artifacts: vec![artifact.id], commands, image: Some(image), ..Product::default() })
+        let overrides_command = heroku.commands.is_empty() && declared.contains_key("web") && !image.args().is_empty();
+        Ok(Product {
+            artifacts: vec![artifact.id],
+            commands,
+            overrides_command,
+            image: Some(image),
+            ..Product::default()
+        })
     }
 
     /// The commands of `heroku.yml` if it has any, otherwise those of the Procfile.
     fn declared_commands(
         &self,
         archive: &Archive,
-        directory: &str,
+        env: &Map,
         heroku: &HerokuYml,
     ) -> Result<BTreeMap<String, Option<String>>, ApiError> {
+        let directory = types::stack::app_dir(env).unwrap_or_default();
+        if env.get(NO_PROCFILE).is_some_and(|value| !value.is_empty() && types::units::switch(value) != Ok(false)) {
+            return Ok(heroku.commands.clone());
+        }
         let Some(text) = archive.text(&format!("{directory}Procfile"))? else { return Ok(heroku.commands.clone()) };
         if !heroku.commands.is_empty() {
             self.output.detail("The Procfile is not used: heroku.yml has the process types");
@@ -120,7 +131,9 @@ impl Pipeline<'_> {
             types::procfile::parse(&text).map_err(|error| ApiError::new(Code::Procfile, error.to_string()))?;
         let names = Vec::from_iter(commands.keys().map(String::as_str)).join(", ");
         if !names.is_empty() {
-            self.output.detail(&format!("The Procfile replaces the image's command for {names}"));
+            self.output.detail(&format!(
+                "The Procfile has the commands of {names}; to ignore it: slipway env set {NO_PROCFILE}=1"
+            ));
         }
         Ok(commands.into_iter().map(|(kind, line)| (kind, Some(line))).collect())
     }

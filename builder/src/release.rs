@@ -57,7 +57,7 @@ impl Pipeline<'_> {
             let current = self.context.release()?;
             let before = self.artifact_of(current.as_ref())?.map(|artifact| artifact.kind);
             let request = NewRelease {
-                id: if spec.web_port.is_some() { os::entropy::uuid() } else { build.id.clone() },
+                id: if build.version.is_some() { os::entropy::uuid() } else { build.id.clone() },
                 app_id: app.id.to_string(),
                 ..spec.next(app.service_prefix(), (current.as_ref(), before), build, self.revision.branch.as_deref())?
             };

@@ -10,16 +10,16 @@ use api::phases::{Phases, summary};
 use os::clock;
 use types::app::Release;
 use types::manifest::{self, Manifest};
-use types::stack::Distribution;
+use types::stack::{Distribution, NO_PROCFILE};
 use types::{ApiError, ArtifactId};
 
 use crate::cancel;
 use crate::compile::{JOB_ARGS, PendingCache};
 use crate::context::{Builder, Context};
 use crate::core::choice::Method;
-use crate::core::failure;
 use crate::core::release::{self, Product, ReleaseSpec};
 use crate::core::secrets::Secrets;
+use crate::core::{failure, rollout};
 use crate::error::failed;
 use crate::limits::{ERROR_CHARS_MAX, SUBJECT_CHARS_MAX};
 use crate::lock::BuildLock;
@@ -199,7 +199,21 @@ impl Pipeline<'_> {
         product.default_env.extend(defaults);
         let checks = manifest.as_ref().map(|manifest| &manifest.healthchecks);
         let spec = ReleaseSpec { product: &product, settings, checks, start_timeout_ms, web_port: None };
-        let release = self.release_and_save_cache(cache, &spec, build)?;
+        let release = match self.release_and_save_cache(cache, &spec, build) {
+            // A Procfile beside a Dockerfile is often written for a buildpack, whose programs the image lacks.
+            Err(error) if product.overrides_command && self.is_first() && rollout::has_web_exited(&error) => {
+                output.warn(&error.message);
+                output.warn(&format!(
+                    "the Procfile's web does not run in this image: setting {NO_PROCFILE}=1, to use the image's command"
+                ));
+                product.ignore_procfile();
+                self.release(
+                    &ReleaseSpec { product: &product, settings, checks, start_timeout_ms, web_port: None },
+                    build,
+                )?
+            }
+            release => release?,
+        };
         build.status = BuildStatus::Deployed;
         self.state.built = release::has_build_env(&release.env, env, &product.default_env).then(|| built(&release));
         self.state.pins.clone_from(&product.pins);

@@ -36,6 +36,8 @@ pub(crate) struct Product {
     pub(crate) artifacts: Vec<ArtifactId>,
     /// The command of each process type that the source declares. It is empty for an image's own.
     pub(crate) commands: BTreeMap<String, Vec<String>>,
+    /// Whether a Procfile replaces the command of the image for `web`.
+    pub(crate) overrides_command: bool,
     /// The configuration, if it is an image.
     pub(crate) image: Option<Image>,
     pub(crate) default_env: Map,
@@ -46,7 +48,13 @@ impl Product {
     /// The product that an existing release runs.
     pub(crate) fn of(release: &Release, image: Option<Image>, pins: &Map) -> Product {
         let commands = release.processes.iter().map(|(kind, spec)| (kind.to_string(), spec.args.clone())).collect();
-        Product { artifacts: release.artifacts.clone(), commands, image, default_env: Map::new(), pins: pins.clone() }
+        Product { artifacts: release.artifacts.clone(), commands, image, pins: pins.clone(), ..Product::default() }
+    }
+
+    /// Changes to the image's own command, and makes later builds do the same.
+    pub(crate) fn ignore_procfile(&mut self) {
+        self.commands = [("web".to_owned(), Vec::new())].into();
+        self.default_env.insert(types::stack::NO_PROCFILE.to_owned(), "1".to_owned());
     }
 
     fn kind(&self) -> ArtifactKind {

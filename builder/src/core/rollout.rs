@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::app::Release;
 use types::manifest::Check;
 use types::stack::START_COMMAND;
-use types::{ApiError, AppName, Code, ProcessType};
+use types::{ApiError, AppName, Code, Fault, ProcessType};
 
 use super::release::START_TIMEOUT;
 
@@ -30,6 +30,15 @@ pub(crate) fn check_warnings(checks: &BTreeMap<String, Vec<Check>>, release: &Re
 
 fn is_about_web(reason: &str) -> bool {
     reason.split("; it listens").next().is_some_and(|start| start.split_whitespace().any(|word| word == "web"))
+}
+
+/// Whether a deployment failed because the command of `web` does not exist or ended.
+pub(crate) fn has_web_exited(error: &ApiError) -> bool {
+    let reason = error.message.lines().next().unwrap_or_default();
+    let faults = [Fault::CommandNotFound, Fault::CommandNotExecutable, Fault::Crashed];
+    error.code == Code::DeployFailed
+        && is_about_web(reason)
+        && faults.iter().any(|fault| reason.contains(&format!("({fault})")))
 }
 
 /// The port to deploy with next, if the deployment failed because `web` listens on one other port.

@@ -67,6 +67,9 @@ pub const BUILD_CONTEXT: &str = "SLIPWAY_BUILD_CONTEXT";
 /// The config variable with the stage of the Dockerfile to build.
 pub const BUILD_TARGET: &str = "SLIPWAY_BUILD_TARGET";
 
+/// The config variable that makes a Dockerfile build ignore the Procfile.
+pub const NO_PROCFILE: &str = "SLIPWAY_NO_PROCFILE";
+
 /// The start of the config variables that are build arguments. The rest is the argument's name.
 pub const BUILD_ARG_PREFIX: &str = "SLIPWAY_BUILD_ARG_";
 
@@ -74,7 +77,7 @@ pub const BUILD_ARG_PREFIX: &str = "SLIPWAY_BUILD_ARG_";
 #[must_use]
 pub fn is_build_setting(name: &str) -> bool {
     let of_buildpacks = [BUILD_COMMAND, "SLIPWAY_PACKAGES", "SLIPWAY_LOCALES", "SLIPWAY_STACK"];
-    let of_dockerfiles = [DOCKERFILE, BUILD_CONTEXT, BUILD_TARGET];
+    let of_dockerfiles = [DOCKERFILE, BUILD_CONTEXT, BUILD_TARGET, NO_PROCFILE];
     [APP_DIR_SETTING, BUILDER, "SLIPWAY_START_TIMEOUT"]
         .iter()
         .chain(&of_buildpacks)

@@ -141,3 +141,17 @@ pub(crate) fn assert_layer_cache_is_shared(hosts: &Hosts) {
     assert_has(app.push(), true, &["Cache hit", " first"]);
     assert_eq!(build_hosts().len(), 2);
 }
+
+#[test]
+fn cluster_procfile_of_a_buildpack_yields_to_the_command_of_the_image() {
+    let cluster = shared();
+    import_base(&cluster, "yields-base:1");
+    let dockerfile = format!("FROM yields-base:1\nCOPY page /srv/index.html\n{WEB}");
+    for (name, line) in [("yields", "web: heroku-php-nginx"), ("yields-too", "web: gunicorn -b :$PORT app")] {
+        let app = App::from_files(&cluster, name, &[("Dockerfile", &dockerfile), ("page", "one"), ("Procfile", line)]);
+        assert_has(app.push(), true, &["setting SLIPWAY_NO_PROCFILE=1"]);
+        app.change(&[("page", "two")]);
+        assert!(!assert_has(app.push(), true, &[]).contains("Procfile"));
+        assert_eq!(page(&cluster, name), "two");
+    }
+}
