@@ -109,7 +109,11 @@ fn applying_any_settings_twice_changes_nothing() {
         let settings = Value::Object(chosen.map(|(name, value)| ((*name).to_owned(), value.clone())).collect());
         let start = if round % 4 == 0 { NewRelease::default() } else { new.clone() };
         let Ok(once) = deployed(start, None, settings.clone()) else { continue };
-        assert_eq!(deployed(once.clone(), Some(ArtifactKind::Image), settings.clone()).unwrap(), once, "{settings}");
+        match deployed(once.clone(), Some(ArtifactKind::Image), settings.clone()) {
+            Ok(twice) => assert_eq!(twice, once, "{settings}"),
+            // The main type was the only one, and the settings have added another.
+            Err(error) => assert!(error.message.contains("need a process type"), "{settings}: {error}"),
+        }
         new = once;
     }
 }
