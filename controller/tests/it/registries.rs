@@ -13,7 +13,7 @@ use types::{Code, Fault};
 
 use crate::images::{Gallery, new_image};
 use crate::permissions::{outside, token};
-use crate::world::{World, refusal};
+use crate::world::{LIMIT, World, map, refusal};
 
 const CA: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
 
@@ -135,9 +135,16 @@ fn name_of_one_app_means_nothing_in_another() {
 #[test]
 fn pull_job_cannot_be_entered() {
     let world = World::new();
-    world.blog(1);
-    let new = NewJob { args: PULL_JOB_ARGS.map(str::to_owned).into(), attach: true, ..NewJob::default() };
+    world.app("blog");
+    let root = serde_json::from_str(r#"{"type": "system", "layers": []}"#).unwrap();
+    let new = NewJob {
+        args: PULL_JOB_ARGS.map(str::to_owned).into(),
+        artifacts: vec![world.client.call(&endpoints::ARTIFACT_CREATE, &[], &root).unwrap().id.to_string()],
+        env: map(&[("BEHAVE", "never")]),
+        ..NewJob::default()
+    };
     let job = world.client.call(&endpoints::JOB_RUN, &["blog"], &new).unwrap();
+    testkit::wait_until("its host", LIMIT, || world.jobs("blog").pop()?.host_id);
     let exec = serde_json::from_str(r#"{"args": ["cat"]}"#).unwrap();
     let refused = refusal(world.client.upgrade(&endpoints::JOB_EXEC, &["blog", &job.uuid], &[], PROTOCOL, &exec));
     assert!(refused.code == Code::Forbidden && refused.message.contains("pull job"), "{refused}");
