@@ -90,7 +90,9 @@ impl Pipeline<'_> {
             secrets: &self.secrets,
         };
         let mut stages = Stages::new(inputs, &mut cache, &mut self.phases);
-        stages.resets_caches = starts_empty;
+        if starts_empty {
+            stages.caches_bytes_max = Some(0);
+        }
         let root = stages.build(&plan);
         // The steps before a failed one are kept too.
         self.state.steps = cache.into_entries(context.builder.options.limits.disk_bytes / 4);

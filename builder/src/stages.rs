@@ -60,8 +60,8 @@ pub(crate) struct Stages<'a, 'b> {
     /// Absent until a step has to run.
     runner: Option<Runner<'a>>,
     built: Vec<Root>,
-    /// Whether the next step with a cache mount empties all of them.
-    pub(crate) resets_caches: bool,
+    /// The size above which the cache mounts are emptied, until a step has had that checked.
+    pub(crate) caches_bytes_max: Option<u64>,
     /// The bytes of files that further layers may have.
     bytes_left: u64,
 }
@@ -83,7 +83,15 @@ impl<'a, 'b> Stages<'a, 'b> {
     pub(crate) fn new(inputs: Inputs<'a>, cache: &'b mut StepCache, phases: &'b mut Phases) -> Stages<'a, 'b> {
         let limits = inputs.context.builder.options.limits;
         let bytes_left = limits.disk_bytes;
-        Stages { inputs, cache, phases, runner: None, built: Vec::new(), resets_caches: false, bytes_left }
+        Stages {
+            inputs,
+            cache,
+            phases,
+            runner: None,
+            built: Vec::new(),
+            caches_bytes_max: Some(limits.disk_bytes / 4),
+            bytes_left,
+        }
     }
 
     /// Builds all stages, and returns the files of the last with its user.
@@ -286,8 +294,9 @@ impl<'a, 'b> Stages<'a, 'b> {
                 layers.push(self.store_files(&files.subtree(path)?.0)?);
             }
         }
-        let has_caches = work.settings.mounts.iter().any(|mount| matches!(mount.source, StepSource::Cache { .. }));
-        work.settings.resets_caches = has_caches && std::mem::take(&mut self.resets_caches);
+        if self.caches_bytes_max == Some(0) || work.settings.has_caches() {
+            work.settings.caches_bytes_max = self.caches_bytes_max.take();
+        }
         let secrets = self.add_own_mounts(&mut work);
         let runner = match &mut self.runner {
             Some(runner) => runner,
@@ -302,7 +311,7 @@ impl<'a, 'b> Stages<'a, 'b> {
         let step = NewStep { layers: root.layers.clone(), settings: work.settings };
         let mut done = runner
             .run(step, &request, &feed, self.bytes_left)
-            .or_else(|error| self.inputs.deadline.check().and(Err(error)))?;
+            .or_else(|error| self.inputs.deadline.check().and(Err(runner.explain(error))))?;
         self.bytes_left = self.bytes_left.saturating_sub(done.layer.file_bytes);
         // A copy that gives the same files as before keeps the cache of the steps after it, whatever else has changed in its source.
         let is_copy = matches!(request.task, Task::Copy(_));

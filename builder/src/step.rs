@@ -53,6 +53,24 @@ impl<'a> Runner<'a> {
         Ok(Runner { context, output, host_env, files, memory_bytes })
     }
 
+    /// Describes an exceeded disk limit in terms of the whole build, whose limit it is.
+    pub(crate) fn explain(&self, error: ApiError) -> ApiError {
+        let limit = types::units::format_binary_size(self.context.builder.options.limits.disk_bytes);
+        let cause = match error.fault() {
+            Fault::SlugTooLarge if error.message.ends_with(" files") => error.message,
+            Fault::SlugTooLarge => {
+                format!("the build's layers have more than its disk limit of {limit}, or this one more than 8 GiB")
+            }
+            _ if error.message.contains("out of disk: it has written") => {
+                format!("the step and its cache mounts have more than the build's disk limit of {limit}")
+            }
+            _ => return error,
+        };
+        Fault::LimitReached
+            .error(cause)
+            .hint("remove files in the step that writes them; docs/push.md has the limits and their settings")
+    }
+
     /// Runs a step whose layer may have `bytes_max` of files.
     pub(crate) fn run(
         &self,

@@ -288,9 +288,6 @@ pub(crate) const STEP_END_WAIT: Duration = Duration::from_secs(60);
 /// Time after which the changes of a build step are removed if its builder has not asked for them.
 pub(crate) const STEP_CHANGES_AGE: Duration = Duration::from_secs(10 * 60);
 
-/// Size above which an app's cache mounts are emptied before a step. They count towards the step's disk limit.
-pub(crate) const STEP_CACHES_BYTES_MAX: u64 = 4 << 30;
-
 /// Hard limit on the open files of an image's process, unless its process type sets a limit: systemd's and Docker's default.
 pub(crate) const IMAGE_OPEN_FILES_HARD: u64 = 524_288;
 

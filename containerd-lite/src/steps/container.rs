@@ -17,7 +17,7 @@ use types::{ApiError, Code, Digest};
 
 use super::changes;
 use crate::container_spec::RunResources;
-use crate::limits::{STEP_CACHES_BYTES_MAX, TENANT_MEMORY_BYTES, USER_RANGE};
+use crate::limits::{TENANT_MEMORY_BYTES, USER_RANGE};
 use crate::{disk, tree};
 
 /// The files that describe a job's network.
@@ -47,6 +47,12 @@ pub(crate) fn adapt<E: From<ApiError>>(
     let binary = MountKind::Bind { source: resources.binary.clone(), ownership: Ownership::Mapped };
     spec.mounts.push(Mount { target: BINARY.into(), kind: binary, flags: flags(true) });
     let memory_bytes = spec.cgroup.as_ref().and_then(|group| group.limits.memory_bytes).unwrap_or(TENANT_MEMORY_BYTES);
+    if let Some(((_, volume), limit)) = resources.volumes.first().zip(step.caches_bytes_max) {
+        let path = volume.join(CACHE_MOUNTS_DIR);
+        if limit == 0 || !tree::size(&path).is_ok_and(|bytes| bytes <= limit) {
+            disk::remove_tree(&path).map_err(failed("empty the cache mounts"))?;
+        }
+    }
     let mut caches = None;
     for mount in &step.mounts {
         let kind = match &mount.source {
@@ -58,7 +64,7 @@ pub(crate) fn adapt<E: From<ApiError>>(
             StepSource::Cache { name, uid, gid, mode } => {
                 let caches = match &mut caches {
                     Some(caches) => caches,
-                    none => none.insert(Caches::open(resources, step).map_err(failed("open the build cache"))?),
+                    none => none.insert(Caches::open(resources).map_err(failed("open the build cache"))?),
                 };
                 caches.mount(name, (*uid, *gid), *mode).map_err(failed("create a cache mount"))?
             }
@@ -83,17 +89,13 @@ struct Caches {
 }
 
 impl Caches {
-    fn open(resources: &RunResources, step: &BuildStep) -> io::Result<Caches> {
+    fn open(resources: &RunResources) -> io::Result<Caches> {
         let (_, volume) = resources.volumes.first().ok_or_else(|| io::Error::other("the job has no cache volume"))?;
-        let path = volume.join(CACHE_MOUNTS_DIR);
         // Nothing in a cache is synced, so a power failure can empty any of its files.
         let stamp = volume.with_file_name(".step-caches-boot");
         if boot::read_stamp(&stamp) != Stamp::Current {
             remove_all_caches(volume)?;
             boot::write_stamp(&stamp).map_err(|error| error.source)?;
-        }
-        if step.resets_caches || !tree::size(&path).is_ok_and(|bytes| bytes <= STEP_CACHES_BYTES_MAX) {
-            disk::remove_tree(&path)?;
         }
         let top = tree::open(volume).map_err(io::Error::other)?;
         Ok(Caches { volume: volume.clone(), dir: directory(&top, CACHE_MOUNTS_DIR, (0, 0), 0o755)? })

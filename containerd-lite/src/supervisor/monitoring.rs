@@ -15,6 +15,7 @@ impl Supervisor {
         let Some(pid) = entry.pid else { return };
         let spec = &entry.claim.spec;
         let cache = spec.volumes.iter().map(|mount| &mount.volume).find(|name| name.is_build_cache());
+        let cache = cache.filter(|_| spec.step.as_ref().is_none_or(types::step::BuildStep::has_caches));
         self.parts.monitors.watch(Watched {
             job: job.clone(),
             run: entry.job.run(),

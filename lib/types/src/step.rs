@@ -31,8 +31,8 @@ pub struct BuildStep {
     pub network: StepNetwork,
     /// Mounts whose contents do not become part of the layer.
     pub mounts: Vec<StepMount>,
-    /// Whether to empty all of the app's cache mounts on the host first.
-    pub resets_caches: bool,
+    /// The size in bytes above which all of the app's cache mounts on the host are emptied first. Default: they are left alone.
+    pub caches_bytes_max: Option<u64>,
 }
 
 /// The network of a build step.
@@ -92,6 +92,12 @@ pub enum StepSource {
 }
 
 impl BuildStep {
+    /// Whether it mounts a cache.
+    #[must_use]
+    pub fn has_caches(&self) -> bool {
+        self.mounts.iter().any(|mount| matches!(mount.source, StepSource::Cache { .. }))
+    }
+
     /// The layers that its mounts need.
     pub fn mounted_layers(&self) -> impl Iterator<Item = &Digest> {
         self.mounts.iter().flat_map(|mount| match &mount.source {
