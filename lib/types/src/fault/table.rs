@@ -284,12 +284,12 @@ faults! {
     "Images" {
         /// The image does not exist.
         ImageNotFound = "image_not_found", NotFound,
-            "The name or tag is mistyped, or the image is in another registry. A name without a registry refers to Docker Hub.",
+            "The name or tag is mistyped, or the image is in another registry. A name without a registry refers to Docker Hub, unless it looks local.",
             ["check the name and tag; `slipway image list` lists the images in the cluster"];
         /// The registry requires authentication.
         RegistryUnauthorized = "registry_unauthorized", Unauthorized,
             "The image is private or does not exist; many registries return the same error for both.",
-            ["check the name; for a private image, use `docker login`, `podman login`, or --username NAME --password-stdin"];
+            ["check the name; for a private image, use `slipway registry login`, `docker login`, or --username NAME --password-stdin"];
         /// The registry is unreachable.
         RegistryUnreachable = "registry_unreachable", RegistryFailed,
             "Its name is mistyped, it is down, or it can only be reached through a proxy.",
@@ -301,7 +301,7 @@ faults! {
         /// The registry returned an unexpected response.
         RegistryFailed = "registry_failed", RegistryFailed,
             "The server had an internal error, is rate-limiting pulls, or is not a registry.",
-            ["wait, then try again; docs/images.md lists the requirements for a registry"];
+            ["wait, then try again; docs/registries.md describes rate limits and mirrors"];
         /// The image is corrupt, built for another platform, or has forbidden content.
         ImageInvalid = "image_invalid", ImageInvalid,
             "Layers are validated before they are used. The message names the layer and the problem.",
