@@ -77,9 +77,9 @@ fn description_is_valid_and_kept_to() {
     ]);
     command.args(["--checks", "not_a_server_error,response_schema_conformance"]);
     command.args(["--seed", "6", "--max-examples", "5", "--phases", "examples,fuzzing", "--request-timeout", "30"]);
-    // Git speaks another language, streams have no end, a backup needs a blob store, and the exerciser finds out its own token.
+    // Git speaks another language, builds and pulls need the receiver, streams have no end, a backup needs a blob store, and the exerciser finds out its own token.
     command.arg("--no-color");
-    for name in ["backup", "git", "build_create", "build_upload", "events", "log", "token_delete"] {
+    for name in ["backup", "git", "build_create", "build_upload", "image_pull", "events", "log", "token_delete"] {
         command.args(["--exclude-operation-id", name]);
     }
     content(&mut command);
