@@ -12,6 +12,7 @@ mod compose;
 mod datastores;
 mod deployments;
 mod disk_full;
+mod dockerfile_corpus;
 mod dockerfiles;
 mod elsewhere;
 mod engines;

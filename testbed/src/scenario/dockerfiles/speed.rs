@@ -112,6 +112,13 @@ fn measure(cluster: &Cluster, buildah: &Buildah<'_>, app: &str, dockerfile: &str
     let peer = |flags: &[&str]| {
         let output = shell::run(&mut buildah.build_with(flags, &source, &Case::new(app), app));
         assert_eq!(output.code, 0, "{output}");
+        // A peer that misses its cache would make the ratio look better than it is.
+        let steps_before = dockerfile
+            .lines()
+            .take_while(|line| !line.ends_with(" . ."))
+            .filter(|line| line.starts_with(['C', 'R', 'U', 'W']));
+        let hits = if flags.contains(&"--no-cache") { 0 } else { steps_before.count() };
+        assert_eq!(output.stdout.matches("Using cache").count(), hits, "{output}");
         output.took
     };
     // Each builder goes first in every other round.
