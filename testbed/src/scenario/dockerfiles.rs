@@ -101,7 +101,13 @@ fn check(rig: &mut Rig<'_>, buildah: &Buildah<'_>, case: &Case) -> Result<&'stat
         fs::write(source.join(&case.dockerfile), peer).unwrap();
     }
     let name = case.image.as_deref().unwrap_or("case:1");
-    let built = shell::run(&mut buildah.build(&source, case, name));
+    let build = || shell::run(&mut buildah.build(&source, case, name));
+    let mut built = build();
+    if built.code != 0 {
+        // buildah 1.28 occasionally fails to commit an image, and it is not the program under test.
+        say(&format!("buildah failed, and runs once more: {}", built.stderr));
+        built = build();
+    }
     if built.code != 0 {
         return Err(format!("buildah failed: {built}"));
     }
