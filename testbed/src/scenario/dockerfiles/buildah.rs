@@ -49,6 +49,12 @@ impl<'a> Buildah<'a> {
         self.run(&["tag", id.trim(), name]);
     }
 
+    /// Commit an image again, which gives it a history. buildah finds no cached step on a base image without one.
+    pub(super) fn add_history(&self, name: &str) {
+        let container = self.run(&["from", "--pull-never", name]);
+        self.run(&["commit", "--quiet", "--squash", "--rm", "--format", "docker", container.trim(), name]);
+    }
+
     /// The command that builds `source` as `name`.
     pub(super) fn build(&self, source: &Path, case: &Case, name: &str) -> Command {
         self.build_with(&[], source, case, name)

@@ -79,6 +79,9 @@ pub fn run(cluster: &Cluster, buildah: &Path, python: Option<&Path>, rounds: usi
     let mut table = String::new();
     for (name, dockerfile, image, layout) in workloads {
         buildah.import(layout, image);
+        if image == BASE {
+            buildah.add_history(image);
+        }
         let _ = cluster.slipway(&["image", "import", layout.to_str().unwrap(), "--name", image]).ok();
         let round = |number| measure(cluster, &buildah, &format!("{name}{number}"), dockerfile, number);
         table += &summary(name, &Vec::from_iter((0..=rounds).map(round))[1..]);
