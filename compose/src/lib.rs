@@ -28,7 +28,7 @@ mod merge;
 mod model;
 mod node;
 mod reader;
-pub mod shell_words;
+pub mod shell_split;
 mod source;
 mod units;
 

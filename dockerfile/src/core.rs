@@ -2,12 +2,12 @@
 
 mod flags;
 mod instruction;
+mod lexer;
 mod lines;
 pub mod mode;
 pub mod pattern;
 pub mod plan;
 pub mod select;
-mod words;
 
 #[cfg(test)]
 mod tests;

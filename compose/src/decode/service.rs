@@ -6,7 +6,7 @@ use super::{Decoder, last_of_each};
 use crate::node::{Field, Value};
 use crate::reader::is_remote;
 use crate::{
-    Attachment, Build, Condition, Dependency, Error, Healthcheck, Link, Restart, Service, Ulimit, shell_words,
+    Attachment, Build, Condition, Dependency, Error, Healthcheck, Link, Restart, Service, Ulimit, shell_split,
 };
 
 /// The kernel's default of `cpu_period`.
@@ -85,7 +85,7 @@ impl Decoder<'_, '_> {
             return Ok(texts(field));
         }
         let hint = "To use a shell, write the command as a list: [sh, -c, 'COMMAND'].";
-        let split = shell_words::split(field.text()).map_err(|message| field.finding(message).with_hint(hint))?;
+        let split = shell_split::split(field.text()).map_err(|message| field.finding(message).with_hint(hint))?;
         if let Some(operator) = split.operator {
             let message = format!("no shell runs the command, so the text from the first `{operator}` on is dropped");
             self.reader.notes.push(field.finding(message).with_hint(hint));

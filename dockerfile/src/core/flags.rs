@@ -1,6 +1,6 @@
 //! The flags of an instruction, such as `--from=build`.
 
-use super::words;
+use super::lexer;
 
 /// Flags in their order, by name. Quotes are removed, and variables are not expanded yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,7 +14,7 @@ impl Flags {
     pub(super) fn parse<'a>(mut text: &'a str, keyword: &str, known: &[&str]) -> Result<(Flags, &'a str), String> {
         let mut flags = Flags::default();
         while text.starts_with("--") {
-            let (word, rest) = text.split_at(words::length(text, '\\'));
+            let (word, rest) = text.split_at(lexer::length(text, '\\'));
             text = rest.trim_start();
             if word == "--" {
                 break;

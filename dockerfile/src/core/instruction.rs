@@ -1,8 +1,8 @@
 //! The syntax of each instruction. Variables are not expanded yet.
 
 use super::flags::Flags;
+use super::lexer;
 use super::lines::{Heredoc, Line};
-use super::words;
 use crate::limits::SOURCES_MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ fn flags_of(keyword: &str) -> &'static [&'static str] {
 }
 
 pub(super) fn parse(line: &Line, escape: char) -> Result<Instruction, String> {
-    let (word, rest) = words::first(&line.text);
+    let (word, rest) = lexer::first(&line.text);
     let keyword = word.to_ascii_uppercase();
     let keyword = keyword.as_str();
     if !KEYWORDS.split(' ').any(|known| known == keyword) {
@@ -84,8 +84,8 @@ pub(super) fn parse(line: &Line, escape: char) -> Result<Instruction, String> {
     if rest.is_empty() && !matches!(keyword, "CMD" | "ENTRYPOINT") {
         return Err(format!("{keyword} needs an argument"));
     }
-    let list = || Ok::<_, String>(json(rest)?.unwrap_or_else(|| owned(words::split(rest, escape))));
-    let single = || match words::split(rest, escape).as_slice() {
+    let list = || Ok::<_, String>(json(rest)?.unwrap_or_else(|| owned(lexer::split(rest, escape))));
+    let single = || match lexer::split(rest, escape).as_slice() {
         [word] => Ok((*word).to_owned()),
         _ => Err(format!("{keyword} takes exactly one argument")),
     };
@@ -93,7 +93,7 @@ pub(super) fn parse(line: &Line, escape: char) -> Result<Instruction, String> {
         "FROM" => from(flags, rest)?,
         "RUN" => Instruction::Run { flags, command: run(rest, &line.heredocs)? },
         "COPY" | "ADD" => Instruction::Copy(copy(keyword, flags, rest, &line.heredocs)?),
-        "ARG" => Instruction::Arg(words::split(rest, escape).into_iter().map(argument).collect::<Result<_, _>>()?),
+        "ARG" => Instruction::Arg(lexer::split(rest, escape).into_iter().map(argument).collect::<Result<_, _>>()?),
         "ENV" => Instruction::Env(pairs(keyword, rest, escape)?),
         "LABEL" => Instruction::Label(pairs(keyword, rest, escape)?),
         "CMD" => Instruction::Cmd(command(rest)?),
@@ -136,7 +136,7 @@ fn run(text: &str, heredocs: &[Heredoc]) -> Result<Command, String> {
         [] => Some(command(text)?)
             .filter(|command| *command != Command::Exec(Vec::new()))
             .ok_or_else(|| "RUN needs a command".to_owned()),
-        [only] if words::split_with_heredocs(text).len() == 1 => {
+        [only] if lexer::split_with_heredocs(text).len() == 1 => {
             let content = only.content();
             Ok(if content.starts_with("#!") { Command::Script(content) } else { Command::Shell(content) })
         }
@@ -164,7 +164,7 @@ fn from(flags: Flags, text: &str) -> Result<Instruction, String> {
 }
 
 fn copy(keyword: &str, flags: Flags, text: &str, heredocs: &[Heredoc]) -> Result<Copy, String> {
-    let mut sources = json(text)?.unwrap_or_else(|| owned(words::split_with_heredocs(text)));
+    let mut sources = json(text)?.unwrap_or_else(|| owned(lexer::split_with_heredocs(text)));
     let destination = sources.pop().filter(|_| !sources.is_empty());
     let destination = destination.ok_or_else(|| format!("{keyword} needs a source and a destination"))?;
     if !heredocs.is_empty() {
@@ -189,7 +189,7 @@ fn argument(word: &str) -> Result<(String, Option<String>), String> {
 
 /// `NAME=VALUE ...`, or the older form `NAME VALUE`.
 fn pairs(keyword: &str, text: &str, escape: char) -> Result<Vec<(String, String)>, String> {
-    let (name, value) = text.split_at(words::length(text, escape));
+    let (name, value) = text.split_at(lexer::length(text, escape));
     if !name.contains('=') && !value.is_empty() {
         return Ok(vec![(name.to_owned(), value.trim_start().to_owned())]);
     }
@@ -197,11 +197,11 @@ fn pairs(keyword: &str, text: &str, escape: char) -> Result<Vec<(String, String)
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err(format!("{keyword} takes NAME=VALUE, not {word:?}; put a value with spaces in quotes")),
     };
-    words::split(text, escape).into_iter().map(pair).collect()
+    lexer::split(text, escape).into_iter().map(pair).collect()
 }
 
 fn healthcheck(text: &str) -> Result<Option<Command>, String> {
-    let (word, rest) = words::first(text);
+    let (word, rest) = lexer::first(text);
     match (word.to_ascii_uppercase().as_str(), command(rest)?) {
         ("NONE", _) if rest.is_empty() => Ok(None),
         ("CMD", command) if command != Command::Exec(Vec::new()) => Ok(Some(command)),
@@ -210,7 +210,7 @@ fn healthcheck(text: &str) -> Result<Option<Command>, String> {
 }
 
 fn trigger(line: &Line, escape: char) -> Result<Instruction, String> {
-    let keyword = words::first(&line.text).0.to_ascii_uppercase();
+    let keyword = lexer::first(&line.text).0.to_ascii_uppercase();
     if matches!(keyword.as_str(), "ONBUILD" | "FROM" | "MAINTAINER") {
         return Err(format!("{keyword} is not allowed after ONBUILD"));
     }

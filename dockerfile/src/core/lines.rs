@@ -2,7 +2,7 @@
 
 use types::text::LineError;
 
-use super::words;
+use super::lexer;
 use crate::limits::INSTRUCTIONS_MAX;
 
 /// A Dockerfile without its comments.
@@ -101,9 +101,9 @@ fn read_heredoc<'a>(heredoc: &mut Heredoc, lines: &mut impl Iterator<Item = (usi
 
 /// The here-documents that a logical line starts.
 fn heredocs(text: &str) -> Vec<Heredoc> {
-    let (mut keyword, mut rest) = words::first(text);
+    let (mut keyword, mut rest) = lexer::first(text);
     if keyword.eq_ignore_ascii_case("ONBUILD") {
-        (keyword, rest) = words::first(rest);
+        (keyword, rest) = lexer::first(rest);
     }
     let takes_some = ["RUN", "COPY", "ADD"].iter().any(|known| known.eq_ignore_ascii_case(keyword));
     if !takes_some || !rest.contains("<<") {
@@ -116,7 +116,7 @@ fn heredocs(text: &str) -> Vec<Heredoc> {
         depth = (depth + word.matches("$((").count()).saturating_sub(word.matches("))").count());
         Heredoc::of(word).filter(|_| !is_arithmetic)
     };
-    words::split_with_heredocs(rest).into_iter().filter_map(starts).collect()
+    lexer::split_with_heredocs(rest).into_iter().filter_map(starts).collect()
 }
 
 /// Checks the parser directives at the top, and returns the escape character.

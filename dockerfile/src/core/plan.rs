@@ -10,8 +10,8 @@ use types::{ApiError, Fault};
 
 use super::flags::Flags;
 use super::instruction::{self, Instruction};
+use super::lexer::Expander;
 use super::lines::{self, Line};
-use super::words::Expander;
 use crate::limits::{IMAGES_MAX, INSTRUCTIONS_MAX, PLAN_BYTES_MAX, STAGES_MAX};
 use crate::request::{Copy, Directory, Run};
 

@@ -1,7 +1,7 @@
 //! The network of Compose projects: the names, virtual addresses and open ports of their services.
 
+use core::net::{Ipv4Addr, SocketAddrV4};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
 
 use discovery::core::dns::Alias;
 use discovery::core::registry::{Entry, Registry};

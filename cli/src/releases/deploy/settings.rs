@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use api::next_release::{ProcessSettings, Settings};
 use clap::Args;
-use compose::shell_words::{self, Words};
+use compose::shell_split::{self, Split};
 use types::app::{Map, Port};
 use types::job::CheckKind;
 use types::process::{Overrides, normal_path};
@@ -200,7 +200,7 @@ fn parse_volume(text: &str) -> Result<(String, Option<String>), String> {
 
 fn parse_process(text: &str) -> Result<(ProcessType, Vec<String>), String> {
     let (kind, line) = text.split_once('=').ok_or("use TYPE=ARGS, such as 'worker=bin/jobs --verbose'")?;
-    let Words { words, operator } = shell_words::split(line)?;
+    let Split { words, operator } = shell_split::split(line)?;
     if words.is_empty() {
         return Err(format!("the arguments are missing; --type {kind} runs the image's own command"));
     }

@@ -5,7 +5,7 @@
 
 /// The words of a command.
 #[derive(Debug, Default)]
-pub struct Words {
+pub struct Split {
     /// The words, without their quotes.
     pub words: Vec<String>,
     /// The unquoted operator at which the rest of the text was dropped.
@@ -16,8 +16,8 @@ pub struct Words {
 ///
 /// # Errors
 /// If a quotation is not closed, or a character needs quotes.
-pub fn split(text: &str) -> Result<Words, &'static str> {
-    let mut result = Words::default();
+pub fn split(text: &str) -> Result<Split, &'static str> {
+    let mut result = Split::default();
     let mut word: Option<String> = None;
     // The character that ends the open quotation or substitution.
     let mut closer = None;
