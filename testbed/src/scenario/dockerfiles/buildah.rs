@@ -49,10 +49,12 @@ impl<'a> Buildah<'a> {
         self.run(&["tag", id.trim(), name]);
     }
 
-    /// Commit an image again, which gives it a history. buildah finds no cached step on a base image without one.
+    /// Build a busybox image again, which gives it a history. buildah finds no cached step on a base image without one.
     pub(super) fn add_history(&self, name: &str) {
-        let container = self.run(&["from", "--pull-never", name]);
-        self.run(&["commit", "--quiet", "--squash", "--rm", "--format", "docker", container.trim(), name]);
+        let source = self.dir.join("history");
+        fs::create_dir_all(&source).unwrap();
+        fs::write(source.join("Dockerfile"), format!("FROM scratch\nCOPY --from={name} / /\nENV PATH=/bin\n")).unwrap();
+        let _ = shell::run(&mut self.build(&source, &Case::new(name), name)).ok();
     }
 
     /// The command that builds `source` as `name`.
