@@ -320,6 +320,8 @@ fn several_members_grow_out_of_a_snapshot() {
     for key in 0..500 {
         old.client(0).put(&format!("k/{key}"), &[7; 300], None).unwrap();
     }
+    // A follower's snapshot has only what it has applied, which a read brings up to date.
+    assert_eq!(old.client(1).list("k/").unwrap().records.len(), 500);
     let client = Client::socket(&old.socket(1));
     let bytes: Vec<u8> = maintenance::snapshot(&client).unwrap().flat_map(Result::unwrap).collect();
     // A client that sends `Connection: close` waits for the end of the connection.
