@@ -15,8 +15,8 @@ pub(crate) const IMAGES_MAX: usize = 32;
 /// Length of an expanded word: the kernel's limit for a variable. A few lines can otherwise double a value without end.
 pub(crate) const WORD_BYTES_MAX: usize = 128 << 10;
 
-/// Size of all variables, arguments and labels of a stage.
-pub(crate) const VARIABLES_BYTES_MAX: usize = 256 << 10;
+/// Memory of the configuration and the arguments of a stage.
+pub(crate) const VARIABLES_BYTES_MAX: usize = 512 << 10;
 
 /// Size of a whole plan, in which each `RUN` has its own copy of the variables.
 pub(crate) const PLAN_BYTES_MAX: usize = 16 << 20;

@@ -174,8 +174,8 @@ struct Planner<'a> {
     globals: Map,
     /// The index in the plan of each stage that has been reached; `None` while it is being planned.
     reached: BTreeMap<usize, Option<usize>>,
-    /// The arguments at the end of each planned stage.
-    arguments: Vec<Map>,
+    /// The variables at the end of each planned stage.
+    variables: Vec<Map>,
     found: BTreeMap<String, Image>,
     plan: Plan,
     expanded: &'a Cell<usize>,
@@ -203,7 +203,7 @@ pub fn plan(text: &str, options: &Options, images: Images<'_>) -> Result<Plan, A
         sources: Vec::new(),
         globals: platform_arguments(options),
         reached: BTreeMap::new(),
-        arguments: Vec::new(),
+        variables: Vec::new(),
         found: BTreeMap::new(),
         plan: Plan { stages: Vec::new(), declared: BTreeSet::new(), unset: BTreeSet::new() },
         expanded: &Cell::new(0),
@@ -254,7 +254,7 @@ impl Planner<'_> {
                 let mut state = State::with_arguments(std::mem::take(&mut self.globals));
                 self.declare(&mut state, &arguments)?;
                 state.check_size()?;
-                self.globals = state.arguments;
+                self.globals = state.variables;
             }
             (_, None) => return Err("only ARG may come before the first FROM".to_owned()),
         }
@@ -305,7 +305,7 @@ impl Planner<'_> {
         }
         let name = source.name.unwrap_or_else(|| index.to_string());
         self.plan.stages.push(Stage { name, base, steps, config: state.config });
-        self.arguments.push(state.arguments);
+        self.variables.push(state.variables);
         self.reached.insert(index, Some(self.plan.stages.len() - 1));
         Ok(self.plan.stages.len() - 1)
     }
@@ -338,7 +338,7 @@ impl Planner<'_> {
             None => self.image(&name)?,
         };
         let state = match &origin {
-            Origin::Stage(at) => State::new(self.plan.stages[*at].config.clone(), self.arguments[*at].clone()),
+            Origin::Stage(at) => State::new(self.plan.stages[*at].config.clone(), self.variables[*at].clone()),
             Origin::Image(name) => State::of_image(self.found[name].clone()),
             Origin::Scratch | Origin::Context => State::of_image(stage::empty_image()),
         };

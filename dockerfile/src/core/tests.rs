@@ -60,7 +60,7 @@ fn words_expand_as_in_docker() {
 
 #[test]
 fn arguments_have_the_scope_of_their_stage() {
-    let text = "ARG G=global\nARG TAG\nFROM base:${TAG:-1} AS a\nRUN 1\nARG G\nARG D=default X\nENV E=env\nARG E=arg\nRUN 2\n\
+    let text = "ARG G=global\nARG TAG\nFROM base:${TAG:-1} AS a\nRUN 1\nARG G\nARG D=default X\nARG E=arg\nENV E=env\nRUN 2\n\
                 FROM a AS child\nRUN 3\nFROM base\nCOPY --from=child / /\nARG TARGETARCH\nRUN 4";
     let plan = plan_with(text, &[("D", "given"), ("UNUSED", "1")]).unwrap();
     let seen = runs(&plan).into_iter().map(|run| {
@@ -70,6 +70,14 @@ fn arguments_have_the_scope_of_their_stage() {
     assert_eq!(Vec::from_iter(seen), ["", "D=given E=env G=global", "D=given E=env G=global", "TARGETARCH=amd64"]);
     assert_eq!(plan.stages[0].base, Origin::Image("base:1".into()));
     assert!(plan.unset.contains("X") && !plan.declared.contains("UNUSED"));
+}
+
+#[test]
+fn argument_hides_an_earlier_variable_only_during_the_build() {
+    let mut plan = plan_with("FROM base\nENV V=old\nARG V=new\nLABEL l=$V\nRUN a", &[]).unwrap();
+    assert_eq!(runs(&plan)[0].env["V"], "new");
+    let config = plan.stages.pop().unwrap().config;
+    assert_eq!([&config.env["V"], &config.labels["l"]], ["old", "new"]);
 }
 
 #[test]
@@ -130,6 +138,7 @@ fn refusals_name_their_line() {
         ("FROM base\nENV A=\"${B:?give it}\"", "2: B is not set: give it"),
         ("FROM base\nENV A=\"b", "2: a double quote"),
         ("FROM base\nEXPOSE http", "2: \"http\" is not a port"),
+        (&format!("FROM base\nCMD [{}\"a\"]", "\"a\",".repeat(20_000)), "2: the configuration"),
         (&format!("FROM base\nENV A=ab\n{doubling}"), "19: the variables expand"),
     ] {
         let error = plan_with(text, &[]).unwrap_err();

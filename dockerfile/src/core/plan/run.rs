@@ -61,7 +61,7 @@ impl Planner<'_> {
         let mut run = Run {
             args: state.args(command),
             script: if let Command::Script(text) = command { Some(text.clone()) } else { None },
-            env: state.arguments.clone().into_iter().chain(state.config.env.clone()).collect(),
+            env: state.variables.clone(),
             directory: state.absolute(""),
             user: state.config.user.clone(),
             secrets: Vec::new(),

@@ -13,8 +13,8 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 
 pub(super) struct State {
     pub(super) config: Image,
-    /// The build arguments that are declared and have a value.
-    pub(super) arguments: Map,
+    /// The variables that instructions see: those of `ENV` and of `ARG`, whichever came last.
+    pub(super) variables: Map,
     /// Whether this stage has a `CMD`. An `ENTRYPOINT` removes an inherited one.
     has_own_command: bool,
 }
@@ -25,8 +25,8 @@ pub(super) fn empty_image() -> Image {
 }
 
 impl State {
-    pub(super) fn new(config: Image, arguments: Map) -> State {
-        State { config, arguments, has_own_command: false }
+    pub(super) fn new(config: Image, variables: Map) -> State {
+        State { config, variables, has_own_command: false }
     }
 
     pub(super) fn with_arguments(arguments: Map) -> State {
@@ -45,12 +45,12 @@ impl State {
             config.user = format!("{}:{}", config.uid, config.gid);
         }
         config.env.entry("PATH".to_owned()).or_insert_with(|| DEFAULT_PATH.to_owned());
-        State::new(config, Map::new())
+        let variables = config.env.clone();
+        State::new(config, variables)
     }
 
-    /// A variable's value. `ENV` overrides `ARG`.
     pub(super) fn variable(&self, name: &str) -> Option<&String> {
-        self.config.env.get(name).or(self.arguments.get(name))
+        self.variables.get(name)
     }
 
     /// The absolute form of a path that may be relative to the working directory.
@@ -72,13 +72,18 @@ impl State {
 
     pub(super) fn check_size(&self) -> Result<(), String> {
         let config = &self.config;
-        let maps = [&config.env, &config.labels, &self.arguments].into_iter().flatten();
-        let texts = maps.flat_map(|(name, value)| [name, value]).chain(&config.volumes).chain([&config.working_dir]);
-        match texts.map(|text| text.len() + 8).sum::<usize>() <= VARIABLES_BYTES_MAX {
+        let maps = [&config.env, &config.labels, &self.variables].into_iter().flatten();
+        let lists = [&config.volumes, &config.command, &config.entrypoint, &config.shell, &config.on_build].into_iter();
+        let lists = lists.chain(config.healthcheck.iter().map(|check| &check.test)).flatten();
+        let texts =
+            maps.flat_map(|(name, value)| [name, value]).chain(lists).chain([&config.working_dir, &config.user]);
+        // Each stage has its own copy of every string.
+        match texts.map(|text| text.len() + 56).sum::<usize>() <= VARIABLES_BYTES_MAX {
             true => Ok(()),
-            false => {
-                Err(format!("the variables, arguments and labels have more than {} KiB", VARIABLES_BYTES_MAX >> 10))
-            }
+            false => Err(format!(
+                "the configuration and the arguments of the stage have more than {} KiB",
+                VARIABLES_BYTES_MAX >> 10
+            )),
         }
     }
 }
@@ -99,6 +104,7 @@ impl Planner<'_> {
                 if let Some(name) = pairs.keys().find(|name| name.is_empty() || name.contains('=')) {
                     return Err(format!("{name:?} is not the name of a variable").into());
                 }
+                state.variables.extend(pairs.clone());
                 state.config.env.extend(pairs);
             }
             Instruction::Label(pairs) => {
@@ -155,11 +161,11 @@ impl Planner<'_> {
             let value = match (self.options.arguments.get(&name), default) {
                 (Some(given), _) => Some(given.clone()),
                 (None, Some(default)) => Some(self.expand(state, default)?),
-                (None, None) => self.globals.get(&name).or(state.arguments.get(&name)).cloned(),
+                (None, None) => self.globals.get(&name).or(state.variables.get(&name)).cloned(),
             };
             self.plan.declared.insert(name.clone());
             match value {
-                Some(value) => drop(state.arguments.insert(name, value)),
+                Some(value) => drop(state.variables.insert(name, value)),
                 None => drop(self.plan.unset.insert(name)),
             }
         }
