@@ -525,14 +525,25 @@ impl Running {
     }
 
     /// Send a signal to the program. Succeeds if it has already exited. A program that is PID 1 and has no handler for a request
-    /// to end, such as SIGTERM, ends as any other process would.
+    /// to end, such as SIGTERM, ends as any other process would, unless processes below it have one: they get the signal instead.
     ///
     /// # Errors
     /// If the signal number is invalid.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
         if self.init == Init::None && self.ended.is_none() && dropped_signal::is_dropped(self.pid(), signal) {
-            self.ended_by.store(signal, Ordering::Relaxed);
-            return self.kill();
+            let pids = || self.cgroup().map(Cgroup::pids).unwrap_or_default();
+            let receivers = dropped_signal::receivers(&pids(), self.pid(), signal);
+            if receivers.is_empty() {
+                self.ended_by.store(signal, Ordering::Relaxed);
+                return self.kill();
+            }
+            for pid in receivers {
+                // The number may have been reused by another process before the descriptor was opened.
+                if let Some(pidfd) = sys::pidfd_open(pid).ok().filter(|_| pids().contains(&pid)) {
+                    signal_pidfd(pidfd.as_fd(), signal)?;
+                }
+            }
+            return Ok(());
         }
         // Signal 9 and 19 cannot be forwarded, because nobody can receive them; 9 means the whole container.
         signal_pidfd(self.pidfd(), signal)

@@ -3,6 +3,7 @@
 //! PID 1 has no default actions (pid_namespaces(7)). A program that relies on SIGTERM's default would therefore ignore every request
 //! to stop until it is killed.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 /// The signals that request an end, and whose default action ends any other process.
@@ -15,6 +16,25 @@ const SIGNAL_WAITS: [libc::c_long; 3] = [libc::SYS_rt_sigtimedwait, 177, 421];
 pub(crate) fn is_dropped(pid: i32, signal: i32) -> bool {
     let read = |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
     REQUESTS.contains(&signal) && has_default_action(&read("status"), &read("syscall"), &read("status"), signal)
+}
+
+/// The outermost of the processes `pids`, other than `first`, that have a handler for the signal or wait for it. A shell that is
+/// PID 1 does not pass a signal on to them.
+pub(crate) fn receivers(pids: &[i32], first: i32, signal: i32) -> Vec<i32> {
+    let status = |pid: &i32| Some((*pid, fs::read_to_string(format!("/proc/{pid}/status")).ok()?));
+    outermost_receivers(&Vec::from_iter(pids.iter().filter(|pid| **pid != first).filter_map(status)), signal)
+}
+
+fn outermost_receivers(statuses: &[(i32, String)], signal: i32) -> Vec<i32> {
+    let field =
+        |status: &str, name: &str| Some(status.lines().find_map(|line| line.strip_prefix(name))?.trim().to_owned());
+    let has_bit = |mask: String| u64::from_str_radix(&mask, 16).is_ok_and(|mask| mask & (1 << (signal - 1)) != 0);
+    let receives = |status: &str| ["SigBlk:", "SigCgt:"].iter().any(|name| field(status, name).is_some_and(has_bit));
+    let all = statuses.iter().filter(|(_, status)| receives(status));
+    let parents: BTreeMap<i32, Option<i32>> =
+        all.map(|(pid, status)| (*pid, field(status, "PPid:").and_then(|parent| parent.parse().ok()))).collect();
+    let is_outermost = |parent: &Option<i32>| parent.is_none_or(|parent| !parents.contains_key(&parent));
+    parents.iter().filter(|(_, parent)| is_outermost(parent)).map(|(pid, _)| *pid).collect()
 }
 
 /// `before` and `after` are the process's status around the reading of its system call.
@@ -42,6 +62,14 @@ mod tests {
         format!(
             "SigBlk:\t{blocked:016x}\nSigIgn:\t{ignored:016x}\nSigCgt:\t{caught:016x}\nvoluntary_ctxt_switches:\t{switches}\nnonvoluntary_ctxt_switches:\t0\n"
         )
+    }
+
+    #[test]
+    fn signal_goes_to_a_server_below_a_shell_and_not_to_its_workers() {
+        let process = |pid: i32, parent: i32, caught| (pid, format!("PPid:\t{parent}\n{}", status([0, 0, caught], 0)));
+        let all = [process(2, 1, 0), process(3, 2, 1 << 14), process(4, 3, 1 << 14)];
+        assert_eq!(outermost_receivers(&all, libc::SIGTERM), [3]);
+        assert!(outermost_receivers(&all, libc::SIGINT).is_empty());
     }
 
     #[test]
