@@ -16,8 +16,9 @@ use crate::error::{disk_full, failed};
 use crate::limits::{INDEX_BYTES_MAX, SOURCE_TAR_BYTES_MAX};
 use crate::spool;
 
-/// An estimate of the memory that an entry needs besides its names.
-const ENTRY_BYTES: usize = 128;
+/// Estimates of the memory that an entry and a directory's map need besides their names.
+const ENTRY_BYTES: usize = 160;
+const DIRECTORY_BYTES: usize = 1_024;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
@@ -92,6 +93,9 @@ impl Archive {
             }
             if let Some((parent, name)) = rename(&path).and_then(|path| path.parent().zip(path.file_name())) {
                 let entry = Entry { node, mode, size: entry.size(), offset: start + entry.raw_file_position() };
+                if !self.directories.contains_key(parent) {
+                    self.index_bytes += DIRECTORY_BYTES;
+                }
                 self.directories.entry(parent.to_owned()).or_default().insert(name.to_owned(), entry);
             }
         }

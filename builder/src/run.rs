@@ -183,8 +183,7 @@ impl Pipeline<'_> {
                     "Cache hit: v{} has the same files and settings; `slipway rebuild` builds anyway",
                     current.version
                 ));
-                let image = self.current_slug()?.and_then(|artifact| artifact.image);
-                (Product::of(current, image, &self.state.pins), None)
+                (Product::of(current, &self.state.pins), None)
             }
             None => match self.method(env, manifest.as_ref())? {
                 Method::Buildpacks => self.compile(&build.id, env, generation)?,
@@ -201,11 +200,11 @@ impl Pipeline<'_> {
         let spec = ReleaseSpec { product: &product, settings, checks, start_timeout_ms, web_port: None };
         let release = match self.release_and_save_cache(cache, &spec, build) {
             // A Procfile beside a Dockerfile is often written for a buildpack, whose programs the image lacks.
-            Err(error) if product.overrides_command && self.is_first() && rollout::has_web_exited(&error) => {
+            Err(error) if product.overrides_command && self.is_first() && rollout::lacks_web_program(&error) => {
                 output.warn(&error.message);
-                output.warn(&format!(
-                    "the Procfile's web does not run in this image: setting {NO_PROCFILE}=1, to use the image's command"
-                ));
+                let types = Vec::from_iter(product.commands.keys().map(String::as_str)).join(", ");
+                output.warn(&format!("the image lacks the program of the Procfile's web: setting {NO_PROCFILE}=1"));
+                output.warn(&format!("the image's own command replaces these process types: {types}"));
                 product.ignore_procfile();
                 self.release(
                     &ReleaseSpec { product: &product, settings, checks, start_timeout_ms, web_port: None },
@@ -215,7 +214,9 @@ impl Pipeline<'_> {
             release => release?,
         };
         build.status = BuildStatus::Deployed;
-        self.state.built = release::has_build_env(&release.env, env, &product.default_env).then(|| built(&release));
+        // The same tree can give another image: its base or a download may have changed. Its steps are cached in any case.
+        let is_repeatable = product.image.is_none() && release::has_build_env(&release.env, env, &product.default_env);
+        self.state.built = is_repeatable.then(|| built(&release));
         self.state.pins.clone_from(&product.pins);
         self.save(Outcome::Deployed);
         self.apply_manifest(manifest.as_ref(), &release, &product);

@@ -167,7 +167,7 @@ impl Write for Frames<'_> {
 
 /// Moves the host's files for package clients out of the image's paths, where a package may have to replace them.
 fn outside_the_image(settings: BuildSettings) -> (Map, Vec<FileMount>) {
-    let BuildSettings { mut env, files } = settings;
+    let BuildSettings { mut env, files, has_local_cas } = settings;
     let mut moved = Vec::new();
     for file in files {
         let (path, seen) = match (&file.source, file.path.rsplit('/').next()) {
@@ -182,5 +182,7 @@ fn outside_the_image(settings: BuildSettings) -> (Map, Vec<FileMount>) {
         env.extend(path.ends_with("pip.conf").then(|| ("PIP_CONFIG_FILE".to_owned(), seen)));
         moved.push(FileMount { path, ..file });
     }
+    // They would hide a CA that the command itself installs.
+    env.retain(|_, value| has_local_cas || value != CA_BUNDLE);
     (env, moved)
 }

@@ -362,7 +362,7 @@ fn stack_files(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Resul
 
 fn build_settings(agent: &Agent, call: &Call) -> Result<BuildSettings, ApiError> {
     let chosen = clients::choose(&clients::HostClients::read(&stack_options(agent, call)?));
-    Ok(BuildSettings { env: chosen.env, files: chosen.files })
+    Ok(BuildSettings { env: chosen.env, files: chosen.files, has_local_cas: clients::has_local_cas() })
 }
 
 fn stop(agent: &Agent, out: &mut LineWriter<'_, '_, StopProgress>) -> Result<(), ApiError> {

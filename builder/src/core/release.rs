@@ -45,10 +45,10 @@ pub(crate) struct Product {
 }
 
 impl Product {
-    /// The product that an existing release runs.
-    pub(crate) fn of(release: &Release, image: Option<Image>, pins: &Map) -> Product {
+    /// The slug that an existing release runs.
+    pub(crate) fn of(release: &Release, pins: &Map) -> Product {
         let commands = release.processes.iter().map(|(kind, spec)| (kind.to_string(), spec.args.clone())).collect();
-        Product { artifacts: release.artifacts.clone(), commands, image, pins: pins.clone(), ..Product::default() }
+        Product { artifacts: release.artifacts.clone(), commands, pins: pins.clone(), ..Product::default() }
     }
 
     /// Changes to the image's own command, and makes later builds do the same.
@@ -177,8 +177,8 @@ impl ReleaseSpec<'_> {
         let image = self.product.image.as_ref();
         let has_checks = self.checks.is_some_and(|checks| checks.contains_key(kind.as_str()));
         if spec.ports.is_empty() && (image.is_none() || has_checks || self.start_timeout_ms.is_some()) {
-            let of_image = image.and_then(|image| image.env.get("PORT")?.parse().ok());
-            let port = of_image.or(image.and_then(|image| image.ports.last().copied())).unwrap_or(WEB_PORT);
+            let port =
+                image.and_then(|image| types::listening::ranked_ports(image).first().copied()).unwrap_or(WEB_PORT);
             spec.ports.push(Port { port, proto: "tcp".to_owned(), host_port: None, check: Some(checks::default()) });
             if image.is_some_and(|image| image.healthcheck.is_some()) {
                 spec.image_check.get_or_insert(true);

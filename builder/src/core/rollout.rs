@@ -32,10 +32,10 @@ fn is_about_web(reason: &str) -> bool {
     reason.split("; it listens").next().is_some_and(|start| start.split_whitespace().any(|word| word == "web"))
 }
 
-/// Whether a deployment failed because the command of `web` does not exist or ended.
-pub(crate) fn has_web_exited(error: &ApiError) -> bool {
+/// Whether a deployment failed because the command of `web` does not exist.
+pub(crate) fn lacks_web_program(error: &ApiError) -> bool {
     let reason = error.message.lines().next().unwrap_or_default();
-    let faults = [Fault::CommandNotFound, Fault::CommandNotExecutable, Fault::Crashed];
+    let faults = [Fault::CommandNotFound, Fault::CommandNotExecutable];
     error.code == Code::DeployFailed
         && is_about_web(reason)
         && faults.iter().any(|fault| reason.contains(&format!("({fault})")))

@@ -76,6 +76,13 @@ pub fn ca_bundle() -> String {
     fs::read_to_string(CA_BUNDLE).unwrap_or_default()
 }
 
+/// Whether CAs were added to the host's bundle, in the way of Debian or of Red Hat.
+#[must_use]
+pub fn has_local_cas() -> bool {
+    let has_entries = |path| fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some());
+    ["/usr/local/share/ca-certificates", "/etc/pki/ca-trust/source/anchors"].into_iter().any(has_entries)
+}
+
 /// Keys of pip's configuration that pass.
 const PIP_KEYS: [&str; 6] = ["index-url", "extra-index-url", "trusted-host", "timeout", "retries", "proxy"];
 

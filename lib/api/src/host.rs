@@ -205,6 +205,9 @@ pub struct BuildSettings {
     pub env: BTreeMap<String, String>,
     /// Files: the CA bundle, the settings of package clients.
     pub files: Vec<FileMount>,
+    /// Whether the operator has added CAs to those of the distribution.
+    #[serde(default)]
+    pub has_local_cas: bool,
 }
 
 /// A volume on a host.

@@ -41,6 +41,28 @@ pub fn only_other_port(message: &str) -> Option<(u16, bool)> {
     is_followed.then(|| (port, sockets.iter().any(|socket| !socket.ip().is_loopback())))
 }
 
+/// Ports that usually serve a web interface, the most likely first.
+const WEB_PORTS: [u16; 9] = [80, 8080, 8000, 3000, 5000, 4000, 8888, 8081, 9000];
+
+/// Ports above 1023 that usually expect TLS.
+const TLS_PORTS: [u16; 3] = [4443, 8443, 9443];
+
+/// The ports that the image names, in the order in which they are likely to serve HTTP.
+#[must_use]
+pub fn ranked_ports(image: &crate::app::Image) -> Vec<u16> {
+    let variable = image.env.get("PORT").and_then(|port| port.parse::<u16>().ok()).filter(|port| *port != 0);
+    let mut ports = image.ports.clone();
+    ports.sort_by_key(|port| match WEB_PORTS.iter().position(|known| known == port) {
+        _ if Some(*port) == variable => (0, 0),
+        Some(at) => (1, at),
+        None if *port < 1024 || TLS_PORTS.contains(port) || PRIVATE_PORTS.contains(port) => (3, 0),
+        None => (2, 0),
+    });
+    // A port that is not exposed often belongs to a program behind the image's own proxy.
+    ports.extend(variable.filter(|port| !image.ports.contains(port)));
+    ports
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
