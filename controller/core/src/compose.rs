@@ -7,8 +7,9 @@
 //! |---|---|
 //! | Create | Create the missing apps, without jobs |
 //! | Image | The client pulls or builds the images. Running services have not been touched yet |
-//! | Prepare | Add names and links, and remove routes |
-//! | Start | In the order of `depends_on`: provision, deploy, scale and add routes |
+//! | Prepare | Add names and links, and remove the routes of ports that are closed |
+//! | Handover | Stop the services whose volumes others take over, and wait until their jobs have exited |
+//! | Start | In the order of `depends_on`: provision, deploy, scale and change routes |
 //! | Finish | Remove the names and links that only replaced jobs needed |
 //! | Retire | Stop or remove the apps of removed services |
 
@@ -16,6 +17,7 @@ mod managed;
 mod names;
 mod ports;
 mod schedule;
+mod sharing;
 mod state;
 mod steps;
 mod target;
@@ -25,6 +27,7 @@ pub use managed::NewDatabase;
 pub use names::{app_name, is_member};
 pub use ports::Address;
 pub use schedule::{Next, Phase, Plan, ServicePlan, Step};
-pub use state::{Cluster, Member, Settings};
+pub use sharing::mounted;
+pub use state::{Cluster, Member, Settings, is_long_running};
 pub use steps::{down, plan};
 pub use target::{Target, may_complete};

@@ -6,6 +6,7 @@
 mod accounts;
 mod check;
 mod execute;
+mod homes;
 mod observe;
 mod run;
 

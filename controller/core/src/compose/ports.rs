@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use types::app::{App, Image, ImageHealthcheck, Port};
-use types::compose::{ComposePort, ComposeService};
+use types::compose::{ComposePort, ComposeProject, ComposeService};
 use types::job::{CheckKind, HealthCheck};
 
 /// The key of an app with the [`Address`]es that were published, separated by spaces.
@@ -79,6 +79,24 @@ impl Address {
             None => (word == "url").then_some(Address::Url),
         };
         app.meta.get(META_PUBLISHED).into_iter().flat_map(|text| text.split(' ')).filter_map(parse).collect()
+    }
+
+    /// Whether another route of `service` takes the place of this one: for the same port, or on the same public port. It does not if the port
+    /// becomes private, or if another service needs the public port. `web_port` is the port behind the app's URL.
+    pub(super) fn is_replaced(self, project: &ComposeProject, service: &str, web_port: Option<u16>) -> bool {
+        let (target, public) = match self {
+            Address::Url => (web_port, None),
+            Address::Tcp { target, published } => (Some(target), Some(published).filter(|port| *port != 0)),
+        };
+        let has_public = |service: &ComposeService| {
+            let is_same = |address| matches!(address, Address::Tcp { published, .. } if Some(published) == public);
+            Address::of(service).into_iter().any(is_same)
+        };
+        let own = &project.services[service];
+        let mut listed = own.ports.iter().filter(|port| Some(port.target) == target).peekable();
+        let is_listed = listed.peek().is_some() || target.is_some_and(|port| own.expose.contains(&port));
+        let has_successor = if is_listed { listed.any(|port| !port.is_private) } else { has_public(own) };
+        has_successor && !project.services.iter().any(|(name, other)| name != service && has_public(other))
     }
 
     /// Record that the app has this route. The record must be written together with the route.

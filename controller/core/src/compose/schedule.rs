@@ -48,6 +48,7 @@ pub enum Phase {
     Create,
     Image,
     Prepare,
+    Handover,
     Start,
     Finish,
     Retire,
@@ -71,6 +72,8 @@ pub struct ServicePlan {
     pub after: BTreeMap<String, bool>,
     /// Whether a deployment or a resource operation of its app is in progress.
     pub is_busy: bool,
+    /// Whether its jobs must exit before any service starts, because another takes over its volume.
+    pub hands_over: bool,
 }
 
 /// The action that a run takes next.
@@ -82,6 +85,8 @@ pub enum Next<'a> {
     Images(Vec<&'a ServicePlan>),
     /// Wait for a deployment or a resource operation.
     Wait,
+    /// Wait until the jobs of a stopped service have exited.
+    Exit(&'a ServicePlan),
     /// End the run: these services failed, and those were left as they are because they depend on them.
     Fail {
         /// The services whose deployment or resource failed.
@@ -116,10 +121,19 @@ impl Plan {
         take(Phase::Create)
             .or_else(|| (!images.is_empty()).then_some(Next::Images(images)))
             .or_else(|| take(Phase::Prepare))
+            .or_else(|| self.hand_over())
             .or_else(|| self.start(tried))
             .or_else(|| take(Phase::Finish))
             .or_else(|| take(Phase::Retire))
             .unwrap_or(Next::Done)
+    }
+
+    fn hand_over(&self) -> Option<Next<'_>> {
+        let idle = || self.services.iter().filter(|service| service.hands_over && !service.is_busy);
+        idle()
+            .find_map(|service| Some(Next::Take(service, service.first(Phase::Handover)?)))
+            .or_else(|| idle().next().map(Next::Exit))
+            .or_else(|| self.services.iter().any(|service| service.hands_over).then_some(Next::Wait))
     }
 
     /// Services that do not depend on each other are deployed at the same time.

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use types::app::{App, Image, Map, ProcessSpec, Release};
 use types::provider::Resource;
-use types::{AppId, ArtifactId, ProcessType};
+use types::{AppId, ArtifactId, HostId, ProcessType, VolumeName};
 
 /// The key of an app with the job count of the file.
 pub(super) const META_REPLICAS: &str = "compose.replicas";
@@ -22,6 +22,12 @@ pub(super) const WEB: &str = "web";
 pub(super) const ONE_SHOT: &str = "release";
 pub(super) const MAIN: &str = "main";
 
+/// Whether a process type is that of a service that keeps running, as opposed to a build or a one-off job.
+#[must_use]
+pub fn is_long_running(kind: &ProcessType) -> bool {
+    [WEB, MAIN].contains(&kind.as_str())
+}
+
 /// The state of a project.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
@@ -31,6 +37,8 @@ pub struct Cluster {
     pub images: BTreeMap<ArtifactId, Image>,
     /// The services whose deployment failed in this run because each of their jobs exited with status 0.
     pub exited: BTreeSet<String>,
+    /// The hosts of the apps' volumes.
+    pub homes: BTreeMap<VolumeName, HostId>,
 }
 
 /// The app of a service.
@@ -44,6 +52,8 @@ pub struct Member {
     pub counts: BTreeMap<ProcessType, u32>,
     /// Whether a deployment or a resource operation is in progress.
     pub is_busy: bool,
+    /// Whether a job of the service is on a host and has not exited.
+    pub has_jobs: bool,
     /// The apps that it is linked to.
     pub links: BTreeSet<AppId>,
     /// The names of its volumes, without the build cache.
@@ -64,6 +74,16 @@ impl Member {
     #[must_use]
     pub fn jobs(&self) -> u32 {
         self.process().and_then(|(kind, _)| self.counts.get(kind)).copied().unwrap_or(0)
+    }
+
+    /// Its process type, if that is scaled to zero when idle and starts again on a request.
+    pub(super) fn waking(&self) -> Option<&ProcessType> {
+        self.process().map(|(kind, _)| kind).filter(|kind| self.app.wake.contains_key(*kind))
+    }
+
+    /// Whether the service has jobs, or gets them on a request.
+    pub(super) fn is_on(&self) -> bool {
+        self.jobs() > 0 || self.waking().is_some()
     }
 
     /// Whether the service runs once, and has done so since it was last stopped.

@@ -14,8 +14,9 @@ use super::managed::{Login, NewDatabase, Replacement};
 use super::names;
 use super::ports::{self, Address, META_PUBLISHED};
 use super::schedule::{Phase, Plan, ServicePlan, Step};
+use super::sharing::{self, Targets};
 use super::state::{Cluster, META_MANAGED, META_REPLICAS, META_STOPPED, Member, Settings};
-use super::target::{Inputs, META_AFTER};
+use super::target::{Inputs, META_AFTER, Target};
 
 /// The services that are managed resources.
 type Databases<'a> = BTreeMap<&'a str, NewDatabase>;
@@ -30,6 +31,7 @@ pub fn plan(name: &str, project: &ComposeProject, cluster: &Cluster) -> Result<P
     // Any service may use them, with or without `depends_on`.
     order.sort_by_key(|service| !databases.contains_key(service.as_str()));
     let mut plan = Plan::default();
+    let mut targets = Targets::new();
     for service in order {
         let inputs = Inputs { name, project, cluster, service };
         let app =
@@ -41,21 +43,36 @@ pub fn plan(name: &str, project: &ComposeProject, cluster: &Cluster) -> Result<P
         }
         match databases.get(service.as_str()) {
             Some(database) => own.replace(inputs, database),
-            None => own.run(inputs, &databases, &plan)?,
+            None => drop(targets.insert(service, own.run(inputs, &databases, &plan)?)),
         }
         own.classify();
         plan.services.push(own);
     }
+    for own in &mut plan.services {
+        own.hand_over(cluster, &targets);
+        for (_, step) in &mut own.steps {
+            if let Step::Deploy(target) = step {
+                target.volume_group = sharing::group(cluster, &targets, &own.change.service)?;
+            }
+        }
+    }
     let is_orphan = |service: &String| !project.services.contains_key(service) && !project.disabled.contains(service);
     for (service, member) in cluster.members.iter().filter(|(service, _)| is_orphan(service)) {
         let mut own = ServicePlan::new(service, member.app.name.clone(), Some(member));
+        if let Some((volume, successor)) = own.hand_over(cluster, &targets) {
+            if !project.remove_orphans {
+                return Err(sharing::two_writers(service, volume.as_str(), successor));
+            }
+            // Its successor may want the same public ports.
+            own.unpublish(member, Phase::Handover);
+        }
         if project.remove_orphans {
             own.retire(member, member.holds_data());
         } else if member.jobs() > 0 || !member.holds_data() {
             own.change.action = ComposeAction::Orphan;
             own.change.notes.push("is not in the files, and stays as it is; --remove-orphans removes it".into());
         }
-        own.is_busy &= !own.steps.is_empty();
+        own.is_busy &= own.hands_over || !own.steps.is_empty();
         plan.services.push(own);
     }
     Ok(plan)
@@ -133,6 +150,7 @@ impl ServicePlan {
             steps: Vec::new(),
             after: BTreeMap::new(),
             is_busy: member.is_some_and(|member| member.is_busy),
+            hands_over: false,
         }
     }
 
@@ -166,9 +184,24 @@ impl ServicePlan {
     }
 
     fn stop(&mut self, phase: Phase, member: &Member) {
-        if member.counts.values().any(|count| *count > 0) {
-            self.add(phase, Step::Scale(member.counts.keys().map(|kind| (kind.clone(), 0)).collect()), "");
+        if member.counts.values().any(|count| *count > 0) || member.is_on() {
+            let kinds = member.counts.keys().chain(member.waking());
+            self.add(phase, Step::Scale(kinds.map(|kind| (kind.clone(), 0)).collect()), "");
         }
+    }
+
+    /// Stop the service if another takes over a volume that its jobs write to. Returns the names of that volume and that service.
+    fn hand_over<'a>(&mut self, cluster: &Cluster, targets: &Targets<'a>) -> Option<(String, &'a str)> {
+        let member = cluster.members.get(&self.change.service);
+        let member = member.filter(|member| member.is_busy || member.has_jobs || member.is_on())?;
+        let (volume, successor) = sharing::successor(cluster, targets, &self.change.service)?;
+        let (volume, _) = sharing::describe(cluster, &volume);
+        self.hands_over = true;
+        self.stop(Phase::Handover, member);
+        self.change
+            .notes
+            .push(format!("stops before service {successor} starts, which takes over the volume {volume}"));
+        Some((volume.into(), successor))
     }
 
     fn retire(&mut self, member: &Member, is_kept: bool) {
@@ -201,7 +234,7 @@ impl ServicePlan {
             let mut settings = Settings::default();
             settings.set(&member.app, META_MANAGED, kind.into());
             self.configure(Phase::Prepare, settings, "");
-            self.publish(member, &BTreeSet::new());
+            self.unpublish(member, Phase::Prepare);
             self.stop(Phase::Start, member);
         }
         if inputs.member().is_some_and(|member| member.database().is_some()) {
@@ -229,7 +262,7 @@ impl ServicePlan {
     }
 
     /// The steps of a service that runs its image. `earlier` has the services that it depends on.
-    fn run(&mut self, inputs: Inputs<'_>, databases: &Databases<'_>, earlier: &Plan) -> Result<(), ApiError> {
+    fn run(&mut self, inputs: Inputs<'_>, databases: &Databases<'_>, earlier: &Plan) -> Result<Target, ApiError> {
         let own = inputs.own();
         self.after = own.depends_on.iter().map(|(other, dependency)| (other.clone(), !dependency.optional)).collect();
         let addresses = ports::addresses(own, self.change.app.as_str(), &mut self.change.notes);
@@ -257,10 +290,10 @@ impl ServicePlan {
                 self.change.notes.push("has a volume, so its old job stops before the new one starts".into());
             }
             self.change.changes.splice(0..0, differences);
-            self.add(Phase::Start, Step::Deploy(Box::new(target)), "");
+            self.add(Phase::Start, Step::Deploy(Box::new(target.clone())), "");
         }
-        inputs.member().into_iter().for_each(|member| self.publish(member, &addresses));
-        Ok(())
+        inputs.member().into_iter().for_each(|member| self.publish(inputs, member, &addresses));
+        Ok(target)
     }
 
     /// Attach the managed resources that the service uses. Returns its variables and secrets with their credentials.
@@ -296,12 +329,18 @@ impl ServicePlan {
         (variables, secrets)
     }
 
-    /// A new route waits for the new jobs, so that it cannot expose another port of the old ones.
-    fn publish(&mut self, member: &Member, addresses: &BTreeSet<Address>) {
+    fn unpublish(&mut self, member: &Member, phase: Phase) {
+        Address::published(&member.app).into_iter().for_each(|address| self.add(phase, Step::Unpublish(address), ""));
+    }
+
+    /// A new route waits for the new jobs, so that it cannot expose another port of the old ones. A route that it replaces stays until then.
+    fn publish(&mut self, inputs: Inputs<'_>, member: &Member, addresses: &BTreeSet<Address>) {
         let published = Address::published(&member.app);
-        published
-            .difference(addresses)
-            .for_each(|address| self.add(Phase::Prepare, Step::Unpublish(*address), "routes"));
+        let web_port = member.process().and_then(|(_, spec)| spec.ports.first()).map(|port| port.port);
+        for address in published.difference(addresses) {
+            let is_replaced = address.is_replaced(inputs.project, inputs.service, web_port);
+            self.add(if is_replaced { Phase::Start } else { Phase::Prepare }, Step::Unpublish(*address), "routes");
+        }
         addresses.difference(&published).for_each(|address| self.add(Phase::Start, Step::Publish(*address), "routes"));
     }
 

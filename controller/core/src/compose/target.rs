@@ -10,7 +10,7 @@ use types::compose::{ComposeFiles, ComposeProject, ComposeService, META_SERVICE}
 use types::container::{Container, RunAs};
 use types::job::Resources;
 use types::process::Overrides;
-use types::{ApiError, ArtifactId, ProcessType, ServiceName};
+use types::{ApiError, ArtifactId, ProcessType, ServiceName, VolumeName};
 
 use super::state::{Cluster, MAIN, META_REPLICAS, Member, ONE_SHOT, WEB};
 use super::{names, ports, volumes};
@@ -48,6 +48,8 @@ pub struct Target {
     pub spec: ProcessSpec,
     /// The number of jobs.
     pub jobs: u32,
+    /// The volumes whose host must also get the service's new volumes. If it is empty, the scheduler chooses.
+    pub volume_group: BTreeSet<VolumeName>,
 }
 
 /// The inputs of one service's release.
@@ -167,10 +169,11 @@ impl<'a> Inputs<'a> {
             process_type: ProcessType::parse(kind).expect("a word is a process type"),
             spec,
             jobs: if kind == ONE_SHOT { 0 } else { self.jobs() },
+            volume_group: BTreeSet::new(),
         })
     }
 
-    /// A count that a user or the autoscaler has set stays while the file's is unchanged.
+    /// A count that a user or the autoscaler has set stays while the file's is unchanged. A stopped service is started, as with Docker.
     fn jobs(self) -> u32 {
         let replicas = self.own().replicas.unwrap_or(1);
         let is_applied = |member: &&Member| member.app.meta.get(META_REPLICAS) == Some(&replicas.to_string());

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use controller_core::compose::{Address, Cluster, Member, Next, Step, Target, app_name, down, plan};
+use controller_core::compose::{Address, Cluster, Member, Next, Step, Target, app_name, down, mounted, plan};
 use serde_json::{from_value, json};
 use stdx::Rng;
 use types::app::{Image, ImageOrigin};
@@ -42,6 +42,7 @@ impl World {
                 release: None,
                 counts: [].into(),
                 is_busy: false,
+                has_jobs: false,
                 links: [].into(),
                 volumes: [].into(),
                 resources: Vec::new(),
@@ -49,8 +50,9 @@ impl World {
             assert!(self.cluster.members.insert(service.to_owned(), member).is_none());
             return;
         }
-        if let Step::Deploy(_) = step {
+        if let Step::Deploy(target) = step {
             self.check_start(project, service);
+            self.check_writers(project, service, target);
         }
         let member = self.cluster.members.get_mut(service).unwrap();
         match step {
@@ -82,6 +84,19 @@ impl World {
         }
     }
 
+    /// A service begins to mount the shared volume only beside services that the file gives it too.
+    fn check_writers(&self, project: &ComposeProject, service: &str, target: &Target) {
+        let now = |member: &Member| member.process().map(|(_, spec)| mounted(&member.app, spec)).unwrap_or_default();
+        let own = &self.cluster.members[service];
+        let known = if own.jobs() > 0 || own.has_completed() { now(own) } else { BTreeSet::new() };
+        let taken = &mounted(&own.app, &target.spec) - &known;
+        for (name, other) in self.cluster.members.iter().filter(|(name, other)| *name != service && other.has_jobs) {
+            let shares = |spec: &ComposeService| spec.volumes.iter().any(|volume| volume.source.is_some());
+            let is_meant = project.services.get(name).is_some_and(shares);
+            assert!(is_meant || now(other).is_disjoint(&taken), "{service} starts on a volume of {name}");
+        }
+    }
+
     fn finish_one(&mut self, rng: &mut Rng) {
         let service = self.deploying.keys().nth(rng.index(self.deploying.len())).unwrap().clone();
         let target = self.deploying.remove(&service).unwrap();
@@ -96,6 +111,7 @@ impl World {
         member.app.release = Some(release.id.clone());
         member.release = Some(release);
         member.counts = target.counts();
+        member.has_jobs = target.jobs > 0;
         let own = member.app.id.clone();
         for name in target.spec.volumes.iter().filter_map(|volume| volume.name.clone()) {
             let owner = target.spec.container.as_ref().unwrap().volume_owners.get(&name).unwrap_or(&own);
@@ -117,6 +133,11 @@ impl World {
                     self.take(project, &service.change.service, step);
                 }
                 Next::Wait => self.finish_one(rng),
+                Next::Exit(service) => {
+                    let member = self.cluster.members.get_mut(&service.change.service).unwrap();
+                    assert_eq!(member.jobs(), 0, "it waits for jobs that were not stopped");
+                    member.has_jobs = false;
+                }
                 Next::Images(_) => panic!("all images are given"),
                 Next::Fail { failed, .. } => {
                     assert!(failed.iter().all(|service| self.broken.contains(*service)), "{failed:?}");
@@ -303,4 +324,81 @@ fn projects_that_cannot_be_apps_are_refused() {
     assert_eq!(refusal(NAME, json!({ "a_b": {}, "a-b": {} })), Err(Fault::NameTaken));
     assert_eq!(refusal(NAME, json!({ "a": { "depends_on": { "a": {} } } })), Err(Fault::Validation));
     assert_eq!(refusal(NAME, json!({ "a": { "container_name": "x=y z" } })), Err(Fault::Validation));
+}
+
+fn mounting(sources: &[&str]) -> serde_json::Value {
+    let volumes = sources.iter().map(|source| json!({ "source": source, "path": format!("/{source}") }));
+    json!({ "volumes": Vec::from_iter(volumes) })
+}
+
+#[test]
+fn a_writer_exits_before_another_service_takes_over_its_volume() {
+    let mut world = World::default();
+    world.converge(&project(&json!({ "db": mounting(&["data"]) })));
+    let mut renamed = project(&json!({ "postgres": mounting(&["data"]) }));
+    assert_eq!(plan(NAME, &renamed, &world.cluster).unwrap_err().fault(), Fault::VolumeInUse);
+    renamed.remove_orphans = true;
+    assert_eq!(world.converge(&renamed), ["postgres"]);
+    assert!(!world.cluster.members["db"].has_jobs);
+
+    let moved = project(&json!({ "a": mounting(&["data"]), "postgres": {} }));
+    assert_eq!(world.converge(&moved), ["a", "postgres"]);
+    assert_eq!(world.cluster.members["postgres"].jobs(), 1);
+
+    // Services that already write side by side are left to do so.
+    world.converge(&project(&json!({ "a": mounting(&["data"]), "b": mounting(&["data"]) })));
+    assert!(world.converge(&project(&json!({ "b": mounting(&["data"]) }))).is_empty());
+    assert_eq!(world.cluster.members["a"].jobs(), 1);
+}
+
+#[test]
+fn a_service_with_volumes_on_two_hosts_is_refused() {
+    let mut services = json!({ "app": mounting(&["media"]), "db": mounting(&["data"]) });
+    let mut world = World::default();
+    world.converge(&project(&services));
+    for (member, host) in world.cluster.members.values().zip(["h1", "h2"]) {
+        let volumes = mounted(&member.app, member.process().unwrap().1);
+        world.cluster.homes.extend(volumes.into_iter().map(|volume| (volume, host.parse().unwrap())));
+    }
+    services["nightly"] = mounting(&["media", "data"]);
+    let error = format!("{:?}", plan(NAME, &project(&services), &world.cluster).unwrap_err());
+    assert!(error.contains("slipway volume move data --host h1 --app shop-db"), "{error}");
+    world.cluster.homes.values_mut().for_each(|host| *host = "h1".parse().unwrap());
+    assert_eq!(world.converge(&project(&services)), ["nightly"]);
+}
+
+#[test]
+fn a_failed_deployment_keeps_the_routes_that_it_would_replace() {
+    let ssh =
+        |published: u16, target: u16| json!([{ "target": target, "published": published, "app_protocol": "tcp" }]);
+    let private = json!([{ "target": 22, "published": 2222, "is_private": true }]);
+    for (ports, of_other, left) in [
+        (ssh(2223, 22), json!([]), "2222:22"),
+        (ssh(2222, 2022), json!([]), "2222:22"),
+        (ssh(2223, 22), ssh(2222, 22), ""),
+        (private, json!([]), ""),
+        (json!([]), json!([]), ""),
+    ] {
+        let mut world = World::default();
+        world.converge(&project(&json!({ "git": { "ports": ssh(2222, 22) } })));
+        let changed =
+            project(&json!({ "git": { "ports": ports, "environment": { "A": "1" } }, "other": { "ports": of_other } }));
+        world.broken.insert("git".to_owned());
+        assert_eq!(world.run(&changed, &mut Rng::new(0), 100), End::Failed);
+        assert_eq!(world.cluster.members["git"].app.meta["compose.published"], left, "{ports}");
+        world.broken.clear();
+        world.converge(&changed);
+        let wanted = String::from_iter(Address::of(&changed.services["git"]).iter().map(ToString::to_string));
+        assert_eq!(world.cluster.members["git"].app.meta["compose.published"], wanted);
+    }
+}
+
+#[test]
+fn a_service_that_was_scaled_to_zero_is_started() {
+    let project = project(&json!({ "web": { "replicas": 2 } }));
+    let mut world = World::default();
+    world.converge(&project);
+    world.cluster.members.get_mut("web").unwrap().counts.values_mut().for_each(|count| *count = 0);
+    world.converge(&project);
+    assert_eq!(world.cluster.members["web"].jobs(), 2);
 }

@@ -20,7 +20,7 @@ use types::rollout::RolloutChange;
 use types::route::{Policy, Route, RouteKind};
 use types::{ApiError, AppName, Code, ReleaseId, ResourceId};
 
-use super::accounts;
+use super::{accounts, homes};
 use crate::endpoints::apps::links;
 use crate::endpoints::images::artifacts;
 use crate::endpoints::{self, formations, releases, resources};
@@ -28,6 +28,7 @@ use crate::limits::LINKS_MAX;
 use crate::operations::trash;
 use crate::records::change::{self, Change, now_text};
 use crate::records::jobs::template::service_name;
+use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{self, apps, permissions, routes};
 
@@ -157,6 +158,12 @@ impl Executor<'_> {
             let before =
                 LINKS.get(&self.controller.store, &[app.id.as_str()])?.map(|row| row.value).unwrap_or_default();
             let mut linked: BTreeSet<_> = before.clone();
+            // Each `down` leaves links to deleted apps in those that it keeps.
+            for other in before.iter().filter(|_| !settings.link.is_empty()) {
+                if find_app_by_id(&self.controller.store, other)?.is_none() {
+                    linked.remove(other);
+                }
+            }
             settings.apply(app, &mut linked);
             if linked.len() > LINKS_MAX.max(before.len()) {
                 return Err(ApiError::new(
@@ -267,6 +274,7 @@ impl Executor<'_> {
             },
             ..NewRelease::default()
         };
+        homes::settle(&controller.store, &member.app, target)?;
         let release = releases::create(controller, call, &new)?;
         Ok(Started::Deployment(release.id, release.version))
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api::cell::{ENDED, LINKS, VOLUMES};
 use api::objects::{APPS, ARTIFACTS};
-use controller_core::compose::{Cluster, Member, is_member};
+use controller_core::compose::{self, Cluster, Member, is_member};
 use rpc_server::serve::Call;
 use types::app::App;
 use types::compose::{ComposeAddress, ComposeProject, ComposeStatus};
@@ -26,6 +26,12 @@ pub(super) fn is_busy(controller: &Controller, app: &App) -> Result<bool, ApiErr
     Ok(is_operating || queue::of(controller, app)?.first().is_some())
 }
 
+/// Whether a job of the app's service is on a host and has not exited.
+pub(super) fn has_jobs(controller: &Controller, app: &App) -> Result<bool, ApiError> {
+    let jobs = controller.view.jobs(&controller.store, &app.id)?;
+    Ok(jobs.iter().any(|job| job.state != "down" && compose::is_long_running(&job.process_type)))
+}
+
 /// With a `request`, the values of variables are opened, and its images are read too.
 pub(super) fn cluster(
     controller: &Controller,
@@ -41,7 +47,7 @@ pub(super) fn cluster(
         }
     }
     let homes = VOLUMES.list(store, &[])?.0.into_iter().filter(|row| !row.value.unwanted);
-    let volumes = Vec::from_iter(homes.filter_map(|row| VolumeName::parse(&row.id).ok()));
+    let volumes = Vec::from_iter(homes.filter_map(|row| Some((VolumeName::parse(&row.id).ok()?, row.value))));
     let all_resources = resources::rows(store)?;
     let mut cluster = Cluster::default();
     for (service, is_busy, id) in apps {
@@ -57,14 +63,17 @@ pub(super) fn cluster(
                 resources.into_iter().map(|one| secrets::open_resource(controller, one)).collect::<Result<_, _>>()?;
         }
         let cache = VolumeName::build_cache(&id).ok();
-        let own = volumes.iter().filter(|volume| volume.is_of(&id) && Some(*volume) != cache.as_ref());
+        let own = volumes.iter().filter(|(volume, _)| volume.is_of(&id) && Some(volume) != cache.as_ref());
+        let found = own.clone().filter(|(_, home)| !home.missing);
+        cluster.homes.extend(found.map(|(volume, home)| (volume.clone(), home.host.clone())));
         let member = Member {
             counts: formation.map(|row| row.value.processes).unwrap_or_default(),
             links: LINKS.get(store, &[id.as_str()])?.map(|row| row.value).unwrap_or_default(),
             volumes: own
-                .map(|volume| volume.within(&id).to_owned())
+                .map(|(volume, _)| volume.within(&id).to_owned())
                 .filter(|name| !name.starts_with("build-cache"))
                 .collect(),
+            has_jobs: has_jobs(controller, &app)?,
             app,
             release,
             is_busy,

@@ -109,6 +109,7 @@ impl Run<'_> {
             Next::Take(service, step) => self.take(&cluster, service, step).map(|()| None),
             Next::Images(services) => self.order_images(&cluster, &services).map(Some),
             Next::Wait => self.wait(&cluster).map(|()| None),
+            Next::Exit(service) => self.await_exit(&cluster, &service.change.service).map(|()| None),
             Next::Fail { failed, skipped } => self.fail(&cluster, &failed, &skipped).map(|()| None),
             Next::Done => {
                 self.await_scaling(&cluster)?;
@@ -251,6 +252,24 @@ impl Run<'_> {
                 }
             }
         }
+    }
+
+    fn await_exit(&mut self, cluster: &Cluster, service: &str) -> Result<(), ApiError> {
+        let member = &cluster.members[service];
+        let grace_ms = member.process().and_then(|(_, spec)| spec.stopping.grace_ms).unwrap_or(0);
+        let limit = Duration::from_secs(member.app.deploy_timeout.into()) + Duration::from_millis(grace_ms);
+        let start = os::clock::now();
+        self.report(service, "waiting for its jobs to exit");
+        while observe::has_jobs(self.controller, &member.app)? {
+            if os::clock::now().since(start) > limit {
+                let error = Fault::VolumeInUse
+                    .error(format!("the jobs of service {service} have not exited, so no service was deployed"));
+                return Err(error.hint(format!("`slipway ps --app {}` shows them", member.app.name)));
+            }
+            self.report("", "");
+            self.pause(POLL * 2)?;
+        }
+        Ok(())
     }
 
     /// Returns the error of the run, unless a service gets a second attempt. Many files leave out `depends_on` and count on restarts, so
