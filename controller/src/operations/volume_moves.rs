@@ -1,18 +1,26 @@
 //! Starts moves of volumes: finds the volumes that belong together, chooses the target, and stores the record.
 
+use std::collections::BTreeSet;
+
 use api::cell::{CLAIMS, FORMATIONS, HOSTS, LEDGERS, PRESENCE, TASKS, VOLUMES};
 use api::controller::VolumeMove;
-use api::objects::VOLUME_MOVES;
+use api::objects::{APPS, VOLUME_MOVES};
 use api::overview::{ANSWER_MAX, ask_all};
+use controller_core::compose;
 use controller_core::volume_move::placement::{self, Candidate};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use store_client::StoreClient;
-use store_client::table::Row;
+use store_client::table::{Row, Table};
+use types::app::App;
 use types::cell::{DesiredProcess, MovePhase, VolumeHome, lost_volume_message};
+use types::compose::META_PROJECT;
 use types::host::Host;
 use types::job::JobSpec;
 use types::{ApiError, AppId, Code, Fault, HostId, VolumeName};
 
 use crate::records::change::{By, Change};
+use crate::records::lookup::{find_app_by_id, find_release};
 use crate::records::state::Controller;
 
 /// A move that is yet to start, and has no target.
@@ -37,13 +45,34 @@ pub(crate) fn draft(app: &AppId, volumes: Vec<VolumeName>, from: &HostId) -> Vol
     }
 }
 
+/// The other apps of an app's Compose project. Only they can share volumes with it.
+fn siblings(store: &StoreClient, app: &AppId) -> Result<Vec<App>, ApiError> {
+    let project = find_app_by_id(store, app)?.and_then(|mut row| row.value.meta.remove(META_PROJECT));
+    let Some(project) = project else { return Ok(Vec::new()) };
+    let all = APPS.list(store, &[])?.0.into_iter().map(|row| row.value);
+    Ok(all.filter(|other| other.id != *app && other.meta.get(META_PROJECT) == Some(&project)).collect())
+}
+
+/// The rows of a table for an app and its siblings.
+fn with_siblings<T: Serialize + DeserializeOwned>(
+    store: &StoreClient,
+    table: &Table<T>,
+    app: &AppId,
+) -> Result<Vec<Row<T>>, ApiError> {
+    let mut rows = table.list(store, &[app.as_str()])?.0;
+    for other in siblings(store, app)? {
+        rows.extend(table.list(store, &[other.id.as_str()])?.0);
+    }
+    Ok(rows)
+}
+
 /// The running or latest move of a volume.
 pub(crate) fn of_volume(
     store: &StoreClient,
     app: &AppId,
     volume: &VolumeName,
 ) -> Result<Option<Row<VolumeMove>>, ApiError> {
-    Ok(VOLUME_MOVES.list(store, &[app.as_str()])?.0.into_iter().find(|row| row.value.volumes.contains(volume)))
+    Ok(with_siblings(store, &VOLUME_MOVES, app)?.into_iter().find(|row| row.value.volumes.contains(volume)))
 }
 
 /// Refuse to change a volume or its snapshots while they are on their way to another host.
@@ -60,20 +89,32 @@ pub(crate) fn under_way(record: &VolumeMove) -> ApiError {
         .hint(format!("wait for it with `slipway volume move {name}`, or add --cancel"))
 }
 
-/// A volume, and the others on its host that its jobs and tasks mount.
+/// A volume, and the others on its host that a chain of jobs and tasks ties to it. They may belong to other apps of a Compose project.
 pub(crate) fn group(
     store: &StoreClient,
     app: &AppId,
     volume: &VolumeName,
     host: &HostId,
 ) -> Result<Vec<VolumeName>, ApiError> {
-    let formations = FORMATIONS.list(store, &[app.as_str()])?.0;
-    let tasks = TASKS.list(store, &[app.as_str()])?.0;
+    let formations = with_siblings(store, &FORMATIONS, app)?;
+    let tasks = with_siblings(store, &TASKS, app)?;
     let templates = formations.iter().flat_map(|row| row.value.processes.values().map(|process| &process.template));
     let templates = templates.chain(tasks.iter().map(|row| &row.value.template));
     let specs: Vec<&JobSpec> = templates.map(|template| &template.spec).collect();
+    let services = service_mounts(store, app)?;
+    let mut tied = vec![volume.clone()];
+    let mut visited = 0;
+    while let Some(next) = tied.get(visited).cloned() {
+        visited += 1;
+        let of_services = services.iter().filter(|mounted| mounted.contains(&next)).flatten().cloned();
+        for more in placement::group(&next, &specs).into_iter().chain(of_services) {
+            if !tied.contains(&more) {
+                tied.push(more);
+            }
+        }
+    }
     let mut volumes = Vec::new();
-    for volume in placement::group(volume, &specs) {
+    for volume in tied {
         if VOLUMES.get(store, &[volume.as_str()])?.is_some_and(|row| row.value.host == *host) {
             volumes.push(volume);
         }
@@ -81,9 +122,21 @@ pub(crate) fn group(
     Ok(volumes)
 }
 
+/// The volumes of each service in an app's Compose project. One that is stopped or runs once needs them on one host too.
+fn service_mounts(store: &StoreClient, app: &AppId) -> Result<Vec<BTreeSet<VolumeName>>, ApiError> {
+    let own = find_app_by_id(store, app)?.map(|row| row.value).filter(|app| app.meta.contains_key(META_PROJECT));
+    let mut all = Vec::new();
+    for app in own.into_iter().chain(siblings(store, app)?) {
+        let Some(release) = &app.release else { continue };
+        let release = find_release(store, release.as_str())?.value;
+        all.extend(release.processes.values().map(|spec| compose::mounted(&app, spec)));
+    }
+    Ok(all)
+}
+
 /// The process types that should have jobs on the move's volumes.
 pub(crate) fn processes(store: &StoreClient, record: &VolumeMove) -> Result<Vec<DesiredProcess>, ApiError> {
-    let formations = FORMATIONS.list(store, &[record.app.as_str()])?.0;
+    let formations = with_siblings(store, &FORMATIONS, &record.app)?;
     let all = formations.into_iter().flat_map(|row| row.value.processes.into_values());
     Ok(all.filter(|process| process.count > 0 && placement::mounts(&process.template.spec, &record.volumes)).collect())
 }
@@ -147,11 +200,12 @@ pub(crate) fn start(
 pub(crate) fn add(controller: &Controller, by: By<'_>, record: &VolumeMove) -> Result<(), ApiError> {
     let added = controller.writer.commit(by, || {
         let mut change = Change::new().with(|txn| VOLUME_MOVES.put_in(txn, &[record.app.as_str(), &record.id], record));
-        for row in VOLUME_MOVES.list(&controller.store, &[record.app.as_str()])?.0 {
-            if !row.value.phase.is_final() {
+        for row in with_siblings(&controller.store, &VOLUME_MOVES, &record.app)? {
+            let overlaps = row.value.volumes.iter().any(|volume| record.volumes.contains(volume));
+            if !row.value.phase.is_final() && (overlaps || row.value.app == record.app) {
                 return Err(under_way(&row.value));
             }
-            if row.value.volumes.iter().any(|volume| record.volumes.contains(volume)) {
+            if overlaps {
                 change = change.with(|txn| txn.delete(&VOLUME_MOVES.key(&[&row.id])));
             }
         }

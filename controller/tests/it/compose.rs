@@ -3,19 +3,22 @@
 use std::collections::BTreeMap;
 
 use api::blobs::BlobClient;
-use api::controller::{self as endpoints, NewRelease};
+use api::cell::{CLAIMS, HOSTS, LINKS, VOLUMES};
+use api::controller::{self as endpoints, NewRelease, NewVolumeMove};
 use rpc::{CallError, Client};
 use serde_json::json;
 use stdx::Rng;
+use testkit::wait_until;
 use types::access::Role;
 use types::app::{ProcessSpec, ProcessVolume};
 use types::compose::{ComposeAction, ComposeEvent, ComposeProject, ComposeStatus};
 use types::container::Container;
+use types::host::{Host, HostState};
 use types::{ArtifactId, Code, Digest, Fault};
 
 use crate::images::{Gallery, new_image};
 use crate::permissions::{outside, token};
-use crate::world::{World, refusal};
+use crate::world::{LIMIT, World, refusal};
 
 fn store(blobs: &BlobClient, mut content: &[u8]) -> Digest {
     let digest = image::digest_of(content);
@@ -175,8 +178,80 @@ fn a_user_is_looked_up_in_compressed_layers_before_anything_changes() {
 
     project.services.get_mut("web").unwrap().user = Some("app".into());
     up(&world.client, "shop", &project).unwrap();
-    let claims = api::cell::CLAIMS.list(&world.store, &[]).unwrap().0;
+    let claims = CLAIMS.list(&world.store, &[]).unwrap().0;
     let web = claims.into_iter().map(|row| row.value.spec).find(|spec| spec.process_type.as_str() == "web").unwrap();
     assert_eq!((web.uid, web.gid), (70, 71));
     assert_unchanged(world, "shop", &project);
+}
+
+/// Services with the named volumes that each mounts.
+fn mounting(image: &ArtifactId, services: &[(&str, &[&str])]) -> ComposeProject {
+    let service = |(name, sources): &(&str, &[&str])| {
+        let volumes = Vec::from_iter(sources.iter().map(|one| json!({ "source": one, "path": format!("/{one}") })));
+        let own = json!({ "image": "base:1", "artifact": image, "networks": { "default": [] }, "volumes": volumes });
+        ((*name).to_owned(), serde_json::from_value(own).unwrap())
+    };
+    ComposeProject { services: services.iter().map(service).collect(), ..ComposeProject::default() }
+}
+
+#[test]
+fn a_renamed_service_starts_after_the_jobs_of_its_old_name_have_exited() {
+    let world = World::new();
+    let image = image(&world);
+    let mut old = mounting(&image, &[("db", &["data"])]);
+    old.services.get_mut("db").unwrap().environment.insert("BEHAVE".into(), "linger".into());
+    up(&world.client, "shop", &old).unwrap();
+    let job = world.jobs("shop-db").remove(0).id;
+    let mut renamed = mounting(&image, &[("postgres", &["data"])]);
+    assert_eq!(refusal(up(&world.client, "shop", &renamed)).fault(), Fault::VolumeInUse);
+    assert_unchanged(&world, "shop", &old);
+
+    renamed.remove_orphans = true;
+    let mut events = world.client.lines(&endpoints::COMPOSE_UP, &["shop"], &[], &renamed).unwrap().map(Result::unwrap);
+    assert!(events.any(|event| matches!(event, ComposeEvent::Progress { text, .. } if text.contains("to exit"))));
+    wait_until("db is stopping", LIMIT, || {
+        let status = api::cell::STATUS.get(&world.store, &[crate::host::HOST, job.as_str()]).unwrap()?;
+        (status.value.state == types::job::JobState::Stopping).then_some(())
+    });
+    assert!(world.jobs("shop-postgres").is_empty());
+    crate::host::end(&world.store, job.as_str(), 0);
+    let Some(ComposeEvent::Done(all)) = events.last() else { panic!("the run has no result") };
+    assert_eq!(Vec::from_iter(all.iter().map(|one| one.state.as_str())), ["stopped", "running"]);
+}
+
+#[test]
+fn volumes_that_a_service_mounts_together_share_a_host_and_move_together() {
+    let world = World::new();
+    let image = image(&world);
+    crate::host::add(&world.store, "h2", &[]);
+    crate::host::add(&world.store, "h3", &[]);
+    let project = mounting(&image, &[("app", &["media"]), ("db", &["data"]), ("nightly", &["media", "data"])]);
+    assert_eq!(summary(&up(&world.client, "shop", &project).unwrap()), [("running", 1, 1, 0); 3]);
+    let homes = VOLUMES.list(&world.store, &[]).unwrap().0;
+    let host = &homes[0].value.host;
+    assert!(homes.len() == 2 && homes[1].value.host == *host, "{homes:?}");
+
+    let media = ["shop-app", "media"];
+    let of_data = || world.client.call(&endpoints::VOLUME_MOVE, &["shop-db", "data"], &()).unwrap();
+    let started = world.client.call(&endpoints::VOLUME_MOVE_START, &media, &NewVolumeMove::default()).unwrap();
+    assert_eq!((started.volumes.len(), &of_data().id), (2, &started.id));
+    // The fake hosts cannot copy, so the move may have failed already.
+    drop(world.client.call(&endpoints::VOLUME_MOVE_CANCEL, &media, &()));
+    wait_until("the move ends", LIMIT, || of_data().phase.is_final().then_some(()));
+
+    let record = HOSTS.get(&world.store, &[host.as_str()]).unwrap().unwrap().value;
+    HOSTS.put(&world.store, &[host.as_str()], &Host { state: HostState::Draining, ..record }, None).unwrap();
+    let drained = wait_until("the drain starts a move", LIMIT, || Some(of_data()).filter(|one| one.for_drain));
+    assert_eq!(drained.volumes.len(), 2);
+}
+
+#[test]
+fn a_kept_app_loses_its_links_to_the_apps_that_down_has_deleted() {
+    let world = World::new();
+    let project = mounting(&image(&world), &[("db", &["data"]), ("web", &[])]);
+    up(&world.client, "shop", &project).unwrap();
+    world.client.call(&endpoints::COMPOSE_DOWN, &["shop"], &()).unwrap();
+    up(&world.client, "shop", &project).unwrap();
+    let links = LINKS.get(&world.store, &[world.app_id("shop-db").as_str()]).unwrap().unwrap().value;
+    assert_eq!(links, [world.app_id("shop-web")].into());
 }

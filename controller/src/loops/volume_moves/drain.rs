@@ -1,4 +1,5 @@
 //! Starts the moves that empty draining hosts. All volumes of an app on such a host move together, so they stay on one host.
+//! The volumes of other apps that a Compose service mounts beside them go along.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,12 +10,14 @@ use api::objects::{APPS, TRASH, VOLUME_MOVES};
 use os::clock::WallTime;
 use store_client::StoreClient;
 use types::cell::MovePhase;
+use types::compose::META_PROJECT;
 use types::host::HostState;
 use types::{ApiError, AppId, HostId, VolumeName};
 
 use crate::operations::volume_moves;
 use crate::records::change::By;
 use crate::records::jobs::template;
+use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 
 /// Moves that copy from one host at a time. More would share its disk, and keep jobs stopped for longer.
@@ -39,33 +42,64 @@ pub(super) fn start_moves(controller: &Controller) -> Result<(), ApiError> {
 }
 
 fn empty(controller: &Controller, host: &HostId) -> Result<(), ApiError> {
-    let moves: Vec<VolumeMove> =
+    let mut moves: Vec<VolumeMove> =
         VOLUME_MOVES.list(&controller.store, &[])?.0.into_iter().map(|row| row.value).collect();
     let is_copying = |one: &&VolumeMove| one.from == *host && one.phase.is_in_transit() && one.error.is_none();
     let mut copying = moves.iter().filter(is_copying).count();
-    for (app, mut volumes) in volumes_by_app(&controller.store, host)? {
+    let by_app = volumes_by_app(&controller.store, host)?;
+    for app in by_app.keys() {
+        if copying >= MOVES_PER_HOST_MAX {
+            break;
+        }
+        let mut volumes = with_tied(&controller.store, &by_app, app, host)?;
         let has_just_failed = |one: &VolumeMove| {
             let age = os::clock::wall().since(WallTime::from_unix_millis(one.ended_ms));
             one.phase == MovePhase::Failed && one.for_drain && age < RESTART_AFTER
         };
-        let must_wait = moves.iter().any(|one| one.app == app && (!one.phase.is_final() || has_just_failed(one)));
-        if must_wait || copying >= MOVES_PER_HOST_MAX {
+        let is_related =
+            |one: &VolumeMove| one.app == *app || one.volumes.iter().any(|volume| volumes.contains(volume));
+        if moves.iter().any(|one| is_related(one) && (!one.phase.is_final() || has_just_failed(one))) {
             continue;
         }
         volumes.truncate(VOLUMES_PER_MOVE_MAX);
-        let draft = VolumeMove { for_drain: true, ..volume_moves::draft(&app, volumes, host) };
+        let draft = VolumeMove { for_drain: true, ..volume_moves::draft(app, volumes, host) };
         match volume_moves::start(controller, By::Platform, &draft, None) {
-            Ok(_) => copying += 1,
+            Ok(started) => {
+                copying += 1;
+                moves.push(started);
+            }
             Err(error) if error.retryable => return Err(error),
             // The record lets `host drain` report the reason.
             Err(error) => {
                 let ended_ms = os::clock::wall().unix_millis();
                 let refused = VolumeMove { phase: MovePhase::Failed, error: Some(error), ended_ms, ..draft };
                 volume_moves::add(controller, By::Platform, &refused)?;
+                moves.push(refused);
             }
         }
     }
     Ok(())
+}
+
+/// The volumes of an app, followed by those of other apps that are tied to them.
+fn with_tied(
+    store: &StoreClient,
+    by_app: &BTreeMap<AppId, Vec<VolumeName>>,
+    app: &AppId,
+    host: &HostId,
+) -> Result<Vec<VolumeName>, ApiError> {
+    let mut volumes = by_app[app].clone();
+    if find_app_by_id(store, app)?.is_none_or(|row| !row.value.meta.contains_key(META_PROJECT)) {
+        return Ok(volumes);
+    }
+    for own in &by_app[app] {
+        for tied in volume_moves::group(store, app, own, host)? {
+            if !volumes.contains(&tied) && by_app.values().any(|all| all.contains(&tied)) {
+                volumes.push(tied);
+            }
+        }
+    }
+    Ok(volumes)
 }
 
 /// The volumes that must be copied off a host. The members of datastores that replicate move by themselves.

@@ -1,5 +1,7 @@
 //! Reads the state that surrounds a move from the store.
 
+use std::collections::BTreeSet;
+
 use api::cell::{CLAIMS, HOSTS, PRESENCE, STATUS, VOLUMES};
 use api::controller::VolumeMove;
 use api::objects::{ACTIVE_DEPLOYMENTS, TRASH};
@@ -134,9 +136,12 @@ fn reason_to_wait(store: &StoreClient, record: &VolumeMove, claims: &[Claim]) ->
         let error = Fault::VolumeInUse.error(format!("the job {}.{job} uses the volume", claim.spec.process_type));
         return busy(error.hint(format!("the move continues when that job has ended; `slipway kill {job}` ends it")));
     }
-    if !claims.is_empty() && ACTIVE_DEPLOYMENTS.get(store, &[record.app.as_str()])?.is_some() {
-        let error = Fault::DeploymentUnderWay.error("the app is being deployed");
-        return busy(error.hint("the move continues when the deployment has ended"));
+    for app in BTreeSet::from_iter(claims.iter().flat_map(|claim| [&claim.spec.app, &record.app])) {
+        if ACTIVE_DEPLOYMENTS.get(store, &[app.as_str()])?.is_some() {
+            let subject = if *app == record.app { "the app" } else { "an app that shares the volume" };
+            let error = Fault::DeploymentUnderWay.error(format!("{subject} is being deployed"));
+            return busy(error.hint("the move continues when the deployment has ended"));
+        }
     }
     if let Some(error) = pending_rename(store, record)? {
         return busy(error);
