@@ -168,10 +168,11 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
     images::find(&controller, &controller.call(&endpoints::COMPOSE, &[name], &()).map_err(explain)?, &mut request)?;
     let plan = controller.call(&endpoints::COMPOSE_PLAN, &[name], &request.project)?;
     images::check(&controller, &project, &plan, &request)?;
+    let shown = images::with_tag_checks(&project, flags.pull, plan.clone());
     if flags.dry_run {
-        return show::preview(context, &plan);
+        return show::preview(context, &shown);
     }
-    show::plan(&plan, term::note);
+    show::plan(&shown, term::note);
     images::forget_movable(&project, flags.pull, &mut request);
     for change in plan.services.iter().filter(|change| !change.managed) {
         let is_needed = matches!(change.action, ComposeAction::Create | ComposeAction::Deploy);
@@ -190,7 +191,7 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
         }
     };
     if context.format == Format::Json {
-        return term::json(&serde_json::json!({ "plan": plan, "services": services }));
+        return term::json(&serde_json::json!({ "plan": shown, "services": services }));
     }
     show::services(context, name, &services)
 }

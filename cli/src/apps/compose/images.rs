@@ -18,7 +18,7 @@ use types::units::format_size;
 use types::{ApiError, AppName, ArtifactId, Fault, ReleaseId};
 
 use super::archive::Archive;
-use super::request::Request;
+use super::request::{Request, builder};
 use crate::releases::images::{self, Access};
 use crate::support::context::Context;
 use crate::support::failure::invalid;
@@ -71,6 +71,21 @@ fn follows_tag(service: &Service, forced: bool) -> bool {
         None | Some("missing" | "if_not_present" | "build") => forced,
         Some(_) => true,
     }
+}
+
+/// The plan with a possible deployment of each service whose tag is still to be checked.
+pub(super) fn with_tag_checks(project: &Project, forced: bool, mut plan: ComposePlan) -> ComposePlan {
+    for change in plan.services.iter_mut().filter(|change| !change.managed && change.action != ComposeAction::Create) {
+        let may_move = project.services.get(&change.service).is_some_and(|service| {
+            let is_pinned = service.image.as_ref().is_some_and(|image| image.contains('@'));
+            follows_tag(service, forced) && !is_pinned && builder(project, service).is_none()
+        });
+        if may_move && !change.changes.iter().any(|part| part == "image") {
+            change.action = ComposeAction::Deploy;
+            change.changes.push("image if its tag has moved".to_owned());
+        }
+    }
+    plan
 }
 
 /// Leave out the images whose tags must be checked, so that the controller orders them.

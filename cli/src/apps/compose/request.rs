@@ -70,6 +70,18 @@ impl Request {
     }
 }
 
+/// The service whose `build` produces the image of `service`. An image without a name is called `PROJECT-SERVICE`, as with Docker.
+pub(super) fn builder<'a>(project: &'a Project, service: &'a Service) -> Option<&'a Service> {
+    if service.build.is_some() {
+        return Some(service);
+    }
+    let wanted = Reference::parse(service.image.as_deref()?).ok()?;
+    project.services.iter().filter(|(_, other)| other.build.is_some()).find_map(|(name, other)| {
+        let built = other.image.clone().unwrap_or_else(|| format!("{}-{name}", project.name).to_lowercase());
+        Reference::parse(&built).is_ok_and(|built| built == wanted).then_some(other)
+    })
+}
+
 /// A range of ports has one finding for each port.
 fn is_repeated(one: &mut Finding, other: &mut Finding) -> bool {
     let service = |finding: &Finding| finding.key.split_once(".ports[").map(|(service, _)| service.to_owned());
@@ -235,11 +247,8 @@ impl Reader<'_> {
 
     fn build(&mut self, flags: &Up) -> Option<(Archive, ComposeBuild)> {
         let project = self.project;
-        // A service may run the image that another one builds.
-        let namesakes =
-            project.services.values().filter(|other| other.image.is_some() && other.image == self.service.image);
-        let build = [self.service].into_iter().chain(namesakes).find_map(|service| service.build.as_ref());
-        let build = build.filter(|_| project.refusals.is_empty())?;
+        let builder = builder(project, self.service)?;
+        let build = builder.build.as_ref().filter(|_| project.refusals.is_empty())?;
         let read = || -> io::Result<_> {
             let (archive, settings) = context::read(build)?;
             let secrets =
@@ -247,7 +256,8 @@ impl Reader<'_> {
             let secrets = secrets.collect::<io::Result<Map>>()?;
             // As with Docker, a changed secret builds nothing again.
             let digest = archive.digest(&serde_json::to_vec(&settings)?)?.to_string();
-            let force = flags.build || self.service.pull_policy.as_deref() == Some("build");
+            let force =
+                flags.build || [self.service, builder].iter().any(|one| one.pull_policy.as_deref() == Some("build"));
             Ok((archive, ComposeBuild { digest, force, settings, secrets }))
         };
         let outcome = read();
@@ -294,6 +304,39 @@ mod tests {
         assert_eq!(request(&root, mounts).unwrap().project, first.project);
         fs::write(root.path().join("app.conf"), "b").unwrap();
         assert_ne!(request(&root, mounts).unwrap().project, first.project);
+    }
+
+    fn load(root: &testkit::TempDir, services: &str) -> Project {
+        fs::write(root.path().join("Dockerfile"), "FROM scratch\n").unwrap();
+        fs::write(root.path().join("compose.yaml"), format!("name: p\nservices: {{{services}}}\n")).unwrap();
+        let options = compose::Options { working_directory: root.path().to_owned(), ..compose::Options::default() };
+        compose::load(&compose::Disk, &options).unwrap()
+    }
+
+    #[test]
+    fn an_image_that_another_service_builds_is_not_pulled() {
+        let root = testkit::TempDir::new("compose");
+        let services = "a: {build: ., image: app}, b: {image: app}, c: {image: 'app:latest'}, d: {image: 'app:2'}, \
+            e: {build: .}, f: {image: p-e}";
+        let request = Request::new(&load(&root, services), &Up::default()).unwrap();
+        assert_eq!(Vec::from_iter(request.contexts.keys()), ["a", "b", "c", "e", "f"]);
+        assert!(request.project.services.iter().all(|(name, spec)| spec.build.is_some() == (name != "d")));
+    }
+
+    #[test]
+    fn a_service_whose_tag_is_to_be_checked_is_not_shown_as_unchanged() {
+        let root = testkit::TempDir::new("compose");
+        let services =
+            "a: {image: x}, b: {image: x, pull_policy: always}, c: {image: x, pull_policy: never}, d: {build: .}";
+        let project = load(&root, services);
+        let changes = ["a", "b", "c", "d"]
+            .map(|name| serde_json::json!({ "service": name, "app": format!("p-{name}"), "action": "unchanged" }));
+        for (forced, expected) in [(false, "b"), (true, "ab")] {
+            let plan = serde_json::from_value(serde_json::json!({ "project": "p", "services": changes })).unwrap();
+            let mut shown = super::super::images::with_tag_checks(&project, forced, plan).services;
+            shown.retain(|change| change.action != types::compose::ComposeAction::Unchanged);
+            assert_eq!(String::from_iter(shown.into_iter().map(|change| change.service)), expected);
+        }
     }
 
     #[test]
