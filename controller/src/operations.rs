@@ -13,6 +13,7 @@ pub(crate) mod imports;
 pub(crate) mod log_tail;
 pub(crate) mod releases;
 pub(crate) mod resources;
+pub(crate) mod shared_volumes;
 pub(crate) mod stack;
 pub(crate) mod system;
 pub(crate) mod trash;

@@ -4,19 +4,22 @@ pub(crate) mod garbage;
 pub(crate) mod links;
 pub(crate) mod rename;
 
+use std::collections::BTreeSet;
+
 use api::controller::{Deleted, MetaUpdate, NewApp};
 use api::objects::{APP_NAMES, APPS, SERVICES};
 use controller_core::{names, retention, validate};
 use rpc_server::serve::Call;
 use stdx::Rng;
 use store_client::StoreClient;
-use types::access::Role;
+use types::access::{Grant, Role};
 use types::app::{App, Map};
 use types::retention::ClusterRetention;
 use types::rollout::Rollout;
 use types::{ApiError, AppId, AppName, Fault, ServiceName};
 
 use crate::operations;
+use crate::operations::container::META_PREFIX;
 use crate::records::apps::{self, services, system};
 use crate::records::change::{Change, json, now_text};
 use crate::records::jobs::template::{is_system, service_name};
@@ -149,6 +152,16 @@ pub(crate) fn check_meta(meta: Option<&Map>, app: Option<&App>) -> Result<(), Ap
     Ok(())
 }
 
+/// The metadata of Compose gives an app the secrets and the ports of a project, so changing it needs the role that creates one.
+fn check_compose_meta(call: &Call, meta: &Map, app: &App) -> Result<(), ApiError> {
+    let by = call.by();
+    let is_changed = |key: &&String| key.starts_with(META_PREFIX) && meta.get(*key) != app.meta.get(*key);
+    let is_allowed = by.grant.includes(&Grant { role: Role::AppAdmin, apps: BTreeSet::new() });
+    let Some(key) = meta.keys().chain(app.meta.keys()).find(is_changed).filter(|_| !is_allowed) else { return Ok(()) };
+    let text = format!("changing meta.{key} needs the role app-admin for all apps, which {} does not have", by.name);
+    Err(Fault::RoleTooSmall.error(text).hint("send those keys back unchanged; `slipway compose up` maintains them"))
+}
+
 /// Change an app with `edit`, and emit an event.
 pub(crate) fn change_app(
     controller: &Controller,
@@ -181,6 +194,7 @@ pub(crate) fn update(controller: &Controller, call: &Call, new: &NewApp) -> Resu
         validate::rollout(&app.rollout, app.strategy)?;
         app.keep = new.keep.unwrap_or_default().over(&app.keep);
         if let Some(meta) = &new.meta {
+            check_compose_meta(call, meta, app)?;
             app.meta.clone_from(meta);
         }
         Ok(())
@@ -198,6 +212,7 @@ pub(crate) fn set_meta(controller: &Controller, call: &Call, new: &MetaUpdate) -
         }
         validate::meta("meta", &meta)?;
         check_meta(Some(&meta), Some(app))?;
+        check_compose_meta(call, &meta, app)?;
         app.meta = meta;
         Ok(())
     })
@@ -211,7 +226,7 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
         datastores::refuse(&app, "resource remove")?;
     }
     if !call.flag("purge") {
-        return operations::trash::delete::app(controller, call.into(), &app);
+        return operations::trash::delete::unshared_app(controller, call.into(), &app);
     }
     let deleted = operations::apps::remove(controller, call.into(), &app)?;
     operations::trash::purge::belongings(controller, call.into(), &app.id)?;

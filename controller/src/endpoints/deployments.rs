@@ -52,6 +52,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewDeployment) 
             return if is_same { Ok((Change::new(), known)) } else { Err(id_taken("deployment", id.as_str())) };
         }
         let release = controller.release_of(&app, &new.id)?.value;
+        operations::shared_volumes::check_start(controller, call.by(), &app, &release)?;
         // A release of a time before names were claimed.
         let change = services::claim(&controller.store, Change::new(), &app, services::of_release(&app, &release))?;
         operations::deployments::begin(

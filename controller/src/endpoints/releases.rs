@@ -255,6 +255,7 @@ pub(crate) fn choose(controller: &Controller, call: &Call, choice: &ReleaseChoic
     let ((app, release), _) = controller.writer.commit(call, || {
         let mut app = controller.app(call.param(0))?.value;
         let release = controller.release_of(&app, &choice.id)?.value;
+        operations::shared_volumes::check_start(controller, call.by(), &app, &release)?;
         if let Some(active) = ACTIVE_DEPLOYMENTS.get(&controller.store, &[app.id.as_str()])? {
             return Err(deployment_under_way(&app, active.value.as_str()));
         }

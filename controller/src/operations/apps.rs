@@ -13,7 +13,7 @@ use types::cell::{OneOff, VolumeHome};
 use types::host::StopOrder;
 use types::{ApiError, Code, Fault, VolumeName};
 
-use crate::operations::garbage;
+use crate::operations::{garbage, shared_volumes};
 use crate::records::change::{By, Change, json};
 use crate::records::cluster::sinks;
 use crate::records::jobs::template::is_system;
@@ -30,6 +30,7 @@ const ROUTES_PER_TXN: usize = 24;
 /// Delete an app permanently.
 pub(crate) fn remove(controller: &Controller, by: By<'_>, app: &App) -> Result<Deleted, ApiError> {
     let ((deleted, app), _) = controller.writer.commit(by, || {
+        shared_volumes::check_unshared(controller, by, app, None)?;
         let (change, deleted, app) = hide(&controller.store, Change::new(), app)?;
         Ok((erase(controller, change, &app)?, (deleted, app)))
     })?;

@@ -1,21 +1,18 @@
 //! Checks the container settings of a new release: its mounted files, and the volumes that it shares with other apps.
 
-use types::access::{Principal, Role};
+use types::ApiError;
+use types::access::Principal;
 use types::app::{App, Release};
-use types::compose::META_PROJECT;
 use types::container::{Container, META_FILES};
-use types::{ApiError, AppId};
 
-use crate::records::lookup::find_app_by_id;
-use crate::records::permissions;
+use crate::operations::shared_volumes;
 use crate::records::state::Controller;
+
+/// The prefix of the metadata keys that Compose keeps in apps and releases.
+pub(crate) const META_PREFIX: &str = "compose.";
 
 fn containers(release: &Release) -> impl Iterator<Item = &Container> {
     release.processes.values().filter_map(|spec| spec.container.as_ref())
-}
-
-fn shared_volumes(release: &Release) -> impl Iterator<Item = (&String, &AppId)> {
-    containers(release).flat_map(|container| &container.volume_owners)
 }
 
 /// A release that only replaces the image keeps the mounted files of `before`.
@@ -26,17 +23,7 @@ pub(crate) fn check(
     release: &mut Release,
     before: Option<&Release>,
 ) -> Result<(), ApiError> {
-    for (name, owner) in shared_volumes(release) {
-        if before.is_some_and(|before| shared_volumes(before).any(|known| known == (name, owner))) {
-            continue;
-        }
-        let project = app.meta.get(META_PROJECT);
-        let found = find_app_by_id(&controller.store, owner)?.map(|row| row.value);
-        let Some(owner) = found.filter(|owner| project.is_some() && owner.meta.get(META_PROJECT) == project) else {
-            return Err(ApiError::invalid("container.volume_owners", "must name apps of the same Compose project"));
-        };
-        permissions::check(by, Role::AppDeploy, &owner, owner.id.as_str())?;
-    }
+    shared_volumes::check_access(controller, by, app, release, before)?;
     if containers(release).all(|container| container.mounts.is_empty()) {
         return Ok(());
     }

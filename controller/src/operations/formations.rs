@@ -11,6 +11,7 @@ use types::{ApiError, Code, Fault, ProcessType};
 
 use crate::limits::TAGS_BYTES_MAX;
 use crate::operations::deployments::{nothing_to_run, queue};
+use crate::operations::shared_volumes;
 use crate::records::apps::services;
 use crate::records::apps::system::{self, META_CRITICAL};
 use crate::records::change::{By, Change, json, now_text};
@@ -117,6 +118,11 @@ pub(crate) fn change(
         let old = controller.formation(&app, &release)?.map(|row| row.value.processes).unwrap_or_default();
         let (new, said) = wanted(&old);
         check(controller, &app, &release, &old, &new)?;
+        if let By::Call(call) = by
+            && new.values().any(|count| *count > 0)
+        {
+            shared_volumes::check_start(controller, call.by(), &app, &release)?;
+        }
         let before = app.clone();
         remember_tags(&mut app, &release, &said.new_tags)?;
         remember(&mut app, &release, &old, &said)?;

@@ -17,6 +17,7 @@ use types::host::HostState;
 use types::{ApiError, Code, Fault, HostId, SnapshotName, VolumeName};
 
 use crate::limits::{COPY_QUIET_MAX, SNAPSHOTS_MAX, STORAGE_WAIT, VOLUMES_MAX};
+use crate::operations::shared_volumes;
 use crate::operations::volume_moves::check_not_moving;
 use crate::records::audit;
 use crate::records::cluster::hosts;
@@ -220,7 +221,13 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
     let name = call.param(1);
     let (volume, host) = known(controller, &app, name)?;
     let client = hosts::client(controller, &host).timeout(Some(COPY_QUIET_MAX));
-    if is_removed(controller, &host)? {
+    let is_host_removed = is_removed(controller, &host)?;
+    let is_missing = VOLUMES.get(&controller.store, &[volume.as_str()])?.is_some_and(|row| row.value.missing);
+    // A lost volume has no data, and its jobs stay blocked until it is deleted.
+    if !is_host_removed && !is_missing {
+        shared_volumes::check_unshared(controller, call.into(), &app, Some(name))?;
+    }
+    if is_host_removed {
         VOLUMES.delete(&controller.store, &[volume.as_str()])?;
     } else if call.flag("purge") || !crate::operations::trash::volumes::delete(controller, call.into(), &app, &volume)?
     {

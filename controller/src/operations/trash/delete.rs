@@ -17,7 +17,7 @@ use types::provider::Resource;
 use types::trash::{DeletedApp, TrashRecord, TrashState};
 use types::{ApiError, AppId, Fault, VolumeName};
 
-use crate::operations::apps;
+use crate::operations::{apps, shared_volumes};
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::cluster::sinks;
 use crate::records::lookup::find_app_by_id;
@@ -28,9 +28,24 @@ use crate::records::{deployments, resources, routes, trash};
 const ROUTES_PER_TXN: usize = 20;
 const ROUTE_BYTES_PER_TXN: usize = 256 * 1024;
 
-/// Move an app to the trash, with the resources that no other app uses.
+/// Move an app to the trash, with the resources that no other app uses. The caller answers for the apps that mount its volumes.
 pub(crate) fn app(controller: &Controller, by: By<'_>, app: &App) -> Result<Deleted, ApiError> {
+    app_after(controller, by, app, || Ok(()))
+}
+
+/// The same, unless another app mounts one of its volumes.
+pub(crate) fn unshared_app(controller: &Controller, by: By<'_>, app: &App) -> Result<Deleted, ApiError> {
+    app_after(controller, by, app, || shared_volumes::check_unshared(controller, by, app, None))
+}
+
+fn app_after(
+    controller: &Controller,
+    by: By<'_>,
+    app: &App,
+    check: impl Fn() -> Result<(), ApiError>,
+) -> Result<Deleted, ApiError> {
     let (deleted, _) = controller.writer.commit(by, || {
+        check()?;
         let (change, deleted, app) = apps::hide(&controller.store, Change::new(), app)?;
         let record = trash::blank(app.id.to_string(), app.name.to_string(), by, vec![app.clone()]);
         Ok((trash::add(change, &with_app(controller, record, app)?), deleted))
