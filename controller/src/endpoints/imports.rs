@@ -18,6 +18,7 @@ use crate::records::ids::{id_taken, new_id};
 use crate::records::state::Controller;
 
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewImport) -> Result<Imported, ApiError> {
+    let new = &core::without_project(new);
     apps::check_new(call, &new.app)?;
     core::check(new)?;
     let id = new_id(&new.id)?;

@@ -16,7 +16,7 @@ pub(super) fn build(
     domain: &str,
     artifacts: Vec<NewArtifact>,
 ) -> (NewImport, Vec<String>) {
-    let mut notes = Vec::new();
+    let mut notes = compose_notes(&contents.app.meta, contents.release.as_ref());
     let mut new = NewImport {
         app: settings(contents, name),
         service_prefix: contents.app.service_prefix().to_string(),
@@ -46,6 +46,21 @@ pub(super) fn build(
         }
     }
     (new, notes)
+}
+
+/// Notes about the ties to a Compose project, which the controller leaves out of an import.
+fn compose_notes(meta: &Map, release: Option<&Release>) -> Vec<String> {
+    let specs = release.into_iter().flat_map(|release| release.processes.values());
+    let shared = specs.filter_map(|spec| spec.container.as_ref()).flat_map(|container| container.volume_owners.keys());
+    let volumes = shared.map(|name| {
+        format!("volume {name} was shared with another service: the imported app gets an empty one of its own")
+    });
+    let project = meta.get(types::compose::META_PROJECT).map(|project| {
+        format!(
+            "the imported app is not in the Compose project {project}, and cannot resolve the names of its services"
+        )
+    });
+    project.into_iter().chain(volumes).collect()
 }
 
 fn settings(contents: &Contents, name: &AppName) -> NewApp {
@@ -137,6 +152,16 @@ fn moved(route: &Route, old: (&AppName, &str), new: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ties_to_a_compose_project_are_reported() {
+        let processes = serde_json::json!({ "web": { "container": { "volume_owners": { "data": "a2" } } } });
+        let release = serde_json::json!({ "id": "r1", "app_id": "a1", "processes": processes });
+        let release = serde_json::from_value(release).unwrap();
+        let notes = compose_notes(&[("compose.project".to_owned(), "shop".to_owned())].into(), Some(&release));
+        assert!(notes[0].contains("project shop") && notes[1].starts_with("volume data "), "{notes:?}");
+        assert!(compose_notes(&Map::new(), None).is_empty());
+    }
 
     #[test]
     fn routes_move_to_the_new_domain() {

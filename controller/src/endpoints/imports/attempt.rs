@@ -130,6 +130,13 @@ impl<'a> Attempt<'a> {
     }
 
     fn routes(&mut self) -> Result<(), ApiError> {
+        if core::is_private_service(self.new) {
+            self.controller.writer.commit(&self.call, || {
+                let default = records::routes::of_app(&self.controller.store, self.app)?;
+                let remove = |change, route| records::routes::remove(change, self.app, route);
+                Ok((default.iter().fold(Change::new(), remove), ()))
+            })?;
+        }
         if let Some(requested) = &self.new.default_route
             && let Some(route) = records::routes::of_app(&self.controller.store, self.app)?.first()
         {

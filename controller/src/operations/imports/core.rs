@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use api::controller::{ImportPart, ImportRecord, ImportState, ImportWarning, Imported, NewImport};
+use types::compose::META_SERVICE;
 use types::{ApiError, AppName, Code, ServiceName};
 
 use crate::limits::{IMPORT_OBJECTS_MAX, IMPORT_SILENCE_MAX, IMPORT_WARNING_BYTES_MAX, OPERATION_AGE};
+use crate::operations::container::META_PREFIX;
 use crate::records::ids::id_taken;
 
 /// Check the rules that span several parts of a request.
@@ -29,6 +31,24 @@ pub(crate) fn check(new: &NewImport) -> Result<(), ApiError> {
         return Err(ApiError::invalid("scale", "requires a release with deploy set"));
     }
     Ok(())
+}
+
+/// The request for an app that belongs to no Compose project, and mounts only volumes of its own.
+pub(crate) fn without_project(new: &NewImport) -> NewImport {
+    let mut new = new.clone();
+    new.app.meta.iter_mut().for_each(|meta| meta.retain(|key, _| !key.starts_with(META_PREFIX)));
+    if let Some(release) = &mut new.release {
+        // The name of the service allows `PORT`, and variables such as `discovery.type`.
+        release.meta.retain(|key, _| key == META_SERVICE || !key.starts_with(META_PREFIX));
+        let containers = release.processes.values_mut().filter_map(|spec| spec.container.as_mut());
+        containers.for_each(|container| container.volume_owners.clear());
+    }
+    new
+}
+
+/// Whether the app is a Compose service without a URL. A default route would publish one of its private ports.
+pub(crate) fn is_private_service(new: &NewImport) -> bool {
+    new.default_route.is_none() && new.release.as_ref().is_some_and(|release| release.meta.contains_key(META_SERVICE))
 }
 
 /// Replaces the prefix of the service names in a request.
