@@ -4,3 +4,4 @@ pub(crate) mod catalog;
 pub(crate) mod credentials;
 pub(crate) mod schedule;
 pub(crate) mod selection;
+pub(crate) mod shared_volumes;

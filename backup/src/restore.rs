@@ -13,6 +13,7 @@ use types::{ApiError, Code, Fault, VolumeName};
 
 use crate::context::{Result, past, time};
 use crate::core::catalog::{CLUSTER, Catalog, Snapshot};
+use crate::core::shared_volumes::Shares;
 use crate::format::{self, Identity};
 use crate::restic::Repository;
 use crate::task::Task;
@@ -114,6 +115,6 @@ pub(crate) fn volume(task: &Task<'_>, volume: &VolumeName, at_ms: Option<u64>) -
         task.warn("its files are not from one instant")?;
     }
     let volume = data::mounted_for(task, volume)?;
-    data::start_volumes(task, &[(volume.clone(), &snapshot.id, snapshot.number("bytes"))])?;
+    data::start_volumes(task, &[(volume.clone(), &snapshot.id, snapshot.number("bytes"))], Shares::new())?;
     task.wait(|| task.step_result(volume.as_str()))?
 }

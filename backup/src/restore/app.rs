@@ -14,7 +14,7 @@ use super::data::{self, Plan};
 use super::objects::Target;
 use super::{SNAPSHOT, none_before, remembered};
 use crate::context::{Result, now_ms, past, time};
-use crate::core::{credentials, selection};
+use crate::core::{credentials, selection, shared_volumes};
 use crate::format;
 use crate::task::Task;
 
@@ -49,6 +49,7 @@ pub(crate) fn run(
             .chain([app.id.to_string()])
             .collect(),
     };
+    let warnings = shared_volumes::warnings(&all, &app.id, &existing);
     let mut objects = selection::of(all, &ids, &existing);
     let target = Target { task, repository: &repository, manifest: &manifest, at_ms, is_partial: true };
     // An app without a release is restored like a deleted one. An interrupted restore leaves such an app.
@@ -69,6 +70,7 @@ pub(crate) fn run(
         task.recall(EXISTED).map_or(existing.contains(id), |known| known.split(',').any(|one| one == id.as_str()))
     };
     task.step(&format!("Restoring from the backup of {}", time(snapshot.at_ms())))?;
+    warnings.iter().filter(|_| resource.is_none()).try_for_each(|warning| task.warn(warning))?;
     let plan = Plan::start(&target, &objects, true)?;
     target.restore(&objects)?;
     for object in &objects {

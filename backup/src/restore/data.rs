@@ -13,11 +13,13 @@ use types::{ApiError, AppId, Fault, HostId, VolumeName};
 use super::objects::Target;
 use crate::context::{Result, time, transient};
 use crate::core::selection;
+use crate::core::shared_volumes::{self, Shares};
 use crate::task::{self, Task, combined};
 
 /// Have hosts load volumes, each with its snapshot and size. A volume stays on its host if that is up. The other volumes of an
-/// app share a host, since one job may mount them all.
-pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(VolumeName, &String, u64)]) -> Result<()> {
+/// app share a host with those of the apps that it shares any with, since one job may mount them all. `shares` are those of the
+/// releases that are about to be restored.
+pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(VolumeName, &String, u64)], mut shares: Shares) -> Result<()> {
     let options = task.options;
     let present = task::present(options)?;
     let open = HOSTS.list(&options.store, &[])?.0.into_iter().map(|row| row.value);
@@ -27,7 +29,11 @@ pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(VolumeName, &String, u6
         answers.into_iter().filter_map(|(host, status)| Some((host, status.ok()?.disk_free_bytes))),
     );
     let apps = api::objects::APPS.list(&options.store, &[])?.0;
-    let owner = |name: &VolumeName| apps.iter().position(|app| name.is_of(&app.value.id));
+    for id in apps.iter().filter_map(|app| app.value.release.as_ref()) {
+        if let Some(row) = api::objects::RELEASES.get(&options.store, &[id.as_str()])? {
+            shares.extend(shared_volumes::of_release(&row.value));
+        }
+    }
     let mut homes = BTreeMap::<VolumeName, HostId>::new();
     for row in VOLUMES.list(&options.store, &[])?.0.into_iter().filter(|row| present.contains(&row.value.host)) {
         homes.extend(
@@ -41,7 +47,8 @@ pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(VolumeName, &String, u6
         homes.extend(task.host_of_step(name.as_str())?.map(|host| (name.clone(), host)));
     }
     for &(ref name, snapshot, bytes) in volumes {
-        let sibling = || homes.iter().find(|(other, _)| owner(other) == owner(name)).map(|(_, host)| host);
+        let owner = apps.iter().map(|app| &app.value.id).find(|app| name.is_of(app));
+        let sibling = || shared_volumes::host_beside(&shares, &homes, owner?);
         let roomiest = || free.iter().max_by_key(|(_, bytes)| **bytes).map(|(host, _)| host);
         let host = homes.get(name).or_else(sibling).or_else(roomiest).cloned();
         let host = host.ok_or_else(|| transient("no host can take a volume"))?;
@@ -144,7 +151,12 @@ impl Plan {
             }
             plan.push((app.id.clone(), app.name.to_string(), needs));
         }
-        start_volumes(task, &loads)?;
+        let shares = shared_volumes::of_backup(objects);
+        let loaded = loads.iter().map(|(name, ..)| name).collect();
+        for (app, _, needs) in &mut plan {
+            needs.extend(shared_volumes::awaited(&shares, app, &loaded).into_iter().map(Need::Volume));
+        }
+        start_volumes(task, &loads, shares)?;
         Ok(Plan(plan))
     }
 
