@@ -108,6 +108,21 @@ fn scope_of(artifact: &Artifact) -> ImageScope {
     artifact.image.as_ref().map_or(ImageScope::Apps, |image| image.scope)
 }
 
+/// An artifact with the scope in which its name is resolved. Earlier versions stored no scope, so any of their images that has apps
+/// may come from a caller that was limited to them. If it claims to be from a registry, other apps pull their own.
+pub(crate) fn scoped(mut artifact: Artifact) -> Artifact {
+    let is_unscoped = |image: &&mut Image| image.scope == ImageScope::Operator && image.account_layers.is_none();
+    if let Some(image) = artifact.image.as_mut().filter(is_unscoped)
+        && !artifact.apps.is_empty()
+    {
+        image.scope = match image.origin {
+            ImageOrigin::File => ImageScope::OperatorForApps,
+            ImageOrigin::Registry => ImageScope::Apps,
+        };
+    }
+    artifact
+}
+
 fn is_image(row: &Row<Artifact>) -> bool {
     row.value.is_named_image()
 }
@@ -176,7 +191,7 @@ pub(crate) fn all(controller: &Controller, needs: &Needs) -> Result<Vec<KeptImag
 pub(crate) fn of_app(controller: &Controller, grant: &Grant, app: &App) -> Result<AppImages, ApiError> {
     let needs = Needs::read(controller)?;
     let mut found = AppImages::default();
-    for KeptImage { artifact, .. } in all(controller, &needs)? {
+    for artifact in all(controller, &needs)?.into_iter().map(|kept| scoped(kept.artifact)) {
         let is_usable = grant.role == Role::ClusterAdmin || needs.lets(grant, &artifact);
         let list = match scope_of(&artifact) {
             _ if needs.owners_of(&artifact).any(|owner| owner.id == app.id) => &mut found.images,
