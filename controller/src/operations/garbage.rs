@@ -11,7 +11,7 @@ use controller_core::retention::{self, Past, surplus};
 use os::clock::WallTime;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
-use types::app::{App, Artifact, Deployment};
+use types::app::{App, Artifact, Deployment, META_DOCKERFILE};
 use types::retention::EffectiveRetention;
 use types::{ApiError, AppId, DeploymentId, Digest, ReleaseId};
 
@@ -23,6 +23,9 @@ use crate::records::{self, deployments, releases};
 
 /// An artifact without a release is kept this long: its release may be about to be made.
 pub(crate) const ARTIFACT_GRACE: Duration = Duration::from_secs(3600);
+
+/// The same for a built image. A Compose project builds all of its images before it makes the first release.
+const BUILT_IMAGE_GRACE: Duration = Duration::from_secs(6 * 3600);
 
 /// Keys removed in one transaction.
 const KEYS_PER_TXN: usize = 100;
@@ -154,7 +157,8 @@ fn mark_some(controller: &Controller) -> Result<bool, ApiError> {
     let now = os::clock::wall();
     let old = |artifact: &Artifact| {
         let made = artifact.created_at.as_deref().and_then(WallTime::parse);
-        made.is_none_or(|made| now.since(made) >= ARTIFACT_GRACE)
+        let grace = if artifact.meta.contains_key(META_DOCKERFILE) { BUILT_IMAGE_GRACE } else { ARTIFACT_GRACE };
+        made.is_none_or(|made| now.since(made) >= grace)
     };
     let marked = controller.writer.commit(By::Platform, || {
         let releases = RELEASES.list(&controller.store, &[])?.0;
