@@ -197,7 +197,9 @@ impl Report<'_> {
     /// The command that repeats the deployment. The settings of a first deployment are saved, and those of a later one are not.
     fn retry(&self) -> String {
         let mut command = format!("{} --app {}", self.deploy(), self.app);
-        let Some(old) = self.old.filter(|old| can_run(old)) else { return command };
+        let Some(old) = self.old.filter(|old| can_run(old)) else {
+            return if self.has_unsaved_volumes() { format!("{command} --persist") } else { command };
+        };
         if self.image_name().is_some() && (old.processes != self.new.processes || old.env != self.new.env) {
             command = format!("{command} --from v{}", self.new.version);
         }
@@ -206,6 +208,15 @@ impl Report<'_> {
             .scale
             .iter()
             .fold(command, |command, (kind, count)| format!("{command} --scale {kind}={count}"))
+    }
+
+    /// Whether `--persist` gave a built image its volumes. They were unknown before the build, so the saved settings lack them.
+    fn has_unsaved_volumes(&self) -> bool {
+        let Some(image) = self.image.filter(|_| self.image_name().is_none()) else { return false };
+        self.new.processes.iter().any(|(kind, spec)| {
+            let saved = self.old.and_then(|old| old.processes.get(kind)).cloned().unwrap_or_default();
+            spec.ephemeral_volumes(image).is_empty() && !saved.ephemeral_volumes(image).is_empty()
+        })
     }
 
     fn command(&self, spec: &ProcessSpec) -> String {
