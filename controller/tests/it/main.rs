@@ -4,6 +4,7 @@
 mod apps;
 mod backups;
 mod compose;
+mod compose_access;
 mod deploys;
 mod events;
 mod failures;
