@@ -66,13 +66,20 @@ fn with_siblings<T: Serialize + DeserializeOwned>(
     Ok(rows)
 }
 
+/// The moves that may have volumes of an app. They are one read, because a move can replace that of a sibling at any time.
+fn near(store: &StoreClient, app: &AppId) -> Result<Vec<Row<VolumeMove>>, ApiError> {
+    let is_service = find_app_by_id(store, app)?.is_some_and(|row| row.value.meta.contains_key(META_PROJECT));
+    let own = [app.as_str()];
+    Ok(VOLUME_MOVES.list(store, if is_service { &[] } else { &own })?.0)
+}
+
 /// The running or latest move of a volume.
 pub(crate) fn of_volume(
     store: &StoreClient,
     app: &AppId,
     volume: &VolumeName,
 ) -> Result<Option<Row<VolumeMove>>, ApiError> {
-    Ok(with_siblings(store, &VOLUME_MOVES, app)?.into_iter().find(|row| row.value.volumes.contains(volume)))
+    Ok(near(store, app)?.into_iter().find(|row| row.value.volumes.contains(volume)))
 }
 
 /// Refuse to change a volume or its snapshots while they are on their way to another host.
@@ -200,7 +207,7 @@ pub(crate) fn start(
 pub(crate) fn add(controller: &Controller, by: By<'_>, record: &VolumeMove) -> Result<(), ApiError> {
     let added = controller.writer.commit(by, || {
         let mut change = Change::new().with(|txn| VOLUME_MOVES.put_in(txn, &[record.app.as_str(), &record.id], record));
-        for row in with_siblings(&controller.store, &VOLUME_MOVES, &record.app)? {
+        for row in near(&controller.store, &record.app)? {
             let overlaps = row.value.volumes.iter().any(|volume| record.volumes.contains(volume));
             if !row.value.phase.is_final() && (overlaps || row.value.app == record.app) {
                 return Err(under_way(&row.value));
