@@ -150,7 +150,8 @@ fn imported_service_leaves_its_project_and_gets_its_own_volume() {
         let claims = api::cell::CLAIMS.list(&world.store, &[]).unwrap().0;
         let job = claims.into_iter().map(|row| row.value.spec).find(|spec| spec.app == imported.app).unwrap();
         assert_eq!(job.volumes[0].volume, VolumeName::of_app(&imported.app, "data").unwrap());
-        assert_eq!((job.layers.as_slice(), job.env["discovery.type"].as_str()), (layers.as_slice(), "single-node"));
+        assert_eq!(job.layers, layers);
+        assert_eq!(current(world, "clone").env, release.env);
         assert_eq!(world.client.call(&endpoints::APP, &["clone"], &()).unwrap().meta, Map::new());
         assert!(world.client.call(&endpoints::ROUTES, &["clone"], &()).unwrap().is_empty(), "it was not public");
     }
