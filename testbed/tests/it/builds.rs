@@ -222,6 +222,7 @@ fn app_is_built_without_a_cluster() {
 fn repository_host_key_and_cache_outlive_their_hosts() {
     let mut hosts = Hosts::start(3);
     hosts.hosts.iter().for_each(|host| host.load_layers(&["build"]));
+    crate::dockerfiles::assert_layer_cache_is_shared(&hosts);
     let steer = |hosts: &Hosts, verb, host: &str| hosts.hosts[0].slipway(&["host", verb, host]).ok();
     // The pusher's host is not to be the one that is lost.
     steer(&hosts, "drain", "host1");
@@ -269,7 +270,6 @@ fn repository_host_key_and_cache_outlive_their_hosts() {
     assert!(said.lines().next().unwrap().trim_end().ends_with(" B"), "{said}");
     app.change(&[]);
     assert!(!app.deploy(&["-o", "no-cache"]).contains("found"));
-    crate::dockerfiles::assert_layer_cache_is_shared(&hosts);
 }
 
 #[test]

@@ -140,6 +140,8 @@ pub(crate) fn assert_layer_cache_is_shared(hosts: &Hosts) {
     os::clock::wait_for(ANSWER, || (app.git(&["ls-remote", "slipway"]).code == 0).then_some(())).unwrap();
     assert_has(app.push(), true, &["Cache hit", " first"]);
     assert_eq!(build_hosts().len(), 2);
+    let _ = cluster.slipway(&["host", "undrain", &first]).ok();
+    hosts.wait_ready();
 }
 
 #[test]
