@@ -1,6 +1,7 @@
 //! Code that the commands share.
 
 pub mod context;
+pub(crate) mod dockerignore;
 pub mod failure;
 pub(crate) mod git_remote;
 pub mod input;

@@ -5,11 +5,11 @@ use std::io;
 use std::path::{Component, Path};
 
 use compose::Build;
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use types::app::Map;
 use types::process::normal_path;
 
 use super::archive::{Archive, Choice, Entry};
+use crate::support::dockerignore::{Rules, Verdict};
 
 /// Most files of a context. The builder has its own limits; this one bounds the list.
 const FILES_MAX: usize = 500_000;
@@ -17,37 +17,12 @@ const FILES_MAX: usize = 500_000;
 /// The directory of the context in the archive, if the Dockerfile lies outside it.
 const SUBDIRECTORY: &str = "context";
 
-/// A line of `.dockerignore`.
-struct Rule {
-    pattern: String,
-    matcher: Gitignore,
-    is_exception: bool,
-}
-
-/// Unlike those of git, the patterns start at the root, and an exception can bring back a file of an excluded directory.
-fn rules(text: &str) -> io::Result<Vec<Rule>> {
-    let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#')).map(str::trim);
-    let rule = |line: &str| {
-        let pattern = normal_path(line.strip_prefix('!').unwrap_or(line).trim());
-        let mut builder = GitignoreBuilder::new("");
-        let glob = pattern.replace('{', r"\{").replace('}', r"\}");
-        let matcher = builder.add_line(None, &glob).and_then(|builder| builder.build());
-        let matcher = matcher.map_err(|error| io::Error::other(format!(".dockerignore: {error}")))?;
-        Ok(Rule { pattern, matcher, is_exception: line.starts_with('!') })
-    };
-    lines.filter(|line| !line.is_empty()).map(rule).collect()
-}
-
-fn choose(rules: &[Rule], path: &str) -> Choice {
-    let last = rules.iter().rposition(|rule| rule.matcher.matched_path_or_any_parents(path, false).is_ignore());
-    let Some(last) = last.filter(|last| !rules[*last].is_exception) else { return Choice::Include };
-    let directory = format!("/{path}/");
-    let may_be_inside = |rule: &Rule| {
-        let literal = rule.pattern.split(['*', '?', '[', '\\']).next().unwrap_or_default();
-        rule.is_exception
-            && (literal.starts_with(&directory) || literal != rule.pattern && directory.starts_with(literal))
-    };
-    if rules[last..].iter().any(may_be_inside) { Choice::Enter } else { Choice::Skip }
+fn choose(rules: &Rules, path: &str) -> Choice {
+    match rules.verdict(path) {
+        Verdict::Included => Choice::Include,
+        Verdict::PartlyExcluded => Choice::Enter,
+        Verdict::Excluded => Choice::Skip,
+    }
 }
 
 /// Returns the files to upload, and the config variables of the build.
@@ -57,7 +32,7 @@ pub(super) fn read(build: &Build) -> io::Result<(Archive, Map)> {
     let mut own_rules = path.clone().into_os_string();
     own_rules.push(".dockerignore");
     let ignore_file = [own_rules.into(), build.context.join(".dockerignore")].into_iter().find(|path| path.is_file());
-    let rules = rules(&ignore_file.as_ref().map(fs::read_to_string).transpose()?.unwrap_or_default())?;
+    let rules = Rules::parse(&ignore_file.as_ref().map(fs::read_to_string).transpose()?.unwrap_or_default())?;
 
     let is_plain = |part: Component<'_>| matches!(part, Component::Normal(_) | Component::CurDir);
     let is_inside = build.dockerfile_inline.is_none() && written.components().all(is_plain) && !path.is_symlink();
