@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use types::app::{Artifact, ArtifactKind, Image, Port, ProcessSpec, ProcessVolume, Release, Stopping};
 use types::job::{CheckKind, HealthCheck, Resources};
+use types::listening::ranked_ports;
 use types::process::{Overrides, normal_path, volume_name};
 use types::{ApiError, Fault, ProcessType};
 
@@ -184,10 +185,10 @@ impl Settings {
             if self.replaces_web {
                 replace_web(&mut new.processes, &kind);
             }
-            self.main.apply(&kind, added(&mut new.processes, &kind))?;
+            self.main.apply(&kind, added(&mut new.processes, &kind), image)?;
         }
         for (kind, settings) in &self.others {
-            settings.apply(kind, added(&mut new.processes, kind))?;
+            settings.apply(kind, added(&mut new.processes, kind), image)?;
         }
         for (kind, count) in &self.counts {
             process(new, kind)?.initial_count = Some(*count);
@@ -241,18 +242,19 @@ fn mount(kind: &ProcessType, spec: &mut ProcessSpec, path: &str, name: Option<&s
 }
 
 impl ProcessSettings {
-    /// Applies the settings to the process type `kind`.
+    /// Applies the settings to the process type `kind`, which runs `image` if there is one.
     ///
     /// # Errors
     /// If a health check has no port.
-    pub fn apply(&self, kind: &ProcessType, spec: &mut ProcessSpec) -> Result<(), ApiError> {
+    pub fn apply(&self, kind: &ProcessType, spec: &mut ProcessSpec, image: Option<&Image>) -> Result<(), ApiError> {
         if !self.overrides.is_empty() {
             spec.args.clear();
             let old = std::mem::take(&mut spec.overrides);
             spec.overrides.entrypoint = self.overrides.entrypoint.clone().or(old.entrypoint);
             spec.overrides.command = self.overrides.command.clone().or(old.command);
         }
-        self.apply_ports(kind, spec)?;
+        self.apply_ports(spec);
+        self.apply_check(kind, spec, image)?;
         let new = &self.resources;
         let old = &spec.resources;
         spec.resources = Resources {
@@ -274,7 +276,7 @@ impl ProcessSettings {
         Ok(())
     }
 
-    fn apply_ports(&self, kind: &ProcessType, spec: &mut ProcessSpec) -> Result<(), ApiError> {
+    fn apply_ports(&self, spec: &mut ProcessSpec) {
         if !self.ports.is_empty() {
             let old = std::mem::replace(&mut spec.ports, self.ports.clone());
             // A health check stays with the service when its port gets another number.
@@ -286,11 +288,23 @@ impl ProcessSettings {
                 port.host_port = port.host_port.or(same.and_then(|old| old.host_port));
             }
         }
+    }
+
+    fn apply_check(&self, kind: &ProcessType, spec: &mut ProcessSpec, image: Option<&Image>) -> Result<(), ApiError> {
         if self.check.is_none() && self.start_timeout_ms.is_none() {
             return Ok(());
         }
         let is_command =
             self.check.as_ref().map_or(spec.check.is_some(), |kind| matches!(kind, CheckKind::Exec { .. }));
+        if spec.ports.is_empty() && !is_command && *kind == web() {
+            let exposed = image.and_then(|image| ranked_ports(image).first().copied());
+            spec.ports.extend(exposed.map(|port| Port { port, proto: "tcp".to_owned(), host_port: None, check: None }));
+        }
+        // A start timeout alone extends the image's check, and does not replace it.
+        let has_own = self.check.is_some() || spec.ports.first().is_none_or(|port| port.check.is_some());
+        if !has_own && image.is_some_and(|image| image.healthcheck.is_some()) {
+            spec.image_check.get_or_insert(true);
+        }
         let check = match spec.ports.first_mut() {
             Some(port) => &mut port.check,
             None if is_command => &mut spec.check,

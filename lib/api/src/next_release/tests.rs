@@ -61,6 +61,20 @@ fn check_moves_with_the_first_port() {
 }
 
 #[test]
+fn check_without_a_port_takes_the_exposed_one_and_a_timeout_keeps_the_check_of_the_image() {
+    let mut exposing = artifact("/entry");
+    let image = exposing.image.as_mut().unwrap();
+    image.ports = vec![22, 8000];
+    image.healthcheck = Some(from(json!({ "test": ["CMD", "true"] })));
+    for (main, image_check) in [(json!({ "start_timeout_ms": 5 }), Some(true)), (json!({ "check": "tcp" }), None)] {
+        let mut new = NewRelease::default();
+        deploy_image(&mut new, None, "a:1", &exposing, &from(json!({ "main": main }))).unwrap();
+        let spec = &new.processes[&web()];
+        assert_eq!((spec.ports[0].port, spec.ports[0].check.is_some(), spec.image_check), (8000, true, image_check));
+    }
+}
+
+#[test]
 fn settings_that_fit_nothing_are_refused() {
     let two = NewRelease { processes: from(json!({ "a": {}, "b": {} })), ..NewRelease::default() };
     for (new, settings, text) in [
