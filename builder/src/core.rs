@@ -1,6 +1,7 @@
 //! The pipeline's decisions, as pure functions.
 
 pub(crate) mod addons;
+pub(crate) mod changes;
 pub(crate) mod checks;
 pub(crate) mod choice;
 pub(crate) mod failure;

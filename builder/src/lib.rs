@@ -40,6 +40,7 @@ mod step;
 mod submodules;
 
 pub use context::{Builder, Context, Options};
+pub use core::changes::Changes;
 pub use core::release::{BINARY, BRANCH_KEY, source_of};
 pub use limits::CONTROLLER_TIMEOUT;
 pub use lock::BuildLock;

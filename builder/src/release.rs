@@ -28,13 +28,15 @@ impl Pipeline<'_> {
             self.output.warn(&warning);
         }
         let deployment = self.follow(&release)?;
-        deployment.progress.notes.iter().for_each(|note| self.output.warn(note));
+        for note in deployment.progress.notes.iter().map(|note| spec.changes.adapt(note)) {
+            if note.starts_with("warning") { self.output.warn(&note) } else { self.output.detail(&note) }
+        }
         if deployment.status == DeploymentStatus::Complete {
             return Ok(release);
         }
         let reason = deployment.error.as_deref().unwrap_or("it did not become healthy");
         if spec.web_port.is_none()
-            && spec.settings.main.ports.is_empty()
+            && spec.changes.settings.main.ports.is_empty()
             && let Some(port) = rollout::port_to_follow(reason, &release, self.current.as_ref())
         {
             self.output.warn(&format!("web listens on port {port}, not on $PORT: routing requests to port {port}"));
@@ -43,7 +45,7 @@ impl Pipeline<'_> {
         self.output.detail("rolled back");
         let error = rollout::failure(reason, &release, &self.context.app.name);
         let advice = &deployment.progress.advice;
-        Err(if advice.is_empty() { error } else { error.hint(advice.join("\n")) })
+        Err(if advice.is_empty() { error } else { error.hint(spec.changes.adapt(&advice.join("\n"))) })
     }
 
     /// Creates the release and its deployment from the latest release, so that changes made during the build are kept.

@@ -5,7 +5,6 @@ use std::io::Cursor;
 use std::time::Duration;
 
 use api::controller::{self as endpoints, Build, BuildResult, BuildStatus, BuiltTree};
-use api::next_release::Settings;
 use api::phases::{Phases, summary};
 use os::clock;
 use types::app::Release;
@@ -16,6 +15,7 @@ use types::{ApiError, ArtifactId};
 use crate::cancel;
 use crate::compile::{JOB_ARGS, PendingCache};
 use crate::context::{Builder, Context};
+use crate::core::changes::{Base, Changes};
 use crate::core::choice::Method;
 use crate::core::release::{self, Product, ReleaseSpec};
 use crate::core::secrets::Secrets;
@@ -31,8 +31,8 @@ use crate::stack::Stack;
 /// The purpose of a build.
 #[derive(Clone, Debug)]
 pub enum Goal {
-    /// Release and deploy the result, with these changes to its process types.
-    Deploy(Box<Settings>),
+    /// Release and deploy the result, with these changes.
+    Deploy(Box<Changes>),
     /// Only build the Dockerfile, with the config variables of this release of the app.
     Image(String),
 }
@@ -103,7 +103,7 @@ impl Pipeline<'_> {
         };
         let mut artifact = None;
         let outcome = match goal {
-            Goal::Deploy(settings) => self.deploy(&mut build, settings).map(Some),
+            Goal::Deploy(changes) => self.deploy(&mut build, changes).map(Some),
             Goal::Image(release) => self.image_only(&mut build, release).map(|id| artifact = id).and(Ok(None)),
         };
         let outcome = outcome.map_err(|error| self.explain(error, &mut build));
@@ -143,21 +143,27 @@ impl Pipeline<'_> {
         Ok(builder.controller.call(&endpoints::BUILD_SET, &[app.id.as_str(), &build.id], build)?)
     }
 
+    fn release_of_app(&self, id: &str) -> Result<Release, ApiError> {
+        let found = self.context.builder.controller.call(&endpoints::RELEASE, &[id], &());
+        let found = found.ok().filter(|found| found.app_id == self.context.app.id);
+        found.ok_or_else(|| ApiError::not_found("release", id))
+    }
+
     fn image_only(&mut self, build: &mut Build, release: &str) -> Result<Option<ArtifactId>, ApiError> {
         self.record(build)?;
-        let found = self.context.builder.controller.call(&endpoints::RELEASE, &[release], &());
-        let found = found.ok().filter(|found| found.app_id == self.context.app.id);
-        let env = found.ok_or_else(|| ApiError::not_found("release", release))?.env;
+        let env = self.release_of_app(release)?.env;
         self.secrets.add("", &env);
         let product = self.build_image(&env)?;
         build.status = BuildStatus::Deployed;
         Ok(product.artifacts.into_iter().next())
     }
 
-    fn deploy(&mut self, build: &mut Build, settings: &Settings) -> Result<Release, ApiError> {
+    fn deploy(&mut self, build: &mut Build, changes: &Changes) -> Result<Release, ApiError> {
         let Pipeline { context, output, .. } = *self;
         self.record(build)?;
-        let env = &mut self.current.as_ref().map(|release| release.env.clone()).unwrap_or_default();
+        let from = changes.from.as_deref().map(|id| self.release_of_app(id)).transpose()?;
+        let base = &Base::new(self.current.as_ref(), from, &changes.variables);
+        let env = &mut base.env(self.current.as_ref());
         output.step(&format!(
             "Build {:.8} of {:.7}; Ctrl-C cancels it, and the current release keeps running",
             build.id, build.commit
@@ -176,8 +182,8 @@ impl Pipeline<'_> {
         let start_timeout_ms = release::start_timeout_ms(env)?;
         let tree = self.revision.tree.clone();
         let built = |release: &Release| BuiltTree { tree: tree.clone(), generation, release: release.id.clone() };
-        let is_same = |current: &&Release| self.options.is_empty() && self.state.built == Some(built(current));
-        let (mut product, cache) = match self.current.as_ref().filter(is_same) {
+        let is_same = |current: &&Release| self.state.built == Some(built(current)) && base.keeps(current);
+        let (mut product, cache) = match self.current.as_ref().filter(is_same).filter(|_| self.options.is_empty()) {
             Some(current) => {
                 output.detail(&format!(
                     "Cache hit: v{} has the same files and settings; `slipway rebuild` builds anyway",
@@ -197,19 +203,14 @@ impl Pipeline<'_> {
         };
         product.default_env.extend(defaults);
         let checks = manifest.as_ref().map(|manifest| &manifest.healthchecks);
-        let spec = ReleaseSpec { product: &product, settings, checks, start_timeout_ms, web_port: None };
+        let spec = ReleaseSpec { product: &product, changes, base, checks, start_timeout_ms, web_port: None };
         let release = match self.release_and_save_cache(cache, &spec, build) {
             // A Procfile beside a Dockerfile is often written for a buildpack, whose programs the image lacks.
             Err(error) if product.overrides_command && self.is_first() && rollout::lacks_web_program(&error) => {
-                output.warn(&error.message);
-                let types = Vec::from_iter(product.commands.keys().map(String::as_str)).join(", ");
-                output.warn(&format!("the image lacks the program of the Procfile's web: setting {NO_PROCFILE}=1"));
-                output.warn(&format!("the image's own command replaces these process types: {types}"));
+                self.warn_of_procfile(&error, &product);
                 product.ignore_procfile();
-                self.release(
-                    &ReleaseSpec { product: &product, settings, checks, start_timeout_ms, web_port: None },
-                    build,
-                )?
+                let spec = ReleaseSpec { product: &product, changes, base, checks, start_timeout_ms, web_port: None };
+                self.release(&spec, build)?
             }
             release => release?,
         };
@@ -221,6 +222,13 @@ impl Pipeline<'_> {
         self.save(Outcome::Deployed);
         self.apply_manifest(manifest.as_ref(), &release, &product);
         Ok(release)
+    }
+
+    fn warn_of_procfile(&self, error: &ApiError, product: &Product) {
+        let types = Vec::from_iter(product.commands.keys().map(String::as_str)).join(", ");
+        self.output.warn(&error.message);
+        self.output.warn(&format!("the image lacks the program of the Procfile's web: setting {NO_PROCFILE}=1"));
+        self.output.warn(&format!("the image's own command replaces these process types: {types}"));
     }
 
     /// Releases and deploys, while another thread stores the build cache.

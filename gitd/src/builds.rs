@@ -1,6 +1,6 @@
 //! Builds that the controller's API starts: of an uploaded archive, or of a commit in the repository. Also pulls of images.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::path::Path;
@@ -9,7 +9,7 @@ use api::controller::{BuildResult, NewBuild, NewPull};
 use api::phases::Phases;
 use api::receiver::{INTERNAL_HEADERS, TOKEN_HEADERS};
 use builder::error::{disk_full, failed};
-use builder::{BRANCH_KEY, BuildLock, BuildOption, Goal, Input, Output, spool};
+use builder::{BRANCH_KEY, BuildLock, BuildOption, Changes, Goal, Input, Output, spool};
 use os::clock;
 use rpc_server::serve::{Call, Exchange};
 use types::app::Release;
@@ -19,7 +19,7 @@ use types::{ApiError, AppName, Fault};
 use crate::core::command::{Command, CommandError, Verb};
 use crate::core::{refs, upload};
 use crate::events;
-use crate::limits::{SUBJECT_CHARS_MAX, TRANSFER_TIMEOUT};
+use crate::limits::{SUBJECT_CHARS_MAX, TRANSFER_TIMEOUT, VARIABLES_BYTES_MAX};
 use crate::receiver::Receiver;
 use crate::repository::Workspace;
 use crate::session::Session;
@@ -29,21 +29,20 @@ use crate::source::Commit;
 pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let session = &open(receiver, call)?;
     let options = options(call.flag("no_cache"), call.flag("update_buildpacks"));
-    let goal = match (call.query("release"), call.query("settings")) {
-        (Some(release), _) => Goal::Image(release.to_owned()),
-        (_, Some(json)) => Goal::Deploy(
-            serde_json::from_str(json)
-                .map_err(|error| ApiError::invalid("settings", &format!("is not valid: {error}")))?,
-        ),
-        _ => Goal::default(),
-    };
+    let mut changes = changes(call)?;
     let subject = call.query("subject").map(str::trim).filter(|subject| !subject.is_empty()).unwrap_or("upload");
     let subject = os::text::printable(subject, SUBJECT_CHARS_MAX);
     let (sink, queue) = events::channel();
     let output = &Output::new(&sink);
     let phases = Phases::begin(session.began, "Receiving");
     let lock = session.context.lock(output)?;
-    let (archive, bytes) = receive(&receiver.options.spool(), receiver.options.repository_bytes, &mut exchange.body())?;
+    let mut body = exchange.body();
+    if let Some(bytes) = call.query("variables_bytes") {
+        changes.variables = read_variables(bytes, &mut body)?;
+    }
+    let (archive, bytes) = receive(&receiver.options.spool(), receiver.options.repository_bytes, &mut body)?;
+    drop(body);
+    let goal = call.query("release").map_or(Goal::Deploy(Box::new(changes)), |release| Goal::Image(release.to_owned()));
     events::stream(exchange, &session.context.cancel, &sink, queue, || {
         let (record, current) = session.repository()?;
         let mut workspace = Workspace::open(session, record)?;
@@ -119,6 +118,28 @@ fn options(no_cache: bool, update_buildpacks: bool) -> BTreeSet<BuildOption> {
     all.into_iter().filter_map(|(is_set, option)| is_set.then_some(option)).collect()
 }
 
+/// The changes in the query of an upload.
+fn changes(call: &Call) -> Result<Changes, ApiError> {
+    let settings = call.query("settings").map(serde_json::from_str).transpose();
+    let settings = settings.map_err(|error| ApiError::invalid("settings", &format!("is not valid: {error}")))?;
+    Ok(Changes {
+        settings: settings.unwrap_or_default(),
+        from: call.query("from").map(str::to_owned),
+        arguments: call.query("arguments").map(os::text::plain),
+        ..Changes::default()
+    })
+}
+
+/// Reads the JSON object that takes up the first `bytes` bytes of a body.
+fn read_variables(bytes: &str, body: &mut dyn Read) -> Result<BTreeMap<String, Option<String>>, ApiError> {
+    let invalid = |rule: String| ApiError::invalid("variables_bytes", &rule);
+    let bytes = bytes.parse().ok().filter(|bytes| *bytes <= VARIABLES_BYTES_MAX);
+    let mut json = vec![0; bytes.ok_or_else(|| invalid(format!("must be a number up to {VARIABLES_BYTES_MAX}")))?];
+    body.read_exact(&mut json).map_err(|_| invalid("is larger than the body".to_owned()))?;
+    // The parser's message may quote a secret.
+    serde_json::from_slice(&json).map_err(|_| invalid("does not cover a JSON object of strings and nulls".to_owned()))
+}
+
 /// Spools a request body of at most `limit` bytes, and returns it with its size.
 fn receive(directory: &Path, limit: u64, body: &mut dyn Read) -> Result<(File, u64), ApiError> {
     let deadline = clock::now().after(TRANSFER_TIMEOUT);
@@ -180,6 +201,16 @@ impl Started<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn variables_are_read_up_to_the_archive() {
+        let mut body = &br#"{"A":"b","C":null}tar"#[..];
+        for bytes in ["17", "19", "99", "x", "99999999999"] {
+            assert!(read_variables(bytes, &mut { body }).unwrap_err().message.contains("variables_bytes"));
+        }
+        let variables = read_variables("18", &mut body).unwrap();
+        assert_eq!((Vec::from_iter(variables.into_values()), body), (vec![Some("b".to_owned()), None], &b"tar"[..]));
+    }
 
     #[test]
     fn upload_is_accepted_up_to_its_limit() {

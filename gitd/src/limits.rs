@@ -38,3 +38,6 @@ pub(crate) const TEXT_BYTES_MAX: u64 = 256 << 10;
 
 /// Length of an upload's description.
 pub(crate) const SUBJECT_CHARS_MAX: usize = 200;
+
+/// The JSON of the config variables that come with an upload. A release holds less.
+pub(crate) const VARIABLES_BYTES_MAX: usize = 1 << 20;

@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 
 use api::controller::{Build, NewRelease};
-use api::next_release::{Processes, Settings, carry_over};
+use api::next_release::{Processes, carry_over};
 use types::app::{ArtifactKind, Image, Map, Port, ProcessSpec, Release};
 use types::manifest::Check;
 use types::{ApiError, AppName, ArtifactId, Code, Fault, ProcessType, ServiceName};
 
+use super::changes::{Base, Changes};
 use super::checks;
 
 /// The path of the `slipway` binary inside jobs.
@@ -71,8 +72,8 @@ pub(crate) fn with_launcher(kind: String) -> (String, Vec<String>) {
 #[derive(Clone, Copy)]
 pub(crate) struct ReleaseSpec<'a> {
     pub(crate) product: &'a Product,
-    /// The settings that came with the request.
-    pub(crate) settings: &'a Settings,
+    pub(crate) changes: &'a Changes,
+    pub(crate) base: &'a Base,
     /// The health checks of `app.json`; `None` if the file is invalid.
     pub(crate) checks: Option<&'a BTreeMap<String, Vec<Check>>>,
     pub(crate) start_timeout_ms: Option<u64>,
@@ -108,11 +109,12 @@ impl ReleaseSpec<'_> {
         build: &Build,
         branch: Option<&str>,
     ) -> Result<NewRelease, ApiError> {
-        let processes = self.processes(app, current, before)?;
+        let settings = &self.changes.settings;
+        let processes = self.processes(app, current.map(|current| self.base.release(current)).as_ref(), before)?;
         let mut env = self.product.default_env.clone();
         // The platform assigns the port.
         env.remove("PORT");
-        env.extend(current.map(|release| release.env.clone()).unwrap_or_default());
+        env.extend(self.base.env(current));
         let meta = [
             ("git", "true"),
             (COMMIT_KEY, &build.commit),
@@ -134,8 +136,8 @@ impl ReleaseSpec<'_> {
             deploy: true,
             ..NewRelease::default()
         };
-        self.settings.apply(&mut new, self.product.image.as_ref())?;
-        check_web(current.filter(|_| before.is_some() && !self.settings.replaces_web), &new.processes).and(Ok(new))
+        settings.apply(&mut new, self.product.image.as_ref())?;
+        check_web(current.filter(|_| before.is_some() && !settings.replaces_web), &new).and(Ok(new))
     }
 
     fn processes(
@@ -208,10 +210,10 @@ impl ReleaseSpec<'_> {
 }
 
 /// Refuses a release without `web` after one that served requests.
-fn check_web(current: Option<&Release>, processes: &Processes) -> Result<(), ApiError> {
+fn check_web(current: Option<&Release>, new: &NewRelease) -> Result<(), ApiError> {
     let has_web = |processes: &Processes| processes.keys().any(|kind| kind.as_str() == "web");
-    let is_served = |release: &&Release| has_web(&release.processes) && !types::stack::may_lack_web(&release.env);
-    let Some(current) = current.filter(is_served).filter(|_| !has_web(processes)) else { return Ok(()) };
+    let is_served = |release: &&Release| has_web(&release.processes) && !types::stack::may_lack_web(&new.env);
+    let Some(current) = current.filter(is_served).filter(|_| !has_web(&new.processes)) else { return Ok(()) };
     let error = Fault::NoWeb.error(format!("v{} has a process type web, and this commit has none", current.version));
     Err(error.hint("add `web: COMMAND` to the Procfile; to remove web on purpose: slipway env set SLIPWAY_NO_WEB=1"))
 }

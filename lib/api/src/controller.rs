@@ -439,7 +439,7 @@ endpoints! {
     BUILD_CREATE: post "/apps/:app/builds", Needs::App(Role::AppDeploy), NewBuild => Lines<BuildEvent>;
     /// Build and deploy the tar or tar.gz archive in the body. `subject` describes it in the list of builds.
     /// Streams the output and ends with the result. A disconnect cancels the build, and the current release keeps running.
-    BUILD_UPLOAD: post "/apps/:app/builds/upload" ["subject" "no_cache" "update_buildpacks" "settings" "release"], Needs::App(Role::AppDeploy), Raw => Lines<BuildEvent>;
+    BUILD_UPLOAD: post "/apps/:app/builds/upload" ["subject" "no_cache" "update_buildpacks" "settings" "variables_bytes" "from" "arguments" "release"], Needs::App(Role::AppDeploy), Raw => Lines<BuildEvent>;
     /// Get a finished build's output, with the values of config variables masked. `:build` is its ID or a prefix of it.
     BUILD_LOG: get "/apps/:app/builds/:build/log", Needs::App(Role::AppRead), () => Raw;
     /// Record a build. For the git receiver.

@@ -15,7 +15,8 @@ fn slug(kinds: &[&str]) -> Product {
 fn spec(slug: &Product) -> ReleaseSpec<'_> {
     ReleaseSpec {
         product: slug,
-        settings: Box::leak(Box::default()),
+        changes: Box::leak(Box::default()),
+        base: Box::leak(Box::default()),
         checks: None,
         start_timeout_ms: None,
         web_port: None,
@@ -54,6 +55,20 @@ fn only_web_types_get_a_service_and_a_port() {
         release.processes.values().map(|spec| (spec.service.as_ref().map(ServiceName::as_str), spec.ports.len()));
     assert_eq!(Vec::from_iter(services), [(Some("shop-admin-web"), 1), (Some("shop-web"), 1), (None, 0)]);
     assert_eq!(source_of(&release), Some((&*"c".repeat(40), Some("main"))));
+}
+
+#[test]
+fn changes_of_an_upload_apply_on_top_of_those_made_during_its_build() {
+    let with_env = |pairs| Release { env: map(pairs), ..first(&["web"]) };
+    let before = with_env(&[("A", "old"), ("B", "old"), ("C", "old"), ("D", "old")]);
+    let mut failed = with_env(&[("A", "failed"), ("B", "failed"), ("D", "old")]);
+    failed.processes.values_mut().for_each(|spec| spec.resources.pids = Some(7));
+    let base = Base::new(Some(&before), Some(failed), &[("B".to_owned(), Some("given".to_owned()))].into());
+    let meanwhile = with_env(&[("A", "old"), ("B", "old"), ("C", "old"), ("D", "meanwhile")]);
+    let release = next(&ReleaseSpec { base: &base, ..spec(&slug(&["web"])) }, Some(&meanwhile)).unwrap();
+    assert_eq!(release.env, map(&[("A", "failed"), ("B", "given"), ("D", "meanwhile")]));
+    assert!(release.processes.values().all(|spec| spec.resources.pids == Some(7)) && !base.keeps(&before));
+    assert!(Base::new(Some(&before), None, &[("A".to_owned(), Some("old".to_owned()))].into()).keeps(&before));
 }
 
 #[test]
