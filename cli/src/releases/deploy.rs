@@ -3,11 +3,12 @@
 mod dockerfile;
 mod files;
 mod pack;
+mod private_files;
 mod settings;
+mod source;
 mod target;
 mod upload;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
@@ -18,11 +19,10 @@ use image::Reference;
 use types::app::{Artifact, Map};
 use types::{ApiError, Code};
 
-use self::dockerfile::DockerfileFlags;
 use self::settings::SettingsFlags;
+use self::source::SourceFlags;
 use self::target::{Target, Tracked};
 use crate::jobs::ps;
-use crate::releases::builds::CacheFlags;
 use crate::releases::deployments::{DeployOptions, RolloutOptions};
 use crate::releases::images::{self, Access, ImageFile};
 use crate::releases::release;
@@ -37,6 +37,9 @@ pub(crate) struct Deploy {
     /// An image such as nginx:1.27, or the path of a directory or a tar archive with source code or an image: ., ./DIR, ../app.tar.gz, /PATH
     #[arg(value_name = "IMAGE|PATH", value_parser = Target::parse)]
     image: Target,
+    /// Start from the settings and variables of this release, such as one that failed: v5
+    #[arg(long, value_name = "RELEASE")]
+    from: Option<String>,
     #[command(flatten)]
     image_flags: Box<Tracked<ImageFlags>>,
     #[command(flatten)]
@@ -46,21 +49,7 @@ pub(crate) struct Deploy {
 }
 
 #[derive(Debug, Args)]
-struct SourceFlags {
-    /// Also upload this file or directory although git ignores it, such as build output for a Dockerfile
-    #[arg(long, value_name = "PATH")]
-    include: Vec<std::path::PathBuf>,
-    #[command(flatten)]
-    cache: CacheFlags,
-    #[command(flatten)]
-    dockerfile: DockerfileFlags,
-}
-
-#[derive(Debug, Args)]
 struct ImageFlags {
-    /// Start from the settings and variables of this release, such as one that failed: v5
-    #[arg(long, value_name = "RELEASE")]
-    from: Option<String>,
     #[command(flatten)]
     access: Access,
     #[command(flatten)]
@@ -74,11 +63,12 @@ pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
         Target::Image(image) => {
             args.source_flags.reject("a directory or an archive")?;
             let (settings, variables) = args.settings.read()?;
-            deploy_image(context, image, None, &args.image_flags.flags, &settings, &variables)
+            deploy_image(context, image, None, args, &settings, &variables)
         }
         Target::Path(path) if target::is_compose_file(path) && !path.is_dir() => {
             let mut given = args.image_flags.given.iter().chain(&args.source_flags.given);
-            if given.any(|flag| flag != "--dry-run") || args.settings.read()? != Default::default() {
+            let has_settings = args.from.is_some() || args.settings.read()? != Default::default();
+            if given.any(|flag| flag != "--dry-run") || has_settings {
                 let error = crate::support::failure::invalid("a Compose file takes no flags here but --dry-run");
                 return Err(error
                     .hint("put the settings in the file; `slipway help compose` lists its own flags")
@@ -92,10 +82,10 @@ pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
                 args.source_flags.reject("source code")?;
                 let flags = &args.image_flags.flags;
                 let (name, artifact) = file.import(context, &flags.access, flags.options.dry_run)?;
-                return deploy_image(context, &name, Some(artifact), flags, &settings, &variables);
+                return deploy_image(context, &name, Some(artifact), args, &settings, &variables);
             }
             args.image_flags.reject("an image")?;
-            deploy_source(context, path, &args.source_flags.flags, &settings, &variables)
+            source::deploy(context, path, &args.source_flags.flags, args.from.as_deref(), (&settings, &variables))
         }
     }
 }
@@ -104,14 +94,16 @@ fn deploy_image(
     context: &Context,
     image: &Reference,
     imported: Option<Artifact>,
-    args: &ImageFlags,
+    deploy: &Deploy,
     settings: &Settings,
     variables: &Map,
 ) -> Result<()> {
+    let args = &deploy.image_flags.flags;
     if let Some(name) =
-        image.to_string().strip_suffix(":latest").filter(|name| imported.is_none() && Path::new(name).is_dir())
+        image.to_string().strip_suffix(":latest").filter(|name| imported.is_none() && Path::new(name).exists())
     {
-        term::note(&format!("{name} is read as an image; to deploy the directory: slipway deploy ./{name}"));
+        let kind = if Path::new(name).is_dir() { "directory" } else { "file" };
+        term::note(&format!("{name} is read as an image; to deploy the {kind}: slipway deploy ./{name}"));
     }
     let controller = context.controller()?;
     let app = context.app(&controller)?;
@@ -124,7 +116,7 @@ fn deploy_image(
             ApiError::new(Code::NotFound, text).hint(format!("slipway image pull {image} --app {}", app.name))
         })?,
     };
-    let from = args.from.as_deref().map(|name| release::named(&controller, &app, name)).transpose()?;
+    let from = deploy.from.as_deref().map(|name| release::named(&controller, &app, name)).transpose()?;
     let name = image.to_string();
     let edit = |new: &mut NewRelease| {
         let mut artifacts = new.artifacts.clone();
@@ -166,32 +158,4 @@ fn deploy_image(
         }
         Ok(())
     })
-}
-
-fn deploy_source(
-    context: &Context,
-    path: &Path,
-    flags: &SourceFlags,
-    settings: &Settings,
-    variables: &Map,
-) -> Result<()> {
-    let mut changes = BTreeMap::from_iter(variables.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
-    changes.extend(flags.dockerfile.variables()?);
-    // The upload reports a missing path.
-    if path.exists() && (!changes.is_empty() || !settings.is_empty()) {
-        let controller = context.controller()?;
-        let app = context.app(&controller)?;
-        // The build reads its variables from the current release. The settings of process types may not suit the code that runs, so
-        // they take effect with the new code.
-        release::change(context, &controller, &app, &DeployOptions::step(), SETTINGS, |new| {
-            for (name, value) in &changes {
-                match value {
-                    Some(value) => new.env.insert(name.clone(), value.clone()),
-                    None => new.env.remove(name),
-                };
-            }
-            if new.artifacts.is_empty() { settings.apply(new, None) } else { Ok(()) }
-        })?;
-    }
-    upload::deploy(context, path, &flags.include, &flags.cache, settings)
 }

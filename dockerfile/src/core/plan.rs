@@ -220,7 +220,8 @@ pub fn plan(text: &str, options: &Options, images: Images<'_>) -> Result<Plan, A
         Some(name) => planner.named(name).ok_or_else(|| {
             let names = Vec::from_iter(planner.sources.iter().filter_map(|source| source.name.as_deref())).join(", ");
             let names = if names.is_empty() { "no stage has a name".to_owned() } else { format!("there are {names}") };
-            Fault::DockerfileInvalid.error(format!("{} has no stage {name:?}: {names}", options.file))
+            let hint = format!("correct --target; if it is saved: slipway env unset {}", types::stack::BUILD_TARGET);
+            Fault::DockerfileInvalid.error(format!("{} has no stage {name:?}: {names}", options.file)).hint(hint)
         })?,
     };
     planner.stage(target)?;

@@ -254,6 +254,23 @@ fn with_a_dockerfile(cluster: &Cluster) {
     assert_has(&app.deploy(&[]), "the data of web in /data is NOT persistent");
     let output = succeeded(&app.slipway_here(&["deploy", ".", "--persist"]), "--persist");
     assert!(!output.contains("NOT persistent") && user.jobs() == "web worker", "{output}");
+
+    // Variables take effect with the new code, and not at all if it fails.
+    let deploy = |flags: &str| app.slipway_here(&Vec::from_iter(["deploy", "."].into_iter().chain(flags.split(' '))));
+    let state = || (user.json("releases").as_array().unwrap().len(), user.json("env"));
+    let before = state();
+    for flags in ["-e MODE=new --target broken", "--target typo", "-f typo"] {
+        let _ = deploy(flags).failed();
+        assert_eq!(state(), before, "{flags}");
+    }
+    let _ = deploy("-e MODE=new --build-arg PAGE=second").ok();
+    user.assert_serves("second");
+    assert_eq!((state().0, &state().1["MODE"]), (before.0 + 1, &json!("new")));
+    let refusal = deploy("-e MODE=newer --build-arg PAGE=third --include README -- wrong").failed();
+    assert_has(&refusal, "deploy . --include README --app built --from v");
+    let _ = user.follow(&in_source(&refusal), "other arguments", &[("ARGS", "server")]);
+    user.assert_serves("third");
+    assert_eq!(state().1["MODE"], "newer");
 }
 
 fn run_all(scenarios: &[fn(&Cluster)]) {

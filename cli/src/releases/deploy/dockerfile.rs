@@ -1,6 +1,7 @@
 //! The flags of `deploy` that choose the builder and configure a Dockerfile build. Each sets a config variable.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use anyhow::Result;
 use clap::Args;
@@ -31,8 +32,10 @@ pub(super) struct DockerfileFlags {
 
 impl DockerfileFlags {
     /// The config variables to set, and without a value those to remove.
-    pub(super) fn variables(&self) -> Result<BTreeMap<String, Option<String>>> {
-        let named = [(DOCKERFILE, &self.dockerfile), (BUILD_CONTEXT, &self.context), (BUILD_TARGET, &self.target)];
+    pub(super) fn variables(&self, source: &Path) -> Result<BTreeMap<String, Option<String>>> {
+        let dockerfile = self.dockerfile.as_deref().map(|path| locate("--dockerfile", source, path)).transpose()?;
+        let context = self.context.as_deref().map(|path| locate("--context", source, path)).transpose()?;
+        let named = [(DOCKERFILE, &dockerfile), (BUILD_CONTEXT, &context), (BUILD_TARGET, &self.target)];
         let value = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let given = named.into_iter().filter_map(|(name, text)| Some((name.to_owned(), value(text.as_ref()?))));
         let arguments = settings::variables("--build-arg", &self.build_args)?.into_iter();
@@ -56,6 +59,17 @@ impl DockerfileFlags {
     }
 }
 
+/// A path within the source. As with Docker, it may be written from the working directory. An archive is not searched.
+fn locate(flag: &str, source: &Path, path: &str) -> Result<String> {
+    if !source.is_dir() || Path::new(path).is_relative() && source.join(path).exists() {
+        return Ok(path.to_owned());
+    }
+    let inside = Path::new(path).canonicalize().ok().zip(source.canonicalize().ok());
+    let inside = inside.and_then(|(path, source)| Some(path.strip_prefix(source).ok()?.to_str()?.to_owned()));
+    let inside = inside.map(|path| if path.is_empty() { ".".to_owned() } else { path });
+    Ok(inside.ok_or_else(|| invalid(format!("{flag} {path} does not exist in {}", source.display())))?)
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -69,8 +83,15 @@ mod tests {
     }
 
     fn variables(line: &str) -> Result<String> {
-        let all = Line::try_parse_from(format!("deploy {line}").split(' '))?.flags.variables()?;
+        let all = Line::try_parse_from(format!("deploy {line}").split(' '))?.flags.variables(Path::new("app.tar"))?;
         Ok(all.into_iter().map(|(name, value)| format!("{name}={} ", value.as_deref().unwrap_or("-"))).collect())
+    }
+
+    #[test]
+    fn path_is_found_from_the_source_or_from_the_working_directory() {
+        let found = |path| locate("-f", Path::new("./src"), path).ok();
+        assert_eq!([found("lib.rs"), found("src/lib.rs")], [Some("lib.rs".to_owned()), Some("lib.rs".to_owned())]);
+        assert_eq!([found("Cargo.toml"), found("missing"), found("")], [None, None, Some(String::new())]);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Uploads a directory or an archive, and follows its build.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Read};
+use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -9,62 +10,88 @@ use api::controller::BUILD_UPLOAD;
 use api::next_release::Settings;
 use flate2::Compression;
 use flate2::read::GzEncoder;
-use rpc::client::{Body, with_query};
+use rpc::client::{Body, Client, with_query};
 use types::Fault;
+use types::app::App;
+use types::process::quoted;
 use types::units::format_size;
 
 use super::files;
 use super::pack::TarReader;
+use super::private_files::{self, BuildFacts};
 use crate::releases::builds::{self, CacheFlags};
 use crate::support::context::Context;
 use crate::support::failure::invalid;
 use crate::support::term;
 
-pub(super) fn deploy(
-    context: &Context,
-    path: &Path,
-    included: &[PathBuf],
-    flags: &CacheFlags,
-    settings: &Settings,
-) -> Result<()> {
-    let unreadable = |error: io::Error| invalid(format!("cannot read {}: {error}", path.display()));
-    let metadata = fs::metadata(path).map_err(unreadable)?;
-    let controller = context.controller()?;
-    let app = context.app(&controller)?;
-    let (content, summary): (Box<dyn Read>, _) = match metadata.is_dir() {
-        true => directory(path, included)?,
-        false if !included.is_empty() => return Err(invalid("--include applies only to a directory").into()),
-        false => (
-            Box::new(fs::File::open(path).map_err(unreadable)?),
-            format!("the archive {} ({})", path.display(), format_size(metadata.len())),
-        ),
-    };
-    term::step(&format!("Uploading {summary} to {}", app.name));
-    let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let subject = format!("upload of {}", real.file_name().unwrap_or(real.as_os_str()).display());
-    let switches = [("no_cache", flags.no_cache), ("update_buildpacks", flags.update_buildpacks)];
-    let switches = switches.into_iter().filter_map(|(name, is_set)| is_set.then_some((name, "1")));
-    let settings = (!settings.is_empty()).then(|| serde_json::to_string(settings)).transpose()?;
-    let settings = settings.as_deref().map(|json| ("settings", json));
-    let query = Vec::from_iter(switches.chain([("subject", subject.as_str())]).chain(settings));
-    let mut content = LocalContent { content, error: None };
-    let response = controller.request(
-        &BUILD_UPLOAD.method,
-        &with_query(BUILD_UPLOAD.fill(&[app.id.as_str()]), &query),
-        &[("Content-Type", "application/octet-stream")],
-        Body::Reader(&mut content),
-    );
-    match content.error {
-        Some(error) => Err(invalid(format!("the upload was cancelled: {error}"))
-            .hint("make the file readable, or exclude it in .gitignore")
-            .into()),
-        None => builds::follow(context, response?),
+/// Source code, and the changes that take effect with it.
+pub(super) struct Upload<'a> {
+    pub(super) path: &'a Path,
+    pub(super) included: &'a [PathBuf],
+    pub(super) cache: &'a CacheFlags,
+    pub(super) settings: &'a Settings,
+    /// The config variables to set, and without a value those to remove.
+    pub(super) variables: BTreeMap<String, Option<String>>,
+    /// The ID of the release to start from.
+    pub(super) from: Option<&'a str>,
+    pub(super) facts: BuildFacts,
+}
+
+impl Upload<'_> {
+    pub(super) fn send(&self, context: &Context, controller: &Client, app: &App) -> Result<()> {
+        let Upload { path, included, .. } = *self;
+        let unreadable = |error: io::Error| invalid(format!("cannot read {}: {error}", path.display()));
+        let metadata = fs::metadata(path).map_err(unreadable)?;
+        let (content, summary): (Box<dyn Read>, _) = match metadata.is_dir() {
+            true => directory(path, included, &self.facts)?,
+            false if !included.is_empty() => return Err(invalid("--include applies only to a directory").into()),
+            false => (
+                Box::new(fs::File::open(path).map_err(unreadable)?),
+                format!("the archive {} ({})", path.display(), format_size(metadata.len())),
+            ),
+        };
+        term::step(&format!("Uploading {summary} to {}", app.name));
+        // Variables may be secret, so they precede the archive and stay out of the URL.
+        let variables = if self.variables.is_empty() { Vec::new() } else { serde_json::to_vec(&self.variables)? };
+        let query = self.query(variables.len())?;
+        let query = Vec::from_iter(query.iter().map(|(name, value)| (*name, value.as_str())));
+        let mut content = LocalContent { content: Box::new(Cursor::new(variables).chain(content)), error: None };
+        let response = controller.request(
+            &BUILD_UPLOAD.method,
+            &with_query(BUILD_UPLOAD.fill(&[app.id.as_str()]), &query),
+            &[("Content-Type", "application/octet-stream")],
+            Body::Reader(&mut content),
+        );
+        match content.error {
+            Some(error) => Err(invalid(format!("the upload was cancelled: {error}"))
+                .hint("make the file readable, or exclude it in .gitignore")
+                .into()),
+            None => builds::follow(context, response?),
+        }
+    }
+
+    fn query(&self, variables_bytes: usize) -> Result<Vec<(&'static str, String)>> {
+        let real = self.path.canonicalize().unwrap_or_else(|_| self.path.to_owned());
+        let mut arguments = vec![self.path.to_string_lossy()];
+        arguments.extend(self.included.iter().flat_map(|name| ["--include".into(), name.to_string_lossy()]));
+        let all = [
+            ("subject", Some(format!("upload of {}", real.file_name().unwrap_or(real.as_os_str()).display()))),
+            ("no_cache", self.cache.no_cache.then(|| "1".to_owned())),
+            ("update_buildpacks", self.cache.update_buildpacks.then(|| "1".to_owned())),
+            ("settings", (!self.settings.is_empty()).then(|| serde_json::to_string(self.settings)).transpose()?),
+            ("variables_bytes", (variables_bytes > 0).then(|| variables_bytes.to_string())),
+            ("from", self.from.map(str::to_owned)),
+            ("arguments", Some(quoted(&arguments)).filter(|text| text != ".")),
+        ];
+        Ok(all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
     }
 }
 
 /// The compressed archive of a directory, and a description of its content.
-fn directory(path: &Path, included: &[PathBuf]) -> Result<(Box<dyn Read>, String)> {
+fn directory(path: &Path, included: &[PathBuf], facts: &BuildFacts) -> Result<(Box<dyn Read>, String)> {
     let mut selection = files::select(path)?;
+    private_files::remove(&mut selection, path, facts)
+        .map_err(|error| invalid(format!("cannot read the .dockerignore of {}: {error}", path.display())))?;
     included.iter().try_for_each(|name| selection.include(path, name))?;
     for submodule in &selection.missing_submodules {
         let name = os::text::printable(&submodule.to_string_lossy(), 200);

@@ -200,7 +200,7 @@ impl Report<'_> {
         let Some(old) = self.old.filter(|old| can_run(old)) else {
             return if self.has_unsaved_volumes() { format!("{command} --persist") } else { command };
         };
-        if self.image_name().is_some() && (old.processes != self.new.processes || old.env != self.new.env) {
+        if old.processes != self.new.processes || old.env != self.new.env {
             command = format!("{command} --from v{}", self.new.version);
         }
         self.deployment
