@@ -44,7 +44,13 @@ fn cluster_image_is_pulled_run_deployed_and_removed() {
     let second = format!("localhost:{}/hello:2", registry.port);
     let out = cluster.slipway(&["image", "pull", &first]);
     assert!(out.code == 0 && out.stdout.contains(&format!("Pulled {first}")), "{out}");
-    assert_eq!(cluster.json(&["image", "ls"])[0]["image"]["ports"][0], 8000);
+    // Other tests have images in this cluster too.
+    let listed = || {
+        let mut all = cluster.json(&["image", "ls"]).as_array().unwrap().clone();
+        all.retain(|one| [&first, &second].iter().any(|name| one["image"]["name"] == **name));
+        all
+    };
+    assert_eq!(listed()[0]["image"]["ports"][0], 8000);
 
     let _ = cluster.slipway(&["create", "--no-remote", "pictures"]).ok();
     let run = |args: &[&str]| cluster.slipway(&[&["run", "--app", "pictures"][..], args].concat());
@@ -80,7 +86,7 @@ fn cluster_image_is_pulled_run_deployed_and_removed() {
         let gone = os::clock::wait_for(ANSWER, || (cluster.slipway(&["image", "rm", name]).code == 0).then_some(()));
         assert!(gone.is_some(), "nothing uses {name} any more");
     }
-    assert_eq!(cluster.json(&["image", "ls"]).as_array().unwrap().len(), 0);
+    assert_eq!(listed().len(), 0);
     // Its layers are in the file.
     let out = cluster.slipway(&["import", "-f", file.to_str().unwrap(), "--env", "COLOUR=red"]);
     assert_eq!(out.code, 0, "{out}");
