@@ -68,7 +68,12 @@ fn cluster_full_disk_is_freed_by_deleting_an_app() {
     };
     // The app goes to the trash, which the host purges for lack of space.
     let freed = os::clock::wait_for(ANSWER * 5, || (free() >= 300).then_some(()));
-    assert!(freed.is_some(), "{} MB are free\n{}", free(), cluster.slipway(&["ps", "--all-apps"]));
+    if freed.is_none() {
+        cluster.show_logs();
+        let state =
+            [["host", "ps"], ["host", "status"], ["trash", "list"]].map(|args| cluster.slipway(&args).to_string());
+        panic!("{} MB are free\n{}", free(), state.join("\n"));
+    }
     let status = cluster.slipway(&["host", "status"]).ok();
     assert!(status.contains("the trash was purged early, most recently: app large"), "{status}");
     let create = ["create", "--no-remote", "next"];
