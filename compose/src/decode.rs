@@ -42,6 +42,7 @@ pub(crate) fn project(
     }
     let names = enabled.iter().map(|(name, _)| *name).collect();
     let mut decoder = Decoder { reader, root, scope, enabled: names, locations: BTreeMap::new() };
+    project.written_by_disabled = disabled.iter().flat_map(|(_, service)| decoder.written_paths(service)).collect();
     let mut container_names = BTreeMap::new();
     for (name, field) in &enabled {
         keys::report(decoder.reader, field, keys::SERVICE);

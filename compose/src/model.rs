@@ -37,6 +37,9 @@ pub struct Project {
     /// The names of the services that the profiles leave out.
     #[serde(skip)]
     pub disabled_services: Vec<String>,
+    /// The local paths that those services mount writable.
+    #[serde(skip)]
+    pub written_by_disabled: Vec<PathBuf>,
     /// All keys that cannot be honoured. A project with any of them must not be deployed.
     #[serde(skip)]
     pub refusals: Vec<Finding>,

@@ -1,6 +1,6 @@
 //! The `volumes`, `tmpfs`, `secrets` and `configs` of a service.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::{Decoder, last_of_each};
 use crate::node::Field;
@@ -41,6 +41,16 @@ impl Decoder<'_, '_> {
             }
         }
         Ok(mounts)
+    }
+
+    /// Returns the local paths that a service mounts writable, without checking the service.
+    pub(super) fn written_paths(&self, service: &Field) -> Vec<PathBuf> {
+        let path = |mount: Written| {
+            let is_read_only = mount.options.contains(&"ro") || mount.field.is_set("read_only").ok()?;
+            let field = if mount.field.is_map() { mount.field.get("source")? } else { mount.field };
+            (mount.kind == "bind" && !is_read_only).then(|| self.reader.path(field.node, mount.source))
+        };
+        service.items_of("volumes").into_iter().filter_map(|field| path(written_volume(field).ok()?)).collect()
     }
 
     /// Converts a mount, unless it is left out with a note or a refusal.
