@@ -10,15 +10,19 @@ mod homes;
 mod observe;
 mod run;
 
+use std::collections::BTreeSet;
+
 use controller_core::compose;
 use rpc_server::serve::{Call, LineWriter};
 use types::access::Role;
-use types::compose::{ComposeEvent, ComposePlan, ComposeProject, ComposeStatus};
+use types::compose::{ComposeAction, ComposeEvent, ComposePlan, ComposeProject, ComposeStatus};
+use types::route::RouteKind;
 use types::{ApiError, Fault};
 
 use self::execute::Executor;
 use crate::operations::deployments::queue;
 use crate::records::lookup::deployment_under_way;
+use crate::records::routes;
 use crate::records::state::Controller;
 
 /// `GET /compose/:project`
@@ -30,7 +34,7 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<ComposeSt
 
 /// `POST /compose/:project/plan`
 pub(crate) fn plan(controller: &Controller, call: &Call, project: &ComposeProject) -> Result<ComposePlan, ApiError> {
-    Ok(describe(call, check::plan(controller, call, project)?))
+    describe(controller, call, check::plan(controller, call, project)?)
 }
 
 /// `PUT /compose/:project`
@@ -55,25 +59,37 @@ pub(crate) fn down(controller: &Controller, call: &Call) -> Result<ComposePlan, 
         return Err(error.hint("name the project with --project-name; `slipway apps` lists the apps"));
     }
     check::role(call, &cluster, Role::AppAdmin)?;
-    let plan = compose::down(&cluster, |_| call.flag("volumes"));
+    let plan = compose::down(&cluster, call.flag("volumes"));
     for service in plan.services.iter().filter(|service| {
         service.steps.iter().any(|(_, step)| *step != compose::Step::Remove) || service.steps.is_empty()
     }) {
         let app = &cluster.members[&service.change.service].app;
         if let Some(deployment) = queue::of(controller, app)?.first() {
-            return Err(deployment_under_way(app, deployment));
+            let hint = format!("wait for it, or end it: slipway deployments abort --app {}", app.name);
+            return Err(deployment_under_way(app, deployment).hint(hint));
         }
     }
+    let described = describe(controller, call, plan.clone())?;
     let executor = Executor { controller, call };
     for service in plan.services.iter().filter(|_| !call.flag("dry_run")) {
         for (_, step) in &service.steps {
             executor.execute(&cluster, &service.change, step)?;
         }
     }
-    Ok(describe(call, plan))
+    Ok(described)
 }
 
-fn describe(call: &Call, plan: compose::Plan) -> ComposePlan {
-    let services = plan.services.into_iter().map(|service| service.change).collect();
-    ComposePlan { project: call.param(0).to_owned(), services }
+/// The plan for users, with the custom domains of each app that it removes.
+fn describe(controller: &Controller, call: &Call, plan: compose::Plan) -> Result<ComposePlan, ApiError> {
+    let mut services = Vec::from_iter(plan.services.into_iter().map(|service| service.change));
+    for change in services.iter_mut().filter(|change| change.action == ComposeAction::Remove) {
+        let app = controller.app(change.app.as_str())?.value;
+        let routes = routes::of_app(&controller.store, &app)?.into_iter().filter(|route| route.kind == RouteKind::Http);
+        let mut domains = BTreeSet::from_iter(routes.map(|route| route.domain));
+        domains.remove(&format!("{}.{}", app.name, controller.domain()?));
+        if !domains.is_empty() {
+            change.notes.push(format!("stops serving {}", Vec::from_iter(domains).join(", ")));
+        }
+    }
+    Ok(ComposePlan { project: call.param(0).to_owned(), services })
 }

@@ -11,7 +11,7 @@ use stdx::Rng;
 use testkit::wait_until;
 use types::access::Role;
 use types::app::{ProcessSpec, ProcessVolume};
-use types::compose::{ComposeAction, ComposeEvent, ComposeProject, ComposeStatus};
+use types::compose::{ComposeAction, ComposeDependency, ComposeEvent, ComposeProject, ComposeStatus};
 use types::container::Container;
 use types::host::{Host, HostState};
 use types::{ArtifactId, Code, Digest, Fault};
@@ -246,12 +246,70 @@ fn volumes_that_a_service_mounts_together_share_a_host_and_move_together() {
 }
 
 #[test]
-fn a_kept_app_loses_its_links_to_the_apps_that_down_has_deleted() {
+fn an_app_loses_its_links_to_deleted_apps() {
     let world = World::new();
     let project = mounting(&image(&world), &[("db", &["data"]), ("web", &[])]);
     up(&world.client, "shop", &project).unwrap();
-    world.client.call(&endpoints::COMPOSE_DOWN, &["shop"], &()).unwrap();
+    world.client.call(&endpoints::APP_DELETE, &["shop-web"], &()).unwrap();
     up(&world.client, "shop", &project).unwrap();
     let links = LINKS.get(&world.store, &[world.app_id("shop-db").as_str()]).unwrap().unwrap().value;
     assert_eq!(links, [world.app_id("shop-web")].into());
+}
+
+#[test]
+fn down_keeps_domains_and_variables_and_names_the_domains_that_it_removes() {
+    let world = World::new();
+    let client = &world.client;
+    let mut project = shop(&image(&world), "red");
+    up(client, "shop", &project).unwrap();
+    let add = rpc::Endpoint::<_, types::route::Route>::post("/apps/:app/routes");
+    client.call(&add, &["shop-web"], &json!({ "domain": "www.example.net" })).unwrap();
+    let current = || client.call(&endpoints::APP_RELEASE, &["shop-web"], &()).unwrap();
+    let mut release = current();
+    release.env.insert("OWN".into(), "1".into());
+    let new = NewRelease {
+        app_id: "shop-web".into(),
+        artifacts: release.artifacts.iter().map(ToString::to_string).collect(),
+        env: release.env,
+        meta: release.meta,
+        processes: release.processes,
+        deploy: true,
+        ..NewRelease::default()
+    };
+    client.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap();
+    up(client, "shop", &project).unwrap();
+
+    let plan = client.call(&endpoints::COMPOSE_DOWN, &["shop"], &()).unwrap();
+    assert!(plan.services.iter().all(|one| one.action == ComposeAction::Stop), "{plan:?}");
+    assert!(client.call(&endpoints::COMPOSE, &["shop"], &()).unwrap().iter().all(|one| one.state == "stopped"));
+    let all = up(client, "shop", &project).unwrap();
+    assert_eq!((all["web"].state.as_str(), all["web"].addresses.len()), ("running", 2));
+    assert!(all["migrate"].state == "completed" && current().env.contains_key("OWN"));
+
+    project.services.retain(|name, _| name == "db");
+    project.remove_orphans = true;
+    let orphans = client.call(&endpoints::COMPOSE_PLAN, &["shop"], &project).unwrap();
+    let removal = client.call_query(&endpoints::COMPOSE_DOWN, &["shop"], &[("volumes", "1")], &()).unwrap();
+    for plan in [orphans, removal] {
+        let removed = plan.services.into_iter().filter(|one| one.action == ComposeAction::Remove);
+        assert_eq!(Vec::from_iter(removed.flat_map(|one| one.notes)), ["stops serving www.example.net"]);
+    }
+}
+
+#[test]
+fn after_a_failed_first_run_only_the_failed_service_has_changes() {
+    let world = World::new();
+    let mut project = mounting(&image(&world), &[("job", &[])]);
+    project.services.get_mut("job").unwrap().environment.insert("BEHAVE".into(), "crash".into());
+    let error = refusal(up(&world.client, "one", &project));
+    assert_eq!(error.advice(), "`slipway log --app one-job` shows its output");
+
+    let mut db = project.services["job"].clone();
+    db.environment.clear();
+    project.services.insert("db".into(), db);
+    project.services.get_mut("job").unwrap().depends_on.insert("db".into(), ComposeDependency::default());
+    assert!(refusal(up(&world.client, "two", &project)).advice().contains("the other services are deployed"));
+    let plan = world.client.call(&endpoints::COMPOSE_PLAN, &["two"], &project).unwrap();
+    let actions = Vec::from_iter(plan.services.iter().map(|one| one.action));
+    assert_eq!(actions, [ComposeAction::Unchanged, ComposeAction::Deploy]);
 }

@@ -78,12 +78,12 @@ pub fn plan(name: &str, project: &ComposeProject, cluster: &Cluster) -> Result<P
     Ok(plan)
 }
 
-/// Plan the removal of a project. The apps that hold data are only stopped, unless `removes_data` is true for them.
+/// Plan to stop the services of a project, or to remove their apps. A stopped app keeps the domains and variables that a user has added.
 #[must_use]
-pub fn down(cluster: &Cluster, removes_data: impl Fn(&Member) -> bool) -> Plan {
+pub fn down(cluster: &Cluster, removes: bool) -> Plan {
     let retire = |(service, member): (&String, &Member)| {
         let mut own = ServicePlan::new(service, member.app.name.clone(), Some(member));
-        own.retire(member, member.holds_data() && !removes_data(member));
+        own.retire(member, !removes);
         own
     };
     let mut services = Vec::from_iter(cluster.members.iter().map(retire));
@@ -172,14 +172,18 @@ impl ServicePlan {
     }
 
     fn classify(&mut self) {
+        let is_record =
+            |(_, step): &(Phase, Step)| matches!(step, Step::Configure(settings) if settings.is_bookkeeping());
         self.change.action = match self.steps.first() {
             Some((Phase::Create, _)) => ComposeAction::Create,
             _ if self.deploys() => ComposeAction::Deploy,
-            None if self.change.changes.is_empty() => ComposeAction::Unchanged,
+            _ if self.change.changes.is_empty() && self.steps.iter().all(is_record) => ComposeAction::Unchanged,
             _ => ComposeAction::Update,
         };
-        if self.change.action == ComposeAction::Create {
-            self.change.changes.clear();
+        match self.change.action {
+            ComposeAction::Create => self.change.changes.clear(),
+            ComposeAction::Update if self.change.changes.is_empty() => self.change.changes.push("settings".into()),
+            _ => {}
         }
     }
 
@@ -222,7 +226,7 @@ impl ServicePlan {
         }
         self.configure(Phase::Retire, settings, "");
         self.change.action = if self.steps.is_empty() { ComposeAction::Unchanged } else { ComposeAction::Stop };
-        self.change.notes.push(format!("the app is kept with {data}"));
+        self.change.notes.extend(member.holds_data().then(|| format!("the app is kept with {data}")));
     }
 
     /// The steps of a service that is a managed resource.

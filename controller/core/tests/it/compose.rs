@@ -127,6 +127,9 @@ impl World {
         let mut tried = BTreeSet::new();
         for _ in 0..actions_max {
             let plan = plan(NAME, project, &self.cluster).unwrap();
+            for change in plan.services.iter().map(|service| &service.change) {
+                assert!(change.action != ComposeAction::Update || !change.changes.is_empty(), "{change:?}");
+            }
             match plan.next(&tried) {
                 Next::Take(service, step) => {
                     tried.extend(step.is_attempt().then(|| service.change.service.clone()));
@@ -242,9 +245,11 @@ fn sim_compose_converges_after_any_interruption_and_keeps_data() {
             check_result(&world, &project);
             assert_eq!(world.run(&project, &mut rng, 1), End::Done, "an unchanged project has steps");
             if rng.chance(1, 3) {
-                for service in down(&world.cluster, |_| false).services {
+                let apps = world.cluster.members.len();
+                for service in down(&world.cluster, false).services {
                     service.steps.iter().for_each(|(_, step)| world.take(&project, &service.change.service, step));
                 }
+                assert_eq!(world.cluster.members.len(), apps);
                 assert!(world.cluster.members.values().all(|member| member.jobs() == 0 && !member.has_completed()));
             }
             assert!(before.iter().all(|volume| volumes(&world).contains(volume)), "a volume was lost");

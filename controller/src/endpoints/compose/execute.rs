@@ -158,7 +158,7 @@ impl Executor<'_> {
             let before =
                 LINKS.get(&self.controller.store, &[app.id.as_str()])?.map(|row| row.value).unwrap_or_default();
             let mut linked: BTreeSet<_> = before.clone();
-            // Each `down` leaves links to deleted apps in those that it keeps.
+            // A deleted app leaves its links in the others.
             for other in before.iter().filter(|_| !settings.link.is_empty()) {
                 if find_app_by_id(&self.controller.store, other)?.is_none() {
                     linked.remove(other);

@@ -7,7 +7,7 @@ use controller_core::compose::{self, Cluster, Member, Next, ServicePlan, Step};
 use rpc_server::serve::Call;
 use stdx::Instant;
 use types::app::{Deployment, DeploymentStatus};
-use types::compose::{ComposeEvent, ComposeImageOrder, ComposeProject};
+use types::compose::{ComposeEvent, ComposeImageOrder, ComposeProject, ComposeService};
 use types::{ApiError, Code, Fault, ReleaseId};
 
 use super::check::of_service;
@@ -185,7 +185,7 @@ impl Run<'_> {
                             self.tried.remove(&service);
                             Ok(format!("v{version} exits with status 0, so it is deployed as a service that runs once"))
                         }
-                        Some(failed) => Err(not_deployed(member, &failed, version)),
+                        Some(failed) => Err(not_deployed(member, &self.project.services[&service], &failed, version)),
                         None if member.has_completed() => Ok(format!("v{version} has completed")),
                         None if member.jobs() == 0 => Ok(format!("v{version} is deployed, with no jobs")),
                         None => Ok(format!("v{version} is up")),
@@ -297,10 +297,11 @@ impl Run<'_> {
         if !skipped.is_empty() {
             error = error.also(&format!("not deployed because of this: {}", skipped.join(", ")));
         }
-        Err(ApiError {
-            retryable: false,
-            ..error.also("the other services are deployed; `slipway compose up` finishes the rest")
-        })
+        if self.project.services.len() > failed.len() + skipped.len() {
+            error =
+                error.also("the other services are deployed; after a correction, the same command finishes the rest");
+        }
+        Err(ApiError { retryable: false, ..error })
     }
 
     /// New jobs of an unchanged release have no deployment to wait for.
@@ -328,9 +329,18 @@ fn changed_meanwhile(service: &str) -> ApiError {
         .hint("run the command again")
 }
 
-fn not_deployed(member: &Member, deployment: &Deployment, version: u64) -> ApiError {
+fn not_deployed(member: &Member, spec: &ComposeService, deployment: &Deployment, version: u64) -> ApiError {
     let why = deployment.error.as_deref().unwrap_or("its deployment has not ended");
     let error = Fault::stamped(why).unwrap_or(Fault::DeployFailed).error(format!("v{version} was not deployed: {why}"));
-    let error = error.hint(format!("`slipway log --app {}` shows its output", member.app.name));
+    let on_file = spec.volumes.iter().find(|volume| why.contains(&format!("bind {}: Not a directory", volume.path)));
+    let error = error.hint(match on_file.map(|volume| (&volume.path, volume.source.as_deref())) {
+        Some((path, Some(source))) if source.starts_with("./") => {
+            format!(
+                "{path} is a file in the image, and the local file {source} is missing: create it, or correct the path"
+            )
+        }
+        Some((path, _)) => format!("{path} is a file in the image, and a volume needs a directory"),
+        None => format!("`slipway log --app {}` shows its output", member.app.name),
+    });
     if member.jobs() > 0 { error.also("its old release still runs") } else { error }
 }
