@@ -31,6 +31,13 @@ fn is_missing_or_empty(path: &Path) -> bool {
     }
 }
 
+/// Whether a service of any profile mounts a local path writable.
+fn is_written(project: &Project, path: &Path) -> bool {
+    let mut mounts = project.services.values().flat_map(|service| &service.volumes);
+    project.written_by_disabled.iter().any(|source| source == path)
+        || mounts.any(|mount| !mount.read_only && matches!(&mount.kind, MountKind::Bind { source } if source == path))
+}
+
 /// The files of a layer, and the mount path of each of its entries.
 #[derive(Default)]
 struct Layer {
@@ -162,9 +169,15 @@ impl Reader<'_> {
             }
             // A host path is already refused, and must not be read.
             MountKind::Bind { .. } if !self.project.refusals.is_empty() => {}
-            MountKind::Bind { source } if is_missing_or_empty(source) => {
-                let relative = source.strip_prefix(&self.project.directory).unwrap_or(source);
-                spec.volumes.push(volume(Some(format!("./{}", relative.to_string_lossy().replace('\\', "/")))));
+            MountKind::Bind { source } if is_missing_or_empty(source) && is_written(self.project, source) => {
+                spec.volumes.push(volume(Some(self.relative(source))));
+            }
+            MountKind::Bind { source } if matches!(source.try_exists(), Ok(false)) => {
+                let text = format!(
+                    "{} does not exist, and is mounted read-only; create it, or correct the path",
+                    self.relative(source)
+                );
+                self.check(key, Err::<(), _>(text));
             }
             MountKind::Bind { source } => {
                 let added = layer.add_local(&mount.target, source);
@@ -175,6 +188,11 @@ impl Reader<'_> {
                 }
             }
         }
+    }
+
+    fn relative(&self, source: &Path) -> String {
+        let relative = source.strip_prefix(&self.project.directory).unwrap_or(source);
+        format!("./{}", relative.to_string_lossy().replace('\\', "/"))
     }
 
     fn note_owner(&mut self, key: &str, reference: &FileReference) {
