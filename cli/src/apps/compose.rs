@@ -2,6 +2,8 @@
 
 mod archive;
 mod context;
+mod habits;
+mod hints;
 mod images;
 mod mounts;
 mod request;
@@ -23,6 +25,7 @@ use self::request::Request;
 use crate::data::resource::operation::explain_old_controller;
 use crate::support::context::Context;
 use crate::support::failure::invalid;
+use crate::support::input::confirm;
 use crate::support::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -57,18 +60,38 @@ enum Verb {
     /// Deploy each service as the app PROJECT-SERVICE, or apply the differences
     Up(Up),
     /// List the services with their state and addresses
-    Ps,
+    Ps {
+        /// Accepted for scripts: stopped services are always listed
+        #[arg(long, hide = true)]
+        all: bool,
+        #[arg(hide = true)]
+        services: Vec<String>,
+    },
     /// Print the merged and interpolated project as JSON, and check that it can run here
     Config,
-    /// Move the project's apps to the trash; those with volumes or databases are only stopped
-    Down {
-        /// Also move the apps with volumes and managed databases to the trash
-        #[arg(short, long)]
-        volumes: bool,
-        /// Show the changes without making them
-        #[arg(long)]
-        dry_run: bool,
-    },
+    /// Stop the services; their apps keep their domains, variables and data
+    Down(Down),
+    #[command(external_subcommand)]
+    Other(Vec<String>),
+}
+
+#[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+struct Down {
+    /// Move the apps to the trash, with their domains, variables, volumes and managed databases
+    #[arg(short, long)]
+    volumes: bool,
+    /// Skip the confirmation of --volumes
+    #[arg(short, long)]
+    yes: bool,
+    /// Show the changes without making them
+    #[arg(long)]
+    dry_run: bool,
+    /// Accepted for scripts: the command always includes the services that the files do not define
+    #[arg(long, hide = true)]
+    remove_orphans: bool,
+    #[arg(hide = true)]
+    services: Vec<String>,
 }
 
 #[derive(Debug, Default, Args)]
@@ -90,38 +113,80 @@ struct Up {
     #[arg(long)]
     dry_run: bool,
     /// Accepted for scripts: services always run in the background, and the command waits until they are up
-    #[arg(short, long, alias = "wait", hide = true)]
+    #[arg(short, long, hide = true)]
     detach: bool,
+    #[arg(long, hide = true)]
+    wait: bool,
+    /// Accepted for scripts: an unchanged service is never restarted
+    #[arg(long, hide = true)]
+    no_deps: bool,
+    #[arg(long, hide = true)]
+    force_recreate: bool,
+    #[arg(hide = true)]
+    services: Vec<String>,
 }
 
-pub(crate) fn compose(context: &Context, args: Compose) -> Result<()> {
-    match args.verb.unwrap_or(Verb::Ps) {
-        Verb::Up(flags) => up(context, &args.files, &flags),
-        Verb::Ps => {
-            let name = args.files.name()?;
-            let services = context.controller()?.call(&endpoints::COMPOSE, &[&name], &()).map_err(explain)?;
-            show::services(context, &name, &services)
-        }
-        Verb::Config => {
-            let project = args.files.load()?;
-            term::json(&project)?;
-            Request::new(&project, &Up::default()).map(drop)
-        }
-        Verb::Down { volumes, dry_run } => {
-            let query = [("volumes", volumes), ("dry_run", dry_run)]
-                .map(|(name, is_set)| (name, if is_set { "1" } else { "0" }));
-            let plan = context
-                .controller()?
-                .call_query(&endpoints::COMPOSE_DOWN, &[&args.files.name()?], &query, &())
-                .map_err(explain)?;
-            show::down(context, &plan, dry_run)
+impl Compose {
+    /// Refuse the commands and arguments that only Docker Compose has.
+    fn refuse_habits(&self) -> Result<(), ApiError> {
+        let refusal = |verb, words| habits::refusal(self.files.load().ok().as_ref(), verb, words);
+        match &self.verb {
+            Some(Verb::Other(words)) => Err(refusal(&words[0], &words[1..])),
+            Some(Verb::Up(flags)) if flags.force_recreate => {
+                let message = "`compose up` has no --force-recreate".to_owned();
+                Err(ApiError { message, ..refusal("up", &flags.services) })
+            }
+            // Docker's `--pull` takes a policy.
+            Some(Verb::Up(flags)) if flags.pull && flags.services == ["always"] => Ok(()),
+            Some(Verb::Up(Up { services, .. })) if !services.is_empty() => Err(refusal("up", services)),
+            Some(Verb::Down(Down { services, .. })) if !services.is_empty() => Err(refusal("down", services)),
+            Some(Verb::Ps { services, .. }) if !services.is_empty() => Err(refusal("ps", services)),
+            _ => Ok(()),
         }
     }
 }
 
+pub(crate) fn compose(context: &Context, args: Compose) -> Result<()> {
+    args.refuse_habits()?;
+    match args.verb {
+        Some(Verb::Up(flags)) => up(context, &args.files, &flags),
+        Some(Verb::Down(flags)) => down(context, &args.files.name()?, &flags),
+        Some(Verb::Config) => {
+            let project = args.files.load()?;
+            term::json(&project)?;
+            Request::new(&project, &Up::default()).map(drop)
+        }
+        Some(Verb::Ps { .. } | Verb::Other(_)) | None => {
+            let name = args.files.name()?;
+            let services = context.controller()?.call(&endpoints::COMPOSE, &[&name], &()).map_err(explain)?;
+            show::services(context, &name, &services)
+        }
+    }
+}
+
+fn down(context: &Context, name: &str, flags: &Down) -> Result<()> {
+    let controller = context.controller()?;
+    let call = |dry_run| {
+        let query = [("volumes", flags.volumes), ("dry_run", dry_run)]
+            .map(|(name, is_set)| (name, if is_set { "1" } else { "0" }));
+        controller.call_query(&endpoints::COMPOSE_DOWN, &[name], &query, &()).map_err(explain)
+    };
+    if flags.volumes && !flags.yes && !flags.dry_run {
+        show::plan(&call(true)?, term::note);
+        confirm(&format!("deleting the apps of {name} with their releases, routes, databases and volumes"), name)?;
+    }
+    show::down(context, &call(flags.dry_run)?, flags.dry_run)
+}
+
 /// `slipway deploy compose.yaml`
 pub(crate) fn deploy(context: &Context, file: &Path, dry_run: bool) -> Result<()> {
-    up(context, &Files { file: vec![file.to_owned()], ..Files::default() }, &Up { dry_run, ..Up::default() })
+    let files = Files { file: vec![file.to_owned()], ..Files::default() };
+    let hint = |error: &ApiError| {
+        let flag =
+            ["--project-name", "--remove-orphans", "--file"].into_iter().find(|flag| error.advice().contains(flag))?;
+        Some(format!("{}\n{flag} is a flag of `slipway compose up --file {}`", error.advice(), file.display()))
+    };
+    up(context, &files, &Up { dry_run, ..Up::default() }).map_err(|error| hints::rewrite(error, hint))
 }
 
 fn explain(error: CallError) -> anyhow::Error {

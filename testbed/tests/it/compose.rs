@@ -158,12 +158,14 @@ fn refusals(laptop: &Laptop<'_>) {
     for (service, expected) in [
         ("{image: 'box:1', privileged: true}", "bad.yaml:1: services.x.privileged"),
         ("{image: 'localhost/none:dev'}", "service x has no image"),
+        ("{image: 'box:1', volumes: ['./dist:/srv:ro']}", "./dist does not exist"),
         ("{image: 'box:1'}", "has no command"),
         ("{image: 'box:1', command: a, mem_limit: 9000g}", "(no_memory_left)"),
     ] {
         laptop.write("bad.yaml", format!("services: {{x: {service}}}"));
         has(&laptop.sh("slipway compose -f compose.yaml -f bad.yaml up").failed(), &[expected]);
     }
+    has(&laptop.sh("slipway compose logs -f api").failed(), &["slipway log --app shop-api"]);
     has(&laptop.sh("slipway compose up --managed db").failed(), &["does not run the image postgres"]);
     let taken = "slipway create --no-remote shop-db; slipway compose up 2>&1 || slipway delete --yes --purge shop-db";
     has(&laptop.sh(taken).ok(), &["app name shop-db is taken", "--project-name"]);
@@ -191,7 +193,15 @@ fn isolation(laptop: &Laptop<'_>) {
     laptop.write("other.yaml", other);
     has(&laptop.said("compose up -f other.yaml"), &["probe: v1 exits with status 0", "probe: v2 has completed"]);
     assert_eq!(laptop.said("compose up -f other.yaml").matches(" unchanged ").count(), 2);
-    has(&laptop.said("compose down -p other"), &["Deleted other-db", "Deleted other-probe"]);
+    laptop.write(
+        "other.yaml",
+        "name: other\nservices: {x: {image: 'box:1', command: sleep 99, volumes: ['./pw:/etc/passwd']}}",
+    );
+    has(
+        &laptop.sh("slipway compose up -f other.yaml").failed(),
+        &["a file in the image, and the local file ./pw is missing"],
+    );
+    has(&laptop.said("compose down -p other -vy"), &["Deleted other-db", "Deleted other-probe"]);
 }
 
 fn change_under_load(laptop: &Laptop<'_>) {
@@ -234,7 +244,7 @@ fn failure(laptop: &Laptop<'_>) {
 fn removal(laptop: &Laptop<'_>) {
     has(
         &laptop.said("compose down"),
-        &["Deleted shop-web", "Deleted shop-api", "Stopped shop-db", "Stopped shop-migrate"],
+        &["Stopped shop-web", "Stopped shop-api", "Stopped shop-db", "Stopped shop-migrate"],
     );
     testkit::wait_until("db has stopped", ANSWER, || laptop.jobs("shop-db").is_empty().then_some(()));
     laptop.write("small.yaml", "services: {web: !reset null, api: {deploy: {replicas: 1}}}");
@@ -250,7 +260,11 @@ fn removal(laptop: &Laptop<'_>) {
         &laptop.said("compose up -f compose.yaml -f small.yaml --remove-orphans"),
         &["moved app shop-api to the trash"],
     );
-    has(&laptop.said("compose down --volumes"), &["Deleted shop-db: moves to the trash with its volumes (dir-data)"]);
+    has(&laptop.sh("slipway compose down --volumes").failed(), &["remove shop-db", "requires --yes"]);
+    has(
+        &laptop.said("compose down --volumes --yes"),
+        &["Deleted shop-db: moves to the trash with its volumes (dir-data)"],
+    );
     assert_eq!(laptop.said("compose ps --json").trim(), "[]");
     has(&laptop.said("trash"), &["shop-db", "shop-migrate"]);
 }
@@ -265,6 +279,8 @@ services:
     environment: {REDIS_HOST: cache, REDIS_PASSWORD: old}
     ports: ["80"]
     stop_grace_period: 0s
+    volumes: ["./empty:/empty:ro"]
+  a-worker: {image: blog-web, command: "httpd -f -p 81", expose: [81], stop_grace_period: 0s}
   cache: {image: "redis:7", command: redis-server --requirepass old}
 "#;
 
@@ -282,8 +298,10 @@ fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource(
         .into_iter()
         .chain([("compose.yaml", BLOG), (".env", "WORD=first")])
         .for_each(|(name, text)| laptop.write(name, text));
+    fs::create_dir(laptop.dir.join("empty")).unwrap();
 
-    let said = laptop.said("compose up --managed cache");
+    let said = laptop.said("compose up -d --managed cache");
+    assert_eq!(said.matches("Built an image").count(), 1);
     has(
         &said,
         &["is a managed redis instead of the image redis:7", "credentials of the managed cache in REDIS_PASSWORD"],
@@ -293,11 +311,23 @@ fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource(
     has(&laptop.inside("blog-web", ping).ok(), &["+OK\r\n+PONG"]);
 
     laptop.write("web/notes", "ignored");
-    assert_eq!(laptop.said("compose up").matches(" unchanged ").count(), 2, "the resource stays without the flag");
+    assert_eq!(laptop.said("compose up").matches(" unchanged ").count(), 3, "the resource stays without the flag");
     laptop.write(".env", "WORD=second");
     has(&laptop.said("compose up"), &["deploy blog-web: build", "unchanged blog-cache"]);
     assert_eq!(host.get("blog-web").unwrap().body, "second Dockerfile dist\n");
-    has(&laptop.said("compose down"), &["Deleted blog-web", "Left blog-cache: the app is kept with its managed redis"]);
+    assert_eq!(laptop.inside("blog-web", "ls -A /empty; touch /empty/x 2>&1 | grep -c Read-only").ok(), "1\n");
+
+    laptop.write("compose.yaml", BLOG.replace("a-worker", "b-worker"));
+    has(&laptop.said("compose up --remove-orphans"), &["b-worker: uses the image of web"]);
+    let services: Value = serde_json::from_str(&laptop.sh("slipway compose ps --json").ok()).unwrap();
+    assert_eq!(services[0]["image"], services[2]["image"], "{services}");
+
+    laptop.write("web/Dockerfile", "FROM box:1\nCOPY absent /\n");
+    let said = laptop.sh("slipway compose up").failed();
+    has(&said, &["starts at the `context`"]);
+    let log = said.lines().find_map(|line| line.split_once("build log: slipway ")).unwrap().1;
+    has(&laptop.said(log), &["Building Dockerfile"]);
+    has(&laptop.said("compose down"), &["Stopped blog-web", "Left blog-cache: the app is kept with its managed redis"]);
     drop(laptop);
     hosts.purge();
 }

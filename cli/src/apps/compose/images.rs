@@ -13,11 +13,12 @@ use rpc::Client;
 use rpc::client::{Body, with_query};
 use serde::Deserialize;
 use types::app::{Artifact, ImageScope};
-use types::compose::{ComposeAction, ComposeImageOrder, ComposePlan, ComposeStatus};
+use types::compose::{ComposeAction, ComposeChange, ComposeImageOrder, ComposePlan, ComposeStatus};
 use types::units::format_size;
 use types::{ApiError, AppName, ArtifactId, Fault, ReleaseId};
 
 use super::archive::Archive;
+use super::hints;
 use super::request::{Request, builder};
 use crate::releases::images::{self, Access};
 use crate::support::context::Context;
@@ -97,6 +98,7 @@ pub(super) fn forget_movable(project: &Project, forced: bool, request: &mut Requ
 /// Pull and build the ordered images, and name them in the request. Pulls come first, because they fail sooner.
 ///
 /// New apps share one pull of an image. An existing app may have its own registry settings, which must not decide for another.
+/// Services with the same build get the image of their [`origin`].
 pub(super) fn provide(
     context: &Context,
     controller: &Client,
@@ -105,19 +107,27 @@ pub(super) fn provide(
     orders: &BTreeMap<String, ComposeImageOrder>,
     request: &mut Request,
 ) -> Result<()> {
-    let (builds, pulls): (Vec<_>, Vec<_>) = orders.iter().partition(|(_, order)| order.release.is_some());
+    let (mut builds, pulls): (Vec<_>, Vec<_>) = orders.iter().partition(|(_, order)| order.release.is_some());
+    builds.sort_by_key(|(name, _)| origin(project, plan, request, name).is_some());
     let mut pulled: BTreeMap<String, ArtifactId> = BTreeMap::new();
     for (name, order) in pulls.into_iter().chain(builds) {
         let is_new =
             plan.services.iter().any(|change| change.service == *name && change.action == ComposeAction::Create);
         let unknown =
             || Fault::Unavailable.error(format!("the controller ordered the image of {name}, which needs none"));
+        let shared = shared(controller, (project, plan), request, name)?;
         let spec = request.project.services.get_mut(name).filter(|spec| spec.artifact.is_none()).ok_or_else(unknown)?;
+        if let Some((origin, artifact)) = shared {
+            term::note(&format!("{name}: uses the image of {origin}"));
+            spec.artifact = Some(artifact);
+            continue;
+        }
         let service = &project.services[name];
         let artifact = match (&order.release, request.contexts.get(name)) {
             (Some(release), Some(archive)) => {
                 term::step(&format!("Building {name} from {} of files", format_size(archive.bytes())));
-                build(controller, &order.app, release, service, archive)
+                build(controller, &order.app, release, builder(project, service).unwrap_or(service), archive)
+                    .map_err(|error| hints::rewrite(error, |error| Some(hints::of_build(error, &order.app))))
             }
             _ if is_new && pulled.contains_key(&spec.image) => Ok(pulled[&spec.image].clone()),
             _ if follows_tag(service, forced) => pull(context, controller, &order.app, &spec.image, PullPolicy::Newer),
@@ -132,9 +142,49 @@ pub(super) fn provide(
     Ok(())
 }
 
+/// The other service that builds the image of `name`: the first with a `build` of the same files, settings and secrets.
+///
+/// Images pass only from that service to the others, so that a role for one of their apps has no effect on its image.
+pub(super) fn origin<'a>(
+    project: &Project,
+    plan: &'a ComposePlan,
+    request: &Request,
+    name: &str,
+) -> Option<&'a ComposeChange> {
+    let inputs = |name: &str| {
+        let no_cache = builder(project, project.services.get(name)?)?.build.as_ref()?.no_cache;
+        Some((request.project.services.get(name)?.build.as_ref()?, no_cache))
+    };
+    let own = inputs(name)?;
+    let same = plan.services.iter().filter(|change| !change.managed && inputs(&change.service) == Some(own));
+    let building = same.filter(|change| project.services[&change.service].build.is_some());
+    building.min_by_key(|change| &change.service).filter(|change| change.service != name)
+}
+
+/// The origin of a service's image, with the image that it has just built or is running.
+fn shared<'a>(
+    controller: &Client,
+    (project, plan): (&Project, &'a ComposePlan),
+    request: &Request,
+    name: &str,
+) -> Result<Option<(&'a str, ArtifactId)>> {
+    let Some(origin) = origin(project, plan, request, name) else { return Ok(None) };
+    let spec = &request.project.services[&origin.service];
+    let mut artifact = spec.artifact.clone();
+    if artifact.is_none() {
+        let release = controller.call(&endpoints::APP_RELEASE, &[origin.app.as_str()], &())?;
+        let is_current =
+            spec.build.as_ref().is_some_and(|build| release.meta.values().any(|value| *value == build.digest));
+        artifact = release.artifacts.into_iter().next().filter(|_| is_current);
+    }
+    Ok(artifact.map(|artifact| (origin.service.as_str(), artifact)))
+}
+
 fn pull(context: &Context, controller: &Client, app: &AppName, name: &str, policy: PullPolicy) -> Result<ArtifactId> {
     let app = controller.call(&endpoints::APP, &[app.as_str()], &())?;
-    Ok(images::obtain(context, controller, &app, &Reference::parse(name)?, &Access::default(), policy)?.id)
+    let name = Reference::parse(name)?;
+    let pulled = images::obtain(context, controller, &app, &name, &Access::default(), policy);
+    Ok(pulled.map_err(|error| hints::rewrite(error, |error| hints::of_pull(error, &name, &app.name)))?.id)
 }
 
 fn lost() -> anyhow::Error {

@@ -324,6 +324,50 @@ mod tests {
     }
 
     #[test]
+    fn services_share_an_image_only_if_their_builds_are_the_same() {
+        let root = testkit::TempDir::new("compose");
+        let services = "a: {image: app}, b: {build: ., image: app}, c: {build: ./}, d: {build: {context: ., target: t}}, \
+            e: {build: {context: ., args: [A=1]}}, f: {build: {context: ., no_cache: true}}, g: {image: other}, \
+            h: {build: .}, i: {build: {context: ., target: t}}";
+        let project = load(&root, services);
+        let mut request = Request::new(&project, &Up::default()).unwrap();
+        request.project.services.get_mut("h").unwrap().build.as_mut().unwrap().secrets.insert("key".into(), "1".into());
+        let change = |name| serde_json::json!({ "service": name, "app": format!("p-{name}"), "action": "create" });
+        let changes = Vec::from_iter(project.services.keys().rev().map(change));
+        let plan = serde_json::from_value(serde_json::json!({ "project": "p", "services": changes })).unwrap();
+        let origins = project.services.keys().map(|name| {
+            super::super::images::origin(&project, &plan, &request, name).map_or("-", |origin| origin.service.as_str())
+        });
+        assert_eq!(String::from_iter(origins), "b-b-----d");
+    }
+
+    #[test]
+    fn a_read_only_source_is_a_volume_only_if_a_service_writes_to_it() {
+        let root = testkit::TempDir::new("compose");
+        fs::create_dir(root.path().join("empty")).unwrap();
+        let read = |source: &str, other: &str| {
+            let services = format!("web: {{image: x, volumes: ['{source}:/srv:ro']}}, other: {{image: x, {other}}}");
+            Request::new(&load(&root, &services), &Up::default()).map(|request| request.project.services["web"].clone())
+        };
+        let long = "profiles: [tools], volumes: [{type: bind, source: dist, target: /a, read_only: true}]";
+        for other in ["", "volumes: ['./dist:/a:ro', './out:/b']", "profiles: [tools], volumes: ['./dist:/a:ro']", long]
+        {
+            let message = read("./dist", other).unwrap_err().to_string();
+            assert!(message.contains("services.web.volumes[0]: ./dist does not exist"), "{message}");
+        }
+        for other in
+            ["volumes: ['./dist/:/a', './empty:/b']", "profiles: [tools], volumes: ['./dist:/a', './empty:/b']"]
+        {
+            for source in ["./dist", "./empty"] {
+                let spec = read(source, other).unwrap();
+                assert_eq!((spec.volumes[0].source.as_deref(), spec.files), (Some(source), None));
+            }
+        }
+        let spec = read("./empty", "").unwrap();
+        assert!(spec.volumes.is_empty() && spec.files.unwrap().paths == ["/srv"]);
+    }
+
+    #[test]
     fn a_service_whose_tag_is_to_be_checked_is_not_shown_as_unchanged() {
         let root = testkit::TempDir::new("compose");
         let services =

@@ -46,20 +46,20 @@ pub(super) fn down(context: &Context, changes: &ComposePlan, is_dry_run: bool) -
         return preview(context, changes);
     }
     for change in &changes.services {
-        let done = if change.action == ComposeAction::Remove { "Deleted" } else { "Stopped" };
-        let done = if change.managed && change.action != ComposeAction::Remove { "Left" } else { done };
-        term::out(&format!(
-            "{done} {}{}",
-            change.app,
-            change.notes.iter().map(|note| [": ", note].concat()).collect::<String>()
-        ));
+        let done = match change.action {
+            ComposeAction::Remove => "Deleted",
+            _ if change.managed => "Left",
+            _ => "Stopped",
+        };
+        let notes = if change.notes.is_empty() { String::new() } else { format!(": {}", change.notes.join("; ")) };
+        term::out(&format!("{done} {}{notes}", change.app));
     }
     if changes.services.iter().any(|change| change.action == ComposeAction::Remove) {
         term::note("`slipway trash` lists the deleted apps, and `slipway undelete APP` brings one back");
     }
     if changes.services.iter().any(|change| change.action != ComposeAction::Remove) {
         term::note(&format!(
-            "to delete the data too: slipway compose down --volumes --project-name {}",
+            "the apps keep their domains, variables and data; to delete them: slipway compose down --volumes --project-name {}",
             changes.project
         ));
     }
