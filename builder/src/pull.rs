@@ -18,8 +18,10 @@ use crate::error::{disk_full, failed};
 use crate::output::{Output, seconds};
 use crate::spool;
 
+mod advice;
 mod job;
 
+use advice::Advice;
 pub use job::serve_pull;
 
 /// The interval between lines of progress.
@@ -92,7 +94,11 @@ fn pull(
             .hint(format!("on the registry's machine, run `{by_client}`")));
     }
     output.step(&format!("Pulling {name} from {} in a job of {}", location.registry(), app.name));
-    let advise = |error| with_hint(error, location.registry(), app.name.as_str(), &by_client);
+    let advise = |error| {
+        let registries = context.builder.controller.call(&endpoints::APP_REGISTRIES, &[app.id.as_str()], &());
+        let registries = &registries.unwrap_or_default();
+        Advice { registries, name, location: &location, app: app.name.as_str(), by_client: &by_client }.add_to(error)
+    };
     let relay = job::start(context, output, &location, access.settings).map_err(advise)?;
     let transfer = Transfer {
         name,
@@ -121,24 +127,6 @@ fn pull(
         }
     });
     Ok(transferred.artifact)
-}
-
-/// Replaces the hints for a pull by the CLI with those for a pull by the cluster.
-fn with_hint(error: ApiError, registry: &str, app: &str, by_client: &str) -> ApiError {
-    let hint = match error.fault() {
-        Fault::RegistryUnauthorized => format!(
-            "check the name; for a private image: slipway registry login {registry} --username NAME --password-stdin --app {app}"
-        ),
-        Fault::RegistryCertificate => format!("slipway registry trust {registry} --ca FILE --app {app}"),
-        Fault::RegistryUnreachable => {
-            format!("`slipway network` shows the addresses that jobs may reach; to pull from your machine: {by_client}")
-        }
-        _ if error.advice().contains("--plain-http") => {
-            format!("on a trusted network: slipway registry trust {registry} --plain-http --app {app}")
-        }
-        _ => return error,
-    };
-    error.hint(hint)
 }
 
 /// The blob store, as one app may use it.

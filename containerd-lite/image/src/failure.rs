@@ -62,7 +62,11 @@ fn of_registry(error: &RegistryError) -> ApiError {
         RegistryError::Request(RequestError::Connect { .. } | RequestError::Transfer { .. }) => {
             transient(Fault::RegistryUnreachable)
         }
-        RegistryError::Request(RequestError::Certificate { .. }) => transient(Fault::RegistryCertificate),
+        RegistryError::Request(RequestError::Certificate { needs_ca: true, .. }) => {
+            transient(Fault::RegistryCertificate)
+        }
+        RegistryError::Request(RequestError::Certificate { .. }) => transient(Fault::RegistryCertificate)
+            .hint("check the registry's host name, or give the registry a valid certificate for it"),
         RegistryError::Request(RequestError::NoTls { .. }) | RegistryError::Redirect { .. } => {
             failed("on a trusted network, use --plain-http")
         }

@@ -46,11 +46,11 @@ fn password_goes_only_where_its_owner_sends_it() {
         assert_eq!(password("shop", repository), None, "{repository}");
     }
 
-    // Neither the cluster's password nor the app's can be moved to an unencrypted connection.
+    // An app's setting reaches its own logins, and never moves the cluster's password to an unencrypted connection.
     let plain = RegistrySettings { plain_http: true, ..RegistrySettings::default() };
     blog.call(&endpoints::APP_REGISTRY_SET, &["blog", "reg.example"], &plain).unwrap();
     assert_eq!(access(&world, "blog", "reg.example/base/web"), (None, None, true));
-    assert_eq!(access(&world, "blog", "reg.example/blog/web"), (None, Some("s3cret-blog".into()), false));
+    assert_eq!(access(&world, "blog", "reg.example/blog/web"), (None, Some("s3cret-blog".into()), true));
     assert_eq!(
         refusal(blog.call(&endpoints::APP_REGISTRY_SET, &["blog", "reg.example/blog"], &plain)).code,
         Code::Conflict
@@ -69,6 +69,30 @@ fn password_goes_only_where_its_owner_sends_it() {
     for row in world.store.list("objects/").unwrap().records {
         assert!(!String::from_utf8_lossy(&row.value).contains("s3cret"), "{} is not sealed", row.key);
     }
+}
+
+#[test]
+fn path_inherits_from_its_host_and_a_new_password_keeps_the_settings() {
+    let world = World::new();
+    world.app("blog");
+    let set = |name, new: &RegistrySettings| {
+        world.client.call(&endpoints::APP_REGISTRY_SET, &["blog", name], new).unwrap();
+        let repository = "reg.example/acme/web".to_owned();
+        let used = world.client.call(&endpoints::REGISTRY_ACCESS, &["blog"], &repository).unwrap().settings;
+        (used.login.unwrap().password.0, used.ca, used.plain_http)
+    };
+    let own = CA.replace("AAAA", "BBBB");
+    let trust = RegistrySettings { ca: CA.into(), ..RegistrySettings::default() };
+    let plain = RegistrySettings { plain_http: true, ..RegistrySettings::default() };
+    set("reg.example/acme", &login("1"));
+    assert_eq!(set("reg.example", &trust), ("1".into(), CA.into(), false));
+    assert_eq!(set("reg.example", &plain), ("1".into(), String::new(), true));
+    let with_ca = RegistrySettings { ca: own.clone(), ..login("2") };
+    assert_eq!(set("reg.example/acme", &with_ca), ("2".into(), own.clone(), false));
+    assert_eq!(set("https://reg.example/acme/", &login("3")), ("3".into(), own.clone(), false));
+    set("reg.example/acme", &RegistrySettings { plain_http: true, ..login("4") });
+    assert_eq!(set("reg.example/acme", &login("5")), ("5".into(), own.clone(), true));
+    assert_eq!(set("reg.example/acme", &with_ca), ("2".into(), own, false));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
+use rustls::CertificateError;
 use ureq::Timeout;
 
 /// A failed request or connection. `host` is `HOST[:PORT]`, followed by the proxy's address if one was used.
@@ -28,6 +29,8 @@ pub enum Error {
     Certificate {
         /// The server.
         host: String,
+        /// Whether trusting another CA can help.
+        needs_ca: bool,
         /// The cause.
         source: io::Error,
     },
@@ -72,8 +75,9 @@ impl Error {
     pub(crate) fn of_io(host: String, source: io::Error) -> Error {
         use ErrorKind::{AddrNotAvailable, ConnectionRefused, HostUnreachable, NetworkUnreachable};
         match (source.get_ref().and_then(|inner| inner.downcast_ref()), source.kind()) {
-            (Some(rustls::Error::InvalidCertificate(_) | rustls::Error::General(_)), _) => {
-                Error::Certificate { host, source }
+            (Some(rustls::Error::InvalidCertificate(cause)), _) => Error::of_certificate(host, cause),
+            (Some(rustls::Error::General(cause)), _) => {
+                Error::Certificate { host, needs_ca: true, source: io::Error::other(cause.clone()) }
             }
             (Some(rustls::Error::InvalidMessage(_)), _) => Error::NoTls { host },
             (_, ConnectionRefused | HostUnreachable | NetworkUnreachable | AddrNotAvailable) => {
@@ -81,6 +85,29 @@ impl Error {
             }
             _ => Error::Transfer { host, source },
         }
+    }
+
+    fn of_certificate(host: String, cause: &CertificateError) -> Error {
+        use CertificateError::{
+            BadSignature, Expired, ExpiredContext, NotValidForName, NotValidForNameContext, NotValidYet,
+            NotValidYetContext, Other, UnknownIssuer,
+        };
+        let invalid = format!("it is not a valid server certificate ({cause})");
+        let (needs_ca, words) = match cause {
+            UnknownIssuer => (true, "it is self-signed, or signed by an unknown CA"),
+            BadSignature => (true, "it is not signed by the trusted CA of that name"),
+            // The type of this cause is private to rustls.
+            Other(other) if other.to_string().contains("CaUsedAsEndEntity") => {
+                (true, "it is self-signed, or is the certificate of a CA")
+            }
+            Expired | ExpiredContext { .. } => (false, "it has expired"),
+            NotValidYet | NotValidYetContext { .. } => (false, "it is not valid yet, or this machine's clock is wrong"),
+            NotValidForName | NotValidForNameContext { .. } => {
+                (false, "its subject alternative names do not include this host")
+            }
+            _ => (false, invalid.as_str()),
+        };
+        Error::Certificate { host, needs_ca, source: io::Error::other(words) }
     }
 
     /// Whether an established connection broke or stalled.

@@ -206,12 +206,14 @@ fn logins_are_sealed_and_per_app(site: &Site<'_>) {
     let pull = format!("slipway image pull {registry}/team/secret:1");
     has(
         &one(&pull).failed(),
-        &["(registry_certificate)", &format!("slipway registry trust {registry} --ca FILE --app one")],
+        &["(registry_certificate)", "self-signed", &format!("slipway registry trust {registry} --ca FILE --app one")],
     );
     let ca = site.laptop.path("ca.pem");
     let _ = host.slipway(&["registry", "trust", &registry, "--ca", ca.to_str().unwrap(), "--all-apps"]).ok();
     let login = format!("echo '{PASSWORD}' | slipway registry login {registry}/team --username ann --password-stdin");
     has(&one(&format!("{login} --all-apps")).failed(), &["cluster-admin"]);
+    let _ = one(&login.replace(PASSWORD, "wrong")).ok();
+    has(&one(&pull).failed(), &[&format!("slipway registry login {registry}/team --username")]);
     let _ = one(&login).ok();
     let _ = host.slipway(&["secrets", "rotate"]).ok();
     let shown = all(one(&format!(

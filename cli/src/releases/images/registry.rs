@@ -105,11 +105,17 @@ impl Target {
         };
         if new.login.is_some() {
             term::note("the registry checks the login at the next pull");
-            if new.plain_http {
-                term::note("with --plain-http, the password crosses the network unencrypted");
-            }
             if self.all_apps {
                 term::note("anyone who can deploy an app can pull the images that this login can read");
+            }
+        }
+        let is_related = |one: &&KnownRegistry| {
+            let host = one.name.split('/').next().unwrap_or_default();
+            one.has_login && one.all_apps == self.all_apps && self.registry.to_ascii_lowercase().contains(host)
+        };
+        for one in registries.registries.iter().filter(is_related) {
+            if connection_of(&registries, one).is_some_and(|source| source.plain_http) {
+                term::note(&format!("with HTTP, the password for {} crosses the network unencrypted", one.name));
             }
         }
         Ok((format!("Stored the {subject} for {} in {}", self.registry, owner(app.as_ref())), registries))
@@ -121,6 +127,11 @@ type Change = (String, Registries);
 
 fn owner(app: Option<&App>) -> &str {
     app.map_or("all apps", |app| app.name.as_str())
+}
+
+/// The entry whose CA and protocol apply to `one`, which may be itself.
+fn connection_of<'a>(known: &'a Registries, one: &KnownRegistry) -> Option<&'a KnownRegistry> {
+    known.connection_for(&one.name, one.all_apps).or_else(|| known.connection_for(&one.name, true))
 }
 
 pub(crate) fn registry(context: &Context, args: Registry) -> Result<()> {
@@ -167,12 +178,13 @@ fn list(context: &Context, controller: &Client) -> Result<()> {
     }
     let row = |one: &KnownRegistry| {
         let user = one.username.as_deref().unwrap_or(if one.has_login { "(hidden)" } else { "" });
-        let connection = match (one.plain_http, one.ca.is_empty()) {
-            (true, _) => "HTTP",
-            (false, true) => "HTTPS",
-            (false, false) => "HTTPS, own CA",
+        let connection = match connection_of(&known, one) {
+            None => "HTTPS".to_owned(),
+            Some(source) if source.plain_http => "HTTP".to_owned(),
+            Some(source) if source == one => "HTTPS, own CA".to_owned(),
+            Some(source) => format!("HTTPS, CA of {}", source.name),
         };
-        [one.name.as_str(), owner(app.as_ref().filter(|_| !one.all_apps)), user, connection].map(str::to_owned).into()
+        [one.name.as_str(), owner(app.as_ref().filter(|_| !one.all_apps)), user, &connection].map(str::to_owned).into()
     };
     if known.registries.is_empty() {
         term::note(&format!("no registries are stored for {}; `slipway registry login` adds one", owner(app.as_ref())));

@@ -85,10 +85,10 @@ fn registry_with_tls_needs_an_authority_that_is_believed() {
     let believed = image::registry::Options { extra_cas: authority.pem(), ..options() };
     assert_eq!(pull(&name, believed.clone()).unwrap().image.layers.len(), 2);
     let refused = pull(&name, options()).err().unwrap();
-    assert!(refused.contains("certificate of localhost") && refused.contains("is not trusted"), "{refused}");
+    assert!(refused.contains("certificate of localhost") && refused.contains("signed by an unknown CA"), "{refused}");
     // The certificate names localhost and no address.
     let by_address = image::Reference::parse(&format!("127.0.0.1:{}/app", server.port)).unwrap();
-    assert!(pull(&by_address, believed).err().unwrap().contains("is not trusted"));
+    assert!(pull(&by_address, believed).err().unwrap().contains("do not include this host"));
     let plain = image::registry::Options { plain_http: PlainHttp::Registry, ..options() };
     assert!(pull(&name, plain).is_err(), "it does not speak HTTP");
 }
@@ -107,7 +107,7 @@ fn registry_with_a_certificate_of_its_own_is_believed_when_that_is_given() {
     assert!(pull(&by_address, believed).err().unwrap().contains("is not trusted"));
     let other = TempDir::new("other");
     let another = image::registry::Options { extra_cas: TestCa::alone(other.path()).pem(), ..options() };
-    assert!(pull(&server.name("app"), another).err().unwrap().contains("is not trusted"));
+    assert!(pull(&server.name("app"), another).err().unwrap().contains("is not trusted: it is self-signed"));
 }
 
 #[test]

@@ -90,7 +90,7 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Registries, A
 
 /// `PUT [/apps/:app]/registries/:registry`
 ///
-/// The settings are replaced as a whole, so nobody can redirect a stored password by changing the CA or the protocol.
+/// A login without a CA keeps the entry's CA and protocol. Other settings replace the entry, but never remove its login.
 pub(crate) fn set(controller: &Controller, call: &Call, new: &RegistrySettings) -> Result<Registries, ApiError> {
     let app = app_of(controller, call)?;
     let name = name_of(call, app.as_ref())?;
@@ -98,11 +98,17 @@ pub(crate) fn set(controller: &Controller, call: &Call, new: &RegistrySettings) 
     let mut sealed = RegistryRecord { app, registries, mirror: None };
     secrets::seal_texts(controller, &sealed.owner(), sealed.passwords())?;
     edit(controller, call, &name, |record| {
-        if new.login.is_none() && record.registries.get(&name).is_some_and(|old| old.login.is_some()) {
+        let old = record.registries.get(&name).cloned().unwrap_or_default();
+        if new.login.is_none() && old.login.is_some() {
             let error = ApiError::new(Code::Conflict, format!("{name} has a login, which these settings would remove"));
             return Err(error.hint("log in again with the new settings, or log out first"));
         }
-        record.registries.extend(sealed.registries.clone());
+        let mut settings = sealed.registries[&name].clone();
+        if new.login.is_some() && new.ca.is_empty() {
+            settings.ca = old.ca;
+            settings.plain_http |= old.plain_http;
+        }
+        record.registries.insert(name.clone(), settings);
         Ok(())
     })
 }

@@ -126,6 +126,14 @@ impl Registries {
         covering.max_by_key(|registry| (!registry.all_apps, registry.name.len()))
     }
 
+    /// The entry of the cluster, or else of the app, that decides the CA and the protocol for a repository: the one with the
+    /// longest path that sets either.
+    #[must_use]
+    pub fn connection_for(&self, repository: &str, all_apps: bool) -> Option<&KnownRegistry> {
+        let covering = self.registries.iter().filter(|one| one.all_apps == all_apps && one.covers(repository));
+        covering.filter(|one| one.plain_http || !one.ca.is_empty()).max_by_key(|one| one.name.len())
+    }
+
     /// The URL of the mirror, if it serves this repository. A login of the app, or one for a path, is for private images,
     /// which a mirror does not have.
     #[must_use]
@@ -140,18 +148,15 @@ impl Registries {
     #[must_use]
     pub fn access(&self, repository: &str) -> (RegistryAccess, Option<&KnownRegistry>) {
         let mirror = self.mirror_for(repository).and_then(|url| url.split_once("://"));
-        let known = match mirror {
-            Some((_, mirror)) => self.settings_for(&repository.replacen("docker.io", mirror, 1)),
-            None => self.settings_for(repository),
-        };
-        // An app cannot change how a login of the cluster is sent, but the cluster's CAs also serve the app's login.
-        let of_cluster = |one: &&KnownRegistry| one.all_apps && mirror.is_none() && one.covers(repository);
-        let inherited = self.registries.iter().filter(of_cluster).max_by_key(|one| one.name.len());
-        let both = || known.into_iter().chain(inherited.filter(|one| Some(*one) != known));
+        let location = mirror.map_or_else(|| repository.to_owned(), |(_, at)| repository.replacen("docker.io", at, 1));
+        // Any entry of the app hides the cluster's logins, so an app cannot change how one of those is sent.
+        let known = self.settings_for(&location);
+        let both = || [false, true].into_iter().filter_map(|all_apps| self.connection_for(&location, all_apps));
+        let is_plain = both().next().is_some_and(|one| one.plain_http);
         let settings = RegistrySettings {
             login: None,
             ca: both().map(|one| one.ca.as_str()).collect(),
-            plain_http: mirror.map_or_else(|| both().any(|one| one.plain_http), |(scheme, _)| scheme == "http"),
+            plain_http: mirror.map_or(is_plain, |(scheme, _)| scheme == "http"),
         };
         (RegistryAccess { mirror: mirror.map(|(_, mirror)| mirror.to_owned()), settings }, known)
     }
