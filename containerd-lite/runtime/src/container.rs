@@ -480,11 +480,17 @@ impl Created {
 
 pub(crate) fn start_error(fault: Fault, program: String, cwd: PathBuf) -> StartError {
     let source = io::Error::from_raw_os_error(fault.errno);
+    // It quotes a file of the container.
+    let cause = fault.cause.map(|cause| os::text::printable(&cause, 300));
+    let detail = cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default();
     let step = match (fault.at, fault.errno) {
-        (FaultAt::Interpreter, _) => return StartError::InterpreterMissing { program },
+        (FaultAt::Interpreter, _) => {
+            let cause = cause.unwrap_or_else(|| "its interpreter does not exist".to_owned());
+            return StartError::InterpreterMissing { program, cause };
+        }
         (FaultAt::Exec, libc::ENOENT | libc::ENOTDIR) => return StartError::NotFound { program },
-        (FaultAt::Exec, libc::EACCES | libc::EPERM) => return StartError::Denied { program },
-        (FaultAt::Exec, libc::ENOEXEC) => return StartError::BadFormat { program },
+        (FaultAt::Exec, libc::EACCES | libc::EPERM) => return StartError::Denied { program, detail },
+        (FaultAt::Exec, libc::ENOEXEC) => return StartError::BadFormat { program, detail },
         (FaultAt::Cwd, _) => return StartError::BadCwd { cwd, source },
         (FaultAt::Exec, _) => format!("exec `{program}`"),
         (FaultAt::Fork, _) => String::from("fork"),

@@ -84,22 +84,28 @@ pub enum StartError {
         program: String,
     },
     /// The program exists, but the interpreter in its shebang line or ELF header does not.
-    #[error("exec `{program}`: its interpreter does not exist")]
+    #[error("exec `{program}`: {cause}")]
     InterpreterMissing {
         /// The program name from the spec.
         program: String,
+        /// The cause, with the interpreter's name if it is known.
+        cause: String,
     },
     /// The user has no permission to execute the program.
-    #[error("exec `{program}`: permission denied")]
+    #[error("exec `{program}`: permission denied{detail}")]
     Denied {
         /// The program name from the spec.
         program: String,
+        /// The file's defect after `: `, or empty.
+        detail: String,
     },
     /// The file is not in an executable format for this machine.
-    #[error("exec `{program}`: not a program")]
+    #[error("exec `{program}`: not a program{detail}")]
     BadFormat {
         /// The program name from the spec.
         program: String,
+        /// The file's defect after `: `, or empty.
+        detail: String,
     },
     /// The working directory is missing, is not a directory, or is not accessible to the user.
     #[error("enter working directory {cwd}")]

@@ -2,6 +2,7 @@
 //! only on the input from its channel, and reports every failure through that channel.
 
 mod bundle;
+mod diagnosis;
 mod mounts;
 mod pid1;
 mod program;
@@ -58,10 +59,19 @@ pub(crate) enum Report {
 }
 
 /// Why a program could not be run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fault {
     pub(crate) at: FaultAt,
     pub(crate) errno: i32,
+    /// The defect of the program's file in words, if one was found.
+    #[serde(default)]
+    pub(crate) cause: Option<String>,
+}
+
+impl Fault {
+    fn new(at: FaultAt, errno: i32) -> Fault {
+        Fault { at, errno, cause: None }
+    }
 }
 
 /// Where it went wrong, between fork and exec.

@@ -190,7 +190,7 @@ pub(super) fn run(program: &Program, stdio: ProgramStdio, kept: Vec<OwnedFd>, re
     };
     let denied = program.new_privileges == NewPrivileges::Denied;
     if denied && let Err(errno) = nix::sys::prctl::set_no_new_privs() {
-        return Fault { at: FaultAt::Capabilities, errno: errno as i32 };
+        return Fault::new(FaultAt::Capabilities, errno as i32);
     }
     let spare = (!denied && !filter.is_empty()).then_some(Capability::CAP_SYS_ADMIN);
     let install = move || install(filter, confinement, listener.as_ref());

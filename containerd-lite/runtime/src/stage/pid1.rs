@@ -35,7 +35,7 @@ pub(super) fn run(channel: &Channel, plan: &Create, stdio: ProgramStdio) -> Resu
         }
         Ok(child) => child,
         Err(error) => {
-            let fault = Fault { at: FaultAt::Fork, errno: error.raw_os_error().unwrap_or(libc::EAGAIN) };
+            let fault = Fault::new(FaultAt::Fork, error.raw_os_error().unwrap_or(libc::EAGAIN));
             channel.send(&Report::NotStarted(fault), &[], &[]).at(|| String::from("report"))?;
             exit_now(1);
         }

@@ -11,7 +11,7 @@ use nix::errno::Errno;
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{AccessFlags, Gid, Uid, access, setgroups, setresgid, setresuid, setsid};
 
-use super::{Fault, FaultAt, ProgramStdio};
+use super::{Fault, FaultAt, ProgramStdio, diagnosis};
 use crate::spec::{Capabilities, Program};
 use crate::sys;
 
@@ -45,7 +45,7 @@ pub(super) fn become_program(program: &Program, stdio: ProgramStdio, last: Last<
 }
 
 pub(super) fn fault(at: FaultAt) -> impl Fn(io::Error) -> Fault {
-    move |error| Fault { at, errno: error.raw_os_error().unwrap_or(libc::EIO) }
+    move |error| Fault::new(at, error.raw_os_error().unwrap_or(libc::EIO))
 }
 
 fn prepare(program: &Program, stdio: ProgramStdio, last: Last<'_>) -> Result<(), Fault> {
@@ -90,11 +90,11 @@ fn place_stdio(fds: [std::os::fd::BorrowedFd<'_>; 3]) -> io::Result<()> {
 
 fn capability(error: caps::errors::CapsError) -> Fault {
     log::debug!(error:% = error; "capabilities");
-    Fault { at: FaultAt::Capabilities, errno: Errno::last_raw() }
+    Fault::new(FaultAt::Capabilities, Errno::last_raw())
 }
 
 fn become_user(program: &Program, spare: Option<Capability>) -> Result<(), Fault> {
-    let ids = |errno: Errno| Fault { at: FaultAt::Ids, errno: errno as i32 };
+    let ids = |errno: Errno| Fault::new(FaultAt::Ids, errno as i32);
     drop_bounding(&program.capabilities).map_err(capability)?;
     let groups: Vec<Gid> = program.user.groups.iter().copied().map(Gid::from_raw).collect();
     let (uid, gid) = (Uid::from_raw(program.user.uid), Gid::from_raw(program.user.gid));
@@ -153,28 +153,28 @@ fn enter(cwd: &Path) -> io::Result<()> {
 }
 
 fn exec(program: &Program) -> Fault {
-    let invalid = Fault { at: FaultAt::Exec, errno: libc::EINVAL };
+    let invalid = Fault::new(FaultAt::Exec, libc::EINVAL);
     let words = |words: &[String]| -> Option<Vec<CString>> {
         words.iter().map(|word| CString::new(word.as_bytes()).ok()).collect()
     };
     let (Some(args), Some(env)) = (words(&program.args), words(&program.env)) else { return invalid };
     let Some(name) = program.args.first() else { return invalid };
-    let mut worst = libc::ENOENT;
+    let mut worst = Fault::new(FaultAt::Exec, libc::ENOENT);
     for candidate in candidates(name, &program.env) {
         let Ok(path) = CString::new(candidate.as_os_str().as_bytes()) else { return invalid };
         let Err(errno) = nix::unistd::execve(&path, &args, &env);
+        let diagnosed = |at| Fault { at, errno: errno as i32, cause: diagnosis::cause(&candidate, errno) };
         match errno {
             // The file is there, so it is the interpreter in it that is not.
-            Errno::ENOENT if access(&candidate, AccessFlags::F_OK).is_ok() => {
-                return Fault { at: FaultAt::Interpreter, errno: libc::ENOENT };
-            }
+            Errno::ENOENT if access(&candidate, AccessFlags::F_OK).is_ok() => return diagnosed(FaultAt::Interpreter),
             Errno::ENOENT | Errno::ENOTDIR => {}
             // Go on looking as a shell does, but remember that there was something.
-            Errno::EACCES => worst = libc::EACCES,
-            other => return Fault { at: FaultAt::Exec, errno: other as i32 },
+            Errno::EACCES if worst.cause.is_some() => {}
+            Errno::EACCES => worst = diagnosed(FaultAt::Exec),
+            _ => return diagnosed(FaultAt::Exec),
         }
     }
-    Fault { at: FaultAt::Exec, errno: worst }
+    worst
 }
 
 fn candidates(name: &str, env: &[String]) -> Vec<std::path::PathBuf> {

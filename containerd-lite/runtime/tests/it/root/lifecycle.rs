@@ -118,6 +118,9 @@ fn root_start_failures_say_what_and_why() {
     };
     put("locked", "x", 0o644);
     put("orphan", "#!/no/such/interpreter\n", 0o755);
+    put("crlf", "#!/bin/sh\r\ntrue\r\n", 0o755);
+    put("marked", "\u{feff}#!/bin/sh\n", 0o755);
+    put("bare", "true\n", 0o755);
     put("noise", "\u{1}\u{2}\u{3}", 0o755);
     let fail = |args: &[&str], cwd: &str| -> StartError {
         let mut spec = bed.spec("");
@@ -130,6 +133,16 @@ fn root_start_failures_say_what_and_why() {
     assert!(matches!(fail(&["locked"], "/"), StartError::Denied { .. }));
     assert!(matches!(fail(&["orphan"], "/"), StartError::InterpreterMissing { .. }));
     assert!(matches!(fail(&["noise"], "/"), StartError::BadFormat { .. }));
+    for (name, cause) in [
+        ("locked", "permission denied: it has no execute bit"),
+        ("/bin", "permission denied: it is a directory"),
+        ("orphan", "its interpreter /no/such/interpreter does not exist"),
+        ("crlf", "its first line, `#!/bin/sh`, ends with a carriage return"),
+        ("marked", "not a program: it starts with a byte order mark instead of a shebang line"),
+        ("bare", "not a program: it has no shebang line"),
+    ] {
+        assert_eq!(fail(&[name], "/").to_string(), format!("exec `{name}`: {cause}"));
+    }
     assert!(matches!(fail(&["true"], "/nowhere"), StartError::BadCwd { .. }));
     assert!(matches!(fail(&["true"], "/bin/true"), StartError::BadCwd { .. }));
     let long = "x".repeat(300);
