@@ -1,6 +1,7 @@
 //! `port`: a process type's ports, health checks and published host ports.
 
 use anyhow::{Result, bail};
+use api::controller::{self as endpoints, Job};
 use clap::{Args, Subcommand};
 use types::app::Port;
 use types::job::{CheckKind, HealthCheck};
@@ -62,7 +63,10 @@ pub(crate) fn port(context: &Context, args: Ports) -> Result<()> {
     let mut is_primary = false;
     let first = std::cell::Cell::new(None);
     let (kind, number, options, wanted) = match args.verb.unwrap_or(Verb::List) {
-        Verb::List => return list(context, &context.configured(&controller, &app)?),
+        Verb::List => {
+            let jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &())?;
+            return list(context, &context.configured(&controller, &app)?, &jobs);
+        }
         Verb::Set { kind, port, check, start_timeout, host_port, primary, options } => {
             timeout = start_timeout;
             is_primary = primary;
@@ -133,7 +137,20 @@ fn written(check: &HealthCheck) -> String {
     }
 }
 
-fn list(context: &Context, release: &types::app::Release) -> Result<()> {
+/// The port of a process type that sets none.
+fn unset_port(kind: &ProcessType, jobs: &[Job]) -> String {
+    let serving = jobs.iter().filter(|job| job.process_type == *kind && job.state == "up");
+    let ports = std::collections::BTreeSet::from_iter(serving.filter_map(|job| job.chosen_port));
+    if !ports.is_empty() {
+        format!("{} (detected)", Vec::from_iter(ports.iter().map(u16::to_string)).join(", "))
+    } else if kind.as_str() == "web" || kind.as_str().ends_with("-web") {
+        "default".to_owned()
+    } else {
+        "-".to_owned()
+    }
+}
+
+fn list(context: &Context, release: &types::app::Release, jobs: &[Job]) -> Result<()> {
     if context.format == Format::Json {
         let all: std::collections::BTreeMap<_, _> =
             release.processes.iter().map(|(kind, process)| (kind, &process.ports)).collect();
@@ -144,7 +161,8 @@ fn list(context: &Context, release: &types::app::Release) -> Result<()> {
         .processes
         .iter()
         .flat_map(|(kind, process)| {
-            let usual = process.ports.is_empty().then(|| vec![kind.to_string(), "usual".to_owned(), none(), none()]);
+            let unset =
+                process.ports.is_empty().then(|| vec![kind.to_string(), unset_port(kind, jobs), none(), none()]);
             let own = process.ports.iter().map(|port| {
                 let check = port.check.as_ref().map_or_else(none, written);
                 vec![
@@ -154,7 +172,7 @@ fn list(context: &Context, release: &types::app::Release) -> Result<()> {
                     port.host_port.map_or_else(none, |p| p.to_string()),
                 ]
             });
-            usual.into_iter().chain(own).collect::<Vec<_>>()
+            unset.into_iter().chain(own).collect::<Vec<_>>()
         })
         .collect();
     term::table(&["TYPE", "PORT", "CHECK", "HOST PORT"], &rows);
