@@ -134,6 +134,7 @@ fn ports(cluster: &Cluster) {
     let user = Shell::new(cluster, "ssh", Vec::new(), &config);
     let output = user.ok("deploy ssh:1");
     user.assert_serves("hello");
+    assert_has(&user.ok("port"), "3000 (detected)");
     user.follow(&output, "web receives requests on port 3000", &[("PORT", "3001")]);
     user.assert_serves("hello");
 }
@@ -145,6 +146,9 @@ fn workers(cluster: &Cluster) {
     assert_eq!((user.jobs(), &user.json("limit")["worker"]["cpu_milli"]), ("worker".to_owned(), &json!(100)));
     user.ok("deploy worker:1 --scale worker=2");
     assert_eq!(user.jobs(), "worker worker");
+
+    let user = Shell::new(cluster, "crlf", vec![file("start", "#!/bin/sh\r\n")], &json!({ "Cmd": ["/start"] }));
+    assert_has(&user.slipway("deploy crlf:1").failed(), "LF line ends");
 
     let user = Shell::new(cluster, "both", Vec::new(), &json!({}));
     let refusal = user.slipway("deploy both:1").failed();

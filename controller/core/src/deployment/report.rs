@@ -27,6 +27,24 @@ const WEB_PORT: u16 = 8080;
 const MEMORY_BYTES: u64 = 1 << 30;
 const DISK_BYTES: u64 = 16 << 30;
 
+const EXECUTE_BIT: &str = "make the file executable: `chmod +x FILE`, `git update-index --chmod=+x FILE` on Windows, or \
+                           `COPY --chmod=755` in the Dockerfile";
+
+/// The words in which a host names the defect of a program, and their remedies.
+const PROGRAM_REMEDIES: [(&str, &str); 8] = [
+    ("no execute bit", EXECUTE_BIT),
+    (
+        "carriage return",
+        "save the script with LF line ends instead of CRLF; `*.sh text eol=lf` in .gitattributes keeps them",
+    ),
+    ("byte order mark", "save the script as UTF-8 without a byte order mark"),
+    ("no shebang line", "start the script with a line that names its interpreter, such as `#!/bin/sh`"),
+    ("its interpreter", "install the interpreter in the image, or name one that it has in the script's first line"),
+    ("its dynamic loader", "link the program statically, or use a base image with its C library: glibc or musl"),
+    ("another CPU architecture", "build the program for the hosts' architecture"),
+    ("not built for Linux", "build the program for Linux"),
+];
+
 /// A deployment with the objects that it names.
 #[derive(Clone, Copy, Debug)]
 pub struct Report<'a> {
@@ -145,9 +163,10 @@ impl Report<'_> {
                 let disk = doubled(spec.resources.scratch_bytes, DISK_BYTES);
                 Vec::from([format!("to raise the limit: `{again} --limit disk={disk}`")])
             }
-            (Some(Fault::CommandNotFound | Fault::CommandNotExecutable), _) => Vec::from([format!(
-                "{kind} runs {command}; to run another program: `{again} --entrypoint PROGRAM -- ARGS`"
-            )]),
+            (Some(Fault::CommandNotFound | Fault::CommandNotExecutable), Some(end)) => self.not_started(
+                end,
+                format!("{kind} runs {command}; to run another program: `{again} --entrypoint PROGRAM -- ARGS`"),
+            ),
             (Some(Fault::LayerFailed), _) => {
                 return Vec::from([format!(
                     "`slipway host log` on the job's host shows the cause; to try again: `{retry}`"
@@ -158,7 +177,7 @@ impl Report<'_> {
                 format!("to set a variable that it needs: `{again} --env NAME=VALUE`"),
             ]),
             (Some(Fault::HealthCheckFailed), _) | (None, None | Some(DownReason::Failed { .. })) => {
-                self.never_healthy(kind, spec, &retry, &again)
+                self.never_healthy(kind, spec, text_of(end), &retry, &again)
             }
             _ => Vec::new(),
         };
@@ -168,19 +187,50 @@ impl Report<'_> {
         lines
     }
 
-    fn never_healthy(&self, kind: &ProcessType, spec: &ProcessSpec, retry: &str, again: &str) -> Vec<String> {
+    /// The remedies for a program that cannot be run. `replace` is the advice to run another one.
+    fn not_started(&self, end: &DownReason, replace: String) -> Vec<String> {
+        let text = text_of(Some(end));
+        match (PROGRAM_REMEDIES.iter().find(|(words, _)| text.contains(words)), end) {
+            // An image that was not built here may be someone else's.
+            (Some((_, remedy)), _) if self.image_name().is_some() => Vec::from([(*remedy).into(), replace]),
+            (Some((_, remedy)), _) => Vec::from([(*remedy).into()]),
+            // A shell or `env` has failed, and only its output has the cause.
+            (None, DownReason::Exited { code: 126 }) => Vec::from([EXECUTE_BIT.into(), replace]),
+            (None, DownReason::Exited { .. }) => {
+                Vec::from([replace, "a script needs LF line ends, and its interpreter must be in the image".into()])
+            }
+            (None, _) => Vec::from([replace]),
+        }
+    }
+
+    fn never_healthy(
+        &self,
+        kind: &ProcessType,
+        spec: &ProcessSpec,
+        text: &str,
+        retry: &str,
+        again: &str,
+    ) -> Vec<String> {
+        let has = |words: &[&str]| words.iter().any(|words| text.contains(words));
+        let is_check_at_fault =
+            has(&["the check exited", ": status ", "the image's HEALTHCHECK"]) && !has(&["opened no port"]);
         let mut lines = Vec::new();
+        if has(&["the check exited"]) && has(&[": not found", "command not found", "with code 127"]) {
+            lines.push("the image lacks the program of the health check: install it, or change the check".into());
+        } else if is_check_at_fault {
+            lines.push("the health check itself fails: correct the check, or the app's response to it".into());
+        }
         // Removing `web` is no remedy for an app that serves requests.
-        if kind.as_str() == "web" && zero(&self.deployment.old_processes) {
+        if kind.as_str() == "web" && zero(&self.deployment.old_processes) && !is_check_at_fault {
             lines.push(format!("if it listens on no port, run it as a worker: `{retry} --worker`"));
+        }
+        if self.image.is_some_and(|image| image.healthcheck.is_some()) && spec.image_check != Some(false) {
+            lines.push(format!("to ignore the image's HEALTHCHECK: `{again} --no-healthcheck`"));
         }
         let exposed = self.image.and_then(|image| image.ports.first().copied()).unwrap_or(WEB_PORT);
         let needs_port = spec.ports.is_empty() && spec.check.is_none();
         let port = if needs_port { format!(" --port {exposed}") } else { String::new() };
         lines.push(format!("if it starts slowly: `{again}{port} --start-timeout 10m`"));
-        if self.image.is_some_and(|image| image.healthcheck.is_some()) && spec.image_check != Some(false) {
-            lines.push(format!("to ignore the image's HEALTHCHECK: `{again} --no-healthcheck`"));
-        }
         lines
     }
 
@@ -226,6 +276,11 @@ impl Report<'_> {
             None => line,
         }
     }
+}
+
+/// The host's message for the end of a job, if it has one.
+fn text_of(end: Option<&DownReason>) -> &str {
+    if let Some(DownReason::Failed { reason }) = end { reason } else { "" }
 }
 
 /// The reachable ports in a message of [`types::listening::advice`].

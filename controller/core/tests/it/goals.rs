@@ -215,3 +215,30 @@ fn advice_repeats_the_deployment_with_the_flag_that_helps() {
     }
     assert!(advice(None, &silent).contains("--worker`") && !advice(Some(&old), &silent).contains("--worker"));
 }
+
+#[test]
+fn advice_starts_with_the_remedy_for_the_cause() {
+    let new = release(Some("new"), &json!({ "web": {} }));
+    let failed = |fault: Fault, text: &str| DownReason::Failed { reason: fault.stamp(text) };
+    let missing = |text| failed(Fault::CommandNotFound, &format!("exec `/srv`: {text}"));
+    let refused = |text| failed(Fault::CommandNotExecutable, &format!("exec `/srv`: {text}"));
+    let unhealthy = |text| failed(Fault::HealthCheckFailed, text);
+    for (reason, remedy) in [
+        (refused("permission denied: it has no execute bit"), "git update-index --chmod=+x"),
+        (refused("not a program: it has no shebang line"), "#!/bin/sh"),
+        (refused("not a program: it is built for another CPU architecture"), "architecture"),
+        (missing("its interpreter /bin/bash does not exist"), "install"),
+        (missing("its first line, `#!/bin/sh`, ends with a carriage return"), "LF line ends"),
+        (missing("no such file"), "--entrypoint"),
+        (DownReason::Exited { code: 126 }, "chmod +x"),
+        (unhealthy("the check exited with code 1: /bin/sh: curl: not found"), "lacks the program"),
+        (unhealthy("the check exited with code 22"), "the health check itself"),
+        (unhealthy("the check exited with code 7; it has opened no port in that time"), "--worker"),
+    ] {
+        let process_type = "web".parse().unwrap();
+        let reason = Reason::Crashed { process_type, job: "h-1".parse().unwrap(), count: 1, reason };
+        let lines = reported(None, &new, |report| report.advice(&reason));
+        assert!(lines[0].contains(remedy), "{remedy}: {lines:?}");
+        assert!(!lines[1..].concat().contains("--worker"), "{lines:?}");
+    }
+}
