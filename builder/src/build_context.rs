@@ -26,6 +26,8 @@ pub(crate) struct BuildContext<'a> {
     top: PathBuf,
     /// The path of the ignore file, if there is one.
     pub(crate) ignore_file: Option<String>,
+    /// The patterns of that file. An upload lacks some of the files that they exclude.
+    ignore: Option<Ignore>,
     /// The paths in the source that are excluded, and have nothing in them that is not.
     hidden: BTreeSet<PathBuf>,
     uses_lfs: bool,
@@ -48,6 +50,7 @@ impl<'a> BuildContext<'a> {
         };
         let of_context = [".dockerignore", ".containerignore"].map(|name| join(&settings.context, name));
         let mut ignore_file = None;
+        let mut patterns = None;
         let mut hidden = BTreeSet::new();
         for path in [format!("{}.dockerignore", settings.dockerfile)].into_iter().chain(of_context) {
             let Some(text) = archive.text(&path)? else { continue };
@@ -63,6 +66,7 @@ impl<'a> BuildContext<'a> {
                 }
             }
             ignore_file = Some(path);
+            patterns = Some(ignore);
             break;
         }
         let uses_lfs = archive
@@ -71,7 +75,7 @@ impl<'a> BuildContext<'a> {
             .flatten()
             .is_some_and(|text| text.windows(10).any(|word| word == b"filter=lfs"));
         let modified = os::clock::wall().unix_millis() / 1_000;
-        Ok(BuildContext { archive, top, ignore_file, hidden, uses_lfs, modified })
+        Ok(BuildContext { archive, top, ignore_file, ignore: patterns, hidden, uses_lfs, modified })
     }
 
     fn entry(&self, path: &Path) -> Option<&'a Entry> {
@@ -108,10 +112,24 @@ impl<'a> BuildContext<'a> {
     }
 
     fn missing(&self, source: &str) -> ApiError {
-        let path = self.top.join(join("", source));
-        match self.ignore_file.as_ref().filter(|_| self.hidden.contains(&path)) {
-            Some(file) => Fault::DockerfileInvalid.error(format!("{source} is excluded by {file}")),
-            None => Fault::DockerfileInvalid.error(format!("{source} is not in the build context")).hint(
+        let invalid = |cause: &str| Fault::DockerfileInvalid.error(format!("{source} {cause}"));
+        if select::leaves_root(source) {
+            return invalid("is outside the build context")
+                .hint("move it inside, or build from a directory above: `slipway deploy . --context DIR`");
+        }
+        let absent = invalid("is not in the build context");
+        if let Some(other) = select::in_other_case(self, source) {
+            return absent.hint(format!("the context has {}, and names are case-sensitive", os::text::plain(&other)));
+        }
+        let path = join("", source);
+        let is_excluded = self.ignore.as_ref().is_some_and(|ignore| ignore.excludes(&path));
+        match self.ignore_file.as_ref().filter(|_| is_excluded) {
+            Some(file) => invalid(&format!("is excluded by {file}")),
+            None if self.archive.entry(Path::new(&path)).is_some() && self.top != Path::new("") => {
+                let top = os::text::plain(&self.top.to_string_lossy());
+                absent.hint(format!("paths start at the context, {top}; to start at the repository's top: `slipway deploy . --context .`"))
+            }
+            None => absent.hint(
                 "a push has only committed files; to upload files that git ignores: `slipway deploy . --include PATH`",
             ),
         }

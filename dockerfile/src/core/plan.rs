@@ -336,6 +336,9 @@ impl Planner<'_> {
         }
         let origin = match self.named(&name).filter(|earlier| *earlier < index) {
             Some(earlier) => self.reference(earlier)?,
+            None if self.sources[..index].iter().any(|earlier| earlier.name.is_some()) => {
+                self.image(&name).map_err(|failure| self.mistyped_stage(&name, index, failure))?
+            }
             None => self.image(&name)?,
         };
         let state = match &origin {
@@ -351,11 +354,28 @@ impl Planner<'_> {
         let lookup = |name: &str| state.variable(name).or(self.globals.get(name));
         let name = self.expanding(lookup, |expander| expander.word(text))?;
         match (name.parse::<usize>(), self.named(&name)) {
-            (Ok(index), _) if index >= self.sources.len() => Err(format!("there is no stage {index}").into()),
+            (Ok(index), _) if index >= self.sources.len() => {
+                Err(format!("there is no stage {index}: the last is {}", self.sources.len() - 1).into())
+            }
             (Ok(index), _) | (_, Some(index)) => self.reference(index),
             _ if name.is_empty() => Ok(Origin::Context),
-            _ => self.image(&name),
+            _ => self.image(&name).map_err(|failure| self.mistyped_stage(&name, self.sources.len(), failure)),
         }
+    }
+
+    /// Lists the first `count` stages in the error for a missing image whose name could be that of a stage.
+    fn mistyped_stage(&self, name: &str, count: usize, failure: Failure) -> Failure {
+        let Failure::Image(error) = failure else { return failure };
+        if name.contains(['/', ':', '@']) || !matches!(error.fault(), Fault::ImageNotFound | Fault::DockerfileInvalid) {
+            return Failure::Image(error);
+        }
+        let shown = |source: &Source| Some(format!("{} (line {})", source.name.as_ref()?, source.line.number));
+        let names = Vec::from_iter(self.sources[..count].iter().filter_map(shown)).join(", ");
+        let stages =
+            if names.is_empty() { "no stage has a name".to_owned() } else { format!("the stages are {names}") };
+        let message = os::text::printable(&format!("{name:?} is neither a stage nor a known image: {stages}"), 600);
+        let hint = "correct the name, or name a stage with `FROM IMAGE AS NAME`; if it is an image, add its tag";
+        Failure::Image(ApiError { message, ..error }.hint(hint))
     }
 
     fn reference(&mut self, index: usize) -> Result<Origin, Failure> {

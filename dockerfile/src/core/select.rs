@@ -8,6 +8,10 @@ use super::pattern::{Ignore, PathPattern, has_wildcards};
 use crate::limits::{LINKS_MAX, PATH_COST_BYTES, PATTERN_BYTES_MAX, SELECTED_BYTES_MAX, VISITED_BYTES_MAX};
 use crate::request::Sources;
 
+mod mistakes;
+
+pub use mistakes::{in_other_case, leaves_root};
+
 /// Files by their relative paths. No path that is passed leads through a link.
 pub trait Tree {
     /// The file at a path, if there is one. The empty path is the root.

@@ -122,6 +122,12 @@ fn refusals_name_their_line() {
         ("RUN a\nFROM base", "1: only ARG"),
         ("# syntax=example/other\nFROM base", "1: the frontend"),
         ("\nFROM missing", "2: there is no image"),
+        ("FROM base AS a\nFROM missing AS b", "2: \"missing\" is neither a stage nor a known image: the stages are a"),
+        (
+            "\nFROM base AS build\nFROM base\nCOPY --from=missing a b",
+            "4: \"missing\" is neither a stage nor a known image: the stages are build (line 2)",
+        ),
+        ("FROM base\nRUN --mount=from=missing,target=/m a", "2: \"missing\" is neither a stage nor a known image: no"),
         ("FROM --platform=linux/arm64 base", "1: --platform=linux/arm64"),
         ("FROM base\nRUN a\n && b", "3: && is not an instruction"),
         ("FROM base\nRUN <<EOF\nx", "2: the here-document has no closing EOF"),
@@ -245,6 +251,21 @@ fn sources_are_resolved_inside_their_tree() {
     assert_eq!(selected("src", &["x"], false).unwrap(), "tree=src tree/b.c=src/b.c");
     assert_eq!(selected("src/**/c.c", &[], true).unwrap(), "tree/src=src tree/src/x=src/x tree/src/x/c.c=src/x/c.c");
     assert_eq!(selected("src/./x/c.c", &[], true).unwrap(), "tree/x=src/x tree/x/c.c=src/x/c.c");
+}
+
+#[test]
+fn missing_source_is_explained() {
+    let nodes = [("", Node::Directory), ("Web", Node::Directory), ("Web/index.html", Node::File)];
+    let files = Files(nodes.map(|(path, node)| (PathBuf::from(path), node)).into());
+    for (source, expected) in [
+        ("./web/Index.HTML", Some("Web/index.html")),
+        ("/WEB/", Some("Web")),
+        ("Web/index.html", None),
+        ("web/other", None),
+    ] {
+        assert_eq!(select::in_other_case(&files, source).as_deref(), expected, "{source}");
+    }
+    assert_eq!(["../x", "a/../../x", "a/../x", "..x"].map(select::leaves_root), [true, true, false, false]);
 }
 
 #[test]

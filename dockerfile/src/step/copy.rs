@@ -108,7 +108,11 @@ impl Tree for Mounted<'_> {
 
 pub(super) fn from_directory(top: &Path, sources: &Sources, installer: &mut Installer<'_>) -> Result<(), String> {
     let selected = select::select(&Mounted(top), sources).map_err(|error| match error {
-        SelectError::Missing(source) => format!("{source} does not exist in the stage or image that --from names"),
+        SelectError::Missing(source) => {
+            let other = select::in_other_case(&Mounted(top), &source);
+            let other = other.map(|path| format!(": it has /{path}, and names are case-sensitive")).unwrap_or_default();
+            format!("{source} does not exist in the stage or image that --from names{other}")
+        }
         SelectError::Invalid(cause) => cause,
     })?;
     let mut first_names: BTreeMap<(u64, u64), PathBuf> = BTreeMap::new();

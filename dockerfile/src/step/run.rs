@@ -50,7 +50,7 @@ pub(super) fn run(task: &Run, request: &Request) -> Result<(), Failure> {
         .stdout(stdout)
         .stderr(stderr)
         .spawn()
-        .map_err(|error| not_started(program, &error))?;
+        .map_err(|error| not_started(program, &Path::new(&task.directory).join(program), &error))?;
     drop(command);
     let status = wait(child, output, Duration::from_secs(request.seconds))?;
     match (status.code(), status.signal()) {
@@ -63,10 +63,24 @@ pub(super) fn run(task: &Run, request: &Request) -> Result<(), Failure> {
     }
 }
 
-fn not_started(program: &str, error: &io::Error) -> String {
+fn not_started(program: &str, path: &Path, error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::NotFound if Path::new(program).is_file() => {
-            format!("the interpreter of {program} is not in the image; check its first line and its line endings")
+        io::ErrorKind::NotFound if path.is_file() => {
+            let mut head = Vec::new();
+            fs::File::open(path).and_then(|file| io::copy(&mut io::Read::take(file, 256), &mut head)).ok();
+            match String::from_utf8_lossy(&head).split('\n').next().and_then(|line| line.strip_prefix("#!")) {
+                Some(line) if line.ends_with('\r') => {
+                    format!("the first line of {program} ends with a carriage return; save it with LF line ends")
+                }
+                Some(line) => {
+                    let name = os::text::plain(line.split_whitespace().next().unwrap_or_default());
+                    format!("the interpreter of {program}, {name}, is not in the image")
+                }
+                None => format!("the dynamic loader of {program} is not in the image; it needs another C library"),
+            }
+        }
+        io::ErrorKind::PermissionDenied if path.is_file() => {
+            format!("{program} is not executable; use `chmod +x`, `git update-index --chmod=+x` or `COPY --chmod=755`")
         }
         io::ErrorKind::NotFound => format!("the image has no program {program}"),
         _ => format!("{program} cannot be run: {error}"),

@@ -101,6 +101,17 @@ fn cluster_context_has_submodules_and_ignored_files_on_request() {
         &[("Dockerfile", &dockerfile), (".gitignore", "dist"), ("dist/index.html", "built")],
     );
     assert_has(app.slipway_here(&["deploy", "."]), false, &["Dockerfile:2", "--include PATH"]);
+    let files = [("Dockerfile", ""), (".dockerignore", "target"), ("page", "")];
+    let mistaken = App::from_files(&cluster, "mistaken", &files);
+    for (source, cause) in [
+        ("../x", "outside the build context"),
+        ("Page", "the context has page"),
+        ("target/app", "excluded by .dockerignore"),
+        ("--from=builder page", "the stages are build (line 1)"),
+    ] {
+        mistaken.change(&[("Dockerfile", &format!("FROM included-base:1 AS build\nCOPY {source} /x"))]);
+        assert_has(mistaken.slipway_here(&["deploy", "."]), false, &["Dockerfile:2", cause]);
+    }
     assert_has(app.slipway_here(&["deploy", ".", "--include", "../x"]), false, &["not a path inside"]);
     // The app serves the repository of its next version's submodule.
     let library = "git init -q ../library && cd ../library && echo fetched >index.html && git add . \
