@@ -1,9 +1,13 @@
 //! Masks the values of config variables in the text that a build leaves behind: its log, its error and its step names.
 
 use types::app::{Map, Release};
+use types::stack::{BUILD_CONTEXT, BUILD_TARGET, BUILDER, DOCKERFILE};
 
 /// Shorter values are not searched for across line breaks: they would match too much.
 const WRAPPED_BYTES_MIN: usize = 8;
+
+/// The settings that choose the Dockerfile. They are not secret, and their values are common words of a log.
+const PUBLIC: [&str; 4] = [BUILDER, DOCKERFILE, BUILD_CONTEXT, BUILD_TARGET];
 
 /// Every value that a build's jobs could read, by the label that replaces it.
 #[derive(Debug, Default)]
@@ -12,7 +16,7 @@ pub(crate) struct Secrets(Map);
 impl Secrets {
     /// Adds variables. A second value of the same name gets a numbered label.
     pub(crate) fn add(&mut self, prefix: &str, env: &Map) {
-        for (name, value) in env {
+        for (name, value) in env.iter().filter(|(name, _)| !PUBLIC.contains(&name.as_str())) {
             // The log has no control characters, so a value is searched for without them too.
             let plain = Vec::from_iter(value.lines().map(os::text::plain)).join("\n");
             for value in [value.clone(), plain] {
@@ -87,6 +91,8 @@ mod tests {
         let mut secrets = Secrets::default();
         secrets.add_release(&release);
         secrets.add("", &env("KEY", "changed\x07value"));
+        secrets.add("", &env(DOCKERFILE, "Dockerfile"));
+        assert_eq!(secrets.mask("Building Dockerfile"), "Building Dockerfile");
         assert_eq!(secrets.mask("app-value app-value-of-a-type changedvalue"), "[KEY] [release.KEY] [KEY#3]");
     }
 
