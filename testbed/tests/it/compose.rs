@@ -326,7 +326,7 @@ fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource(
     let said = laptop.sh("slipway compose up").failed();
     has(&said, &["starts at the `context`"]);
     let log = said.lines().find_map(|line| line.split_once("build log: slipway ")).unwrap().1;
-    has(&laptop.said(log), &["Building Dockerfile"]);
+    has(&laptop.said(log), &["absent is not in the build context"]);
     has(&laptop.said("compose down"), &["Stopped blog-web", "Left blog-cache: the app is kept with its managed redis"]);
     drop(laptop);
     hosts.purge();

@@ -7,11 +7,12 @@ use types::{ApiError, AppName, Fault};
 /// The commands in a build's hints that need an app.
 const APP_COMMANDS: [&str; 3] = ["slipway builds log", "slipway releases", "slipway log"];
 
-/// The starts of hints that do not apply to a Compose build, each with its replacement.
-const REPLACED: [(&str, &str); 4] = [
+/// Parts of the hints that do not apply to a Compose build, each with its replacement.
+const REPLACED: [(&str, &str); 5] = [
+    (" --context ", "check the path, or change the `context` of the service's `build`"),
     ("a push has only committed files", "check the path, which starts at the `context` of the service's `build`"),
     ("set it as a config variable", "list it under `secrets` in the service's `build`"),
-    ("`slipway deploy .` uploads", "get its content with `git lfs pull`, or exclude it in .dockerignore"),
+    ("uploads the files of your checkout", "get its content with `git lfs pull`, or exclude it in .dockerignore"),
     ("create it with `tar", "correct the file, or exclude it in .dockerignore"),
 ];
 
@@ -25,18 +26,22 @@ pub(super) fn rewrite(error: anyhow::Error, hint: impl FnOnce(&ApiError) -> Opti
     ApiError { message: format!("{error:#}"), ..refusal.clone().hint(hint) }.into()
 }
 
-/// The hint after a pull on this machine, for which `compose up` has no flags. That of a pull by the cluster already names the app.
+/// The hint after a pull on this machine, for which `compose up` has no flags. That of a pull by the cluster already has a complete command.
 pub(super) fn of_pull(error: &ApiError, name: &Reference, app: &AppName) -> Option<String> {
     let registry = name.registry();
     let (stored, flags) = match error.fault() {
-        _ if error.advice().contains("--app") => return None,
+        _ if ["--app", "--all-apps", "registry mirror"].iter().any(|part| error.advice().contains(part)) => {
+            return None;
+        }
         Fault::RegistryUnauthorized => (
             format!(
                 "check the name; for a private image: slipway registry login {registry} --username NAME --password-stdin --app {app}"
             ),
             "--username NAME --password-stdin",
         ),
-        Fault::RegistryCertificate => (format!("slipway registry trust {registry} --ca FILE --app {app}"), "--ca FILE"),
+        Fault::RegistryCertificate if error.advice().contains("--ca") => {
+            (format!("slipway registry trust {registry} --ca FILE --app {app}"), "--ca FILE")
+        }
         _ if error.advice().contains("--plain-http") => (
             format!("on a trusted network: slipway registry trust {registry} --plain-http --app {app}"),
             "--plain-http",
@@ -50,7 +55,7 @@ pub(super) fn of_pull(error: &ApiError, name: &Reference, app: &AppName) -> Opti
 /// The hint after a build in `app`.
 pub(super) fn of_build(error: &ApiError, app: &AppName) -> String {
     let line = |line: &str| {
-        let line = REPLACED.iter().find(|(start, _)| line.starts_with(start)).map_or(line, |(_, other)| other);
+        let line = REPLACED.iter().find(|(part, _)| line.contains(part)).map_or(line, |(_, other)| other);
         let line = line.replace(", commit, and push", ", and push").replace("push again", "run the command again");
         APP_COMMANDS.iter().fold(line, |line, command| with_app(line, command, app))
     };
@@ -84,6 +89,10 @@ mod tests {
         for (before, after) in [
             ("`slipway releases` shows the release", "`slipway releases --app shop-web` shows the release"),
             ("`slipway log --app other` shows more", "`slipway log --app other` shows more"),
+            (
+                "move it: `slipway deploy . --context DIR`",
+                "check the path, or change the `context` of the service's `build`",
+            ),
             ("set it as a config variable: slipway env set A=-", "list it under `secrets` in the service's `build`"),
         ] {
             assert_eq!(of_build(&Fault::BuildFailed.error("bad").hint(before), &app), after);
@@ -114,6 +123,8 @@ mod tests {
         assert!(shown(Fault::RegistryUnauthorized.error("denied")).hint.contains("registry login example.org:5443"));
         let plain = Fault::RegistryFailed.error("no TLS").hint("on a trusted network, use --plain-http");
         assert!(shown(plain).hint.contains("registry trust example.org:5443 --plain-http --app shop-web"));
-        assert_eq!(shown(Fault::RegistryCertificate.error("bad").hint("x --app shop-web")).hint, "x --app shop-web");
+        for hint in ["x --ca FILE --app shop-web", "x --ca FILE --all-apps", "check the host name"] {
+            assert_eq!(shown(Fault::RegistryCertificate.error("bad").hint(hint)).hint, hint);
+        }
     }
 }
