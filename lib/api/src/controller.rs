@@ -113,8 +113,8 @@ endpoints! {
     /// Apply the differences of a Compose project, and stream the progress. It continues without the client. Changes other
     /// than releases and job counts need the role `app-admin`.
     COMPOSE_UP: put "/compose/:project", Needs::Some(Role::AppDeploy), ComposeProject => Lines<ComposeEvent>;
-    /// Move the apps of a Compose project to the trash. Those with volumes or resources are only stopped, unless the query
-    /// `volumes` is set. With the query `dry_run`, nothing is changed.
+    /// Stop the services of a Compose project. With the query `volumes`, move their apps to the trash. With the query `dry_run`,
+    /// nothing is changed.
     COMPOSE_DOWN: delete "/compose/:project" ["volumes" "dry_run"], Needs::Some(Role::AppAdmin), () => ComposePlan;
 
     /// List the deleted apps, resources and volumes that the caller can undelete.

@@ -207,7 +207,7 @@ pub enum ComposeAction {
     Unchanged,
     /// The files do not define it, and it keeps running.
     Orphan,
-    /// Its jobs stop, and its app stays because it holds data.
+    /// Its jobs stop, and its app stays.
     Stop,
     /// Its app moves to the trash.
     Remove,
