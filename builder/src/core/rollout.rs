@@ -36,8 +36,11 @@ fn is_about_web(reason: &str) -> bool {
 pub(crate) fn lacks_web_program(error: &ApiError) -> bool {
     let reason = error.message.lines().next().unwrap_or_default();
     let faults = [Fault::CommandNotFound, Fault::CommandNotExecutable];
+    // A script with one of these defects is in the image, so the Procfile was written for it.
+    let is_broken_script = ["execute bit", "carriage return", "shebang line"].iter().any(|text| reason.contains(text));
     error.code == Code::DeployFailed
         && is_about_web(reason)
+        && !is_broken_script
         && faults.iter().any(|fault| reason.contains(&format!("({fault})")))
 }
 
