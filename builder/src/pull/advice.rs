@@ -46,7 +46,7 @@ impl Advice<'_> {
     }
 
     fn login_command(&self, entry: &str, all_apps: bool) -> String {
-        format!("slipway registry login {entry} --username NAME --password-stdin {}", self.scope(all_apps))
+        format!("slipway registry login {entry} --username NAME --password-stdin") + " " + &self.scope(all_apps)
     }
 
     fn log_in(&self) -> String {
@@ -60,11 +60,10 @@ impl Advice<'_> {
         let hint = format!("check the name; for a private image: {}", self.login_command(entry, false));
         let location = self.location.location();
         match (used, self.registries.registries.iter().find(|one| one.has_login && one.covers(&location))) {
-            (Some(used), Some(hidden)) => format!(
-                "{hint}\nthe entry {entry} hides the login for {}; to remove it: slipway registry logout {entry} {}",
-                hidden.name,
-                self.scope(used.all_apps)
-            ),
+            (Some(used), Some(hidden)) => {
+                let command = format!("slipway registry logout {entry}") + " " + &self.scope(used.all_apps);
+                format!("{hint}\nthe entry {entry} hides the login for {}; to remove it: {command}", hidden.name)
+            }
             _ => hint,
         }
     }
