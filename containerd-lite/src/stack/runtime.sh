@@ -27,7 +27,8 @@ mount --bind "$work/upper/usr/local/bin" "$root/usr/local/bin"
 mount --bind "$STACK_CACHE" "$root/cache"
 chown $user:$user "$root/opt/runtimes" "$root/usr/local/bin" "$root/cache"
 
-chroot "$root" setpriv --reuid=$user --regid=$user --clear-groups --no-new-privs --inh-caps=-all --bounding-set=-all \
+# In a PID namespace of its own, so that no process outlives it and keeps the mounts busy, as Python's fork server would.
+unshare --pid --fork chroot "$root" setpriv --reuid=$user --regid=$user --clear-groups --no-new-privs --inh-caps=-all --bounding-set=-all \
     env -i PATH=/usr/bin HOME=/tmp LANG=C.UTF-8 python3 /conda.py /request.json >&3
 chroot "$root" cat /tmp/packages >"$work/packages"
 umount -R "$root"
