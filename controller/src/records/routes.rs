@@ -17,7 +17,7 @@ use crate::records::jobs::template::service_name;
 use crate::records::state::Controller;
 
 /// The prefix of the reference to a route's app.
-pub(crate) const PARENT: &str = "controller/apps/";
+pub(crate) const PARENT: &str = types::route::APP_PARENT;
 
 pub(crate) fn parent_of(app: &App) -> String {
     format!("{PARENT}{}", app.id)

@@ -132,6 +132,8 @@ pub fn problems(store: &StoreClient) -> Result<Vec<BackupProblem>, StoreError> {
         let Some(app) = user.map(|id| APPS.get(store, &[id.as_str()])).transpose()?.flatten() else { continue };
         let command = view.wanted.kind.engine().command;
         found.push(BackupProblem {
+            name: view.wanted.name.to_string(),
+            app: Some(app.value.id.clone()),
             message: format!(
                 "datastore {} of {} {}",
                 view.wanted.name,
@@ -145,7 +147,8 @@ pub fn problems(store: &StoreClient) -> Result<Vec<BackupProblem>, StoreError> {
 }
 
 fn of_schedule(settings: &Settings, results: &BackupResults, now_ms: u64) -> Vec<BackupProblem> {
-    let problem = |message, hint: &str| BackupProblem { message, hint: hint.to_owned() };
+    let problem =
+        |message, hint: &str| BackupProblem { name: "schedule".to_owned(), app: None, message, hint: hint.to_owned() };
     let retried = "fix the cause; the backup is retried, and `slipway backups create` retries it at once";
     // An hour allows for a long backup on a short schedule.
     let is_old =
@@ -155,7 +158,11 @@ fn of_schedule(settings: &Settings, results: &BackupResults, now_ms: u64) -> Vec
         results.error.as_ref().map(|why| problem(format!("backups to {} fail: {why}", settings.shown), retried)),
         is_old.then(|| problem(format!("the last complete backup is from {since}"), "slipway backups")),
         (results.drill_error.as_ref()).map(|why| {
-            problem(format!("the last restore drill failed: {why}"), "fix the cause, then run `slipway backups drill`")
+            let message = format!("the last restore drill failed: {why}");
+            BackupProblem {
+                name: "drill".to_owned(),
+                ..problem(message, "fix the cause, then run `slipway backups drill`")
+            }
         }),
     ];
     all.into_iter().flatten().collect()

@@ -34,6 +34,9 @@ pub struct ClusterStatus {
     /// The backups that fail or are old, and the datastores that cannot be restored; unknown without a quorum.
     #[serde(default)]
     pub backups: Vec<crate::controller::BackupProblem>,
+    /// All problems of the cluster, causes before their effects; absent if the controller predates conditions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Vec<types::condition::Condition>>,
 }
 
 /// The membership of the store.
@@ -59,7 +62,7 @@ pub struct SeenHost {
 }
 
 impl ClusterStatus {
-    /// Collect the status from the host with this run directory. `known` lists the expected hosts.
+    /// Collect the status, without conditions, from the host with this run directory. `known` lists the expected hosts.
     ///
     /// # Errors
     /// If the local store member does not respond, or has a leader but cannot be read.
@@ -73,7 +76,7 @@ impl ClusterStatus {
         let trouble = if is_led { trouble(run_dir)? } else { BTreeMap::new() };
         let draining = if is_led { draining(run_dir)? } else { BTreeSet::new() };
         let backups = if is_led { backups(run_dir)? } else { Vec::new() };
-        Ok(ClusterStatus { backups, store, hosts, draining, trouble })
+        Ok(ClusterStatus { backups, store, hosts, draining, trouble, conditions: None })
     }
 }
 

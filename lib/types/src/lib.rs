@@ -15,6 +15,7 @@ pub mod access;
 pub mod app;
 pub mod cell;
 pub mod compose;
+pub mod condition;
 pub mod container;
 pub mod datastore;
 pub mod dotenv;

@@ -15,6 +15,9 @@ use crate::{ApiError, RouteId, ServiceName};
 /// The domain of the catch-all route.
 pub const ANY_HOST: &str = "*";
 
+/// The prefix of the `parent_ref` of an app's route, before the app's id.
+pub const APP_PARENT: &str = "controller/apps/";
+
 /// Limits on the headers that a route sets in each direction, so that a message head still fits its size limit.
 const HEADERS_MAX: usize = 12;
 const HEADERS_BYTES_MAX: usize = 8 * 1024;
@@ -122,6 +125,12 @@ impl Route {
     #[must_use]
     pub fn owns_domain(&self) -> bool {
         self.kind == RouteKind::Http && self.path == "/"
+    }
+
+    /// The app that `parent_ref` names.
+    #[must_use]
+    pub fn app(&self) -> Option<crate::AppId> {
+        self.parent_ref.strip_prefix(APP_PARENT)?.parse().ok()
     }
 
     /// The URL of an HTTP route, given the routers' ports: HTTPS if it has a certificate or redirects.

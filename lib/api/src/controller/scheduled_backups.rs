@@ -228,6 +228,12 @@ pub struct ScheduledBackups {
 /// Data that is not being backed up, or not being restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupProblem {
+    /// The subject: `schedule`, `drill`, or the name of a datastore.
+    #[serde(default)]
+    pub name: String,
+    /// The app that uses the datastore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app: Option<types::AppId>,
     /// A description for people.
     pub message: String,
     /// The next step.

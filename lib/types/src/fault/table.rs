@@ -558,8 +558,32 @@ faults! {
             ["install a newer kernel, or one with these features enabled"];
         /// The disk is almost full.
         DiskLow = "disk_low", DiskFull,
-            "Free space is below both 10% and 5 GB.",
+            "Free space is below both 10% and 5 GB, or so close to the reserve that new jobs go to other hosts.",
             ["remove unused apps and images (`slipway apps`, `slipway image list`); docs/operations.md lists the data that can be deleted"];
+        /// The disk has few inodes left.
+        InodesLow = "inodes_low", DiskFull,
+            "Every file and directory needs an inode, however small it is. An app that keeps creating files is stopped before none is left.",
+            ["delete files that are not needed; `du --inodes -x -d 3 DIR` shows where the files of the data directory are"];
+        /// The disk has run out of inodes.
+        InodesExhausted = "inodes_exhausted", DiskFull,
+            "Free inodes are below the platform's reserve, or an app was about to use them up. No file can be created without one, even if the disk has free space.",
+            ["delete files that are not needed; `du --inodes -x -d 3 DIR` shows where the files of the data directory are"];
+        /// The host is almost out of memory.
+        HostMemoryLow = "host_memory_low", NoCapacity,
+            "Available memory is below both 10% and 512 MB. When it runs out, the kernel kills jobs that are within their own limits.",
+            ["`slipway host ps` shows the host's jobs; scale down, stop other programs on the host, or add a host"];
+        /// The host's jobs may use more memory than it has left.
+        MemoryOvercommitted = "memory_overcommitted", NoCapacity,
+            "The memory limits of its jobs add up to more than the host has, and less than a fifth is available. The default limit reserves nothing.",
+            ["set limits, which the scheduler reserves: `slipway limit set TYPE memory=512M`; or add a host"];
+        /// The job was killed because its host ran out of memory.
+        HostOutOfMemory = "host_out_of_memory", NoCapacity,
+            "The job was within its own memory limit, so raising that limit does not help.",
+            ["set limits on the host's jobs, which the scheduler reserves: `slipway limit set TYPE memory=512M`; or add memory or a host"];
+        /// The host cannot start jobs.
+        HostUnfit = "host_unfit", StartFailed,
+            "A test of its data directory, its job network or its access to the blob store failed. New jobs go to other hosts until the test passes.",
+            ["fix the cause in the message; `slipway host log` on that host shows details"];
         /// The clocks of two hosts differ.
         ClockSkew = "clock_skew", Conflict,
             "Clock skew puts logs from different hosts out of order, and makes tokens and certificates expire early or late.",
@@ -568,6 +592,54 @@ faults! {
         CertificateExpired = "certificate_expired", Unauthorized,
             "It is renewed every ten days while the store is available, and expires after one year.",
             ["`slipway host restart` renews it once the store has a quorum; otherwise remove the host and join it again"];
+        /// A route's certificate has expired or expires soon.
+        RouteCertificateExpiring = "route_certificate_expiring", Unavailable,
+            "An uploaded certificate has less than 14 days left, or an automatic one less than a sixth of its life.",
+            ["upload a new one with `slipway route update DOMAIN -c CERT -k KEY`, or fix the cause that `slipway route` shows"];
+        /// An automatic certificate cannot be ordered or renewed.
+        CertificateOrderFailed = "certificate_order_failed", Unavailable,
+            "The domain does not point to the cluster, a firewall blocks the challenge, or the CA is unreachable or limits the rate.",
+            ["fix the cause in the message; orders are retried, and `slipway route` shows their state"];
+        /// One more lost host would stop all changes.
+        QuorumAtRisk = "quorum_at_risk", StoreUnavailable,
+            "Only a bare majority of the store's voters responds.",
+            ["bring the absent hosts back, or replace them; `slipway store members` lists the voters"];
+        /// A datastore takes no writes.
+        DatastoreNoPrimary = "datastore_no_primary", Unavailable,
+            "Its primary is down and no replica can take over, or the primary has no synchronous replica.",
+            ["`slipway pg info`, `slipway redis info` or `slipway mysql info` shows its members"];
+        /// A datastore has fewer members than it should.
+        DatastoreNoReplica = "datastore_no_replica", Unavailable,
+            "A replica is down, is still copying data, or has no host.",
+            ["`slipway pg info` shows its members"];
+        /// A deployment makes no progress.
+        DeploymentStuck = "deployment_stuck", DeployFailed,
+            "Its timeout has passed without ending it: no controller runs, or its rollback cannot finish.",
+            ["`slipway deployments` shows its step, and `slipway ps --app controller` the controllers"];
+        /// The last run of a scheduled task failed.
+        TaskFailing = "task_failing", StartFailed,
+            "Its command exited with an error, or its job could not start.",
+            ["`slipway task show NAME` lists its runs, and `slipway task run NAME` runs it again"];
+        /// A scheduled task did not run.
+        TaskMissed = "task_missed", Unavailable,
+            "No scheduler runs, or each run is still active when the next one is due.",
+            ["`slipway task show NAME` lists its runs"];
+        /// An app answers many requests with a 5xx status.
+        ErrorRateHigh = "error_rate_high", Unavailable,
+            "In the last minute, at least 10 responses and 5% of all had a 5xx status, from the app or from the router.",
+            ["`slipway log --requests` shows the requests and the app's output"];
+        /// A sink does not receive all log lines.
+        SinkFailing = "sink_failing", Unavailable,
+            "Its server is unreachable, refuses the credentials or the lines, or is too slow.",
+            ["check the receiver; `slipway sink` shows the error"];
+        /// An alert destination does not receive its alerts.
+        AlertFailing = "alert_failing", Unavailable,
+            "Its server is unreachable, or refuses the credentials or the message.",
+            ["check the receiver; `slipway alert` shows the error"];
+        /// No host evaluates the cluster's conditions.
+        HealthStale = "health_stale", Unavailable,
+            "The store cannot be written, or no host runs a version that has conditions. Alerts and heartbeats have stopped.",
+            ["`slipway host log` on each host shows the cause"];
         /// The store is responding slowly.
         StoreSlow = "store_slow", StoreUnavailable,
             "Every change waits for the disks of a majority of the members, and for the network between them.",

@@ -1,0 +1,85 @@
+//! Conditions: the problems of a cluster, as `status`, `doctor`, `info`, the API, metrics and alerts report them.
+
+use alloc::string::String;
+use core::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{AppId, AppName, Fault};
+
+/// The urgency of a condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Severity {
+    /// An intended state that is easily forgotten. It does not make `doctor` fail.
+    Info,
+    /// Action is needed soon.
+    Warning,
+    /// Users are affected, or data is at risk.
+    Critical,
+}
+
+impl Severity {
+    /// All severities, least urgent first.
+    pub const ALL: [Severity; 3] = [Severity::Info, Severity::Warning, Severity::Critical];
+
+    /// The name in JSON and on the command line.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Severity::Info => "info",
+            Severity::Warning => "warning",
+            Severity::Critical => "critical",
+        }
+    }
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// The object that a condition is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct Subject {
+    /// The type of the object: `cluster`, `host`, `app`, `process`, `task`, `certificate`, `datastore`, `backup`, `sink`
+    /// or `alert`. Later versions may add types.
+    pub kind: String,
+    /// The name of the object, such as `host1`, `blog/web` or `shop.example.com`.
+    pub name: String,
+    /// The app that the object belongs to. That app's users can read the condition, and its alert destinations receive it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app: Option<AppId>,
+    /// The name of that app.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app_name: Option<AppName>,
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind, self.name)
+    }
+}
+
+/// A problem that lasts for a time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Condition {
+    /// Identifies the check and its subject. It stays the same while the problem lasts, and is used again if it returns.
+    pub id: String,
+    /// The error code, which `slipway explain` describes. It can change while the problem lasts, as from `disk_low` to
+    /// `disk_full`.
+    #[schemars(with = "String")]
+    pub code: Fault,
+    /// The affected object.
+    pub subject: Subject,
+    /// The urgency.
+    pub severity: Severity,
+    /// The time at which the problem was first observed, in Unix milliseconds.
+    pub since_ms: u64,
+    /// The observation, as one sentence that names the subject. It can contain text that users wrote.
+    pub evidence: String,
+    /// The next step, with its command in backticks.
+    pub next: String,
+}
