@@ -23,6 +23,7 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("bucket", 4),
     ("compose", 4),
     ("dockerfile", 4),
+    ("health", 4),
     ("runtime", 4),
     ("image", 4),
     ("net", 4),
@@ -83,7 +84,7 @@ pub(crate) const FENCED: &[(&str, &[&str])] = &[
 
 /// The crates that the client-only binary links.
 pub(crate) const CLIENT_MAY: &[&str] =
-    &["cli", "compose", "image", "outbound", "api", "store-client", "rpc", "os", "http1", "types", "stdx"];
+    &["cli", "compose", "health", "image", "outbound", "api", "store-client", "rpc", "os", "http1", "types", "stdx"];
 
 /// The directories of `controller/src`, lowest first. Each imports only from those before it.
 pub(crate) const CONTROLLER_LAYERS: &[&[&str]] = &[&["records"], &["operations"], &["endpoints", "loops"]];

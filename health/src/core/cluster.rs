@@ -1,0 +1,166 @@
+//! Checks of the store, the hosts, the job network and the system apps.
+
+use std::collections::BTreeSet;
+
+use api::host::HostStatus;
+use types::condition::Severity::{self, Critical, Info, Warning};
+use types::network::ProbeOutcome;
+use types::{Fault, HostId};
+
+use super::observation::Observation;
+use super::report::{Found, Report, cluster_subject, unowned};
+use crate::limits::{LONG_HOLD_MS, READ_MS_MAX, SKEW_MS_MAX};
+
+/// Every host reports its own side of a broken path, so one condition stands for all of them.
+const NETWORK: &str = "network";
+
+pub(super) fn check(seen: &Observation, report: &mut Report) {
+    quorum(seen, report);
+    for host in &seen.cluster.hosts {
+        let id = &host.id;
+        let Some(status) = &host.status else {
+            let found = of_host(id, "absent", Fault::HostAbsent, Critical, &format!("{id} does not answer"));
+            report.add(found.next(format!(
+                "power it on and run `slipway host start` there; to remove it permanently, run `slipway host remove {id}`"
+            )));
+            report.skip(format!("host/{id}/"));
+            continue;
+        };
+        if seen.cluster.draining.contains(id) {
+            let found =
+                of_host(id, "draining", Fault::HostDraining, Info, &format!("{id} is drained and takes no jobs"));
+            report.add(found.next(format!("`slipway host undrain {id}` lets it accept jobs again")));
+        }
+        warnings(seen, id, status, report);
+    }
+    clocks(seen, report);
+    versions(seen, report);
+    probes(seen, report);
+    platform(seen, report);
+}
+
+fn of_host(host: &HostId, check: &str, code: Fault, severity: Severity, evidence: &str) -> Found {
+    Found::new(format!("host/{host}/{check}"), code, unowned("host", host.as_str()), severity, evidence)
+}
+
+fn of_cluster(id: &str, code: Fault, severity: Severity, evidence: &str) -> Found {
+    Found::new(id.to_owned(), code, cluster_subject(), severity, evidence)
+}
+
+fn quorum(seen: &Observation, report: &mut Report) {
+    let voters = &seen.cluster.store.voters;
+    let needed = voters.len() / 2 + 1;
+    if seen.cluster.store.leader.is_none() {
+        let evidence = format!("the store has no quorum: it needs {needed} of {}", voters.join(", "));
+        return report.add(of_cluster("quorum", Fault::StoreNoQuorum, Critical, &evidence));
+    }
+    // The members of an external store are not hosts, and count as present.
+    let absent = seen.cluster.hosts.iter().filter(|host| host.status.is_none());
+    let absent = absent.filter(|host| voters.iter().any(|voter| voter == host.id.as_str())).count();
+    let present = voters.len() - absent;
+    if absent > 0 && present <= needed {
+        let evidence = format!(
+            "{present} of the store's {} voters answer, and it needs {needed}: one more failure stops all changes",
+            voters.len()
+        );
+        report.add(of_cluster("quorum-margin", Fault::QuorumAtRisk, Warning, &evidence).effect_if(true));
+    }
+    match &seen.objects {
+        Some(objects) if objects.read_ms > READ_MS_MAX => {
+            let evidence = format!("reading the store took {} ms", objects.read_ms);
+            report.add(of_cluster("store-latency", Fault::StoreSlow, Warning, &evidence).hold(LONG_HOLD_MS));
+        }
+        Some(_) => {}
+        None => report.skip("store-latency"),
+    }
+}
+
+/// The problems that a daemon has found on its own host.
+fn warnings(seen: &Observation, host: &HostId, status: &HostStatus, report: &mut Report) {
+    for warning in &status.warnings {
+        let code = Fault::stamped(warning).unwrap_or(Fault::Unavailable);
+        let evidence = format!("{host}: {warning}");
+        report.add(match code {
+            Fault::HostsCutOff => of_cluster(NETWORK, code, Critical, &evidence).effect_if(seen.has_absent_host()),
+            // A disk that fills up is one problem.
+            Fault::DiskLow => of_host(host, "disk", code, Warning, &evidence),
+            Fault::DiskFull | Fault::StoreDiskFull => of_host(host, "disk", code, Critical, &evidence),
+            Fault::InodesLow => of_host(host, "inodes", code, Warning, &evidence),
+            Fault::InodesExhausted => of_host(host, "inodes", code, Critical, &evidence),
+            Fault::MemoryOvercommitted | Fault::HostMemoryLow => of_host(host, "memory", code, Warning, &evidence),
+            _ => of_host(host, code.as_str(), code, Critical, &evidence),
+        });
+    }
+}
+
+/// The median clock is taken to be right, so that the observer's own wrong clock is not blamed on all other hosts.
+fn clocks(seen: &Observation, report: &mut Report) {
+    let hosts = || seen.cluster.hosts.iter().filter(|host| host.status.is_some());
+    let mut offsets: Vec<i64> = hosts().map(|host| host.ahead_ms).collect();
+    offsets.sort_unstable();
+    let middle = [offsets.len().saturating_sub(1) / 2, offsets.len() / 2];
+    let median = middle.iter().filter_map(|at| offsets.get(*at).copied()).min_by_key(|offset| offset.unsigned_abs());
+    for host in hosts() {
+        let ahead_ms = host.ahead_ms.saturating_sub(median.unwrap_or(0));
+        if ahead_ms.unsigned_abs() > SKEW_MS_MAX {
+            let way = if ahead_ms > 0 { "ahead of" } else { "behind" };
+            let evidence =
+                format!("the clock of {} is {} s {way} the cluster's", host.id, ahead_ms.unsigned_abs() / 1_000);
+            report.add(of_host(&host.id, "clock", Fault::ClockSkew, Warning, &evidence));
+        }
+    }
+}
+
+fn versions(seen: &Observation, report: &mut Report) {
+    let statuses = seen.cluster.hosts.iter().filter_map(|host| host.status.as_ref());
+    let versions: BTreeSet<&str> = statuses.map(|status| status.host.version.as_str()).collect();
+    if versions.len() > 1 {
+        let evidence = format!("hosts run {}", Vec::from_iter(versions).join(" and "));
+        report.add(of_cluster("versions", Fault::VersionsDiffer, Warning, &evidence).hold(LONG_HOLD_MS));
+    } else if seen.has_absent_host() {
+        report.skip("versions");
+    }
+}
+
+fn probes(seen: &Observation, report: &mut Report) {
+    let Some(hosts) = &seen.probes else { return report.skip(NETWORK) };
+    for host in hosts {
+        for probe in host.probes.iter().filter(|probe| probe.outcome == ProbeOutcome::Failed) {
+            let found =
+                of_cluster(NETWORK, Fault::JobNetworkBlocked, Critical, &format!("{}: {}", host.host, probe.detail));
+            // A failed probe was already repeated.
+            let found = found.next("`slipway doctor` names the rule or setting to change".to_owned()).hold(0);
+            report.add(found.effect_if(seen.has_absent_host()));
+        }
+    }
+}
+
+fn platform(seen: &Observation, report: &mut Report) {
+    let Some(objects) = &seen.objects else {
+        report.skip("controller");
+        return report.skip("router/");
+    };
+    // A host reports the crash loops of its system jobs, and the disk on which they cannot start.
+    let is_host_failing = |host: &HostId| {
+        report
+            .found
+            .iter()
+            .any(|found| found.condition.severity == Critical && found.condition.subject.name == host.as_str())
+    };
+    let mut all = Vec::new();
+    if let Some(error) = &objects.controller_error {
+        let found =
+            of_cluster("controller", Fault::Unavailable, Critical, &format!("the controller does not answer: {error}"));
+        let next = "`slipway host ps` lists the controller's job on its host, and `slipway host log ID` prints its log";
+        all.push(found.next(next.to_owned()).hold(LONG_HOLD_MS));
+    }
+    for host in &objects.without_router {
+        let subject = unowned("host", host.as_str());
+        let evidence = format!("the router of {host} does not report to the store");
+        let found = Found::new(format!("router/{host}"), Fault::RouterSilent, subject, Critical, &evidence);
+        all.push(found.effect_if(is_host_failing(host)));
+    }
+    for found in all {
+        report.add(found);
+    }
+}

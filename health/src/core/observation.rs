@@ -1,0 +1,173 @@
+//! The input of the checks. `None` stands for data that was not read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::health::EVALUATION_AGE_MS_MAX;
+use api::overview::ClusterStatus;
+use api::probes::HostProbes;
+use types::app::DeploymentStatus;
+use types::cell::EndedRun;
+use types::condition::Subject;
+use types::datastore::View;
+use types::job::DownReason;
+use types::{AppId, AppName, HostId, ProcessType, ReleaseId};
+
+/// The state of the cluster at one time.
+#[derive(Clone, Debug)]
+pub struct Observation {
+    /// The observer's clock, in Unix milliseconds.
+    pub now_ms: u64,
+    /// Hosts, the store's members, and the scheduler's reports.
+    pub cluster: ClusterStatus,
+    /// The contents of the store; `None` without a quorum.
+    pub objects: Option<Objects>,
+    /// The recent crashes of services, oldest first.
+    pub crashes: Option<Vec<Crash>>,
+    /// The latest deployment of each app that has one.
+    pub deployments: Option<BTreeMap<AppId, LastDeployment>>,
+    /// The probes of the job network.
+    pub probes: Option<Vec<HostProbes>>,
+}
+
+impl Observation {
+    /// An observation that has only a status.
+    #[must_use]
+    pub fn new(now_ms: u64, cluster: ClusterStatus) -> Observation {
+        Observation { now_ms, cluster, objects: None, crashes: None, deployments: None, probes: None }
+    }
+
+    /// Whether a daemon has run for long enough that a missing evaluation is a problem.
+    pub(crate) fn has_had_time_to_evaluate(&self) -> bool {
+        let mut statuses = self.cluster.hosts.iter().filter_map(|host| host.status.as_ref());
+        statuses.any(|status| status.clock_ms.saturating_sub(status.host.started_ms) > EVALUATION_AGE_MS_MAX)
+    }
+
+    pub(super) fn has_absent_host(&self) -> bool {
+        self.cluster.hosts.iter().any(|host| host.status.is_none())
+    }
+}
+
+/// The parts of the store that checks need.
+#[derive(Clone, Debug, Default)]
+pub struct Objects {
+    /// The latency of one read, in milliseconds.
+    pub read_ms: u64,
+    /// The apps that exist. Anything that refers to another app is in the trash.
+    pub apps: BTreeMap<AppId, AppState>,
+    /// The reason why the controller does not respond.
+    pub controller_error: Option<String>,
+    /// Responding hosts that should have a router, and have none that reports to the store.
+    pub without_router: BTreeSet<HostId>,
+    /// The datastores.
+    pub datastores: Vec<View>,
+    /// The tasks that have a schedule.
+    pub tasks: Vec<ScheduledTask>,
+    /// The domains that have a certificate, or for which an order has failed.
+    pub domains: Vec<Domain>,
+    /// The responses of the last minute, for each app that is not in maintenance; `None` if no host reported any figures.
+    pub traffic: Option<BTreeMap<AppId, Traffic>>,
+    /// The sinks that fail.
+    pub sinks: Vec<FailingDelivery>,
+    /// The alert destinations that fail.
+    pub alerts: Vec<FailingDelivery>,
+}
+
+impl Objects {
+    /// A subject that belongs to an app. The objects of a datastore belong to the app that uses it.
+    pub(super) fn subject(&self, kind: &str, name: String, app: Option<&AppId>) -> Subject {
+        let user = app.map(|id| self.apps.get(id).and_then(|app| app.user.as_ref()).unwrap_or(id));
+        let app_name = user.and_then(|id| self.apps.get(id)).map(|app| app.name.clone());
+        Subject { kind: kind.to_owned(), name, app: user.cloned(), app_name }
+    }
+}
+
+/// An app.
+#[derive(Clone, Debug)]
+pub struct AppState {
+    /// Its name.
+    pub name: AppName,
+    /// Its current release.
+    pub release: Option<ReleaseId>,
+    /// The process types of that release that should have jobs.
+    pub running: BTreeSet<ProcessType>,
+    /// Whether a deployment is in progress.
+    pub is_deploying: bool,
+    /// For a datastore, the first app that uses it.
+    pub user: Option<AppId>,
+}
+
+/// A job that ended without a request to stop.
+#[derive(Clone, Debug)]
+pub struct Crash {
+    /// Its app.
+    pub app: AppId,
+    /// Its release.
+    pub release: ReleaseId,
+    /// Its process type.
+    pub process_type: ProcessType,
+    /// The reason why it ended.
+    pub reason: DownReason,
+    /// The time at which it ended, in Unix milliseconds.
+    pub ended_ms: u64,
+}
+
+/// A deployment that has started.
+#[derive(Clone, Debug)]
+pub struct LastDeployment {
+    /// Its status.
+    pub status: DeploymentStatus,
+    /// Its error, or the reason for its current wait.
+    pub detail: String,
+    /// The timeout of its current step, in milliseconds; `None` while it is paused, or in a step with a timer of its own.
+    pub timeout_ms: Option<u64>,
+    /// The time of its last change, in Unix milliseconds.
+    pub changed_ms: u64,
+}
+
+/// A task with a schedule.
+#[derive(Clone, Debug)]
+pub struct ScheduledTask {
+    /// Its app.
+    pub app: AppId,
+    /// Its name.
+    pub name: String,
+    /// The first scheduled time that the scheduler has not processed, in Unix milliseconds.
+    pub due_ms: Option<u64>,
+    /// Its finished runs, newest last.
+    pub ended: Vec<EndedRun>,
+}
+
+/// A routed domain.
+#[derive(Clone, Debug)]
+pub struct Domain {
+    /// The name.
+    pub name: String,
+    /// The app of its route.
+    pub app: Option<AppId>,
+    /// The validity period of its certificate, in Unix milliseconds.
+    pub validity_ms: Option<(u64, u64)>,
+    /// Whether the cluster renews the certificate.
+    pub is_automatic: bool,
+    /// The error of the last order, if it failed.
+    pub order_error: Option<String>,
+}
+
+/// Numbers of responses.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// All responses.
+    pub requests: u64,
+    /// Responses with a 5xx status.
+    pub errors: u64,
+}
+
+/// A sink or an alert destination that does not receive what it should.
+#[derive(Clone, Debug)]
+pub struct FailingDelivery {
+    /// Its id.
+    pub id: String,
+    /// Its app, unless it is the cluster's.
+    pub app: Option<AppId>,
+    /// The error.
+    pub error: String,
+}

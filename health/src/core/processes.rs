@@ -1,0 +1,163 @@
+//! Checks of process types and deployments: jobs without a host, crash loops, kills for memory, and deployments that fail
+//! or do not end.
+
+use std::collections::BTreeMap;
+
+use types::app::DeploymentStatus;
+use types::cell::ProcessCondition;
+use types::condition::Severity::{Critical, Warning};
+use types::condition::Subject;
+use types::{AppId, Fault, ProcessType};
+
+use super::observation::{AppState, Crash, LastDeployment, Objects, Observation};
+use super::report::{Found, Report, unowned};
+use super::time;
+use crate::limits::{CRASH_GAP_MS_MAX, CRASH_QUIET_MS_MIN, CRASHES_MIN, FAILED_DEPLOYMENT_MS, OOM_MS, STUCK_MS};
+
+pub(super) fn check(seen: &Observation, report: &mut Report) {
+    match (&seen.objects, &seen.crashes) {
+        (Some(objects), Some(crashes)) => crash_history(objects, crashes, report),
+        _ => report.skip("crash/"),
+    }
+    let apps = seen.objects.iter().flat_map(|objects| &objects.apps);
+    let apps: BTreeMap<&str, (&AppId, &AppState)> = apps.map(|(id, app)| (app.name.as_str(), (id, app))).collect();
+    for (process, condition) in &seen.cluster.trouble {
+        let app = process.split_once('/').and_then(|(name, _)| apps.get(name)).copied();
+        scheduling(seen, process, app, condition, report);
+    }
+    let (Some(objects), Some(deployments)) = (&seen.objects, &seen.deployments) else {
+        return report.skip("deployment/");
+    };
+    for (id, deployment) in deployments {
+        if let Some(found) = of_deployment(objects, id, deployment, seen.now_ms) {
+            let is_explained = report.has("controller") || report.has(&format!("datastore/{id}"));
+            report.add(found.effect_if(is_explained));
+        }
+    }
+}
+
+/// The scheduler's report about a process type, named `APP/TYPE`.
+fn scheduling(
+    seen: &Observation,
+    process: &str,
+    app: Option<(&AppId, &AppState)>,
+    condition: &ProcessCondition,
+    report: &mut Report,
+) {
+    let (name, process_type) = process.split_once('/').unwrap_or((process, ""));
+    let key = format!("{}/{process_type}", app.map_or(name, |(id, _)| id.as_str()));
+    let subject = match (&seen.objects, app) {
+        (Some(objects), Some((id, _))) => objects.subject("process", process.to_owned(), Some(id)),
+        _ => unowned("process", process),
+    };
+    // A deployment fails or rolls back by itself, and a datastore has a condition of its own.
+    let is_effect = app.is_some_and(|(id, app)| app.is_deploying || report.has(&format!("datastore/{id}")));
+    let why = format!("`slipway why {process_type} --app {name}` has details");
+    if condition.blocked > 0 {
+        let code = Fault::stamped(&condition.reason).unwrap_or(Fault::NoCapacity);
+        let evidence = format!("{process}: {} wait for a host; {}", condition.blocked, condition.reason);
+        let found = Found::new(format!("blocked/{key}"), code, subject.clone(), Critical, &evidence);
+        let next = format!("{}; {why}", found.condition.next);
+        report.add(found.next(next).effect_if(is_effect));
+    }
+    let id = format!("crash/{key}");
+    if condition.backoff_ms > 0 && !report.has(&id) {
+        let evidence = format!("{process} has ended {} times in a row", condition.crashes);
+        let found = Found::new(id, Fault::CrashLoop, subject, Critical, &evidence);
+        report.add(found.next(crash_advice(name, process_type)).effect_if(is_effect));
+    }
+}
+
+fn crash_advice(app: &str, process_type: &str) -> String {
+    format!(
+        "`slipway log --app {app} -t {process_type}` shows its output; `slipway rollback --app {app}` deploys the previous release"
+    )
+}
+
+fn crash_history(objects: &Objects, crashes: &[Crash], report: &mut Report) {
+    let mut groups: BTreeMap<(&AppId, &ProcessType), Vec<&Crash>> = BTreeMap::new();
+    for crash in crashes {
+        let is_current =
+            |app: &AppState| app.release.as_ref() == Some(&crash.release) && app.running.contains(&crash.process_type);
+        if objects.apps.get(&crash.app).is_some_and(is_current) {
+            groups.entry((&crash.app, &crash.process_type)).or_default().push(crash);
+        }
+    }
+    for ((id, process_type), crashes) in groups {
+        let app = objects.apps[id].name.as_str();
+        let subject = objects.subject("process", format!("{app}/{process_type}"), Some(id));
+        if let Some(found) = of_crashes(app, subject, &crashes, report.now_ms) {
+            let is_explained = report.has(&format!("datastore/{id}"));
+            report.add(found.effect_if(is_explained));
+        }
+    }
+}
+
+/// `crashes` are those of one process type, oldest first.
+fn of_crashes(app: &str, subject: Subject, crashes: &[&Crash], now_ms: u64) -> Option<Found> {
+    let series =
+        crashes.chunk_by(|one, next| next.ended_ms.saturating_sub(one.ended_ms) <= CRASH_GAP_MS_MAX).next_back()?;
+    let last = series.last()?;
+    let id = format!("crash/{}/{}", last.app, last.process_type);
+    let process = subject.name.clone();
+    // The longest of the last gaps, because the jobs of one process type often crash together.
+    let gaps = series.windows(2).rev().take(CRASHES_MIN).map(|pair| pair[1].ended_ms.saturating_sub(pair[0].ended_ms));
+    let quiet_ms = (gaps.max().unwrap_or(0) * 2).clamp(CRASH_QUIET_MS_MIN, CRASH_GAP_MS_MAX);
+    let age_ms = |crash: &Crash| now_ms.saturating_sub(crash.ended_ms);
+    let is_for_memory = |crash: &Crash| matches!(crash.reason.fault(), Some(Fault::OomKilled | Fault::HostOutOfMemory));
+    let advice = |crash: &Crash| match crash.reason.fault() {
+        Some(Fault::OomKilled) => {
+            format!("`slipway limit --app {app}` shows its memory limit, and `slipway top --app {app}` its usage")
+        }
+        Some(code @ Fault::HostOutOfMemory) => code.entry().todo.join("; "),
+        _ => crash_advice(app, crash.process_type.as_str()),
+    };
+    if series.len() >= CRASHES_MIN && age_ms(last) <= quiet_ms {
+        let evidence =
+            format!("{process} has ended {} times, last at {}: {}", series.len(), time(last.ended_ms), last.reason);
+        return Some(
+            Found::new(id, Fault::CrashLoop, subject, Critical, &evidence).next(advice(last)).since(series[0].ended_ms),
+        );
+    }
+    let killed = series.iter().rfind(|crash| is_for_memory(crash) && age_ms(crash) <= OOM_MS)?;
+    let evidence = format!("a job of {process} ended at {}: {}", time(killed.ended_ms), killed.reason);
+    Some(
+        Found::new(id, killed.reason.fault()?, subject, Warning, &evidence).next(advice(killed)).since(killed.ended_ms),
+    )
+}
+
+fn of_deployment(objects: &Objects, id: &AppId, deployment: &LastDeployment, now_ms: u64) -> Option<Found> {
+    let app = &objects.apps.get(id)?.name;
+    let age_ms = now_ms.saturating_sub(deployment.changed_ms);
+    let detail = &deployment.detail;
+    let (code, evidence, next) = match deployment.status {
+        DeploymentStatus::Complete => return None,
+        DeploymentStatus::Failed => {
+            if age_ms > FAILED_DEPLOYMENT_MS || Fault::stamped(detail) == Some(Fault::DeployAborted) {
+                return None;
+            }
+            let cause = detail.lines().next().unwrap_or_default();
+            let code = Fault::stamped(cause).unwrap_or(Fault::DeployFailed);
+            (
+                code,
+                format!("the last deployment of {app} failed: {cause}"),
+                "has details; fix the cause and deploy again",
+            )
+        }
+        DeploymentStatus::Pending | DeploymentStatus::Running | DeploymentStatus::RollingBack => {
+            if age_ms <= deployment.timeout_ms? + STUCK_MS {
+                return None;
+            }
+            let since = time(deployment.changed_ms);
+            let wait = if detail.is_empty() { String::new() } else { format!(": {detail}") };
+            (
+                Fault::DeploymentStuck,
+                format!("the deployment of {app} has made no progress since {since}{wait}"),
+                "shows its step",
+            )
+        }
+    };
+    let subject = objects.subject("app", app.to_string(), Some(id));
+    let found = Found::new(format!("deployment/{id}"), code, subject, Warning, &evidence);
+    Some(found.next(format!("`slipway deployments --app {app}` {next}")).since(deployment.changed_ms))
+}

@@ -1,0 +1,124 @@
+//! The output of the checks.
+
+use std::collections::BTreeMap;
+
+use types::Fault;
+use types::condition::{Condition, Severity, Subject};
+
+use crate::limits::{EVIDENCE_CHARS_MAX, HOLD_MS};
+
+/// A condition that a check has found.
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// The condition.
+    pub condition: Condition,
+    /// The time for which it must last before its alert fires, in milliseconds.
+    pub hold_ms: u64,
+    /// Whether another condition explains it. It is shown, but the other one has the alert.
+    pub is_effect: bool,
+}
+
+impl Found {
+    /// A condition whose next step is the first advice of its code.
+    pub(crate) fn new(id: String, code: Fault, subject: Subject, severity: Severity, evidence: &str) -> Found {
+        let next = code.entry().todo.first().copied().unwrap_or_default().to_owned();
+        let condition = Condition { id, code, subject, severity, since_ms: 0, evidence: one_line(evidence), next };
+        Found { condition, hold_ms: HOLD_MS, is_effect: false }
+    }
+
+    pub(crate) fn next(mut self, next: String) -> Found {
+        self.condition.next = next;
+        self
+    }
+
+    /// Set the start of a problem whose start is on record.
+    pub(crate) fn since(mut self, unix_ms: u64) -> Found {
+        self.condition.since_ms = unix_ms;
+        self
+    }
+
+    pub(crate) fn hold(self, hold_ms: u64) -> Found {
+        Found { hold_ms, ..self }
+    }
+
+    pub(crate) fn effect_if(self, is_effect: bool) -> Found {
+        Found { is_effect, ..self }
+    }
+}
+
+/// The conditions of one observation.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    /// The time of the observation, in Unix milliseconds.
+    pub now_ms: u64,
+    /// The conditions, each id once.
+    pub found: Vec<Found>,
+    /// The id prefixes of the checks that did not run.
+    unchecked: Vec<String>,
+    positions: BTreeMap<String, usize>,
+}
+
+impl Report {
+    pub(crate) fn new(now_ms: u64) -> Report {
+        Report { now_ms, ..Report::default() }
+    }
+
+    /// Add a condition. A second one with the same id adds its evidence to the first; the more urgent one sets the code.
+    pub(crate) fn add(&mut self, mut found: Found) {
+        if found.condition.since_ms == 0 || found.condition.since_ms > self.now_ms {
+            found.condition.since_ms = self.now_ms;
+        }
+        let Some(first) = self.positions.get(&found.condition.id).map(|at| &mut self.found[*at]) else {
+            self.positions.insert(found.condition.id.clone(), self.found.len());
+            self.found.push(found);
+            return;
+        };
+        let evidence = one_line(&format!("{}; {}", first.condition.evidence, found.condition.evidence));
+        if found.condition.severity > first.condition.severity {
+            *first = found;
+        }
+        first.condition.evidence = evidence;
+    }
+
+    pub(crate) fn has(&self, id: &str) -> bool {
+        self.positions.contains_key(id)
+    }
+
+    /// Note that the check of the ids with this prefix did not run.
+    pub(crate) fn skip(&mut self, prefix: impl Into<String>) {
+        self.unchecked.push(prefix.into());
+    }
+
+    /// Whether the absence of this id from the report means that the problem is absent.
+    pub(crate) fn has_checked(&self, id: &str) -> bool {
+        !self.unchecked.iter().any(|prefix| id.starts_with(prefix))
+    }
+
+    /// The found conditions with the start times of the stored ones, then the stored ones that were not checked.
+    pub(crate) fn merge(self, stored: Vec<Condition>) -> Vec<Condition> {
+        let mut all: Vec<Condition> = self.found.iter().map(|found| found.condition.clone()).collect();
+        for stored in stored {
+            match self.positions.get(&stored.id) {
+                Some(at) => all[*at].since_ms = stored.since_ms,
+                None if !self.has_checked(&stored.id) => all.push(stored),
+                None => {}
+            }
+        }
+        all
+    }
+}
+
+pub(crate) fn cluster_subject() -> Subject {
+    unowned("cluster", "cluster")
+}
+
+/// A subject that belongs to no app.
+pub(crate) fn unowned(kind: &str, name: &str) -> Subject {
+    Subject { kind: kind.to_owned(), name: name.to_owned(), app: None, app_name: None }
+}
+
+/// Evidence can quote the output of jobs and remote servers.
+fn one_line(text: &str) -> String {
+    let words = Vec::from_iter(text.split_whitespace());
+    os::text::printable(&words.join(" "), EVIDENCE_CHARS_MAX)
+}

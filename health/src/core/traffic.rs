@@ -1,0 +1,32 @@
+//! The check of each app's rate of 5xx responses.
+
+use types::Fault;
+use types::condition::Severity::{Critical, Warning};
+
+use super::observation::{Observation, Traffic};
+use super::report::{Found, Report};
+use crate::limits::{ERROR_PERCENT_CRITICAL, ERROR_PERCENT_MIN, ERRORS_MIN};
+
+pub(super) fn check(seen: &Observation, report: &mut Report) {
+    let Some((objects, traffic)) = seen.objects.as_ref().and_then(|objects| Some((objects, objects.traffic.as_ref()?)))
+    else {
+        return report.skip("errors/");
+    };
+    for (id, Traffic { requests, errors }) in traffic {
+        let percent = errors.saturating_mul(100) / requests.max(&1);
+        let Some(app) = objects.apps.get(id).filter(|_| *errors >= ERRORS_MIN && percent >= ERROR_PERCENT_MIN) else {
+            continue;
+        };
+        let name = &app.name;
+        let is_cause = |found: &Found| {
+            !found.is_effect && found.condition.severity == Critical && found.condition.subject.app.as_ref() == Some(id)
+        };
+        let is_explained = report.found.iter().any(is_cause);
+        let severity = if percent >= ERROR_PERCENT_CRITICAL { Critical } else { Warning };
+        let evidence = format!("{name} answered {errors} of {requests} requests in the last minute with a 5xx status");
+        let subject = objects.subject("app", name.to_string(), Some(id));
+        let found = Found::new(format!("errors/{id}"), Fault::ErrorRateHigh, subject, severity, &evidence);
+        let next = format!("`slipway log --app {name} --requests` shows the requests and the app's output");
+        report.add(found.next(next).effect_if(is_explained));
+    }
+}

@@ -1,0 +1,117 @@
+//! Summaries of the two tables that are too large to read for each evaluation: ended jobs and deployments.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use api::cell::ENDED;
+use api::objects::DEPLOYMENTS;
+use os::clock::WallTime;
+use os::signal::Shutdown;
+use store_client::StoreClient;
+use store_client::table::{Row, RowChange, TableEvent};
+use types::AppId;
+use types::app::Deployment;
+use types::host::{EndCause, EndedJob};
+use types::job::DownReason;
+
+use crate::core::observation::{Crash, LastDeployment, Observation};
+
+/// The summaries of a table's rows, by id; `None` until the table has been read.
+type Mirror<T> = Arc<Mutex<Option<BTreeMap<String, T>>>>;
+
+/// Follows the crashes and deployments of all apps.
+#[derive(Debug)]
+pub struct History {
+    crashes: Mirror<Crash>,
+    /// With the revision at which each was created.
+    deployments: Mirror<(AppId, u64, LastDeployment)>,
+}
+
+impl History {
+    /// Follow both tables until `shutdown`.
+    ///
+    /// # Errors
+    /// If a thread cannot be started.
+    pub fn follow(store: &StoreClient, shutdown: &Shutdown) -> io::Result<History> {
+        Ok(History {
+            crashes: mirror(ENDED.watch(store, &[], shutdown), |row, _| crash(row.value))?,
+            deployments: mirror(DEPLOYMENTS.watch(store, &[], shutdown), deployment)?,
+        })
+    }
+
+    /// Add the history to an observation.
+    pub fn complete(&self, seen: &mut Observation) {
+        seen.crashes = self.crashes.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|rows| {
+            let mut crashes = Vec::from_iter(rows.values().cloned());
+            crashes.sort_by_key(|crash| crash.ended_ms);
+            crashes
+        });
+        seen.deployments = self.deployments.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|rows| {
+            let mut all = Vec::from_iter(rows.values());
+            all.sort_by_key(|(_, created, _)| *created);
+            // The last value of a key stays.
+            let latest: BTreeMap<&AppId, &LastDeployment> = all.into_iter().map(|(app, _, last)| (app, last)).collect();
+            latest.into_iter().map(|(app, last)| (app.clone(), last.clone())).collect()
+        });
+    }
+}
+
+/// `summarise` receives the time of a change that was seen as it happened.
+fn mirror<T: 'static, S: Send + 'static>(
+    events: impl Iterator<Item = TableEvent<T>> + Send + 'static,
+    summarise: fn(Row<T>, Option<u64>) -> Option<S>,
+) -> io::Result<Mirror<S>> {
+    let mirror = Mirror::default();
+    let shared = Arc::clone(&mirror);
+    os::thread::spawn("health-watch", move || {
+        for event in events {
+            let mut rows = shared.lock().unwrap_or_else(PoisonError::into_inner);
+            let changes = match event {
+                TableEvent::Reset { rows: all, .. } => {
+                    *rows = Some(all.into_iter().filter_map(|(id, row)| Some((id, summarise(row, None)?))).collect());
+                    continue;
+                }
+                TableEvent::Changes { changes, .. } => changes,
+            };
+            let rows = rows.get_or_insert_default();
+            for change in changes {
+                let (id, summary) = match change {
+                    RowChange::Put(row) => (row.id.clone(), summarise(row, Some(os::clock::wall().unix_millis()))),
+                    RowChange::Deleted { id, .. } => (id, None),
+                };
+                rows.remove(&id);
+                rows.extend(summary.map(|summary| (id, summary)));
+            }
+        }
+    })?;
+    Ok(mirror)
+}
+
+fn crash(job: EndedJob) -> Option<Crash> {
+    let EndedJob { app, release, process_type, reason, cause, ended_ms, .. } = job;
+    // Tasks have checks of their own.
+    let is_crash =
+        cause == EndCause::Unasked && reason != DownReason::Lost && !process_type.as_str().starts_with("task-");
+    Some(Crash { app, release: release.filter(|_| is_crash)?, process_type, reason, ended_ms })
+}
+
+fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, u64, LastDeployment)> {
+    let Deployment { app, status, progress, error, deploy_timeout, created_at, finished_at, .. } = row.value;
+    if progress.queued && !status.is_final() {
+        return None;
+    }
+    let time = |text: Option<String>| Some(WallTime::parse(&text?)?.unix_millis());
+    let recorded_ms = || progress.phases.last().map(|phase| phase.began_ms).or_else(|| time(created_at));
+    let has_own_timer = progress.paused_by.is_some() || progress.share.is_some() || progress.command.is_some();
+    let last = LastDeployment {
+        status,
+        changed_ms: time(finished_at).or(changed_ms).or_else(recorded_ms)?,
+        timeout_ms: (!has_own_timer).then_some(u64::from(deploy_timeout) * 1_000),
+        detail: os::text::printable(
+            error.or(progress.waiting).unwrap_or_default().lines().next().unwrap_or_default(),
+            500,
+        ),
+    };
+    Some((app, row.created, last))
+}

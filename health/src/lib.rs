@@ -1,0 +1,75 @@
+//! The cluster's one model of health.
+//!
+//! [`observe`] reads the cluster into an [`Observation`], and the pure checks of [`core`] turn that into a [`Report`] of
+//! conditions. There are two callers:
+//!
+//! - One host daemon does so periodically, with the [`History`] of crashes and deployments and with the network probes.
+//!   [`core::tracker`] compares each report with the stored conditions, and decides when an alert fires and resolves.
+//! - [`status`] does so on request, also without a quorum. It adds the stored conditions of the checks that it did not run.
+//!
+//! **Invariant:** a check that could not run resolves nothing: its conditions stay as they were last observed.
+#![warn(missing_docs)]
+#![forbid(unsafe_code)]
+
+pub mod core;
+mod history;
+mod limits;
+mod observe;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use api::health::{EVALUATED, conditions};
+use api::objects::LATEST;
+use api::overview::{ANSWER_MAX, ClusterStatus};
+use rpc::CallError;
+use store_client::{StoreClient, StoreError};
+use types::HostId;
+use types::condition::Condition;
+
+pub use self::core::observation::Observation;
+pub use self::core::report::Report;
+pub use history::History;
+pub use observe::observe;
+
+/// Collect the status and the conditions from the host with this run directory. `known` lists the expected hosts.
+///
+/// # Errors
+/// If the local store member does not respond, or has a leader but cannot be read.
+pub fn status<E: From<CallError> + From<StoreError>>(
+    run_dir: &Path,
+    known: BTreeSet<HostId>,
+) -> Result<ClusterStatus, E> {
+    let store = StoreClient::new(&api::paths::store_socket(run_dir)).retry_timeout(ANSWER_MAX);
+    let seen = observe::<E>(run_dir, &store, known)?;
+    let mut report = core::check(&seen);
+    let mut stored = Vec::new();
+    if seen.cluster.store.leader.is_some() {
+        stored = conditions(&store)?;
+        if seen.has_had_time_to_evaluate() {
+            report.found.extend(core::stale(last_evaluation_ms(&store)?, seen.now_ms));
+        }
+    }
+    Ok(ClusterStatus { conditions: Some(report.merge(stored)), ..seen.cluster })
+}
+
+/// The conditions of a status. For a controller that predates conditions, they come from the checks that the status allows.
+#[must_use]
+pub fn conditions_of(cluster: &ClusterStatus) -> Vec<Condition> {
+    let checked = || core::check(&Observation::new(os::clock::wall().unix_millis(), cluster.clone())).merge(Vec::new());
+    cluster.conditions.clone().unwrap_or_else(checked)
+}
+
+/// The conditions of the last periodic evaluation, preceded by one that says so if it is too old.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn stored(store: &StoreClient) -> Result<Vec<Condition>, StoreError> {
+    let now_ms = os::clock::wall().unix_millis();
+    let stale = last_evaluation_ms(store)?.and_then(|at_ms| core::stale(Some(at_ms), now_ms));
+    Ok(stale.map(|found| found.condition).into_iter().chain(conditions(store)?).collect())
+}
+
+fn last_evaluation_ms(store: &StoreClient) -> Result<Option<u64>, StoreError> {
+    Ok(EVALUATED.get(store, &[LATEST])?.map(|row| row.value))
+}

@@ -1,0 +1,62 @@
+//! Thresholds of the checks, with their reasons. Times are milliseconds.
+
+pub(crate) const SECOND: u64 = 1_000;
+pub(crate) const MINUTE: u64 = 60 * SECOND;
+pub(crate) const HOUR: u64 = 60 * MINUTE;
+pub(crate) const DAY: u64 = 24 * HOUR;
+
+/// The time for which a problem must last before its alert fires. A daemon's restart and a failover take less.
+pub(crate) const HOLD_MS: u64 = 15 * SECOND;
+
+/// The same for states that routine work causes for longer, such as a database's restart or one failed delivery.
+pub(crate) const LONG_HOLD_MS: u64 = 35 * SECOND;
+
+/// The time for which a problem must be absent before its alert resolves. It doubles each time that the problem returns.
+pub(crate) const RESOLVE_MS: u64 = 15 * SECOND;
+pub(crate) const RESOLVE_MS_MAX: u64 = 16 * MINUTE;
+
+/// A problem that returns within this time is flapping.
+pub(crate) const FLAP_MEMORY_MS: u64 = 20 * MINUTE;
+
+/// A problem that has returned this often fires even if it never lasts for its hold time.
+pub(crate) const FLAPS_TO_FIRE: u32 = 4;
+
+/// Evidence quotes errors of other programs, and goes into every alert.
+pub(crate) const EVIDENCE_CHARS_MAX: usize = 2_000;
+
+/// Clocks that differ by less harm nobody.
+pub(crate) const SKEW_MS_MAX: u64 = 2 * SECOND;
+
+/// A store that takes longer to be read holds everything up.
+pub(crate) const READ_MS_MAX: u64 = 500;
+
+/// This many crashes, each within [`CRASH_GAP_MS_MAX`] of the one before, are a crash loop.
+pub(crate) const CRASHES_MIN: usize = 3;
+pub(crate) const CRASH_GAP_MS_MAX: u64 = 10 * MINUTE;
+
+/// A crash loop is over after twice its last gap without a crash, and at least this: twice the longest restart delay.
+pub(crate) const CRASH_QUIET_MS_MIN: u64 = MINUTE;
+
+/// The time for which one kill for memory is reported.
+pub(crate) const OOM_MS: u64 = 5 * MINUTE;
+
+/// The time for which a failed deployment is reported, unless another one follows. The old release still serves.
+pub(crate) const FAILED_DEPLOYMENT_MS: u64 = HOUR;
+
+/// A deployment is stuck when it has not changed for this long beyond its own timeout, which should have ended it.
+pub(crate) const STUCK_MS: u64 = 30 * SECOND;
+
+/// A scheduled run is missed when it has not started for this long.
+pub(crate) const TASK_LATE_MS: u64 = 30 * SECOND;
+
+/// Consecutive runs that were skipped or replaced because the one before was still active.
+pub(crate) const TASK_OVERLAPS_MIN: usize = 3;
+
+/// 5xx responses in a minute, and their share of all responses, from which an app's error rate is reported, and the share
+/// from which it is critical.
+pub(crate) const ERRORS_MIN: u64 = 10;
+pub(crate) const ERROR_PERCENT_MIN: u64 = 5;
+pub(crate) const ERROR_PERCENT_CRITICAL: u64 = 50;
+
+/// The notice before an uploaded certificate expires: enough to buy another one.
+pub(crate) const CERTIFICATE_NOTICE_MS: u64 = 14 * DAY;
