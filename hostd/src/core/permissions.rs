@@ -13,7 +13,7 @@ const STORE: [(&str, Permissions); 3] = [
     (
         "controller",
         Permissions {
-            readable: &["discovery/", "acme/orders/"],
+            readable: &["discovery/", "health/", "acme/orders/"],
             writable: &[
                 "objects/",
                 "routes/",

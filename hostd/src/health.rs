@@ -1,0 +1,186 @@
+//! Evaluates the cluster's conditions and delivers their alerts, on the one host that holds the lease for it.
+//!
+//! This runs in the daemon so that it reports a broken controller or scheduler too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use api::cell::{HOSTS, PRESENCE};
+use api::health::{CONDITIONS, EVALUATED, LEADER, TRANSITIONS};
+use api::objects::LATEST;
+use api::probes::HostProbes;
+use health::History;
+use health::core::tracker::{self, Update};
+use os::signal::Shutdown;
+use store_client::{LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
+use types::HostId;
+use types::network::ProbeOutcome;
+
+use crate::config::Config;
+use crate::network::tenant::TenantNetwork;
+
+mod term;
+
+pub(crate) use term::Term;
+
+/// Interval between evaluations, and between attempts to become the leader.
+const EVALUATION_INTERVAL: Duration = Duration::from_secs(10);
+const ELECTION_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Interval between the records that evaluations take place.
+const RECORD_INTERVAL_MS: u64 = 25_000;
+
+/// Interval between probes of the job network.
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The time after which another host takes over from one that has died.
+const LEASE_TTL: Duration = Duration::from_secs(8);
+
+/// Timeout of one request to the store.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Conditions that are written in one transaction, with two writes each.
+const UPDATES_PER_TXN: usize = 40;
+
+/// The latest probes; `None` before the first ones.
+type Probes = Arc<Mutex<Option<Vec<HostProbes>>>>;
+
+/// Competes for the lease, and works while it holds it, until `shutdown`.
+pub(crate) fn start(config: &Config, network: &TenantNetwork, store: &StoreClient, shutdown: &Shutdown) -> Result<()> {
+    let config = config.clone();
+    let network = network.clone();
+    let store = store.clone().retry_timeout(STORE_TIMEOUT);
+    let shutdown = shutdown.clone();
+    os::thread::spawn("health", move || {
+        loop {
+            let end = Shutdown::new();
+            let ended = lead(&config, &network, &store, &end, &shutdown);
+            end.ask();
+            if let Err(error) = &ended {
+                log::warn!(error:% = format!("{error:#}"); "this host does not evaluate conditions");
+            }
+            // After a failure, other hosts get the first chance to lead.
+            if shutdown.wait_for(if ended.is_ok() { ELECTION_INTERVAL } else { ELECTION_INTERVAL * 2 }) {
+                return;
+            }
+        }
+    })?;
+    Ok(())
+}
+
+/// The lease, the watches and the threads of a term end with `end`.
+fn lead(
+    config: &Config,
+    network: &TenantNetwork,
+    store: &StoreClient,
+    end: &Shutdown,
+    shutdown: &Shutdown,
+) -> Result<()> {
+    let key = LEADER.key(&[LATEST]);
+    // Without a quorum, the agent has logged that.
+    if !matches!(store.get(&key), Ok(None)) {
+        return Ok(());
+    }
+    let lease = LeaseKeeper::start(store, LEASE_TTL, end, |_| Ok(()))?.id();
+    let taken = store
+        .txn(Txn::new().if_absent(&key).put_leased(&key, LEADER.encode(&config.host), Some(lease)), Repeat::Harmless)?;
+    if !taken.succeeded {
+        return Ok(());
+    }
+    log::info!("this host evaluates the cluster's conditions");
+    let term = Term::new(end.clone(), taken.revision);
+    let history = History::follow(store, end)?;
+    let probes = start_probes(config, store, end)?;
+    start_alerts(config, network, store, &term)?;
+    let mut recorded_ms = 0;
+    loop {
+        let hosts = BTreeSet::from_iter(HOSTS.list(store, &[])?.0.into_iter().map(|row| row.value.id));
+        let mut seen = health::observe::<anyhow::Error>(&config.run_dir, store, hosts)?;
+        ensure!(seen.objects.is_some(), "the store has no leader");
+        // A daemon that is stopping does not answer itself.
+        if shutdown.asked() {
+            return Ok(());
+        }
+        history.complete(&mut seen);
+        seen.probes.clone_from(&probes.lock().unwrap_or_else(PoisonError::into_inner));
+        let stored = BTreeMap::from_iter(CONDITIONS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)));
+        for updates in tracker::plan(&stored, &health::core::check(&seen)).chunks(UPDATES_PER_TXN) {
+            write(store, &term, updates)?;
+        }
+        if seen.now_ms.abs_diff(recorded_ms) >= RECORD_INTERVAL_MS {
+            commit(store, &term, EVALUATED.put_in(Txn::new(), &[LATEST], &seen.now_ms))?;
+            recorded_ms = seen.now_ms;
+        }
+        if shutdown.wait_for(EVALUATION_INTERVAL) || end.asked() {
+            return Ok(());
+        }
+    }
+}
+
+fn write(store: &StoreClient, term: &Term, updates: &[Update]) -> Result<()> {
+    // The revision orders the outbox whatever the hosts' clocks do. Since it guards the write, a repeated request cannot add a
+    // transition again after it was consumed.
+    let marker = EVALUATED.key(&[LATEST]);
+    let (mut txn, revision) = match store.get(&marker)? {
+        Some(record) => (Txn::new().if_unchanged(&marker, record.revision), record.revision),
+        None => (Txn::new().if_absent(&marker), 0),
+    };
+    for (number, Update { id, row, transition }) in updates.iter().enumerate() {
+        txn = match row {
+            Some(row) => CONDITIONS.put_in(txn, &[id], row),
+            None => txn.delete(&CONDITIONS.key(&[id])),
+        };
+        if let Some(transition) = transition {
+            log::info!(condition = id.as_str(), change:? = transition.change, evidence = transition.condition.evidence.as_str(); "a condition changed");
+            txn = TRANSITIONS.put_in(txn, &[&format!("{revision:020}-{number:03}")], transition);
+        }
+    }
+    commit(store, term, EVALUATED.put_in(txn, &[LATEST], &os::clock::wall().unix_millis()))
+}
+
+fn commit(store: &StoreClient, term: &Term, txn: Txn) -> Result<()> {
+    ensure!(store.txn(term.guard(txn), Repeat::Harmless)?.succeeded, "its lease has expired");
+    Ok(())
+}
+
+fn start_alerts(config: &Config, network: &TenantNetwork, store: &StoreClient, term: &Term) -> Result<()> {
+    let config = config.clone();
+    let network = network.clone();
+    let store = store.clone();
+    let term = term.clone();
+    os::thread::spawn("alerts", move || {
+        crate::alerts::run(&config, &store, &network, &term);
+        // Conditions without alerts would look like a working monitor.
+        term.end.ask();
+    })?;
+    Ok(())
+}
+
+/// Probes take seconds when they fail, so they have a thread of their own.
+fn start_probes(config: &Config, store: &StoreClient, end: &Shutdown) -> Result<Probes> {
+    let probes = Probes::default();
+    let latest = Arc::clone(&probes);
+    let run_dir = config.run_dir.clone();
+    let store = store.clone();
+    let end = end.clone();
+    let probe = move || -> Result<Vec<HostProbes>, StoreError> {
+        let hosts: Vec<HostId> = PRESENCE.list(&store, &[])?.0.into_iter().map(|row| row.value.host).collect();
+        Ok(api::probes::run(&run_dir, &hosts))
+    };
+    let has_failed = |hosts: &[HostProbes]| {
+        hosts.iter().flat_map(|host| &host.probes).any(|probe| probe.outcome == ProbeOutcome::Failed)
+    };
+    os::thread::spawn("health-probes", move || {
+        let mut was_failing = false;
+        while !end.wait_for(PROBE_INTERVAL) {
+            // A daemon that restarts takes its listener with it, so a new failure must happen twice.
+            let found = probe().and_then(|found| if has_failed(&found) && !was_failing { probe() } else { Ok(found) });
+            let Ok(found) = found else { continue };
+            was_failing = has_failed(&found);
+            *latest.lock().unwrap_or_else(PoisonError::into_inner) = Some(found);
+        }
+    })?;
+    Ok(probes)
+}
