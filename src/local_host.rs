@@ -47,6 +47,11 @@ impl LocalHost for ThisHost {
         hostd::members::last_known(&Config::load(file)?)
     }
 
+    fn status(&self, file: Option<&Path>) -> Result<api::overview::ClusterStatus> {
+        let config = Config::load(file)?;
+        health::status(&config.run_dir, hostd::members::last_known(&config)?)
+    }
+
     fn stored_log(&self, file: Option<&Path>, app: &AppId, query: Query<'_>) -> Result<Vec<LogMessage>> {
         logs::read(&Config::load(file)?, app, query)
     }

@@ -1,5 +1,6 @@
 //! The checks of `doctor` that need a host. A problem is recorded, not returned as an error, and every check has a short timeout.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs as _};
@@ -8,13 +9,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
-use api::cell::HOSTS;
 use api::discovery::{INSTANCES, OBSERVERS};
 use api::host as host_api;
 use api::objects::chosen_domain;
-use api::overview::{self};
+use api::overview::{self, ClusterStatus};
 use cli::Context;
-use cli::cluster::doctor::findings::{Host, Seen, Store};
+use cli::cluster::doctor::findings::Seen;
 use containerd_lite::ports;
 use hostd::config::{Config, Raw};
 use nix::sys::statvfs::statvfs;
@@ -59,9 +59,9 @@ pub(crate) fn inspect(context: &Context) -> Result<Seen> {
     }
     if seen.daemon == Some(true) {
         cluster(&config, &mut seen);
-    } else if let Some(store) = seen.daemon.and_then(|_| waiting_store(&config)) {
+    } else if let Some(cluster) = seen.daemon.and_then(|_| waiting_store(&config)) {
         seen.daemon = Some(true);
-        seen.store = Some(store);
+        seen.cluster = Some(cluster);
     } else {
         seen.taken = taken(&config);
     }
@@ -69,9 +69,16 @@ pub(crate) fn inspect(context: &Context) -> Result<Seen> {
 }
 
 /// The store of a daemon that has started without a quorum. It serves nothing else until there is one.
-fn waiting_store(config: &Config) -> Option<Store> {
+fn waiting_store(config: &Config) -> Option<ClusterStatus> {
     let store = overview::store(&config.run_dir).ok().filter(|store| store.leader.is_none())?;
-    Some(Store { leader: None, voters: store.voters, read_ms: None })
+    Some(ClusterStatus {
+        store,
+        hosts: Vec::new(),
+        draining: BTreeSet::new(),
+        trouble: BTreeMap::new(),
+        backups: Vec::new(),
+        conditions: None,
+    })
 }
 
 fn kernel() -> String {
@@ -140,26 +147,18 @@ fn domain(config: &Config) -> Option<(String, Result<(), String>)> {
 }
 
 fn cluster(config: &Config, seen: &mut Seen) {
-    let client = StoreClient::new(&api::paths::store_socket(&config.run_dir)).retry_timeout(ANSWER_MAX);
-    seen.store = overview::store(&config.run_dir).ok().map(|store| {
-        let start = os::clock::now();
-        let read = store.leader.is_some() && HOSTS.list(&client, &[]).is_ok();
-        let took = os::clock::now().since(start).as_millis();
-        let read_ms = read.then(|| u64::try_from(took).unwrap_or(u64::MAX));
-        Store { leader: store.leader, voters: store.voters, read_ms }
-    });
-    let is_led = seen.store.as_ref().is_some_and(|store| store.leader.is_some());
-    let draining = if is_led { overview::draining(&config.run_dir).unwrap_or_default() } else { Default::default() };
     let known = hostd::members::last_known(config).unwrap_or_default();
-    seen.hosts = overview::hosts(&config.run_dir, known).into_iter().map(|host| Host::new(host, &draining)).collect();
-    let responding: Vec<HostId> =
-        seen.hosts.iter().filter(|host| host.status.is_some()).map(|host| host.id.clone()).collect();
+    match health::status::<anyhow::Error>(&config.run_dir, known) {
+        Ok(cluster) => seen.cluster = Some(cluster),
+        Err(error) => seen.cluster_error = Some(format!("{error:#}")),
+    }
     seen.router = Some(router(config.http_port));
-    if is_led {
+    if let Some(cluster) = seen.cluster.as_ref().filter(|cluster| cluster.store.leader.is_some()) {
+        let responding: Vec<HostId> =
+            cluster.hosts.iter().filter(|host| host.status.is_some()).map(|host| host.id.clone()).collect();
         seen.probes = api::probes::run(&config.run_dir, &responding);
-        seen.trouble = overview::trouble(&config.run_dir).unwrap_or_default();
-        seen.backups = overview::backups(&config.run_dir).unwrap_or_default();
-        seen.routers_behind = behind(&client).unwrap_or_default();
+        let store = StoreClient::new(&api::paths::store_socket(&config.run_dir)).retry_timeout(ANSWER_MAX);
+        seen.routers_behind = behind(&store).unwrap_or_default();
     }
 }
 

@@ -190,8 +190,15 @@ pub(crate) fn show(context: &Context) -> Result<()> {
     let git = Receiver::of(&front).url(app.name.as_str());
     // A controller of an older version does not say.
     let kept = controller.call(&endpoints::KEEP, &[], &()).ok().map(|kept| types::retention::of_app(&app, &kept));
+    let conditions =
+        match controller.call(&endpoints::APP_CONDITIONS, &[app.id.as_str()], &()).map_err(types::ApiError::from) {
+            Err(error) if error.fault() == Fault::NoSuchEndpoint => Vec::new(),
+            answer => answer?,
+        };
     if context.format == Format::Json {
-        let all = serde_json::json!({ "app": app, "release": release, "urls": urls, "git": git, "jobs": jobs });
+        let all = serde_json::json!({
+            "app": app, "release": release, "urls": urls, "git": git, "jobs": jobs, "conditions": conditions,
+        });
         return term::json(&all);
     }
     term::out(&format!("App      {}", app.name));
@@ -214,6 +221,9 @@ pub(crate) fn show(context: &Context) -> Result<()> {
     term::out(&format!("Jobs     {up} up of {}", jobs.len()));
     if let Some(kept) = kept {
         term::out(&format!("Keeps    {}", crate::releases::history::numbers(&kept)));
+    }
+    for condition in &conditions {
+        crate::cluster::status::print_condition(condition, 9);
     }
     Ok(())
 }

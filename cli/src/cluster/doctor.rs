@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use api::controller as endpoints;
-use api::overview::ClusterStatus;
 use serde::Serialize;
 
 use crate::support::context::Context;
@@ -13,7 +12,7 @@ use crate::support::term::{self, Format};
 
 pub mod findings;
 
-use findings::{Finding, Host, Seen, Store, Weight};
+use findings::{Finding, Seen, Weight};
 
 #[derive(Debug, Serialize)]
 struct Report {
@@ -66,15 +65,12 @@ fn print(report: &Report, wrong: usize) {
 
 fn inspect_remote(context: &Context) -> Result<Seen> {
     let version = context.program.build();
-    let ClusterStatus { store, hosts, draining, trouble, backups } =
-        context.controller()?.call(&endpoints::CLUSTER, &[], &())?;
-    let store = Store { leader: store.leader, voters: store.voters, read_ms: None };
-    let hosts = hosts.into_iter().map(|host| Host::new(host, &draining)).collect();
+    let cluster = Some(context.controller()?.call(&endpoints::CLUSTER, &[], &())?);
     let controller = context.controller()?.timeout(Some(api::probes::PROBE_TIMEOUT * 2));
     let probes = controller.call(&endpoints::NETWORK_PROBE, &[], &()).unwrap_or_else(|error| {
         // An older controller lacks the endpoint, and one without a quorum cannot list the hosts.
         term::note(&format!("the network of jobs was not tested: {error}"));
         Vec::new()
     });
-    Ok(Seen { store: Some(store), hosts, trouble, backups, probes, version, ..Seen::default() })
+    Ok(Seen { cluster, probes, version, ..Seen::default() })
 }

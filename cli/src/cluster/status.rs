@@ -3,9 +3,10 @@
 use anyhow::Result;
 use api::controller as endpoints;
 use api::overview::{ClusterStatus, SeenHost};
+use types::Fault;
+use types::condition::{Condition, Severity};
 use types::units::format_size;
 
-use crate::help::explain::advise;
 use crate::support::context::Context;
 use crate::support::failure;
 use crate::support::term::{self, Format};
@@ -29,7 +30,7 @@ fn look(context: &Context) -> Result<ClusterStatus> {
     }
     let host = context.local_host()?;
     host.check_member(context.config_flag())?;
-    ClusterStatus::look(&context.config()?.run_dir, host.known_hosts(context.config_flag())?)
+    host.status(context.config_flag())
 }
 
 fn print(cluster: &ClusterStatus) {
@@ -39,22 +40,28 @@ fn print(cluster: &ClusterStatus) {
         Some(leader) => term::out(&format!("Store     led by {leader}; {} vote", cluster.store.voters.len())),
         None => term::out("Store     no quorum"),
     }
-    for (process, trouble) in &cluster.trouble {
-        if trouble.blocked > 0 {
-            term::out(&format!("Waiting   {process}: {} for a host; {}", trouble.blocked, trouble.reason));
-        }
-        if trouble.backoff_ms > 0 {
-            term::out(&format!("Crashing  {process}: {} times; `slipway why {process}` has details", trouble.crashes));
-        }
-    }
-    for problem in &cluster.backups {
-        term::out(&format!("Backups   {}; next: {}", problem.message, problem.hint));
+    for condition in health::conditions_of(cluster) {
+        print_condition(&condition, 10);
     }
     term::out("");
     let rows: Vec<Vec<String>> = cluster.hosts.iter().map(|host| row(cluster, host)).collect();
     term::table(&["HOST", "STATUS", "JOBS", "DISK FREE", "NOTES"], &rows);
-    let warnings = cluster.hosts.iter().filter_map(|host| host.status.as_ref()).flat_map(|status| &status.warnings);
-    advise(cluster.trouble.values().map(|trouble| &trouble.reason).chain(warnings).map(String::as_str));
+}
+
+/// Print a condition after a label of `width` characters, and its next step below it.
+pub(crate) fn print_condition(condition: &Condition, width: usize) {
+    let label = match condition.severity {
+        _ if condition.code == Fault::BackupFailed => "Backups",
+        Severity::Critical => "Critical",
+        Severity::Warning => "Warning",
+        Severity::Info => "Note",
+    };
+    let age = term::age(os::clock::wall().unix_millis().saturating_sub(condition.since_ms));
+    term::out_verbatim(&format!(
+        "{label:<width$}{}, for {age}",
+        term::field(&condition.code.stamp(&condition.evidence))
+    ));
+    term::out(&format!("{:width$}next: {}", "", term::field(&condition.next)));
 }
 
 fn row(cluster: &ClusterStatus, SeenHost { id, status, .. }: &SeenHost) -> Vec<String> {

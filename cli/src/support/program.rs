@@ -75,6 +75,12 @@ pub trait LocalHost: Debug + Sync {
     /// The cluster's hosts as last recorded on disk, which needs no quorum.
     fn known_hosts(&self, file: Option<&Path>) -> Result<BTreeSet<HostId>>;
 
+    /// The cluster's status and conditions, as this host sees them.
+    ///
+    /// # Errors
+    /// If the host's store member does not respond.
+    fn status(&self, file: Option<&Path>) -> Result<api::overview::ClusterStatus>;
+
     /// The last lines of an app's jobs on this host, read from disk. `query` is that of the host API.
     fn stored_log(&self, file: Option<&Path>, app: &AppId, query: Query<'_>) -> Result<Vec<LogMessage>>;
 

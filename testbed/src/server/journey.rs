@@ -272,6 +272,9 @@ impl Journey<'_> {
         let exe = self.root(&format!("readlink /proc/{}/exe", self.daemon_pid()));
         assert_eq!(exe, "/usr/bin/slipway", "the daemon runs a deleted file");
         let _ = self.developer("slipway restart");
+        // The kill for memory is a condition until the next evaluation sees the new release.
+        let is_healthy = || self.root("slipway doctor 2>&1 || true").contains("nothing is wrong").then_some(());
+        let _ = os::clock::wait_for(TIMEOUT, is_healthy);
         let _ = self.root("slipway doctor");
     }
 

@@ -8,8 +8,6 @@ use types::Fault;
 /// Codes that no test provokes, each with the reason.
 const NOT_PROVOKED: &[(Fault, &str)] = &[
     (Fault::KernelUnfit, "needs an older kernel; doctor's rule for it has a unit test"),
-    (Fault::StoreSlow, "depends on the latency of a real read; doctor's rule for it has a unit test"),
-    (Fault::VersionsDiffer, "needs binaries of two versions; doctor's rule for it has a unit test"),
     (Fault::AddressChanged, "is reported only by a host that cannot follow its new address; its text has a unit test"),
     (Fault::PlatformIncomplete, "needs a bootstrap step that keeps failing; its text has a unit test"),
     (Fault::BuildFailed, "is the fallback for a build that ends without a finer code; a killed build reports `killed`"),

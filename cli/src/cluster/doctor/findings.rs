@@ -1,26 +1,20 @@
-//! Turns observations into findings. This module does no I/O.
+//! Turns the cluster's conditions, and the checks that only `doctor` runs, into findings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use api::host::HostStatus;
-use api::overview::SeenHost;
+use api::overview::ClusterStatus;
 use api::probes::HostProbes;
 use serde::Serialize;
-use types::cell::ProcessCondition;
+use types::condition::{Condition, Severity, Subject};
 use types::network::{Probe, ProbeOutcome};
 use types::{Fault, HostId};
 
 /// The oldest kernel that has all that jobs need.
 const KERNEL_MIN: (u32, u32) = (5, 19);
 
-/// Clocks that differ by less harm nobody.
-const SKEW_MS_MAX: u64 = 2_000;
-
 /// A certificate is renewed every ten days: one that is older is not being renewed.
 const CERTIFICATE_DAYS_MAX: u64 = 20;
-
-/// A store that takes longer to be read holds everything up.
-const READ_MS_MAX: u64 = 500;
 
 /// With less than both of these free, a disk is told of.
 const DISK_PERCENT_MIN: u64 = 10;
@@ -44,13 +38,10 @@ pub struct Seen {
     pub taken: Vec<(u16, String)>,
     /// Days since the host's certificate was renewed.
     pub certificate_days: Option<u64>,
-    pub store: Option<Store>,
-    /// The hosts of the cluster.
-    pub hosts: Vec<Host>,
-    /// The conditions that keep process types from running, by APP/TYPE.
-    pub trouble: BTreeMap<String, ProcessCondition>,
-    /// The backups that fail, and the datastores that cannot be restored.
-    pub backups: Vec<api::controller::BackupProblem>,
+    /// The cluster's status and conditions.
+    pub cluster: Option<ClusterStatus>,
+    /// The reason why the status could not be collected.
+    pub cluster_error: Option<String>,
     /// The result of a request to this host's router.
     pub router: Option<Result<(), String>>,
     /// Routers that have not applied the latest changes after two seconds.
@@ -61,24 +52,6 @@ pub struct Seen {
     pub probes: Vec<HostProbes>,
     /// The version of this command.
     pub version: String,
-}
-
-#[derive(Debug)]
-pub struct Store {
-    pub leader: Option<String>,
-    pub voters: Vec<String>,
-    /// The latency of a read, in milliseconds.
-    pub read_ms: Option<u64>,
-}
-
-#[derive(Debug)]
-pub struct Host {
-    pub id: HostId,
-    pub is_draining: bool,
-    /// `None` if it is unreachable.
-    pub status: Option<HostStatus>,
-    /// Its clock's offset from that of the reporting host, in milliseconds.
-    pub ahead_ms: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -101,11 +74,35 @@ pub(super) struct Finding {
     /// The shell commands among `todo`, to be run as root on the host that `what` names.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) commands: Vec<String>,
+    /// Absent from the findings of checks that only `doctor` runs.
+    #[serde(flatten)]
+    condition: Option<ConditionFields>,
+}
+
+/// The fields of a condition that a finding lacks.
+#[derive(Debug, Serialize)]
+struct ConditionFields {
+    id: String,
+    subject: Subject,
+    severity: Severity,
+    since_ms: u64,
+}
+
+impl From<Condition> for Finding {
+    fn from(Condition { id, code, subject, severity, since_ms, evidence, next }: Condition) -> Finding {
+        let general = found(code, evidence);
+        Finding {
+            weight: if severity == Severity::Info { Weight::Note } else { Weight::Wrong },
+            todo: if general.todo.first() == Some(&next) { general.todo.clone() } else { vec![next] },
+            condition: Some(ConditionFields { id, subject, severity, since_ms }),
+            ..general
+        }
+    }
 }
 
 fn found(code: Fault, what: impl Into<String>) -> Finding {
     let todo = code.entry().todo.iter().map(|todo| (*todo).to_owned()).collect();
-    Finding { code, weight: Weight::Wrong, what: what.into(), todo, commands: Vec::new() }
+    Finding { code, weight: Weight::Wrong, what: what.into(), todo, commands: Vec::new(), condition: None }
 }
 
 fn probes(seen: &Seen, outcome: ProbeOutcome) -> impl Iterator<Item = (&HostId, &Probe)> {
@@ -147,18 +144,22 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
         let what = format!("this host's certificate is {days} days old, and expires after 365");
         all.push(found(Fault::CertificateExpired, what));
     }
-    all.extend(seen.store.as_ref().and_then(of_store));
-    seen.hosts.iter().for_each(|host| of_host(host, &mut all));
-    all.extend(of_probes(seen));
-    for problem in &seen.backups {
-        all.push(Finding { todo: vec![problem.hint.clone()], ..found(Fault::BackupFailed, &problem.message) });
+    if let Some(error) = &seen.cluster_error {
+        all.push(found(Fault::StoreUnavailable, format!("the cluster was not checked: {error}")));
     }
-    let versions: BTreeSet<&str> = statuses(seen).map(|status| status.host.version.as_str()).collect();
-    let differ = versions.len() > 1 || versions.first().is_some_and(|version| *version != seen.version);
-    if differ {
-        let versions: Vec<&str> = versions.into_iter().collect();
-        let what = format!("hosts run {}, and this command is of {}", versions.join(" and "), seen.version);
-        all.push(found(Fault::VersionsDiffer, what));
+    let mut conditions = seen.cluster.as_ref().map(health::conditions_of).unwrap_or_default();
+    // The probes that have just run are newer than the periodic ones, and have the commands that fix them.
+    conditions.retain(|condition| condition.code != Fault::JobNetworkBlocked || seen.probes.is_empty());
+    if conditions.iter().any(|condition| matches!(condition.code, Fault::DiskLow | Fault::DiskFull)) {
+        all.retain(|finding| finding.code != Fault::DiskLow);
+    }
+    all.extend(conditions.into_iter().map(Finding::from));
+    all.extend(of_probes(seen));
+    let versions = Vec::from_iter(statuses(seen).map(|status| status.host.version.as_str()).collect::<BTreeSet<_>>());
+    if let [version] = versions[..]
+        && version != seen.version
+    {
+        all.push(found(Fault::VersionsDiffer, format!("hosts run {version}, and this command is of {}", seen.version)));
     }
     if let Some(Err(why)) = &seen.router {
         all.push(found(Fault::RouterSilent, format!("the router of this host does not answer: {why}")));
@@ -169,20 +170,11 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
     if let Some((domain, Err(why))) = &seen.domain {
         all.push(found(Fault::DomainNotResolved, format!("names below {domain} do not resolve: {why}")));
     }
-    for (process, trouble) in &seen.trouble {
-        if trouble.blocked > 0 {
-            let code = Fault::stamped(&trouble.reason).unwrap_or(Fault::NoCapacity);
-            all.push(found(code, format!("{process}: {} wait for a host; {}", trouble.blocked, trouble.reason)));
-        }
-        if trouble.backoff_ms > 0 {
-            all.push(found(Fault::CrashLoop, format!("{process} has ended {} times in a row", trouble.crashes)));
-        }
-    }
     all
 }
 
 fn statuses(seen: &Seen) -> impl Iterator<Item = &HostStatus> {
-    seen.hosts.iter().filter_map(|host| host.status.as_ref())
+    seen.cluster.iter().flat_map(|cluster| &cluster.hosts).filter_map(|host| host.status.as_ref())
 }
 
 fn machine(seen: &Seen) -> Vec<Finding> {
@@ -207,40 +199,6 @@ fn machine(seen: &Seen) -> Vec<Finding> {
     all
 }
 
-fn of_store(store: &Store) -> Option<Finding> {
-    let voters = &store.voters;
-    if store.leader.is_none() {
-        let needed = voters.len() / 2 + 1;
-        let what = format!("the store has no quorum: it needs {needed} of {}", voters.join(", "));
-        return Some(found(Fault::StoreNoQuorum, what));
-    }
-    let slow = store.read_ms.filter(|ms| *ms > READ_MS_MAX)?;
-    Some(found(Fault::StoreSlow, format!("reading the store took {slow} ms")))
-}
-
-fn of_host(host: &Host, all: &mut Vec<Finding>) {
-    let id = &host.id;
-    let Some(status) = &host.status else {
-        all.push(found(Fault::HostAbsent, format!("{id} does not answer")));
-        return;
-    };
-    if host.is_draining {
-        let finding = found(Fault::HostDraining, format!("{id} is drained and takes no jobs"));
-        all.push(Finding { weight: Weight::Note, ..finding });
-    }
-    let off = host.ahead_ms.unsigned_abs();
-    if off > SKEW_MS_MAX {
-        let way = if host.ahead_ms > 0 { "ahead of" } else { "behind" };
-        let what =
-            format!("the clock of {id} is {}.{} s {way} that of the host that asked", off / 1000, off % 1000 / 100);
-        all.push(found(Fault::ClockSkew, what));
-    }
-    for warning in &status.warnings {
-        let code = Fault::stamped(warning).unwrap_or(Fault::Unavailable);
-        all.push(found(code, format!("{id}: {warning}")));
-    }
-}
-
 /// The probes that could not be run, in a line each.
 pub(super) fn skipped(seen: &Seen) -> Vec<String> {
     probes(seen, ProbeOutcome::Skipped)
@@ -257,15 +215,14 @@ pub(super) fn fine(seen: &Seen) -> Vec<String> {
     if let Some((free, _)) = seen.disk {
         all.push(format!("disk       {}.{} GB free", free / 1_000_000_000, free / 100_000_000 % 10));
     }
-    if let Some(store) = seen.store.as_ref().filter(|store| of_store(store).is_none()) {
-        let leader = store.leader.as_deref().unwrap_or_default();
-        let read = store.read_ms.map_or_else(String::new, |ms| format!(", read in {ms} ms"));
-        all.push(format!("store      led by {leader}; {} vote{read}", store.voters.len()));
-    }
-    let there = statuses(seen).count();
-    if there > 0 && there == seen.hosts.len() {
-        let most = seen.hosts.iter().map(|host| host.ahead_ms.unsigned_abs()).max().unwrap_or(0);
-        all.push(format!("hosts      {there}, with clocks within {most} ms"));
+    if let Some(ClusterStatus { store, hosts, .. }) = &seen.cluster {
+        if let Some(leader) = &store.leader {
+            all.push(format!("store      led by {leader}; {} vote", store.voters.len()));
+        }
+        if !hosts.is_empty() && statuses(seen).count() == hosts.len() {
+            let most = hosts.iter().map(|host| host.ahead_ms.unsigned_abs()).max().unwrap_or(0);
+            all.push(format!("hosts      {}, with clocks within {most} ms", hosts.len()));
+        }
     }
     if matches!(seen.router, Some(Ok(()))) {
         all.push("router     answers".to_owned());
@@ -280,15 +237,6 @@ pub(super) fn fine(seen: &Seen) -> Vec<String> {
         all.push(format!("domain     *.{domain} resolves"));
     }
     all
-}
-
-impl Host {
-    /// A host as it responded, or did not.
-    #[must_use]
-    pub fn new(host: SeenHost, draining: &BTreeSet<HostId>) -> Host {
-        let SeenHost { id, status, ahead_ms } = host;
-        Host { is_draining: draining.contains(&id), id, status, ahead_ms }
-    }
 }
 
 #[cfg(test)]

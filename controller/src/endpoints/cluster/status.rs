@@ -1,19 +1,45 @@
-//! The status of the controller and of the hosts.
+//! The status of the controller and of the hosts, and the open conditions.
 
 use std::collections::BTreeSet;
 
 use api::cell::{HOSTS, LEADERS};
 use api::controller::{Status, StatusDetail};
 use api::overview::ClusterStatus;
-use types::{ApiError, HostId};
+use rpc_server::serve::Call;
+use types::condition::Condition;
+use types::{ApiError, AppId, Fault, HostId};
 
 use crate::records::cluster::leader;
+use crate::records::permissions;
 use crate::records::state::Controller;
 
 /// `GET /cluster`
 pub(crate) fn status(controller: &Controller) -> Result<ClusterStatus, ApiError> {
     let known: BTreeSet<HostId> = HOSTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value.id).collect();
-    ClusterStatus::look(&controller.run_dir, known)
+    health::status(&controller.run_dir, known)
+}
+
+/// `GET /conditions`
+pub(crate) fn conditions(controller: &Controller, call: &Call) -> Result<Vec<Condition>, ApiError> {
+    match permissions::visible_apps(controller, call.by())? {
+        Some(apps) => of_apps(controller, |app| apps.contains(app)),
+        None => Ok(health::stored(&controller.store)?),
+    }
+}
+
+/// `GET /apps/:app/conditions`
+pub(crate) fn conditions_of_app(controller: &Controller, call: &Call) -> Result<Vec<Condition>, ApiError> {
+    let id = controller.app(call.param(0))?.value.id;
+    of_apps(controller, |app| *app == id)
+}
+
+/// Everybody is told when the list is out of date, since an empty one would then mean nothing.
+fn of_apps(controller: &Controller, is_included: impl Fn(&AppId) -> bool) -> Result<Vec<Condition>, ApiError> {
+    let mut all = health::stored(&controller.store)?;
+    all.retain(|condition| {
+        condition.code == Fault::HealthStale || condition.subject.app.as_ref().is_some_and(&is_included)
+    });
+    Ok(all)
 }
 
 /// Healthy when the store answers.
