@@ -1,7 +1,7 @@
 //! The DNS resolver for the host's jobs: answers cluster names from memory, and forwards other names to the host's resolvers.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use os::signal::Shutdown;
@@ -11,18 +11,22 @@ use crate::watch::View;
 
 mod aliases;
 mod forward;
+mod sockets;
+mod stub;
 mod tcp;
 mod udp;
 mod upstreams;
 
 pub use aliases::Aliases;
+pub use sockets::Sockets;
+pub use stub::lookup;
 use upstreams::Upstreams;
 
 /// Configuration of a resolver.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Options {
-    /// Listening address for UDP and TCP: the bridge's address, port 53.
-    pub listen: SocketAddr,
+    /// The sockets, on the bridge's address and port 53.
+    pub sockets: Sockets,
     /// The file that names the host's own resolvers, as in resolv.conf(5); read again every two seconds.
     pub resolv_conf: PathBuf,
     /// Upstream resolvers that override the file, for hosts that list none there.
@@ -63,19 +67,13 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Binds both sockets and serves until shutdown.
+    /// Serves until shutdown.
     ///
     /// # Errors
-    /// When the address cannot be bound or a thread cannot be started.
+    /// When a thread cannot be started.
     pub fn start(options: Options) -> Result<Resolver, ResolverError> {
-        let refused = |transport, address, source| ResolverError::Listen { transport, address, source };
-        let listener = TcpListener::bind(options.listen).map_err(|source| refused("TCP", options.listen, source))?;
-        let address = listener.local_addr().map_err(|source| refused("TCP", options.listen, source))?;
-        let socket = UdpSocket::bind(address).map_err(|source| refused("UDP", address, source))?;
-        let nonblocking = listener.set_nonblocking(true).and_then(|()| socket.set_nonblocking(true));
-        nonblocking.map_err(|source| refused("UDP", address, source))?;
-
-        let Options { resolv_conf, upstreams, view, aliases, shutdown, .. } = options;
+        let Options { sockets, resolv_conf, upstreams, view, aliases, shutdown } = options;
+        let Sockets { address, udp: socket, tcp: listener } = sockets;
         let upstreams = Upstreams::new(resolv_conf, upstreams, address.ip());
         let tcp = tcp::Server::new(listener, view.clone(), aliases.clone(), upstreams.clone(), shutdown.clone());
         let udp = udp::Server::new(socket, view, aliases, upstreams, shutdown);

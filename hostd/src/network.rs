@@ -5,3 +5,4 @@ pub(crate) mod links;
 pub(crate) mod policy;
 pub(crate) mod reachability;
 pub(crate) mod ssh_relay;
+pub(crate) mod tenant;

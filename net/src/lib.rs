@@ -8,7 +8,8 @@
 //! [`Network::reconcile`] removes interfaces that no live job owns, [`Network::meet`] sets the other hosts,
 //! [`Network::link`] allows traffic between jobs, and [`Network::teardown`] removes everything. [`Network::restrict`]
 //! applies the operator's policy, and [`Network::probe`] tests the network from inside. A job without a network needs
-//! only [`raise_loopback`]. [`Network::translate`] gives jobs fixed addresses for other services.
+//! only [`raise_loopback`]. [`Network::translate`] gives jobs fixed addresses for other services, and [`Network::namespace`]
+//! lets a thread connect as a job would.
 //!
 //! ```text
 //!  job's namespace            host's namespace
@@ -40,6 +41,7 @@ mod error;
 mod events;
 mod exempt;
 mod forwarding;
+mod group_namespace;
 mod limits;
 mod netlink;
 mod netns;
@@ -54,14 +56,17 @@ mod routes;
 mod sysctl;
 mod table;
 mod tool;
+mod upgrade;
 
 pub use crate::core::firewall::{ANY_PORT, Access, Grants};
 pub use crate::core::overlay::Neighbour;
 pub use crate::core::subnet::Subnet;
 pub use error::NetError;
+pub use group_namespace::GroupNamespace;
 pub use netns::raise_loopback;
 pub use network::{Attachment, Network, Reach, Reconciled, own_addresses, remove, uplink_address};
 pub use options::{Options, Overlay};
 pub use ping::ping;
 pub use probe::{ProbeListener, ProbeTargets};
 pub use routes::{HostRoute, routes};
+pub use upgrade::silence_resolver;

@@ -66,6 +66,8 @@ pub(crate) struct Known {
     pub(crate) reach: BTreeSet<SocketAddrV4>,
     /// Access in place of its group's. For probes; not kept over a restart.
     pub(crate) grants: Option<Grants>,
+    /// Whether it is a [`crate::GroupNamespace`] of this process. Not kept over a restart, so a reconcile removes an earlier one.
+    pub(crate) is_daemons: bool,
 }
 
 /// The state after a full check.
@@ -449,6 +451,8 @@ impl Owner {
 
     fn reconcile(&mut self, live: &BTreeSet<JobId>) -> Result<Reconciled, NetError> {
         let mut found = Reconciled::default();
+        let namespaces: BTreeSet<JobId> =
+            self.jobs.iter().filter(|(_, known)| known.is_daemons).map(|(job, _)| job.clone()).collect();
         let mut found_ports: BTreeMap<String, Found> = BTreeMap::new();
         for link in ports(&self.netlink, &self.options.bridge)? {
             let port = match read(&self.options.bridge, &link) {
@@ -460,6 +464,7 @@ impl Owner {
         for (name, port) in found_ports {
             match port {
                 Found::Job(job) if live.contains(&job) => drop(found.kept.insert(job)),
+                Found::Job(job) if namespaces.contains(&job) => {}
                 Found::Job(job) => {
                     self.detach(&job)?;
                     found.removed.insert(name);
@@ -471,8 +476,8 @@ impl Owner {
             }
         }
         // Addresses whose veth pair was destroyed with its namespace.
-        let gone: Vec<JobId> =
-            self.ipam.held().map(|(job, _)| job).filter(|job| !found.kept.contains(*job)).cloned().collect();
+        let stays = |job: &JobId| found.kept.contains(job) || namespaces.contains(job);
+        let gone: Vec<JobId> = self.ipam.held().map(|(job, _)| job).filter(|job| !stays(job)).cloned().collect();
         for job in gone {
             self.detach(&job)?;
         }

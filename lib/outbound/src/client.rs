@@ -10,7 +10,7 @@ use ureq::unversioned::transport::{ConnectProxyConnector, Connector as _, TcpCon
 use ureq::{Agent, BodyReader, Proxy, ProxyProtocol};
 
 use crate::core::retry::{Outcome, Retry};
-use crate::resolver::{SystemResolver, port_of};
+use crate::resolver::{SystemResolver, is_confined, port_of};
 use crate::tls::TlsConnector;
 use crate::{Error, ProxySettings, Trust};
 
@@ -165,7 +165,8 @@ impl Client {
             Some("https") => ("HTTPS_PROXY or ALL_PROXY", &self.https),
             _ => ("HTTP_PROXY or ALL_PROXY", &self.http),
         };
-        match proxied.as_ref().filter(|_| !self.proxy.is_exempt(url.host().unwrap_or(""), port_of(url))) {
+        let is_direct = is_confined() || self.proxy.is_exempt(url.host().unwrap_or(""), port_of(url));
+        match proxied.as_ref().filter(|_| !is_direct) {
             Some(agent) => agent.as_ref().map_err(|reason| Error::invalid(setting, reason)),
             None => Ok(&self.direct),
         }

@@ -26,6 +26,7 @@ mod tls;
 
 pub use client::{Client, Options, Response, form_encode, host_of};
 pub use error::Error;
+pub use resolver::confine_thread;
 pub use stream::Stream;
 pub use tls::Trust;
 pub use ureq::http::Uri;

@@ -3,6 +3,7 @@
 //! The Linux binary is linked statically. Its C library would load the system's NSS modules, which may belong to another
 //! version, so the system's `getent` is run instead. The C library is used on other systems, and in a root without `getent`.
 
+use std::cell::RefCell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::process::{Command, Stdio};
@@ -14,6 +15,24 @@ use ureq::unversioned::transport::NextTimeout;
 
 /// The most addresses of one host that are tried.
 const ADDRESSES_MAX: usize = 16;
+
+/// Returns the addresses of a host name, or none if the name is unknown.
+type Lookup = Box<dyn Fn(&str) -> io::Result<Vec<IpAddr>>>;
+
+thread_local! {
+    static CONFINED: RefCell<Option<Lookup>> = const { RefCell::new(None) };
+}
+
+/// For the rest of this thread's life, resolve names with `lookup` alone and use no proxy. For a thread in another network
+/// namespace, to which the host's resolvers and proxies do not apply.
+pub fn confine_thread(lookup: impl Fn(&str) -> io::Result<Vec<IpAddr>> + 'static) {
+    CONFINED.set(Some(Box::new(lookup)));
+}
+
+/// Whether this thread has called [`confine_thread`].
+pub(crate) fn is_confined() -> bool {
+    CONFINED.with_borrow(Option::is_some)
+}
 
 /// [`resolve`] as ureq's resolver.
 #[derive(Debug)]
@@ -51,6 +70,9 @@ fn addresses(host: &str) -> io::Result<Vec<IpAddr>> {
     if !host.bytes().all(plain) || host.starts_with('-') {
         return Ok(Vec::new());
     }
+    if let Some(found) = CONFINED.with_borrow(|lookup| lookup.as_ref().map(|lookup| lookup(host))) {
+        return found;
+    }
     if cfg!(target_os = "linux") {
         match Command::new("getent").args(["ahosts", host]).stdin(Stdio::null()).output() {
             Ok(output) => return Ok(listed(&String::from_utf8_lossy(&output.stdout))),
@@ -82,6 +104,18 @@ mod tests {
             "2001:db8::1    STREAM example.com\n2001:db8::1    DGRAM  \n192.0.2.1      STREAM \nfe80::1%eth0 STREAM\n";
         let wanted: Vec<IpAddr> = vec!["2001:db8::1".parse().unwrap(), "192.0.2.1".parse().unwrap()];
         assert_eq!(listed(text), wanted);
+    }
+
+    #[test]
+    fn a_confined_thread_uses_only_its_own_lookup() {
+        let confined = os::thread::spawn("confined", || {
+            confine_thread(|name| {
+                Ok((name == "logs.test").then_some(Ipv4Addr::LOCALHOST.into()).into_iter().collect())
+            });
+            (is_confined(), addresses("logs.test").unwrap().len(), addresses("other.test").unwrap().len())
+        });
+        assert_eq!(confined.unwrap().join().unwrap(), (true, 1, 0));
+        assert!(!is_confined());
     }
 
     #[test]

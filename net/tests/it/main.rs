@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test states what must hold")]
 
 mod firewalls;
+mod group_namespaces;
 mod hosts;
 mod repair;
 mod root;
