@@ -1,19 +1,32 @@
-//! Reads the logs of one job or of a whole app in time order: the last lines, then new ones as they arrive.
+//! Reads the logs on this host, and keeps them within their retention.
+//!
+//! `catalog` finds the logs, `scan` turns records into matching lines, `search` merges the retained lines of several logs, and
+//! [`Tail`] reads the new lines of one. [`read`] combines them for a request. `retention` deletes.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::path::Path;
+use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use api::controller::{LogMessage, LogStream};
-use types::job::{Isolation, JobSpec};
-use types::{AppId, HostId, JobId};
+use api::logs::LogCursor;
+use types::{AppId, HostId};
 
-use crate::core::lines::{self, Source};
-use crate::jobdir::JobDir;
+use crate::core::lines::Source;
 use crate::segments::{Position, Reader, SegmentError};
 
+mod catalog;
+mod request;
+mod retention;
+mod scan;
+mod search;
+mod segment_file;
+
+pub use catalog::{JobLog, Logs};
+pub use request::{LogQuery, read};
+use scan::{Filter, Scanner};
+
 /// The streams to include.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Streams {
     /// Standard output.
     pub stdout: bool,
     /// Standard error.
@@ -22,26 +35,26 @@ pub struct Wanted {
     pub init: bool,
 }
 
-impl Wanted {
+impl Streams {
     /// All streams.
-    pub const ALL: Wanted = Wanted { stdout: true, stderr: true, init: true };
+    pub const ALL: Streams = Streams { stdout: true, stderr: true, init: true };
 
     /// Parse a list such as `stdout,init`. Returns `None` for an unknown stream.
     #[must_use]
-    pub fn parse(list: &str) -> Option<Wanted> {
-        let mut wanted = Wanted { stdout: false, stderr: false, init: false };
+    pub fn parse(list: &str) -> Option<Streams> {
+        let mut streams = Streams { stdout: false, stderr: false, init: false };
         for word in list.split(',').filter(|word| !word.is_empty()) {
             match word {
-                "stdout" => wanted.stdout = true,
-                "stderr" => wanted.stderr = true,
-                "init" => wanted.init = true,
+                "stdout" => streams.stdout = true,
+                "stderr" => streams.stderr = true,
+                "init" => streams.init = true,
                 _ => return None,
             }
         }
-        Some(wanted)
+        Some(streams)
     }
 
-    fn takes(&self, source: Source) -> bool {
+    fn takes(self, source: Source) -> bool {
         match source {
             Source::Out => self.stdout,
             Source::Err => self.stderr,
@@ -50,69 +63,104 @@ impl Wanted {
     }
 }
 
-/// The job that a log belongs to.
+/// A job's log, and the part of it that is read.
 #[derive(Clone, Debug)]
 pub struct Origin {
     /// The host.
     pub host: HostId,
-    /// The job.
-    pub job: JobId,
-    /// Its process type.
-    pub process_type: String,
+    /// The log.
+    pub log: JobLog,
+    /// The streams.
+    pub streams: Streams,
     /// For a router's log: read only the requests for this app.
     pub requests_of: Option<AppId>,
 }
 
 impl Origin {
-    /// The job's own log.
+    /// All of a job's log.
     #[must_use]
-    pub fn of(host: &HostId, job: &JobId, spec: &JobSpec) -> Origin {
-        Origin { host: host.clone(), job: job.clone(), process_type: spec.process_type.to_string(), requests_of: None }
+    pub fn of(host: &HostId, log: JobLog) -> Origin {
+        Origin { host: host.clone(), log, streams: Streams::ALL, requests_of: None }
     }
 
     /// Restrict a router's log to the requests for `app`. Returns `None` if the job is not a router.
     #[must_use]
-    pub fn for_requests(self, spec: &JobSpec, app: &AppId) -> Option<Origin> {
-        let is_router = matches!(spec.isolation, Isolation::Platform) && spec.app_name.as_str() == api::router::SERVICE;
-        is_router.then(|| Origin { process_type: "router".to_owned(), requests_of: Some(app.clone()), ..self })
+    pub fn for_requests(self, app: &AppId) -> Option<Origin> {
+        self.log.is_router.then(|| Origin { requests_of: Some(app.clone()), ..self })
+    }
+
+    /// The line that ends at `end`.
+    fn line(&self, time_ms: u64, source: Source, end: Position, text: &[u8]) -> Line {
+        let (stream, author) = match source {
+            _ if self.requests_of.is_some() => (LogStream::Stdout, "slipway"),
+            Source::Out => (LogStream::Stdout, "app"),
+            Source::Err => (LogStream::Stderr, "app"),
+            Source::System => (LogStream::Init, "slipway"),
+        };
+        let cursor = LogCursor { time_ms, job: self.log.job.clone(), segment: end.number, offset: end.offset };
+        let message = LogMessage {
+            host_id: self.host.to_string(),
+            job_id: self.log.job.to_string(),
+            msg: String::from_utf8_lossy(text).into_owned(),
+            process_type: if self.requests_of.is_some() { "router".to_owned() } else { self.log.process_type.clone() },
+            source: author.to_owned(),
+            stream,
+            timestamp: os::clock::WallTime::from_unix_millis(time_ms).to_string(),
+            cursor: Some(cursor.to_string()),
+        };
+        Line { time_ms, message }
     }
 }
 
-/// A reader of a job's log that reassembles split lines.
-#[derive(Debug)]
-pub struct Tail {
-    origin: Origin,
-    reader: Reader,
-    wanted: Wanted,
-    parts: BTreeMap<Source, Vec<u8>>,
+/// A line of a log.
+#[derive(Clone, Debug)]
+pub struct Line {
+    /// Its time, in Unix milliseconds.
+    pub time_ms: u64,
+    /// The line.
+    pub message: LogMessage,
 }
 
-/// A line with its Unix time in milliseconds.
-pub type Timed = (u64, LogMessage);
+/// A reader of a job's new lines. It follows the log into the archive. A clone continues from the same place.
+#[derive(Clone, Debug)]
+pub struct Tail {
+    origin: Arc<Origin>,
+    filter: Arc<Filter>,
+    reader: Reader,
+    scanner: Scanner,
+}
 
 impl Tail {
-    /// The log of the job in `dir`, from its beginning.
-    ///
-    /// # Errors
-    /// When it cannot be read.
-    pub fn open(origin: Origin, dir: &JobDir, wanted: Wanted) -> Result<Tail, SegmentError> {
-        Tail::open_at(origin, &dir.log(), wanted)
-    }
-
-    fn open_at(origin: Origin, log: &Path, wanted: Wanted) -> Result<Tail, SegmentError> {
-        Ok(Tail { origin, reader: Reader::first(log)?, wanted, parts: BTreeMap::new() })
-    }
-
-    /// The log of the job in `dir`, from a saved position.
+    /// A reader of all lines after a saved position.
     #[must_use]
-    pub fn open_from(origin: Origin, dir: &JobDir, position: Position) -> Tail {
-        Tail { origin, reader: Reader::at(&dir.log(), position), wanted: Wanted::ALL, parts: BTreeMap::new() }
+    pub fn open_from(origin: Origin, position: Position) -> Tail {
+        let reader = Reader::at(origin.log.dir(), position);
+        Tail { origin: Arc::new(origin), filter: Arc::default(), reader, scanner: Scanner::default() }
     }
 
-    /// The current position, if it is at a line boundary.
+    /// A reader of the matching lines that end after `position`.
+    fn after(origin: Arc<Origin>, filter: &Arc<Filter>, position: Position) -> Result<Tail, SegmentError> {
+        let scanner = segment_file::scanner_at(&origin, position)?;
+        let reader = Reader::exactly_at(origin.log.dir(), position);
+        Ok(Tail { origin, filter: Arc::clone(filter), reader, scanner })
+    }
+
+    /// The log that is read.
     #[must_use]
-    pub fn position(&self) -> Option<Position> {
-        self.parts.values().all(Vec::is_empty).then(|| self.reader.position())
+    pub fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    /// The position up to which records were read.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        self.reader.position()
+    }
+
+    /// Whether no line is unfinished, so that a new reader could continue at [`Tail::position`].
+    #[must_use]
+    pub fn is_between_lines(&self) -> bool {
+        self.scanner.is_between_lines()
     }
 
     /// Approximate bytes rotated away unread since the last call.
@@ -120,85 +168,29 @@ impl Tail {
         self.reader.take_lost()
     }
 
-    /// Read a bounded batch of new lines; empty if there are none.
+    /// Read a bounded batch of new lines; empty if there are none. With the position at which a clone's batch ended as `stop`, the
+    /// batch is the same.
     ///
     /// # Errors
     /// If the log cannot be read.
-    pub fn read_on(&mut self) -> Result<Vec<Timed>, SegmentError> {
-        loop {
-            let records = self.reader.read_on()?;
+    pub fn read_on(&mut self, stop: Option<Position>) -> Result<Vec<Line>, SegmentError> {
+        self.reader.move_to(self.origin.log.dir());
+        let mut found = Vec::new();
+        while found.is_empty() {
+            let records = self.reader.read_until(stop)?;
             if records.is_empty() {
-                return Ok(Vec::new());
+                break;
             }
-            let mut found = Vec::new();
-            for line in records.split(|b| *b == b'\n').filter_map(lines::parse) {
-                if !self.wanted.takes(line.source) {
-                    continue;
-                }
-                let part = self.parts.entry(line.source).or_default();
-                part.extend_from_slice(line.text);
-                // A very long line is returned in pieces.
-                if line.is_whole || part.len() >= LINE_BYTES_MAX {
-                    let text = std::mem::take(part);
-                    let message = match &self.origin.requests_of {
-                        None => Some(self.message(line.time_ms, line.source, &text)),
-                        Some(app) => api::router::request_in(&text)
-                            .filter(|(of, _)| *of == app.as_str().as_bytes())
-                            .map(|(_, text)| LogMessage {
-                                source: "slipway".to_owned(),
-                                ..self.message(line.time_ms, Source::Out, text)
-                            }),
-                    };
-                    found.extend(message.map(|message| (line.time_ms, message)));
-                }
-            }
-            if !found.is_empty() {
-                return Ok(found);
-            }
+            let end = self.reader.position();
+            let start = end.offset - records.len() as u64;
+            self.scanner.scan(&self.origin, &self.filter, &records, &mut |hit| {
+                let end = Position { offset: start + hit.end as u64, ..end };
+                found.push(self.origin.line(hit.time_ms, hit.source, end, hit.text));
+                ControlFlow::Continue(())
+            });
         }
+        Ok(found)
     }
-
-    /// The last `count` lines currently in the log.
-    ///
-    /// # Errors
-    /// If the log cannot be read.
-    pub fn last(&mut self, count: usize) -> Result<VecDeque<Timed>, SegmentError> {
-        let mut last = VecDeque::new();
-        loop {
-            let more = self.read_on()?;
-            if more.is_empty() {
-                return Ok(last);
-            }
-            last.extend(more);
-            last.drain(..last.len().saturating_sub(count));
-        }
-    }
-
-    fn message(&self, time_ms: u64, source: Source, text: &[u8]) -> LogMessage {
-        let (stream, said_by) = match source {
-            Source::Out => (LogStream::Stdout, "app"),
-            Source::Err => (LogStream::Stderr, "app"),
-            Source::System => (LogStream::Init, "slipway"),
-        };
-        LogMessage {
-            host_id: self.origin.host.to_string(),
-            job_id: self.origin.job.to_string(),
-            msg: String::from_utf8_lossy(text).into_owned(),
-            process_type: self.origin.process_type.clone(),
-            source: said_by.to_owned(),
-            stream,
-            timestamp: os::clock::WallTime::from_unix_millis(time_ms).to_string(),
-        }
-    }
-}
-
-/// Maximum size of a reassembled line.
-const LINE_BYTES_MAX: usize = 256 * 1024;
-
-/// Merge the lines of several jobs by time, preserving each job's order.
-pub fn merge(mut lines: Vec<Timed>) -> Vec<LogMessage> {
-    lines.sort_by_key(|(time_ms, _)| *time_ms);
-    lines.into_iter().map(|(_, message)| message).collect()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A job's log on disk: numbered segment files, of which the oldest is removed when a new one begins.
+//! A job's log on disk: numbered segment files, of which the oldest are removed as the retention requires.
 //!
 //! One shim writes, and any number of readers read. Records are only appended, a segment is never written once the next
 //! exists, and numbers only grow, so a position in the log is a segment number and an offset.
@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{LOG_SEGMENT_BYTES, LOG_SEGMENTS};
+use crate::logs::Logs;
 
 /// Failure to read or write a log.
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +25,7 @@ pub struct SegmentError {
     pub source: io::Error,
 }
 
-fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SegmentError {
+pub(crate) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SegmentError {
     let path = path.to_path_buf();
     move |source| SegmentError { action, path, source }
 }
@@ -58,6 +59,8 @@ pub struct Writer {
     number: u64,
     file: File,
     bytes: u64,
+    /// The source of the retention setting. Without one, [`LOG_SEGMENTS`] files are kept.
+    logs: Option<Logs>,
 }
 
 impl Writer {
@@ -69,9 +72,15 @@ impl Writer {
         fs::create_dir_all(dir).map_err(failed("create the directory of", dir))?;
         let number = numbers(dir)?.last().copied().unwrap_or(1);
         let file = open(dir, number)?;
-        let mut writer = Writer { dir: dir.to_path_buf(), number, file, bytes: 0 };
+        let mut writer = Writer { dir: dir.to_path_buf(), number, file, bytes: 0, logs: None };
         writer.cut_torn_tail().map_err(failed("repair", &path(dir, number)))?;
         Ok(writer)
+    }
+
+    /// Keep as many files as the host's retention setting allows. The daemon limits the sum of all jobs, but may be down.
+    #[must_use]
+    pub fn retaining(self, logs: Logs) -> Writer {
+        Writer { logs: Some(logs), ..self }
     }
 
     fn cut_torn_tail(&mut self) -> io::Result<()> {
@@ -105,16 +114,24 @@ impl Writer {
 
     fn rotate(&mut self) -> Result<(), SegmentError> {
         // Remove the oldest first: on a full disk that frees the space for the next.
-        if let Some(oldest) = (self.number + 1).checked_sub(LOG_SEGMENTS) {
-            for number in numbers(&self.dir)?.into_iter().filter(|number| *number <= oldest) {
-                let old = path(&self.dir, number);
-                fs::remove_file(&old).map_err(failed("remove", &old))?;
-            }
+        let numbers = numbers(&self.dir)?;
+        let keep = self.logs.as_ref().map_or(LOG_SEGMENTS, |logs| logs.segments_max(numbers.len() as u64));
+        for number in numbers.into_iter().filter(|number| number.saturating_add(keep) <= self.number + 1) {
+            remove(&self.dir, number)?;
         }
         self.file = open(&self.dir, self.number + 1)?;
         self.number += 1;
         self.bytes = 0;
         Ok(())
+    }
+}
+
+/// Remove a segment, unless it is gone: the shim and the daemon both remove old ones.
+pub(crate) fn remove(dir: &Path, number: u64) -> Result<(), SegmentError> {
+    let path = path(dir, number);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", &path)(error)),
+        _ => Ok(()),
     }
 }
 
@@ -125,12 +142,24 @@ fn open(dir: &Path, number: u64) -> Result<File, SegmentError> {
 }
 
 /// A position in a log, valid for any reader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     /// The segment number.
     pub number: u64,
     /// The byte offset in the segment.
     pub offset: u64,
+}
+
+impl Position {
+    /// The approximate bytes from here to `later`; 0 if that is not later.
+    #[must_use]
+    pub fn distance(self, later: Position) -> u64 {
+        match later.number.checked_sub(self.number) {
+            None => 0,
+            Some(0) => later.offset.saturating_sub(self.offset),
+            Some(files) => (files * LOG_SEGMENT_BYTES).saturating_sub(self.offset) + later.offset,
+        }
+    }
 }
 
 /// Whether the position's segment exists, and no record ends at its offset.
@@ -167,13 +196,32 @@ impl Reader {
     /// ones then take their place. The reader then starts at the beginning of the segment, so as not to skip them.
     #[must_use]
     pub fn at(dir: &Path, position: Position) -> Reader {
-        let Position { number, offset } = match numbers(dir).unwrap_or_default().last() {
+        // Segments are numbered from 1. The default position, which saved positions may hold too, is the start of the first.
+        let position = position.max(Position { number: 1, offset: 0 });
+        let position = match numbers(dir).unwrap_or_default().last() {
             Some(last) if *last < position.number => Position { number: *last, offset: 0 },
-            None => Position { number: position.number.min(1), offset: 0 },
+            None => Position { number: 1, offset: 0 },
             Some(_) if is_displaced(dir, position) => Position { offset: 0, ..position },
             Some(_) => position,
         };
-        Reader { dir: dir.to_path_buf(), number, offset, lost: 0 }
+        Reader::exactly_at(dir, position)
+    }
+
+    /// A reader at a position that was found since the last boot.
+    pub(crate) fn exactly_at(dir: &Path, position: Position) -> Reader {
+        Reader { dir: dir.to_path_buf(), number: position.number, offset: position.offset, lost: 0 }
+    }
+
+    /// Continue in the directory that the log was moved to.
+    pub(crate) fn move_to(&mut self, dir: &Path) {
+        dir.clone_into(&mut self.dir);
+    }
+
+    /// Whether nothing was appended after this position. It is much cheaper than a listing of the segments.
+    #[must_use]
+    pub fn is_end(dir: &Path, position: Position) -> bool {
+        fs::metadata(path(dir, position.number)).is_ok_and(|file| file.len() == position.offset)
+            && !path(dir, position.number + 1).exists()
     }
 
     /// The position of the current end of the log.
@@ -202,11 +250,19 @@ impl Reader {
     /// # Errors
     /// If a file cannot be read.
     pub fn read_on(&mut self) -> Result<Vec<u8>, SegmentError> {
+        self.read_until(None)
+    }
+
+    /// As [`Reader::read_on`], but records that span `stop` end there.
+    pub(crate) fn read_until(&mut self, stop: Option<Position>) -> Result<Vec<u8>, SegmentError> {
+        if Reader::is_end(&self.dir, self.position()) {
+            return Ok(Vec::new());
+        }
         loop {
             // Looked up before reading: a file that was followed by another then is complete.
             let numbers = numbers(&self.dir)?;
             if let Some(first) = numbers.first().filter(|first| **first > self.number) {
-                self.lost += ((*first - self.number) * LOG_SEGMENT_BYTES).saturating_sub(self.offset);
+                self.lost += self.position().distance(Position { number: *first, offset: 0 });
                 (self.number, self.offset) = (*first, 0);
             }
             let mut records = self.read()?;
@@ -216,7 +272,9 @@ impl Reader {
                 self.offset += READ_BYTES;
                 continue;
             }
-            records.truncate(whole);
+            let stop = stop.filter(|stop| stop.number == self.number && stop.offset > self.offset);
+            let before_stop = stop.and_then(|stop| usize::try_from(stop.offset - self.offset).ok());
+            records.truncate(before_stop.map_or(whole, |bytes| bytes.min(whole)));
             if !records.is_empty() {
                 self.offset += records.len() as u64;
                 return Ok(records);

@@ -91,3 +91,22 @@ fn reader_passes_zeros_that_a_power_cut_left() {
     fs::write(path(dir.path(), 1), format!("1 oF one\n{zeros}2 oF two\n")).unwrap();
     assert_eq!(all(&mut Reader::first(dir.path()).unwrap()), "1 oF one\n2 oF two\n");
 }
+
+#[test]
+fn loss_is_reported_only_for_records_that_were_removed_unread() {
+    let dir = testkit::TempDir::new("segments");
+    let mut early = Reader::at(dir.path(), Position::default());
+    let mut writer = Writer::open(dir.path()).unwrap();
+    writer.append(b"1 oF hello\n").unwrap();
+    let mut late = Reader::at(dir.path(), Position::default());
+    for reader in [&mut early, &mut late] {
+        assert_eq!((all(reader).as_str(), reader.take_lost()), ("1 oF hello\n", 0));
+    }
+    let filler = vec![b'\n'; usize::try_from(LOG_SEGMENT_BYTES).unwrap()];
+    for _ in 0..LOG_SEGMENTS + 2 {
+        writer.append(&filler).unwrap();
+        all(&mut early);
+    }
+    all(&mut late);
+    assert_eq!((early.take_lost(), late.take_lost()), (0, 2 * LOG_SEGMENT_BYTES - 11));
+}

@@ -3,136 +3,76 @@
 use std::time::Duration;
 
 use api::controller::LogMessage;
+use api::logs::SearchEvent;
 use rpc_server::serve::{Call, LineWriter};
-use types::{ApiError, AppId, Code, JobId};
+use serde::Serialize;
+use types::{ApiError, AppId, Code};
 
-use super::streams::FOLLOWED;
+use super::streams::{FOLLOWED, SEARCHED};
 use crate::agent::Agent;
-use crate::jobdir;
-use crate::limits::LOG_LINES_MAX;
-use crate::logs::{Origin, Tail, Wanted, merge};
-use crate::segments::SegmentError;
+use crate::logs::{self, LogQuery, Logs};
 
-type Out<'o, 'e, 'a> = &'o mut LineWriter<'e, 'a, LogMessage>;
+/// Interval of the signs of life in a search that finds nothing.
+const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Poll interval of a followed log: too short for users to notice, and an idle follower costs almost nothing.
-const LOOK: Duration = Duration::from_millis(100);
-
-/// Polls between searches for new jobs of a followed app.
-const LOOKS_PER_LISTING: u32 = 10;
-
-struct Query {
-    follow: bool,
-    lines: usize,
-    wanted: Wanted,
+fn app_query(call: &Call) -> Result<LogQuery, ApiError> {
+    let app = AppId::parse(call.param(0)).map_err(|error| ApiError::invalid("app", error.rule))?;
+    LogQuery::parse(Some(app), |name| call.query(name))
 }
 
-fn query(call: &Call) -> Result<Query, ApiError> {
-    let lines = call.number("lines")?.map_or(LOG_LINES_MAX, |count| usize::try_from(count).unwrap_or(usize::MAX));
-    let wanted = match call.query("stream_types") {
-        None | Some("") => Wanted::ALL,
-        Some(list) => Wanted::parse(list)
-            .ok_or_else(|| ApiError::invalid("stream_types", "is a list of stdout, stderr and init"))?,
-    };
-    Ok(Query { follow: call.flag("follow"), lines: lines.min(LOG_LINES_MAX), wanted })
+fn only_lines(event: SearchEvent) -> Option<LogMessage> {
+    if let SearchEvent::Line(line) = event { Some(*line) } else { None }
 }
 
-/// Selects the jobs whose logs are read.
-struct Choice {
-    app: Option<AppId>,
-    process_type: Option<String>,
-    job: Option<String>,
-    /// Include the routers' log lines for the app's requests.
-    has_requests: bool,
-}
-
-impl Choice {
-    /// Jobs with a log that are not among `known`.
-    fn find(&self, agent: &Agent, known: &[JobId]) -> Vec<Origin> {
-        let jobs = &agent.shared.tools.jobs;
-        let ids = jobdir::all(jobs).unwrap_or_default();
-        ids.into_iter().filter(|id| !known.contains(id)).filter_map(|id| self.origin(agent, id)).collect()
-    }
-
-    fn origin(&self, agent: &Agent, id: JobId) -> Option<Origin> {
-        let named = |name: &String| id.as_str() == name || (!name.is_empty() && id.uuid().starts_with(name.as_str()));
-        if !self.job.as_ref().is_none_or(named) {
-            return None;
-        }
-        let spec = agent.shared.tools.dir(&id).claim().ok()??.spec;
-        let of_app = |app: &AppId| spec.app == *app || spec.app_name.as_str() == app.as_str();
-        let of_type = |kind: &String| spec.process_type.as_str() == kind;
-        let chosen = self.app.as_ref().is_none_or(of_app) && self.process_type.as_ref().is_none_or(of_type);
-        let origin = Origin::of(&agent.shared.options.host, &id, &spec);
-        if chosen { Some(origin) } else { origin.for_requests(&spec, self.app.as_ref().filter(|_| self.has_requests)?) }
-    }
-}
-
-pub(super) fn of_job(agent: &Agent, call: &Call, out: Out<'_, '_, '_>) -> Result<(), ApiError> {
-    let choice = Choice { app: None, process_type: None, has_requests: false, job: Some(call.param(0).to_owned()) };
-    if choice.find(agent, &[]).is_empty() {
+pub(super) fn of_job(agent: &Agent, call: &Call, out: &mut LineWriter<'_, '_, LogMessage>) -> Result<(), ApiError> {
+    let mut query = LogQuery::parse(None, |name| call.query(name))?;
+    query.job = Some(call.param(0).to_owned());
+    let options = &agent.shared.options;
+    if !query.has_log(&Logs::of(&options.data_dir), &options.host)? {
         return Err(ApiError::not_found("job", call.param(0)));
     }
-    stream(agent, &choice, &query(call)?, out)
+    stream(agent, &query, out, only_lines)
 }
 
-pub(super) fn of_app(agent: &Agent, call: &Call, out: Out<'_, '_, '_>) -> Result<(), ApiError> {
-    let app = AppId::parse(call.param(0)).map_err(|error| ApiError::invalid("app", error.rule))?;
-    let text = |name: &str| call.query(name).filter(|value| !value.is_empty()).map(str::to_owned);
-    let choice = Choice {
-        app: Some(app),
-        process_type: text("process_type"),
-        job: text("job_id"),
-        has_requests: call.flag("requests"),
-    };
-    stream(agent, &choice, &query(call)?, out)
+pub(super) fn of_app(agent: &Agent, call: &Call, out: &mut LineWriter<'_, '_, LogMessage>) -> Result<(), ApiError> {
+    stream(agent, &app_query(call)?, out, only_lines)
 }
 
-fn stream(agent: &Agent, choice: &Choice, query: &Query, out: Out<'_, '_, '_>) -> Result<(), ApiError> {
+pub(super) fn search(agent: &Agent, call: &Call, out: &mut LineWriter<'_, '_, SearchEvent>) -> Result<(), ApiError> {
+    let mut sent_at = os::clock::now();
+    stream(agent, &app_query(call)?, out, |event| {
+        let now = os::clock::now();
+        let is_due = event != SearchEvent::Working || now.since(sent_at) >= HEARTBEAT;
+        sent_at = if is_due { now } else { sent_at };
+        is_due.then_some(event)
+    })
+}
+
+/// Send the items that `item` makes of the request's events.
+fn stream<R: Serialize>(
+    agent: &Agent,
+    query: &LogQuery,
+    out: &mut LineWriter<'_, '_, R>,
+    mut item: impl FnMut(SearchEvent) -> Option<R>,
+) -> Result<(), ApiError> {
     // Before the first line: after it nothing can be refused.
-    let place = query.follow.then(|| FOLLOWED.open()).transpose();
+    let slot = query.follow.then(|| FOLLOWED.open()).transpose();
     // A log forwarder would retry forever without showing the reason.
-    let _place = place.map_err(|refusal| ApiError { retryable: false, ..refusal })?;
-    let failed = |error: SegmentError| ApiError::new(Code::Internal, os::text::chain(&error));
-    let mut known = Vec::new();
-    let mut tails = Vec::new();
-    let open = |known: &mut Vec<JobId>, tails: &mut Vec<Tail>| -> Result<(), ApiError> {
-        for origin in choice.find(agent, known) {
-            known.push(origin.job.clone());
-            let dir = agent.shared.tools.dir(&origin.job);
-            tails.push(Tail::open(origin, &dir, query.wanted.clone()).map_err(failed)?);
+    let _slot = slot.map_err(|refusal| ApiError { retryable: false, ..refusal })?;
+    let mut searching = query.is_search().then(|| SEARCHED.open()).transpose()?;
+    let options = &agent.shared.options;
+    let mut is_complete = false;
+    logs::read(&Logs::of(&options.data_dir), &options.host, query, &mut |event| {
+        match event {
+            SearchEvent::CaughtUp => {
+                is_complete = true;
+                drop(searching.take());
+                out.begin();
+            }
+            SearchEvent::Working if options.shutdown.asked() || out.client_gone() => return false,
+            _ => {}
         }
-        Ok(())
-    };
-    open(&mut known, &mut tails)?;
-    let mut last = Vec::new();
-    for tail in &mut tails {
-        last.extend(tail.last(query.lines).map_err(failed)?);
-    }
-    let messages = merge(last);
-    for message in messages.iter().skip(messages.len().saturating_sub(query.lines)) {
-        out.send(message)?;
-    }
-    if !query.follow {
-        return Ok(());
-    }
-    out.begin();
-    let mut looks = 0;
-    while !agent.shared.options.shutdown.asked() && !out.client_gone() {
-        let mut fresh = Vec::new();
-        for tail in &mut tails {
-            fresh.extend(tail.read_on().map_err(failed)?);
-        }
-        if fresh.is_empty() {
-            os::clock::pause(LOOK);
-        }
-        for message in merge(fresh) {
-            out.send(&message)?;
-        }
-        looks += 1;
-        if looks % LOOKS_PER_LISTING == 0 {
-            open(&mut known, &mut tails)?;
-        }
-    }
-    Ok(())
+        item(event).is_none_or(|item| out.send(&item).is_ok())
+    })?;
+    if is_complete { Ok(()) } else { Err(ApiError::retryable(Code::Unavailable, "the host agent is shutting down")) }
 }
