@@ -1,19 +1,22 @@
 //! Log sinks. Hosts watch the table and report their delivery status in it.
 
-use api::controller::{KnownSink, NewSink};
+use api::controller::{KnownSink, NewSink, SinkState};
 use api::objects::{SINK_STATES, SINKS};
+use api::sink_destination::{SinkDestination, SinkNetwork};
 use rpc_server::serve::{Call, Exchange};
 use serde_json::json;
-use types::sink::Sink;
-use types::{ApiError, Code, SinkId};
+use types::access::{Principal, Role};
+use types::sink::{Sink, SinkConfig};
+use types::{ApiError, AppId, Code, SinkId};
 
 use crate::endpoints::events::feeds::{self, Feed, Rows};
-use crate::limits::SINKS_MAX;
+use crate::limits::SINKS_PER_APP_MAX;
 use crate::records::change::{Change, now_text};
 use crate::records::cluster::sinks;
-use crate::records::ids::new_id;
-use crate::records::secrets;
+use crate::records::ids::{id_taken, new_id};
+use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
+use crate::records::{permissions, secrets};
 
 /// The only kind. Flynn's hosts also feed its log aggregator, which there is none of here.
 const KIND: &str = "syslog";
@@ -21,22 +24,43 @@ const KIND: &str = "syslog";
 /// Characters before each message.
 const TEMPLATE_CHARS_MAX: usize = 500;
 
-fn known(controller: &Controller, sink: Sink) -> Result<KnownSink, ApiError> {
+fn is_cluster_admin(by: &Principal) -> bool {
+    by.grant.role == Role::ClusterAdmin
+}
+
+/// An opened sink as a caller sees it. Nobody sees credentials. Of a cluster admin's sink, whose path and prefix may hold a key, an
+/// app's admin sees only the address.
+fn shown(by: &Principal, mut sink: Sink, mut hosts: Vec<SinkState>) -> KnownSink {
+    let SinkDestination { url, credentials, network } = SinkDestination::decode(&sink.config.url);
+    sink.config.url = url;
+    let is_foreign = network == SinkNetwork::Host && !is_cluster_admin(by);
+    if is_foreign {
+        sink.config.url = sink.config.target().map(|target| target.address).unwrap_or_default();
+        sink.config.template.clear();
+    }
+    let now_ms = os::clock::wall().unix_millis();
+    for state in &mut hosts {
+        state.error =
+            if is_foreign { state.public_error(now_ms) } else { state.current_error(now_ms) }.map(str::to_owned);
+    }
+    let auth = credentials.map(|credentials| credentials.scheme.to_lowercase());
+    KnownSink { sink, auth, app_network: network == SinkNetwork::App, hosts }
+}
+
+fn known(controller: &Controller, by: &Principal, sink: Sink) -> Result<KnownSink, ApiError> {
     let states = SINK_STATES.list(&controller.store, &[sink.id.as_str()])?.0;
-    Ok(KnownSink {
-        sink: secrets::open_sink(controller, sink)?,
-        hosts: states.into_iter().map(|row| row.value).collect(),
-    })
+    Ok(shown(by, secrets::open_sink(controller, sink)?, states.into_iter().map(|row| row.value).collect()))
 }
 
 /// `GET /sinks`
 pub(crate) fn all(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     if !feeds::is_wanted(call) {
-        return exchange.json(200, &list(controller)?);
+        return exchange.json(200, &list(controller, call.by())?);
     }
+    permissions::need_cluster_admin(call.by(), "streaming log sinks")?;
     let feed = Feed::new().follow(&controller.store, &SINKS, Rows::All)?;
     feeds::stream(controller, call, exchange, &feed, |ids| {
-        let there = list(controller)?;
+        let there = list(controller, call.by())?;
         let told = |id: &String| match there.iter().find(|known| known.sink.id.as_str() == id) {
             Some(known) => json!(known),
             // As Flynn's clients are told of one that is gone: without a way.
@@ -46,27 +70,38 @@ pub(crate) fn all(controller: &Controller, call: &Call, exchange: &mut Exchange<
     })
 }
 
-fn list(controller: &Controller) -> Result<Vec<KnownSink>, ApiError> {
+fn list(controller: &Controller, by: &Principal) -> Result<Vec<KnownSink>, ApiError> {
+    let apps = permissions::visible_apps(controller, by)?;
     let mut rows = SINKS.list(&controller.store, &[])?.0;
+    rows.retain(|row| apps.as_ref().is_none_or(|apps| row.value.app.as_ref().is_some_and(|app| apps.contains(app))));
     rows.sort_by_key(|row| row.created);
-    rows.into_iter().map(|row| known(controller, row.value)).collect()
+    rows.into_iter().map(|row| known(controller, by, row.value)).collect()
 }
 
-fn find(controller: &Controller, id: &str) -> Result<Sink, ApiError> {
-    let found = SINKS.get(&controller.store, &[id])?.map(|row| row.value);
-    found.ok_or_else(|| ApiError::not_found("log sink", id).hint("`slipway sink` lists them"))
+/// A sink that the caller may see.
+fn find(controller: &Controller, by: &Principal, id: &str) -> Result<Sink, ApiError> {
+    let missing = || ApiError::not_found("log sink", id).hint("`slipway sink` lists them");
+    let sink = SINKS.get(&controller.store, &[id])?.ok_or_else(missing)?.value;
+    let app = sink.app.as_ref().map(|app| find_app_by_id(&controller.store, app)).transpose()?.flatten();
+    let is_visible = is_cluster_admin(by) || app.is_some_and(|app| by.grant.allows(Role::AppAdmin, &app.value));
+    if is_visible { Ok(sink) } else { Err(missing()) }
 }
 
 pub(crate) fn one(controller: &Controller, call: &Call) -> Result<KnownSink, ApiError> {
-    known(controller, find(controller, call.param(0))?)
+    known(controller, call.by(), find(controller, call.by(), call.param(0))?)
 }
 
-pub(crate) fn check(new: &NewSink) -> Result<(), ApiError> {
-    if !["", KIND].contains(&new.kind.as_str()) {
+/// Validate a sink of a backup.
+pub(crate) fn check_stored(sink: &Sink) -> Result<(), ApiError> {
+    check(&sink.kind, &SinkConfig { url: SinkDestination::decode(&sink.config.url).url, ..sink.config.clone() })
+}
+
+fn check(kind: &str, config: &SinkConfig) -> Result<(), ApiError> {
+    if !["", KIND].contains(&kind) {
         return Err(ApiError::invalid("kind", "must be syslog, the only supported kind"));
     }
-    new.config.target().map_err(|rule| ApiError::invalid("config.url", rule))?;
-    let template = &new.config.template;
+    config.target().map_err(|rule| ApiError::invalid("config.url", rule))?;
+    let template = &config.template;
     if template.chars().count() > TEMPLATE_CHARS_MAX || template.chars().any(char::is_control) {
         let why = format!("must be at most {TEMPLATE_CHARS_MAX} characters of one line");
         return Err(ApiError::invalid("config.template", &why));
@@ -78,41 +113,55 @@ pub(crate) fn check(new: &NewSink) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// The app whose logs the caller wants forwarded; `None` for all apps.
+fn source(controller: &Controller, by: &Principal, name: &str) -> Result<Option<AppId>, ApiError> {
+    if name.is_empty() {
+        let allowed = permissions::need_cluster_admin(by, "a sink for all apps");
+        return allowed.map(|()| None).map_err(|error| error.hint("--app selects one app"));
+    }
+    let app = controller.app(name)?.value;
+    permissions::check(by, Role::AppAdmin, &app, name)?;
+    Ok(Some(app.id))
+}
+
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewSink) -> Result<KnownSink, ApiError> {
-    check(new)?;
+    let network = if is_cluster_admin(call.by()) { SinkNetwork::Host } else { SinkNetwork::App };
+    let destination = SinkDestination::new(&new.config.url, new.bearer_token.as_ref(), network)?;
+    check(&new.kind, &SinkConfig { url: destination.url.clone(), ..new.config.clone() })?;
     let id = new_id(&new.id)?;
     let (sink, _) = controller.writer.commit(call, || {
+        let app = source(controller, call.by(), &new.app)?;
         if let Some(row) = SINKS.get(&controller.store, &[&id])? {
             // A retry after a lost response.
-            return Ok((Change::new(), row.value));
+            return if row.value.app == app { Ok((Change::new(), row.value)) } else { Err(id_taken("log sink", &id)) };
         }
-        if SINKS.list(&controller.store, &[])?.0.len() >= SINKS_MAX {
-            let text = format!("the limit of {SINKS_MAX} log sinks is reached");
+        if sinks::is_full(controller, app.as_ref())? {
+            let scope = if app.is_some() { "of this app" } else { "for all apps" };
+            let text = format!("the limit of {SINKS_PER_APP_MAX} log sinks {scope} is reached");
             return Err(ApiError::new(Code::OverLimit, text).hint("remove one with `slipway sink remove ID`"));
         }
-        let app = match new.app.as_str() {
-            "" => None,
-            name => Some(controller.app(name)?.value.id),
-        };
         let now = Some(now_text());
         let sink = Sink {
             id: SinkId::parse(&id).expect("a UUID is an id"),
             kind: KIND.to_owned(),
             host_managed: false,
             app,
-            config: new.config.clone(),
+            config: SinkConfig { url: destination.encode(), ..new.config.clone() },
             created_at: now.clone(),
             updated_at: now,
         };
         Ok((sinks::add(controller, &sink)?, sink))
     })?;
-    known(controller, sink)
+    known(controller, call.by(), sink)
 }
 
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<KnownSink, ApiError> {
     let (sink, _) = controller.writer.commit(call, || {
-        let sink = secrets::open_sink(controller, find(controller, call.param(0))?)?;
+        let sink = secrets::open_sink(controller, find(controller, call.by(), call.param(0))?)?;
+        if SinkDestination::decode(&sink.config.url).network == SinkNetwork::Host {
+            permissions::need_cluster_admin(call.by(), "removing a sink that a cluster admin added")?;
+        }
         Ok((sinks::remove(Change::new(), &sink), sink))
     })?;
-    Ok(KnownSink { sink, hosts: Vec::new() })
+    Ok(shown(call.by(), sink, Vec::new()))
 }

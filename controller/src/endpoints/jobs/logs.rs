@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
+use api::cell::HOSTS;
 use api::controller::{LogMessage, LogStream};
 use api::host::APP_LOG;
+use api::logs::LogSearch;
 use os::signal::Shutdown;
 use rpc::client::Polled;
 use rpc::{CallError, Client};
@@ -19,6 +21,8 @@ use crate::limits::{LOG_LINES_MAX, LOG_WAIT};
 use crate::records::cluster::hosts;
 use crate::records::state::Controller;
 use crate::records::{jobs, releases};
+
+mod search;
 
 /// How often a silent stream looks whether its client is still there.
 const LOOK: Duration = Duration::from_millis(250);
@@ -43,14 +47,20 @@ enum Message {
 /// The notice that replaces the lines of an unreachable host.
 fn missing(host: &HostId, follow: bool) -> LogMessage {
     let until = if follow { "will follow when it is back" } else { "is missing here" };
+    notice(host, format!("{host} is unreachable: its part of this log {until}"))
+}
+
+/// A line about a host's part of the log.
+fn notice(host: &HostId, msg: String) -> LogMessage {
     LogMessage {
         host_id: host.to_string(),
         job_id: String::new(),
-        msg: format!("{host} is unreachable: its part of this log {until}"),
+        msg,
         process_type: "log".to_owned(),
         source: "slipway".to_owned(),
         stream: LogStream::Init,
         timestamp: os::clock::wall().to_string(),
+        cursor: None,
     }
 }
 
@@ -62,19 +72,57 @@ pub(crate) fn get(
     let app = controller.app(call.param(0))?.value;
     let lines = call.number("lines")?;
     if lines.is_some_and(|lines| lines > LOG_LINES_MAX) {
-        return Err(ApiError::invalid("lines", &format!("must be at most {LOG_LINES_MAX}")));
+        let error = ApiError::invalid("lines", &format!("must be at most {LOG_LINES_MAX}"));
+        return Err(error.hint("`slipway log --all` prints everything, and --before reads page by page"));
     }
-    check_named(controller, &app, call)?;
+    let search = LogSearch::parse(|name| call.query(name))?;
+    let only = match check_named(controller, &app, call) {
+        // A log can be retained for longer than the records of its job and its release.
+        Err(error) if error.code == Code::NotFound && search::has_lines(controller, &app, call) => None,
+        checked => checked?,
+    };
+    let live = hosts::hosts(controller, LOG_WAIT)?;
+    let mut absent: Vec<HostId> = HOSTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value.id).collect();
+    absent.retain(|host| live.iter().all(|(other, _)| other != host) && only.as_ref().is_none_or(|only| only == host));
+    let hosts = Hosts { live, absent };
+    if search.is_empty() {
+        recent(controller, call, app, hosts, out)
+    } else {
+        search::run(controller, call, &app, hosts, out)
+    }
+}
+
+/// The hosts that may have a part of a log.
+struct Hosts {
+    live: Vec<(HostId, Client)>,
+    /// Hosts that are down.
+    absent: Vec<HostId>,
+}
+
+/// Whether to omit the output of build jobs, which is not masked here. The stored build log is masked.
+fn hides_builds(call: &Call, app: &App) -> bool {
+    !call.by().grant.allows(Role::AppDeploy, app)
+}
+
+/// The last lines, and new ones if they are followed. Hosts of every version serve these.
+fn recent(
+    controller: &Controller,
+    call: &Call,
+    app: App,
+    hosts: Hosts,
+    out: &mut LineWriter<'_, '_, LogMessage>,
+) -> Result<(), ApiError> {
     let follow = call.flag("follow");
     // Logs stay readable while the store is not.
     let mut kept = jobs::volume_notices(controller, &app, call).unwrap_or_default();
+    kept.extend(hosts.absent.iter().map(|host| missing(host, follow)));
     kept.extract_if(.., |_| follow).try_for_each(|line| out.send(&line))?;
     let (tell, told) = sync_channel(LINES_QUEUED_MAX);
-    let hides_builds = !call.by().grant.allows(Role::AppDeploy, &app);
+    let hides_builds = hides_builds(call, &app);
     let asked = LogRequest { app: app.id, hides_builds, query: passed_on(call), follow, tell, enough: Shutdown::new() };
     let (begin, mut known) = (os::clock::wall().to_string(), BTreeSet::new());
     let mut open = 0;
-    for (host, client) in hosts::hosts(controller, LOG_WAIT)? {
+    for (host, client) in hosts.live {
         known.insert(host.clone());
         asked.listen(host, client, Seen::default())?;
         open += 1;
@@ -122,17 +170,16 @@ pub(crate) fn get(
     drop(told);
     result?;
     kept.sort_by(|a, b| a.timestamp.cmp(&b.timestamp));
-    let keep = lines.and_then(|lines| usize::try_from(lines).ok()).unwrap_or(kept.len());
+    let keep = call.number("lines")?.and_then(|lines| usize::try_from(lines).ok()).unwrap_or(kept.len());
     let skip = kept.len().saturating_sub(keep);
     kept.iter().skip(skip).try_for_each(|line| out.send(line))
 }
 
-/// A job or process type that is not there has no lines, and would look as if it were silent.
-fn check_named(controller: &Controller, app: &App, call: &Call) -> Result<(), ApiError> {
-    if let Some(job) = call.query("job_id").filter(|job| !job.is_empty()) {
-        jobs::find(controller, app, job)?;
-    }
-    let Some(wanted) = call.query("process_type").filter(|one| !one.is_empty()) else { return Ok(()) };
+/// A job or process type that is not there has no lines, and would look as if it were silent. Returns the host of a named job.
+fn check_named(controller: &Controller, app: &App, call: &Call) -> Result<Option<HostId>, ApiError> {
+    let job = call.query("job_id").filter(|job| !job.is_empty()).map(|job| jobs::find(controller, app, job));
+    let host = job.transpose()?.and_then(|job| job.host_id);
+    let Some(wanted) = call.query("process_type").filter(|one| !one.is_empty()) else { return Ok(host) };
     let releases = releases::of_app(&controller.store, app)?;
     let of_releases = releases.iter().flat_map(|release| release.processes.keys());
     let jobs = jobs::of_app(controller, app, true)?;
@@ -140,7 +187,7 @@ fn check_named(controller: &Controller, app: &App, call: &Call) -> Result<(), Ap
         of_releases.chain(jobs.iter().map(|job| &job.process_type)).map(types::ProcessType::as_str).collect();
     // One-off jobs of these types may have ended longer ago than their records are kept.
     if known.contains(wanted) || ["run", "build"].contains(&wanted) || wanted.starts_with("task-") {
-        return Ok(());
+        return Ok(host);
     }
     let known: Vec<&str> = known.into_iter().collect();
     let known = if known.is_empty() { "none yet".to_owned() } else { known.join(", ") };
@@ -161,7 +208,6 @@ fn passed_on(call: &Call) -> Vec<(&'static str, String)> {
 #[derive(Clone)]
 struct LogRequest {
     app: AppId,
-    /// Whether to omit the output of build jobs, which is not masked here. The stored build log is masked.
     hides_builds: bool,
     query: Vec<(&'static str, String)>,
     follow: bool,

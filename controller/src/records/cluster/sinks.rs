@@ -1,12 +1,20 @@
 //! Log sink records.
 
 use api::objects::{SINK_STATES, SINKS};
+use api::sink_destination::SinkDestination;
 use types::sink::Sink;
 use types::{ApiError, AppId};
 
+use crate::limits::SINKS_PER_APP_MAX;
 use crate::records::change::{self, Change};
 use crate::records::secrets;
 use crate::records::state::Controller;
+
+/// Whether an app can have no further sink. The sinks for all apps count as those of one more app.
+pub(crate) fn is_full(controller: &Controller, app: Option<&AppId>) -> Result<bool, ApiError> {
+    let (rows, _) = SINKS.list(&controller.store, &[])?;
+    Ok(rows.iter().filter(|row| row.value.app.as_ref() == app).count() >= SINKS_PER_APP_MAX)
+}
 
 /// The change that adds a sink, sealed.
 pub(crate) fn add(controller: &Controller, sink: &Sink) -> Result<Change, ApiError> {
@@ -17,6 +25,7 @@ pub(crate) fn add(controller: &Controller, sink: &Sink) -> Result<Change, ApiErr
 /// Addresses and prefixes often hold a key, and readers of an app see its events. Of a sealed one nothing is told of where it led.
 fn told(sink: &Sink) -> String {
     let mut sink = sink.clone();
+    sink.config.url = SinkDestination::decode(&sink.config.url).url;
     let address = sink.config.target().map(|target| target.address).unwrap_or_default();
     (sink.config.url, sink.config.template) = (address, String::new());
     change::json(&sink)
