@@ -1,12 +1,15 @@
 //! `sink`: external destinations for logs.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use api::controller::{self as endpoints, KnownSink, NewSink};
+use api::keyring::Confidential;
 use clap::{Args, Subcommand, ValueEnum};
+use types::Fault;
 use types::sink::{SinkConfig, SinkFormat};
 use types::units::format_size;
 
 use crate::support::context::{Context, named};
+use crate::support::input;
 use crate::support::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -21,8 +24,11 @@ enum Verb {
     List,
     /// Forward new logs to a sink; with --app, only that app's
     Add {
-        /// syslog://HOST:PORT, syslog+tls://HOST:PORT or https://HOST/PATH
+        /// syslog://HOST:PORT, syslog+tls://HOST:PORT or https://[USER:PASSWORD@]HOST/PATH; - reads it from standard input
         url: String,
+        /// Bearer token for an HTTP sink; - reads it from standard input
+        #[arg(long, value_name = "TOKEN")]
+        bearer: Option<String>,
         /// Text to put before every message, such as a log service's key
         #[arg(long, default_value = "", hide_default_value = true)]
         prefix: String,
@@ -63,7 +69,10 @@ pub(crate) fn sink(context: &Context, args: Sinks) -> Result<()> {
         other => other,
     };
     let (done, sink) = match verb {
-        Verb::Add { url, prefix, format, structured, ids, insecure } => {
+        Verb::Add { url, bearer, prefix, format, structured, ids, insecure } => {
+            let read = |name: &str, text: String| if text == "-" { input::asked(name) } else { Ok(text) };
+            let url = read("the URL", url)?;
+            let bearer_token = bearer.map(|token| read("the token", token).map(Confidential)).transpose()?;
             let format = match format {
                 Form::Length => SinkFormat::Rfc6587,
                 Form::Newline => SinkFormat::Newline,
@@ -72,11 +81,14 @@ pub(crate) fn sink(context: &Context, args: Sinks) -> Result<()> {
             let config =
                 SinkConfig { url, template: prefix, use_ids: ids, insecure, structured_data: structured, format };
             let app = context.app_if_named().unwrap_or_default();
-            let new = NewSink { id: os::entropy::uuid(), kind: String::new(), app, config };
-            (
-                "new logs are forwarded; `slipway sink` shows the status",
-                controller.call(&endpoints::SINK_CREATE, &[], &new)?,
-            )
+            let new = NewSink { id: os::entropy::uuid(), kind: String::new(), app, config, bearer_token };
+            let added = controller.call(&endpoints::SINK_CREATE, &[], &new)?;
+            if new.bearer_token.is_some() && added.auth.is_none() {
+                controller.call(&endpoints::SINK_DELETE, &[added.sink.id.as_str()], &())?;
+                let error = Fault::NotSupported.error("this cluster's version cannot send a bearer token to a sink");
+                bail!(error.hint("upgrade the cluster first"));
+            }
+            ("new logs are forwarded; `slipway sink` shows the status", added)
         }
         Verb::Remove { id } => {
             let all = controller.call(&endpoints::SINKS, &[], &())?;
@@ -114,7 +126,8 @@ fn list(format: Format, sinks: &[KnownSink]) -> Result<()> {
         vec![
             known.sink.id.as_str().chars().take(8).collect(),
             known.sink.app.as_ref().map_or("all apps".to_owned(), ToString::to_string),
-            known.sink.config.url.clone(),
+            known.sink.config.url.clone()
+                + &known.auth.as_ref().map(|auth| format!(" ({auth} auth)")).unwrap_or_default(),
             format!("{}{lost}", if troubled.is_empty() { "ok".to_owned() } else { troubled.join("; ") }),
         ]
     };

@@ -1,34 +1,35 @@
 //! `log`: an app's logs.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use api::controller::{self as endpoints, LogMessage, LogStream};
 use clap::Args;
 use os::clock::WallTime;
 use rpc::CallError;
 use rpc::client::Query;
-use types::AppId;
+use types::{AppId, Fault};
 
 use crate::jobs::local::LocalApp;
 use crate::support::context::Context;
 use crate::support::term::{self, Format};
 
+pub(crate) mod retention;
+mod search;
+
+use search::Search;
+
 /// The default number of lines.
 const LINES: u64 = 200;
-
-/// The most lines that the controller returns.
-const LINES_MAX: u64 = 10_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct Log {
     /// Keep printing new lines
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with_all = ["until", "before"])]
     follow: bool,
-    /// Number of recent lines; default: 200, or 10000 with --since
-    #[arg(short = 'n', long)]
+    /// Number of recent lines, at most 10000; default: 200, or all with --since
+    #[arg(short = 'n', long, conflicts_with = "all")]
     lines: Option<u64>,
-    /// Only lines of this recent period, such as 10m or 1h
-    #[arg(long, value_name = "TIME", value_parser = types::units::millis)]
-    since: Option<u64>,
+    #[command(flatten)]
+    search: Search,
     /// Only this process type
     #[arg(short = 't', long = "type", value_name = "TYPE")]
     kind: Option<String>,
@@ -49,6 +50,13 @@ pub(crate) struct Log {
     requests: bool,
 }
 
+impl Log {
+    /// A quiet app, or a search that finds nothing, sends nothing for any length of time.
+    fn may_be_silent(&self) -> bool {
+        self.follow || self.search.is_given()
+    }
+}
+
 pub(crate) fn log(context: &Context, args: &Log) -> Result<()> {
     if let Some(local) = LocalApp::without_quorum(context)? {
         return show_local(context, &local, &local.app.id, args);
@@ -66,14 +74,13 @@ pub(crate) fn show(
     path: &[&str],
     args: &Log,
 ) -> Result<()> {
-    // A quiet app is quiet for as long as it likes.
-    let controller = if args.follow { controller.timeout(None) } else { controller };
+    let controller = if args.may_be_silent() { controller.timeout(None) } else { controller };
     print_all(context, args, |query| Ok(Box::new(controller.lines(endpoint, path, query, &())?)))
 }
 
 /// Print the lines of an app's jobs on this host.
 pub(crate) fn show_local(context: &Context, local: &LocalApp, app: &AppId, args: &Log) -> Result<()> {
-    let host = if args.follow { local.host.clone().timeout(None) } else { local.host.clone() };
+    let host = if args.may_be_silent() { local.host.clone().timeout(None) } else { local.host.clone() };
     print_all(context, args, |query| match host.lines(&api::host::APP_LOG, &[app.as_str()], query, &()) {
         Err(CallError::Connect { .. }) => {
             if args.follow {
@@ -91,9 +98,10 @@ type Messages = Box<dyn Iterator<Item = Result<LogMessage, CallError>>>;
 
 /// Print the lines that `open` returns for the query that `args` describe.
 fn print_all(context: &Context, args: &Log, open: impl FnOnce(Query<'_>) -> Result<Messages>) -> Result<()> {
-    let limit = args.lines.unwrap_or(if args.since.is_some() { LINES_MAX } else { LINES });
-    let lines = limit.to_string();
-    let mut query = vec![("lines", lines.as_str())];
+    let limit = args.lines.or((!args.search.is_unlimited()).then_some(LINES));
+    let mut values = args.search.queries(os::clock::wall());
+    values.extend(limit.map(|limit| ("lines", limit.to_string())));
+    let mut query: Vec<(&str, &str)> = values.iter().map(|(name, value)| (*name, value.as_str())).collect();
     if args.follow {
         query.push(("follow", "true"));
     }
@@ -107,19 +115,38 @@ fn print_all(context: &Context, args: &Log, open: impl FnOnce(Query<'_>) -> Resu
         query.push(("job_id", job.rsplit('.').next().unwrap_or(job)));
     }
     query.push(("stream_types", if args.init { "stdout,stderr,init" } else { "stdout,stderr" }));
-    let cutoff =
-        args.since.map(|since| WallTime::from_unix_millis(os::clock::wall().unix_millis().saturating_sub(since)));
-    let mut is_cut = cutoff.is_some() && args.lines.is_none();
-    for (count, message) in (1..).zip(open(&query)?) {
+    let since = values.iter().find(|(name, _)| *name == "since").and_then(|(_, time)| WallTime::parse(time));
+    let mut count = 0;
+    let mut edge = None;
+    for message in open(&query)? {
         let message = message?;
-        if cutoff.zip(WallTime::parse(&message.timestamp)).is_some_and(|(cutoff, time)| time < cutoff) {
-            is_cut = false;
+        let is_notice = message.job_id.is_empty();
+        if is_notice && args.search.is_given() && context.format != Format::Json {
+            term::note(&message.msg);
             continue;
         }
-        print(&message, args, context.format)?;
-        if is_cut && count == limit {
-            term::note(&format!("only the last {limit} lines were searched; the period may have earlier ones"));
+        // A controller that gives no cursors has ignored the search.
+        if !is_notice && message.cursor.is_none() {
+            if args.search.needs_cursors() {
+                bail!(
+                    Fault::NotSupported
+                        .error("this cluster's version cannot search logs")
+                        .hint("upgrade the cluster first")
+                );
+            }
+            if since.zip(WallTime::parse(&message.timestamp)).is_some_and(|(since, time)| time < since) {
+                continue;
+            }
         }
+        print(&message, args, context.format)?;
+        if message.cursor.is_some() && (edge.is_none() || args.search.is_forward()) {
+            edge = message.cursor;
+        }
+        count += u64::from(!is_notice);
+    }
+    if let Some(cursor) = edge.filter(|_| Some(count) == limit && args.search.is_given() && !args.follow) {
+        let (side, flag) = if args.search.is_forward() { ("later", "--after") } else { ("earlier", "--before") };
+        term::note(&format!("there may be {side} lines; for the next page, repeat the command with {flag} {cursor}"));
     }
     Ok(())
 }
