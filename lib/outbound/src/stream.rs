@@ -1,7 +1,7 @@
 //! A TCP or TLS connection for protocols other than HTTP, such as syslog. It never uses a proxy.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use rustls::ClientConnection;
@@ -10,7 +10,7 @@ use crate::client::CONNECT_TIMEOUT;
 use crate::core::proxy::split_port;
 use crate::{Error, Trust, resolver, tls};
 
-/// A connection to a server that only receives.
+/// A connection to a server.
 #[derive(Debug)]
 pub struct Stream {
     socket: TcpStream,
@@ -38,6 +38,27 @@ impl Stream {
         Ok(Stream { session: session.map_err(|error| Error::of_io(address.to_owned(), error))?, socket })
     }
 
+    /// Continue a plain connection to `HOST:PORT` with TLS, as after STARTTLS.
+    ///
+    /// # Errors
+    /// If the handshake fails.
+    pub fn start_tls(&mut self, address: &str, trust: &Trust) -> Result<(), Error> {
+        let session = tls::handshake(trust.config()?, split_port(address).0, &mut self.socket);
+        self.session = Some(session.map_err(|error| Error::of_io(address.to_owned(), error))?);
+        Ok(())
+    }
+
+    /// Receive some bytes; 0 at the end of the stream.
+    ///
+    /// # Errors
+    /// If the connection breaks or stalls.
+    pub fn receive(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        match &mut self.session {
+            Some(session) => rustls::Stream::new(session, &mut self.socket).read(into),
+            None => self.socket.read(into),
+        }
+    }
+
     /// The socket, for setting options.
     #[must_use]
     pub fn socket(&self) -> &TcpStream {
@@ -52,6 +73,18 @@ impl Stream {
         let Some(session) = &mut self.session else { return self.socket.write_all(bytes) };
         let mut stream = rustls::Stream::new(session, &mut self.socket);
         stream.write_all(bytes).and_then(|()| stream.flush())
+    }
+
+    /// Close the connection in order, and wait up to `limit` for the server to close its side, by which it has read everything.
+    pub fn close(mut self, limit: Duration) {
+        let _ = self.socket.set_write_timeout(Some(limit));
+        if let Some(session) = &mut self.session {
+            session.send_close_notify();
+            let _ = session.write_tls(&mut self.socket);
+        }
+        let _ = self.socket.shutdown(Shutdown::Write).and_then(|()| self.socket.set_read_timeout(Some(limit)));
+        let deadline = os::clock::now().after(limit);
+        while os::clock::now() < deadline && self.socket.read(&mut [0; 512]).is_ok_and(|count| count > 0) {}
     }
 
     /// Whether the server has closed the connection; the first write after that would seem to succeed. Discards pending input.
