@@ -1,0 +1,257 @@
+//! Alert destinations. The host that evaluates conditions delivers to them and records the results.
+
+use api::alerts::{
+    self, AlertDelivery, AlertDestination, AlertKind, DESTINATIONS, DeliveryState, DeliveryStatus, DestinationRecord,
+    NewAlertDestination, QUEUE, SIGNING_SECRET_PREFIX, STATES, TESTS,
+};
+use api::controller::Restored;
+use api::keyring::Confidential;
+use data_encoding::BASE64;
+use rpc_server::serve::Call;
+use serde_json::json;
+use types::access::Role;
+use types::app::App;
+use types::secret::HIDDEN;
+use types::{ApiError, AppId, Code};
+
+use crate::limits::{APP_ALERT_DESTINATIONS_MAX, CLUSTER_ALERT_DESTINATIONS_MAX};
+use crate::records::change::{Change, now_text};
+use crate::records::ids::{id_taken, new_id};
+use crate::records::lookup::{find_app_by_id, no_such_app};
+use crate::records::state::Controller;
+use crate::records::{permissions, secrets};
+
+const KIND: &str = "alert destination";
+
+/// A destination with its app.
+struct Found {
+    record: DestinationRecord,
+    app: Option<App>,
+}
+
+/// The destinations that the caller administers and that `is_selected`, oldest first. Those of deleted apps are left out.
+fn managed(
+    controller: &Controller,
+    call: &Call,
+    is_selected: impl Fn(&DestinationRecord) -> bool,
+) -> Result<Vec<Found>, ApiError> {
+    let grant = &call.by().grant;
+    let mut rows = DESTINATIONS.list(&controller.store, &[])?.0;
+    rows.sort_by_key(|row| row.created);
+    let mut found = Vec::new();
+    for record in rows.into_iter().map(|row| row.value).filter(is_selected) {
+        let app = record.app.as_ref().map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
+        let app = app.map(|row| row.value);
+        let is_managed = match &app {
+            Some(app) => grant.allows(Role::AppAdmin, app),
+            None => record.app.is_none() && grant.role == Role::ClusterAdmin,
+        };
+        if is_managed {
+            found.push(Found { record, app });
+        }
+    }
+    Ok(found)
+}
+
+/// The destination whose id begins with the call's parameter.
+fn find(controller: &Controller, call: &Call) -> Result<Found, ApiError> {
+    let id = call.param(0);
+    let mut found = managed(controller, call, |record| !id.is_empty() && record.id.starts_with(id))?;
+    if found.len() > 1 {
+        return Err(ApiError::invalid("id", "matches several alert destinations").hint("give more of the id"));
+    }
+    found.pop().ok_or_else(|| ApiError::not_found(KIND, id).hint("`slipway alert list` shows the ids"))
+}
+
+fn state(controller: &Controller, record: &DestinationRecord) -> Result<DeliveryState, ApiError> {
+    Ok(STATES.get(&controller.store, &[&record.key()])?.map(|row| row.value).unwrap_or_default())
+}
+
+fn shown(controller: &Controller, Found { record, app }: Found) -> Result<AlertDestination, ApiError> {
+    let state = state(controller, &record)?;
+    Ok(AlertDestination {
+        id: record.id,
+        app: record.app,
+        app_name: app.map(|app| app.name),
+        address: record.address,
+        settings: record.settings,
+        signing_secret: None,
+        created_at: record.created_at,
+        queued: state.queued,
+        dropped: state.dropped,
+        failure: state.failure,
+        last: state.recent.into_iter().next(),
+    })
+}
+
+/// The app of this name or id, if the caller administers it.
+fn own_app(controller: &Controller, call: &Call, name: &str) -> Result<App, ApiError> {
+    let app = controller.app(name)?.value;
+    permissions::check(call.by(), Role::AppAdmin, &app, name)?;
+    Ok(app)
+}
+
+/// `GET /alert-destinations`
+pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<AlertDestination>, ApiError> {
+    let app = call.query("app").map(|name| own_app(controller, call, name)).transpose()?.map(|app| app.id);
+    let found = managed(controller, call, |record| app.is_none() || record.app == app)?;
+    found.into_iter().map(|found| shown(controller, found)).collect()
+}
+
+/// `POST /alert-destinations`
+pub(crate) fn create(
+    controller: &Controller,
+    call: &Call,
+    new: &NewAlertDestination,
+) -> Result<AlertDestination, ApiError> {
+    let id = new_id(&new.id)?;
+    let (found, _) = controller.writer.commit(call, || {
+        let app = if new.app.is_empty() {
+            permissions::need_cluster_admin(call.by(), "an alert destination of the cluster")
+                .map_err(|error| error.hint("add --app NAME for a destination of one app"))?;
+            None
+        } else {
+            Some(own_app(controller, call, &new.app)?)
+        };
+        let mut record = DestinationRecord {
+            id: id.clone(),
+            app: app.as_ref().map(|app| app.id.clone()),
+            address: String::new(),
+            settings: new.settings.clone(),
+            url: new.url.clone(),
+            password: new.password.clone(),
+            signing_secret: signing_secret(new.settings.kind),
+            created_at: now_text(),
+        };
+        record.address = record.check()?.address.to_owned();
+        let rows = DESTINATIONS.list(&controller.store, &[])?.0;
+        let Some(row) = rows.into_iter().find(|row| row.value.id == id) else {
+            check_count(controller, record.app.as_ref())?;
+            return Ok((add(controller, record.clone())?, Found { record, app }));
+        };
+        // A retry after a lost response.
+        let known = opened(controller, row.value)?;
+        let signing_secret = known.signing_secret.clone();
+        if known != (DestinationRecord { signing_secret, created_at: known.created_at.clone(), ..record }) {
+            return Err(id_taken(KIND, &id));
+        }
+        Ok((Change::new(), Found { record: known, app }))
+    })?;
+    let signing_secret = Some(found.record.signing_secret.clone()).filter(|secret| !secret.0.is_empty());
+    Ok(AlertDestination { signing_secret, ..shown(controller, found)? })
+}
+
+fn signing_secret(kind: AlertKind) -> Confidential {
+    if kind != AlertKind::Webhook {
+        return Confidential::default();
+    }
+    let mut key = [0; 32];
+    os::entropy::fill(&mut key);
+    Confidential(format!("{SIGNING_SECRET_PREFIX}{}", BASE64.encode(&key)))
+}
+
+fn check_count(controller: &Controller, app: Option<&AppId>) -> Result<(), ApiError> {
+    let (owner, limit) = match app {
+        Some(_) => ("an app", APP_ALERT_DESTINATIONS_MAX),
+        None => ("the cluster", CLUSTER_ALERT_DESTINATIONS_MAX),
+    };
+    let rows = DESTINATIONS.list(&controller.store, &[])?.0;
+    if rows.iter().filter(|row| row.value.app.as_ref() == app).count() < limit {
+        return Ok(());
+    }
+    let error = ApiError::new(Code::OverLimit, format!("{owner} can have {limit} alert destinations"));
+    Err(error.hint("remove one with `slipway alert remove ID`"))
+}
+
+/// The change that stores a destination, sealed.
+fn add(controller: &Controller, mut record: DestinationRecord) -> Result<Change, ApiError> {
+    secrets::seal_texts(controller, &record.owner(), record.secrets())?;
+    let change = Change::new().with(|txn| DESTINATIONS.put_in(txn, &[&record.key()], &record));
+    Ok(with_event(change, "alert_destination", &record))
+}
+
+/// Every reader of an app sees its events, so they have no recipients and no user name.
+fn with_event(change: Change, object_type: &str, record: &DestinationRecord) -> Change {
+    let data = json!({ "id": record.id, "kind": record.settings.kind, "address": record.address });
+    change.tell(record.app.as_ref(), object_type, &record.id, data.to_string())
+}
+
+/// `DELETE /alert-destinations/:destination`
+pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<AlertDestination, ApiError> {
+    let build = || {
+        let found = find(controller, call)?;
+        let change = Change::new().with(|txn| alerts::delete(txn, &found.record));
+        Ok((with_event(change, "alert_destination_deletion", &found.record), shown(controller, found)?))
+    };
+    Ok(controller.writer.commit(call, build)?.0)
+}
+
+/// `POST /alert-destinations/:destination/test`
+pub(crate) fn test(controller: &Controller, call: &Call) -> Result<AlertDelivery, ApiError> {
+    let build = || {
+        let Found { record, app } = find(controller, call)?;
+        if let Some(waiting) = TESTS.get(&controller.store, &[&record.key()])? {
+            return Ok((Change::new(), waiting.value));
+        }
+        let owner = app.map_or_else(|| "the cluster".to_owned(), |app| format!("app {}", app.name));
+        let test = AlertDelivery {
+            id: os::entropy::uuid().replace('-', ""),
+            event: "test".to_owned(),
+            title: format!("Test alert for {owner}"),
+            status: DeliveryStatus::Queued,
+            attempts: 0,
+            at_ms: os::clock::wall().unix_millis(),
+            error: None,
+        };
+        let change = Change::new().with(|txn| TESTS.put_in(txn, &[&record.key()], &test));
+        Ok((with_event(change, "alert_test", &record), test))
+    };
+    Ok(controller.writer.commit(call, build)?.0)
+}
+
+/// `GET /alert-destinations/:destination/deliveries`
+pub(crate) fn deliveries(controller: &Controller, call: &Call) -> Result<Vec<AlertDelivery>, ApiError> {
+    let key = find(controller, call)?.record.key();
+    let (queue, revision) = QUEUE.list(&controller.store, &[&key])?;
+    // At one revision, so that a delivery that ends meanwhile is listed once.
+    let store = controller.store.clone().at(revision);
+    let state = STATES.get(&store, &[&key])?.map(|row| row.value).unwrap_or_default();
+    let mut queued: Vec<_> = queue.iter().map(|row| row.value.delivery(DeliveryStatus::Queued)).collect();
+    if let Some(first) = queued.first_mut().filter(|_| state.attempts > 0) {
+        first.attempts = state.attempts;
+        first.error = state.failure.map(|failure| failure.error);
+    }
+    let test = TESTS.get(&store, &[&key])?.map(|row| row.value);
+    Ok(test.into_iter().chain(queued.into_iter().rev()).chain(state.recent).collect())
+}
+
+/// A destination with its secrets in plaintext, as backups have it.
+pub(crate) fn opened(controller: &Controller, mut record: DestinationRecord) -> Result<DestinationRecord, ApiError> {
+    secrets::open_texts(controller, &record.owner(), record.secrets())?;
+    Ok(record)
+}
+
+/// Restore a destination of a backup, unless it exists.
+pub(crate) fn restore(controller: &Controller, call: &Call, record: &DestinationRecord) -> Result<Restored, ApiError> {
+    let mut record = DestinationRecord { id: new_id(&record.id)?, ..record.clone() };
+    let id = record.id.clone();
+    let left_out = |why: &str| Restored { warning: Some(format!("{KIND} {id} was not restored: {why}")) };
+    if record.secrets().any(|text| text == HIDDEN) {
+        return Ok(left_out("the key that sealed its secrets was lost"));
+    }
+    record.address = record.check()?.address.to_owned();
+    let build = || {
+        if DESTINATIONS.list(&controller.store, &[])?.0.iter().any(|row| row.value.id == id) {
+            return Ok((Change::new(), Restored::default()));
+        }
+        if let Some(app) = &record.app {
+            find_app_by_id(&controller.store, app)?.ok_or_else(|| no_such_app(app.as_str()))?;
+        }
+        match check_count(controller, record.app.as_ref()) {
+            Err(error) if error.code == Code::OverLimit => Ok((Change::new(), left_out(&error.message))),
+            Err(error) => Err(error),
+            Ok(()) => Ok((add(controller, record.clone())?, Restored::default())),
+        }
+    };
+    Ok(controller.writer.commit(call, build)?.0)
+}
