@@ -1,0 +1,206 @@
+use serde_json::json;
+use types::condition::Severity;
+
+use super::*;
+use crate::core::alerts::tests::{condition, destination};
+
+fn of_app() -> DestinationRecord {
+    destination(Some("blog"), "", &json!({"kind": "slack"}))
+}
+
+fn transition(change: Change, id: &str, at_ms: u64) -> Transition {
+    Transition { change, at_ms, condition: condition(id, Some("blog"), "warning", 0) }
+}
+
+fn deployment(id: usize, at_ms: u64) -> Alert {
+    Alert { id: id.to_string(), event: "deployment.started".into(), at_ms, ..Alert::default() }
+}
+
+/// Record an attempt of the first alert, and return the wait for the next one.
+fn attempt(outbox: &mut Outbox, outcome: &Outcome, now_ms: u64) -> Option<Duration> {
+    let id = outbox.next(now_ms).unwrap().1.id.clone();
+    outbox.record(&id, outcome, now_ms, &mut Rng::new(now_ms));
+    outbox.next(now_ms).map(|(.., wait)| wait)
+}
+
+#[test]
+fn destination_gets_only_its_scope_and_severity() {
+    for (app, settings, subject, severity, expected) in [
+        (None, json!({"kind": "slack"}), Some("blog"), "warning", true),
+        (None, json!({"kind": "slack"}), None, "info", false),
+        (None, json!({"kind": "slack", "min_severity": "info"}), None, "info", true),
+        (None, json!({"kind": "slack", "min_severity": "critical"}), None, "warning", false),
+        (None, json!({"kind": "slack", "no_conditions": true}), None, "critical", false),
+        (None, json!({"kind": "heartbeat"}), None, "critical", false),
+        (Some("blog"), json!({"kind": "slack"}), Some("blog"), "critical", true),
+        (Some("blog"), json!({"kind": "slack"}), Some("shop"), "critical", false),
+        (Some("blog"), json!({"kind": "slack"}), None, "critical", false),
+    ] {
+        let mut outbox = Outbox::default();
+        for change in [Change::Fired, Change::Escalated, Change::Resolved, Change::Resolved] {
+            let transition = Transition { change, at_ms: 0, condition: condition("c", subject, severity, 0) };
+            outbox.apply(&destination(app, "", &settings), &transition, 0);
+        }
+        assert_eq!(outbox.queue.len(), if expected { 2 } else { 0 }, "{app:?} {settings} {subject:?} {severity}");
+    }
+}
+
+#[test]
+fn retries_back_off_and_honour_retry_after() {
+    let mut outbox = Outbox::default();
+    outbox.offer(&of_app(), deployment(1, 0), 0);
+    for step_s in [2, 4, 8, 16, 32, 64, 128, 256, 300, 300] {
+        let wait = attempt(&mut outbox, &Outcome::failed("down"), 5 + step_s).unwrap();
+        assert!((step_s * 500..=step_s * 1_000).contains(&millis(wait)), "{wait:?}");
+    }
+    assert_eq!(outbox.state.failure, Some(AlertFailure { since_ms: 7, error: "down".into() }));
+    let after = |seconds| Outcome::Failed { error: String::new(), retry_after: Some(Duration::from_secs(seconds)) };
+    assert_eq!(attempt(&mut outbox, &after(900), 0), Some(Duration::from_secs(900)));
+    assert_eq!(attempt(&mut outbox, &after(u64::MAX), 1_000), Some(RETRY_AFTER_MAX));
+    assert_eq!(outbox.next(0).unwrap().2, Duration::ZERO, "the clock went back");
+    outbox.record_test(&deployment(2, 0), &Outcome::Delivered, 2_000);
+    assert_eq!((outbox.next(2_000).unwrap().2, &outbox.state.failure), (Duration::ZERO, &None));
+    assert_eq!(attempt(&mut outbox, &Outcome::Delivered, 2_000), None);
+    assert_eq!(outbox.state.recent[0].attempts, 13);
+}
+
+#[test]
+fn rejected_firing_takes_its_resolution_with_it() {
+    let mut outbox = Outbox::default();
+    for (change, id) in [(Change::Fired, "a"), (Change::Fired, "b"), (Change::Resolved, "a"), (Change::Fired, "c")] {
+        outbox.apply(&of_app(), &transition(change, id, 0), 0);
+    }
+    for _ in 0..2 * REJECTIONS_MAX {
+        attempt(&mut outbox, &Outcome::Rejected { error: "400".into() }, 0);
+    }
+    outbox.apply(&of_app(), &transition(Change::Resolved, "b", 0), 0);
+    assert_eq!(Vec::from_iter(outbox.queue.values().map(|alert| alert.title.as_str())), ["WARNING: host c: disk_full"]);
+    assert_eq!(outbox.state.dropped, 3);
+}
+
+#[test]
+fn outdated_alerts_make_way_for_open_conditions() {
+    let mut outbox = Outbox::default();
+    (0..APP_QUEUE_MAX).for_each(|id| assert!(outbox.offer(&of_app(), deployment(id, 0), 0)));
+    for (change, id) in [(Change::Fired, "open"), (Change::Fired, "brief"), (Change::Resolved, "brief")] {
+        assert_eq!(outbox.apply(&of_app(), &transition(change, id, 0), 0), Coverage::Complete);
+    }
+    attempt(&mut outbox, &Outcome::failed("down"), EXPIRY_MS);
+    assert_eq!((outbox.state.queued, outbox.state.dropped), (APP_QUEUE_MAX + 1, 2));
+    for _ in 0..APP_QUEUE_MAX {
+        attempt(&mut outbox, &Outcome::failed("down"), EXPIRY_MS + 1);
+    }
+    assert_eq!(
+        Vec::from_iter(outbox.queue.values().map(|alert| alert.title.as_str())),
+        ["", "WARNING: host open: disk_full"]
+    );
+}
+
+#[test]
+fn steady_heartbeat_changes_nothing() {
+    let mut outbox = Outbox::default();
+    let results =
+        [Outcome::Delivered, Outcome::Delivered, Outcome::failed("down"), Outcome::failed("down"), Outcome::Delivered];
+    let changes = (0..).zip(results).map(|(now_ms, outcome)| {
+        let before = outbox.clone();
+        outbox.record_heartbeat(&message::heartbeat("d", now_ms), &outcome, now_ms);
+        (outbox != before, outbox.state.failure.is_some())
+    });
+    assert_eq!(Vec::from_iter(changes), [(true, false), (false, false), (true, true), (false, true), (true, false)]);
+}
+
+/// A destination's receiver, which ignores an id that it has just had.
+#[derive(Default)]
+struct Receiver {
+    seen: BTreeSet<String>,
+    last: String,
+    open: BTreeSet<String>,
+}
+
+impl Receiver {
+    fn take(&mut self, alert: &Alert) -> Result<(), String> {
+        if std::mem::replace(&mut self.last, alert.id.clone()) == alert.id {
+            return Ok(());
+        }
+        let is_in_order = match &alert.resolves {
+            Some(firing) => self.open.remove(firing),
+            None => alert.event != "condition.fired" || self.open.insert(alert.id.clone()),
+        };
+        if is_in_order && self.seen.insert(alert.id.clone()) { Ok(()) } else { Err(format!("unexpected {alert:?}")) }
+    }
+}
+
+/// Conditions come and go while the receiver has outages, responses are lost and leaders change. `restart` can plant a bug.
+fn simulate(seed: u64, restart: fn(&mut Outbox)) -> Result<(), String> {
+    let mut rng = Rng::new(seed);
+    let destination = of_app();
+    let mut outbox = Outbox::default();
+    let mut coverage = Coverage::Partial;
+    let mut receiver = Receiver::default();
+    let mut open: BTreeMap<String, Tracked> = BTreeMap::new();
+    let subjects = 1 + rng.index(APP_QUEUE_MAX * 4);
+    let outage = rng.below(300)..rng.below(900);
+    let created_at = rng.below(100);
+    for step in 0..1_000 {
+        let now_ms = step * 600_000;
+        if step < 600 {
+            let id = rng.index(subjects).to_string();
+            let (change, condition) = match open.remove(&id) {
+                Some(tracked) => (Change::Resolved, tracked.condition),
+                None => (Change::Fired, condition(&id, Some("blog"), "warning", now_ms)),
+            };
+            if change == Change::Fired {
+                open.insert(
+                    id,
+                    Tracked {
+                        condition: condition.clone(),
+                        cleared_ms: None,
+                        fired: Some(Severity::Warning),
+                        flaps: 0,
+                    },
+                );
+            }
+            if step < created_at {
+                continue;
+            }
+            if outbox.apply(&destination, &Transition { change, at_ms: now_ms, condition }, now_ms) == Coverage::Partial
+            {
+                coverage = Coverage::Partial;
+            }
+            if rng.chance(1, 4) {
+                outbox.offer(&destination, deployment(usize::try_from(step).unwrap(), now_ms), now_ms);
+            }
+        }
+        if rng.chance(1, 200) {
+            restart(&mut outbox);
+            coverage = Coverage::Partial;
+        }
+        while coverage == Coverage::Partial && outbox.has_space(&destination) {
+            coverage = outbox.catch_up(&destination, &Vec::from_iter(open.values().cloned()), now_ms);
+        }
+        assert!(outbox.queue.len() <= APP_QUEUE_MAX + subjects && outbox.state.queued == outbox.queue.len());
+        for _ in 0..20 {
+            let Some((_, alert, _)) = outbox.next(now_ms).filter(|(.., wait)| wait.is_zero()) else { break };
+            let id = alert.id.clone();
+            if !outage.contains(&step) {
+                receiver.take(alert)?;
+            }
+            let is_failed = outage.contains(&step) || rng.chance(1, 10);
+            let outcome = if is_failed { Outcome::failed("down") } else { Outcome::Delivered };
+            // Twice, as after a transaction with an unknown result.
+            (0..2).for_each(|_| outbox.record(&id, &outcome, now_ms, &mut rng));
+        }
+    }
+    let expected: BTreeSet<String> = open.values().map(|one| message::firing_id("d", &one.condition)).collect();
+    if receiver.open == expected { Ok(()) } else { Err("the receiver's open conditions differ".to_owned()) }
+}
+
+#[test]
+fn sim_alert_fires_once_and_resolves_once() {
+    testkit::sweep_wide("sim_alert_fires_once_and_resolves_once", 24, |seed| simulate(seed, |_| {}));
+}
+
+#[test]
+fn sim_alert_finds_a_restart_that_forgets() {
+    assert!(testkit::find(24, |seed| simulate(seed, |outbox| outbox.state.fired.clear())).is_some());
+}
