@@ -1,0 +1,102 @@
+//! The watches that wake the dispatcher.
+
+use std::io;
+use std::sync::mpsc::SyncSender;
+
+use api::alerts::{DESTINATIONS, PREFIX, STATES, TESTS};
+use api::health::TRANSITIONS;
+use api::objects::EVENTS;
+use os::clock::WallTime;
+use os::signal::Shutdown;
+use store_client::{Change, Record, StoreClient, WatchEvent};
+use types::app::Deployment;
+
+use super::send::Attempt;
+use crate::core::alerts::message::DeploymentEvent;
+use crate::core::alerts::outbox::Outcome;
+
+/// A reason for the dispatcher to take a step.
+pub(super) enum Wake {
+    /// A destination, a test or a transition has changed, or the term has ended.
+    Changed,
+    /// A destination's state was written.
+    Written {
+        key: String,
+        revision: u64,
+    },
+    /// Changes of the alert tables may have been missed.
+    Missed,
+    Deployment(Box<DeploymentEvent>),
+    /// An attempt has ended; without an outcome if nothing was sent.
+    Finished(Box<Attempt>, Option<Outcome>),
+}
+
+/// Starts the threads. They end with the term or with the receiver.
+pub(super) fn start(store: &StoreClient, end: &Shutdown, wake: &SyncSender<Wake>) -> io::Result<()> {
+    let follow = |prefix: &str, translate: fn(WatchEvent) -> Vec<Wake>| {
+        let watch = store.watch(prefix, end);
+        let wake = wake.clone();
+        let forward = move || {
+            let _ = watch.flat_map(translate).chain([Wake::Changed]).all(|one| wake.send(one).is_ok());
+        };
+        os::thread::spawn("alerts-watch", forward).map(drop)
+    };
+    follow(PREFIX, of_alerts)?;
+    follow(TRANSITIONS.prefix(), of_transitions)?;
+    follow(EVENTS.prefix(), of_events)
+}
+
+fn of_alerts(event: WatchEvent) -> Vec<Wake> {
+    let WatchEvent::Changes { changes, .. } = event else { return vec![Wake::Missed] };
+    let translate = |change: &Change| {
+        let (Change::Put(Record { key, .. }) | Change::Deleted { key, .. }) = change;
+        match key.strip_prefix(STATES.prefix()) {
+            Some(key) => Some(Wake::Written { key: key.to_owned(), revision: change.revision() }),
+            None => {
+                (key.starts_with(DESTINATIONS.prefix()) || key.starts_with(TESTS.prefix())).then_some(Wake::Changed)
+            }
+        }
+    };
+    changes.iter().filter_map(translate).collect()
+}
+
+/// The records that an event shows to exist, in the order of their keys or writes.
+fn written(event: WatchEvent) -> Vec<Record> {
+    match event {
+        WatchEvent::Reset { records, .. } => records,
+        WatchEvent::Changes { changes, .. } => changes
+            .into_iter()
+            .filter_map(|change| if let Change::Put(record) = change { Some(record) } else { None })
+            .collect(),
+    }
+}
+
+fn of_transitions(event: WatchEvent) -> Vec<Wake> {
+    if written(event).is_empty() { Vec::new() } else { vec![Wake::Changed] }
+}
+
+fn of_events(event: WatchEvent) -> Vec<Wake> {
+    let translate = |record: &Record| {
+        let found = deployment_event(record).inspect_err(|error| {
+            log::error!(key:% = record.key, error:% = format!("{error:#}"); "an unreadable event causes no alert");
+        });
+        found.ok().flatten().map(|event| Wake::Deployment(Box::new(event)))
+    };
+    written(event).iter().filter_map(translate).collect()
+}
+
+fn deployment_event(record: &Record) -> anyhow::Result<Option<DeploymentEvent>> {
+    let event = EVENTS.decode(record)?.value;
+    if event.object_type != "deployment" {
+        return Ok(None);
+    }
+    let deployment: Deployment = serde_json::from_str(&event.data)?;
+    let millis = |text: Option<&str>| text.and_then(WallTime::parse).map(WallTime::unix_millis);
+    Ok(Some(DeploymentEvent {
+        number: event.id,
+        revision: record.created,
+        at_ms: millis(event.created_at.as_deref()).unwrap_or_else(|| os::clock::wall().unix_millis()),
+        finished_ms: millis(deployment.finished_at.as_deref()),
+        deployment,
+    }))
+}
