@@ -9,14 +9,15 @@ extern crate alloc;
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
-use core::fmt::Display;
+use alloc::vec::Vec;
+use core::fmt::{Display, Write as _};
 use core::time::Duration;
 
 /// The `Content-Type` of the output.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4";
 
 /// The labels of a sample.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Labels(String);
 
 impl Labels {
@@ -29,6 +30,16 @@ impl Labels {
         let value = value.to_string().replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
         let comma = if self.0.is_empty() { "" } else { "," };
         Labels(format!("{}{comma}{name}=\"{value}\"", self.0))
+    }
+}
+
+/// A duration or a Unix time, written in seconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Seconds(pub Duration);
+
+impl Display for Seconds {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        self.0.as_secs_f64().fmt(f)
     }
 }
 
@@ -48,10 +59,28 @@ impl Writer {
 
     /// Write one sample, without a type.
     pub fn sample(&mut self, name: &str, labels: &Labels, value: impl Display) {
-        self.text += &match labels.0.as_str() {
-            "" => format!("{}_{name} {value}\n", self.prefix),
-            labels => format!("{}_{name}{{{labels}}} {value}\n", self.prefix),
+        // Writing to a string cannot fail.
+        let _ = match labels.0.as_str() {
+            "" => writeln!(self.text, "{}_{name} {value}", self.prefix),
+            labels => writeln!(self.text, "{}_{name}{{{labels}}} {value}", self.prefix),
         };
+    }
+
+    /// Write the description of the next metric. `text` is one line without backslashes.
+    pub fn help(&mut self, name: &str, text: &str) {
+        let _ = writeln!(self.text, "# HELP {}_{name} {text}", self.prefix);
+    }
+
+    /// Write a metric with its description, as [`Writer::family`] does, from values of any numeric type.
+    pub fn described<'a, V: Display>(
+        &mut self,
+        name: &str,
+        help: &str,
+        samples: impl IntoIterator<Item = (&'a Labels, V)>,
+    ) {
+        self.help(name, help);
+        self.family(name, []);
+        samples.into_iter().for_each(|(labels, value)| self.sample(name, labels, value));
     }
 
     /// Write a metric and its samples: a counter if `name` ends in `_total`, otherwise a gauge.
@@ -71,11 +100,14 @@ impl Writer {
     ) {
         self.declare(name, "histogram");
         let seconds = |micros: &u64| Duration::from_micros(*micros).as_secs_f64().to_string();
+        let bounds: Vec<String> = bounds_us.iter().map(seconds).chain(["+Inf".into()]).collect();
         for (labels, counts, sum_us) in series {
-            let mut total = 0;
-            for (bound, count) in bounds_us.iter().map(seconds).chain(["+Inf".into()]).zip(counts) {
-                total += count;
-                self.sample(&format!("{name}_bucket"), &labels.with("le", bound), total);
+            let comma = if labels.0.is_empty() { "" } else { "," };
+            let start = format!("{}_{name}_bucket{{{}{comma}le=", self.prefix, labels.0);
+            let mut total = 0_u64;
+            for (bound, count) in bounds.iter().zip(counts) {
+                total = total.saturating_add(*count);
+                let _ = writeln!(self.text, "{start}\"{bound}\"}} {total}");
             }
             self.sample(&format!("{name}_sum"), labels, seconds(&sum_us));
             self.sample(&format!("{name}_count"), labels, total);
