@@ -337,6 +337,19 @@ impl Engine {
         self.ask(Message::Survey).into_iter().reduce(Survey::with).unwrap_or_default()
     }
 
+    /// The counters of all workers, also after they have ended. `None` if one did not respond.
+    pub(crate) fn complete_survey(&self) -> Option<Survey> {
+        let ended: Option<Vec<Survey>> =
+            self.workers.iter().map(|worker| worker.shared.last_survey.get().cloned()).collect();
+        let surveys = ended.unwrap_or_else(|| self.ask(Message::Survey));
+        (surveys.len() == self.workers.len()).then(|| surveys.into_iter().fold(Survey::default(), Survey::with))
+    }
+
+    /// Selects from the routes without copying them.
+    pub(crate) fn map_routes<T>(&self, select: impl FnMut(&Route) -> Option<T>) -> Vec<T> {
+        self.state().mirror.routes().filter_map(select).collect()
+    }
+
     /// Subscribes to the requests of a route.
     pub(crate) fn tap(&self, tap: &Tap) {
         self.broadcast(|| Message::Tap(tap.clone()));

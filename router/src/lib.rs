@@ -32,6 +32,7 @@
 mod access;
 mod budget;
 mod certificates;
+mod counters;
 mod engine;
 mod limits;
 mod link;
@@ -108,9 +109,12 @@ pub enum RunError {
 /// # Errors
 /// When it cannot start. An unreachable store is not an error: the router waits for it.
 pub fn run(options: &Options, shutdown: &Shutdown) -> Result<(), RunError> {
+    let started_ms = os::clock::wall().unix_millis();
     let engine = std::sync::Arc::new(start_engine(options)?);
     let socket = api::paths::service_socket(&options.run_dir, api::router::SERVICE, &options.job);
-    let listening = serve::service(&engine).listen(&socket, shutdown)?;
+    let service = serve::service(&engine)
+        .on(&api::metrics::ROUTER_COUNTERS, move |engine, _, (): ()| counters::read(engine, started_ms));
+    let listening = service.listen(&socket, shutdown)?;
     // Before clients are let in: none is to see another certificate because a router was replaced.
     certificates::start(&engine, &options.run_dir, shutdown)?;
     // Instances wait for this router as long as it has requests: it goes on reporting until it has none.
@@ -120,6 +124,7 @@ pub fn run(options: &Options, shutdown: &Shutdown) -> Result<(), RunError> {
     shutdown.wait();
     log::info!("router draining in-flight requests");
     engine.finish(options.drain_wait);
+    counters::save(&engine, started_ms, &api::metrics::final_counters_file(&options.run_dir, &options.job));
     finished.ask();
     sync.finish();
     listening.finish();

@@ -56,7 +56,7 @@ pub struct BackendView {
 }
 
 /// All that one worker has counted, or several.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Survey {
     pub(crate) all: Tally,
     numbers: BTreeMap<&'static str, u64>,

@@ -8,9 +8,9 @@ mod upstream;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http2::StreamId;
@@ -59,6 +59,8 @@ pub(crate) struct SharedProgress {
     drained: AtomicU64,
     /// Grows whenever a service's wait queue becomes empty or non-empty.
     pub(crate) waits: AtomicU64,
+    /// The worker's counters when it ended.
+    pub(crate) last_survey: OnceLock<Survey>,
 }
 
 impl SharedProgress {
@@ -242,6 +244,7 @@ pub(crate) fn run(parts: Parts) -> io::Result<()> {
         if worker.finish_by.is_some_and(|by| worker.counts.open == 0 || worker.now >= by) {
             worker.deliver_all(&Event::Shed);
             worker.access.finish();
+            worker.shared.last_survey.get_or_init(|| Survey::of(worker.now, &worker.routing, &worker.counts));
             // A finished worker must not hold back any drain.
             worker.shared.seen.store(u64::MAX, Ordering::Release);
             worker.shared.drained.store(u64::MAX, Ordering::Release);
