@@ -13,6 +13,7 @@ fn names<'a>(ids: impl IntoIterator<Item = &'a AppId>, apps: &[App]) -> String {
 pub(crate) fn scope(grant: &Grant, apps: &[App]) -> String {
     match (grant.role, grant.apps.is_empty()) {
         (Role::ClusterAdmin, _) => "everything".to_owned(),
+        _ if grant.is_metrics() => "the cluster's metrics".to_owned(),
         (_, true) => "all apps".to_owned(),
         (_, false) => names(&grant.apps, apps),
     }

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use api::controller::{self as endpoints, NewToken};
 use clap::{Args, Subcommand};
-use types::access::Role;
+use types::access::{METRICS_SCOPE, Role};
 
 use crate::access::grant;
 use crate::support::context::{Context, named};
@@ -29,6 +29,9 @@ enum Verb {
         /// Limit the token to this app; repeat for several; default: all apps
         #[arg(long = "for", value_name = "APP")]
         apps: Vec<String>,
+        /// Allow only `GET /metrics`, for the whole cluster, as Prometheus needs it
+        #[arg(long, conflicts_with_all = ["role", "apps"])]
+        metrics: bool,
         /// Days until it expires; default: never
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=3650))]
         days: Option<u64>,
@@ -53,10 +56,10 @@ pub(crate) struct Audit {
 pub(crate) fn token(context: &Context, args: Tokens) -> Result<()> {
     match args.verb.unwrap_or(Verb::List) {
         Verb::List => list(context),
-        Verb::Create { name, role, apps, days } => {
-            let request =
-                NewToken { name, role, apps: context.scope(apps), expires_in_s: days.map(|days| days * 24 * 3600) };
-            create(context, &request)
+        Verb::Create { name, role, apps, metrics, days } => {
+            let (role, apps) =
+                if metrics { (Role::AppRead, vec![METRICS_SCOPE.to_owned()]) } else { (role, context.scope(apps)) };
+            create(context, &NewToken { name, role, apps, expires_in_s: days.map(|days| days * 24 * 3600) })
         }
         Verb::Remove { token } => {
             let controller = context.controller()?;
@@ -108,7 +111,9 @@ fn create(context: &Context, request: &NewToken) -> Result<()> {
     }
     term::out(&made.secret);
     term::note("store the secret above: it is not shown again");
-    if let Some((address, pin)) = place {
+    if made.token.grant.is_metrics() {
+        term::note("next, give it to Prometheus as the bearer token for /metrics on this cluster's API");
+    } else if let Some((address, pin)) = place {
         term::note("next, on another machine (any address of this host works); it prompts for the secret:");
         term::note(&format!("  slipway login {address} --pin {pin}"));
     }

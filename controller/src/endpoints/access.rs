@@ -7,7 +7,7 @@ pub(crate) mod audit;
 pub(crate) mod keys;
 pub(crate) mod tokens;
 
-use api::controller::{BY, FOR_KEY};
+use api::controller::{BY, FOR_KEY, METRICS};
 use api::objects::{TOKENS, TokenRecord, USED};
 use data_encoding::{BASE64, HEXLOWER};
 use os::clock::WallTime;
@@ -107,6 +107,11 @@ fn known(controller: &Controller, secret: &str) -> Result<TokenRecord, ApiError>
 pub(crate) fn admit(controller: &Controller, by: Principal, needs: Needs, call: &Call) -> Result<Principal, ApiError> {
     let admitted = match needs {
         Needs::Nothing => Ok(()),
+        _ if by.grant.is_metrics() && call.path() != METRICS.path => {
+            let error =
+                Fault::RoleTooSmall.error(format!("{} is a metrics token, which can only read /metrics", by.name));
+            Err(error.hint("`slipway token create NAME --role ROLE` creates a token for other requests"))
+        }
         Needs::Some(role) => permissions::has_role(&by, role),
         Needs::Cluster => permissions::has_role(&by, Role::ClusterAdmin),
         Needs::App(role) => {

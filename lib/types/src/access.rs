@@ -55,6 +55,10 @@ impl core::str::FromStr for Role {
     }
 }
 
+/// The entry in a token's apps that makes it a metrics token. No app can have this name or id, so a controller that does not know
+/// the scope refuses to create such a token, and gives an existing one access to no app.
+pub const METRICS_SCOPE: &str = "_metrics";
+
 /// The permissions of a key or token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Grant {
@@ -73,6 +77,18 @@ impl Grant {
         Grant { role: Role::ClusterAdmin, apps: BTreeSet::new() }
     }
 
+    /// The permission to read `/metrics` for the whole cluster, and nothing else.
+    #[must_use]
+    pub fn metrics() -> Grant {
+        Grant { role: Role::AppRead, apps: AppId::parse(METRICS_SCOPE).into_iter().collect() }
+    }
+
+    /// Whether the grant has the scope [`METRICS_SCOPE`].
+    #[must_use]
+    pub fn is_metrics(&self) -> bool {
+        self.apps.iter().any(|app| app.as_str() == METRICS_SCOPE)
+    }
+
     /// Whether the holder has at least the role `needed` for `app`.
     #[must_use]
     pub fn allows(&self, needed: Role, app: &App) -> bool {
@@ -86,6 +102,9 @@ impl Grant {
     /// Whether this grant includes every permission of `other`.
     #[must_use]
     pub fn includes(&self, other: &Grant) -> bool {
+        if other.is_metrics() {
+            return self.role == Role::ClusterAdmin;
+        }
         let apps = self.apps.is_empty() || (!other.apps.is_empty() && other.apps.is_subset(&self.apps));
         other.role <= self.role && (self.role == Role::ClusterAdmin || apps)
     }
@@ -182,5 +201,7 @@ mod tests {
             assert!(!admin.includes(&more), "{more:?}");
         }
         assert!(Grant::everything().includes(&of(Role::ClusterAdmin, &[])));
+        assert!(Grant::everything().includes(&Grant::metrics()));
+        assert!(!of(Role::AppAdmin, &[]).includes(&Grant::metrics()));
     }
 }

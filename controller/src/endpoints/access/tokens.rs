@@ -4,7 +4,7 @@ use api::controller::{Deleted, MadeToken, NewToken, Whoami};
 use api::objects::{TOKEN_NAMES, TOKENS, TokenRecord, USED};
 use os::clock::WallTime;
 use rpc_server::serve::Call;
-use types::access::{Grant, Principal, Role, Token};
+use types::access::{Grant, METRICS_SCOPE, Principal, Role, Token};
 use types::{ApiError, Code, Fault, KeyId};
 
 use crate::endpoints::access;
@@ -39,6 +39,17 @@ pub(crate) fn grant(controller: &Controller, call: &Call, role: Role, apps: &[St
     Err(Fault::RoleTooSmall.error(text).hint("ask somebody who has that role"))
 }
 
+fn metrics_grant(call: &Call, new: &NewToken) -> Result<Grant, ApiError> {
+    permissions::need_cluster_admin(call.by(), "a metrics token")?;
+    if new.role != Role::AppRead || new.apps.len() > 1 {
+        return Err(ApiError::invalid(
+            "apps",
+            &format!("may name {METRICS_SCOPE} only alone, and with the role app-read"),
+        ));
+    }
+    Ok(Grant::metrics())
+}
+
 pub(crate) fn check_name(name: &str) -> Result<(), ApiError> {
     let fits = !name.is_empty() && name.chars().count() <= TOKEN_NAME_CHARS_MAX;
     let plain = name.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '_' | '.' | '@'));
@@ -65,7 +76,8 @@ pub(crate) fn end(by: &Principal, expires_in_s: Option<u64>) -> Result<Option<Wa
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewToken) -> Result<MadeToken, ApiError> {
     check_name(&new.name)?;
     let end = end(call.by(), new.expires_in_s)?;
-    let grant = grant(controller, call, new.role, &new.apps)?;
+    let is_metrics = new.apps.iter().any(|app| app == METRICS_SCOPE);
+    let grant = if is_metrics { metrics_grant(call, new)? } else { grant(controller, call, new.role, &new.apps)? };
     let id = KeyId::parse(&os::entropy::uuid()[..8]).expect("hexadecimal digits are an id");
     let (secret, proof) = access::new_secret(&id);
     let token = Token {
