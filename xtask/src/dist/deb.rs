@@ -1,4 +1,4 @@
-//! The Debian package, from the files in `packaging/deb` and `packaging/systemd`.
+//! The Debian package, from the files in `packaging/deb`, `packaging/monitoring` and `packaging/systemd`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -31,6 +31,9 @@ fn install(binary: &Binary, version: &str, notices: &str, usr: &Path) -> Result<
     for (from, to) in [
         ("systemd/slipway.service", "lib/systemd/system/slipway.service"),
         ("systemd/slipway-jobs.service", "lib/systemd/system/slipway-jobs.service"),
+        ("monitoring/alerts.yml", "share/slipway/monitoring/alerts.yml"),
+        ("monitoring/dashboard.json", "share/slipway/monitoring/dashboard.json"),
+        ("monitoring/prometheus.yml", "share/slipway/monitoring/prometheus.yml"),
         ("deb/copyright", "share/doc/slipway/copyright"),
         ("deb/lintian-overrides", "share/lintian/overrides/slipway"),
     ] {

@@ -90,6 +90,9 @@ fn release_is_complete_and_reproducible() {
     }
     for (path, text) in [
         ("share/man/man1/slipway.1.gz", ".TH SLIPWAY"),
+        ("share/slipway/monitoring/alerts.yml", "alert: SlipwayUnreachable"),
+        ("share/slipway/monitoring/dashboard.json", "\"panels\""),
+        ("share/slipway/monitoring/prometheus.yml", "job_name: slipway"),
         ("share/bash-completion/completions/slipway", "complete bash"),
         ("share/zsh/vendor-completions/_slipway", "complete zsh"),
         ("share/fish/vendor_completions.d/slipway.fish", "complete fish"),
