@@ -225,6 +225,7 @@ fn chain_message(table: &str, chain: Chain) -> ChainMessage {
         Hook::Prerouting => ("filter", InetHookNumber::PreRouting, PRIORITY_FILTER),
         Hook::Input => ("filter", InetHookNumber::LocalIn, PRIORITY_FILTER),
         Hook::Forward => ("filter", InetHookNumber::Forward, PRIORITY_FILTER),
+        Hook::Output => ("filter", InetHookNumber::LocalOut, PRIORITY_FILTER),
         Hook::DestinationNat => ("nat", InetHookNumber::PreRouting, PRIORITY_DESTINATION_NAT),
         Hook::OwnDestinationNat => ("nat", InetHookNumber::LocalOut, PRIORITY_DESTINATION_NAT),
         Hook::SourceNat => ("nat", InetHookNumber::PostRouting, PRIORITY_SOURCE_NAT),
@@ -348,7 +349,23 @@ fn match_expressions(when: &Match) -> Vec<Expressions> {
             vec![payload(PAYLOAD_TRANSPORT_HEADER, 1, 1), cmp(Operator::LessThan, vec![*limit])]
         }
         Match::Icmp => vec![meta(MetaKey::L4Proto), cmp(Equal, vec![IPPROTO_ICMP])],
+        // Type and code of "port unreachable", and the destination port in the quoted datagram, after its IP header.
+        Match::UdpRefusal(port) => transport_fields(IPPROTO_ICMP, &[(0, &[3]), (1, &[3]), (30, &port.to_be_bytes())]),
+        // The source port, the sequence number, and the flags RST and ACK.
+        Match::TcpRefusal(port) => {
+            transport_fields(IPPROTO_TCP, &[(0, &port.to_be_bytes()), (4, &[0; 4]), (13, &[0x14])])
+        }
     }
+}
+
+/// Whether the transport header is of this protocol, and has these bytes at these offsets.
+fn transport_fields(protocol: u8, fields: &[(u32, &[u8])]) -> Vec<Expressions> {
+    let mut expressions = vec![meta(MetaKey::L4Proto), cmp(Operator::Equal, vec![protocol])];
+    for (offset, bytes) in fields {
+        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        expressions.extend([payload(PAYLOAD_TRANSPORT_HEADER, *offset, length), cmp(Operator::Equal, bytes.to_vec())]);
+    }
+    expressions
 }
 
 /// Whether the connection has any of these bits.

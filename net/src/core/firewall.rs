@@ -161,6 +161,8 @@ pub enum Hook {
     Input,
     /// Filters forwarded packets.
     Forward,
+    /// Filters the host's own packets.
+    Output,
     /// Source NAT of outgoing packets.
     SourceNat,
     /// Destination NAT of incoming packets.
@@ -223,6 +225,10 @@ pub enum Match {
     ForHost,
     /// Its destination was translated.
     Translated,
+    /// It is the ICMP error which reports that this UDP port is closed.
+    UdpRefusal(u16),
+    /// It is the reset which reports that this TCP port is closed. The reset of an open connection has a sequence number.
+    TcpRefusal(u16),
 }
 
 /// The action for a matching packet.
@@ -252,9 +258,25 @@ pub fn replace(policy: &Policy, links: &BTreeSet<Link>) -> Vec<Op> {
     // Adding before deleting makes the delete valid whether or not the table was there.
     let mut ops = vec![Op::AddTable, Op::DeleteTable, Op::AddTable, Op::AddLinkSet, Op::AddPeerSet];
     ops.extend(add_links(links.iter().copied()));
+    ops.extend(silence_resolver(&policy.bridge, policy.dns_port));
     ops.extend(chains(policy).map(Op::AddChain));
     ops.extend(rules(policy).into_iter().chain(marks::rules(policy)).map(Op::AddRule));
     ops
+}
+
+/// The chain of [`silence_resolver`].
+pub const RESOLVER_CHAIN: &str = "resolver-closed";
+
+/// Operations that keep the kernel from refusing DNS queries of jobs while no daemon listens. A refusal makes a lookup fail
+/// at once, whereas a query without a response is sent again.
+#[must_use]
+pub fn silence_resolver(bridge: &str, dns_port: u16) -> [Op; 3] {
+    let hide = |refusal| {
+        let when = vec![Match::To(bridge.to_owned()), refusal];
+        Op::AddRule(Rule { chain: RESOLVER_CHAIN, when, then: Verdict::Drop })
+    };
+    let chain = Chain { name: RESOLVER_CHAIN, hook: Some(Hook::Output) };
+    [Op::AddChain(chain), hide(Match::UdpRefusal(dns_port)), hide(Match::TcpRefusal(dns_port))]
 }
 
 /// So many links fit into one message.
@@ -510,6 +532,7 @@ impl fmt::Display for Chain {
             Some(Hook::Prerouting) => f.write_str(" { type filter hook prerouting priority filter; policy accept; }"),
             Some(Hook::Input) => f.write_str(" { type filter hook input priority filter; policy accept; }"),
             Some(Hook::Forward) => f.write_str(" { type filter hook forward priority filter; policy accept; }"),
+            Some(Hook::Output) => f.write_str(" { type filter hook output priority filter; policy accept; }"),
             Some(Hook::DestinationNat) => f.write_str(" { type nat hook prerouting priority dstnat; policy accept; }"),
             Some(Hook::OwnDestinationNat) => f.write_str(" { type nat hook output priority -100; policy accept; }"),
             Some(Hook::Mark(path)) => {
@@ -554,6 +577,10 @@ impl fmt::Display for Match {
             Match::Icmp => f.write_str("meta l4proto icmp"),
             Match::ForHost => f.write_str("fib daddr type local"),
             Match::Translated => f.write_str("ct status dnat"),
+            Match::UdpRefusal(port) => {
+                write!(f, "meta l4proto icmp @th,0,8 3 @th,8,8 3 @th,240,16 {port}")
+            }
+            Match::TcpRefusal(port) => write!(f, "tcp sport {port} tcp sequence 0 tcp flags == rst | ack"),
             Match::Linked => write!(f, "ip saddr . ip daddr . tcp dport @{LINKS}"),
             Match::Peer => write!(f, "ip saddr . ip daddr @{PEERS}"),
             Match::SourcePortBelow(limit) => write!(f, "@th,8,8 < {limit:#x}"),

@@ -563,3 +563,40 @@ fn root_routes_of_all_tables_are_listed() {
         assert!(routes.contains(&route), "{route:?} is not in {routes:?}");
     }
 }
+
+#[test]
+fn root_closed_resolver_port_refuses_no_job() {
+    if !granted("root_closed_resolver_port_refuses_no_job") {
+        return;
+    }
+    let host = Host::new();
+    let network = host.open(options(&[80])).unwrap();
+    let gateway = network.gateway();
+    let inside = Namespace::new();
+    network.attach(&job(1), "app", inside.holder).unwrap();
+    drop(network);
+    let is_refused = |error: Option<std::io::Error>| error.unwrap().kind() == std::io::ErrorKind::ConnectionRefused;
+    let over_tcp = |port| is_refused(inside.connect((gateway, port).into(), Duration::from_millis(500)).err());
+    let over_udp = || {
+        let client = inside.run(|| UdpSocket::bind("0.0.0.0:0").unwrap());
+        client.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
+        client.connect((gateway, 53)).unwrap();
+        is_refused(client.send(b"question").and_then(|_| client.recv(&mut [0])).err())
+    };
+    let silence = |table: &'static str| host.ns.run(move || net::silence_resolver("slipway0", table, 53).unwrap());
+    assert_eq!((over_udp(), over_tcp(53), over_tcp(80)), (false, false, true));
+    assert!(!silence("slipway") && !silence("absent"));
+
+    // The table of an earlier version.
+    host.ns.tool("nft delete chain inet slipway resolver-closed");
+    assert_eq!((over_udp(), over_tcp(53)), (true, true));
+    assert!(silence("slipway"));
+    assert_eq!((over_udp(), over_tcp(53)), (false, false));
+
+    // The client of a connection that is open when the daemon exits must learn of that, or it would wait for good.
+    let resolver = host.ns.listen(&format!("{gateway}:53"));
+    let mut waiting = inside.connect((gateway, 53).into(), SOON).unwrap();
+    drop(resolver);
+    let error = std::io::Read::read(&mut waiting, &mut [0]).unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+}

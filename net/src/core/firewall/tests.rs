@@ -35,6 +35,9 @@ add set inet slipway links { type ipv4_addr . ipv4_addr . inet_service; }
 add set inet slipway peers { type ipv4_addr . ipv4_addr; }
 add element inet slipway links { 100.100.7.2 . 100.100.8.5 . 8080, 100.100.7.2 . 100.100.8.6 . 8080 }
 add element inet slipway peers { 100.100.7.2 . 100.100.8.6 }
+add chain inet slipway resolver-closed { type filter hook output priority filter; policy accept; }
+add rule inet slipway resolver-closed oifname "slipway0" meta l4proto icmp @th,0,8 3 @th,8,8 3 @th,240,16 53 drop
+add rule inet slipway resolver-closed oifname "slipway0" tcp sport 53 tcp sequence 0 tcp flags == rst | ack drop
 add chain inet slipway job-to-job
 add chain inet slipway job-to-host
 add chain inet slipway job-out
