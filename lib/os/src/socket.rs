@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::socket::sockopt::{Ipv6V6Only, PeerCredentials, ReuseAddr};
+use nix::sys::socket::sockopt::{Ipv6V6Only, PeerCredentials, ReuseAddr, ReusePort};
 use nix::sys::socket::{AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, getsockopt, setsockopt};
 
 /// How long a process that was killed may hold its ports: the more memory it had, the longer.
@@ -122,11 +122,30 @@ pub fn listen_tcp(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
 /// # Errors
 /// The OS error, if the port cannot be bound for IPv4.
 pub fn listen_on_all(port: u16) -> io::Result<TcpListener> {
-    let ipv4 = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
-    listen_dual_stack(port).or_else(|_| {
+    on_all(port, Sharing::Exclusive)
+}
+
+/// As [`listen_on_all`], beside other processes of this user that share the port. The kernel spreads connections over them.
+///
+/// # Errors
+/// The OS error, if the port cannot be bound for IPv4.
+pub fn share_on_all(port: u16) -> io::Result<TcpListener> {
+    on_all(port, Sharing::Shared)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sharing {
+    Exclusive,
+    Shared,
+}
+
+fn on_all(port: u16, sharing: Sharing) -> io::Result<TcpListener> {
+    let ipv4 = || listen_at((Ipv4Addr::UNSPECIFIED, port).into(), sharing);
+    let dual_stack = || listen_at((Ipv6Addr::UNSPECIFIED, port).into(), sharing);
+    dual_stack().or_else(|_| {
         // If IPv4 is free, the port has just been released, or only IPv6 is missing.
         drop(ipv4()?);
-        listen_dual_stack(port).or_else(|error| {
+        dual_stack().or_else(|error| {
             if error.raw_os_error() != Some(libc::EAFNOSUPPORT) {
                 log::warn!(port, error:% = error; "listening for IPv4 clients only");
             }
@@ -135,12 +154,15 @@ pub fn listen_on_all(port: u16) -> io::Result<TcpListener> {
     })
 }
 
-fn listen_dual_stack(port: u16) -> io::Result<TcpListener> {
-    let socket = nix::sys::socket::socket(AddressFamily::Inet6, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
+fn listen_at(address: SocketAddr, sharing: Sharing) -> io::Result<TcpListener> {
+    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let socket = nix::sys::socket::socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
     setsockopt(&socket, ReuseAddr, &true)?;
-    // The default is the machine's net.ipv6.bindv6only.
-    setsockopt(&socket, Ipv6V6Only, &false)?;
-    let address = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
+    setsockopt(&socket, ReusePort, &(sharing == Sharing::Shared))?;
+    if address.is_ipv6() {
+        // The default is the machine's net.ipv6.bindv6only.
+        setsockopt(&socket, Ipv6V6Only, &false)?;
+    }
     nix::sys::socket::bind(socket.as_raw_fd(), &SockaddrStorage::from(address))?;
     nix::sys::socket::listen(&socket, Backlog::MAXCONN)?;
     Ok(TcpListener::from(socket))
@@ -169,7 +191,7 @@ pub fn client_prefix(address: IpAddr) -> IpAddr {
 ///
 /// # Errors
 /// The error of `listen`, if the port is still in use after the wait.
-pub fn when_free(mut listen: impl FnMut() -> io::Result<TcpListener>) -> io::Result<TcpListener> {
+pub fn when_free<S>(mut listen: impl FnMut() -> io::Result<S>) -> io::Result<S> {
     let mut last = io::Error::from(io::ErrorKind::AddrInUse);
     let done = crate::clock::wait_for(PORT_WAIT, || match listen() {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
