@@ -21,7 +21,8 @@
 //! - An instance is stored only under its host's lease, so a dead host's instances expire. After a lost lease, the agent
 //!   re-registers exactly the instances it had registered.
 //! - The leader of a service is its oldest instance, unless one was chosen. Draining does not change age; deregistering does.
-//! - The resolver answers from memory: an unreachable store makes answers stale, never absent.
+//! - The resolver answers from memory: an unreachable store makes answers stale, never absent. Until the view is loaded,
+//!   queries for names that it may hold wait.
 //! - Every queue and table is bounded (`limits.rs`); a full one rejects the newest entry and reports it.
 //!
 //! Failure model: a check that cannot run counts as failed. A wait for observers ends at its timeout and names those that are

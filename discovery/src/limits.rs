@@ -48,6 +48,27 @@ pub(crate) const TCP_IDLE: Duration = Duration::from_secs(5);
 /// See [`TCP_IDLE`].
 pub(crate) const TCP_QUESTIONS_MAX: u32 = 128;
 
+/// The kernel's buffer for UDP queries, which arrive while the daemon starts. It holds some 5,000.
+pub(crate) const UDP_BUFFER_BYTES: usize = 2 << 20;
+
+/// UDP queries that wait for a starting resolver. More are dropped, and their clients send them again.
+pub(crate) const HELD_QUERIES_MAX: usize = 4_096;
+
+/// TCP connections that wait for a starting resolver.
+pub(crate) const HELD_CONNECTIONS_MAX: usize = 512;
+
+/// How long a query waits for a starting resolver: libc gives up after this time.
+pub(crate) const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Interval at which waiting queries and connections are tried again.
+pub(crate) const HOLD_RETRY: Duration = Duration::from_millis(10);
+
+/// The time after the view is loaded during which clients wait at a limit. They arrive in a burst then, through no fault of theirs.
+pub(crate) const CATCH_UP: Duration = Duration::from_secs(5);
+
+/// How long UDP queries are still answered after shutdown. The daemon normally exits sooner, and a lost query costs its client 5 s.
+pub(crate) const UDP_LINGER: Duration = Duration::from_secs(5);
+
 /// Interval between reads of the host's resolver configuration.
 pub(crate) const RESOLV_CONF_CHECK: Duration = Duration::from_secs(2);
 

@@ -1,18 +1,20 @@
 //! Watching services: the current state first, then every change.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::cell::FORMATIONS;
 use api::discovery::{INSTANCES, Instance, SERVICES, ServiceRecord};
 use os::signal::Shutdown;
+use stdx::Instant;
 use store_client::StoreClient;
 use store_client::table::{Row, RowChange, TableEvent, TableWatch};
 use types::cell::FormationSpec;
 use types::{JobId, ServiceName};
 
 use crate::core::registry::{Entry, Event, Registry};
+use crate::limits::CATCH_UP;
 
 /// Events of one service or of all: a snapshot, then each change, across restarts of the store. It ends only on shutdown.
 #[derive(Debug)]
@@ -89,6 +91,10 @@ struct State {
     registry: Registry,
     /// The revision it shows; 0 before the first reading.
     revision: u64,
+    /// The tables that have not been read yet.
+    unread: BTreeSet<&'static str>,
+    /// The time at which the last of them was read.
+    loaded_at: Option<Instant>,
 }
 
 impl View {
@@ -104,19 +110,22 @@ impl View {
     /// When a thread cannot be started.
     pub fn follow(store: &StoreClient, shutdown: &Shutdown) -> std::io::Result<View> {
         let view = View::fixed();
+        view.state().unread = [SERVICES.prefix(), FORMATIONS.prefix(), INSTANCES.prefix()].into();
         let (shown, services) = (view.clone(), SERVICES.watch(store, &[], shutdown));
         os::thread::spawn("leaders", move || {
             let mut kept = BTreeMap::new();
             for event in services {
                 let before: Vec<String> = kept.keys().cloned().collect();
                 event.apply(&mut kept);
-                let mut state = shown.shared.state.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut state = shown.state();
                 for name in before.iter().chain(kept.keys()) {
                     if let Ok(service) = ServiceName::parse(name) {
                         let row: Option<&Row<ServiceRecord>> = kept.get(name);
                         state.registry.choose(service, row.and_then(|row| row.value.leader.clone()));
                     }
                 }
+                drop(state);
+                shown.has_read(SERVICES.prefix());
             }
         })?;
         let shown = view.clone();
@@ -127,6 +136,7 @@ impl View {
             for event in rows {
                 let (events, revision) = read(event);
                 shown.apply(events, revision);
+                shown.has_read(INSTANCES.prefix());
             }
         })?;
         Ok(view)
@@ -152,13 +162,37 @@ impl View {
                 }
             }
             let services: BTreeSet<ServiceName> = by_formation.values().flatten().cloned().collect();
-            self.shared.state.lock().unwrap_or_else(PoisonError::into_inner).registry.declare(services);
+            self.state().registry.declare(services);
+            self.has_read(FORMATIONS.prefix());
         }
+    }
+
+    fn has_read(&self, table: &str) {
+        let mut state = self.state();
+        if state.unread.remove(table) && state.unread.is_empty() {
+            state.loaded_at = Some(os::clock::now());
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the view has read instances, leaders and formations once. Until then, a name that it lacks may well exist.
+    #[must_use]
+    pub fn is_loaded(&self) -> bool {
+        self.state().unread.is_empty()
+    }
+
+    /// Whether the view is not loaded yet, or was loaded only moments ago.
+    pub(crate) fn is_new(&self) -> bool {
+        let state = self.state();
+        !state.unread.is_empty() || state.loaded_at.is_some_and(|at| os::clock::now().since(at) < CATCH_UP)
     }
 
     /// Applies events that are complete up to `revision`.
     pub fn apply(&self, events: impl IntoIterator<Item = Event>, revision: u64) {
-        let mut state = self.shared.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state();
         events.into_iter().for_each(|event| state.registry.apply(event));
         state.revision = revision;
         self.shared.changed.notify_all();
@@ -166,19 +200,19 @@ impl View {
 
     /// Runs a query on the registry. It must be quick, because updates block meanwhile.
     pub fn with<T>(&self, ask: impl FnOnce(&Registry) -> T) -> T {
-        ask(&self.shared.state.lock().unwrap_or_else(PoisonError::into_inner).registry)
+        ask(&self.state().registry)
     }
 
     /// The store revision that the view reflects; 0 before the first read.
     #[must_use]
     pub fn revision(&self) -> u64 {
-        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner).revision
+        self.state().revision
     }
 
     /// Waits up to `limit` for the view to reach `revision`. Returns whether it did.
     #[must_use]
     pub fn wait(&self, revision: u64, limit: Duration) -> bool {
-        let state = self.shared.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state();
         let waited = self.shared.changed.wait_timeout_while(state, limit, |state| state.revision < revision);
         waited.map_or_else(|poisoned| poisoned.into_inner().0.revision, |(state, _)| state.revision) >= revision
     }

@@ -1,20 +1,23 @@
 //! DNS over TCP, for answers that are too long for UDP. Uses one thread per connection, for a small number of connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::socket::{setsockopt, sockopt};
 use os::signal::Shutdown;
 
 use super::aliases::Aliases;
 use super::upstreams::Upstreams;
-use crate::core::dns::{Outcome, Scope, Transport, conclude};
+use crate::core::dns::{Outcome, Scope, Transport, conclude, server_failure};
 use crate::core::upstream::{answers, is_refusal, timeout};
-use crate::limits::{SHUTDOWN_CHECK, TCP_CONNECTIONS_MAX, TCP_CONNECTIONS_PER_CLIENT_MAX, TCP_IDLE, TCP_QUESTIONS_MAX};
+use crate::limits::{
+    HELD_CONNECTIONS_MAX, HOLD_RETRY, HOLD_TIMEOUT, SHUTDOWN_CHECK, TCP_CONNECTIONS_MAX,
+    TCP_CONNECTIONS_PER_CLIENT_MAX, TCP_IDLE, TCP_QUESTIONS_MAX,
+};
 use crate::watch::View;
 
 pub(super) struct Server {
@@ -24,6 +27,8 @@ pub(super) struct Server {
     upstreams: Upstreams,
     shutdown: Shutdown,
     clients: Clients,
+    /// Connections over a limit, while the view is new.
+    held: VecDeque<(TcpStream, SocketAddr)>,
 }
 
 impl Server {
@@ -34,38 +39,52 @@ impl Server {
         upstreams: Upstreams,
         shutdown: Shutdown,
     ) -> Server {
-        Server { listener, view, aliases, upstreams, shutdown, clients: Clients::default() }
+        Server { listener, view, aliases, upstreams, shutdown, clients: Clients::default(), held: VecDeque::new() }
     }
 
-    pub(super) fn run(self) {
+    pub(super) fn run(mut self) {
         while !self.shutdown.asked() {
-            let mut fds = [PollFd::new(self.listener.as_fd(), PollFlags::POLLIN)];
-            let limit = u16::try_from(SHUTDOWN_CHECK.as_millis()).unwrap_or(u16::MAX);
-            if poll(&mut fds, PollTimeout::from(limit)).is_err() {
-                continue;
+            let _ = self
+                .shutdown
+                .wait_readable(self.listener.as_fd(), if self.held.is_empty() { TCP_IDLE } else { HOLD_RETRY });
+            for (stream, client) in std::mem::take(&mut self.held) {
+                self.serve(stream, client);
             }
-            match self.listener.accept() {
-                Ok((stream, client)) => self.serve(stream, client),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => {
-                    // Out of descriptors, mostly: without a pause this would spin until some are free.
-                    log::warn!(error:% = error; "DNS connection not accepted");
-                    os::clock::pause(SHUTDOWN_CHECK);
+            // Also after the shutdown: closing the listener would reset the connections in its backlog.
+            for _ in 0..TCP_CONNECTIONS_MAX {
+                match self.listener.accept() {
+                    Ok((stream, client)) => self.serve(stream, client),
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                    Err(error) => {
+                        // Out of descriptors, mostly: without a pause this would spin until some are free.
+                        log::warn!(error:% = error; "DNS connection not accepted");
+                        os::clock::pause(SHUTDOWN_CHECK);
+                        break;
+                    }
                 }
             }
         }
     }
 
-    /// One connection too many is closed unanswered.
-    fn serve(&self, stream: TcpStream, client: SocketAddr) {
-        let Some(slot) = self.clients.enter(client.ip()) else { return };
+    /// One connection too many is closed unanswered, except in the burst after a start.
+    fn serve(&mut self, stream: TcpStream, client: SocketAddr) {
+        let Some(slot) = self.clients.enter(client.ip()) else {
+            if self.view.is_new() && self.held.len() < HELD_CONNECTIONS_MAX {
+                self.held.push_back((stream, client));
+            }
+            return;
+        };
         let mut connection =
             Connection { view: self.view.clone(), aliases: self.aliases.clone(), upstreams: self.upstreams.clone() };
         let served = os::thread::spawn("dns-client", move || {
             let _slot = slot;
-            if let Err(error) = connection.serve(stream, client.ip()) {
+            // If the daemon exits meanwhile, the client gets a reset. glibc retries after that, but not after an orderly close.
+            let set_reset = |l_onoff| setsockopt(&stream, sockopt::Linger, &nix::libc::linger { l_onoff, l_linger: 0 });
+            let _ = set_reset(1);
+            if let Err(error) = connection.serve(&stream, client.ip()) {
                 log::debug!(client:% = client, error:% = error; "DNS connection ended");
             }
+            let _ = set_reset(0);
         });
         if let Err(error) = served {
             log::warn!(error:% = error; "no thread for a DNS connection");
@@ -80,19 +99,25 @@ struct Connection {
 }
 
 impl Connection {
-    fn serve(&mut self, mut stream: TcpStream, client: IpAddr) -> io::Result<()> {
+    fn serve(&mut self, stream: &TcpStream, client: IpAddr) -> io::Result<()> {
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(TCP_IDLE))?;
         stream.set_write_timeout(Some(TCP_IDLE))?;
         for _ in 0..TCP_QUESTIONS_MAX {
-            let Some(query) = read_message(&mut stream)? else { return Ok(()) };
-            let reply = match self.aliases.answer(&self.view, client, &query, Transport::Tcp) {
-                Outcome::Reply(bytes) => Some(bytes),
-                Outcome::Drop(_) => None,
-                Outcome::Forward(scope) => conclude(&query, scope, self.forward(&query, scope)),
+            let Some(query) = read_message(stream)? else { return Ok(()) };
+            let outcome = os::clock::wait_for(HOLD_TIMEOUT, || {
+                let is_loaded = self.view.is_loaded();
+                let outcome = self.aliases.answer(&self.view, client, &query, Transport::Tcp);
+                (is_loaded || matches!(outcome, Outcome::Drop(_) | Outcome::Forward(Scope::Outside))).then_some(outcome)
+            });
+            let reply = match outcome {
+                Some(Outcome::Reply(bytes)) => Some(bytes),
+                Some(Outcome::Drop(_)) => None,
+                Some(Outcome::Forward(scope)) => conclude(&query, scope, self.forward(&query, scope)),
+                None => server_failure(&query),
             };
             let Some(reply) = reply else { return Ok(()) };
-            write_message(&mut stream, &reply)?;
+            write_message(stream, &reply)?;
         }
         Ok(())
     }
@@ -111,11 +136,11 @@ impl Connection {
 }
 
 fn ask(upstream: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect_timeout(&upstream, timeout)?;
+    let stream = TcpStream::connect_timeout(&upstream, timeout)?;
     stream.set_read_timeout(Some(timeout))?;
     stream.set_write_timeout(Some(timeout))?;
-    write_message(&mut stream, query)?;
-    let reply = read_message(&mut stream)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+    write_message(&stream, query)?;
+    let reply = read_message(&stream)?.ok_or(io::ErrorKind::UnexpectedEof)?;
     if !answers(query, &reply) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "it answered another question"));
     }
@@ -123,7 +148,7 @@ fn ask(upstream: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<
 }
 
 /// `None` at an orderly end.
-fn read_message(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
+fn read_message(mut stream: &TcpStream) -> io::Result<Option<Vec<u8>>> {
     let mut length = [0; 2];
     match stream.read_exact(&mut length) {
         Ok(()) => {}
@@ -136,7 +161,7 @@ fn read_message(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// In one write, so that it is one segment: some clients read the length and expect the rest at once.
-fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+fn write_message(mut stream: &TcpStream, message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(io::Error::other)?;
     let mut bytes = length.to_be_bytes().to_vec();
     bytes.extend_from_slice(message);

@@ -20,9 +20,13 @@ struct World {
 
 impl World {
     fn start(upstreams: Vec<SocketAddr>) -> World {
-        let (view, shutdown) = (View::fixed(), Shutdown::new());
+        World::with_view(upstreams, View::fixed())
+    }
+
+    fn with_view(upstreams: Vec<SocketAddr>, view: View) -> World {
+        let shutdown = Shutdown::new();
         let options = Options {
-            listen: loopback(),
+            sockets: discovery::resolver::Sockets::bind(loopback()).unwrap(),
             resolv_conf: PathBuf::from("/nonexistent/resolv.conf"),
             upstreams,
             view: view.clone(),
@@ -245,4 +249,64 @@ fn question_that_the_hosts_resolver_sends_back_ends_there() {
     assert_eq!(code(&answer), 3);
     upstream.send_to(&answer, from).unwrap();
     assert_eq!(code(&receive(&world.client).0), 3);
+}
+
+#[test]
+fn queries_wait_until_the_view_is_loaded_and_no_limit_fails_them() {
+    let store = crate::store::Store::start();
+    api::discovery::INSTANCES.put(&store.client, &["blog-web", "h1-a"], &instance("blog-web", "h1-a"), None).unwrap();
+    // The store is unreachable until this link exists.
+    let dir = testkit::TempDir::new("view");
+    let link = dir.path().join("store.sock");
+    let view = View::follow(&store_client::StoreClient::new(&link), &store.shutdown).unwrap();
+    let upstream = socket();
+    let world = World::with_view(vec![upstream.local_addr().unwrap()], view);
+    let asked = query(1, "blog-web.internal");
+    let early = socket();
+    early.send_to(&asked, world.resolver.address()).unwrap();
+    // More than one client may have open.
+    let connect = |_| {
+        let mut stream = TcpStream::connect(world.resolver.address()).unwrap();
+        stream.set_read_timeout(Some(LIMIT)).unwrap();
+        stream.write_all(&[&u16::try_from(asked.len()).unwrap().to_be_bytes(), &asked[..]].concat()).unwrap();
+        stream
+    };
+    let streams: Vec<TcpStream> = (0..20).map(connect).collect();
+    // Other names are resolved meanwhile, also more than one client may have forwarded at once.
+    for number in 0..100 {
+        world.client.send_to(&query(number, "example.org"), world.resolver.address()).unwrap();
+    }
+    for _ in 0..100 {
+        let (seen, from) = receive(&upstream);
+        assert_eq!(seen[12..], query(0, "example.org")[12..]);
+        upstream.send_to(&reply(&seen, 0), from).unwrap();
+        assert_eq!(code(&receive(&world.client).0), 0);
+    }
+    assert!(!world.view.is_loaded());
+    std::os::unix::fs::symlink(store.socket(), link).unwrap();
+    let answer = receive(&early).0;
+    assert_eq!((code(&answer), &answer[answer.len() - 4..]), (0, &[127, 0, 0, 1][..]));
+    for mut stream in streams {
+        assert_eq!(read_message(&mut stream), answer);
+    }
+}
+
+#[test]
+fn query_that_arrives_before_the_start_is_answered() {
+    let sockets = discovery::resolver::Sockets::bind(loopback()).unwrap();
+    let client = socket();
+    client.send_to(&query(1, "none.internal"), sockets.address()).unwrap();
+    assert!(discovery::resolver::Sockets::bind(sockets.address()).is_err());
+    let shutdown = Shutdown::new();
+    let options = Options {
+        sockets,
+        resolv_conf: PathBuf::from("/nonexistent/resolv.conf"),
+        upstreams: Vec::new(),
+        view: View::fixed(),
+        aliases: discovery::resolver::Aliases::new(|_| None),
+        shutdown: shutdown.clone(),
+    };
+    Resolver::start(options).unwrap();
+    assert_eq!(code(&receive(&client).0), 3);
+    shutdown.ask();
 }

@@ -37,10 +37,14 @@ pub(crate) struct Store {
     shared: Arc<Shared>,
     pub(crate) client: StoreClient,
     pub(crate) shutdown: Shutdown,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Store {
+    pub(crate) fn socket(&self) -> std::path::PathBuf {
+        self.folder.path().join("store.sock")
+    }
+
     pub(crate) fn start() -> Store {
         let folder = TempDir::new("discovery-store");
         let socket = folder.path().join("store.sock");
@@ -75,7 +79,7 @@ impl Store {
             })
             .listen(&socket, &shutdown)
             .unwrap();
-        Store { shared, client: StoreClient::new(&socket), shutdown, _folder: folder }
+        Store { shared, client: StoreClient::new(&socket), shutdown, folder }
     }
 
     /// What happens to a lease whose host was not heard of for too long.
