@@ -71,7 +71,8 @@ install_and_upgrade() {
   touch /active
   fails run sh release/install.sh release/slipway_*-1_*.deb
   run sh release/install.sh --allow-downgrade release/slipway_*-1_*.deb
-  called 'systemctl daemon-reload' 'systemctl try-restart slipway.service'
+  prepare='slipway --config /etc/slipway/host.json host prepare-restart'
+  called 'systemctl daemon-reload' "$prepare" 'systemctl try-restart slipway.service'
 
   touch /fail
   fails run dpkg --remove slipway
@@ -88,7 +89,7 @@ install_and_upgrade() {
 
   host /var/lib/slipway ours ', "instance": "blue"'
   run dpkg --install release/slipway_*-2_*.deb
-  called 'systemctl daemon-reload' 'systemctl try-restart slipway-blue.service'
+  called 'systemctl daemon-reload' "$prepare" 'systemctl try-restart slipway-blue.service'
 
   echo >>"$(echo release/slipway_*-2_*.deb)"
   fails run sh release/install.sh release

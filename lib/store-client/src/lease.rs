@@ -5,11 +5,55 @@ use std::time::Duration;
 
 use os::signal::Shutdown;
 
-use super::{StoreClient, StoreError};
+use rpc::endpoint::Endpoint;
+use serde::Deserialize;
+
+use super::wire::{Bytes, Int, LeaseRequest, RangeRequest};
+use super::{Repeat, StoreClient, StoreError, endpoints, unsigned};
 
 /// A lease. Its keys are deleted when it expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaseId(pub i64);
+
+/// The TTL of a lease, and the keys that it holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseInfo {
+    /// The TTL that it was granted with; zero if it has expired.
+    pub ttl: Duration,
+    /// The keys that expire with it.
+    pub keys: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct TimeToLiveReply {
+    #[serde(rename = "grantedTTL")]
+    granted_ttl: Int,
+    keys: Vec<Bytes>,
+}
+
+impl StoreClient {
+    /// The lease of a key, if the key exists and has one.
+    ///
+    /// # Errors
+    /// See [`StoreError`].
+    pub fn lease_of(&self, key: &str) -> Result<Option<LeaseId>, StoreError> {
+        let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
+        let reply = self.call(&endpoints::RANGE, &request, Repeat::Harmless)?;
+        Ok(reply.kvs.first().map(|found| found.lease.0).filter(|id| *id != 0).map(LeaseId))
+    }
+
+    /// Describe a lease.
+    ///
+    /// # Errors
+    /// See [`StoreError`].
+    pub fn lease_info(&self, lease: LeaseId) -> Result<LeaseInfo, StoreError> {
+        const TIME_TO_LIVE: Endpoint<LeaseRequest, TimeToLiveReply> = Endpoint::post("/v3/lease/timetolive");
+        let reply = self.call(&TIME_TO_LIVE, &LeaseRequest { id: Int(lease.0), keys: true }, Repeat::Harmless)?;
+        let keys = reply.keys.iter().map(|key| String::from_utf8_lossy(&key.0).into_owned()).collect();
+        Ok(LeaseInfo { ttl: Duration::from_secs(unsigned(reply.granted_ttl)), keys })
+    }
+}
 
 /// The pause after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);

@@ -87,6 +87,7 @@ pub(crate) fn restart(config: &Config) -> Result<()> {
     let began = os::clock::now();
     if !unit::is_used() {
         let pid = Pid::from_raw(old.pid.cast_signed());
+        unit::prepare_restart(config);
         kill(pid, Signal::SIGTERM).context("stop the daemon")?;
         if os::clock::wait_for(START_TIMEOUT, || (!datadir::is_locked(config)).then_some(())).is_none() {
             bail!(Fault::Timeout.error(format!(

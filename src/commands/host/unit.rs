@@ -201,11 +201,19 @@ pub(super) fn restart(config: &Config) -> Result<()> {
         systemctl(&["daemon-reload"])?;
     }
     let name = Unit::Daemon.name(config);
+    prepare_restart(config);
     let Err(error) = systemctl(&["restart", &name]) else { return Ok(()) };
     let log = Command::new("journalctl").args(["--no-pager", "--output=cat", "--lines=15", "--unit", &name]).output();
     let log = log.map(|log| String::from_utf8_lossy(&log.stdout).into_owned()).unwrap_or_default();
     let text = format!("the daemon did not start\n{log}{error:#}");
     bail!(Fault::HostNotRunning.error(text).hint(format!("the whole log: journalctl -u {name}")))
+}
+
+/// Prepares a daemon of an earlier version for the stop that follows. The restart goes on in any case.
+pub(super) fn prepare_restart(config: &Config) {
+    if let Err(error) = hostd::restart::prepare(config) {
+        term::note(&format!("requests may fail during the restart: {error:#}"));
+    }
 }
 
 /// Disables the daemon at boot. That needs no reload, which can time out on a slow machine.
