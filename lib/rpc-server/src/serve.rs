@@ -3,6 +3,7 @@
 //! `docs/decisions/0002-own-api-server.md` explains why this is not a library's server.
 
 use std::io;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -11,6 +12,7 @@ use std::time::Duration;
 use http1::{Method, RequestHead};
 use os::signal::Shutdown;
 use os::socket::{PeerFilter, SocketName};
+use os::stream::{PollFd, PollFlags};
 use rpc::endpoint::{Endpoint, Lines, Needs, Raw, percent_decode};
 use rpc::wire::Wire;
 use serde::Serialize;
@@ -35,6 +37,11 @@ const CONNECTIONS_MAX: usize = 1_024;
 
 /// The longest idle time between requests.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The time after a shutdown for which a [replaceable](Service::replaceable) service waits for the first request of a connection,
+/// which may be a network round trip away, and for a further one, which a client sends right after a response.
+const FIRST_REQUEST_WAIT: Duration = Duration::from_secs(2);
+const NEXT_REQUEST_WAIT: Duration = Duration::from_millis(250);
 
 /// A request without its body.
 #[derive(Clone, Debug)]
@@ -134,6 +141,7 @@ pub struct Service<S> {
     gate: Box<Gate<S>>,
     /// Calls in progress, tracked only if there is an authorizer.
     open_calls: Option<OpenCalls>,
+    is_replaceable: bool,
 }
 
 impl<S> std::fmt::Debug for Service<S> {
@@ -147,7 +155,25 @@ impl<S: Send + Sync + 'static> Service<S> {
     #[must_use]
     pub fn new(state: Arc<S>) -> Service<S> {
         let gate = Box::new(|_: &S, _, _: &Call| Ok(Principal::operator("root")));
-        Service { state, entries: Vec::new(), rpcs: Vec::new(), gate, open_calls: None }
+        Service { state, entries: Vec::new(), rpcs: Vec::new(), gate, open_calls: None, is_replaceable: false }
+    }
+
+    /// Serve one more request on each connection after the shutdown, also on those that wait in the backlog. A client cannot
+    /// repeat a request that it has sent to a closing connection, because it may have taken effect. For a role whose
+    /// successor is already running, and that ends with [`Listening::finish_within`].
+    #[must_use]
+    pub fn replaceable(mut self) -> Service<S> {
+        self.is_replaceable = true;
+        self
+    }
+
+    /// Wait until a request arrives or the client closes. Returns false if the connection is to be closed instead.
+    fn wait_request(&self, stream: &UnixStream, shutdown: &Shutdown, last_wait: Duration) -> bool {
+        let arrives = || {
+            let mut fds = [PollFd::new(stream, PollFlags::IN)];
+            os::stream::poll(&mut fds, Some(last_wait)).is_ok_and(|ready| ready > 0)
+        };
+        shutdown.wait_readable(stream.as_fd(), IDLE_TIMEOUT) || (self.is_replaceable && shutdown.asked() && arrives())
     }
 
     /// Authenticate and authorize each call with `gate`, and again every ten seconds while it lasts. Without this, every client of
@@ -325,13 +351,23 @@ impl<S: Send + Sync + 'static> Service<S> {
         }
         let accepted = connections.clone();
         let thread = os::thread::spawn("api-accept", move || {
-            accepted.accept(&listener, &shutdown, |stream| {
+            let handler = |stream: UnixStream| {
                 let is_admitted = visitors.admit(&stream);
                 let service = Arc::clone(&service);
                 let accepted = accepted.clone();
                 let shutdown = shutdown.clone();
-                Some(move || connection(&service, stream, is_admitted, &accepted, &shutdown))
-            });
+                move || connection(&service, stream, is_admitted, &accepted, &shutdown)
+            };
+            accepted.accept(&listener, &shutdown, |stream| Some(handler(stream)));
+            // From here on the kernel refuses clients, which then try the successor's socket.
+            let refuse = || nix::sys::socket::shutdown(listener.as_raw_fd(), nix::sys::socket::Shutdown::Read);
+            if service.is_replaceable && refuse().is_ok() {
+                while let Ok((stream, _)) = listener.accept() {
+                    if let Err(error) = accepted.spawn(handler(stream)) {
+                        log::warn!(error:% = error; "failed to accept a connection");
+                    }
+                }
+            }
         });
         Ok(Listening { name, thread: thread.map_err(failed)?, connections })
     }
@@ -378,11 +414,11 @@ fn connection<S: Send + Sync + 'static>(
     connections: &Connections,
     shutdown: &Shutdown,
 ) -> io::Result<()> {
-    use std::os::fd::AsFd;
     stream.set_read_timeout(Some(IDLE_TIMEOUT))?;
     let mut wire = Wire::new(stream);
     if is_admitted && !service.rpcs.is_empty() {
-        match shutdown.wait_readable(wire.stream.as_fd(), IDLE_TIMEOUT).then(|| wire.begins_with(http2::PREFACE)) {
+        match service.wait_request(&wire.stream, shutdown, FIRST_REQUEST_WAIT).then(|| wire.begins_with(http2::PREFACE))
+        {
             Some(Ok(true)) => {
                 streams::serve(service, wire, connections, shutdown);
                 return Ok(());
@@ -392,11 +428,13 @@ fn connection<S: Send + Sync + 'static>(
         }
     }
     let mut wire = Some(wire);
+    let mut last_wait = FIRST_REQUEST_WAIT;
     while let Some(open) = wire.as_mut() {
-        // No request is read after the shutdown. The client has sent nothing yet, so it can use another server.
-        if !open.has_unread() && !shutdown.wait_readable(open.stream.as_fd(), IDLE_TIMEOUT) {
+        // The client has sent nothing yet, so it can use another server.
+        if !open.has_unread() && !service.wait_request(&open.stream, shutdown, last_wait) {
             break;
         }
+        last_wait = NEXT_REQUEST_WAIT;
         let head = match open.request() {
             Ok(Some(Ok(head))) => head,
             Ok(Some(Err(refusal))) => {
@@ -405,7 +443,8 @@ fn connection<S: Send + Sync + 'static>(
             }
             Ok(None) | Err(_) => break,
         };
-        let keep = http1::keep_alive(head.version, &head.headers);
+        let is_last = service.is_replaceable && shutdown.asked();
+        let keep = http1::keep_alive(head.version, &head.headers) && !is_last;
         let mut exchange = match Exchange::new(&mut wire, &head) {
             Ok(exchange) => exchange,
             Err(refusal) => {
@@ -415,6 +454,7 @@ fn connection<S: Send + Sync + 'static>(
                 break;
             }
         };
+        exchange.is_last = is_last;
         match is_admitted {
             true => service.answer_or_fail(head, &mut exchange),
             false => exchange.fail(&ApiError::new(Code::Forbidden, "jobs of this app may not use this API")),

@@ -128,7 +128,7 @@ fn placed(controller: &Controller, request: &OneOff, exchange: &Exchange<'_>) ->
         if exchange.client_gone() {
             break Err(ApiError::new(Code::Unavailable, "the client disconnected"));
         }
-        if os::clock::now() >= deadline || controller.shutdown.asked() {
+        if os::clock::now() >= deadline {
             let why = blocked.map(|reason| format!(": {reason}")).unwrap_or_default();
             let text = format!("no host took the job within {} s{why}", PLACEMENT_WAIT.as_secs());
             break Err(ApiError::retryable(Code::NoCapacity, text));

@@ -31,6 +31,8 @@ pub struct Exchange<'a> {
     demands_login: bool,
     /// Set for a gRPC call, whose errors are sent as its status.
     pub(super) grpc: Option<Dialect>,
+    /// Whether the connection is closed after this response.
+    pub(super) is_last: bool,
     reply: Reply,
 }
 
@@ -73,7 +75,16 @@ impl<'a> Exchange<'a> {
         }
         let wants_content = head.method != Method::Head;
         let grpc = Dialect::of(head);
-        Ok(Exchange { wire, body, expects_continue, wants_content, demands_login: false, grpc, reply: Reply::None })
+        Ok(Exchange {
+            wire,
+            body,
+            expects_continue,
+            wants_content,
+            demands_login: false,
+            grpc,
+            is_last: false,
+            reply: Reply::None,
+        })
     }
 
     /// The connection, until it is upgraded or closed.
@@ -131,7 +142,7 @@ impl<'a> Exchange<'a> {
     /// An early response closes the connection, and must announce that so that the client does not reuse it.
     fn head(&self, status: u16, content_type: &str) -> ResponseHead {
         let mut head = head(status, content_type);
-        if !self.body.is_done() {
+        if self.is_last || !self.body.is_done() {
             header(&mut head.headers, "Connection", "close");
         }
         if self.demands_login {

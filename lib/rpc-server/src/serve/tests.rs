@@ -184,3 +184,27 @@ fn call_that_broke_is_repeated_only_when_that_is_harmless() {
     listening.finish();
     std::fs::remove_dir_all(dir).unwrap();
 }
+
+#[test]
+fn replaceable_service_answers_every_client_that_it_let_connect() {
+    use std::io::Write as _;
+    const ONE: Endpoint<(), u64> = Endpoint::post("/one");
+    let dir = testkit::TempDir::new("api");
+    let socket = dir.path().join("s.sock");
+    let shutdown = Shutdown::new();
+    // The first connection holds up the accept loop, so that the others are still in the backlog at the shutdown.
+    let until = shutdown.clone();
+    let visitors = PeerFilter::only(move |_| until.wait_for(Duration::from_secs(20)));
+    let service = Service::new(Arc::new(())).on(&ONE, |(), _, (): ()| Ok(1)).replaceable();
+    let listening = service.listen_to(visitors, &socket, &shutdown).unwrap();
+    let clients = [(); 3].map(|()| UnixStream::connect(&socket).unwrap());
+    shutdown.ask();
+    for mut client in clients {
+        client.write_all(b"POST /one HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").unwrap();
+        let mut reply = String::new();
+        client.read_to_string(&mut reply).unwrap();
+        assert!(reply.starts_with("HTTP/1.1 200") && reply.contains("Connection: close"), "{reply}");
+    }
+    listening.finish_within(Duration::from_secs(20));
+    assert!(UnixStream::connect(&socket).is_err());
+}
