@@ -16,7 +16,7 @@ use os::signal::Shutdown;
 use rpc::client::{CallError, Response};
 use types::{ApiError, Code, Digest, HostId};
 
-use crate::limits::{COPIES, PAGE_MAX};
+use crate::limits::{COPIES, COPY_WAIT, PAGE_MAX, RETRY_PAUSE};
 use crate::store::Store;
 
 /// Interval between checks for hosts that joined or left.
@@ -59,6 +59,18 @@ impl Copies {
     /// Copy a local blob to its replicas. One copy is enough to acknowledge an upload, because the blob then survives
     /// the loss of a host. [`Copies::maintain`] retries failed copies within seconds.
     pub(crate) fn spread(&self, store: &Store, digest: &Digest) -> Result<(), ApiError> {
+        let deadline = os::clock::now().after(COPY_WAIT);
+        let mut pause = RETRY_PAUSE;
+        loop {
+            match self.spread_once(store, digest) {
+                Err(_) if os::clock::now().after(pause) < deadline => os::clock::pause(pause),
+                outcome => return outcome,
+            }
+            pause *= 2;
+        }
+    }
+
+    fn spread_once(&self, store: &Store, digest: &Digest) -> Result<(), ApiError> {
         let (others, replicas) = self.others(digest);
         let mut last = None;
         let mut done = 0;
@@ -154,6 +166,8 @@ impl Copies {
     /// Create missing copies. Returns whether all blobs are fully replicated.
     fn count(&self, store: &Store, shutdown: &Shutdown) -> bool {
         let (mut after, mut is_whole, mut made) = (None, true, 0_u64);
+        // A full host would refuse every missing blob, in each scan until it has space again.
+        let mut full = std::collections::BTreeSet::new();
         while !shutdown.asked() {
             let page = match store.list(after.as_ref(), PAGE_MAX) {
                 Ok(page) => page,
@@ -164,11 +178,17 @@ impl Copies {
             };
             for blob in &page.blobs {
                 let (others, replicas) = self.others(&blob.digest);
-                for (_, client) in others.iter().take(replicas) {
-                    match client.stat(&blob.digest) {
-                        Ok(Some(_)) => {}
-                        Ok(None) if copy(store, client, &blob.digest).is_ok() => made += 1,
-                        Ok(None) | Err(_) => is_whole = false,
+                for (host, client) in others.iter().take(replicas) {
+                    if full.contains(host) {
+                        continue;
+                    }
+                    let copied = match client.stat(&blob.digest) {
+                        Ok(None) => copy(store, client, &blob.digest).map(|()| made += 1),
+                        found => found.map(drop),
+                    };
+                    is_whole &= copied.is_ok();
+                    if matches!(copied, Err(CallError::Refused(error)) if error.code == Code::DiskFull) {
+                        full.insert(host.clone());
                     }
                 }
             }

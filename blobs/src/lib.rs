@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! DIR/sha256/ab/abcd...   complete blobs, read-only and immutable
-//! DIR/uploads/UUID        uploads in progress; removed at startup, because they cannot be resumed
+//! DIR/uploads/UUID        uploads in progress, each locked by its store; the others are removed at startup
 //! ```
 //!
 //! Invariants: a file under `sha256/` is complete, matches its digest and is synced before its PUT is acknowledged. No

@@ -3,7 +3,13 @@
 use std::time::Duration;
 
 /// Time for uploads and downloads to finish at shutdown. Shorter than the job's grace period.
-pub(crate) const FINISH_WAIT: Duration = Duration::from_secs(8);
+pub(crate) const FINISH_WAIT: Duration = Duration::from_secs(600);
+
+/// Time for which a copy to other hosts is retried while none accepts it: all blob stores are replaced at the same time.
+pub(crate) const COPY_WAIT: Duration = Duration::from_secs(3);
+
+/// Pause before a locked directory or a refused copy is tried again.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Default maximum blob size. Slugs are under 1 GiB and stack layers under 2 GiB.
 pub(crate) const BLOB_BYTES_MAX: u64 = 4 << 30;

@@ -12,7 +12,7 @@ use rpc_server::serve::{Call, Exchange, ListenError};
 use types::{ApiError, Code, Digest};
 
 use crate::copies::Copies;
-use crate::limits::{BLOB_BYTES_MAX, FINISH_WAIT, PAGE_MAX, RESERVE_BYTES};
+use crate::limits::{BLOB_BYTES_MAX, FINISH_WAIT, PAGE_MAX, RESERVE_BYTES, RETRY_PAUSE};
 use crate::store::{OpenStoreError, Store};
 
 /// Startup options of the role.
@@ -80,7 +80,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
 /// # Errors
 /// As [`run`].
 pub fn run_within(options: Options, limits: Limits, shutdown: &Shutdown) -> Result<(), RunError> {
-    let store = Arc::new(Store::open(&options.dir, limits.reserve_bytes, limits.blob_bytes_max)?);
+    let Some(store) = open(&options, limits, shutdown)?.map(Arc::new) else { return Ok(()) };
     if let Some(copies) = options.copies.clone() {
         let (store, until) = (Arc::clone(&store), shutdown.clone());
         os::thread::spawn("copies", move || copies.maintain(&store, &until)).map_err(RunError::Thread)?;
@@ -114,10 +114,28 @@ pub fn run_within(options: Options, limits: Limits, shutdown: &Shutdown) -> Resu
         let (free_bytes, all_bytes) = blobs.store.disk_space()?;
         Ok(Status { status: "healthy".into(), free_bytes, all_bytes })
     });
-    let listening = service.listen(&options.socket, shutdown)?;
+    let listening = service.replaceable().listen(&options.socket, shutdown)?;
     log::info!(dir:% = options.dir.display(), socket:% = options.socket.display(); "serving blobs");
     listening.finish_within(FINISH_WAIT);
     Ok(())
+}
+
+/// Open the directory, once a predecessor that cannot share it has exited. Returns `None` on shutdown.
+fn open(options: &Options, limits: Limits, shutdown: &Shutdown) -> Result<Option<Store>, OpenStoreError> {
+    let mut is_logged = false;
+    loop {
+        match Store::open(&options.dir, limits.reserve_bytes, limits.blob_bytes_max) {
+            Err(error) if error.source.kind() == std::io::ErrorKind::ResourceBusy => {
+                if !std::mem::replace(&mut is_logged, true) {
+                    log::info!(cause:% = error.source; "waiting for the blob directory");
+                }
+            }
+            opened => return opened.map(Some),
+        }
+        if shutdown.wait_for(RETRY_PAUSE) {
+            return Ok(None);
+        }
+    }
 }
 
 fn digest(call: &Call) -> Result<Digest, ApiError> {

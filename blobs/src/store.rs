@@ -85,7 +85,7 @@ impl From<StoreBlobError> for ApiError {
     }
 }
 
-/// A directory of blobs. It is locked, so a second process cannot open it.
+/// A directory of blobs. A store and its successor share it while one replaces the other.
 #[derive(Debug)]
 pub struct Store {
     blobs: PathBuf,
@@ -96,8 +96,18 @@ pub struct Store {
     _lock: File,
     /// Held while a blob is renamed into place, touched or removed, so that a removal never deletes a blob that a PUT
     /// has just acknowledged.
-    names: Mutex<()>,
+    names: Mutex<File>,
     receiving: AtomicUsize,
+}
+
+/// The lock on names, against other threads and other processes.
+struct Names<'a>(MutexGuard<'a, File>);
+
+impl Drop for Names<'_> {
+    fn drop(&mut self) {
+        // Unlocking an open file does not fail.
+        let _ = self.0.unlock();
+    }
 }
 
 fn disk(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreBlobError {
@@ -105,36 +115,45 @@ fn disk(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreBlo
     move |source| StoreBlobError::Disk { action, path, source }
 }
 
-/// Lock the directory, so that this process cannot clear another store's uploads or collect a blob that it
-/// acknowledged.
+/// Take a shared lock on the directory. Earlier versions take an exclusive one, because they clear all uploads and do not lock names.
 fn lock(dir: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
-    let file = options.write(true).create(true).truncate(false).mode(0o600).open(dir.join("lock"))?;
-    file.try_lock().map_err(|error| match error {
+    let file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(dir.join("lock"))?;
+    file.try_lock_shared().map_err(|error| match error {
         fs::TryLockError::WouldBlock => {
-            io::Error::new(io::ErrorKind::ResourceBusy, "another blob store uses this directory")
+            io::Error::new(io::ErrorKind::ResourceBusy, "a blob store of an earlier version uses this directory")
         }
         fs::TryLockError::Error(error) => error,
     })?;
     Ok(file)
 }
 
+/// Remove the uploads that no running store holds a lock on.
+fn remove_abandoned(uploads: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(uploads)? {
+        let path = entry?.path();
+        if !File::open(&path).is_ok_and(|file| file.try_lock().is_err()) {
+            log::info!(path:% = path.display(); "unfinished upload removed");
+            // The other store removes a failed upload without the lock.
+            fs::remove_file(&path).or_else(|error| if path.exists() { Err(error) } else { Ok(()) })?;
+        }
+    }
+    Ok(())
+}
+
 impl Store {
     /// Open or create the directory, and remove unfinished uploads.
     ///
     /// # Errors
-    /// If it cannot be created or read, or another store has locked it.
+    /// If it cannot be created or read, or a store of an earlier version has locked it.
     pub fn open(dir: &Path, reserve_bytes: u64, blob_bytes_max: u64) -> Result<Store, OpenStoreError> {
         let failed = |source| OpenStoreError { dir: dir.to_path_buf(), source };
         let (blobs, uploads) = (dir.join("sha256"), dir.join("uploads"));
         fs::create_dir_all(&blobs).map_err(failed)?;
         let lock = lock(dir).map_err(failed)?;
         fs::create_dir_all(&uploads).map_err(failed)?;
-        for entry in fs::read_dir(&uploads).map_err(failed)? {
-            let path = entry.map_err(failed)?.path();
-            log::info!(path:% = path.display(); "unfinished upload removed");
-            fs::remove_file(&path).map_err(failed)?;
-        }
+        let names = File::open(&blobs).map_err(failed)?;
+        names.lock().and_then(|()| remove_abandoned(&uploads)).and_then(|()| names.unlock()).map_err(failed)?;
         // An earlier store may have been killed between creating a directory and syncing it.
         for dir in [blobs.as_path(), dir] {
             File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
@@ -145,7 +164,7 @@ impl Store {
             reserve_bytes,
             blob_bytes_max,
             _lock: lock,
-            names: Mutex::new(()),
+            names: Mutex::new(names),
             receiving: AtomicUsize::new(0),
         })
     }
@@ -155,8 +174,10 @@ impl Store {
         self.blobs.join(text.get(..2).unwrap_or("00")).join(text)
     }
 
-    fn names(&self) -> MutexGuard<'_, ()> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    fn names(&self) -> Result<Names<'_>, StoreBlobError> {
+        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        names.lock().map_err(disk("lock", &self.blobs))?;
+        Ok(Names(names))
     }
 
     /// Free bytes on the disk.
@@ -215,7 +236,7 @@ impl Store {
 
     fn touch(&self, digest: &Digest) -> Result<Option<Blob>, StoreBlobError> {
         let path = self.path(digest);
-        let names = self.names();
+        let names = self.names()?;
         let file = match File::open(&path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -232,12 +253,16 @@ impl Store {
     }
 
     fn receive(&self, digest: &Digest, upload: &Path, content: &mut dyn Read) -> Result<Blob, StoreBlobError> {
+        // A store that starts meanwhile must not find the file without its lock.
+        let names = self.names()?;
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
             .mode(0o400)
             .open(upload)
             .map_err(|error| self.write_failed("create", upload, error))?;
+        file.lock().map_err(disk("lock", upload))?;
+        drop(names);
         let mut hash = Sha256::new();
         let mut buffer = vec![0; BUFFER_BYTES];
         let (mut size, mut checked) = (0u64, 0u64);
@@ -273,7 +298,7 @@ impl Store {
     fn name(&self, digest: &Digest, upload: &Path) -> Result<(), StoreBlobError> {
         let path = self.path(digest);
         let bucket = path.parent().unwrap_or(&self.blobs);
-        let _names = self.names();
+        let _names = self.names()?;
         if !bucket.is_dir() {
             fs::create_dir_all(bucket).map_err(|error| self.write_failed("make", bucket, error))?;
             sync(&self.blobs)?;
@@ -313,7 +338,7 @@ impl Store {
     /// When the disk fails.
     pub fn remove(&self, digest: &Digest, older_than_ms: Option<u64>) -> Result<Option<bool>, StoreBlobError> {
         let path = self.path(digest);
-        let _names = self.names();
+        let _names = self.names()?;
         let found = match fs::metadata(&path) {
             Ok(found) => found,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

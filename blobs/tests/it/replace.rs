@@ -48,3 +48,36 @@ fn upload_that_meets_a_store_at_its_end_goes_to_the_next() {
     drop(next.unwrap().join());
     assert_eq!(stored.unwrap().size, 3);
 }
+
+#[test]
+fn successor_shares_the_directory_and_spares_uploads_in_progress() {
+    let old = Running::start(|_, _| {});
+    let dir = old.dir.path().join("blobs");
+    std::fs::write(dir.join("uploads/abandoned"), "x").unwrap();
+    let mut new = None;
+    let replaced = Meanwhile(|| {
+        wait_until("the upload", Duration::from_secs(20), || (old.unfinished() == 2).then_some(()));
+        new = Some(Running::start(|options, _| options.dir.clone_from(&dir)));
+        assert_eq!(old.unfinished(), 1);
+        old.shutdown.ask();
+    });
+    old.client.put(&digest_of(b"onetwo"), &mut b"one".chain(replaced).chain(b"two".as_slice())).unwrap();
+    assert_eq!(new.unwrap().client.stat(&digest_of(b"onetwo")).unwrap().unwrap().size, 6);
+}
+
+#[test]
+fn successor_of_an_earlier_version_starts_once_that_has_released_the_directory() {
+    let dir = TempDir::new("blobs");
+    let earlier = std::fs::File::create(dir.path().join("lock")).unwrap();
+    earlier.lock().unwrap();
+    assert!(blobs::Store::open(dir.path(), 0, 1).is_err());
+    let waiting = dir.path().join("sha256");
+    std::fs::remove_dir(&waiting).unwrap();
+    let exit = os::thread::spawn("earlier", move || {
+        wait_until("the first attempt", Duration::from_secs(20), || waiting.exists().then_some(()));
+        drop(earlier);
+    });
+    let new = Running::start(|options, _| options.dir = dir.path().into());
+    exit.unwrap().join().unwrap();
+    assert!(!new.client.touch(&digest_of(b"one")).unwrap());
+}
