@@ -17,13 +17,14 @@ use types::units::format_size;
 use types::{ApiError, AppName, Fault};
 
 use crate::core::command::{Command, CommandError, Verb};
+use crate::core::takeover::Turn;
 use crate::core::{refs, upload};
-use crate::events;
 use crate::limits::{SUBJECT_CHARS_MAX, TRANSFER_TIMEOUT, VARIABLES_BYTES_MAX};
 use crate::receiver::Receiver;
 use crate::repository::Workspace;
 use crate::session::Session;
 use crate::source::Commit;
+use crate::{events, gate, takeover};
 
 /// Serves [`api::receiver::UPLOAD`].
 pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
@@ -35,7 +36,9 @@ pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'
     let (sink, queue) = events::channel();
     let output = &Output::new(&sink);
     let phases = Phases::begin(session.began, "Receiving");
-    let lock = session.context.lock(output)?;
+    // A long wait needs the keep-alive lines of the response, which starts only after the upload.
+    let is_first = *gate::lock(&receiver.turn) == Turn::Granted;
+    let lock = is_first.then(|| session.lock(output)).transpose()?;
     let mut body = exchange.body();
     if let Some(bytes) = call.query("variables_bytes") {
         changes.variables = read_variables(bytes, &mut body)?;
@@ -44,6 +47,7 @@ pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'
     drop(body);
     let goal = call.query("release").map_or(Goal::Deploy(Box::new(changes)), |release| Goal::Image(release.to_owned()));
     events::stream(exchange, &session.context.cancel, &sink, queue, || {
+        let lock = lock.map_or_else(|| session.lock(output), Ok)?;
         let (record, current) = session.repository()?;
         let mut workspace = Workspace::open(session, record)?;
         let (pack, id) = workspace.import(archive, &subject)?;
@@ -69,7 +73,7 @@ pub(crate) fn rebuild(receiver: &Receiver, call: &Call, exchange: &mut Exchange<
     let output = &Output::new(&sink);
     events::stream(exchange, &session.context.cancel, &sink, queue, || {
         let phases = Phases::begin(session.began, "Reading the source");
-        let lock = session.context.lock(output)?;
+        let lock = session.lock(output)?;
         let (record, current) = session.repository()?;
         let workspace = Workspace::open(session, record)?;
         let running = current.as_ref().and_then(builder::source_of);
@@ -97,6 +101,7 @@ pub(crate) fn pull(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>
     let (sink, queue) = events::channel();
     let output = &Output::new(&sink);
     events::stream(exchange, &context.cancel, &sink, queue, || {
+        takeover::wait(receiver, &context.cancel, output)?;
         builder::resolve_image(context, output, &name, new.policy)
     })
 }

@@ -10,22 +10,20 @@ use builder::error::failed;
 use builder::spool;
 use os::clock::WallTime;
 use os::signal::Shutdown;
-use types::ApiError;
+use types::{ApiError, JobId};
 
 use crate::limits::{CACHED_AGE_MAX, CACHED_BYTES_MAX};
-use crate::receiver::Receiver;
+use crate::options::Options;
 
 const EVERY: Duration = Duration::from_secs(60);
 
-/// Runs before the first push. Any other receiver is about to be stopped.
-pub(crate) fn start(receiver: &Receiver, shutdown: &Shutdown) -> Result<(), ApiError> {
-    let Receiver { options, builder, .. } = receiver;
-    // Their content was not synced.
+/// Creates this job's empty directories, and starts to evict packs. Runs before the first session.
+pub(crate) fn start(options: &Options, shutdown: &Shutdown) -> Result<(), ApiError> {
+    // The content of an earlier run was not synced.
     for (directory, mode) in [(options.spool(), 0o711), (options.packs(), 0o700)] {
         let _ = fs::remove_dir_all(&directory);
-        fs::DirBuilder::new().mode(mode).create(&directory).map_err(failed("empty the cache"))?;
+        fs::DirBuilder::new().recursive(true).mode(mode).create(&directory).map_err(failed("empty the cache"))?;
     }
-    builder::stop_orphaned_jobs(builder)?;
     let (packs, shutdown) = (options.packs(), shutdown.clone());
     let tidy = move || {
         while !shutdown.wait_for(EVERY) {
@@ -33,6 +31,19 @@ pub(crate) fn start(receiver: &Receiver, shutdown: &Shutdown) -> Result<(), ApiE
         }
     };
     os::thread::spawn("tidy", tidy).map(drop).map_err(failed("start a thread"))
+}
+
+/// Removes the files of all other receivers, except those of the `running` ones.
+pub(crate) fn remove_all_but(options: &Options, running: &[&JobId]) {
+    for own in [options.spool(), options.packs()] {
+        let entries = own.parent().into_iter().flat_map(fs::read_dir).flatten().flatten();
+        for path in entries.map(|entry| entry.path()) {
+            if path != own && !running.iter().any(|job| path.ends_with(job.as_str())) {
+                // The next receiver tries again.
+                let _ = fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path));
+            }
+        }
+    }
 }
 
 /// Keeps the most recently used packs. A session hard-links the packs that it uses, which updates their ctime and outlasts eviction.

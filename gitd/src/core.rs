@@ -1,4 +1,4 @@
-//! The receiver's decisions, as pure code: admission, parsing of requests and uploads, ref updates and tree limits.
+//! The receiver's decisions, as pure code: admission, parsing of requests and uploads, ref updates, tree limits and takeover.
 
 pub mod admit;
 pub mod command;
@@ -7,4 +7,5 @@ pub mod pktline;
 pub mod receive;
 pub mod refs;
 pub mod source;
+pub mod takeover;
 pub mod upload;

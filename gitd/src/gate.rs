@@ -28,6 +28,10 @@ impl Gate {
         Gate { quota, counts: Arc::default() }
     }
 
+    pub(crate) fn is_idle(&self) -> bool {
+        lock(&self.counts).is_idle()
+    }
+
     pub(crate) fn admit(&self, who: String) -> Option<Ticket> {
         let is_admitted = lock(&self.counts).admit(clock::now(), self.quota, &who);
         is_admitted.then(|| Ticket { gate: self.clone(), who })

@@ -30,6 +30,7 @@ pub(crate) fn service(receiver: &Arc<Receiver>) -> Service<Receiver> {
         })
         .raw(&REQUEST, |receiver, call, exchange| serve(receiver, call, call.param(1), Part::Request, exchange))
         .raw(&LFS, |_, _, _| Err(CommandError::Lfs.into()))
+        .replaceable()
 }
 
 fn open<'a>(receiver: &'a Receiver, call: &Call, program: &str) -> Result<Session<'a>, ApiError> {

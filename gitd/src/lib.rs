@@ -11,7 +11,8 @@
 //!
 //! Entry points: [`run`] is the role, and sshd runs [`shell`] and [`unauthenticated`].
 //! Invariants: no client input reaches a shell, and only validated object IDs reach git's arguments; the branch points to the
-//! running commit, and is absent while an upload or an image runs; a repository changes only under its app's build lock.
+//! running commit, and is absent while an upload or an image runs; a repository changes only under its app's build lock; a
+//! receiver builds only after its predecessor has finished its pushes and exited.
 //! `core` has table and fuzz tests. `testbed` tests the rest with real clients and malformed input.
 #![forbid(unsafe_code)]
 
@@ -35,6 +36,7 @@ pub mod shell;
 mod sideband;
 mod source;
 mod sshd;
+mod takeover;
 pub mod unauthenticated;
 
 pub use builder::serve_pull;

@@ -41,3 +41,9 @@ pub(crate) const SUBJECT_CHARS_MAX: usize = 200;
 
 /// The JSON of the config variables that come with an upload. A release holds less.
 pub(crate) const VARIABLES_BYTES_MAX: usize = 1 << 20;
+
+/// Time for pushes and builds to finish at shutdown: the job's grace period.
+pub(crate) const FINISH_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// Time without any session after which a stopping receiver closes its idle connections. It is longer than a login may take.
+pub(crate) const FINISH_IDLE_TIMEOUT: Duration = Duration::from_secs(25);

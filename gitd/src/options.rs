@@ -34,13 +34,13 @@ pub struct Options {
 }
 
 impl Options {
-    /// The directory for temporary files and repositories.
+    /// The directory for temporary files and repositories. Each job has its own, because a successor shares the volume.
     pub(crate) fn spool(&self) -> PathBuf {
-        self.data_dir.join("spool")
+        self.data_dir.join("spool").join(self.job.as_str())
     }
 
     /// The cache of packs and their indexes, by digest.
     pub(crate) fn packs(&self) -> PathBuf {
-        self.data_dir.join("packs")
+        self.data_dir.join("packs").join(self.job.as_str())
     }
 }

@@ -71,7 +71,7 @@ fn take<'a>(
     phases.enter(clock::now(), "Receiving");
     let update = refs::choose(&request.updates, session.context.app.meta.get(BRANCH_KEY).map(String::as_str))?;
     let options = request.options()?;
-    let lock = session.context.lock(output)?;
+    let lock = session.lock(output)?;
     let (record, current) = session.repository()?;
     if options.contains(&PushOption::Reset) {
         Workspace::open(session, Repository { version: record.version, pins: record.pins, ..Repository::default() })?

@@ -8,6 +8,7 @@ use builder::Builder;
 use rpc::Client;
 use stdx::Instant;
 
+use crate::core::takeover::Turn;
 use crate::gate::Gate;
 use crate::limits;
 use crate::options::Options;
@@ -21,6 +22,8 @@ pub(crate) struct Receiver {
     pub(crate) sessions: Gate,
     /// The start time of each SSH connection, by ID, until its first session.
     pub(crate) connections: Mutex<BTreeMap<String, Instant>>,
+    /// Whether this receiver may build yet.
+    pub(crate) turn: Mutex<Turn>,
 }
 
 impl Receiver {
@@ -37,6 +40,7 @@ impl Receiver {
                 .repeating(),
             sessions: Gate::new(limits::SESSIONS),
             connections: Mutex::default(),
+            turn: Mutex::new(Turn::Waiting),
             options,
         }
     }

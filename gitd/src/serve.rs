@@ -22,7 +22,7 @@ use crate::options::{Options, SESSION_SOCKET, SHELL_UID};
 use crate::protocol::{self, Part};
 use crate::receiver::Receiver;
 use crate::session::Session;
-use crate::{builds, cleanup, port, sshd};
+use crate::{builds, cleanup, limits, port, sshd, takeover};
 
 /// Looks up an SSH key by fingerprint, for `authorized-keys`.
 pub(crate) const KEY: Endpoint<String, SshKey> = Endpoint::post("/key");
@@ -38,22 +38,25 @@ pub(crate) struct Login {
     pub(crate) protocol: String,
 }
 
-/// Runs the receiver until shutdown.
+/// Runs the receiver until shutdown, and then finishes its pushes and builds.
 ///
 /// # Errors
 /// If it cannot start. Later errors affect only single requests.
 pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), ApiError> {
     let receiver = Arc::new(Receiver::new(options));
     let options = &receiver.options;
-    let public_key = sshd::prepare(&receiver)?;
-    cleanup::start(&receiver, shutdown)?;
+    let (host_key, public_key) = sshd::prepare(&receiver)?;
+    cleanup::start(options, shutdown)?;
+    takeover::start(&receiver, host_key)?;
+    // An SSH client that connected before the shutdown opens its session after it.
+    let finished = Shutdown::new();
     let listen = |error: rpc_server::serve::ListenError| ApiError::new(Code::Internal, os::text::chain(&error));
     let sessions = Service::new(Arc::clone(&receiver))
         .on(&KEY, |receiver, _, fingerprint| {
             Ok(receiver.builder.controller.call(&endpoints::KEY, &[&fingerprint], &())?)
         })
         .raw(&OPEN, |receiver, _, exchange| receiver.open(exchange))
-        .listen(Path::new(SESSION_SOCKET), shutdown)
+        .listen(Path::new(SESSION_SOCKET), &finished)
         .map_err(listen)?;
     let private = std::fs::set_permissions(SESSION_SOCKET, std::fs::Permissions::from_mode(0o600));
     private.and_then(|()| chown(SESSION_SOCKET, Some(SHELL_UID), None)).map_err(failed("open the session socket"))?;
@@ -64,12 +67,14 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), ApiError> {
         .raw(&api::receiver::BUILD, builds::rebuild)
         .raw(&api::receiver::UPLOAD, builds::upload)
         .raw(&api::receiver::PULL, builds::pull)
+        .replaceable()
         .listen(&api::paths::service_socket(&options.run_dir, api::receiver::SERVICE, &options.job), shutdown)
         .map_err(listen)?;
     let ended = port::serve(&receiver, shutdown);
     shutdown.ask();
+    own.finish_within(limits::FINISH_TIMEOUT);
+    finished.ask();
     sessions.finish();
-    own.finish();
     ended
 }
 

@@ -1,8 +1,8 @@
 //! An authenticated client's request for one app, over SSH, HTTP or the API.
 
 use api::controller::{self as endpoints, Repository};
-use builder::Context;
 use builder::cancel::Cancel;
+use builder::{BuildLock, Context, Output};
 use rpc::Client;
 use stdx::Instant;
 use types::access::Role;
@@ -13,6 +13,7 @@ use crate::core::command::{Command, Verb};
 use crate::core::refs;
 use crate::gate::Ticket;
 use crate::receiver::Receiver;
+use crate::takeover;
 
 pub(crate) struct Session<'a> {
     pub(crate) receiver: &'a Receiver,
@@ -57,6 +58,12 @@ impl<'a> Session<'a> {
             cancel: Cancel::default(),
         };
         Ok(Session { receiver, context, began, verb: *verb, _ticket: ticket })
+    }
+
+    /// Takes the app's build lock, after the previous receiver has exited.
+    pub(crate) fn lock(&self, output: &Output<'_>) -> Result<BuildLock<'a>, ApiError> {
+        takeover::wait(self.receiver, &self.context.cancel, output)?;
+        self.context.lock(output)
     }
 
     /// The app's repository, and the release that its branch follows.

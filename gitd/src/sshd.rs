@@ -25,18 +25,20 @@ const CONFIG: &str = "/run/gitd/sshd_config";
 /// The host key is in memory only. On disk it is always encrypted.
 const HOST_KEY: &str = "/dev/shm/host_key";
 
-/// Creates sshd's files in the job's root. Returns the cluster's public host key.
-pub(crate) fn prepare(receiver: &Receiver) -> Result<String, ApiError> {
+/// Creates sshd's files in the job's root. Returns the cluster's host key, and its public half.
+pub(crate) fn prepare(receiver: &Receiver) -> Result<(Confidential, String), ApiError> {
     configure().map_err(failed("configure sshd"))?;
     // Earlier versions kept the key in the volume, and clients already trust it.
     let earlier = receiver.options.data_dir.join("ssh_host_ed25519_key");
     let new = || keygen(&["-q", "-t", "ed25519", "-N", "", "-C", "slipway"]).and_then(|_| fs::read_to_string(HOST_KEY));
     let offered = fs::read_to_string(&earlier).or_else(|_| new()).map_err(failed("create a host key"))?;
-    let key = receiver.builder.controller.call(&RECEIVER_START, &[], &Confidential(offered))?;
+    let controller = &receiver.builder.controller;
+    let key = controller.call_query(&RECEIVER_START, &[], &[("key_only", "1")], &Confidential(offered))?;
     let _ = (fs::remove_file(earlier), fs::remove_file(format!("{HOST_KEY}.pub")));
     let file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(HOST_KEY);
     file.and_then(|mut file| file.write_all(key.0.as_bytes()))
         .and_then(|()| keygen(&["-y"]))
+        .map(|public| (key, public))
         .map_err(failed("use the host key"))
 }
 

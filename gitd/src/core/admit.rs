@@ -46,6 +46,12 @@ impl Counts {
         is_within
     }
 
+    /// Whether no request is open.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.open.is_empty()
+    }
+
     /// Counts the end of a request.
     pub fn leave(&mut self, who: &str) {
         self.open.get_mut(who).into_iter().for_each(|open| *open -= 1);

@@ -1,9 +1,8 @@
 //! Accepts git pushes on every host, since app names resolve to all of them. A host without the git receiver relays its SSH port,
-//! unchanged, to the host that runs it.
+//! unchanged, to the host that runs it. Relay and receiver share the port while one replaces the other, so it is never closed.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
-use std::os::unix::net::UnixStream;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use types::{HostId, ServiceName};
 
 use crate::config::Config;
 
-/// Interval between checks for shutdown, and for whether the port is free or needed by a local receiver.
+/// Interval between checks for shutdown, and between attempts to bind a port that is in use.
 const POLL: Duration = Duration::from_secs(1);
 
 const CONNECT_WAIT: Duration = Duration::from_secs(5);
@@ -39,13 +38,6 @@ struct Relay {
 /// Relays the SSH port to the current receiver until `shutdown`.
 pub(crate) fn relay(config: &Config, view: &View, shutdown: &Shutdown) -> Result<()> {
     let (own, port, view, shutdown) = (config.host.clone(), config.ssh_port, view.clone(), shutdown.clone());
-    let run_dir = config.run_dir.clone();
-    // A receiver that is taking over on this host, as in a drain, needs the port while the old one is still the leader.
-    let is_coming = move || {
-        api::paths::sockets_here(&run_dir, api::receiver::SERVICE)
-            .iter()
-            .any(|socket| UnixStream::connect(socket).is_ok())
-    };
     let receiver = ServiceName::parse(api::receiver::SERVICE)?;
     os::thread::spawn("pushes", move || {
         let (mut relay, mut revision): (Option<Relay>, _) = (None, 0);
@@ -53,15 +45,11 @@ pub(crate) fn relay(config: &Config, view: &View, shutdown: &Shutdown) -> Result
             if view.wait(revision + 1, POLL) {
                 revision = view.revision();
             }
-            let to = view.with(|registry| elsewhere(registry, &receiver, &own)).filter(|_| !is_coming());
+            let to = view.with(|registry| elsewhere(registry, &receiver, &own));
             if relay.as_ref().map(|relay| relay.to) == to {
                 continue;
             }
-            // Release the port before the next check: a local receiver may need it.
-            if let Some(relay) = relay.take() {
-                relay.end.ask();
-                let _ = relay.thread.join();
-            }
+            let old = relay.take();
             relay = to.and_then(|to| match open(port, to) {
                 Ok(relay) => Some(relay),
                 Err(error) => {
@@ -69,6 +57,10 @@ pub(crate) fn relay(config: &Config, view: &View, shutdown: &Shutdown) -> Result
                     None
                 }
             });
+            if let Some(old) = old {
+                old.end.ask();
+                let _ = old.thread.join();
+            }
         }
         if let Some(relay) = relay {
             relay.end.ask();
@@ -77,13 +69,14 @@ pub(crate) fn relay(config: &Config, view: &View, shutdown: &Shutdown) -> Result
     Ok(())
 }
 
+/// The address of the newest receiver, unless it runs here. An older one is about to stop.
 fn elsewhere(registry: &Registry, receiver: &ServiceName, own: &HostId) -> Option<SocketAddr> {
-    let instance = &registry.leader(receiver)?.instance;
+    let instance = &registry.up(receiver).max_by_key(|entry| entry.since)?.instance;
     (instance.job.host().as_ref() != Some(own)).then(|| instance.address.parse().ok()).flatten()
 }
 
 fn open(port: u16, to: SocketAddr) -> io::Result<Relay> {
-    let listener = os::socket::listen_on_all(port)?;
+    let listener = os::socket::share_on_all(port)?;
     listener.set_nonblocking(true)?;
     let end = Shutdown::new();
     let until = end.clone();
