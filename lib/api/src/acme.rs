@@ -20,6 +20,8 @@ pub const OWN: &str = "own";
 pub const ACCOUNTS: Table<Account> = Table::new("acme/accounts/");
 /// The latest attempt for each domain, by domain.
 pub const ORDERS: Table<Order> = Table::new("acme/orders/");
+/// The server's renewal information (RFC 9773) for each automatic certificate, by domain.
+pub const RENEWALS: Table<Renewal> = Table::new("acme/renewals/");
 /// Pending challenges, by domain, under the leader's lease. Routers watch this table.
 pub const CHALLENGES: Table<Challenge> = Table::new("acme/challenges/");
 
@@ -143,6 +145,32 @@ pub struct Order {
     pub next_ms: u64,
     /// The earliest time for another attempt, as set by the server.
     pub retry_after_ms: u64,
+}
+
+/// The renewal information of one certificate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Renewal {
+    /// The certificate's [identifier](crate::certificates::CertificateRecord::renewal_id). The row applies to no other.
+    pub certificate: String,
+    /// The window that the server suggested last, if it has suggested one.
+    pub window: Option<RenewalWindow>,
+    /// The time of the next request for renewal information.
+    pub check_ms: u64,
+    /// The number of consecutive temporary errors of such requests.
+    pub failures: u32,
+}
+
+/// The period in which a certificate is to be renewed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RenewalWindow {
+    /// Its start.
+    pub start_ms: u64,
+    /// Its end.
+    pub end_ms: u64,
+    /// The time of the renewal, drawn at random from the period.
+    pub renew_ms: u64,
 }
 
 /// An unfinished order at the server.

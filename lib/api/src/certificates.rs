@@ -1,6 +1,6 @@
 //! The storage and validation of route certificates.
 
-use data_encoding::BASE64;
+use data_encoding::{BASE64, BASE64URL_NOPAD};
 use os::clock::WallTime;
 use rpc::tls::{self, TlsError};
 use rustls::pki_types::CertificateDer;
@@ -111,6 +111,12 @@ impl CertificateRecord {
         let is_fit = element(&mut response)? == [0] && response.windows(serial.len()).any(|part| part == serial);
         is_fit.then_some(der)
     }
+
+    /// The identifier by which its issuer knows the certificate (RFC 9773, 4.1); `None` if it does not name the issuer's key.
+    #[must_use]
+    pub fn renewal_id(&self) -> Option<String> {
+        renewal_id(&CertificateDer::from_pem_slice(self.chain.as_bytes()).ok()?)
+    }
 }
 
 fn pem(der: &[u8]) -> String {
@@ -127,6 +133,31 @@ fn field(mut der: &[u8], nth: usize) -> Option<&[u8]> {
 fn period(der: &[u8]) -> Option<(WallTime, WallTime)> {
     let mut validity = field(der, 4)?;
     Some((time(element(&mut validity)?)?, time(element(&mut validity)?)?))
+}
+
+fn renewal_id(der: &[u8]) -> Option<String> {
+    /// The object identifier 2.5.29.35, and the tags of `extensions` and `keyIdentifier` (RFC 5280, 4.1 and 4.2.1.1).
+    const AUTHORITY_KEY_IDENTIFIER: [u8; 3] = [0x55, 0x1d, 0x23];
+    const EXTENSIONS: u8 = 0xa3;
+    const KEY_IDENTIFIER: u8 = 0x80;
+    let serial = field(der, 1)?;
+    let fields = element(&mut element(&mut &*der)?)?;
+    let mut extensions = element(&mut tagged(fields, EXTENSIONS)?)?;
+    let mut value = std::iter::from_fn(|| element(&mut extensions)).find_map(|mut extension| {
+        let is_wanted = element(&mut extension)? == AUTHORITY_KEY_IDENTIFIER;
+        // The value follows the optional flag `critical`.
+        std::iter::from_fn(|| element(&mut extension)).last().filter(|_| is_wanted)
+    })?;
+    let key = tagged(element(&mut value)?, KEY_IDENTIFIER)?;
+    Some(format!("{}.{}", BASE64URL_NOPAD.encode(key), BASE64URL_NOPAD.encode(serial)))
+}
+
+/// The content of the first element with this tag.
+fn tagged(mut elements: &[u8], tag: u8) -> Option<&[u8]> {
+    while *elements.first()? != tag {
+        element(&mut elements)?;
+    }
+    element(&mut elements)
 }
 
 /// Take one element of DER off the input; gives its content.
@@ -158,6 +189,26 @@ fn time(text: &[u8]) -> Option<WallTime> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn renewal_id_is_the_example_of_the_rfc_and_damage_is_survived() {
+        let key_id = data_encoding::HEXUPPER.decode(b"69885B6B87464041E1B37B847BA0AE2CDE01C8D4").unwrap();
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut params = rcgen::CertificateParams::new(["example.com".to_owned()]).unwrap();
+        params.serial_number = Some(0x8765_4321_u64.into());
+        assert_eq!(renewal_id(params.self_signed(&key).unwrap().der()), None);
+        params.key_identifier_method = rcgen::KeyIdMethod::PreSpecified(key_id);
+        params.use_authority_key_identifier_extension = true;
+        let der = params.self_signed(&key).unwrap().der().to_vec();
+        let record = CertificateRecord { chain: pem(&der), ..CertificateRecord::default() };
+        assert_eq!(record.renewal_id().unwrap(), "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE");
+        for at in 0..der.len() {
+            assert_eq!(renewal_id(&der[..at]), None);
+            for byte in [0, 0x7f, 0x80, 0x81, 0x82, 0xa3, 0xff] {
+                let _ = renewal_id(&[&der[..at], &[byte], &der[at + 1..]].concat());
+            }
+        }
+    }
 
     #[test]
     fn period_is_read_in_both_forms_and_damage_is_survived() {

@@ -1,6 +1,6 @@
 //! Requests to an ACME server: signatures, nonces and problems (RFC 8555, 6).
 
-use api::acme::{Binding, split_url};
+use api::acme::{AcmeSettings, Binding, split_url};
 use os::text::chain;
 use outbound::{Client, Options, Trust};
 use serde::Deserialize;
@@ -10,7 +10,7 @@ use trust::Secret;
 
 use crate::Error;
 use crate::core::plan::{Cause, Failure};
-use crate::limits::{NONCE_TRIES_MAX, RESPONSE_BYTES_MAX, RESPONSE_TIMEOUT};
+use crate::limits::{ERROR_CHARS_MAX, NONCE_TRIES_MAX, RESPONSE_BYTES_MAX, RESPONSE_TIMEOUT};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -18,6 +18,8 @@ struct Directory {
     new_nonce: String,
     new_account: String,
     new_order: String,
+    /// Present if the server supports RFC 9773.
+    renewal_info: Option<String>,
 }
 
 /// A problem document (RFC 8555, 6.7).
@@ -51,11 +53,15 @@ fn unavailable(why: impl Into<String>) -> Error {
 }
 
 impl Server {
-    pub(crate) fn open(url: &str, trust: Trust, key: Secret, account: Option<String>) -> Result<Server, Error> {
+    pub(crate) fn open(settings: &AcmeSettings, key: Secret, account: Option<String>) -> Result<Server, Error> {
+        let trust = match settings.authorities.trim() {
+            "" => Trust::System { extra: Vec::new() },
+            pem => Trust::Only(pem.into()),
+        };
         let client = Client::new(Options { trust, stall_timeout: RESPONSE_TIMEOUT, ..Options::default() });
         let client = client.map_err(|error| unavailable(chain(&error)))?;
         let mut server = Server { client, directory: Directory::default(), nonce: None, key, account };
-        server.directory = server.send("GET", url, &[])?.accepted()?.json()?;
+        server.directory = server.send("GET", &settings.directory, &[])?.accepted()?.json()?;
         Ok(server)
     }
 
@@ -76,9 +82,28 @@ impl Server {
         Ok(())
     }
 
-    /// Create an order and return its URL.
-    pub(crate) fn new_order(&mut self, domain: &str) -> Result<String, Error> {
+    /// Request the renewal information of a certificate, which needs no account. `None` if the server has no such resource.
+    pub(crate) fn renewal_info(&mut self, certificate: &str) -> Result<Option<Response>, Error> {
+        let Some(base) = &self.directory.renewal_info else { return Ok(None) };
+        let url = format!("{}/{certificate}", base.trim_end_matches('/'));
+        self.send("GET", &url, &[])?.accepted().map(Some)
+    }
+
+    /// Create an order and return its URL. `replaces` identifies the certificate that it renews (RFC 9773, 5).
+    pub(crate) fn new_order(&mut self, domain: &str, replaces: Option<&str>) -> Result<String, Error> {
         let new = json!({ "identifiers": [{ "type": "dns", "value": domain }] });
+        if let Some(replaces) = replaces.filter(|_| self.directory.renewal_info.is_some()) {
+            let mut renewal = new.clone();
+            renewal["replaces"] = json!(replaces);
+            match self.post(&self.directory.new_order.clone(), Some(renewal)) {
+                // Another order has replaced it (`alreadyReplaced`), or another account ordered it.
+                Err(Error::Failed(failure)) if failure.cause == Cause::Refused => {
+                    let why = os::text::printable(&failure.why, ERROR_CHARS_MAX);
+                    log::info!(domain, error:% = why; "the order was refused as a replacement; ordering without that");
+                }
+                response => return response?.location(),
+            }
+        }
         match self.post(&self.directory.new_order.clone(), Some(new)) {
             Err(Error::Failed(failure)) if failure.cause == Cause::Refused && self.is_deactivated() => {
                 Err(Error::Failed(Failure { cause: Cause::NoAccount, ..failure }))

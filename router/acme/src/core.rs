@@ -1,3 +1,4 @@
 //! Pure decision logic: no clock, store or network.
 
 pub(crate) mod plan;
+pub(crate) mod renewal;

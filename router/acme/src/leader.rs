@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::acme::{ACCOUNTS, LEADER, ORDERS, OWN, SETTINGS};
+use api::acme::{ACCOUNTS, LEADER, ORDERS, OWN, RENEWALS, SETTINGS};
 use api::certificates::CERTIFICATES;
 use api::objects::ROUTES;
 use os::signal::Shutdown;
@@ -16,8 +16,9 @@ use store_client::{LeaseId, LeaseKeeper, Repeat, Txn};
 use types::route::Route;
 
 use crate::core::plan::{Cause, Snapshot, plan};
+use crate::core::renewal;
 use crate::limits::{LEADER_CHECK_INTERVAL, LEASE_TTL, PLAN_GAP};
-use crate::{Error, Options, order};
+use crate::{Error, Options, order, renewal_info};
 
 /// This host while it leads.
 pub(crate) struct Leader<'a> {
@@ -87,21 +88,31 @@ impl Leader<'_> {
         let account = ACCOUNTS.get(store, &[&percent_encode(&settings.value.directory)])?;
         let account = account.map(|row| row.value).unwrap_or_default();
         let routes: Vec<Route> = by_id(ROUTES.list(store, &[])?.0).into_values().filter(Route::owns_domain).collect();
+        let certificates = by_id(CERTIFICATES.list(store, &[])?.0);
+        let stored = by_id(RENEWALS.list(store, &[])?.0);
         let seen = Snapshot {
+            renewals: renewal_info::current(&certificates, &settings.value.directory, &stored),
             settings: settings.value,
             revision: settings.revision,
             retry_after_ms: account.retry_after_ms,
             domains: routes.iter().map(|route| (route.domain.clone(), route.parent_ref.clone())).collect(),
-            certificates: by_id(CERTIFICATES.list(store, &[])?.0),
+            certificates,
             orders: by_id(ORDERS.list(store, &[])?.0),
         };
         let plan = plan(&seen, os::clock::wall().unix_millis());
         for domain in plan.forget {
             self.write(Txn::new().delete(&ORDERS.key(&[domain])))?;
         }
+        for domain in stored.keys().filter(|domain| !seen.renewals.contains_key(*domain)) {
+            self.write(Txn::new().delete(&RENEWALS.key(&[domain])))?;
+        }
+        if !plan.check.is_empty() {
+            renewal_info::check(self, &seen, &plan.check)?;
+        }
         if let Some(route) = routes.iter().find(|route| plan.order == Some(&route.domain)) {
             let order = seen.order(&route.domain);
-            order::Attempt { leader: self, settings: &seen.settings, route, account, order }.run()?;
+            let replaces = renewal::replaces(seen.renewals.get(&route.domain), &order);
+            order::Attempt { leader: self, settings: &seen.settings, route, account, order, replaces }.run()?;
         }
         Ok(plan.next_ms)
     }

@@ -1,4 +1,4 @@
-//! Gets certificates for routes from an ACME server (RFC 8555), and renews them.
+//! Gets certificates for routes from an ACME server (RFC 8555), and renews them when the server suggests it (RFC 9773).
 //!
 //! It reads routes from the store and writes challenges and certificates there, without contacting a router. Entry point: [`run`],
 //! on every host.
@@ -20,6 +20,7 @@ mod hook;
 mod leader;
 mod limits;
 mod order;
+mod renewal_info;
 
 use std::path::PathBuf;
 

@@ -17,6 +17,21 @@ pub(crate) const RETRY_AFTER_MS_MAX: u64 = 8 * 24 * HOUR_MS;
 /// Domains of one app that are tried in an hour, beside renewals: all tenants share the limits of one account.
 pub(crate) const APP_ORDERS_MAX: usize = 20;
 
+/// The interval between requests for a certificate's renewal information without a `Retry-After`, and the limits of that
+/// header (RFC 9773, 4.3).
+pub(crate) const CHECK_GAP_MS: u64 = 6 * HOUR_MS;
+pub(crate) const CHECK_GAP_MS_MIN: u64 = MINUTE_MS;
+pub(crate) const CHECK_GAP_MS_MAX: u64 = 24 * HOUR_MS;
+
+/// Quick retries of such a request after temporary errors.
+pub(crate) const CHECK_RETRIES_MAX: u32 = 4;
+
+/// Such requests between two plans. Their results are written in one transaction, and no order runs meanwhile.
+pub(crate) const CHECKS_MAX: usize = 25;
+
+/// Consecutive failed attempts after which an order no longer names the certificate that it replaces.
+pub(crate) const REPLACES_FAILURES_MAX: u32 = 3;
+
 /// The interval at which a follower checks for a leader.
 pub(crate) const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 

@@ -8,7 +8,6 @@ use api::acme::{
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::keyring::{Confidential, ROUTERS};
 use api::objects::ROUTES;
-use outbound::Trust;
 use rpc::endpoint::percent_encode;
 use serde::Deserialize;
 use serde_json::json;
@@ -55,6 +54,8 @@ pub(crate) struct Attempt<'a> {
     pub(crate) route: &'a Route,
     pub(crate) account: Account,
     pub(crate) order: Order,
+    /// The identifier of the certificate that is renewed.
+    pub(crate) replaces: Option<&'a str>,
 }
 
 impl Attempt<'_> {
@@ -125,11 +126,7 @@ impl Attempt<'_> {
                 key
             }
         };
-        let trust = match self.settings.authorities.trim() {
-            "" => Trust::System { extra: Vec::new() },
-            pem => Trust::Only(pem.into()),
-        };
-        let mut server = Server::open(&self.settings.directory, trust, key, self.account.url.clone())?;
+        let mut server = Server::open(self.settings, key, self.account.url.clone())?;
         if self.account.url.is_none() || self.account.email != self.settings.email {
             let mut binding = self.settings.binding.clone();
             if let Some(Binding { key, .. }) = &mut binding {
@@ -161,7 +158,7 @@ impl Attempt<'_> {
         {
             Some(open) => open,
             None => {
-                let (url, key) = (server.new_order(domain)?, Secret::new()?);
+                let (url, key) = (server.new_order(domain, self.replaces)?, Secret::new()?);
                 self.order.open = Some(OpenOrder { url: url.clone(), key: self.seal(OWNER, &key)? });
                 self.save(Txn::new())?;
                 (url, key)

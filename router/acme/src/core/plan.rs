@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use api::acme::{AcmeSettings, Order};
+use api::acme::{AcmeSettings, Order, Renewal};
 use api::certificates::CertificateRecord;
 
-use crate::limits::{APP_ORDERS_MAX, BACKOFF_MS, BACKOFF_MS_MAX, HOUR_MS, MINUTE_MS, RETRY_AFTER_MS_MAX};
+use super::renewal;
+use crate::limits::{APP_ORDERS_MAX, BACKOFF_MS, BACKOFF_MS_MAX, CHECKS_MAX, HOUR_MS, MINUTE_MS, RETRY_AFTER_MS_MAX};
 
 /// The state in the store.
 #[derive(Debug, Default)]
@@ -19,6 +20,8 @@ pub(crate) struct Snapshot {
     pub(crate) domains: BTreeMap<String, String>,
     pub(crate) certificates: BTreeMap<String, CertificateRecord>,
     pub(crate) orders: BTreeMap<String, Order>,
+    /// The renewal information of each current certificate that this server issued and can identify. It may be blank.
+    pub(crate) renewals: BTreeMap<String, Renewal>,
 }
 
 /// The next actions.
@@ -28,6 +31,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) forget: Vec<&'a str>,
     /// The domain to order now.
     pub(crate) order: Option<&'a str>,
+    /// The domains whose renewal information is to be requested now.
+    pub(crate) check: Vec<&'a str>,
     /// When to plan again, if nothing changes before.
     pub(crate) next_ms: u64,
 }
@@ -76,10 +81,15 @@ pub(crate) fn plan(seen: &Snapshot, now_ms: u64) -> Plan<'_> {
         let is_wanted = seen.domains.contains_key(*domain) && seen.wanted_ms(domain).is_some_and(|at| at <= now_ms);
         !is_wanted && now_ms >= order.next_ms.max(order.retry_after_ms).max(order.ended_ms + HOUR_MS)
     };
+    let order = first.filter(|(at, ..)| *at == now_ms).map(|(.., domain)| domain);
+    let checks = seen.checks(now_ms);
+    let next_ms = first.iter().map(|(at, ..)| *at).chain(checks.first().map(|(at, _)| *at)).min();
+    let due_checks = checks.iter().filter(|(at, _)| *at <= now_ms && order.is_none());
     Plan {
         forget: seen.orders.iter().filter(is_over).map(|(domain, _)| domain.as_str()).collect(),
-        order: first.filter(|(at, ..)| *at == now_ms).map(|(.., domain)| domain),
-        next_ms: first.map_or(u64::MAX, |(at, ..)| at).min(now_ms + HOUR_MS),
+        order,
+        check: due_checks.take(CHECKS_MAX).map(|(_, domain)| *domain).collect(),
+        next_ms: next_ms.unwrap_or(u64::MAX).clamp(now_ms, now_ms + HOUR_MS),
     }
 }
 
@@ -90,9 +100,23 @@ impl Snapshot {
             return None;
         }
         let Some(has) = self.certificates.get(domain) else { return Some(self.covered_ms(domain).unwrap_or(0)) };
-        let last_third = has.expires_ms - has.expires_ms.saturating_sub(has.begins_ms) / 3;
+        let due_ms = renewal::due_ms(has, self.renewals.get(domain));
         // A certificate from another server is replaced at once: operators try a staging server first.
-        Some(if *has.directory.as_ref()? == self.settings.directory { last_third } else { 0 })
+        Some(if *has.directory.as_ref()? == self.settings.directory { due_ms } else { 0 })
+    }
+
+    /// The next requests for renewal information, earliest first. None is made for an expired certificate.
+    fn checks(&self, now_ms: u64) -> Vec<(u64, &str)> {
+        let managed = self.renewals.iter().filter(|(domain, _)| self.domains.contains_key(*domain));
+        let mut checks: Vec<(u64, &str)> = managed
+            .filter_map(|(domain, renewal)| {
+                let at = renewal.check_ms.max(self.retry_after_ms);
+                let is_valid = at.max(now_ms) < self.certificates.get(domain)?.expires_ms;
+                (is_valid && self.settings.can_certify(domain)).then_some((at, domain.as_str()))
+            })
+            .collect();
+        checks.sort_unstable();
+        checks
     }
 
     /// The time until which the app's wildcard covers the domain; CAs limit the certificates per domain and week.

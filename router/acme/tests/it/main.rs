@@ -3,7 +3,7 @@
 
 mod world;
 
-use api::acme::{ACCOUNTS, CHALLENGES, ChallengeKind, LEADER, ORDERS, OWN, SETTINGS};
+use api::acme::{ACCOUNTS, CHALLENGES, ChallengeKind, LEADER, ORDERS, OWN, RENEWALS, SETTINGS};
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use testkit::wait_until;
 use types::secret::is_sealed;
@@ -23,6 +23,8 @@ fn three_hosts_make_one_order_and_renew_it() {
     let first = kept();
     assert!(is_sealed(&first.key.0) && is_sealed(&ACCOUNTS.list(&world.store, &[]).unwrap().0[0].value.key.0));
     assert!(CHALLENGES.list(&world.store, &[]).unwrap().0.is_empty());
+    let renewal = wait_until("the request", LIMIT, || RENEWALS.get(&world.store, &["a.example.org"]).unwrap());
+    assert_eq!(Some(renewal.value.certificate), first.renewal_id());
 
     // As it is when most of its time has passed.
     ORDERS.delete(&world.store, &["a.example.org"]).unwrap();
@@ -90,4 +92,48 @@ fn account_that_was_deactivated_is_replaced() {
     wait_until("it fails", LIMIT, || ORDERS.get(&world.store, &["b.example.org"]).unwrap());
     world.turn_on(ChallengeKind::Http);
     world.wait_trusted("b.example.org");
+}
+
+#[test]
+fn certificate_is_replaced_when_the_server_suggests_it() {
+    const ID: [&str; 1] = ["a.example.org"];
+    let mut world = World::start();
+    world.add_renewal_info();
+    world.route(ID[0]);
+    world.turn_on(ChallengeKind::Http);
+    world.host("h1");
+    world.wait_trusted(ID[0]);
+    let current = || CERTIFICATES.get(&world.store, &ID).unwrap().unwrap().value;
+    let checked_after = |earlier: &str| {
+        wait_until("the renewal information of a new certificate", LIMIT, || {
+            RENEWALS.get(&world.store, &ID).unwrap().map(|row| row.value).filter(|row| row.certificate != earlier)
+        })
+    };
+    // The CA is about to revoke the certificate, and the time of the next request has come.
+    let revoke = |id: &str| {
+        world.write(id, r#"{"suggestedWindow": {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}}"#);
+        ORDERS.delete(&world.store, &ID).unwrap();
+        RENEWALS.delete(&world.store, &ID).unwrap();
+        CERTIFICATES.put(&world.store, &ID, &CertificateRecord { created_ms: 0, ..current() }, None).unwrap();
+        checked_after(id).certificate
+    };
+    let first = checked_after("");
+    let window = first.window.unwrap();
+    assert!((window.start_ms..window.end_ms).contains(&window.renew_ms), "{first:?}");
+    assert_eq!((first.check_ms - current().created_ms) / 3_600_000, 2, "Retry-After is two hours");
+    let first = first.certificate;
+    let second = revoke(&first);
+    world.write("already-replaced", "");
+    let third = revoke(&second);
+    assert_eq!(current().renewal_id().unwrap(), third);
+    let requests = std::fs::read_to_string(world.dir.path().join("requests")).unwrap();
+    let expected = format!(
+        "order None\ninfo {first}\ninfo {first}\norder {first}\ninfo {second}\ninfo {second}\nrefused {second}\n\
+         order None\ninfo {third}\n"
+    );
+    assert_eq!(requests, expected);
+    CERTIFICATES.put(&world.store, &ID, &CertificateRecord { directory: None, ..current() }, None).unwrap();
+    wait_until("an upload ends the requests", LIMIT, || {
+        RENEWALS.get(&world.store, &ID).unwrap().is_none().then_some(())
+    });
 }

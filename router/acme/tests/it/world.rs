@@ -87,6 +87,15 @@ impl World {
         world
     }
 
+    /// Put a proxy in front of Pebble that offers renewal information.
+    pub(crate) fn add_renewal_info(&mut self) {
+        self.write("ari_proxy.py", include_str!("ari_proxy.py"));
+        let proxy = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        self.child("python3", &format!("ari_proxy.py {} {}", proxy.port(), self.server.port()));
+        self.server = proxy;
+        self.curl(&["-f", "--cacert", "own.pem", &format!("https://{proxy}/dir")]);
+    }
+
     /// Gives its ports for HTTP and HTTPS.
     fn router(&mut self) -> [u16; 2] {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -131,7 +140,7 @@ impl World {
         self.children.push(command.spawn().expect("script/test installs pebble"));
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         fs::write(self.dir.path().join(name), text).unwrap();
     }
 

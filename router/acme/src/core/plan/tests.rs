@@ -75,7 +75,7 @@ fn app_with_many_names_leaves_orders_for_others() {
     let mut seen =
         Snapshot { domains: (0..99).map(|n| (format!("n{n}.org"), "app".into())).collect(), ..Snapshot::default() };
     (0..APP_ORDERS_MAX).for_each(|_| assert_eq!(fail(&mut seen, NOW, Cause::Refused, 0), NOW));
-    assert_eq!(plan(&seen, NOW), Plan { forget: Vec::new(), order: None, next_ms: NOW + HOUR_MS });
+    assert_eq!(plan(&seen, NOW), Plan { forget: Vec::new(), order: None, check: Vec::new(), next_ms: NOW + HOUR_MS });
     seen.domains.insert("z.org".into(), "other".into());
     assert_eq!(plan(&seen, NOW).order, Some("z.org"));
 }
@@ -110,4 +110,25 @@ fn name_is_not_ordered_below_its_own_wildcard_nor_again_and_again() {
     assert_eq!(plan(&seen, NOW).order, Some("www.a.org"));
     seen.orders.insert("www.a.org".into(), succeeded(seen.order("www.a.org"), NOW));
     assert_eq!([59, 60].map(|minutes| plan(&seen, NOW + minutes * MINUTE_MS).order), [None, Some("www.a.org")]);
+}
+
+#[test]
+fn renewal_information_is_requested_until_expiry_and_moves_the_renewal() {
+    let mut seen = routes(&["a.org"]);
+    for domain in ["a.org", "unrouted.org"] {
+        seen.certificates.insert(domain.into(), for_a_day());
+        seen.renewals.insert(domain.into(), Renewal::default());
+    }
+    assert_eq!(plan(&seen, NOW), Plan { forget: Vec::new(), order: None, check: vec!["a.org"], next_ms: NOW });
+    let advice = renewal::Advice::Window { start_ms: NOW + 5 * HOUR_MS, end_ms: NOW + 6 * HOUR_MS };
+    seen.renewals.insert("a.org".into(), renewal::checked(Renewal::default(), advice, HOUR_MS / 2, NOW, 9));
+    assert_eq!((plan(&seen, NOW).check.len(), plan(&seen, NOW).next_ms), (0, NOW + HOUR_MS / 2));
+    let before = plan(&seen, NOW + 5 * HOUR_MS + 8);
+    assert_eq!((before.order, before.check), (None, vec!["a.org"]));
+    let due = plan(&seen, NOW + 5 * HOUR_MS + 9);
+    assert_eq!((due.order, due.check.len()), (Some("a.org"), 0));
+    // The window does not shorten the backoff.
+    let failed_at = fail(&mut seen, NOW + 6 * HOUR_MS, Cause::Refused, 0);
+    assert_eq!(plan(&seen, failed_at + BACKOFF_MS - 1).order, None);
+    assert!(seen.checks(for_a_day().expires_ms).is_empty());
 }
