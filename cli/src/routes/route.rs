@@ -6,10 +6,11 @@ use anyhow::Result;
 use api::controller::{self as endpoints, NewCertificate, NewRoute};
 use api::keyring::Confidential;
 use clap::{Args, Subcommand};
+use os::clock::WallTime;
 use rpc::{CallError, Client};
 use types::ApiError;
 use types::app::App;
-use types::route::{Route, RouteKind};
+use types::route::{Certificate, Route, RouteKind};
 
 use crate::support::context::{Context, PublicAddress, named, route_url};
 use crate::support::input;
@@ -208,12 +209,29 @@ fn list(context: &Context, front: &PublicAddress, routes: &[Route]) -> Result<()
     if context.format == Format::Json {
         return term::json(&routes);
     }
+    let now = os::clock::wall();
+    let mut head = vec!["ROUTE", "SERVICE", "ID"];
+    let has_certificates = routes.iter().any(|route| route.certificate.is_some());
+    head.extend(has_certificates.then_some("CERTIFICATE"));
     let row = |route: &Route| {
+        // A path uses the certificate of its domain.
+        let of_domain = routes.iter().filter(|other| other.kind == route.kind && other.domain == route.domain);
+        let certificate = of_domain.filter_map(|other| other.certificate.as_ref()).map(|one| validity(one, now)).next();
         let closed = if route.policy.maintenance { " (maintenance)" } else { "" };
-        vec![route_url(front, route), format!("{}{closed}", route.service), route.id.to_string()]
+        let mut row = vec![route_url(front, route), format!("{}{closed}", route.service), route.id.to_string()];
+        row.extend(has_certificates.then(|| certificate.unwrap_or_else(|| "-".to_owned())));
+        row
     };
-    term::table(&["ROUTE", "SERVICE", "ID"], &routes.iter().map(row).collect::<Vec<_>>());
+    term::table(&head, &routes.iter().map(row).collect::<Vec<_>>());
     Ok(())
+}
+
+/// The source of a certificate, and the end of its validity.
+fn validity(certificate: &Certificate, now: WallTime) -> String {
+    let source = if certificate.automatic { "automatic" } else { "uploaded" };
+    let has_expired =
+        WallTime::parse(&certificate.expires_at).is_some_and(|end| now.unix_millis() >= end.unix_millis());
+    format!("{source}, {} {}", if has_expired { "EXPIRED" } else { "expires" }, certificate.expires_at)
 }
 
 fn show(context: &Context, front: &PublicAddress, route: &Route) -> Result<()> {
@@ -231,8 +249,7 @@ fn show(context: &Context, front: &PublicAddress, route: &Route) -> Result<()> {
         rows.extend([("sticky", on_or_off(route.sticky)), ("keep-alives", on_or_off(!route.disable_keep_alives))]);
     }
     if let Some(certificate) = &route.certificate {
-        let source = if certificate.automatic { "automatic" } else { "uploaded" };
-        rows.push(("certificate", format!("{source}, expires {}", certificate.expires_at)));
+        rows.push(("certificate", validity(certificate, os::clock::wall())));
         rows.push(("ocsp", on_or_off(certificate.stapled)));
     }
     let rows = rows.into_iter().map(|(name, value)| vec![name.to_owned(), value]).chain(policy::rows(&route.policy));
@@ -290,6 +307,20 @@ fn parse(text: &str) -> Result<NewRoute, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn certificate_is_shown_with_its_source_and_expiry() {
+        let end = WallTime::from_unix_millis(86_400_000);
+        let certificate = |automatic| {
+            let fields = serde_json::json!({
+                "id": "", "routes": [], "cert": "", "automatic": automatic, "expires_at": end.to_string(), "created_at": "",
+            });
+            serde_json::from_value(fields).unwrap()
+        };
+        let before = WallTime::from_unix_millis(86_399_999);
+        assert_eq!(validity(&certificate(true), before), "automatic, expires 1970-01-02T00:00:00.000Z");
+        assert_eq!(validity(&certificate(false), end), "uploaded, EXPIRED 1970-01-02T00:00:00.000Z");
+    }
 
     #[test]
     fn routes_are_read_as_people_write_them() {
