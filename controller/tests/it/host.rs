@@ -51,7 +51,7 @@ pub(crate) fn add(store: &StoreClient, name: &str, tags: &[(&str, &str)]) -> Hos
         started_ms: 0,
         restarting: false,
     };
-    PRESENCE.put(store, &[name], &Presence { host, run: 1 }, None).unwrap();
+    PRESENCE.put(store, &[name], &Presence { host, run: 1, unfit: None }, None).unwrap();
     HOSTS.put(store, &[name], &record, None).unwrap();
     record
 }
@@ -111,6 +111,7 @@ fn line(job: &str, number: u32) -> LogMessage {
         process_type: "web".into(),
         source: "app".into(),
         stream: LogStream::Stdout,
+        cursor: None,
         timestamp: format!("2026-01-01T00:00:0{number}.000Z"),
     }
 }

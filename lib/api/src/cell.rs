@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use store_client::table::Table;
+use store_client::{StoreClient, StoreError};
 use types::cell::{FormationCondition, FormationSpec, OneOff, Task, TaskProgress, VolumeHome};
-use types::host::{Claim, EndedJob, Host, Ledger};
+use types::host::{Claim, EndedJob, Host, HostTimeouts, Ledger};
 use types::job::JobStatus;
 use types::{AppId, HostId, JobId};
 
@@ -42,6 +43,10 @@ pub const LINKS: Table<BTreeSet<AppId>> = Table::new("cell/links/");
 /// Markers that are rewritten with each change outside the cell, by subject. A watcher that has seen a change's marker
 /// has seen all earlier changes.
 pub const MARK: Table<()> = Table::new("cell/mark/");
+/// The host timeouts of the cluster, under [`CLUSTER`], and of apps and datastores, by app id.
+pub const HOST_TIMEOUTS: Table<HostTimeouts> = Table::new("cell/host-timeouts/");
+/// The id of the cluster's row in [`HOST_TIMEOUTS`]. It is not a valid app id.
+pub const CLUSTER: &str = "@cluster";
 /// The leader of each scheduler, under its lease, by the scheduler's name.
 pub const LEADERS: Table<Leader> = Table::new("cell/leaders/");
 
@@ -53,6 +58,26 @@ pub struct Presence {
     /// A number that is new each time its daemon starts.
     #[serde(default)]
     pub run: u64,
+    /// The reason why the host cannot start jobs, with its error code. New work then goes to other hosts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfit: Option<String>,
+}
+
+/// The hosts among `present` to choose from for new work. Unfit hosts are included only if all are unfit: such a host
+/// reports the precise error, and may still be able to do the work.
+pub fn fittest<'a>(present: impl IntoIterator<Item = &'a Presence>) -> BTreeSet<HostId> {
+    let (fit, unfit): (Vec<_>, Vec<_>) = present.into_iter().partition(|presence| presence.unfit.is_none());
+    let chosen = if fit.is_empty() { unfit } else { fit };
+    chosen.into_iter().map(|presence| presence.host.clone()).collect()
+}
+
+/// The host timeout that is set for a whole app or datastore, or else for the cluster, in seconds.
+///
+/// # Errors
+/// If the store does not respond.
+pub fn host_timeout_s(store: &StoreClient, app: &str) -> Result<Option<u32>, StoreError> {
+    let of = |id| HOST_TIMEOUTS.get(store, &[id]).map(|row| row.and_then(|row| row.value.timeout_s));
+    Ok(of(app)?.or(of(CLUSTER)?))
 }
 
 /// A scheduler's leader.

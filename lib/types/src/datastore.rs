@@ -118,6 +118,10 @@ pub struct Datastore {
     /// The version, locale, connection limit and further logins of PostgreSQL.
     #[serde(default, skip_serializing_if = "PostgresSpec::is_default")]
     pub postgres: PostgresSpec,
+    /// Seconds for which the primary may be silent before it is deposed: the host timeout of the datastore or else of the
+    /// cluster, which the controller copies here. Default: until the primary's lease expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_timeout_s: Option<u32>,
 }
 
 impl Datastore {
@@ -144,6 +148,7 @@ impl Datastore {
             history: 0,
             origin: None,
             postgres: PostgresSpec::default(),
+            host_timeout_s: None,
         }
     }
 

@@ -115,6 +115,46 @@ pub struct History {
     /// The reason the job was stopped; empty if it was not.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stopped: String,
+    /// The crashed job that this one was started for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restart_of: Option<JobId>,
+    /// The number of crashes in the chain of jobs that led to this one.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub restarts: u32,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(count: &u32) -> bool {
+    *count == 0
+}
+
+/// Seconds without a heartbeat after which a host's lease expires, and routers stop sending requests to its jobs.
+pub const LEASE_S: u32 = 3;
+
+/// The default and shortest host timeout, in seconds. The second after the lease covers a daemon that is reconnecting.
+pub const HOST_TIMEOUT_S: u32 = LEASE_S + 1;
+
+/// The longest host timeout, in seconds. Members of datastores are recreated elsewhere after this time.
+pub const HOST_TIMEOUT_S_MAX: u32 = 600;
+
+/// The times for which a host may be silent before its jobs are replaced, as set for the cluster, an app or a datastore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct HostTimeouts {
+    /// The timeout in seconds. Default: the cluster's, or 4 for the cluster itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_s: Option<u32>,
+    /// Overrides by process type, in seconds. The cluster has none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub processes: BTreeMap<ProcessType, u32>,
+}
+
+impl HostTimeouts {
+    /// The timeout of a process type in seconds, unless the cluster's applies.
+    #[must_use]
+    pub fn of(&self, process_type: &ProcessType) -> Option<u32> {
+        self.processes.get(process_type).copied().or(self.timeout_s)
+    }
 }
 
 /// The method of stopping a job.
