@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use api::blobs::BlobClient;
-use api::cell::{CLAIMS, HOSTS, PRESENCE, Presence};
+use api::cell::{CLAIMS, HOSTS};
 use discovery::agent as discovering;
 use net::Network;
 use os::signal::Shutdown;
@@ -18,12 +18,13 @@ use rpc_server::serve::{ListenError, Listening};
 use store_client::table::{RowChange, TableEvent};
 use store_client::{LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
 use types::host::{Capacity, Claim, Host, HostState};
-use types::{ApiError, AppName, Code, Digest, Fault, HostId, JobId};
+use types::{ApiError, AppName, Code, Digest, HostId, JobId};
 
 use crate::container_spec::SocketView;
 use crate::core::job::Hold;
 use crate::effects::Tools;
 use crate::follow::Follower;
+use crate::health::Health;
 use crate::jobdir::JobDirError;
 use crate::layers::{Blobs, LayerError, Layers, TarLimits};
 use crate::limits;
@@ -193,7 +194,7 @@ impl Agent {
         crate::process::allow_files(limits::DAEMON_FILES);
         let tools = tools(&options)?;
         let (sender, inbox) = sync_channel(limits::INBOX);
-        let (record, lease_end, lease) = enter_when_led(&options)?;
+        let (record, lease_end, lease) = enter_when_led(&options, &tools.health)?;
         let health = sender.clone();
         let discovering = discovery::Agent::start(
             discovering::Options {
@@ -245,6 +246,7 @@ impl Agent {
         let shared = Shared { options, tools, record, sender, lease_end, troubles, stopping, holding };
         let agent = Agent { shared: Arc::new(shared) };
         crate::reclaim::start(&agent).map_err(thread("reclaim"))?;
+        crate::health::start(&agent).map_err(thread("health"))?;
         agent.maintain_volumes().map_err(thread("volumes"))?;
         Ok(agent)
     }
@@ -265,9 +267,20 @@ impl Agent {
     /// # Errors
     /// If the socket cannot be created.
     pub fn serve(&self) -> Result<Listening, AgentError> {
+        self.serve_with(|service| service)
+    }
+
+    /// The same, with the endpoints that `extend` adds for other parts of the daemon.
+    ///
+    /// # Errors
+    /// If the socket cannot be created.
+    pub fn serve_with(
+        &self,
+        extend: impl FnOnce(rpc_server::Service<Agent>) -> rpc_server::Service<Agent>,
+    ) -> Result<Listening, AgentError> {
         let options = &self.shared.options;
         let socket = api::paths::host_socket(&options.run_dir);
-        let listening = serve::service(self).listen_to(options.visitors.clone(), &socket, &options.shutdown)?;
+        let listening = extend(serve::service(self)).listen_to(options.visitors.clone(), &socket, &options.shutdown)?;
         // Clients that address hosts by name must find this one too.
         let link = api::paths::host_socket_of(&options.run_dir, &options.host);
         let linked = link.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| {
@@ -285,6 +298,11 @@ impl Agent {
             Some(trouble) => drop(troubles.insert(about, trouble)),
             None => drop(troubles.remove(about)),
         }
+    }
+
+    /// Record whether this host's jobs are cut off from those of all other hosts, in which case new jobs go elsewhere.
+    pub fn set_isolated(&self, is_isolated: bool) {
+        self.shared.tools.health.set_isolated(is_isolated);
     }
 
     /// Stop every job gracefully and remove all of their processes, mounts, network links and cgroups. Claims remain,
@@ -375,6 +393,7 @@ fn tools(options: &Options) -> Result<Tools, AgentError> {
         volumes: Volumes::open(&dir("volumes"))?,
         store: options.store.clone().retry_timeout(LOOK),
         stopped: Stopped::default(),
+        health: Health::new(options),
         reclaimer: crate::reclaim::Reclaimer::default(),
         users: UserRanges::open(&options.data_dir)?,
         net: options.net.clone(),
@@ -435,12 +454,12 @@ fn job_capacity(subnet: net::Subnet) -> usize {
 }
 
 /// Call [`enter`] once the store is writable. After a power failure that needs a quorum of hosts, so there is no timeout.
-fn enter_when_led(options: &Options) -> Result<(Host, Shutdown, LeaseKeeper), AgentError> {
+fn enter_when_led(options: &Options, health: &Health) -> Result<(Host, Shutdown, LeaseKeeper), AgentError> {
     // A short timeout keeps shutdown prompt.
     let short_timeout = Options { store: options.store.clone().retry_timeout(LOOK), ..options.clone() };
     let mut is_told = false;
     loop {
-        match enter(&short_timeout) {
+        match enter(&short_timeout, health) {
             Err(AgentError::Enter { source, .. }) if source.is_transient() && !options.shutdown.asked() => {
                 if !std::mem::replace(&mut is_told, true) {
                     log::warn!(
@@ -456,20 +475,18 @@ fn enter_when_led(options: &Options) -> Result<(Host, Shutdown, LeaseKeeper), Ag
 }
 
 /// Write the host's record and presence lease.
-fn enter(options: &Options) -> Result<(Host, Shutdown, LeaseKeeper), AgentError> {
+fn enter(options: &Options, health: &Health) -> Result<(Host, Shutdown, LeaseKeeper), AgentError> {
     let failed = |source| AgentError::Enter { host: options.host.clone(), source };
     let record = write_record(options).map_err(failed)?;
     let lease_end = Shutdown::new();
-    let presence = Presence { host: options.host.clone(), run: record.started_ms };
-    let (store, host, again) = (options.store.clone(), options.host.clone(), presence.clone());
+    let run = record.started_ms;
+    let again = health.clone();
     let is_alone = options.door.is_none();
     let ttl = if is_alone { limits::PRESENCE_TTL } else { limits::PRESENCE_TTL_AMONG_OTHERS };
-    let keeper = LeaseKeeper::start(&options.store, ttl, &lease_end, move |lease| {
-        PRESENCE.put(&store, &[host.as_str()], &again, Some(lease)).map(drop)
-    })
-    .map_err(failed)?;
-    match PRESENCE.put(&options.store, &[options.host.as_str()], &presence, Some(keeper.id())) {
-        Ok(_) => Ok((record, lease_end, keeper)),
+    let keeper =
+        LeaseKeeper::start(&options.store, ttl, &lease_end, move |lease| again.announce(run, lease)).map_err(failed)?;
+    match health.announce(run, keeper.id()) {
+        Ok(()) => Ok((record, lease_end, keeper)),
         Err(error) => {
             lease_end.ask();
             Err(failed(error))
@@ -520,9 +537,4 @@ fn follow_claims(options: &Options, sender: SyncSender<Message>) -> io::Result<(
         }
     })
     .map(drop)
-}
-
-/// A warning if the disk that holds `path` is low on free space.
-pub(crate) fn space_warning(path: &Path) -> Option<String> {
-    crate::disk::check_space(path).err().map(|error| Fault::DiskFull.stamp(&error.to_string()))
 }

@@ -1,6 +1,8 @@
 //! The host agent's decisions as pure state machines and functions: no clock, file or thread.
 
 pub mod disk_pressure;
+pub mod host_health;
+pub mod inodes;
 pub mod job;
 pub mod limit_monitor;
 pub mod lines;

@@ -8,41 +8,85 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::AT_FDCWD;
-use types::{ApiError, Code};
+use types::{ApiError, Code, Fault};
 
 use crate::core::disk_pressure::DiskSpace;
+use crate::core::inodes::{Disk, Inodes};
 use crate::tree;
 
-/// The disk has too little free space.
+/// The disk has too little left.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the disk of {} is full: {} MB are free and {} MB are kept for the platform",
-    path.display(), free_bytes >> 20, reserve_bytes >> 20
-)]
-pub struct DiskError {
-    /// A directory on the disk.
-    pub path: PathBuf,
-    /// Free bytes.
-    pub free_bytes: u64,
-    /// Bytes that must stay free.
-    pub reserve_bytes: u64,
+pub enum DiskError {
+    /// Too few bytes are free.
+    #[error(
+        "the disk of {} is full: {} MB are free and {} MB are kept for the platform",
+        path.display(), free_bytes >> 20, reserve_bytes >> 20
+    )]
+    Space {
+        /// A directory on the disk.
+        path: PathBuf,
+        /// Free bytes.
+        free_bytes: u64,
+        /// Bytes that must stay free.
+        reserve_bytes: u64,
+    },
+    /// Too few inodes are free.
+    #[error("the disk of {} is out of inodes: {free} are free and {reserve} are kept for the platform", path.display())]
+    Inodes {
+        /// A directory on the disk.
+        path: PathBuf,
+        /// Free inodes.
+        free: u64,
+        /// Inodes that must stay free.
+        reserve: u64,
+    },
+}
+
+impl DiskError {
+    /// Its error code.
+    #[must_use]
+    pub fn fault(&self) -> Fault {
+        match self {
+            DiskError::Space { .. } => Fault::DiskFull,
+            DiskError::Inodes { .. } => Fault::InodesExhausted,
+        }
+    }
 }
 
 impl From<DiskError> for ApiError {
     fn from(error: DiskError) -> ApiError {
-        ApiError::new(Code::DiskFull, error.to_string())
-            .hint("free some space on that disk, or move the data directory to a larger one")
+        match error {
+            DiskError::Space { .. } => ApiError::new(Code::DiskFull, error.to_string())
+                .hint("free some space on that disk, or move the data directory to a larger one"),
+            DiskError::Inodes { .. } => error.fault().error(error.to_string()),
+        }
     }
 }
 
-/// Free and total space of the disk that holds `path`.
+/// The bytes and inodes of the disk that holds `path`.
 ///
 /// # Errors
 /// If the path does not exist.
-pub(crate) fn space(path: &Path) -> io::Result<DiskSpace> {
+pub(crate) fn sample(path: &Path) -> io::Result<Disk> {
     let stat = nix::sys::statvfs::statvfs(path)?;
     let block = stat.fragment_size();
-    Ok(DiskSpace { free: stat.blocks_available().saturating_mul(block), all: stat.blocks().saturating_mul(block) })
+    Ok(Disk {
+        space: DiskSpace {
+            free: stat.blocks_available().saturating_mul(block),
+            all: stat.blocks().saturating_mul(block),
+        },
+        inodes: Inodes { free: stat.files_available(), all: stat.files() },
+    })
+}
+
+/// Free and total space of the disk that holds `path`.
+pub(crate) fn space(path: &Path) -> io::Result<DiskSpace> {
+    sample(path).map(|disk| disk.space)
+}
+
+/// Free and total inodes of the disk that holds `path`.
+pub(crate) fn inodes(path: &Path) -> io::Result<Inodes> {
+    sample(path).map(|disk| disk.inodes)
 }
 
 /// Whether both paths exist and are on the same file system.
@@ -52,12 +96,12 @@ pub(crate) fn is_same(one: &Path, other: &Path) -> bool {
     device(one).is_some_and(|one| Some(one) == device(other))
 }
 
-/// Check that free space is above the platform's reserve before starting something new.
+/// Check that free space and inodes are above the platform's reserve before starting something new.
 ///
 /// # Errors
 /// With the free and the required space.
 pub(crate) fn check_space(path: &Path) -> Result<(), DiskError> {
-    must_be_free(path, DiskSpace::reserve)
+    must_be_free(path, DiskSpace::reserve, Inodes::reserve)
 }
 
 /// Check the higher threshold for tenants' volume copies, which must leave space for other apps.
@@ -65,17 +109,19 @@ pub(crate) fn check_space(path: &Path) -> Result<(), DiskError> {
 /// # Errors
 /// With the free and the required space.
 pub(crate) fn check_tenant_reserve(path: &Path) -> Result<(), DiskError> {
-    must_be_free(path, DiskSpace::tenant_reserve)
+    must_be_free(path, DiskSpace::tenant_reserve, Inodes::tenant_reserve)
 }
 
-fn must_be_free(path: &Path, wanted: fn(DiskSpace) -> u64) -> Result<(), DiskError> {
+fn must_be_free(path: &Path, bytes: fn(DiskSpace) -> u64, files: fn(Inodes) -> u64) -> Result<(), DiskError> {
     // If the free space cannot be read, the write itself will fail.
-    let Ok(space) = space(path) else { return Ok(()) };
-    let (free_bytes, reserve_bytes) = (space.free, wanted(space));
-    if free_bytes >= reserve_bytes {
-        return Ok(());
+    let Ok(Disk { space, inodes }) = sample(path) else { return Ok(()) };
+    if space.free < bytes(space) {
+        return Err(DiskError::Space { path: path.to_path_buf(), free_bytes: space.free, reserve_bytes: bytes(space) });
     }
-    Err(DiskError { path: path.to_path_buf(), free_bytes, reserve_bytes })
+    if inodes.free < files(inodes) {
+        return Err(DiskError::Inodes { path: path.to_path_buf(), free: inodes.free, reserve: files(inodes) });
+    }
+    Ok(())
 }
 
 /// Set the modification time to mark the path as recently used.

@@ -20,6 +20,7 @@ use types::job::{
 use types::{ApiError, AppName, Code, Digest, Fault, JobId};
 
 use crate::container_spec::{self, RunResources, SocketView};
+use crate::core::host_health::SelfTest;
 use crate::core::job::{EndSignal, Event, Hold, Retry};
 use crate::disk;
 use crate::jobdir::{JobDir, ShimLock};
@@ -50,6 +51,7 @@ pub(crate) struct Tools {
     pub(crate) volumes: Volumes,
     pub(crate) store: StoreClient,
     pub(crate) stopped: Stopped,
+    pub(crate) health: crate::health::Health,
     pub(crate) reclaimer: crate::reclaim::Reclaimer,
     pub(crate) users: UserRanges,
     pub(crate) net: Option<Network>,
@@ -123,6 +125,7 @@ impl Tools {
         match place {
             Ok(()) => Event::Prepared { run },
             Err(Failure { reason, retry }) => {
+                self.health.check(SelfTest::Storage);
                 Event::PrepareFailed { run, reason: Fault::StartFailed.stamp(&reason), retry }
             }
         }
@@ -134,6 +137,9 @@ impl Tools {
             Ok(path) => return Ok(path),
             Err(error) => error,
         };
+        if matches!(&error, LayerError::Fetch { source, .. } if source.retryable) {
+            self.health.check(SelfTest::Blobs);
+        }
         if !matches!(&error, LayerError::Fetch { source, .. } if source.code == Code::NotFound) {
             return Err(ApiError::from(error).into());
         }
@@ -261,6 +267,7 @@ impl Tools {
                 Done { event: Event::Created { run }, made: Some(Made { shim, pid: job.pid, address }) }
             }
             Err(error) => {
+                self.health.check(SelfTest::Storage);
                 Done::from(Event::CreateFailed { run, reason: Fault::StartFailed.stamp(&os::text::chain(&error)) })
             }
         }
@@ -281,6 +288,7 @@ impl Tools {
         }
         let attached = net
             .attach_published(&claim.job, claim.spec.app.as_str(), at_once, Pid::from_raw(pid))
+            .inspect_err(|_| self.health.check(SelfTest::Network))
             .map_err(|error| os::text::chain(&error))?;
         let hostname = container_spec::hostname(&claim.job, &claim.spec);
         // In place: the file is mounted into the job already.

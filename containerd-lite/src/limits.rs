@@ -131,10 +131,10 @@ pub const COLLECT_FIRST: Duration = Duration::from_secs(10);
 /// Queue capacity of the supervisor and of the registrar: several entries per job, so that the two cannot deadlock.
 pub const INBOX: usize = JOBS_MAX * 8;
 
-/// Size of one log file; the oldest of [`LOG_SEGMENTS`] is removed when a new one begins.
+/// Size of one log file. Logs are deleted in these steps.
 pub const LOG_SEGMENT_BYTES: u64 = 1 << 20;
 
-/// The number of segment files in a job's log.
+/// The number of log files that a job or an app may keep even on a nearly full disk.
 pub const LOG_SEGMENTS: u64 = 8;
 
 /// Maximum text per log record; a longer line continues in the next record.
@@ -226,6 +226,24 @@ pub const DISK_MARGIN_BYTES_MIN: u64 = 1 << 30;
 /// Upper bound of that band: a fast disk fills it in a few seconds, and finding the writer takes one.
 pub const DISK_MARGIN_BYTES_MAX: u64 = 4 << 30;
 
+/// Upper bound of the reserve of inodes, which is as many as ext4 has for [`DISK_RESERVE_BYTES_MAX`].
+pub const INODE_RESERVE_MAX: u64 = 65_536;
+/// The band above the reserve in which the app that uses up the inodes is evicted, in percent of all inodes.
+pub const INODE_MARGIN_PERCENT: u64 = 15;
+/// Upper bound of that band: a few seconds of a program that only creates files.
+pub const INODE_MARGIN_MAX: u64 = 500_000;
+/// Replaces [`MONITOR_PERIOD`] while inodes are low and falling fast.
+pub const INODE_MONITOR_PERIOD: Duration = Duration::from_millis(100);
+
+/// Interval between samples of the host's disk and memory.
+pub const HEALTH_PERIOD: Duration = Duration::from_secs(1);
+/// Time for which a resource must have recovered before its warning ends, so that a value near a threshold does not flap.
+pub const HEALTH_RECOVERY: Duration = Duration::from_secs(10);
+/// Time for which memory must be short before the host warns. A peak of a build is no reason to act.
+pub const MEMORY_SHORT_AFTER: Duration = Duration::from_secs(15);
+/// Interval between repetitions of a self-test that has failed.
+pub const SELF_TEST_AGAIN: Duration = Duration::from_secs(3);
+
 /// The window over which an app's disk growth is measured. Growth too slow to fill the disk in this time leaves
 /// operators time to react.
 pub const GROWTH_PERIOD: Duration = Duration::from_secs(3_600);
@@ -242,20 +260,20 @@ pub const COUNTS_AT_ONCE: usize = WORKERS / 2;
 /// Percentage of the disk that unused layers may occupy. They speed up deployments and rollbacks, but must not fill the disk.
 pub const SPARE_LAYERS_PERCENT: u64 = 20;
 
-/// The number of ended jobs per app whose logs are retained.
+/// The number of ended jobs per app that keep their directories. The logs of older ones are archived.
 pub const ENDED_PER_APP: usize = 10;
 
-/// The maximum retention time for the log of an ended job.
+/// The maximum retention time for the directory of an ended job.
 pub const ENDED_AGE: Duration = Duration::from_secs(7 * 24 * 3_600);
 
-/// The total number of ended jobs whose logs are retained.
+/// The total number of ended jobs that keep their directories.
 pub const ENDED_MAX: usize = 500;
 
 /// TTL of the presence lease: the time after its last renewal at which a host counts as down.
 pub const PRESENCE_TTL: Duration = Duration::from_secs(10);
 
 /// The presence TTL when other hosts can take over the jobs.
-pub const PRESENCE_TTL_AMONG_OTHERS: Duration = Duration::from_secs(3);
+pub const PRESENCE_TTL_AMONG_OTHERS: Duration = Duration::from_secs(types::host::LEASE_S as u64);
 
 /// Maximum log lines in one response.
 pub const LOG_LINES_MAX: usize = 100_000;

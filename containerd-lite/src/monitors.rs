@@ -17,12 +17,12 @@ use runtime::cgroup::{Cgroup, CgroupSpec, CpuClock};
 use stdx::{Instant, Machine};
 use types::{AppId, JobId};
 
-use crate::core::disk_pressure::DiskSpace;
+use crate::core::inodes::Disk;
 use crate::core::limit_monitor::{Allowance, Effect, Event, LimitMonitor, Reading};
 use crate::core::scratch::{Count, Fill};
 use crate::effects::Tools;
 use crate::jobdir::JobDir;
-use crate::limits::{ASLEEP_CPU, INBOX, MONITOR_PERIOD};
+use crate::limits::{ASLEEP_CPU, INBOX, INODE_MONITOR_PERIOD, MONITOR_PERIOD};
 use crate::reclaim::Reclaimer;
 use crate::shim::names;
 use crate::stored::{StoredCounts, VERSION};
@@ -85,6 +85,8 @@ struct State {
     emit: Emit,
     runs: BTreeMap<JobId, MonitoredRun>,
     fill: Fill,
+    /// Free inodes at the last poll.
+    inodes_free: u64,
     /// Apps with jobs on this host, tracked while free space is low.
     apps: BTreeMap<AppId, AppState>,
     stopped: Stopped,
@@ -117,6 +119,7 @@ impl Monitors {
             emit,
             runs: BTreeMap::new(),
             fill: Fill::default(),
+            inodes_free: 0,
             apps: BTreeMap::new(),
             stopped: tools.stopped.clone(),
             reclaimer: tools.reclaimer.clone(),
@@ -146,8 +149,8 @@ impl State {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             if os::clock::now() >= look_at {
-                self.look();
-                look_at = os::clock::now().after(MONITOR_PERIOD);
+                let period = self.look();
+                look_at = os::clock::now().after(period);
             }
         }
     }
@@ -190,20 +193,23 @@ impl State {
     }
 
     /// Free space on the scratch disk, and the total bytes written to it.
-    fn space(&mut self) -> (Option<DiskSpace>, u64) {
-        let space = disk::space(&self.jobs).ok();
-        (space, space.map_or(0, |space| self.fill.saw(space.free)))
+    fn space(&mut self) -> (Option<Disk>, u64) {
+        let disk = disk::sample(&self.jobs).ok();
+        (disk, disk.map_or(0, |disk| self.fill.saw(disk.space.free)))
     }
 
-    fn look(&mut self) {
-        let (now, (space, written)) = (os::clock::now(), self.space());
+    /// Poll every job and the disk. Returns the time until the next poll.
+    fn look(&mut self) -> Duration {
+        let (now, (disk, written)) = (os::clock::now(), self.space());
         for monitored in self.runs.values_mut() {
             monitored.look(&self.emit);
             monitored.count_again(now, written, &self.slow, &self.orders);
         }
-        if let Some(space) = space {
-            self.look_at_apps(now, space, written);
-        }
+        let Some(disk) = disk else { return MONITOR_PERIOD };
+        self.look_at_apps(now, disk, written);
+        let created = std::mem::replace(&mut self.inodes_free, disk.inodes.free).saturating_sub(disk.inodes.free);
+        let is_falling = disk.inodes.is_low() && created > disk.inodes.margin() / 128;
+        if is_falling { INODE_MONITOR_PERIOD } else { MONITOR_PERIOD }
     }
 }
 
@@ -280,6 +286,7 @@ impl MonitoredRun {
         let peak = || group.stats().memory_peak_bytes.unwrap_or(self.watched.allowance.memory_bytes);
         Reading {
             oom_kills,
+            is_host_oom: oom_kills > 0 && group.reached_memory_limit() == Some(false),
             memory_peak_bytes: if oom_kills > 0 { peak() } else { 0 },
             refused: refusals.pids.unwrap_or(0),
             throttled: Duration::from_micros(refusals.throttled_us.unwrap_or(0)),

@@ -15,11 +15,12 @@ use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
 use types::cell::VolumeHome;
 use types::trash::{TrashRecord, TrashState};
-use types::{ApiError, Fault, VolumeName};
+use types::{ApiError, VolumeName};
 
 use crate::agent::Agent;
-use crate::core::disk_pressure::{DiskSpace, TrashUsage, trash_to_evict};
-use crate::limits::MONITOR_PERIOD;
+use crate::core::disk_pressure::{TrashUsage, trash_to_evict};
+use crate::core::inodes::Disk;
+use crate::limits::{INODE_MONITOR_PERIOD, MONITOR_PERIOD};
 use crate::{disk, retain};
 
 /// The time for which the host's status warns of an eviction. The event stays longer.
@@ -52,17 +53,16 @@ impl Reclaimer {
     }
 
     /// Whether the eviction of an app must wait, because the trash may still free space. It never waits within the reserve.
-    pub(crate) fn goes_first(&self, space: DiskSpace) -> bool {
-        !self.progress().is_exhausted && space.free >= space.reserve()
+    pub(crate) fn goes_first(&self, disk: Disk) -> bool {
+        !self.progress().is_exhausted && !disk.is_full()
     }
 
-    /// A warning for the host's status, if entries were evicted recently.
+    /// A clause for the host's warning about its disk, if entries were evicted recently.
     pub(crate) fn warning(&self) -> Option<String> {
         let progress = self.progress();
         let recent = progress.evicted.iter().filter(|(at, _)| os::clock::wall().since(*at) < WARNING_AGE);
         let names = Vec::from_iter(recent.map(|(_, name)| name.as_str())).join(", ");
-        let text = format!("the disk was nearly full, so the trash was purged early, most recently: {names}");
-        (!names.is_empty()).then(|| Fault::DiskLow.stamp(&text))
+        (!names.is_empty()).then(|| format!("the trash was purged early, most recently: {names}"))
     }
 
     fn record(&self, name: String) {
@@ -90,7 +90,8 @@ pub(crate) fn start(agent: &Agent) -> io::Result<()> {
     let agent = agent.clone();
     let body = move || {
         let tools = &agent.shared.tools;
-        while !agent.shared.options.shutdown.wait_for(MONITOR_PERIOD) {
+        let mut period = MONITOR_PERIOD;
+        while !agent.shared.options.shutdown.wait_for(period) {
             let is_exhausted = loop {
                 if !is_short(&agent) {
                     break false;
@@ -106,13 +107,16 @@ pub(crate) fn start(agent: &Agent) -> io::Result<()> {
                 }
             };
             tools.reclaimer.progress().is_exhausted = is_exhausted;
+            // An eviction waits for this thread, and inodes can run out within one period.
+            let is_urgent = !is_exhausted && disk::inodes(&tools.jobs).is_ok_and(|inodes| inodes.is_low());
+            period = if is_urgent && !is_short(&agent) { INODE_MONITOR_PERIOD } else { MONITOR_PERIOD };
         }
     };
     os::thread::spawn("reclaim", body).map(drop)
 }
 
 fn is_short(agent: &Agent) -> bool {
-    disk::space(&agent.shared.tools.jobs).is_ok_and(DiskSpace::needs_trash)
+    disk::sample(&agent.shared.tools.jobs).is_ok_and(Disk::needs_trash)
 }
 
 /// Remove the volumes that are already purged, and evict one entry if that is not enough.
@@ -131,7 +135,9 @@ fn reclaim(agent: &Agent) -> Result<Attempt, ApiError> {
     rows.retain(|row| matches!(row.value.state, TrashState::Kept | TrashState::Deleting));
     // Volumes on a disk of their own free nothing here.
     let is_local = |name: &&VolumeName| disk::is_same(&tools.volumes.path(name), &tools.jobs);
-    let stores_blobs = jobs.iter().any(|job| job.claim.spec.app_name.as_str() == api::blobs::SERVICE);
+    // A blob has one inode, so only a shortage of bytes is a reason to purge it.
+    let lacks_bytes = disk::space(&tools.jobs).is_ok_and(crate::core::disk_pressure::DiskSpace::needs_trash);
+    let stores_blobs = lacks_bytes && jobs.iter().any(|job| job.claim.spec.app_name.as_str() == api::blobs::SERVICE);
     let usage = |record: &TrashRecord| TrashUsage {
         deleted_ms: record.deleted_ms,
         volumes: record.volumes.len(),
@@ -141,7 +147,7 @@ fn reclaim(agent: &Agent) -> Result<Attempt, ApiError> {
     let Some(row) = trash_to_evict(rows.iter().map(|row| (row, usage(&row.value)))) else {
         return Ok(Attempt::Exhausted);
     };
-    if disk::space(&tools.jobs).is_ok_and(|space| is_deferred(usage(&row.value), space)) {
+    if disk::sample(&tools.jobs).is_ok_and(|disk| is_deferred(usage(&row.value), disk)) {
         return Ok(Attempt::Deferred);
     }
     tools.reclaimer.progress().is_exhausted = false;
@@ -155,8 +161,8 @@ fn reclaim(agent: &Agent) -> Result<Attempt, ApiError> {
 
 /// Whether an entry must stay. One that would lose volumes elsewhere to free only blobs here stays until the disk
 /// is so full that apps can be stopped.
-fn is_deferred(usage: TrashUsage, space: DiskSpace) -> bool {
-    usage.local_volumes == 0 && usage.volumes > 0 && space.share().is_none()
+fn is_deferred(usage: TrashUsage, disk: Disk) -> bool {
+    usage.local_volumes == 0 && usage.volumes > 0 && !disk.is_nearly_full()
 }
 
 /// Mark an entry as evicted, and its volumes for deletion. Returns false if the entry has changed since it was read.
@@ -193,6 +199,7 @@ fn await_release(agent: &Agent, record: &TrashRecord) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::disk_pressure::DiskSpace;
 
     #[test]
     fn volumes_elsewhere_are_deferred_until_apps_can_be_stopped() {
@@ -200,9 +207,9 @@ mod tests {
             |volumes, local_volumes| TrashUsage { deleted_ms: 0, volumes, local_volumes, has_local_blobs: true };
         let spaces = (0..10_000).map(|megabytes| DiskSpace { free: megabytes << 20, all: 100 << 30 });
         let mut deferrals = 0;
-        for space in spaces.filter(|space| space.needs_trash()) {
+        for space in spaces.map(|space| Disk { space, ..Disk::default() }).filter(|disk| disk.needs_trash()) {
             assert!(!is_deferred(usage(0, 0), space) && !is_deferred(usage(2, 1), space));
-            assert_ne!(is_deferred(usage(1, 0), space), space.share().is_some());
+            assert_ne!(is_deferred(usage(1, 0), space), space.is_nearly_full());
             deferrals += u32::from(is_deferred(usage(1, 0), space));
         }
         assert!(deferrals > 0);

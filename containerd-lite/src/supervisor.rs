@@ -341,7 +341,9 @@ impl Supervisor {
             Ok(dir) => dir,
             Err(error) => {
                 let full = crate::disk::check_space(&self.tools.jobs).err();
-                let reason = full.map_or_else(|| os::text::chain(&error), |full| format!("disk_full: {full}"));
+                let reason = full.map_or_else(|| os::text::chain(&error), |full| full.fault().stamp(&full.to_string()));
+                let health = self.tools.health.clone();
+                self.parts.quick.push(move || health.check(crate::core::host_health::SelfTest::Storage));
                 return self.refuse(job, reason);
             }
         };

@@ -43,13 +43,28 @@ fn failed(name: &str) -> impl FnOnce(nix::Error) -> TreeError {
 /// # Errors
 /// If the directory cannot be opened or is nested too deeply.
 pub fn size(path: &Path) -> Result<u64, TreeError> {
+    usage(path).map(|usage| usage.bytes)
+}
+
+/// The share of a disk that a tree uses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    pub(crate) bytes: u64,
+    pub(crate) inodes: u64,
+}
+
+/// Like [`size`], with the number of inodes.
+pub(crate) fn usage(path: &Path) -> Result<Usage, TreeError> {
+    /// The unit in which the names of one file share its inode.
+    const WHOLE: u64 = 1 << 20;
     let level = |mut dir: Dir| names(&mut dir).map(|names| (dir, names.into_iter()));
     let mut bytes = 0;
+    let mut inodes = 0_u64;
     let mut levels = vec![level(open(path)?)?];
     // Iterative, because the tree's owner controls its depth and could overflow the stack.
     loop {
         let depth = levels.len();
-        let Some((dir, names)) = levels.last_mut() else { return Ok(bytes) };
+        let Some((dir, names)) = levels.last_mut() else { return Ok(Usage { bytes, inodes: inodes.div_ceil(WHOLE) }) };
         let Some(name) = names.next() else {
             levels.pop();
             continue;
@@ -59,6 +74,7 @@ pub fn size(path: &Path) -> Result<u64, TreeError> {
         #[allow(clippy::useless_conversion, reason = "st_nlink has 32 bits on arm64")]
         let names = if is_dir(&stat) { 1 } else { u64::from(stat.st_nlink.max(1)) };
         bytes += u64::try_from(stat.st_blocks).unwrap_or(0) * 512 / names;
+        inodes += WHOLE / names;
         if is_dir(&stat)
             && let Some(below) = enter(dir, &name, depth)?
         {
@@ -178,6 +194,7 @@ mod tests {
         std::fs::File::create(tree.join("hole")).unwrap().set_len(1 << 30).unwrap();
         let bytes = size(&tree).unwrap();
         assert!((1 << 20..2 << 20).contains(&bytes), "{bytes}");
+        assert_eq!(usage(&tree).unwrap().inodes, 5, "two directories, a link and two files");
     }
 
     /// So many directories below one another, each with a file and a directory more.

@@ -416,6 +416,14 @@ impl Cgroup {
         }
     }
 
+    /// Whether the group has ever run out of memory at its own limit. If it has not, an OOM kill in it was for the memory of the
+    /// host or of a parent group. Version 1 has no such counter, so there a peak near the limit counts.
+    #[must_use]
+    pub fn reached_memory_limit(&self) -> Option<bool> {
+        let v2 = || Some(read_field(&self.v2.as_ref()?.dir().join("memory.events"), "oom")? > 0);
+        self.v1.peaked_at_memory_limit().or_else(v2)
+    }
+
     /// A reader of the group's CPU time, if the kernel accounts for it.
     #[must_use]
     pub fn cpu_clock(&self) -> Option<CpuClock> {

@@ -3,7 +3,8 @@
 //! Volumes have no quota, so usage is not measured while the disk has enough free space. When space is low, each app's
 //! volumes and job root file systems are measured periodically. When the disk is nearly full, the app with the largest
 //! recent growth is stopped, if the same growth again would use all remaining space. Before that point, deleted apps,
-//! resources and volumes are purged from the trash.
+//! resources and volumes are purged from the trash. Inodes are treated in the same way, with the thresholds of
+//! [`super::inodes`].
 
 use std::collections::BTreeMap;
 
@@ -85,7 +86,7 @@ impl Size {
     }
 }
 
-/// One app's disk usage and its growth over roughly the last [`GROWTH_PERIOD`].
+/// One app's disk usage, in bytes or in inodes, and its growth over roughly the last [`GROWTH_PERIOD`].
 #[derive(Debug)]
 pub struct AppUsage {
     sizes: BTreeMap<Storage, Size>,
@@ -164,14 +165,15 @@ impl AppUsage {
 
     /// Lift the eviction if the disk has free space again or the app has freed enough, and return whether it was
     /// lifted. Freeing half of the growth is not enough: the app would be evicted again immediately.
-    pub fn try_lift_eviction(&mut self, space: DiskSpace) -> bool {
-        let may = space.share().is_none_or(|share| self.growth() < share / 2);
+    /// `share` is that of [`DiskSpace::share`].
+    pub fn try_lift_eviction(&mut self, share: Option<u64>) -> bool {
+        let may = share.is_none_or(|share| self.growth() < share / 2);
         may && self.stopped.take().is_some()
     }
 
     /// The reason for the eviction, shown to the app's users.
     #[must_use]
-    pub fn reason(&self, now: Instant) -> String {
+    pub fn reason(&self, now: Instant, unit: Unit) -> String {
         let volumes = self.sizes.iter().filter(|(storage, _)| matches!(storage, Storage::Volume(_)));
         let is_volumes = volumes.map(|(_, size)| size.growth()).sum::<u64>() >= self.growth() / 2;
         let (what, hint) = if is_volumes {
@@ -180,14 +182,31 @@ impl AppUsage {
             ("jobs' own roots", "")
         };
         let minutes = now.since(self.since).as_secs().div_ceil(60).max(1);
-        let grown = types::units::format_binary_size(self.growth());
-        format!("the host's disk is nearly full, and this app's {what} grew by {grown} since {minutes} min ago{hint}")
+        let (state, grown) = match unit {
+            Unit::Bytes => ("full", types::units::format_binary_size(self.growth())),
+            Unit::Inodes => ("out of inodes", format!("{} files", self.growth())),
+        };
+        format!(
+            "the host's disk is nearly {state}, and this app's {what} grew by {grown} since {minutes} min ago{hint}"
+        )
     }
 }
 
-/// The app to evict, if any.
-pub fn app_to_evict<'a, K: Ord>(apps: impl Iterator<Item = (&'a K, &'a AppUsage)>, space: DiskSpace) -> Option<&'a K> {
-    let share = space.share()?;
+/// The resource that an [`AppUsage`] measures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Unit {
+    /// Disk space.
+    Bytes,
+    /// Files and directories.
+    Inodes,
+}
+
+/// The app to evict, if any. `share` is that of [`DiskSpace::share`].
+pub fn app_to_evict<'a, K: Ord>(
+    apps: impl Iterator<Item = (&'a K, &'a AppUsage)>,
+    share: Option<u64>,
+) -> Option<&'a K> {
+    let share = share?;
     let taken = apps.map(|(app, usage)| (usage.taken(), app));
     taken.filter(|(taken, _)| *taken >= share).max().map(|(_, app)| app)
 }
@@ -250,13 +269,13 @@ mod tests {
             ("slow", usage(GIB, GIB + GIB / 2)),
             ("greedy", usage(0, 3 * GIB)),
         ]);
-        assert_eq!(app_to_evict(apps.iter(), space(6 * GIB)), None, "there is room");
-        assert_eq!(app_to_evict(apps.iter(), space(4 * GIB)), Some(&"greedy"));
+        assert_eq!(app_to_evict(apps.iter(), space(6 * GIB).share()), None, "there is room");
+        assert_eq!(app_to_evict(apps.iter(), space(4 * GIB).share()), Some(&"greedy"));
         let calm = BTreeMap::from([("slow", usage(GIB, GIB + GIB / 2))]);
-        assert_eq!(app_to_evict(calm.iter(), space(4 * GIB)), None, "as much again leaves a gigabyte");
-        assert_eq!(app_to_evict(calm.iter(), space(GIB + GIB / 2)), Some(&"slow"));
+        assert_eq!(app_to_evict(calm.iter(), space(4 * GIB).share()), None, "as much again leaves a gigabyte");
+        assert_eq!(app_to_evict(calm.iter(), space(GIB + GIB / 2).share()), Some(&"slow"));
         let idle = BTreeMap::from([("idle", usage(GIB, GIB + (10 << 20)))]);
-        assert_eq!(app_to_evict(idle.iter(), space(GIB / 2)), None, "it was somebody else");
+        assert_eq!(app_to_evict(idle.iter(), space(GIB / 2).share()), None, "it was somebody else");
     }
 
     #[test]
@@ -297,18 +316,18 @@ mod tests {
     fn stopped_app_goes_on_when_it_has_made_room_or_others_have() {
         let mut greedy = usage(0, 3 * GIB);
         greedy.stop();
-        assert!(greedy.reason(minutes(3)).contains("this app's volumes grew by 3 GB since 3 min ago"));
-        assert!(!greedy.try_lift_eviction(space(4 * GIB)), "nothing has changed");
+        assert!(greedy.reason(minutes(3), Unit::Bytes).contains("this app's volumes grew by 3 GB since 3 min ago"));
+        assert!(!greedy.try_lift_eviction(space(4 * GIB).share()), "nothing has changed");
         assert_eq!(greedy.taken(), 0, "a command that makes room is let be");
         greedy.count(minutes(200), volume("v", 2 * GIB));
-        assert!(!greedy.try_lift_eviction(space(4 * GIB)), "time alone does not free a disk");
+        assert!(!greedy.try_lift_eviction(space(4 * GIB).share()), "time alone does not free a disk");
         greedy.count(minutes(201), volume("v", 4 * GIB));
         assert_eq!(greedy.taken(), 2 * GIB, "what was given back is not taken once more");
         greedy.count(minutes(202), volume("v", GIB / 2));
-        assert!(greedy.try_lift_eviction(space(4 * GIB)) && !greedy.is_stopped());
+        assert!(greedy.try_lift_eviction(space(4 * GIB).share()) && !greedy.is_stopped());
         let mut greedy = usage(0, 3 * GIB);
         greedy.stop();
-        assert!(greedy.try_lift_eviction(space(6 * GIB)), "somebody else has made room");
+        assert!(greedy.try_lift_eviction(space(6 * GIB).share()), "somebody else has made room");
     }
 
     #[test]
@@ -321,7 +340,7 @@ mod tests {
         let root = Storage::Root(JobId::parse("h-1").unwrap());
         slow.count(minutes(6_001), BTreeMap::from([(root.clone(), 0)]));
         slow.count(minutes(6_002), BTreeMap::from([(root.clone(), 3 * GIB)]));
-        assert!(slow.taken() >= 3 * GIB && slow.reason(minutes(6_002)).contains("own roots grew by 3"));
+        assert!(slow.taken() >= 3 * GIB && slow.reason(minutes(6_002), Unit::Bytes).contains("own roots grew by 3"));
         assert_eq!(slow.grown().collect::<Vec<_>>(), [&root]);
         slow.forget(&root);
         assert!(slow.taken() <= 100 << 20);

@@ -47,6 +47,8 @@ pub enum Raise {
 pub struct Reading {
     /// Processes killed by the OOM killer.
     pub oom_kills: u64,
+    /// Whether those kills were for the host's memory, because the job never reached its own limit.
+    pub is_host_oom: bool,
     /// Peak memory use in bytes.
     pub memory_peak_bytes: u64,
     /// Forks and thread creations denied by the process limit.
@@ -131,7 +133,7 @@ impl LimitMonitor {
         let (may, last) = (&self.allowance, &self.last);
         let mut found = Vec::new();
         let mut find = |kind, usage, weight, message| found.push(Finding { kind, usage, weight, message });
-        if reading.oom_kills > last.oom_kills {
+        if reading.oom_kills > last.oom_kills && !reading.is_host_oom {
             let message = format!(
                 "out of memory: the limit is {}, and the kernel has killed {} of its processes",
                 format_binary_size(may.memory_bytes),
@@ -245,7 +247,11 @@ impl Machine for LimitMonitor {
                     changed |= self.meet(now, wall_ms, finding, effects);
                 }
                 let counts = Counts { oom_kills: reading.oom_kills, refused: reading.refused };
-                if changed && counts != Counts::default() {
+                let is_victim = reading.is_host_oom && reading.oom_kills > self.last.oom_kills;
+                if is_victim {
+                    effects.push(Effect::Note(host_oom_note(reading.oom_kills)));
+                }
+                if (changed || is_victim) && counts != Counts::default() {
                     effects.push(Effect::Keep(counts));
                 }
                 self.end_what_has_too_much(&reading, effects);
@@ -312,6 +318,13 @@ impl Raise {
             Raise::Never => None,
         }
     }
+}
+
+/// The log line about processes that were killed for the host's memory.
+#[must_use]
+pub fn host_oom_note(kills: u64) -> String {
+    let text = format!("the kernel killed {kills} of its processes, because the host ran out of memory");
+    types::Fault::HostOutOfMemory.stamp(&text)
 }
 
 fn note(at: &AtLimit) -> String {

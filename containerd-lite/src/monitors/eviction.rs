@@ -11,14 +11,15 @@ use std::time::Duration;
 use runtime::cgroup::{Cgroup, CgroupSpec};
 use stdx::Instant;
 use types::job::{JobSpec, Lifecycle};
-use types::{ApiError, AppId, Code, Fault, JobId, VolumeName};
+use types::{ApiError, AppId, Fault, JobId, VolumeName};
 
 use super::{Order, State};
-use crate::core::disk_pressure::{self, AppUsage, DiskSpace, Storage};
+use crate::core::disk_pressure::{self, AppUsage, Storage, Unit};
+use crate::core::inodes::Disk;
 use crate::core::scratch::Count;
 use crate::jobdir::JobDir;
 use crate::limits::{COUNT_HASTE, COUNT_SHARE, COUNT_STOPPED, COUNTS_AT_ONCE, GROWTH_PERIOD};
-use crate::tree::TreeError;
+use crate::tree::{TreeError, Usage};
 use crate::{disk, process, tree};
 
 /// The app and volumes of a tenant's job.
@@ -46,22 +47,25 @@ impl Stopped {
         if spec.lifecycle == Lifecycle::Batch && may_tidy() {
             return Ok(());
         }
-        Err(ApiError::new(Code::DiskFull, reason.clone()))
+        Err(ApiError { hint: None, ..Fault::stamped(reason).unwrap_or(Fault::DiskFull).error(reason.clone()) })
     }
 }
 
 /// The measurement state of one app.
 #[derive(Debug)]
 pub(super) struct AppState {
-    usage: AppUsage,
+    bytes: AppUsage,
+    inodes: AppUsage,
     count: Count,
+    /// The disk's free inodes when the last measurement began.
+    inodes_free: u64,
     /// Whether the app has a location that was never measured.
     is_new: bool,
     is_counting: bool,
 }
 
 /// Measured sizes, or the reason that the app's files cannot be measured.
-pub(super) type Found = Result<BTreeMap<Storage, u64>, String>;
+pub(super) type Found = Result<BTreeMap<Storage, Usage>, String>;
 
 struct CountTarget {
     storage: Storage,
@@ -72,28 +76,55 @@ struct CountTarget {
 
 impl AppState {
     fn new(now: Instant, written: u64) -> AppState {
-        AppState { usage: AppUsage::new(now), count: Count::nothing(now, written), is_new: true, is_counting: false }
+        AppState {
+            bytes: AppUsage::new(now),
+            inodes: AppUsage::new(now),
+            count: Count::nothing(now, written),
+            inodes_free: 0,
+            is_new: true,
+            is_counting: false,
+        }
     }
 
-    fn is_due(&self, now: Instant, space: DiskSpace, written: u64) -> bool {
+    fn usage(&mut self, unit: Unit) -> &mut AppUsage {
+        match unit {
+            Unit::Bytes => &mut self.bytes,
+            Unit::Inodes => &mut self.inodes,
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.bytes.is_stopped() || self.inodes.is_stopped()
+    }
+
+    fn is_due(&self, now: Instant, disk: Disk, written: u64) -> bool {
         let since = now.since(self.count.at);
         if self.is_counting || since < self.count.took * COUNT_SHARE {
             return false;
         }
         let may_be_over = |share| {
-            let count = Count { bytes: self.usage.taken(), ..self.count };
+            let count = Count { bytes: self.bytes.taken(), ..self.count };
             count.is_old(now, share, count.cpu, written)
         };
+        // Files are created faster than they are counted, so their owner must be known before the margin is reached.
+        let created = self.inodes_free.saturating_sub(disk.inodes.free);
+        let step = disk.inodes.share().map_or(disk.inodes.margin() / 4, |share| share / 2);
         self.is_new
             || since >= GROWTH_PERIOD
-            || (self.usage.is_stopped() && since >= COUNT_STOPPED)
-            || space.share().is_some_and(may_be_over)
+            || (self.is_stopped() && since >= COUNT_STOPPED)
+            || disk.space.share().is_some_and(may_be_over)
+            || (disk.inodes.is_low() && created > step)
     }
 }
 
+/// The growth allowed per app, for each resource of a disk.
+fn shares(disk: Disk) -> [(Unit, Option<u64>); 2] {
+    [(Unit::Bytes, disk.space.share()), (Unit::Inodes, disk.inodes.share())]
+}
+
 impl State {
-    pub(super) fn look_at_apps(&mut self, now: Instant, space: DiskSpace, written: u64) {
-        if !space.is_low() {
+    pub(super) fn look_at_apps(&mut self, now: Instant, disk: Disk, written: u64) {
+        if !disk.is_low() {
             self.apps.clear();
             self.stopped.apps().clear();
             return;
@@ -109,11 +140,11 @@ impl State {
         }
         // Keep the recent growth of an app without jobs; it counts when the app runs again.
         self.apps.retain(|app, app_state| {
-            worked.contains_key(app) || app_state.usage.is_stopped() || now.since(app_state.count.at) < GROWTH_PERIOD
+            worked.contains_key(app) || app_state.is_stopped() || now.since(app_state.count.at) < GROWTH_PERIOD
         });
-        self.relieve(now, space);
+        self.relieve(now, disk);
         let mut due: Vec<(Duration, AppId)> = Vec::new();
-        for (app, app_state) in self.apps.iter().filter(|(_, app_state)| app_state.is_due(now, space, written)) {
+        for (app, app_state) in self.apps.iter().filter(|(_, app_state)| app_state.is_due(now, disk, written)) {
             let cpu = worked.get(app).copied().unwrap_or_default();
             due.push((cpu.saturating_sub(app_state.count.cpu), app.clone()));
         }
@@ -122,7 +153,7 @@ impl State {
         let counting = self.apps.values().filter(|app_state| app_state.is_counting).count();
         for (_, app) in due.into_iter().take(COUNTS_AT_ONCE.saturating_sub(counting)) {
             let cpu = worked.get(&app).copied().unwrap_or_default();
-            self.count_app(&app, cpu, written);
+            self.count_app(&app, cpu, written, disk.inodes.free);
         }
     }
 
@@ -136,9 +167,10 @@ impl State {
     /// A job has ended, and its root is gone.
     pub(super) fn has_ended(&mut self, job: &JobId, app_volumes: Option<&AppVolumes>) {
         if let Some(app_state) = app_volumes.and_then(|app_volumes| self.apps.get_mut(&app_volumes.app)) {
-            app_state.usage.forget(&Storage::Root(job.clone()));
+            app_state.bytes.forget(&Storage::Root(job.clone()));
+            app_state.inodes.forget(&Storage::Root(job.clone()));
             // The job may have been a one-off command that freed space.
-            app_state.is_new |= app_state.usage.is_stopped();
+            app_state.is_new |= app_state.is_stopped();
         }
     }
 
@@ -147,43 +179,47 @@ impl State {
         let (now, runs) = (os::clock::now(), &self.runs);
         let Some(app_state) = self.apps.get_mut(app) else { return };
         (app_state.is_counting, app_state.count) = (false, count);
-        let space = disk::space(&self.jobs).unwrap_or_default();
+        let Ok(disk) = disk::sample(&self.jobs) else { return };
         match found {
             Ok(mut found) => {
                 found.retain(|storage, _| !matches!(storage, Storage::Root(job) if !runs.contains_key(job)));
-                app_state.usage.count(now, found);
-                self.relieve(now, space);
+                let sizes = |of: fn(&Usage) -> u64| -> BTreeMap<Storage, u64> {
+                    found.iter().map(|(storage, usage)| (storage.clone(), of(usage))).collect()
+                };
+                app_state.bytes.count(now, sizes(|usage| usage.bytes));
+                app_state.inodes.count(now, sizes(|usage| usage.inodes));
+                self.relieve(now, disk);
             }
             // An app must not escape eviction by making its files unmeasurable.
-            Err(reason) if space.share().is_some() => {
-                let users = self.users(app, |_| true);
-                self.stop(app, &users, format!("the host's disk is nearly full, and {reason}"));
+            Err(reason) => {
+                if let Some((unit, _)) = shares(disk).into_iter().find(|(_, share)| share.is_some()) {
+                    let users = self.users(app, |_| true);
+                    self.stop(app, &users, unit, &format!("the host's disk is nearly full, and {reason}"));
+                }
             }
-            Err(_) => {}
         }
     }
 
     /// Evict the app that fills the disk, and lift evictions that are not needed any more.
-    fn relieve(&mut self, now: Instant, space: DiskSpace) {
-        for (app, app_state) in &mut self.apps {
-            if app_state.usage.try_lift_eviction(space) {
-                log::info!(app:% = app; "lifted an app's disk-pressure eviction");
-                self.stopped.apps().remove(app);
+    fn relieve(&mut self, now: Instant, disk: Disk) {
+        for (unit, share) in shares(disk) {
+            for (app, app_state) in &mut self.apps {
+                if app_state.usage(unit).try_lift_eviction(share) && !app_state.is_stopped() {
+                    log::info!(app:% = app; "lifted an app's disk-pressure eviction");
+                    self.stopped.apps().remove(app);
+                }
             }
+            if self.reclaimer.goes_first(disk) {
+                continue;
+            }
+            let usages = self.apps.iter_mut().map(|(app, app_state)| (app, &*app_state.usage(unit)));
+            let Some(app) = disk_pressure::app_to_evict(usages, share).cloned() else { continue };
+            let Some(usage) = self.apps.get_mut(&app).map(|app_state| app_state.usage(unit)) else { continue };
+            let reason = usage.reason(now, unit);
+            let grown: BTreeSet<Storage> = usage.grown().cloned().collect();
+            let users = self.users(&app, |storage| grown.contains(storage));
+            self.stop(&app, &users, unit, &reason);
         }
-        if self.reclaimer.goes_first(space) {
-            return;
-        }
-        let Some(app) =
-            disk_pressure::app_to_evict(self.apps.iter().map(|(app, app_state)| (app, &app_state.usage)), space)
-                .cloned()
-        else {
-            return;
-        };
-        let Some(app_state) = self.apps.get(&app) else { return };
-        let (reason, grown) = (app_state.usage.reason(now), app_state.usage.grown().cloned().collect::<BTreeSet<_>>());
-        let users = self.users(&app, |storage| grown.contains(storage));
-        self.stop(&app, &users, reason);
     }
 
     /// Jobs of an app that use something of this kind.
@@ -198,11 +234,11 @@ impl State {
             .collect()
     }
 
-    fn stop(&mut self, app: &AppId, jobs: &[JobId], reason: String) {
-        let reason = Fault::DiskFull.stamp(&reason);
+    fn stop(&mut self, app: &AppId, jobs: &[JobId], unit: Unit, reason: &str) {
+        let reason = if unit == Unit::Bytes { Fault::DiskFull } else { Fault::InodesExhausted }.stamp(reason);
         log::warn!(app:% = app, jobs = jobs.len(), reason:% = reason; "an app fills the disk");
         if let Some(app_state) = self.apps.get_mut(app) {
-            app_state.usage.stop();
+            app_state.usage(unit).stop();
         }
         for job in jobs {
             if let Some(monitored) = self.runs.get_mut(job) {
@@ -212,11 +248,12 @@ impl State {
         self.stopped.apps().insert(app.clone(), reason);
     }
 
-    fn count_app(&mut self, app: &AppId, cpu: Duration, written: u64) {
+    fn count_app(&mut self, app: &AppId, cpu: Duration, written: u64, inodes_free: u64) {
         let Some(app_state) = self.apps.get_mut(app) else { return };
+        app_state.inodes_free = inodes_free;
         (app_state.is_counting, app_state.is_new) = (true, false);
         let mut groups: BTreeMap<Storage, Option<CgroupSpec>> =
-            app_state.usage.storages().map(|storage| (storage.clone(), None)).collect();
+            app_state.bytes.storages().chain(app_state.inodes.storages()).map(|one| (one.clone(), None)).collect();
         for (job, monitored) in &self.runs {
             let Some(app_volumes) =
                 monitored.watched.app_volumes.as_ref().filter(|app_volumes| app_volumes.app == *app)
@@ -252,8 +289,8 @@ fn count(jobs: &Path, targets: Vec<CountTarget>) -> Found {
     let mut found = BTreeMap::new();
     for CountTarget { storage, path, group } in targets {
         let named = match fs::metadata(&path) {
-            Ok(meta) if meta.dev() == disk => match tree::size(&path) {
-                Ok(bytes) => bytes,
+            Ok(meta) if meta.dev() == disk => match tree::usage(&path) {
+                Ok(usage) => usage,
                 Err(error @ TreeError::TooDeep) => {
                     return Err(format!("this app's disk usage cannot be measured: {}", os::text::chain(&error)));
                 }
@@ -261,11 +298,12 @@ fn count(jobs: &Path, targets: Vec<CountTarget>) -> Found {
                 Err(TreeError::Read { .. }) => continue,
             },
             Err(error) if error.kind() != io::ErrorKind::NotFound => continue,
-            _ => 0,
+            _ => Usage::default(),
         };
         let pids = group.and_then(|group| Cgroup::open(&group).ok()).map(|group| group.pids()).unwrap_or_default();
         let beside = if let Storage::Root(job) = &storage { JobDir::of(jobs, job).network_files_growth() } else { 0 };
-        found.insert(storage, named + beside + process::nameless_bytes(&pids, Some(disk)));
+        let bytes = named.bytes + beside + process::nameless_bytes(&pids, Some(disk));
+        found.insert(storage, Usage { bytes, ..named });
     }
     Ok(found)
 }

@@ -60,7 +60,10 @@ impl Shim {
     /// or while the daemon is down.
     fn note_refusals(&mut self) {
         let refusals = self.session(JOB).map(|job| job.program.refusals()).unwrap_or_default();
-        if let Some(kills) = refusals.oom_kills.filter(|kills| *kills > 0) {
+        let kills = refusals.oom_kills.unwrap_or(0);
+        if kills > 0 && self.session(JOB).is_some_and(|job| job.program.stayed_within_memory()) {
+            self.note(&crate::core::limit_monitor::host_oom_note(kills));
+        } else if kills > 0 {
             let limit = self.plan.memory_bytes.map(|bytes| format!(" of {} MB", bytes >> 20)).unwrap_or_default();
             let hint = self.plan.memory_hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
             self.note(&format!("the kernel killed {kills} of its processes over the memory limit{limit}{hint}"));

@@ -170,6 +170,12 @@ impl Program {
         }
     }
 
+    /// Whether the job has stayed within its memory limit, so that any OOM kill was for the host's memory.
+    pub(super) fn stayed_within_memory(&self) -> bool {
+        let Kind::Running(running) = &self.kind else { return false };
+        running.cgroup().and_then(Cgroup::reached_memory_limit) == Some(false)
+    }
+
     pub(super) fn is_attachable(&self) -> bool {
         self.is_attachable
     }
@@ -240,6 +246,10 @@ impl Program {
         let ran_out = || !self.was_killed && self.refusals().oom_kills.is_some_and(|kills| kills > 0);
         match exit {
             // The second form is a shell reporting that its child was killed.
+            Exit::Signaled(libc::SIGKILL) | Exit::Exited(137) if ran_out() && self.stayed_within_memory() => {
+                let reason = "killed: the host ran out of memory, while the job was within its own limit";
+                DownReason::Failed { reason: types::Fault::HostOutOfMemory.stamp(reason) }
+            }
             Exit::Signaled(libc::SIGKILL) | Exit::Exited(137) if ran_out() => {
                 DownReason::Signaled { signal: libc::SIGKILL, oom: true, limit_bytes: None }
             }

@@ -35,6 +35,7 @@ pub(crate) fn watch(config: &Config, members: &Members, network: &Network, agent
     let port = config.port.unwrap_or_default();
     let began_at = config.reached_at().ok();
     let mut narrow = network.narrowed().unwrap_or_default();
+    let mut isolated_rounds = 0_u32;
     while !shutdown.wait_for(PROBE_INTERVAL) {
         let now_at = config.reached_at().ok();
         agent.set_condition(MOVED, (now_at != began_at).then(|| moved(began_at, now_at)));
@@ -59,7 +60,12 @@ pub(crate) fn watch(config: &Config, members: &Members, network: &Network, agent
             Fault::HostsCutOff.stamp(&text)
         });
         let warnings: Vec<String> = unreached.collect();
-        agent.set_condition(UNREACHABLE, (!warnings.is_empty()).then(|| warnings.join("; ")));
+        // With one peer, either host may be at fault. One round may be a stall.
+        let reaches_none = straight.is_empty() && warnings.len() > 1 && warnings.len() == found.len();
+        isolated_rounds = if reaches_none { isolated_rounds.saturating_add(1) } else { 0 };
+        agent.set_isolated(isolated_rounds > 1);
+        let avoided = if isolated_rounds > 1 { containerd_lite::core::host_health::AVOIDED } else { "" };
+        agent.set_condition(UNREACHABLE, (!warnings.is_empty()).then(|| warnings.join("; ") + avoided));
         // The last known MTU stays for hosts that do not respond or are reached without the overlay.
         let mut now = narrow.clone();
         for (peer, longest) in found {

@@ -64,6 +64,9 @@ fn v2_limits_are_written_and_handed_down() {
     assert!(group.oom_notice().unwrap().is_some());
     fs::write(leaf.join("pids.events"), "max 4\n").unwrap();
     assert_eq!(group.refusals(), Refusals { oom_kills: Some(1), pids: Some(4), throttled_us: Some(9) });
+    assert_eq!(group.reached_memory_limit(), Some(true));
+    fs::write(leaf.join("memory.events"), "max 5\noom 0\noom_kill 1\n").unwrap();
+    assert_eq!(group.reached_memory_limit(), Some(false), "killed for the host's memory");
     let clock = group.cpu_clock().unwrap();
     assert_eq!(clock.micros(), Some(7));
     fs::write(leaf.join("cpu.stat"), "usage_usec 1234567890123\nuser_usec 1\nsystem_usec 2\nnr_periods 5\n").unwrap();

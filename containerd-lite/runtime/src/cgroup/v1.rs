@@ -157,6 +157,12 @@ impl Group {
         }
     }
 
+    pub(super) fn peaked_at_memory_limit(&self) -> Option<bool> {
+        let dir = self.joined.get(&Controller::Memory)?;
+        let limit = read_number(&dir.join("memory.limit_in_bytes"))?;
+        Some(read_number(&dir.join("memory.max_usage_in_bytes"))? >= limit - limit / 16)
+    }
+
     pub(super) fn refusals(&self) -> Refusals {
         let field = |controller, file: &str, key: &str| read_field(&self.joined.get(&controller)?.join(file), key);
         Refusals {

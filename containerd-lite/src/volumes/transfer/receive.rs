@@ -63,12 +63,13 @@ fn check_fit(dir: &Path, total_bytes: u64) -> Result<(), TransferError> {
     if space.free >= missing_bytes.saturating_add(space.tenant_reserve()) {
         return Ok(());
     }
-    let error = DiskError { path: dir.to_path_buf(), free_bytes: space.free, reserve_bytes: space.tenant_reserve() };
+    let error =
+        DiskError::Space { path: dir.to_path_buf(), free_bytes: space.free, reserve_bytes: space.tenant_reserve() };
     let message = format!(
         "its disk is too full for {} MB more: {} MB are free and {} MB are kept for the platform",
         missing_bytes.div_ceil(1 << 20),
-        error.free_bytes >> 20,
-        error.reserve_bytes >> 20
+        space.free >> 20,
+        space.tenant_reserve() >> 20
     );
     Err(TransferError::Refused(ApiError { message, retryable: true, ..error.into() }))
 }

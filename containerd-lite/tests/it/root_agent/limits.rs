@@ -107,3 +107,33 @@ fn root_job_that_writes_more_than_it_may_is_ended_alone() {
         std::fs::read_dir(&trash).expect("list the trash").next().is_none().then_some(())
     });
 }
+
+#[test]
+fn root_kill_for_the_hosts_memory_is_not_blamed_on_the_limit() {
+    if !testkit::root::granted("root_kill_for_the_hosts_memory_is_not_blamed_on_the_limit") {
+        return;
+    }
+    let bench = Bench::start("agent-host-memory");
+    let hungry = "dd if=/dev/zero of=/dev/null bs=200M count=1";
+    let text = format!("trap '{hungry}' USR1; trap 'exec {hungry}' USR2; echo ready; while :; do sleep 0.05; done");
+    let mut spec = script(Lifecycle::Service, &text);
+    spec.resources.memory_bytes = Some(512 << 20);
+    let job = bench.claim("victim", spec);
+    bench.wait_up(&job);
+    bench.wait_for_line(&job, "ready");
+    // The group above this agent's jobs stands in for the host.
+    let files = [("/sys/fs/cgroup/memory", "memory.limit_in_bytes"), ("/sys/fs/cgroup", "memory.max")];
+    let files = files.map(|(mount, file)| Path::new(mount).join(&bench.cgroup_root).join("jobs").join(file));
+    fs::write(files.iter().find(|file| file.exists()).expect("a memory controller"), "48M").expect("set the limit");
+    let signal = |signal: nix::sys::signal::Signal| {
+        let signal = endpoints::Signal { signal: signal as i32 };
+        bench.client().call(&endpoints::SIGNAL, &[job.as_str()], &signal).expect("signal the job");
+    };
+    signal(nix::sys::signal::Signal::SIGUSR1);
+    bench.wait_for_line(&job, "killed 1 of its processes, because the host ran out of memory");
+    signal(nix::sys::signal::Signal::SIGUSR2);
+    let reason = bench.wait_down(&job);
+    assert_eq!(reason.fault(), Some(types::Fault::HostOutOfMemory), "{reason}");
+    testkit::codes::record_in(reason.told());
+    assert_eq!(bench.lines_with(&job, "limit set"), Vec::<String>::new());
+}
