@@ -33,7 +33,10 @@ fn written(record: &Record) -> Result<Option<Change>, StoreError> {
         Change::Host(Box::new(host))
     } else if key.starts_with(cell::PRESENCE.prefix()) {
         let Some(host) = host(&parts) else { return Ok(None) };
-        Change::Presence { host, presence: Presence::Here }
+        let is_unfit = cell::PRESENCE.decode(record).is_ok_and(|row| row.value.unfit.is_some());
+        Change::Presence { host, presence: if is_unfit { Presence::Unfit } else { Presence::Here } }
+    } else if let Some(timeouts) = row(&cell::HOST_TIMEOUTS, record)? {
+        return Ok(host_timeouts(&parts, Some(timeouts)));
     } else if key.starts_with(cell::LEDGERS.prefix()) {
         let Some(host) = host(&parts) else { return Ok(None) };
         Change::Ledger { host, revision }
@@ -73,6 +76,14 @@ fn host(parts: &[&str]) -> Option<HostId> {
     HostId::parse(parts.first()?).ok()
 }
 
+fn host_timeouts(parts: &[&str], timeouts: Option<types::host::HostTimeouts>) -> Option<Change> {
+    let app = match *parts.first()? {
+        cell::CLUSTER => None,
+        id => Some(id.parse().ok()?),
+    };
+    Some(Change::HostTimeouts { app, timeouts })
+}
+
 /// The change that a deleted key represents.
 pub(crate) fn deleted(key: &str) -> Option<Change> {
     let parts: Vec<&str> = key.split('/').skip(2).collect();
@@ -82,6 +93,8 @@ pub(crate) fn deleted(key: &str) -> Option<Change> {
         Change::HostGone(host(&parts)?)
     } else if of(cell::PRESENCE.prefix()) {
         Change::Presence { host: host(&parts)?, presence: Presence::Gone }
+    } else if of(cell::HOST_TIMEOUTS.prefix()) {
+        host_timeouts(&parts, None)?
     } else if of(cell::LEDGERS.prefix()) {
         Change::Ledger { host: host(&parts)?, revision: 0 }
     } else if of(cell::CLAIMS.prefix()) {

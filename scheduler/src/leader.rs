@@ -69,6 +69,21 @@ impl Leadership {
         Ok(outcome.succeeded)
     }
 
+    /// Whether another scheduler holds the key.
+    pub(crate) fn is_taken(&self) -> bool {
+        self.holder.as_ref().is_some_and(|(job, _)| *job != self.job)
+    }
+
+    /// Free the key if this process holds it.
+    pub(crate) fn resign(&mut self, store: &StoreClient) -> Result<(), StoreError> {
+        if let Some(since) = self.since() {
+            store.txn(Txn::new().if_unchanged(&self.key, since).delete(&self.key), Repeat::Harmless)?;
+            log::info!(scheduler:% = self.name; "resigned, because this host is unfit");
+            self.taken = None;
+        }
+        Ok(())
+    }
+
     /// Lead without a store.
     #[cfg(test)]
     pub(crate) fn assume(&mut self, revision: u64) {

@@ -19,3 +19,6 @@ pub(crate) const PLACE_ATTEMPTS: u32 = 16;
 
 /// Claims and stops in one commit of the framework's API; the store takes 128 operations.
 pub(crate) const COMMIT_ITEMS_MAX: usize = 50;
+
+/// Time for which a scheduler on an unfit host leaves the leadership to others. After it, no other scheduler seems to run.
+pub(crate) const YIELD: Duration = Duration::from_secs(10);

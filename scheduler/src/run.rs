@@ -1,5 +1,6 @@
 //! The role's event loop: receives events and commits plans, one at a time.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
@@ -10,10 +11,10 @@ use scheduler_core::commit::scope_of;
 use scheduler_core::{Execution, Mode, Plan, Scope, Stamp, View};
 use stdx::{Backoff, Instant, Rng};
 use store_client::{LeaseId, LeaseKeeper, StoreClient, StoreError, WatchEvent};
-use types::JobId;
+use types::{HostId, JobId};
 
 use crate::leader::Leadership;
-use crate::limits::{EVENTS_MAX, LEASE, REFUSED_RETRY, RETRY};
+use crate::limits::{EVENTS_MAX, LEASE, REFUSED_RETRY, RETRY, YIELD};
 use crate::{feed, framework, txn};
 
 /// Startup options of the role.
@@ -91,7 +92,10 @@ fn empty_view() -> View {
 struct Scheduler {
     name: String,
     store: StoreClient,
+    host: Option<HostId>,
     leadership: Leadership,
+    /// When this scheduler began to leave the leadership to others, none of which has taken it since.
+    yielded: Option<Instant>,
     lease: LeaseId,
     view: View,
     rng: Rng,
@@ -110,6 +114,8 @@ impl Scheduler {
             name: options.name.clone(),
             store,
             leadership: Leadership::new(&options.name, &options.job),
+            host: options.job.host(),
+            yielded: None,
             lease,
             view: empty_view(),
             rng: Rng::new(os::entropy::seed()),
@@ -212,8 +218,24 @@ impl Scheduler {
         }
     }
 
+    /// Leave the leadership to a scheduler on a fit host: a store member with a full disk refuses new claims. Returns whether it did.
+    fn yields(&mut self, now: Instant) -> Result<bool, StoreError> {
+        let cell = &self.view.cell;
+        let host = self.host.as_ref().and_then(|host| cell.host_ix(host));
+        if self.leadership.is_taken() || !host.is_some_and(|host| cell.avoids(host, &BTreeMap::new(), now)) {
+            self.yielded = None;
+            return Ok(false);
+        }
+        let until = self.yielded.get_or_insert(now).after(YIELD);
+        if now < until {
+            self.leadership.resign(&self.store)?;
+            self.hold = Some(until);
+        }
+        Ok(now < until)
+    }
+
     fn decide(&mut self, now: Instant) -> Result<(), StoreError> {
-        if !self.leadership.claim(&self.store, self.lease)? {
+        if self.yields(now)? || !self.leadership.claim(&self.store, self.lease)? {
             return Ok(());
         }
         let Some(since) = self.leadership.since() else { return Ok(()) };

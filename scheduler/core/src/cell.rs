@@ -7,6 +7,7 @@ mod hosts;
 mod index;
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use stdx::{Instant, Rng};
@@ -227,8 +228,18 @@ impl Cell {
 
     /// Hosts that may take jobs, by zone.
     #[must_use]
-    pub fn zones(&self) -> &BTreeMap<alloc::string::String, Vec<HostIx>> {
+    pub fn zones(&self) -> &BTreeMap<String, Vec<HostIx>> {
         self.hosts.zones()
+    }
+
+    /// Whether a host is unfit while a fit one with `tags` accepts jobs. Without such an alternative an unfit host is used: it
+    /// reports the precise error, and may still be able to run a job that frees space.
+    #[must_use]
+    pub fn avoids(&self, host: HostIx, tags: &BTreeMap<String, String>, now: Instant) -> bool {
+        let is_alternative = |other: &HostEntry| {
+            !other.is_unfit() && other.availability(now) == Availability::Open && other.has_tags(tags)
+        };
+        self.host(host).is_unfit() && self.hosts().iter().any(is_alternative)
     }
 
     /// The zone of a host. See [`Cell::zones`].
@@ -284,6 +295,11 @@ impl Cell {
     #[must_use]
     pub fn crashes(&self, key: &GroupKey) -> Crashes {
         self.ended.crashes(key)
+    }
+
+    /// The recent crashes of a group that no ended job was started for, each with the restarts that led to it.
+    pub(crate) fn unanswered_crashes(&self, key: &GroupKey, now: Instant) -> Vec<(JobId, u32)> {
+        self.ended.unanswered(key, now)
     }
 
     /// Whether a job's end was recorded.

@@ -23,7 +23,7 @@ pub(crate) fn is_over(claim: &ClaimEntry) -> bool {
 /// The steps that end a claim on a lost host, or `None` while its host may still be there.
 pub(crate) fn end_lost(draft: &mut Draft<'_>, claim: &ClaimEntry) -> Option<Vec<Step>> {
     let host = draft.cell.host(claim.host);
-    match host.availability(draft.now) {
+    match draft.availability(claim) {
         Availability::Lost => {
             let why = Why::HostLost(host.id.clone());
             Some(draft.end_steps(claim, Ending::HostLost, why))

@@ -16,7 +16,7 @@ use types::{AppId, HostId, JobId, ReleaseId, TaskName, VolumeName};
 
 use crate::cell::{Cell, add, need, subtract};
 use crate::limits::{BYTES_PER_TRANSACTION_MAX, OPS_PER_TRANSACTION_MAX};
-use crate::plan::{Action, Ending, Plan, Proposal, Scope, Source, Step};
+use crate::plan::{Action, Ending, Plan, Proposal, Scope, Source, Step, Why};
 
 /// The effect of one refused proposal on the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -530,6 +530,10 @@ impl<'a> Building<'a> {
                 self.guards.insert(Guard::NoClaim { host: host.clone(), job: job.clone() });
             }
         }
+        if let Why::Replaces { host, .. } = &step.why {
+            self.guards.insert(Guard::Absent { host: host.clone() });
+        }
+        let restart = if let Source::Formation { restart, .. } = source { restart.as_ref() } else { None };
         let need = need(&spec.resources);
         self.ledger(host, |held| add(held, need));
         for mount in &spec.volumes {
@@ -550,6 +554,8 @@ impl<'a> Building<'a> {
             history: History {
                 placed: step.why.to_string(),
                 replaces: step.why.replaces().cloned(),
+                restart_of: restart.map(|(job, _)| job.clone()),
+                restarts: restart.map_or(0, |(_, restarts)| *restarts),
                 ..History::default()
             },
         })));

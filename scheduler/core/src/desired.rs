@@ -3,9 +3,11 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
+use core::time::Duration;
 
 use stdx::Instant;
 use types::cell::{FormationSpec, OneOff, Task, TaskProgress};
+use types::host::{HOST_TIMEOUT_S, HostTimeouts, LEASE_S};
 use types::job::JobSpec;
 use types::{AppId, AppName, JobId, ProcessType, ReleaseId, TaskName};
 
@@ -15,6 +17,8 @@ pub struct Desired {
     apps: BTreeMap<AppId, BTreeMap<ReleaseId, Formation>>,
     requests: BTreeMap<JobId, Request>,
     tasks: BTreeMap<AppId, BTreeMap<TaskName, KnownTask>>,
+    /// By app; the cluster's are under `None`.
+    host_timeouts: BTreeMap<Option<AppId>, HostTimeouts>,
     timetable: Option<Timetable>,
     /// The wall time in milliseconds at the zero of the monotonic clock.
     wall_ms_at_start: u64,
@@ -146,6 +150,22 @@ impl Desired {
     pub fn apps(&self) -> BTreeSet<AppId> {
         let requesting = self.requests.values().map(|request| &request.template.spec.app);
         self.apps.keys().chain(requesting).chain(self.tasks.keys()).cloned().collect()
+    }
+
+    /// The host timeouts of an app, or of the cluster, were written or deleted.
+    pub fn set_host_timeouts(&mut self, app: Option<AppId>, timeouts: Option<HostTimeouts>) {
+        match timeouts {
+            Some(timeouts) => drop(self.host_timeouts.insert(app, timeouts)),
+            None => drop(self.host_timeouts.remove(&app)),
+        }
+    }
+
+    /// The time from the expiry of a host's lease until a job of this process type is lost.
+    #[must_use]
+    pub fn grace(&self, app: &AppId, process_type: &ProcessType) -> Duration {
+        let of = |app| self.host_timeouts.get(&app)?.of(process_type);
+        let timeout_s = of(Some(app.clone())).or_else(|| of(None)).unwrap_or(HOST_TIMEOUT_S);
+        Duration::from_secs(u64::from(timeout_s.max(HOST_TIMEOUT_S) - LEASE_S))
     }
 
     /// Set the function that computes due times.

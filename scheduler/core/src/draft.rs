@@ -11,7 +11,7 @@ use types::host::{Capacity, EndCause, EndedJob, StopOrder};
 use types::job::{DownReason, JobSpec};
 use types::{AppId, HostId, JobId, VolumeName};
 
-use crate::cell::{Cell, ClaimEntry, HostIx, host_ports, need};
+use crate::cell::{Availability, Cell, ClaimEntry, HostIx, host_ports, need};
 use crate::desired::Desired;
 use crate::limits::PROPOSALS_PER_PLAN_MAX;
 use crate::plan::{Action, Ending, Plan, Proposal, Scope, Step, Wake, Why};
@@ -72,6 +72,16 @@ impl<'a> Draft<'a> {
         let (earliest, apps) = self.wake.get_or_insert_with(|| (at, BTreeSet::new()));
         *earliest = at.min(*earliest);
         apps.insert(app.clone());
+    }
+
+    /// The availability of a claim's host, under the host timeout of the claim's process type.
+    pub(crate) fn availability(&self, claim: &ClaimEntry) -> Availability {
+        let host = self.cell.host(claim.host);
+        if host.is_present() {
+            return host.availability(self.now);
+        }
+        let key = &self.cell.group(claim.group).key;
+        host.availability_after(self.now, self.desired.grace(&key.app, &key.process_type))
     }
 
     /// Whether this plan frees capacity, which may unblock other jobs.

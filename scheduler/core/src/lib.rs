@@ -20,8 +20,8 @@
 //!
 //! Invariants: a new claim is guarded by the planned revisions of its host's ledger and of its formation or request, so
 //! two schedulers can neither overfill a host nor place one request twice. The leading scheduler adds its leadership as
-//! a guard, so a deposed one commits nothing. A claim on a lost host is deleted in the transaction that creates its
-//! replacement, and only while the host is absent.
+//! a guard, so a deposed one commits nothing. A claim on a lost host is replaced and deleted only while the host is
+//! absent. It stays until its replacement is up, unless it has a volume or was not up itself.
 //!
 //! Failure model: any commit may be refused, be lost, or succeed without a response, and the scheduler may stop at any
 //! point. All state is in the store; crash counts come from the records of ended jobs.

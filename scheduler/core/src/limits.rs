@@ -2,6 +2,8 @@
 
 use core::time::Duration;
 
+use types::host::{HOST_TIMEOUT_S, LEASE_S};
+
 /// The maximum number of writes or guards in one transaction: etcd rejects more than 128 of either.
 pub const OPS_PER_TRANSACTION_MAX: usize = 120;
 
@@ -11,15 +13,17 @@ pub const BYTES_PER_TRANSACTION_MAX: usize = 768 * 1024;
 /// The maximum number of atomic proposals in one plan. The rest wait for the next plan, so that a plan takes less than a second.
 pub const PROPOSALS_PER_PLAN_MAX: usize = 4_000;
 
-/// The time for which a previously seen host must be absent before its jobs are replaced. It starts after the lease has expired, and covers
-/// a daemon that is reconnecting.
-pub const LOST_AFTER: Duration = Duration::from_secs(1);
+/// The default time for which a previously seen host must be absent before its jobs are replaced. It starts after the lease has expired.
+pub const LOST_AFTER: Duration = Duration::from_secs((HOST_TIMEOUT_S - LEASE_S) as u64);
 
-/// The same timeout for a host that this scheduler has never seen present: after a power failure, hosts boot at different speeds.
+/// The least such time for a host that this scheduler has never seen present: after a power failure, hosts boot at different speeds.
 pub const LOST_AFTER_BOOT: Duration = Duration::from_secs(15);
 
 /// Minimum time that a host must be present before jobs are rebalanced to it. A flapping host is not worth the move.
 pub const REBALANCE_AFTER: Duration = Duration::from_secs(30);
+
+/// Maximum time after a host's recovery for which its outdated router waits for the current one.
+pub const SUCCESSOR_WAIT: Duration = Duration::from_mins(1);
 
 /// Crashes per desired job that are restarted without backoff.
 pub const FREE_RESTARTS: u32 = 5;

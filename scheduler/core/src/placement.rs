@@ -48,6 +48,8 @@ pub struct Refusal {
     pub absent: u32,
     /// Hosts that are draining.
     pub draining: u32,
+    /// Hosts that report that they cannot start jobs.
+    pub unfit: u32,
     /// Hosts without the required tags.
     pub tags: u32,
     /// Hosts without one of the job's volumes.
@@ -70,6 +72,7 @@ pub struct Refusal {
 enum Obstacle {
     Absent,
     Draining,
+    Unfit,
     Tags,
     Volume,
     Port,
@@ -83,6 +86,7 @@ impl Refusal {
         let of = match obstacle {
             Obstacle::Absent => &mut self.absent,
             Obstacle::Draining => &mut self.draining,
+            Obstacle::Unfit => &mut self.unfit,
             Obstacle::Tags => &mut self.tags,
             Obstacle::Volume => &mut self.volume,
             Obstacle::Port => &mut self.port,
@@ -134,6 +138,7 @@ impl fmt::Display for Refusal {
         };
         part(self.absent, "absent");
         part(self.draining, "draining");
+        part(self.unfit, "unfit (see `slipway host list`)");
         part(self.tags, "without the required tags");
         part(self.volume, "without its volume");
         part(self.port, "with the port in use");
@@ -282,6 +287,9 @@ fn obstacle(draft: &Draft<'_>, template: &Template, ix: HostIx) -> Option<Obstac
     if spec.volumes.iter().any(is_elsewhere) {
         return Some(Obstacle::Volume);
     }
+    if avoids(draft, template, ix) {
+        return Some(Obstacle::Unfit);
+    }
     if port_taken(draft, spec, ix, &spec.app) {
         return Some(Obstacle::Port);
     }
@@ -294,6 +302,11 @@ fn obstacle(draft: &Draft<'_>, template: &Template, ix: HostIx) -> Option<Obstac
         return Some(Obstacle::Cpu);
     }
     (need.jobs > left.jobs).then_some(Obstacle::Jobs)
+}
+
+/// Whether a job is better off on another host than on this unfit one. A job that a volume ties to the host is not.
+pub(crate) fn avoids(draft: &Draft<'_>, template: &Template, ix: HostIx) -> bool {
+    draft.cell.avoids(ix, &template.tags, draft.now) && !volumes::pins(draft, &template.spec, ix)
 }
 
 fn port_taken(draft: &Draft<'_>, spec: &JobSpec, host: HostIx, app: &AppId) -> bool {

@@ -100,6 +100,8 @@ pub enum Source {
         process_type: ProcessType,
         /// The formation's revision.
         revision: u64,
+        /// The crashed job that the new one is started for, and the number of crashes that have led to it.
+        restart: Option<(JobId, u32)>,
     },
     /// A one-off request.
     Request {
@@ -239,6 +241,10 @@ pub enum Why {
     },
     /// A job's host is draining or no longer eligible.
     Leaving(HostId),
+    /// A job has not started, and its host is unfit.
+    Unfit(HostId),
+    /// A job was to replace one whose host has returned in time.
+    Returned(HostId),
     /// A job's volume is held, for this reason.
     VolumeHeld(String),
     /// There are more jobs than desired.
@@ -293,6 +299,8 @@ impl fmt::Display for Why {
             Why::Replaces { job, host } => write!(f, "{host} is lost, replacing {}", job.short()),
             Why::Follows { job, host } => write!(f, "{} leaves {host}", job.short()),
             Why::Leaving(host) => write!(f, "{host} is draining or no longer eligible"),
+            Why::Unfit(host) => write!(f, "{host} cannot start jobs"),
+            Why::Returned(host) => write!(f, "the job that it was to replace stays on {host}"),
             Why::Surplus { have, want } => write!(f, "had {have} jobs, {want} desired"),
             Why::NotWanted => f.write_str("not in any formation"),
             Why::Asked => f.write_str("one-off request"),

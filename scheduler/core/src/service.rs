@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use types::cell::{FormationCondition, ProcessCondition};
 use types::host::StopOrder;
 use types::job::{DYNO, JobSpec, Lifecycle};
-use types::{AppId, ProcessType, ReleaseId};
+use types::{AppId, JobId, ProcessType, ReleaseId};
 
 use crate::cell::{Availability, ClaimEntry, Crashes, GroupKey, HostIx, Phase};
 use crate::cleanup::{end_lost, is_over};
@@ -19,6 +19,8 @@ use crate::limits::REBALANCE_AFTER;
 use crate::placement::{self, Counts};
 use crate::plan::{Action, Ending, Source, Step, Why};
 use crate::volumes;
+
+mod succession;
 
 type Troubles = BTreeMap<(AppId, ReleaseId), BTreeMap<ProcessType, ProcessCondition>>;
 
@@ -71,6 +73,8 @@ struct Members<'a> {
     leaving: Vec<&'a ClaimEntry>,
     /// Claims on lost hosts. They do not count, and are deleted when replaced.
     lost: Vec<&'a ClaimEntry>,
+    /// Claims whose crash this plan records.
+    crashed: Vec<&'a ClaimEntry>,
     crashes: Crashes,
 }
 
@@ -86,13 +90,14 @@ fn members<'a>(draft: &mut Draft<'a>, target: &Target<'_>) -> Members<'a> {
             let crashed = claim.stop.is_none() && claim.down.as_deref() != Some(&types::job::DownReason::Lost);
             if crashed {
                 members.crashes.add(claim.phase_since, claim.ended_ms);
+                members.crashed.push(claim);
             }
             let steps = draft.end_steps(claim, Ending::Down, Why::Ended);
             draft.propose(steps);
             continue;
         }
         let host = cell.host(claim.host);
-        let availability = host.availability(draft.now);
+        let availability = draft.availability(claim);
         if claim.stop.is_some() {
             // Its host will end it; if the host is gone, so is the job.
             if let Some(steps) = end_lost(draft, claim) {
@@ -104,8 +109,22 @@ fn members<'a>(draft: &mut Draft<'a>, target: &Target<'_>) -> Members<'a> {
             stop(draft, claim, Why::VolumeHeld(reason));
             continue;
         }
+        if target.want.is_none_or(|(_, want)| want.count == 0) && succession::awaits_successor(draft, target, claim) {
+            continue;
+        }
+        let is_avoided =
+            |want: &Want| want.spread == Spread::Total && placement::avoids(draft, &want.template, claim.host);
+        let is_avoided = target.want.is_some_and(|(_, want)| is_avoided(want));
+        let is_system = claim.lifecycle == Lifecycle::System;
+        if is_avoided && claim.phase != Phase::Up && (claim.started_ms == 0 || is_system) {
+            // It counts until the order is committed, so that its replacement never comes first.
+            stop(draft, claim, Why::Unfit(host.id.clone()));
+            members.active.push(claim);
+            continue;
+        }
         let stays = |want: &Want| want.template.is_door || volumes::pins(draft, &want.template.spec, claim.host);
-        let fits = target.want.is_none_or(|(_, want)| host.has_tags(&want.template.tags));
+        // The controller and the git receiver work through their host's store member, blob store and disk.
+        let fits = !(is_avoided && is_system) && target.want.is_none_or(|(_, want)| host.has_tags(&want.template.tags));
         match availability {
             Availability::Open if fits => members.active.push(claim),
             Availability::Draining if fits && target.want.is_some_and(|(_, want)| stays(want)) => {
@@ -123,7 +142,10 @@ fn members<'a>(draft: &mut Draft<'a>, target: &Target<'_>) -> Members<'a> {
 }
 
 fn group(draft: &mut Draft<'_>, target: &Target<'_>, troubles: &mut Troubles) {
-    let members = members(draft, target);
+    let mut members = members(draft, target);
+    if target.want.is_some_and(|(_, want)| want.spread == Spread::Total) {
+        succession::settle(draft, &mut members);
+    }
     match target.want {
         None => unwanted(draft, target, &members),
         Some((revision, want)) => {
@@ -193,7 +215,7 @@ fn shares(active: &[&ClaimEntry]) -> (usize, BTreeMap<HostIx, usize>) {
 /// When one host has two jobs more than another could have, that one gets a job more, and once it is up the first one loses
 /// one: see [`surplus`].
 fn rebalance(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, active: &[&ClaimEntry]) {
-    if active.iter().any(|claim| claim.phase != Phase::Up) || draft.full(&target.key.app) {
+    if !active.iter().all(|claim| succession::serves(draft, claim)) || draft.full(&target.key.app) {
         return;
     }
     let (most, shares) = shares(active);
@@ -204,10 +226,11 @@ fn rebalance(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
     let mut emptiest: Option<(usize, HostIx)> = None;
     for ix in cell.zones().values().flatten().copied() {
         let has = shares.get(&ix).copied().unwrap_or(0);
-        if has + 2 > most || placement::accepts(draft, &want.template, ix).is_err() {
+        if has + 2 > most || cell.host(ix).is_unfit() || placement::accepts(draft, &want.template, ix).is_err() {
             continue;
         }
-        let due = cell.host(ix).since().after(REBALANCE_AFTER);
+        let host = cell.host(ix);
+        let due = host.recovered().map_or(host.since(), |at| at.max(host.since())).after(REBALANCE_AFTER);
         if draft.now < due {
             draft.wake_at(due, &target.key.app);
         } else if emptiest.is_none_or(|(least, _)| has < least) {
@@ -215,12 +238,12 @@ fn rebalance(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
         }
     }
     if let Some((_, ix)) = emptiest {
-        let step = place(draft, target, want, revision, ix, Why::Rebalance);
+        let step = place(draft, target, want, revision, ix, (Why::Rebalance, None));
         draft.propose(alloc::vec![step]);
     }
 }
 
-/// Place the missing jobs. Replacements of lost and leaving jobs skip the backoff, because nothing crashed.
+/// Place the missing jobs. Replacements of lost and leaving jobs skip the backoff, unless a job has crashed since the loss.
 fn fill(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, members: &Members<'_>) -> Gap {
     let mut gap = Gap::default();
     let (have, count) = (members.active.len(), want.count as usize);
@@ -233,7 +256,10 @@ fn fill(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, 
         return Gap { blocked: small(missing), reason, waits: false };
     }
     let due = crash::due(members.crashes, want.count);
-    let moved = missing.min(members.lost.len() + members.leaving.len());
+    let is_first_try =
+        |claim: &&&ClaimEntry| members.crashes.last.is_none_or(|last| last <= draft.cell.host(claim.host).since());
+    let moved = missing.min(members.lost.iter().filter(is_first_try).count() + members.leaving.len());
+    let mut restarts = succession::restarts(draft, &target.key, members);
     let mut counts = Counts::default();
     for claim in &members.active {
         counts.add(draft.cell, claim.host);
@@ -258,11 +284,16 @@ fn fill(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, 
                 let mut why = Why::Missing { have: small(have + n), want: want.count };
                 if let Some(claim) = lost.next() {
                     why = Why::Replaces { job: claim.job.clone(), host: draft.cell.host(claim.host).id.clone() };
-                    steps.extend(end_lost(draft, claim).unwrap_or_default());
+                    if !succession::may_return(draft, claim) {
+                        steps.extend(end_lost(draft, claim).unwrap_or_default());
+                    }
                 } else if let Some(claim) = leaving.next() {
                     why = Why::Follows { job: claim.job.clone(), host: draft.cell.host(claim.host).id.clone() };
                 }
-                steps.push(place(draft, target, want, revision, host, why));
+                // Jobs that replace others take a crash only if no further job is missing for it.
+                let restart =
+                    if restarts.len() >= missing - n || why.replaces().is_none() { restarts.pop() } else { None };
+                steps.push(place(draft, target, want, revision, host, (why, restart)));
                 draft.propose(steps);
             }
             Err(reason) => {
@@ -294,6 +325,7 @@ fn each_host(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
     let due = crash::due(members.crashes, want.count);
     let cell = draft.cell;
     let blockage = volumes::blockage(draft, &want.template.spec);
+    let mut restarts = succession::restarts(draft, &target.key, members);
     for ix in cell.zones().values().flatten().copied() {
         let host = cell.host(ix);
         let here = by_host.remove(&ix).unwrap_or_default();
@@ -303,7 +335,7 @@ fn each_host(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
             Availability::Draining => want.template.is_door,
             Availability::Doubtful { .. } | Availability::Lost => false,
         };
-        let open = open && host.has_tags(&want.template.tags);
+        let open = open && host.has_tags(&want.template.tags) && !placement::avoids(draft, &want.template, ix);
         for have in small(here.len())..if open { want.count } else { 0 } {
             if let Some(reason) = &blockage {
                 gap.blocked += 1;
@@ -316,7 +348,9 @@ fn each_host(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
                 gap.blocked += 1;
                 gap.reason = refusal.to_string();
             } else if !draft.full(&target.key.app) {
-                let step = place(draft, target, want, revision, ix, Why::Missing { have, want: want.count });
+                let crashed = restarts.iter().rposition(|(job, _)| job.host().as_ref() == Some(&host.id));
+                let cause = (Why::Missing { have, want: want.count }, crashed.map(|at| restarts.remove(at)));
+                let step = place(draft, target, want, revision, ix, cause);
                 draft.propose(alloc::vec![step]);
             }
         }
@@ -324,42 +358,49 @@ fn each_host(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
     gap
 }
 
-fn place(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, host: HostIx, why: Why) -> Step {
+/// The reason for a new job, and the restart that it is, if it is one.
+type Cause = (Why, Option<(JobId, u32)>);
+
+fn place(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, host: HostIx, cause: Cause) -> Step {
+    let (why, restart) = cause;
     let spec = draft.take(host, &want.template.spec);
-    let spec = numbered(draft, &target.key, spec);
+    let spec = numbered(draft, &target.key, spec, &why);
     let release = target.key.release.clone().expect("a target with a want is of a formation, which has a release");
     let source = Source::Formation {
         app: target.key.app.clone(),
         release,
         process_type: target.key.process_type.clone(),
         revision,
+        restart,
     };
     let job = draft.job_on(host);
     let host = draft.cell.host(host).id.clone();
     Step { action: Action::Place { source, spec, host, job }, why }
 }
 
-/// The specification with the lowest `DYNO` number that no living job of the group has.
-fn numbered(draft: &mut Draft<'_>, key: &GroupKey, spec: Arc<JobSpec>) -> Arc<JobSpec> {
+/// The specification with the `DYNO` number of the lost job that it replaces, or else the lowest that no living job of the group has.
+fn numbered(draft: &mut Draft<'_>, key: &GroupKey, spec: Arc<JobSpec>, why: &Why) -> Arc<JobSpec> {
     if spec.dyno_numbered(1).is_none() {
         return spec;
     }
-    let (cell, now) = (draft.cell, draft.now);
-    let taken = draft.dyno_numbers.entry(key.clone()).or_insert_with(|| {
+    let cell = draft.cell;
+    if !draft.dyno_numbers.contains_key(key) {
         let members =
             cell.group_ix(key).into_iter().flat_map(|ix| cell.group(ix).members.iter()).map(|ix| cell.claim_at(*ix));
-        let living = members
-            .filter(|claim| !is_over(claim) && !matches!(cell.host(claim.host).availability(now), Availability::Lost));
-        living.filter_map(|claim| claim.dyno_number).collect()
-    });
-    let number =
-        (1..=u32::MAX).find(|number| taken.insert(*number)).expect("a group has fewer jobs than there are numbers");
+        let living = members.filter(|claim| !is_over(claim) && draft.availability(claim) != Availability::Lost);
+        let numbers = living.filter_map(|claim| claim.dyno_number).collect();
+        draft.dyno_numbers.insert(key.clone(), numbers);
+    }
+    let taken = draft.dyno_numbers.entry(key.clone()).or_default();
+    let inherited = why.replaces().and_then(|job| cell.claim(job)?.dyno_number);
+    let mut numbers = inherited.into_iter().chain(1..=u32::MAX);
+    let number = numbers.find(|number| taken.insert(*number)).expect("a group has fewer jobs than there are numbers");
     let mut own = JobSpec::clone(&spec);
     own.env.extend(spec.dyno_numbered(number).map(|name| (DYNO.to_string(), name)));
     Arc::new(own)
 }
 
-/// Stop surplus jobs: first those that are not up, then those on the host with the most, then the highest number, then
+/// Stop surplus jobs: first needless replacements, then those that are not up, then those on the host with the most, then the highest number, then
 /// the newest. The spared job is last.
 fn surplus(draft: &mut Draft<'_>, active: &[&ClaimEntry], want: &Want) {
     let (have, count) = (active.len(), want.count as usize);
@@ -370,7 +411,8 @@ fn surplus(draft: &mut Draft<'_>, active: &[&ClaimEntry], want: &Want) {
     let share = |claim: &ClaimEntry| shares.get(&claim.host).copied().unwrap_or(0);
     // One more that is just starting where there are fewer is to take over from one where there are more.
     let takes_over = |claim: &&&ClaimEntry| claim.phase != Phase::Up && share(claim) < most;
-    if have == count + 1 && active.iter().filter(takes_over).count() == 1 {
+    let needless = succession::needless(draft, active);
+    if have == count + 1 && needless.is_empty() && active.iter().filter(takes_over).count() == 1 {
         return;
     }
     let mut order: Vec<&ClaimEntry> = active.to_vec();
@@ -379,7 +421,8 @@ fn surplus(draft: &mut Draft<'_>, active: &[&ClaimEntry], want: &Want) {
             let is_spared = want.spared.as_ref() == Some(&claim.job);
             (
                 is_spared,
-                claim.phase == Phase::Up,
+                !needless.contains_key(&claim.job),
+                succession::serves(draft, claim),
                 core::cmp::Reverse(share(claim)),
                 core::cmp::Reverse(claim.dyno_number),
                 core::cmp::Reverse(claim.created_ms),
@@ -388,7 +431,8 @@ fn surplus(draft: &mut Draft<'_>, active: &[&ClaimEntry], want: &Want) {
         rank(a).cmp(&rank(b)).then_with(|| a.job.cmp(&b.job))
     });
     for claim in order.into_iter().take(have - count) {
-        stop(draft, claim, Why::Surplus { have: small(have), want: small(count) });
+        let returned = needless.get(&claim.job).map(|host| Why::Returned(draft.cell.host(*host).id.clone()));
+        stop(draft, claim, returned.unwrap_or(Why::Surplus { have: small(have), want: small(count) }));
     }
 }
 

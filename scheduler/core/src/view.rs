@@ -5,7 +5,7 @@ use alloc::collections::BTreeSet;
 
 use stdx::{Instant, Rng};
 use types::cell::{FormationCondition, FormationSpec, OneOff, Task, TaskProgress, VolumeHome};
-use types::host::{Claim, EndedJob, Host};
+use types::host::{Claim, EndedJob, Host, HostTimeouts};
 use types::job::JobStatus;
 use types::{AppId, HostId, JobId, ReleaseId, TaskName, VolumeName};
 
@@ -20,6 +20,7 @@ pub enum Change {
     Host(Box<Host>),
     HostGone(HostId),
     Presence { host: HostId, presence: Presence },
+    HostTimeouts { app: Option<AppId>, timeouts: Option<HostTimeouts> },
     Ledger { host: HostId, revision: u64 },
     Claim { revision: u64, claim: Box<Claim> },
     ClaimGone(JobId),
@@ -116,6 +117,7 @@ impl View {
                 cell.set_presence(now, &host, presence);
                 self.scope = Scope::All;
             }
+            Change::HostTimeouts { app, timeouts } => self.set_host_timeouts(app, timeouts),
             Change::Ledger { host, revision } => cell.set_ledger(now, &host, revision),
             Change::Claim { revision, claim } => {
                 self.scope.add_app(&claim.spec.app);
@@ -166,6 +168,11 @@ impl View {
                 }
             }
         }
+    }
+
+    fn set_host_timeouts(&mut self, app: Option<AppId>, timeouts: Option<HostTimeouts>) {
+        self.desired.set_host_timeouts(app, timeouts);
+        self.scope = Scope::All;
     }
 
     fn put_volume(&mut self, volume: VolumeName, revision: u64, home: VolumeHome) {

@@ -74,7 +74,7 @@ impl Cell {
             started_ms: 0,
             restarting: false,
         };
-        PRESENCE.put(&self.client, &[id], &Presence { host, run: 1 }, None).unwrap();
+        PRESENCE.put(&self.client, &[id], &Presence { host, run: 1, unfit: None }, None).unwrap();
         HOSTS.put(&self.client, &[id], &record, None).unwrap();
     }
 
@@ -208,6 +208,21 @@ fn formation_scaled_up_and_down_has_its_claims() {
     let ledger = LEDGERS.get(&cell.client, &["h1"]).unwrap().unwrap();
     assert_eq!(ledger.value.held.jobs, 1);
     assert!(STATUS.get(&cell.client, &["h1", stopped.as_str()]).unwrap().is_none());
+}
+
+#[test]
+fn scheduler_on_an_unfit_host_hands_over_and_its_host_gets_no_jobs() {
+    let mut cell = Cell::new();
+    cell.host("h1", 10);
+    cell.host("h2", 10);
+    cell.scheduler("h1-00000001");
+    wait_until("a leader", LIMIT, || cell.leader());
+    cell.scheduler("h2-00000002");
+    let unfit = Presence { host: "h1".parse().unwrap(), run: 1, unfit: Some("the disk is full".to_owned()) };
+    PRESENCE.put(&cell.client, &["h1"], &unfit, None).unwrap();
+    wait_until("the other leads", LIMIT, || cell.leader().filter(|job| job.as_str() == "h2-00000002"));
+    cell.formation("blog", 3);
+    assert!(cell.wait_claims(3).iter().all(|claim| claim.host.as_str() == "h2"));
 }
 
 #[test]

@@ -47,6 +47,8 @@ struct Record {
     release: Option<ReleaseId>,
     process_type: ProcessType,
     crash: bool,
+    restart_of: Option<JobId>,
+    restarts: u32,
     learnt: Instant,
 }
 
@@ -62,6 +64,8 @@ impl Ended {
             release: ended.release.clone(),
             process_type: ended.process_type.clone(),
             crash: is_crash(ended.cause, &ended.reason),
+            restart_of: ended.history.restart_of.clone(),
+            restarts: ended.history.restarts,
             learnt: now,
         };
         let app = self.apps.entry(ended.app.clone()).or_default();
@@ -89,6 +93,21 @@ impl Ended {
             }
         }
         crashes
+    }
+
+    /// Oldest first.
+    pub(super) fn unanswered(&self, key: &GroupKey, now: Instant) -> Vec<(JobId, u32)> {
+        let records = self.apps.get(&key.app).into_iter().flatten();
+        let mut found = Vec::new();
+        for ((_, job), record) in records {
+            if record.release == key.release && record.process_type == key.process_type {
+                found.retain(|(crashed, _)| record.restart_of.as_ref() != Some(crashed));
+                if record.crash && now.since(record.learnt) < STABLE_AFTER {
+                    found.push((job.clone(), record.restarts));
+                }
+            }
+        }
+        found
     }
 
     pub(super) fn surplus(&self, app: &AppId, more: usize) -> Vec<JobId> {

@@ -22,6 +22,8 @@ pub struct HostIx(pub(crate) u32);
 pub enum Presence {
     /// The lease is alive.
     Here,
+    /// The lease is alive, and the host reports that it cannot start jobs.
+    Unfit,
     /// The lease expired or was revoked.
     Gone,
 }
@@ -57,8 +59,10 @@ pub struct HostEntry {
     pub members: BTreeSet<ClaimIx>,
     ports: BTreeMap<u16, Vec<AppId>>,
     presence: Presence,
-    /// When its presence last changed.
+    /// When it last appeared or disappeared.
     since: Instant,
+    /// When it last became fit after being unfit.
+    recovered: Option<Instant>,
     seen: bool,
     removed: bool,
 }
@@ -88,14 +92,38 @@ impl HostEntry {
         self.ports.get(&port).is_some_and(|apps| apps.iter().any(|holder| holder != app))
     }
 
-    /// Its availability at `now`.
+    /// Whether it is present and reports that it cannot start jobs.
+    #[must_use]
+    pub fn is_unfit(&self) -> bool {
+        self.presence == Presence::Unfit
+    }
+
+    /// Whether its lease is alive.
+    #[must_use]
+    pub fn is_present(&self) -> bool {
+        self.presence != Presence::Gone
+    }
+
+    /// When it last became fit after being unfit.
+    #[must_use]
+    pub fn recovered(&self) -> Option<Instant> {
+        self.recovered
+    }
+
+    /// Its availability at `now`, with the default host timeout.
     #[must_use]
     pub fn availability(&self, now: Instant) -> Availability {
+        self.availability_after(now, LOST_AFTER)
+    }
+
+    /// Its availability for a job that is lost `grace` after the lease has expired.
+    #[must_use]
+    pub fn availability_after(&self, now: Instant, grace: Duration) -> Availability {
         if self.removed {
             return Availability::Lost;
         }
         if self.presence == Presence::Gone {
-            let until = self.since.after(self.lost_timeout());
+            let until = self.since.after(if self.seen { grace } else { grace.max(LOST_AFTER_BOOT) });
             return if now >= until { Availability::Lost } else { Availability::Doubtful { until } };
         }
         match self.record.as_ref().map(|record| record.state) {
@@ -106,14 +134,10 @@ impl HostEntry {
         }
     }
 
-    /// When its presence last changed.
+    /// When it last appeared or disappeared.
     #[must_use]
     pub fn since(&self) -> Instant {
         self.since
-    }
-
-    fn lost_timeout(&self) -> Duration {
-        if self.seen { LOST_AFTER } else { LOST_AFTER_BOOT }
     }
 }
 
@@ -155,6 +179,7 @@ impl Hosts {
             ports: BTreeMap::new(),
             presence: Presence::Gone,
             since: now,
+            recovered: None,
             seen: false,
             removed: false,
         });
@@ -194,11 +219,14 @@ impl Hosts {
     pub(super) fn set_presence(&mut self, now: Instant, host: &HostId, presence: Presence) {
         let ix = self.intern(now, host);
         let entry = &mut self.entries[ix.0 as usize];
-        if entry.presence != presence {
-            entry.presence = presence;
+        if entry.is_present() != (presence != Presence::Gone) {
             entry.since = now;
         }
-        entry.seen |= presence == Presence::Here;
+        if entry.is_unfit() && presence == Presence::Here {
+            entry.recovered = Some(now);
+        }
+        entry.presence = presence;
+        entry.seen |= entry.is_present();
     }
 
     pub(super) fn set_ledger(&mut self, now: Instant, host: &HostId, revision: u64) {

@@ -8,7 +8,7 @@ use types::cell::{
     DesiredProcess, FormationCondition, FormationSpec, JobTemplate, OneOff, Overlap, Task, TaskProgress, VolumeHome,
     Work,
 };
-use types::host::{Capacity, Claim, EndedJob, Host, HostState};
+use types::host::{Capacity, Claim, EndedJob, Host, HostState, HostTimeouts};
 use types::job::{Isolation, JobSpec, JobState, JobStatus, Lifecycle, NetworkMode, PlatformAccess, Resources, Stdio};
 use types::{AppId, AppName, HostId, JobId, ProcessType, ReleaseId};
 
@@ -16,6 +16,9 @@ use types::{AppId, AppName, HostId, JobId, ProcessType, ReleaseId};
 pub(crate) enum Value {
     Host(Host),
     Presence,
+    /// The presence of a host that cannot start jobs.
+    Unfit,
+    HostTimeouts(HostTimeouts),
     Ledger,
     Claim(Claim),
     Status(JobStatus),
@@ -160,10 +163,13 @@ pub(crate) fn change(revision: u64, key: &str, value: Option<Value>) -> Option<C
     let parts: Vec<&str> = key.split('/').collect();
     let host = || HostId::parse(parts[1]).unwrap();
     let app = || AppId::parse(parts[1]).unwrap();
+    let owner = || (parts[1] != "cluster").then(app);
     let last_job = || JobId::parse(parts[parts.len() - 1]).unwrap();
     Some(match value {
         Some(Value::Host(record)) => Change::Host(Box::new(record)),
         Some(Value::Presence) => Change::Presence { host: host(), presence: Presence::Here },
+        Some(Value::Unfit) => Change::Presence { host: host(), presence: Presence::Unfit },
+        Some(Value::HostTimeouts(timeouts)) => Change::HostTimeouts { app: owner(), timeouts: Some(timeouts) },
         Some(Value::Ledger) => Change::Ledger { host: host(), revision },
         Some(Value::Claim(claim)) => Change::Claim { revision, claim: Box::new(claim) },
         Some(Value::Status(status)) => Change::Status { host: host(), status: Box::new(status) },
@@ -178,6 +184,7 @@ pub(crate) fn change(revision: u64, key: &str, value: Option<Value>) -> Option<C
         None => match parts[0] {
             "host" => Change::HostGone(host()),
             "presence" => Change::Presence { host: host(), presence: Presence::Gone },
+            "timeouts" => Change::HostTimeouts { app: owner(), timeouts: None },
             "ledger" => Change::Ledger { host: host(), revision: 0 },
             "claim" => Change::ClaimGone(last_job()),
             "status" => Change::StatusGone(last_job()),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use scheduler_core::{Action, Execution, Mode, Stamp, View};
 use stdx::{Instant, Rng};
 use types::cell::{FormationSpec, OneOff, OneOffState, Overlap, Task};
-use types::host::{Capacity, EndCause, HostState, StopOrder};
+use types::host::{Capacity, EndCause, HostState, HostTimeouts, StopOrder};
 use types::job::{DownReason, JobSpec, JobState, Lifecycle, NetworkMode, ServiceSpec, Stdio, VolumeMount};
 use types::{HostId, JobId};
 
@@ -182,6 +182,9 @@ impl Story {
             }
             "absent" => self.store.delete(&format!("presence/{}", words[1])),
             "present" => drop(self.store.put(&format!("presence/{}", words[1]), Value::Presence)),
+            "unfit" => drop(self.store.put(&format!("presence/{}", words[1]), Value::Unfit)),
+            "timeout" => self.timeout(&words),
+            "restarts" => self.restarts(),
             "removed" => self.store.delete(&format!("host/{}", words[1])),
             "formation" => self.formation(&words, &flag),
             "drop" => self.store.delete(&format!("formation/{}/{}", words[1], words[2])),
@@ -253,6 +256,28 @@ impl Story {
             processes,
         };
         self.store.put(&format!("formation/{app}/{release}"), Value::Formation(formation));
+    }
+
+    /// `timeout APP|cluster [SECONDS] [TYPE:SECONDS]`: host timeouts. Without any, they are deleted.
+    fn timeout(&mut self, words: &[&str]) {
+        let key = format!("timeouts/{}", words[1]);
+        let overrides = words[2..].iter().filter_map(|word| word.split_once(':'));
+        let timeouts = HostTimeouts {
+            timeout_s: words.get(2).and_then(|word| word.parse().ok()),
+            processes: overrides.map(|(kind, seconds)| (kind.parse().unwrap(), seconds.parse().unwrap())).collect(),
+        };
+        if words.len() == 2 {
+            self.store.delete(&key);
+        } else {
+            self.store.put(&key, Value::HostTimeouts(timeouts));
+        }
+    }
+
+    fn restarts(&mut self) {
+        let mut counts =
+            Vec::from_iter(self.store.claims().map(|claim| (&self.names[&claim.job], claim.history.restarts)));
+        counts.sort();
+        writeln!(self.out, "restarts: {counts:?}").unwrap();
     }
 
     /// `volume NAME HOST [held=REASON] [missing]`: a volume's record.

@@ -1,18 +1,19 @@
 //! Many hosts, racing schedulers, slow starts, crashes and lost hosts, from a seed.
 //!
 //! Checked at every commit: no host holds more than it has, every ledger says what the claims hold, no formation
-//! gets more jobs than it wants, no request runs twice, no job that runs loses its claim. Checked at the end, when the faults are over: everything
+//! gets more jobs than it wants, no request runs twice, no job that runs loses its claim, no job is
+//! given up within its host timeout or before its replacement is up, and none goes to an unfit host while a fit one is open. Checked at the end, when the faults are over: everything
 //! asked for stands, and nothing else.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use scheduler_core::limits::LOST_AFTER;
-use scheduler_core::{Execution, Guard, Mode, Outcome, Stamp, Transaction, View, Why, Write};
+use scheduler_core::cell::Availability;
+use scheduler_core::{Action, Execution, Guard, Mode, Outcome, Plan, Stamp, Transaction, View, Why, Write};
 use stdx::{Instant, Rng};
 use testkit::{Faults, World};
 use types::cell::{FormationSpec, OneOff, OneOffState, Overlap, Task, TaskProgress};
-use types::host::{Capacity, HostState};
+use types::host::{Capacity, Claim, HOST_TIMEOUT_S, HostState, HostTimeouts, LEASE_S};
 use types::job::{DownReason, JobState, Lifecycle};
 use types::{HostId, JobId};
 
@@ -38,12 +39,16 @@ struct Scheduler {
     running: Option<Execution>,
     /// It plans only when its view has come this far.
     wait_for: u64,
+    /// The revision of the view from which it made its last plan.
+    planned_at: u64,
     rng: Rng,
 }
 
 #[derive(Default)]
 struct HostModel {
     down: bool,
+    /// When its presence was deleted, each time.
+    silences: Vec<Instant>,
     /// When it does the next thing about a job.
     jobs: BTreeMap<JobId, (Instant, JobState)>,
 }
@@ -60,6 +65,13 @@ struct Sim {
     calm: bool,
     refused: u64,
     committed: u64,
+    /// The host timeouts of the cluster and of `app1`, in seconds.
+    timeouts_s: [u32; 2],
+    /// Replacements that were stopped because the host returned, and jobs that left an unfit host.
+    returned: u64,
+    avoided: u64,
+    /// The revision from which the transaction that is being checked was planned.
+    planned_at: u64,
 }
 
 type Checked = Result<(), String>;
@@ -88,11 +100,17 @@ impl Sim {
                 since: None,
                 running: None,
                 wait_for: 0,
+                planned_at: 0,
                 rng: rng.fork(100 + n as u64),
             })
             .collect();
         let capacity = Capacity { memory_bytes: 1_000 * MIB, cpu_milli: 4_000, jobs: 8 };
+        let timeouts_s = [[HOST_TIMEOUT_S, HOST_TIMEOUT_S, 6][rng.index(3)], [HOST_TIMEOUT_S, 9][rng.index(2)]];
         let mut sim = Sim {
+            timeouts_s,
+            returned: 0,
+            avoided: 0,
+            planned_at: 0,
             world,
             rng,
             store: Store::default(),
@@ -105,6 +123,10 @@ impl Sim {
             refused: 0,
             committed: 0,
         };
+        for (owner, timeout_s) in ["cluster", "app1"].into_iter().zip(timeouts_s) {
+            let timeouts = HostTimeouts { timeout_s: Some(timeout_s), ..HostTimeouts::default() };
+            sim.store.put(&format!("timeouts/{owner}"), Value::HostTimeouts(timeouts));
+        }
         for n in 0..count {
             sim.write_host(n, HostState::Up);
             sim.store.put(&format!("presence/h{n}"), Value::Presence);
@@ -205,7 +227,9 @@ impl Sim {
         if fed < scheduler.wait_for || !whole {
             return Ok(());
         }
+        scheduler.planned_at = fed;
         let plan = scheduler.view.plan(now, &mut scheduler.rng);
+        check_fitness(&scheduler.view, &plan, now)?;
         if !plan.proposals.is_empty() {
             let mode = Mode::Incremental;
             let stamp = Stamp { wall_ms: now.millis(), leads_since: Some(since) };
@@ -218,10 +242,13 @@ impl Sim {
     fn commit(&mut self, n: usize, mut execution: Execution) -> Checked {
         if let Some(transaction) = execution.next_transaction() {
             let running = self.running(&transaction);
+            self.planned_at = self.schedulers[n].planned_at;
+            let early = self.check_losses(&transaction);
             let outcome = self.store.transact(&transaction);
             if let Outcome::Committed { .. } = outcome {
                 self.committed += 1;
                 ensure!(running.is_empty(), "{running:?} lost their claims on hosts that are here");
+                early?;
                 self.check_commit(&transaction)?;
             } else {
                 self.refused += 1;
@@ -268,7 +295,8 @@ impl Sim {
             if let Some(state) = next {
                 self.hosts[n].jobs.insert(claim.job.clone(), (now.after(slow), state.clone()));
                 let ended = if state.is_down() { now.millis() } else { 0 };
-                let status = status(&claim.job, state, 1, ended);
+                let started = u64::from(state != JobState::Starting);
+                let status = status(&claim.job, state, started, ended);
                 self.store.put(&format!("status/{id}/{}", claim.job), Value::Status(status));
             }
         }
@@ -385,26 +413,31 @@ impl Sim {
 
     fn fault(&mut self) {
         let n = self.rng.index(self.hosts.len());
-        match self.rng.index(6) {
+        match self.rng.index(7) {
+            6 if !self.hosts[n].down => {
+                let presence = if self.rng.chance(2, 3) { Value::Unfit } else { Value::Presence };
+                self.store.put(&format!("presence/h{n}"), presence);
+            }
             0 | 1 => {
                 if self.hosts[n].down {
                     self.revive(n);
                 } else {
                     // It keeps on its disk which jobs ended.
                     self.hosts[n].jobs.retain(|_, (_, state)| state.is_down());
-                    self.hosts[n].down = true;
-                    self.store.delete(&format!("presence/h{n}"));
+                    self.silence(n);
                 }
             }
             2 if self.rng.chance(1, 3) => self.write_host(n, HostState::Draining),
             // A partition: the presence runs out while the jobs run on.
             3 => {
-                self.store.delete(&format!("presence/h{n}"));
-                self.hosts[n].down = true;
+                self.silence(n);
                 // Often it ends just when the schedulers give the host up.
                 if self.rng.chance(3, 4) {
-                    let lost = u64::try_from(LOST_AFTER.as_millis()).unwrap();
+                    let lost = u64::from(self.timeouts_s[0] - LEASE_S) * 1_000;
                     self.again(Tick::Return(n), lost, lost + 150);
+                } else {
+                    // A stall of 2 to 15 s, of which the lease has taken its part.
+                    self.again(Tick::Return(n), 0, 12_000);
                 }
             }
             4 => {
@@ -428,6 +461,12 @@ impl Sim {
         }
     }
 
+    fn silence(&mut self, n: usize) {
+        self.hosts[n].down = true;
+        self.hosts[n].silences.push(self.world.now());
+        self.store.delete(&format!("presence/h{n}"));
+    }
+
     fn revive(&mut self, n: usize) {
         self.hosts[n].down = false;
         self.store.put(&format!("presence/h{n}"), Value::Presence);
@@ -449,8 +488,10 @@ impl Sim {
             if self.drains(n) {
                 self.write_host(n, HostState::Up);
             }
-            if self.store.revision_of(&format!("presence/h{n}")) == 0 {
-                self.revive(n);
+            match self.store.keys.get(&format!("presence/h{n}")) {
+                None => self.revive(n),
+                Some((_, Value::Unfit)) => drop(self.store.put(&format!("presence/h{n}"), Value::Presence)),
+                Some(_) => {}
             }
         }
         self.elect(1);
@@ -495,6 +536,43 @@ impl Sim {
         transaction.writes.iter().filter_map(runs).collect()
     }
 
+    /// Checks a transaction before it runs: no job is replaced or given up within its host timeout, and one that is up does not
+    /// lose its claim to a replacement that is only being placed.
+    fn check_losses(&self, transaction: &Transaction) -> Checked {
+        let state = |claim: &Claim| self.store.status(claim).map(|status| &status.state);
+        let gone = |job: &JobId| {
+            transaction.writes.iter().any(|write| matches!(write, Write::ClaimGone { job: gone, .. } if gone == job))
+        };
+        for write in &transaction.writes {
+            let job = match write {
+                Write::ClaimGone { job, .. } => Some(job),
+                Write::Claim(new) if new.history.placed.contains("is lost") => new.history.replaces.as_ref(),
+                _ => None,
+            };
+            let Some(old) = job.and_then(|job| self.store.claims().find(|claim| claim.job == *job)) else { continue };
+            if state(old).is_some_and(JobState::is_down) {
+                continue;
+            }
+            let timeout_s = self.timeouts_s[usize::from(old.spec.app.as_str() == "app1")];
+            let grace = Duration::from_secs((timeout_s - LEASE_S).into());
+            // The view may lag, and still show an earlier silence.
+            let silences = &self.hosts[old.host.as_str()[1..].parse::<usize>().unwrap()].silences;
+            let is_due = silences.first().is_none_or(|since| self.world.now().since(*since) >= grace);
+            ensure!(is_due, "{} was given up within its host timeout", old.job);
+            let is_replaced = matches!(write, Write::Claim(_));
+            let was_up = state(old) == Some(&JobState::Up) && self.has_known_up(old);
+            ensure!(!(is_replaced && was_up && gone(&old.job)), "{} went before its replacement was up", old.job);
+        }
+        Ok(())
+    }
+
+    /// Whether every scheduler's view has the latest status of a claim.
+    fn has_known_up(&self, claim: &Claim) -> bool {
+        let written = self.store.revision_of(&format!("status/{}/{}", claim.host, claim.job));
+        self.store.revision_of(&format!("presence/{}", claim.host)) == 0
+            && self.schedulers.iter().all(|one| one.since.is_none() || one.planned_at >= written)
+    }
+
     fn check_commit(&mut self, transaction: &Transaction) -> Checked {
         for write in &transaction.writes {
             match write {
@@ -505,6 +583,10 @@ impl Sim {
                     ensure!(*runs == 1, "{} was placed twice", claim.job);
                 }
                 Write::Claim(claim) => self.check_formation(claim)?,
+                Write::Stop { why, .. } => {
+                    self.returned += u64::from(why.contains("stays on"));
+                    self.avoided += u64::from(why.contains("cannot start jobs"));
+                }
                 Write::Progress(progress) => self.check_progress(progress)?,
                 _ => {}
             }
@@ -532,11 +614,23 @@ impl Sim {
         let counts = |claim: &&types::host::Claim| {
             let same = claim.spec.app == placed.spec.app && claim.spec.release == placed.spec.release;
             let standing = claim.stop.is_none() && self.store.status(claim).is_none_or(|s| !s.state.is_down());
-            let present = self.store.revision_of(&format!("presence/{}", claim.host)) > 0;
+            // Of the hosts that return during a commit, a guard covers only the one whose job is replaced.
+            let appeared = self.store.revision_of(&format!("presence/{}", claim.host));
+            let is_guarded = placed.history.replaces.as_ref() == Some(&claim.job) || claim.job == placed.job;
+            let present = appeared > 0 && (appeared <= self.planned_at || is_guarded);
             let here = !want.template.omni || claim.host == placed.host;
             let leaving = matches!(self.store.keys.get(&format!("host/{}", claim.host)),
                 Some((_, Value::Host(host))) if host.state == HostState::Draining);
-            same && standing && present && here && !leaving
+            // A job and its replacement coexist for a while if a host returns.
+            let stands_in = |new: &Claim, old: &Claim| {
+                new.history.replaces.as_ref() == Some(&old.job) && new.history.placed.contains("is lost")
+            };
+            let mut others = self.store.claims().filter(|other| other.job != placed.job && claim.job != placed.job);
+            same && standing
+                && present
+                && here
+                && !leaving
+                && !others.any(|other| stands_in(other, claim) || stands_in(claim, other))
         };
         let standing = self.store.claims().filter(counts).count();
         // One that is to take over from another comes first.
@@ -585,19 +679,37 @@ impl Sim {
     }
 }
 
+/// No plan places a job on a host that its view shows as unfit, while a fit host is open.
+fn check_fitness(view: &View, plan: &Plan, now: Instant) -> Checked {
+    let cell = &view.cell;
+    for step in plan.proposals.iter().flat_map(|proposal| &proposal.steps) {
+        if let Action::Place { host, job, .. } = &step.action
+            && cell.host(cell.host_ix(host).unwrap()).is_unfit()
+        {
+            let fit = cell.hosts().iter().find(|host| !host.is_unfit() && host.availability(now) == Availability::Open);
+            ensure!(fit.is_none(), "{job} was placed on an unfit host");
+        }
+    }
+    Ok(())
+}
+
 #[test]
 fn sim_schedulers_race_and_converge() {
     let (mut refused, mut committed) = (0, 0);
+    let (mut returned, mut avoided) = (0, 0);
     testkit::sweep("sim_schedulers_race_and_converge", |seed| {
         let mut sim = Sim::new(seed);
         let verdict = sim.run(testkit::steps(8_000));
         refused += sim.refused;
         committed += sim.committed;
+        returned += sim.returned;
+        avoided += sim.avoided;
         verdict
     });
     println!("{committed} committed, {refused} refused");
     if std::env::var("SIM_SEED").is_err() {
         assert!(refused > 0, "no race was ever lost: the simulation is too tame");
+        assert!(returned > 0 && avoided > 0, "{returned} jobs stayed on a returning host, {avoided} left an unfit one");
     }
 }
 
