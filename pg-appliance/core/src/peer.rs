@@ -31,6 +31,7 @@ enum Wait {
     Pools,
     Request(u64),
     Async(MemberId),
+    Silent,
     Stranded,
     Stuck(Lsn),
 }

@@ -1,6 +1,9 @@
 //! A standby's decisions: its upstream, how to repair its copy, and when to take over.
 
+use core::time::Duration;
+
 use types::datastore::{Cause, ClusterState, Member, Phase, Source, Status, Topology, View};
+use types::host::LEASE_S;
 
 use super::primary::next_generation;
 use super::{Decision, Peer, Wait};
@@ -52,8 +55,12 @@ impl Peer {
         if state.phase == Phase::Handover && matches!(status, None | Some(Status::Stopped | Status::Failed)) {
             return Some(Cause::Switchover);
         }
-        let is_stranded = self.health.streams.is_none() && self.lasts(Wait::Stranded, STRANDED_AFTER);
-        let is_away = matches!(status, None | Some(Status::Failed)) || is_stranded;
+        // The lease has already taken its part of the host timeout.
+        let grace_s = view.wanted.host_timeout_s.map_or(0, |timeout_s| timeout_s.saturating_sub(LEASE_S));
+        let grace = Duration::from_secs(grace_s.into());
+        let is_stranded = self.health.streams.is_none() && self.lasts(Wait::Stranded, STRANDED_AFTER + grace);
+        let is_silent = status.is_none() && self.lasts(Wait::Silent, grace);
+        let is_away = is_silent || status == Some(Status::Failed) || is_stranded;
         // Without a third there would be no writes either, and the old primary could not simply go on when it is back.
         let is_third = |(seat, one): (&u8, &Member)| {
             ![self.me.seat, state.primary.seat].contains(seat) && !one.report.leaving && !state.released.contains(seat)

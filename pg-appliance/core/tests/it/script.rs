@@ -77,6 +77,7 @@ fn command(cluster: &mut Cluster, line: &str) {
         "beside" => {
             cluster.view.wanted.seats.get_mut(&first).unwrap().host = format!("h{}", numbers[1]).parse().unwrap()
         }
+        "timeout" => cluster.view.wanted.host_timeout_s = Some(first.into()),
         "chain" => cluster.view.wanted.topology = Topology::Chain,
         "freeze" | "thaw" => cluster.view.wanted.frozen = verb == "freeze",
         "switchover" => cluster.ask(Action::Switchover(first)),
