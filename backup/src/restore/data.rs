@@ -22,8 +22,9 @@ use crate::task::{self, Task, combined};
 pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(VolumeName, &String, u64)], mut shares: Shares) -> Result<()> {
     let options = task.options;
     let present = task::present(options)?;
+    let fittest = api::cell::fittest(api::cell::PRESENCE.list(&options.store, &[])?.0.iter().map(|row| &row.value));
     let open = HOSTS.list(&options.store, &[])?.0.into_iter().map(|row| row.value);
-    let open = open.filter(|host| host.state == HostState::Up && present.contains(&host.id)).map(|host| host.id);
+    let open = open.filter(|host| host.state == HostState::Up && fittest.contains(&host.id)).map(|host| host.id);
     let answers = ask_all(&options.run_dir, open, ANSWER_MAX, |host| host.call(&api::host::STATUS, &[], &()));
     let mut free = BTreeMap::from_iter(
         answers.into_iter().filter_map(|(host, status)| Some((host, status.ok()?.disk_free_bytes))),

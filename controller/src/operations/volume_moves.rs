@@ -238,7 +238,8 @@ fn target(controller: &Controller, draft: &VolumeMove, wanted: Option<&str>) -> 
     let answers = ask_all(&controller.run_dir, fitting, ANSWER_MAX, |host| host.call(&api::host::STATUS, &[], &()));
     // A host that is slow to respond comes last.
     let free = answers.into_iter().map(|(host, answer)| (answer.map_or(0, |status| status.disk_free_bytes), host));
-    if let Some((_, host)) = free.max() {
+    let fittest = crate::records::cluster::hosts::fittest(store)?;
+    if let Some((_, host)) = free.max_by_key(|(free, host)| (fittest.contains(host), *free, host.clone())) {
         return Ok(host);
     }
     Err(match (wanted, refusals.as_slice()) {

@@ -26,6 +26,10 @@ fn job_that_waits_is_listed_with_its_reason() {
     let job = waiting(&world, "pending");
     let reason = job.reason.clone().unwrap();
     assert!(reason.starts_with("exited ") && reason.contains("restarts"), "{reason}");
+    assert!(job.restarts >= 5, "a crash loop is counted: {job:?}");
+    let all = world.client.call(&endpoints::JOBS, &["blog"], &()).unwrap();
+    let counts = std::collections::BTreeSet::from_iter(all.iter().map(|job| job.restarts));
+    assert!((0..5).all(|count| counts.contains(&count)), "each job has the crashes before it: {counts:?}");
     assert!(job.run_at > bad.created_at, "{job:?}");
     let stop = refusal(world.client.call(&endpoints::JOB_STOP, &["blog", &job.uuid], &()));
     assert!(stop.code == Code::Conflict && stop.hint.is_some(), "{stop}");

@@ -39,14 +39,19 @@ pub(super) fn settle(store: &StoreClient, app: &App, target: &Target) -> Result<
 /// The host with the most free memory among those that accept the service's jobs.
 fn roomiest(store: &StoreClient, app: &App, target: &Target) -> Result<HostId, ApiError> {
     let tags = target.spec.tags.iter().chain(app.tags.get(&target.process_type).into_iter().flatten());
+    let fittest = crate::records::cluster::hosts::fittest(store)?;
     let mut best = None;
     for host in HOSTS.list(store, &[])?.0.into_iter().map(|row| row.value) {
         let fits = host.state == HostState::Up && tags.clone().all(|(name, value)| host.tags.get(name) == Some(value));
         let candidate = volume_moves::candidate(store, &app.id, host)?;
         let free = candidate.host.capacity.memory_bytes.saturating_sub(candidate.held.memory_bytes);
-        best = best.max((fits && candidate.is_present).then_some((free, candidate.host.id)));
+        best = best.max((fits && candidate.is_present).then_some((
+            fittest.contains(&candidate.host.id),
+            free,
+            candidate.host.id,
+        )));
     }
-    best.map(|(_, host)| host).ok_or_else(|| {
+    best.map(|(.., host)| host).ok_or_else(|| {
         Fault::NoCapacity
             .error("no host accepts its volumes")
             .hint("`slipway host list` shows the hosts' states and tags")

@@ -156,8 +156,7 @@ fn choose(controller: &Controller, wanted: &str) -> Result<HostId, ApiError> {
         let mut ids = hosts.map(|host| host.id);
         return ids.find(|host| host.as_str() == wanted).ok_or_else(|| ApiError::not_found("host", wanted));
     }
-    let present: BTreeSet<HostId> =
-        PRESENCE.list(&controller.store, &[])?.0.into_iter().map(|row| row.value.host).collect();
+    let present = hosts::fittest(&controller.store)?;
     let open = hosts.filter(|host| host.state == HostState::Up && present.contains(&host.id)).map(|host| host.id);
     let answers = ask_all(&controller.run_dir, open, ANSWER_MAX, |host| host.call(&host_api::STATUS, &[], &()));
     let rooms = answers.into_iter().filter_map(|(host, answer)| Some((answer.ok()?.disk_free_bytes, host)));

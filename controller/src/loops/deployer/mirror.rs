@@ -202,8 +202,27 @@ impl Mirror {
             };
             open && template.tags.iter().all(|(name, value)| host.tags.get(name) == Some(value))
         };
-        let has = |row: &&Row<Host>| self.presence.contains_key(&row.id) && takes(&row.value);
+        let has = |row: &&Row<Host>| {
+            self.presence.contains_key(&row.id) && takes(&row.value) && !self.avoids(&row.id, template)
+        };
         u32::try_from(self.hosts.values().filter(has).count()).unwrap_or(u32::MAX)
+    }
+
+    /// Whether the scheduler places no job of a template on a host, because it is unfit and a fit one is eligible.
+    fn avoids(&self, host: &str, template: &JobTemplate) -> bool {
+        let is_unfit = |id: &str| self.presence.get(id).map(|row| row.value.unfit.is_some());
+        let is_alternative = |row: &Row<Host>| {
+            is_unfit(&row.id) == Some(false)
+                && row.value.state == HostState::Up
+                && template.tags.iter().all(|(name, value)| row.value.tags.get(name) == Some(value))
+        };
+        is_unfit(host) == Some(true) && self.hosts.values().any(is_alternative)
+    }
+
+    /// The template of a process type of a release, if the scheduler avoids this host for it.
+    fn avoided(&self, host: &str, app: &AppId, release: &ReleaseId, kind: &ProcessType) -> Option<&JobTemplate> {
+        let template = &self.formation(app, release)?.value.processes.get(kind)?.template;
+        self.avoids(host, template).then_some(template)
     }
 
     /// How far the release's command is. One of which nothing is known any more was lost with its host.
@@ -264,7 +283,9 @@ impl Mirror {
         for (id, claim) in self.claims_of(app, release) {
             // Nobody is served by a job whose host is away, whatever was last heard of it.
             let is_there = claim.value.job.host().is_some_and(|host| self.presence.contains_key(host.as_str()));
-            if !is_there && side.hosts.contains_key(&claim.value.spec.process_type) {
+            let kind = &claim.value.spec.process_type;
+            let is_skipped = || self.avoided(claim.value.host.as_str(), app, release, kind).is_some();
+            if side.hosts.contains_key(kind) && (!is_there || is_skipped()) {
                 continue;
             }
             let state = self.status.get(id).map(|row| &row.value.state).filter(|state| is_there || state.is_down());
@@ -305,7 +326,15 @@ impl Mirror {
                 found.insert(end.job.clone(), (row.revision, failure));
             }
         }
-        let mut found: Vec<(u64, Failure)> = found.into_values().collect();
+        // A job that an unfit host could not start says nothing about its release, and its replacement goes elsewhere.
+        let is_hosts_fault = |failure: &Failure| {
+            let host = failure.job.host().filter(|_| failure.lived.is_zero());
+            let avoided = host
+                .and_then(|host| self.avoided(host.as_str(), &record.app, &record.new_release, &failure.process_type));
+            avoided.is_some_and(|template| template.spec.volumes.iter().all(|mount| mount.each_host))
+        };
+        let mut found: Vec<(u64, Failure)> =
+            found.into_values().filter(|(_, failure)| !is_hosts_fault(failure)).collect();
         found.sort_by_key(|(revision, _)| *revision);
         found.into_iter().map(|(_, failure)| failure).collect()
     }

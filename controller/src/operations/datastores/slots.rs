@@ -36,6 +36,7 @@ pub(crate) fn tend(controller: &Controller, id: &str, lost: &BTreeSet<HostId>) -
         let mut view = datastores::view(controller, id)?;
         let (before, (app, release)) = (view.wanted.clone(), datastores::running(controller, &view.wanted.app)?);
         view.wanted.parent.take_if(|_| view.state.as_ref().is_some_and(|state| state.source.is_none()));
+        view.wanted.host_timeout_s = api::cell::host_timeout_s(&controller.store, id)?;
         let change =
             provide(controller, Change::new(), &app, (&release, &controller.artifacts(&release)?), &mut view, lost)?;
         if view.wanted == before {
@@ -59,9 +60,10 @@ pub(super) fn provide(
     let store = &controller.store;
     let need = release.processes.values().find_map(|spec| spec.resources.memory_bytes).unwrap_or(1);
     let (present, ledgers) = (PRESENCE.list(store, &[])?.0, LEDGERS.list(store, &[])?.0);
+    let fittest = api::cell::fittest(present.iter().map(|row| &row.value));
     let berth = |host: types::host::Host| {
         let held = ledgers.iter().find(|row| row.id == host.id.as_str()).map_or(0, |row| row.value.held.memory_bytes);
-        let is_open = host.state == HostState::Up && present.iter().any(|row| row.id == host.id.as_str());
+        let is_open = host.state == HostState::Up && fittest.contains(&host.id);
         let room = if is_open { host.capacity.memory_bytes.saturating_sub(held) / need } else { 0 };
         let is_draining = host.state == HostState::Draining && !host.restarting;
         let is_left = is_draining || lost.contains(&host.id);

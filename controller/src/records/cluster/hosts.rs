@@ -26,9 +26,15 @@ pub(crate) fn told(host: &HostId, error: CallError) -> ApiError {
     }
 }
 
-/// Clients of the live hosts, with the timeout `wait`.
+/// Clients of the live hosts, with the timeout `wait`. Unfit hosts come last.
 pub(crate) fn hosts(controller: &Controller, wait: Duration) -> Result<Vec<(HostId, Client)>, ApiError> {
-    let (present, _) = PRESENCE.list(&controller.store, &[])?;
+    let (mut present, _) = PRESENCE.list(&controller.store, &[])?;
+    present.sort_by_key(|row| row.value.unfit.is_some());
     let client = |host: &HostId| Client::socket(&host_socket_of(&controller.run_dir, host)).timeout(Some(wait));
     Ok(present.into_iter().map(|row| (row.value.host.clone(), client(&row.value.host))).collect())
+}
+
+/// The live hosts to choose from for new volumes. See [`api::cell::fittest`].
+pub(crate) fn fittest(store: &store_client::StoreClient) -> Result<std::collections::BTreeSet<HostId>, ApiError> {
+    Ok(api::cell::fittest(PRESENCE.list(store, &[])?.0.iter().map(|row| &row.value)))
 }

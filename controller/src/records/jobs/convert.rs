@@ -72,6 +72,7 @@ impl Placed {
     pub(crate) fn of(claim: &Claim) -> Placed {
         let mut job = of_spec(&claim.job, &claim.spec, &JobState::Starting);
         job.host_id = Some(claim.host.clone());
+        job.restarts = claim.history.restarts;
         dated(&mut job, claim.created_ms, 0, 0);
         Placed { job, created_ms: claim.created_ms, is_to_stop: claim.stop.is_some() }
     }
@@ -85,7 +86,7 @@ impl Placed {
         state.word().clone_into(&mut job.state);
         let Some(status) = status else { return job };
         job.address.clone_from(&status.address);
-        job.restarts = status.restarts;
+        job.restarts = job.restarts.saturating_add(status.restarts);
         job.limits.clone_from(&status.limits);
         job.chosen_port = status.chosen_port;
         job.paused = status.paused;
@@ -136,7 +137,7 @@ pub(crate) fn from_ended(end: &EndedJob) -> Job {
         exit_status: None,
         reason: None,
         host_error: None,
-        restarts: 0,
+        restarts: end.history.restarts,
         chosen_port: None,
         paused: false,
         limits: Vec::new(),

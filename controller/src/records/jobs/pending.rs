@@ -60,6 +60,7 @@ fn job(
         }
         None => ("pending", "waiting for the scheduler".to_owned()),
     };
+    let count = formation.processes.get(process_type).map_or(1, |count| (*count).max(1));
     let waits = trouble.filter(|trouble| trouble.blocked == 0 && trouble.crashed_ms > 0);
     Job {
         id: OneOff::request_id(&uuid),
@@ -75,7 +76,7 @@ fn job(
         exit_status: None,
         reason: Some(reason),
         host_error: None,
-        restarts: 0,
+        restarts: trouble.map_or(0, |trouble| trouble.crashes.div_ceil(count)),
         chosen_port: None,
         paused: false,
         limits: Vec::new(),
