@@ -43,19 +43,28 @@ fn known(store: &StoreClient, host: &str) -> Result<Row<Host>> {
 pub(super) fn list(context: &Context, config: &Config) -> Result<()> {
     let store = store(config);
     let (hosts, _) = HOSTS.list(&store, &[])?;
-    let present: BTreeSet<String> = PRESENCE.list(&store, &[])?.0.into_iter().map(|row| row.id).collect();
+    let present: BTreeMap<String, Option<String>> =
+        PRESENCE.list(&store, &[])?.0.into_iter().map(|row| (row.id, row.value.unfit)).collect();
+    let unfit = |host: &Host| present.get(host.id.as_str()).and_then(Option::as_deref);
     let held: BTreeMap<String, Capacity> =
         LEDGERS.list(&store, &[])?.0.into_iter().map(|row| (row.id, row.value.held)).collect();
-    let state = |host: &Host| if present.contains(host.id.as_str()) { host.state } else { HostState::Down };
+    let state = |host: &Host| if present.contains_key(host.id.as_str()) { host.state } else { HostState::Down };
     if context.format == Format::Json {
-        let shown: Vec<Host> = hosts.into_iter().map(|row| Host { state: state(&row.value), ..row.value }).collect();
-        return term::json(&shown);
+        let listed = |Row { value: host, .. }: &Row<Host>| {
+            let mut listed = serde_json::json!(Host { state: state(host), ..host.clone() });
+            if let Some(reason) = unfit(host) {
+                listed["unfit"] = reason.into();
+            }
+            listed
+        };
+        return term::json(&Vec::from_iter(hosts.iter().map(listed)));
     }
     let rows: Vec<Vec<String>> = hosts
         .iter()
         .map(|Row { value: host, .. }| {
             let held = held.get(host.id.as_str()).copied().unwrap_or_default();
             let word = match state(host) {
+                HostState::Up if unfit(host).is_some() => "unfit",
                 HostState::Up => "up",
                 HostState::Draining => "draining",
                 HostState::Down => "down",
@@ -76,6 +85,11 @@ pub(super) fn list(context: &Context, config: &Config) -> Result<()> {
         })
         .collect();
     term::table(&["HOST", "STATE", "ADDRESS", "JOBS", "MEMORY HELD", "VERSION", "TAGS"], &rows);
+    for Row { value: host, .. } in &hosts {
+        if let Some(reason) = unfit(host) {
+            term::out(&format!("{} is avoided for new jobs, builds and volumes: {reason}", host.id));
+        }
+    }
     Ok(())
 }
 
