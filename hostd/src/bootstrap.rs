@@ -144,7 +144,6 @@ fn desired(config: &Config, name: &'static str, git_layers: &[Digest]) -> Result
     };
     let mut env = BTreeMap::new();
     let mut layers = Vec::new();
-    let mut strategy = Strategy::OneByOne;
     match name {
         "controller" => {
             env.insert("SLIPWAY_DOMAIN".to_owned(), config.domain.clone());
@@ -153,8 +152,7 @@ fn desired(config: &Config, name: &'static str, git_layers: &[Digest]) -> Result
         }
         "blobs" => {
             process.volumes.push(ProcessVolume { path: "/data".to_owned(), name: None, each_host: true });
-            // Two must not write to one volume.
-            strategy = Strategy::OneDownOneUp;
+            process.stopping.grace_ms = Some(BLOBS_GRACE_MS);
         }
         "router" => {
             env.insert("SLIPWAY_HTTP_PORT".to_owned(), config.http_port.to_string());
@@ -178,14 +176,15 @@ fn desired(config: &Config, name: &'static str, git_layers: &[Digest]) -> Result
                 process.linux_capabilities.push(format!("CAP_{capability}"));
             }
             layers = git_layers.to_vec();
-            strategy = Strategy::OneDownOneUp;
+            process.stopping.drain_ms = Some(RECEIVER_GRACE_MS);
+            process.stopping.grace_ms = Some(RECEIVER_GRACE_MS);
         }
         _ => {}
     }
     Ok(SystemApp {
         name: AppName::parse(name)?,
         critical: matches!(name, "controller" | "scheduler"),
-        strategy,
+        strategy: Strategy::OneByOne,
         layers,
         env,
         processes: BTreeMap::from([(kind.clone(), process)]),
@@ -240,6 +239,12 @@ pub fn bridge(config: &Config) -> String {
 
 /// Time that a router has to stop. It exits by itself after its last request, and is killed only if it does not.
 const ROUTER_GRACE_MS: u64 = 125_000;
+
+/// The same for a blob store and its transfers.
+const BLOBS_GRACE_MS: u64 = 605_000;
+
+/// The same for a git receiver and its pushes, over SSH and through the routers.
+const RECEIVER_GRACE_MS: u64 = 3_600_000;
 
 #[cfg(test)]
 mod tests {

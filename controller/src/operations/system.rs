@@ -28,7 +28,7 @@ pub struct SystemApp {
     pub name: AppName,
     /// Whether the platform cannot be operated without it.
     pub critical: bool,
-    /// The deployment strategy: `one-down-one-up` for an app that owns a host port.
+    /// The deployment strategy.
     pub strategy: Strategy,
     /// The layers of its root; none for an empty one.
     pub layers: Vec<Digest>,
@@ -148,12 +148,14 @@ fn install(store: &StoreClient, wanted: &SystemApp) -> Result<(Change, Formation
     if let Some(known) = &known {
         keep_settings(store, &app, &known.release, &mut release)?;
     }
+    // Jobs of a version that forbade an overlap cannot run beside their successors, and other hosts may still start such jobs.
+    let strategy = if app.strategy == Strategy::OneDownOneUp { app.strategy } else { wanted.strategy };
     app.strategy = wanted.strategy;
     app.updated_at = Some(now_text());
     let change = services::claim(store, Change::new(), &app, services::of_release(&app, &release))?;
     let change = releases::add(change, &release).with(|txn| ARTIFACTS.put_in(txn, &[artifact.id.as_str()], &artifact));
     match known {
-        Some(known) if !AT_ONCE.contains(&app.name.as_str()) => roll(store, change, &app, &release, known),
+        Some(known) if !AT_ONCE.contains(&app.name.as_str()) => roll(store, change, &app, &release, strategy, known),
         known => swap(store, change, app, &release, &[artifact], wanted, known),
     }
 }
@@ -191,6 +193,7 @@ fn roll(
     mut change: Change,
     app: &App,
     release: &Release,
+    strategy: Strategy,
     known: Known,
 ) -> Result<(Change, FormationSpec), ApiError> {
     let Known { release: old, artifacts, counts, under_way } = known;
@@ -203,7 +206,7 @@ fn roll(
         app: app.id.clone(),
         old_release: Some(old.id.clone()),
         new_release: release.id.clone(),
-        strategy: app.strategy,
+        strategy,
         status: DeploymentStatus::Pending,
         processes: controller_core::deployment::target_counts(Some(&old), &counts, release),
         tags: flynn::tags(app, release),

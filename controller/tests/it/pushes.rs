@@ -182,6 +182,10 @@ fn next_receiver_gets_the_same_key_and_ends_the_builds_of_the_last() {
             .call(&endpoints::BUILD_SET, &["blog", &os::entropy::uuid()], &endpoints::Build::default())
             .unwrap();
     }
+    let offered = api::keyring::Confidential("second PRIVATE KEY".to_owned());
+    let key = world.client.call_query(&endpoints::RECEIVER_START, &[], &[("key_only", "1")], &offered).unwrap();
+    let builds = world.client.call(&endpoints::BUILDS, &["blog"], &()).unwrap();
+    assert!(key.0 == "first PRIVATE KEY" && builds.iter().all(|build| build.status == endpoints::BuildStatus::Running));
     assert_eq!(start("second PRIVATE KEY"), "first PRIVATE KEY");
     let builds = world.client.call(&endpoints::BUILDS, &["blog"], &()).unwrap();
     assert!(builds.len() == 30 && builds.iter().all(|build| build.status == endpoints::BuildStatus::Failed));

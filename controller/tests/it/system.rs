@@ -155,3 +155,16 @@ fn upgrade_in_the_middle_of_a_deployment_keeps_the_counts() {
     assert!(newer.version > stuck.version && newer.id == ended.new_release);
     world.wait_up("router", &newer, 1);
 }
+
+#[test]
+fn jobs_that_forbade_an_overlap_are_replaced_without_one() {
+    let world = World::without_controller();
+    install_system_app(&world.store, &router(&["slipway", "router"])).unwrap();
+    for (flag, strategy) in [("--new", Strategy::OneDownOneUp), ("--newer", Strategy::OneByOne)] {
+        let wanted = SystemApp { strategy: Strategy::OneByOne, ..router(&["slipway", "router", flag]) };
+        install_system_app(&world.store, &wanted).unwrap();
+        let active = api::objects::ACTIVE_DEPLOYMENTS.list(&world.store, &[]).unwrap().0.remove(0).value;
+        let deployment = api::objects::DEPLOYMENTS.get(&world.store, &[active.as_str()]).unwrap().unwrap().value;
+        assert_eq!(deployment.strategy, strategy);
+    }
+}
