@@ -104,9 +104,9 @@ pub(super) fn survey(log: &JobLog) -> Result<(Vec<Segment>, Position), SegmentEr
             next_ms = records.rsplit(|byte| *byte == b'\n').find_map(lines::parse).map(|record| record.time_ms);
         }
         found.push(match (first_ms, next_ms) {
-            // The clock was set back within the segment.
-            (Some(first), Some(last)) if last < first => Segment { number, first_ms: 0, last_ms: u64::MAX },
-            (first, last) => Segment { number, first_ms: first.unwrap_or(0), last_ms: last.unwrap_or(u64::MAX) },
+            (Some(first_ms), Some(last_ms)) if first_ms <= last_ms => Segment { number, first_ms, last_ms },
+            // The segment is damaged, or the clock was set back within it.
+            _ => Segment { number, first_ms: 0, last_ms: u64::MAX },
         });
         next_ms = first_ms;
     }
