@@ -1,8 +1,10 @@
-//! Log shipping to sinks.
+//! Log shipping to sinks, and searches of retained logs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api::controller::{self as endpoints, NewSink};
+use testbed::cluster::Options;
 use testbed::{App, Cluster};
 use testkit::wait_until;
 
@@ -116,4 +118,134 @@ fn cluster_logs_are_sent_elsewhere_and_wait_for_who_is_away() {
     drop((requests, stream));
     let wrong = cluster.slipway(&["sink", "add", "udp://logs:514"]).failed();
     assert!(wrong.contains("syslog://HOST:PORT"), "{wrong}");
+}
+
+/// A Logplex drain. It records each request's credentials and body, and rejects a malformed request or one with the word "poison".
+/// As an app, it serves its port and that record.
+const DRAIN: &str = r#"
+import http.server, os, sys
+port_file, taken = sys.argv[1:]
+class Drain(http.server.BaseHTTPRequestHandler):
+    def respond(self, status, body=b''):
+        self.send_response(status)
+        self.send_header('Content-Length', str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+    def do_GET(self):
+        self.respond(200, b'%d\n' % server.server_address[1] + open(taken, 'rb').read())
+    def do_POST(self):
+        rest = body = self.rfile.read(int(self.headers['Content-Length']))
+        ends = []
+        while rest:
+            length, rest = rest.split(b' ', 1)
+            ends.append(rest[:int(length)][-1:])
+            rest = rest[int(length):]
+        is_whole = ends == [b'\n'] * int(self.headers.get('Logplex-Msg-Count', -1))
+        if not (is_whole and self.headers['Logplex-Frame-Id'] and self.headers['Logplex-Drain-Token']) or b'poison' in body:
+            return self.respond(400)
+        with open(taken, 'ab') as out:
+            out.write(b'%s %s\n' % (self.path.encode(), str(self.headers['Authorization']).encode()) + body)
+        self.respond(200)
+    def log_message(self, *_):
+        pass
+open(taken, 'ab').close()
+server = http.server.ThreadingHTTPServer(('0.0.0.0', int(os.environ.get('PORT', 0))), Drain)
+open(port_file + '.new', 'w').write(str(server.server_address[1]))
+os.rename(port_file + '.new', port_file)
+server.serve_forever()
+"#;
+
+/// The state that `slipway sink` shows for the sink whose URL ends with `path`.
+fn state(cluster: &Cluster, path: &str) -> String {
+    let list = cluster.slipway(&["sink"]).ok();
+    assert!(!list.contains("s3cret"), "{list}");
+    list.lines().find_map(|line| line.split_once(path)).unwrap().1.trim().to_owned()
+}
+
+#[test]
+fn cluster_logs_are_searched_and_a_tenants_sink_reaches_only_what_its_jobs_do() {
+    let mut cluster = Cluster::start(Options::default());
+    let files =
+        [("drain.py", DRAIN), ("requirements.txt", ""), ("Procfile", "web: python3 drain.py /tmp/port /tmp/taken\n")];
+    let _ = App::from_files(&cluster, "shop", &files).push().ok();
+    let [port_file, record] = ["drain-port", "drain-taken"].map(|name| cluster.path(name).to_str().unwrap().to_owned());
+    let _drain = cluster.hold(&["python3", "-c", DRAIN, &port_file, &record]);
+    let port = port(&cluster, "drain");
+    let add = |words: &[&str]| drop(cluster.slipway(&[&["sink", "add", "--app", "shop"], words].concat()).ok());
+    add(&[&format!("http://me:s3cret@127.0.0.1:{port}/basic")]);
+    add(&[&format!("http://127.0.0.1:{port}/bearer"), "--bearer", "s3cret"]);
+    let token = format!("Bearer {}", cluster.token("app-admin", Some("shop")));
+    let admin = rpc::Client::service(&cluster.path("run"), endpoints::OUTSIDE).header("Authorization", token);
+    let in_app = |cluster: &Cluster| cluster.get("shop").map(|answer| answer.body).unwrap_or_default();
+    let app_port = wait_until("the app", LIMIT, || in_app(&cluster).lines().next()?.parse::<u16>().ok());
+    let on_host = cluster.address(port.parse().unwrap());
+    for url in [format!("shop-web:{app_port}/own"), format!("127.0.0.1:{port}/loopback"), format!("{on_host}/host")] {
+        let config = types::sink::SinkConfig { url: format!("http://{url}"), ..Default::default() };
+        admin
+            .call(&endpoints::SINK_CREATE, &[], &NewSink { app: "shop".into(), config, ..NewSink::default() })
+            .unwrap();
+    }
+    let positions = cluster.data().join("sinks");
+    wait_until("the sinks", LIMIT, || (std::fs::read_dir(&positions).unwrap().count() == 5).then_some(()));
+    run(&cluster, "echo hello");
+    wait_until("the line at three sinks", LIMIT, || {
+        (taken(&cluster, "drain-taken").matches(" - hello\n").count() == 2 && in_app(&cluster).contains(" - hello\n"))
+            .then_some(())
+    });
+    for path in ["/loopback", "/host"] {
+        wait_until("a refusal", LIMIT, || state(&cluster, path).contains("connect to").then_some(()));
+    }
+    let text = taken(&cluster, "drain-taken");
+    assert!(text.contains("/basic Basic bWU6czNjcmV0\n") && text.contains("/bearer Bearer s3cret\n"), "{text}");
+    assert!(!text.contains("/loopback") && !text.contains("/host") && !text.contains("were removed"), "{text}");
+    assert!(state(&cluster, "/basic").ends_with(" ok") && state(&cluster, "/own") == "ok");
+
+    // The waiting lines outlive the daemon, and the next one withdraws the error.
+    cluster.kill_daemon();
+    cluster.boot();
+    let open = || cluster.slipway(&["network", "open", &port, "--app", "shop"]);
+    wait_until("the port to be opened", LIMIT, || (open().code == 0).then_some(()));
+    wait_until("the waiting line", LIMIT, || {
+        (taken(&cluster, "drain-taken").matches(" - hello\n").count() > 2 && state(&cluster, "/host") == "ok")
+            .then_some(())
+    });
+    run(&cluster, "echo first; echo poison; echo last");
+    wait_until("a drop", LIMIT, || state(&cluster, "/basic").contains("lines were dropped").then_some(()));
+    wait_until("the other lines", LIMIT, || in_app(&cluster).contains(" - last\n").then_some(()));
+    let text = taken(&cluster, "drain-taken");
+    assert!(in_app(&cluster).contains(" - first\n") && text.contains("/host None\n") && !text.contains("/loopback"));
+    assert_searches_and_retention(&cluster);
+}
+
+fn run(cluster: &Cluster, script: &str) {
+    let _ = cluster.slipway(&["--app", "shop", "run", "-d", "--", "sh", "-c", script]).ok();
+}
+
+fn assert_searches_and_retention(cluster: &Cluster) {
+    let app = cluster.controller().call(&endpoints::APP, &["shop"], &()).unwrap();
+    let archive = cluster.data().join("logs").join(app.id.as_str());
+    let planted = testbed::scenario::log_search::plant(&archive, 12);
+    let log = |flags: &[&str]| cluster.slipway(&[&["log", "--app", "shop"], flags].concat());
+    let found = log(&["--since", "1d", "--grep", "deadlock"]).ok();
+    assert!(
+        planted > 2 && found.lines().count() == planted && found.lines().is_sorted_by_key(|line| &line[..24]),
+        "{found}"
+    );
+    assert_eq!(log(&["--since", "1h", "--grep", "^(hello|last|method.*)$", "--raw"]).ok(), "hello\nlast\n");
+    assert_eq!(log(&["--until", "1h", "--grep", "hello"]).ok(), "");
+    assert_eq!(log(&["-n", "1", "--raw"]).ok(), "last\n");
+    let page = log(&["--grep", "deadlock", "-n", "2"]);
+    let cursor = page.stderr.trim().rsplit_once("--before ").unwrap().1.to_owned();
+    assert_eq!([log(&["--grep", "deadlock", "--before", &cursor]).ok(), page.ok()].concat(), found);
+    assert!(log(&["--grep", "a("]).failed().contains("not a valid regular expression"));
+
+    assert!(cluster.slipway(&["log-retention", "--size", "1K"]).failed().contains("from 2M"));
+    assert_eq!(cluster.json(&["log-retention", "--size", "5M"])["app_bytes"], 5 << 20);
+    wait_until("old logs to be deleted", LIMIT, || {
+        let files = cluster.inside("find", &[archive.to_str().unwrap(), "-type", "f"]).stdout.lines().count();
+        (files == 4).then_some(())
+    });
+    let _ = cluster.slipway(&["log-retention", "--age", "1h"]).ok();
+    wait_until("old lines to expire", LIMIT, || log(&["--all", "--grep", "duration="]).ok().is_empty().then_some(()));
+    assert_eq!(log(&["--all", "--grep", "^hello", "--raw"]).ok(), "hello\n");
 }
