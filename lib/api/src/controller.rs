@@ -18,8 +18,10 @@ use types::route::Route;
 use types::trash::TrashEntry;
 
 use crate::acme::{AcmeSettings, AcmeStatus};
+use crate::alerts::{AlertDelivery, AlertDestination, NewAlertDestination};
 use crate::host::{Exec, NewSnapshot, StackProgress, VolumeProgress};
 use crate::keyring::{Confidential, KeyringStatus};
+use crate::metrics::MetricsHistory;
 use crate::overview::ClusterStatus;
 use crate::probes::HostProbes;
 
@@ -30,6 +32,7 @@ mod changes;
 mod datastores;
 mod events;
 mod flynns;
+mod host_timeouts;
 mod images;
 mod imports;
 mod resource_operations;
@@ -56,6 +59,7 @@ pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
 pub use datastores::{DatastoreChange, DatastoreLogin, DatastoreStatus, NewDatastore, Rows, Tool};
 pub use events::Event;
 pub use flynns::{Collected, DomainMigration, ExpandedFormation, TlsCertificate, WrittenJob, WrittenVolume};
+pub use host_timeouts::{EffectiveHostTimeouts, NewHostTimeout};
 pub use images::{
     AppImages, KnownRegistry, NewPull, PULL_JOB_ARGS, PullEvent, PullPolicy, Registries, RegistryAccess, RegistryLogin,
     RegistryMirror, RegistryRecord, RegistrySettings,
@@ -131,6 +135,19 @@ endpoints! {
     KEEP: get "/keep", Needs::Some(Role::AppRead), () => EffectiveRetention;
     /// Update the cluster's retention settings. Absent fields are unchanged, and 0 restores the default.
     KEEP_SET: put "/keep", Needs::Cluster, ClusterRetention => EffectiveRetention;
+
+    /// Get the time for which a host may be silent before its jobs are replaced.
+    HOST_TIMEOUT: get "/host-timeout", Needs::Some(Role::AppRead), () => EffectiveHostTimeouts;
+    /// Set or remove the cluster's host timeout.
+    HOST_TIMEOUT_SET: put "/host-timeout", Needs::Cluster, NewHostTimeout => EffectiveHostTimeouts;
+    /// Get the host timeouts of an app and its process types.
+    APP_HOST_TIMEOUT: get "/apps/:app/host-timeout", Needs::App(Role::AppRead), () => EffectiveHostTimeouts;
+    /// Set or remove the host timeout of an app, or of one of its process types. No job is restarted.
+    APP_HOST_TIMEOUT_SET: put "/apps/:app/host-timeout", Needs::App(Role::AppAdmin), NewHostTimeout => EffectiveHostTimeouts;
+    /// Get the time for which a datastore's primary may be silent before it is deposed.
+    DATASTORE_HOST_TIMEOUT: get "/providers/:provider/resources/:resource/datastore/host-timeout", Needs::Some(Role::AppRead), () => EffectiveHostTimeouts;
+    /// Set or remove the host timeout of a datastore.
+    DATASTORE_HOST_TIMEOUT_SET: put "/providers/:provider/resources/:resource/datastore/host-timeout", Needs::Some(Role::AppAdmin), NewHostTimeout => EffectiveHostTimeouts;
 
     /// List an app's links: the names of other apps whose services its jobs may connect to.
     LINKS: get "/apps/:app/links", Needs::App(Role::AppRead), () => Vec<AppName>;
@@ -318,8 +335,9 @@ endpoints! {
     ACME_DELETE: delete "/acme", Needs::Cluster, () => AcmeStatus;
 
     /// Read an app's log. Queries: `follow`, `lines`, `process_type`, `job_id`, `stream_types` (from
-    /// `stdout,stderr,init`), and `requests`, which adds the routers' access log.
-    LOG: get "/apps/:app/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types" "requests"], Needs::App(Role::AppRead), () => Lines<LogMessage>;
+    /// `stdout,stderr,init`), and `requests`, which adds the routers' access log. `since` and `until` (RFC 3339), `grep` (a regular
+    /// expression), and `after` and `before` (a line's `cursor`) search everything that is retained.
+    LOG: get "/apps/:app/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types" "requests" "since" "until" "grep" "after" "before"], Needs::App(Role::AppRead), () => Lines<LogMessage>;
     /// List or stream events. With `Accept: application/json`, return a list (queries: `app_id`, `object_types`,
     /// `object_id`, `before_id`, `since_id`, `count`). Otherwise stream new events as server-sent events, or as JSON
     /// lines with `Accept: application/x-ndjson`; `past=true` includes earlier events. Resume with `Last-Event-Id` or
@@ -371,7 +389,7 @@ endpoints! {
     /// Download a datastore's latest backup without encryption. For PostgreSQL it is a tar of a base backup with its WAL.
     DATASTORE_EXPORT: get "/providers/:provider/resources/:resource/datastore/export", Needs::Some(Role::AppAdmin), () => Raw;
     /// Read the log of a datastore's members.
-    DATASTORE_LOG: get "/providers/:provider/resources/:resource/datastore/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types"], Needs::Some(Role::AppDeploy), () => Lines<LogMessage>;
+    DATASTORE_LOG: get "/providers/:provider/resources/:resource/datastore/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types" "since" "until" "grep" "after" "before"], Needs::Some(Role::AppDeploy), () => Lines<LogMessage>;
     /// Attach a resource to another app.
     RESOURCE_ATTACH: put "/providers/:provider/resources/:resource/apps/:app", Needs::Some(Role::AppAdmin), () => Resource;
     /// Detach a resource from an app. The resource remains, even if no app uses it.
@@ -449,23 +467,38 @@ endpoints! {
     /// Replace an app's git refs and packs, unless they have changed since `version`. For the git receiver.
     REPOSITORY_SET: put "/apps/:app/repository", Needs::Cluster, Repository => Repository;
     /// Register a starting git receiver, and mark builds left by an earlier receiver as failed. The request offers an
-    /// SSH host key, and the response is the cluster's.
-    RECEIVER_START: post "/receiver", Needs::Cluster, Confidential => Confidential;
+    /// SSH host key, and the response is the cluster's. With `key_only`, builds are left alone.
+    RECEIVER_START: post "/receiver" ["key_only"], Needs::Cluster, Confidential => Confidential;
     /// Create an artifact from uploaded image layers, in Flynn's format.
     IMAGE_CREATE: post "/artifact", Needs::Some(Role::AppDeploy), Raw => Raw;
 
     /// Point a git client that was given the API's address to the address for pushes.
     GIT: get "/:repository/info/refs", Needs::Some(Role::AppRead), () => Raw;
 
-    /// List log sinks with each host's delivery status. With `Accept: text/event-stream`, stream all sinks, an empty
-    /// object, and then each change.
-    SINKS: get "/sinks" ["since"], Needs::Cluster, () => Vec<KnownSink>;
-    /// Create a log sink, which receives new log lines of one app or of all apps.
-    SINK_CREATE: post "/sinks", Needs::Cluster, NewSink => KnownSink;
+    /// List the log sinks of the caller's apps, with each host's delivery status. With `Accept: text/event-stream`, which needs
+    /// `cluster-admin`, stream all sinks, an empty object, and then each change.
+    SINKS: get "/sinks" ["since"], Needs::Some(Role::AppAdmin), () => Vec<KnownSink>;
+    /// Create a log sink, which receives new log lines of one app or, for a `cluster-admin`, of all apps. The sink of any other
+    /// caller can reach only what the app's jobs can.
+    SINK_CREATE: post "/sinks", Needs::Some(Role::AppAdmin), NewSink => KnownSink;
     /// Get a log sink.
-    SINK: get "/sinks/:sink", Needs::Cluster, () => KnownSink;
-    /// Delete a log sink.
-    SINK_DELETE: delete "/sinks/:sink", Needs::Cluster, () => KnownSink;
+    SINK: get "/sinks/:sink", Needs::Some(Role::AppAdmin), () => KnownSink;
+    /// Delete a log sink. One that a `cluster-admin` added needs that role.
+    SINK_DELETE: delete "/sinks/:sink", Needs::Some(Role::AppAdmin), () => KnownSink;
+    /// Get the size and age up to which hosts keep logs.
+    LOG_RETENTION: get "/log-retention", Needs::Some(Role::AppRead), () => crate::logs::LogRetention;
+    /// Change the retention of logs. Hosts delete what exceeds it at once.
+    LOG_RETENTION_SET: put "/log-retention", Needs::Cluster, crate::logs::LogRetentionChange => crate::logs::LogRetention;
+    /// List the alert destinations that the caller administers, oldest first. The query `app` selects those of one app.
+    ALERT_DESTINATIONS: get "/alert-destinations" ["app"], Needs::Some(Role::AppAdmin), () => Vec<AlertDestination>;
+    /// Create an alert destination. One without an app needs the role `cluster-admin`.
+    ALERT_DESTINATION_CREATE: post "/alert-destinations", Needs::Some(Role::AppAdmin), NewAlertDestination => AlertDestination;
+    /// Delete an alert destination with its queued alerts. `:destination` is its id or a unique prefix of it.
+    ALERT_DESTINATION_DELETE: delete "/alert-destinations/:destination", Needs::Some(Role::AppAdmin), () => AlertDestination;
+    /// Request a test alert, which is attempted once. Its result appears among the destination's deliveries.
+    ALERT_TEST: post "/alert-destinations/:destination/test", Needs::Some(Role::AppAdmin), () => AlertDelivery;
+    /// List a destination's queued deliveries and the latest ones that have ended, newest first.
+    ALERT_DELIVERIES: get "/alert-destinations/:destination/deliveries", Needs::Some(Role::AppAdmin), () => Vec<AlertDelivery>;
     /// Get the domain of apps' default routes.
     DOMAIN: get "/domain", Needs::Some(Role::AppRead), () => DomainMigration;
     /// Add a route under a new domain to every app. The response and the `domain_migration` event both signal
@@ -517,6 +550,18 @@ endpoints! {
     STATUS: get "/.well-known/status", Needs::Some(Role::AppRead), () => Status;
     /// Get the cluster's status: its hosts, its store, and the process types that cannot run as desired.
     CLUSTER: get "/cluster", Needs::Cluster, () => ClusterStatus;
+    /// List the open conditions that the caller may see, most urgent first. They are at most about 10 s old.
+    CONDITIONS: get "/conditions", Needs::Some(Role::AppRead), () => Vec<types::condition::Condition>;
+    /// List the open conditions of an app, including those of its datastores, tasks, certificates and sinks.
+    APP_CONDITIONS: get "/apps/:app/conditions", Needs::App(Role::AppRead), () => Vec<types::condition::Condition>;
+    /// Get metrics in the Prometheus text format: those of the caller's apps, or of the whole cluster for a `cluster-admin` or a
+    /// metrics token.
+    METRICS: get "/metrics", Needs::Some(Role::AppRead), () => Raw;
+    /// Get the history of an app's CPU, memory, requests, errors and latency. Queries: `range` in seconds (default: one hour, at
+    /// most 7 days), `step` in seconds (rounded up to the stored resolution), and `until` in Unix milliseconds (default: now).
+    APP_METRICS: get "/apps/:app/metrics" ["range: integer" "step: integer" "until: integer"], Needs::App(Role::AppRead), () => MetricsHistory;
+    /// Get the same history for the sum of all hosts, or for the one in the query `host`.
+    CLUSTER_METRICS: get "/cluster/metrics" ["host" "range: integer" "step: integer" "until: integer"], Needs::Cluster, () => MetricsHistory;
     /// Check that the controller responds.
     PING: get "/ping", Needs::Nothing, () => ();
 

@@ -122,6 +122,18 @@ pub struct HostStatus {
     /// The host's clock, in Unix milliseconds; 0 if not reported.
     #[serde(default)]
     pub clock_ms: u64,
+    /// The same as `disk_bytes`; 0 if not reported.
+    #[serde(default)]
+    pub disk_total_bytes: u64,
+    /// Free inodes on the data disk.
+    #[serde(default)]
+    pub inodes_free: u64,
+    /// All inodes of the data disk; 0 if not reported, or if its file system has no limit.
+    #[serde(default)]
+    pub inodes_total: u64,
+    /// Memory that is available without swapping (`MemAvailable`), in bytes; 0 if not reported.
+    #[serde(default)]
+    pub memory_available_bytes: u64,
 }
 
 /// A job as reported by its host.

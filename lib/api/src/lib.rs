@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acme;
+pub mod alerts;
 pub mod archive;
 pub mod backup;
 pub mod backup_tables;
@@ -17,9 +18,12 @@ pub mod controller;
 pub mod datastore;
 pub mod discovery;
 pub mod following;
+pub mod health;
 pub mod host;
 pub mod keyring;
+pub mod logs;
 pub mod manifest;
+pub mod metrics;
 pub mod moment;
 pub mod next_release;
 pub mod objects;
@@ -31,5 +35,6 @@ pub mod receiver;
 pub mod router;
 pub mod scheduling;
 pub mod settings_json;
+pub mod sink_destination;
 pub mod timetable;
 pub mod trust;

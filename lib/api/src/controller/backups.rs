@@ -98,6 +98,13 @@ pub enum BackupObject {
         /// Its exceptions and open host ports.
         network: AppNetwork,
     },
+    /// The host timeouts of the cluster, an app or a datastore.
+    HostTimeouts {
+        /// The id of the app or the datastore; absent for the cluster.
+        app: Option<AppId>,
+        /// The timeouts.
+        timeouts: types::host::HostTimeouts,
+    },
     /// A route.
     Route(Box<Route>),
     /// The certificate of a route, with its key.
@@ -131,8 +138,12 @@ pub enum BackupObject {
     },
     /// The registries of an app or of the cluster.
     Registries(super::RegistryRecord),
+    /// The retention of logs, if it was changed.
+    LogRetention(crate::logs::LogRetention),
     /// A log sink.
     Sink(Sink),
+    /// An alert destination.
+    AlertDestination(Box<crate::alerts::DestinationRecord>),
     /// An SSH key.
     Key(SshKey),
     /// A token, with the hash of its secret.

@@ -628,6 +628,9 @@ pub struct LogMessage {
     pub stream: LogStream,
     /// The time the line was written (RFC 3339).
     pub timestamp: String,
+    /// The line's place in the log, for the queries `after` and `before`. Notices about a request have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
 }
 
 /// The response of the status endpoint.
