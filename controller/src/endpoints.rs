@@ -14,6 +14,7 @@ mod grpc;
 mod images;
 mod imports;
 mod jobs;
+mod metrics;
 mod releases;
 mod resources;
 pub(crate) mod routes;

@@ -86,11 +86,15 @@ pub(crate) const LAST_ANSWERS: Duration = Duration::from_millis(GRACE_MS - 5_000
 /// The controller's shutdown grace period in milliseconds: the length of the longest session that it does not interrupt.
 pub const GRACE_MS: u64 = 3_600_000;
 
+/// Alert destinations of the cluster, and of one app. One transaction queues an alert for all of them.
+pub(crate) const CLUSTER_ALERT_DESTINATIONS_MAX: usize = 10;
+pub(crate) const APP_ALERT_DESTINATIONS_MAX: usize = 5;
+
 /// Pending one-off jobs per app. More indicate a client in a loop.
 pub(crate) const WAITING_MAX: usize = 1_000;
 
-/// Log sinks. Each costs every host a thread and a connection.
-pub(crate) const SINKS_MAX: usize = 20;
+/// Log sinks of one app, and sinks for all apps. Each reads the logs once more.
+pub(crate) const SINKS_PER_APP_MAX: usize = 50;
 
 /// Most lines of a log that are answered at once.
 pub(crate) const LOG_LINES_MAX: u64 = 10_000;

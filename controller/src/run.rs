@@ -93,7 +93,10 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
     })
     .map_err(RunError::Thread)?;
     let viewer = Arc::clone(&controller);
-    os::thread::spawn("view", move || viewer.view.follow(&viewer.store, &viewer.shutdown)).map_err(RunError::Thread)?;
+    // Calls that are answered after the shutdown list jobs too.
+    let finished = Shutdown::new();
+    let until = finished.clone();
+    os::thread::spawn("view", move || viewer.view.follow(&viewer.store, &until)).map_err(RunError::Thread)?;
     let collector = Arc::clone(&controller);
     os::thread::spawn("garbage", move || garbage::run(&collector)).map_err(RunError::Thread)?;
     sleep::run(&controller).map_err(RunError::Thread)?;
@@ -108,7 +111,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
     let keeper = Arc::clone(&controller);
     os::thread::spawn("seats", move || datastores::run(&keeper)).map_err(RunError::Thread)?;
     deployments::mend_lists(&controller.store).map_err(RunError::Store)?;
-    let service = |listener| table::service(Arc::clone(&controller), listener);
+    let service = |listener| table::service(Arc::clone(&controller), listener).replaceable();
     let listening = service(Listener::Inside).guarded(access::inside).listen(&inside, shutdown)?;
     let to_all = service(Listener::Outside).guarded(access::outside).listen(&outside, shutdown)?;
     log::info!(socket:% = inside.display(), domain:% = controller.first_domain; "controller serves");
@@ -118,5 +121,6 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
     // Finish the requests in progress, and give attached terminals time to end.
     listening.finish_within(LAST_ANSWERS);
     to_all.finish_within(LAST_ANSWERS);
+    finished.ask();
     ended.map_err(RunError::Deployer)
 }

@@ -80,6 +80,8 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
             has(&datastore.app)
         }
         BackupObject::Formation(formation) => has(&formation.app),
+        BackupObject::HostTimeouts { app, .. } => app.as_ref().is_some_and(has),
+        BackupObject::AlertDestination(record) => record.app.as_ref().is_some_and(has),
         BackupObject::Registries(record) => record.app.as_ref().is_some_and(has),
         BackupObject::AppNetwork { app, .. }
         | BackupObject::Repository { app, .. }
@@ -87,6 +89,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         // These belong to the cluster. Restoring a revoked key or token with an app would be a surprise.
         BackupObject::Keep(_)
         | BackupObject::Network(_)
+        | BackupObject::LogRetention(_)
         | BackupObject::Sink(_)
         | BackupObject::Key(_)
         | BackupObject::Token(_) => false,

@@ -44,9 +44,11 @@ pub(crate) fn fingerprint(store: &StoreClient) -> Result<String> {
         objects::NETWORK.prefix(),
         objects::APP_NETWORKS.prefix(),
         api::certificates::CERTIFICATES.prefix(),
+        api::alerts::DESTINATIONS.prefix(),
         api::acme::SETTINGS.prefix(),
         cell::TASKS.prefix(),
         cell::LINKS.prefix(),
+        cell::HOST_TIMEOUTS.prefix(),
         cell::VOLUMES.prefix(),
         SAVED_VOLUMES.prefix(),
     ];

@@ -1,7 +1,10 @@
 //! Endpoints for the cluster as a whole: status, settings, log sinks, backup and restore.
 
+pub(crate) mod alerts;
 pub(crate) mod backup;
+pub(crate) mod host_timeouts;
 pub(crate) mod keyring;
+pub(crate) mod log_retention;
 pub(crate) mod network;
 pub(crate) mod restore;
 pub(crate) mod retention;

@@ -11,7 +11,7 @@ use types::{ApiError, Code};
 
 use crate::endpoints::access::{audit, keys, tokens};
 use crate::endpoints::apps::{self, garbage, links};
-use crate::endpoints::cluster::{backup, network, restore, scheduled_backups, sinks, status};
+use crate::endpoints::cluster::{alerts, backup, network, restore, scheduled_backups, sinks, status};
 use crate::endpoints::formations::{self, autoscale, expanded};
 use crate::endpoints::images::{self, artifacts, download, pull, registries, upload};
 use crate::endpoints::jobs::{self, attach, logs, placement, tasks, usage};
@@ -46,6 +46,8 @@ pub(crate) fn service(controller: Arc<Controller>, listener: Listener) -> Servic
         .on(&endpoints::TRAFFIC, |c, call, ()| traffic::of_app(c, call))
         .lines(&endpoints::ROUTE_REQUESTS, |c, call, (), out| traffic::requests(c, call, out))
         .on(&endpoints::CLUSTER, |c, _, ()| status::status(c))
+        .on(&endpoints::CONDITIONS, |c, call, ()| status::conditions(c, call))
+        .on(&endpoints::APP_CONDITIONS, |c, call, ()| status::conditions_of_app(c, call))
         .lines(&endpoints::LOG, |c, call, (), out| logs::get(c, call, out))
         .raw(&endpoints::EVENTS, events::get)
         .on(&endpoints::EVENT, |c, call, ()| events::one(c, call))
@@ -63,9 +65,19 @@ pub(crate) fn service(controller: Arc<Controller>, listener: Listener) -> Servic
         .on(&endpoints::OPENAPI, |_, _, ()| {
             Ok(rpc::openapi::document("Slipway controller", env!("CARGO_PKG_VERSION"), endpoints::TABLE))
         });
-    let service = with_compose(service);
+    let service = with_compose(with_alerts(service));
+    let service = super::metrics::with_endpoints(service);
     let service = grpc::with_methods(with_network(with_builds(with_registries(service))));
     with_flynns(with_storage(with_resources(with_releases(with_objects(service, listener), listener))), listener)
+}
+
+fn with_alerts(service: Service<Controller>) -> Service<Controller> {
+    service
+        .on(&endpoints::ALERT_DESTINATIONS, |c, call, ()| alerts::list(c, call))
+        .on(&endpoints::ALERT_DESTINATION_CREATE, |c, call, body| alerts::create(c, call, &body))
+        .on(&endpoints::ALERT_DESTINATION_DELETE, |c, call, ()| alerts::delete(c, call))
+        .on(&endpoints::ALERT_TEST, |c, call, ()| alerts::test(c, call))
+        .on(&endpoints::ALERT_DELIVERIES, |c, call, ()| alerts::deliveries(c, call))
 }
 
 fn with_compose(service: Service<Controller>) -> Service<Controller> {
@@ -77,7 +89,7 @@ fn with_compose(service: Service<Controller>) -> Service<Controller> {
 }
 
 fn with_network(service: Service<Controller>) -> Service<Controller> {
-    service
+    crate::endpoints::cluster::host_timeouts::with_endpoints(service)
         .on(&endpoints::NETWORK, |c, _, ()| network::policy(&c.store))
         .on(&endpoints::NETWORK_SET, |c, call, body| network::set_policy(c, call, &body))
         .on(&endpoints::APP_NETWORKS, |c, _, ()| network::of_apps(c))
@@ -110,7 +122,7 @@ fn with_builds(service: Service<Controller>) -> Service<Controller> {
         .raw(&endpoints::BUILD_LOG, builds::log)
         .on(&endpoints::REPOSITORY, |c, call, ()| builds::repository(c, call))
         .on(&endpoints::REPOSITORY_SET, builds::set_repository)
-        .on(&endpoints::RECEIVER_START, |c, _, key| builds::receiver_starts(c, &key))
+        .on(&endpoints::RECEIVER_START, |c, call, key| builds::receiver_starts(c, call, &key))
         .on(&endpoints::STACK, |c, call, ()| stack::show(c, call))
         .on(&endpoints::STACK_SET, stack::set)
         .lines(&endpoints::STACK_LAYER, |c, call, (), out| stack::layer(c, call, out))
@@ -218,6 +230,8 @@ fn with_flynns(service: Service<Controller>, listener: Listener) -> Service<Cont
             crate::endpoints::flynn::push_elsewhere(c, call, exchange);
             Ok(())
         })
+        .on(&endpoints::LOG_RETENTION, |c, _, ()| super::cluster::log_retention::get(c))
+        .on(&endpoints::LOG_RETENTION_SET, |c, call, body| super::cluster::log_retention::set(c, call, &body))
         .raw(&endpoints::SINKS, sinks::all)
         .on(&endpoints::SINK_CREATE, |c, call, body| sinks::create(c, call, &body))
         .on(&endpoints::SINK, |c, call, ()| sinks::one(c, call))

@@ -91,10 +91,12 @@ pub(crate) fn erase(controller: &Controller, change: Change, app: &App) -> Resul
             .put_in(txn, &[id], app)
             .delete_prefix(&cell::TASKS.key(&[id, ""]))
             .delete_prefix(&cell::TASK_PROGRESS.key(&[id, ""]))
+            .delete(&cell::HOST_TIMEOUTS.key(&[id]))
             .delete(&REPOSITORIES.key(&[id]))
             .delete(&api::objects::REGISTRIES.key(&[id]))
             .delete_prefix(&BUILDS.key(&[id, ""]))
     });
+    let change = change.with(|txn| api::alerts::delete_of_app(txn, &app.id));
     sinks::leave(controller, change, &app.id)
 }
 

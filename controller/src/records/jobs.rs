@@ -50,6 +50,7 @@ pub(crate) fn volume_notices(controller: &Controller, app: &App, call: &Call) ->
                 process_type: kind.to_owned(),
                 source: "slipway".to_owned(),
                 stream: LogStream::Init,
+                cursor: None,
                 timestamp: os::clock::wall().to_string(),
             });
         }

@@ -50,6 +50,8 @@ fn furnished() -> (Gallery, Release) {
     world.wait_up("blog", &current, 2);
     cluster.create("idle:1", &[cluster.store("an image")], &[]).unwrap();
     ask(world, Method::Put, "/keep", json!({ "releases": 77 }));
+    ask(world, Method::Put, "/host-timeout", json!({ "timeout_s": 20 }));
+    ask(world, Method::Put, "/apps/blog/host-timeout", json!({ "timeout_s": 90, "process_type": "web" }));
     ask(world, Method::Put, "/apps/blog/links", json!(["shop"]));
     ask(world, Method::Put, "/network", json!({ "deny": ["private"], "allow": ["10.0.0.5"] }));
     ask(world, Method::Put, "/apps/blog/network", json!({ "host_ports": ["5432"] }));
@@ -131,8 +133,8 @@ fn restore_that_is_interrupted_after_each_object_gives_the_same_cluster() {
     }
     assert!(backup.restore(&new).is_empty());
     new.world.wait_up("blog", &current, 2);
-    let of_blog =
-        ["release", "releases", "deployments", "links", "network", "tasks"].map(|what| format!("/apps/blog/{what}"));
+    let of_blog = ["release", "releases", "deployments", "links", "host-timeout", "network", "tasks"]
+        .map(|what| format!("/apps/blog/{what}"));
     let of_all = ["/apps", "/routes", "/providers", "/resources", "/sinks", "/keys", "/tokens", "/keep", "/network"];
     for path in of_blog.iter().map(String::as_str).chain(of_all) {
         assert_eq!(get(&new.world, path), get(&old.world, path), "{path}");

@@ -40,6 +40,10 @@ fn status(host: &Host) -> HostStatus {
         jobs_not_up: 0,
         disk_free_bytes: 1 << 40,
         disk_bytes: 1 << 41,
+        disk_total_bytes: 1 << 41,
+        inodes_free: 1 << 20,
+        inodes_total: 1 << 21,
+        memory_available_bytes: 1 << 30,
         clock_ms: os::clock::wall().unix_millis(),
     }
 }

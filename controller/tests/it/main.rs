@@ -1,6 +1,7 @@
 //! The controller over its socket, on a real store and the real scheduler, with a fake host.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
+mod alerts;
 mod apps;
 mod backups;
 mod compose;
@@ -12,12 +13,15 @@ mod flynns;
 mod grpc;
 mod host;
 mod host_storage;
+mod host_timeouts;
 mod images;
 mod imports;
 mod jobs;
 mod keyring;
 mod layers;
+mod logs;
 mod maintenance;
+mod metrics;
 mod names;
 mod network;
 mod openapi;

@@ -88,7 +88,7 @@ fn where_logs_are_sent_is_told_and_not_kept_in_plain() {
     world.app("blog");
     let url = format!("https://logs.example.com/{SECRET}");
     let config = SinkConfig { url, template: format!("{SECRET} "), ..SinkConfig::default() };
-    let new = NewSink { id: String::new(), kind: String::new(), app: "blog".into(), config: config.clone() };
+    let new = NewSink { app: "blog".into(), config: config.clone(), ..NewSink::default() };
     let made = world.client.call(&endpoints::SINK_CREATE, &[], &new).unwrap();
     let listed = world.client.call(&endpoints::SINKS, &[], &()).unwrap();
     assert_eq!((&made.sink.config, &listed[0].sink.config), (&config, &config));

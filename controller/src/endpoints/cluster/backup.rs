@@ -162,6 +162,9 @@ impl Walk<'_> {
     /// users.
     fn objects(&mut self) -> Result<BTreeMap<Digest, String>, ApiError> {
         self.add(&BackupObject::Keep(retention::told(self.store)?))?;
+        if let Some(retention) = api::logs::LogRetention::stored(self.store)? {
+            self.add(&BackupObject::LogRetention(retention))?;
+        }
         if let Some(row) = NETWORK.get(self.store, &[LATEST])? {
             self.add(&BackupObject::Network(row.value))?;
         }
@@ -172,9 +175,15 @@ impl Walk<'_> {
         let layers = self.artifacts(&apps)?;
         apps.iter().try_for_each(|app| self.history(app))?;
         self.connections(&apps, &existing)?;
+        super::host_timeouts::backup(self.store, &apps)?.iter().try_for_each(|object| self.add(object))?;
         for record in oldest_first(self.store, &REGISTRIES)? {
             if record.app.as_ref().is_none_or(|id| apps.iter().any(|app| app.id == *id)) {
                 self.add(&BackupObject::Registries(registries::opened(self.controller, record)?))?;
+            }
+        }
+        for record in oldest_first(self.store, &api::alerts::DESTINATIONS)? {
+            if record.app.as_ref().is_none_or(|id| existing.contains(id)) {
+                self.add(&BackupObject::AlertDestination(Box::new(super::alerts::opened(self.controller, record)?)))?;
             }
         }
         oldest_first(self.store, &SSH_KEYS)?.into_iter().try_for_each(|key| self.add(&BackupObject::Key(key)))?;

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use api::cell::{LINKS, TASKS};
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::controller::{
-    BackupFormation, BackupHead, BackupObject, ClusterRestore, DomainMigration, NewArtifact, NewSink, NewTask,
-    RegistryRecord, Repository, Restored,
+    BackupFormation, BackupHead, BackupObject, ClusterRestore, DomainMigration, NewArtifact, NewTask, RegistryRecord,
+    Repository, Restored,
 };
 use api::objects::{
     APP_NAMES, APP_NETWORKS, APPS, ARTIFACTS, DELETING, DEPLOYMENTS, FORMATIONS, KEEP_SETTING, LATEST, NETWORK,
@@ -38,7 +38,7 @@ use crate::endpoints::apps::{self, links};
 use crate::endpoints::images::{artifacts, registries};
 use crate::endpoints::jobs::tasks;
 use crate::endpoints::routes::domain;
-use crate::limits::{LINKS_MAX, RESOURCES_MAX, SINKS_MAX, TASKS_MAX, TOKENS_MAX};
+use crate::limits::{LINKS_MAX, RESOURCES_MAX, TASKS_MAX, TOKENS_MAX};
 use crate::operations::{self, datastores, formations, images};
 use crate::records::apps::{services, system};
 use crate::records::change::{Change, json, now_text};
@@ -119,6 +119,10 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
         BackupObject::Links { app, to } => target.links(app, to),
         BackupObject::Network(policy) => target.network(policy),
         BackupObject::AppNetwork { app, network } => target.app_network(app, network),
+        BackupObject::HostTimeouts { app, timeouts } => {
+            let app = app.as_ref().map(|app| target.owner(app)).transpose()?;
+            super::host_timeouts::restore(controller, call, app.as_ref(), timeouts)
+        }
         BackupObject::Route(route) => target.route(route),
         BackupObject::Certificate { domain, certificate } => target.certificate(domain, certificate),
         BackupObject::Provider(provider) => target.provider(provider),
@@ -129,7 +133,9 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
         }
         BackupObject::Repository { app, repository } => target.repository(app, repository),
         BackupObject::Registries(record) => target.registries(record),
+        BackupObject::LogRetention(retention) => super::log_retention::restore(controller, call, *retention),
         BackupObject::Sink(sink) => target.sink(sink),
+        BackupObject::AlertDestination(record) => super::alerts::restore(controller, call, record),
         BackupObject::Key(key) => target.key(key),
         BackupObject::Token(record) => target.token(record),
         BackupObject::Formation(formation) => target.formation(formation),
@@ -363,8 +369,8 @@ impl Target<'_> {
             if sink.config.url == HIDDEN {
                 return left_out(&what, "the key that sealed its address was lost");
             }
-            sinks::check(&NewSink { kind: sink.kind.clone(), config: sink.config.clone(), ..NewSink::default() })?;
-            if SINKS.list(&self.controller.store, &[])?.0.len() >= SINKS_MAX {
+            sinks::check_stored(sink)?;
+            if records::cluster::sinks::is_full(self.controller, sink.app.as_ref())? {
                 return left_out(&what, "there are too many");
             }
             whole(records::cluster::sinks::add(self.controller, sink)?)

@@ -130,12 +130,17 @@ fn public_half(private: &str) -> Option<String> {
 }
 
 /// `POST /receiver`
-pub(crate) fn receiver_starts(controller: &Controller, offered: &Confidential) -> Result<Confidential, ApiError> {
+pub(crate) fn receiver_starts(
+    controller: &Controller,
+    call: &Call,
+    offered: &Confidential,
+) -> Result<Confidential, ApiError> {
     if !offered.0.contains("PRIVATE KEY") {
         return Err(ApiError::invalid("the body", "is not a private SSH key"));
     }
     let store = &controller.store;
-    for row in BUILDS.list(store, &[])?.0.into_iter().filter(|row| row.value.status == BuildStatus::Running) {
+    let builds = if call.flag("key_only") { Vec::new() } else { BUILDS.list(store, &[])?.0 };
+    for row in builds.into_iter().filter(|row| row.value.status == BuildStatus::Running) {
         let error =
             Some("the git receiver ended during this push; `slipway releases` shows the current release".to_owned());
         let unchanged = Txn::new().if_unchanged(&BUILDS.key(&[&row.id]), row.revision);

@@ -19,7 +19,6 @@ use types::trash::{DeletedApp, TrashRecord, TrashState};
 use types::{ApiError, AppName, Code, Fault, ReleaseId, ResourceId, ServiceName};
 
 use super::routes::Target;
-use crate::limits::SINKS_MAX;
 use crate::records::apps::{self, names, services};
 use crate::records::change::{By, Change, now_text};
 use crate::records::cluster::sinks;
@@ -296,9 +295,8 @@ fn stale_variables(controller: &Controller, app: &App, resource: &Resource) -> R
 }
 
 fn restore_sink(controller: &Controller, sink: Sink) -> Result<Noted, ApiError> {
-    let (rows, _) = SINKS.list(&controller.store, &[])?;
-    if rows.len() >= SINKS_MAX || rows.iter().any(|row| row.value.id == sink.id) {
-        let note = format!("log sink {} was left out: its id is taken, or there are {SINKS_MAX} sinks", sink.id);
+    if SINKS.get(&controller.store, &[sink.id.as_str()])?.is_some() || sinks::is_full(controller, sink.app.as_ref())? {
+        let note = format!("log sink {} was left out: its id is taken, or the app has too many sinks", sink.id);
         return Ok((Change::new(), vec![note]));
     }
     Ok((sinks::add(controller, &secrets::open_sink(controller, sink)?)?, Vec::new()))
