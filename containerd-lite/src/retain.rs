@@ -1,4 +1,4 @@
-//! Retention of the logs of ended jobs and of the volumes of deleted apps.
+//! Retention of the directories of ended jobs and of the volumes of deleted apps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -23,7 +23,7 @@ pub(crate) fn ran(jobs: &Path) -> Vec<Ran> {
         .collect()
 }
 
-/// Remove the directories of unclaimed jobs beyond the per-app, total and age limits.
+/// Remove the directories of unclaimed jobs beyond the per-app, total and age limits. Their logs move to the archive.
 pub(crate) fn ended_jobs(jobs: &Path, live: &BTreeSet<JobId>, now_ms: u64) {
     let Ok(ids) = jobdir::all(jobs) else { return };
     let mut ended: Vec<(u64, AppId, JobId)> = ids
@@ -47,8 +47,12 @@ pub(crate) fn ended_jobs(jobs: &Path, live: &BTreeSet<JobId>, now_ms: u64) {
         if *of_app <= ENDED_PER_APP && place < ENDED_MAX && !is_old {
             continue;
         }
-        if let Err(error) = disk::remove_tree(JobDir::of(jobs, &id).path()) {
-            log::warn!(job:% = id, error:% = error; "log of an ended job not removed");
+        let dir = JobDir::of(jobs, &id);
+        if let Err(error) = crate::logs::Logs::of_job_dir(dir.path()).archive(&id) {
+            log::warn!(job:% = id, error:% = error; "cannot keep the log of an ended job");
+        }
+        if let Err(error) = disk::remove_tree(dir.path()) {
+            log::warn!(job:% = id, error:% = error; "directory of an ended job not removed");
         }
     }
 }

@@ -14,7 +14,7 @@ use types::secret;
 use types::stack::{Distribution, Layer};
 use types::{ApiError, Code, Digest, Fault, JobId};
 
-use crate::agent::{Agent, space_warning};
+use crate::agent::Agent;
 use crate::container_spec;
 use crate::core::job::Hold;
 use crate::disk;
@@ -48,6 +48,7 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .raw(&endpoints::EXEC, exec)
         .lines(&endpoints::JOB_LOG, |agent, call, (), out| log::of_job(agent, call, out))
         .lines(&endpoints::APP_LOG, |agent, call, (), out| log::of_app(agent, call, out))
+        .lines(&api::logs::HOST_SEARCH, |agent, call, (), out| log::search(agent, call, out))
         .lines(&endpoints::STACK, |agent, call, (), out| make_layer(agent, call, out))
         .on(&endpoints::STACK_LAYER, |agent, call, ()| {
             find_layer(agent, call.param(0))?.ok_or_else(|| ApiError::not_found("stack layer", call.param(0)))
@@ -80,8 +81,8 @@ fn status(agent: &Agent) -> Result<HostStatus, ApiError> {
     let up = jobs.iter().filter(|job| job.status.state == JobState::Up).count();
     let down = jobs.iter().filter(|job| job.status.state.is_down()).count();
     let disk = disk::space(&shared.options.data_dir).unwrap_or_default();
-    let mut warnings: Vec<String> = space_warning(&shared.options.data_dir).into_iter().collect();
-    warnings.extend(shared.tools.reclaimer.warning());
+    let inodes = disk::inodes(&shared.options.data_dir).unwrap_or_default();
+    let mut warnings = shared.tools.health.warnings(shared.tools.reclaimer.warning());
     warnings.extend(jobs.iter().filter_map(crash_loop));
     warnings.extend(shared.troubles.lock().unwrap_or_else(PoisonError::into_inner).values().cloned());
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
@@ -94,6 +95,10 @@ fn status(agent: &Agent) -> Result<HostStatus, ApiError> {
         jobs_not_up: count(jobs.len() - up - down),
         disk_free_bytes: disk.free,
         disk_bytes: disk.all,
+        disk_total_bytes: disk.all,
+        inodes_free: inodes.free,
+        inodes_total: inodes.all,
+        memory_available_bytes: os::memory::available_bytes().unwrap_or(0),
         clock_ms: os::clock::wall().unix_millis(),
     })
 }

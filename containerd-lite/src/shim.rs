@@ -158,7 +158,7 @@ fn prepare(dir: &Path) -> Result<Shim, ShimError> {
     os::signal::Shutdown::new().on_signals().map_err(kernel("ignore signals"))?;
     sign_lock().map_err(kernel("write the shim's lock"))?;
     let (plan, program, streams) = make::job(dir)?;
-    let log = segments::Writer::open(&dir.join(names::LOG))?;
+    let log = segments::Writer::open(&dir.join(names::LOG))?.retaining(crate::logs::Logs::of_job_dir(dir));
     let pid = program.pid();
     let job = StoredProcess { pid, started: process::started(pid).unwrap_or(0) };
     let shim = i32::try_from(std::process::id()).unwrap_or(0);

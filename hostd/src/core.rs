@@ -1,11 +1,14 @@
 //! The daemon's decisions as pure functions: no clock, file, socket or store. The other modules supply the inputs and act on the results.
 
 pub(crate) mod admission;
+pub(crate) mod alerts;
 pub(crate) mod certificates;
 pub(crate) mod compose;
 pub(crate) mod gateway;
+pub(crate) mod history;
 pub(crate) mod keyring;
 pub(crate) mod membership;
 pub(crate) mod permissions;
 pub(crate) mod subnet;
 pub(crate) mod system_apps;
+pub(crate) mod totals;

@@ -1,4 +1,4 @@
-//! Starts and stops the daemon's parts in order: store, network, agent, keyring, resolver, gateway and bootstrap.
+//! Starts and stops the daemon's parts in order: store, network, resolver, agent, keyring, gateway and bootstrap.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use api::paths;
 use containerd_lite::{Agent, AgentError};
+use discovery::resolver::Sockets;
 use discovery::{Resolver, View};
 use net::{Neighbour, Network, Overlay};
 use os::signal::Shutdown;
@@ -17,6 +18,7 @@ use crate::config::Config;
 use crate::membership::members::{self, Members};
 use crate::membership::recovery::fence::Fence;
 use crate::membership::{admission, gateway, removal};
+use crate::network::tenant::TenantNetwork;
 use crate::network::{compose, links, policy, reachability, ssh_relay};
 use crate::permissions::{self, Socket};
 use crate::store::Store;
@@ -30,6 +32,7 @@ pub const LOG_FILE: &str = "SLIPWAY_LOG_FILE";
 const LOG_BYTES_MAX: u64 = 32 << 20;
 
 /// Runs until SIGTERM, SIGINT or `slipway host stop`. Jobs keep running after a signal; only `host stop` stops them.
+#[expect(clippy::too_many_lines, reason = "the order of starting and stopping is easiest to follow in one place")]
 pub fn run(config: &Config, version: &str) -> Result<()> {
     crate::linkage::check_static()?;
     os::log::init(log::LevelFilter::Info);
@@ -40,6 +43,9 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     log::info!(host:% = config.host, version; "host starting");
     os::file::make_dir(&config.run_dir, 0o700)?;
     let _lock = datadir::lock(config)?;
+    // First of all: from here on, the DNS queries of running jobs wait in the kernel and are not lost.
+    let dns_address = SocketAddr::from((subnet(config)?.gateway(), crate::restart::DNS_PORT));
+    let dns = Sockets::bind(dns_address).context("start the resolver")?;
     let shutdown = Shutdown::new();
     shutdown.on_signals().context("wait for signals")?;
     let systemd = systemd::Systemd::connect(config, &shutdown).context("connect to systemd")?;
@@ -51,6 +57,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     let keeper = Store::start(config, &members, &store_socket)?;
     let store = StoreClient::new(&store_socket);
     let network = network(config, members.neighbours()).context("set up the network of jobs")?;
+    let (view, projects) = resolver(config, dns, &network, &store, &shutdown).context("start the resolver")?;
     policy::follow(config, &network, &store, &shutdown).context("follow the network policy")?;
     // Before the agent, which mounts this socket's directory into jobs.
     let member_api = pg_appliance::member_api::serve(
@@ -71,17 +78,17 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     };
     fence.attach(&agent);
     let ring = keyring::start(config, &members, &store, &agent, &shutdown).context("serve the keyring")?;
-    let listening = agent.serve().context("serve the host's API")?;
-    let view = View::follow(&store, &shutdown)?;
-    let projects = compose::Projects::load(config, &network);
+    let metrics = crate::metrics::Metrics::start(config, &agent, &shutdown).context("sample metrics")?;
+    let listening = agent.serve_with(|service| metrics.serve(service)).context("serve the host's API")?;
     links::follow(config, &network, &view, &projects, &store, &shutdown).context("link jobs to services")?;
     if config.port.is_some() {
         ssh_relay::relay(config, &view, &shutdown).context("relay pushes to other hosts")?;
     }
-    sinks::follow(config, &store, &shutdown).context("ship logs to sinks")?;
     acme::order(config, &store, &shutdown).context("order certificates")?;
     crate::backups::start(config, &agent, &store, &shutdown).context("run backups")?;
-    resolver(&network, view, projects, &shutdown).context("start the resolver")?;
+    let tenants = TenantNetwork::new(config, &network);
+    crate::log_retention::follow(config, &store, &shutdown).context("apply the retention of logs")?;
+    sinks::follow(config, &tenants, &store, &shutdown).context("ship logs to sinks")?;
     let discovering = discovery::serve(
         &paths::discovery_socket(&config.run_dir),
         permissions::of(config, Socket::Discovery),
@@ -93,6 +100,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
         accept_hosts(config, port, &members, &store, &shutdown).context("accept other hosts")?;
         follow_hosts(config, &members, &network, &agent, &store, &shutdown)?;
     }
+    crate::health::start(config, &tenants, &store, &shutdown).context("evaluate conditions")?;
     start_bootstrap(config, &agent, &store, &shutdown).context("start the bootstrap")?;
     log::info!(host:% = config.host; "host started");
     systemd.ready(&agent);
@@ -100,6 +108,8 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     systemd.stopping();
     log::info!("host stopping");
     [listening, discovering, member_api].into_iter().chain(ring).for_each(Listening::finish);
+    crate::restart::before_exit(config);
+    metrics.finish();
     drop(agent);
     // The store outlives everything that writes to it.
     keeper.close();
@@ -185,15 +195,19 @@ impl pg_appliance::member_api::Host for MemberApiHost {
     }
 }
 
+fn subnet(config: &Config) -> Result<net::Subnet> {
+    let subnet = format!("{}/{}", config.subnet.address, config.subnet.prefix);
+    subnet.parse().map_err(|error| anyhow::anyhow!("subnet {subnet}: {error}"))
+}
+
 /// Creates or adopts this host's job network.
 fn network(config: &Config, neighbours: Vec<Neighbour>) -> Result<Network> {
-    let subnet = format!("{}/{}", config.subnet.address, config.subnet.prefix);
     let options = net::Options {
         bridge: bootstrap::bridge(config),
         table: config.instance.clone(),
-        subnet: subnet.parse().map_err(|error| anyhow::anyhow!("subnet {subnet}: {error}"))?,
+        subnet: subnet(config)?,
         uplink: None,
-        dns_port: 53,
+        dns_port: crate::restart::DNS_PORT,
         host_ports: std::iter::once(config.http_port).chain(config.https_port).collect(),
         overlay: config.port.map(|port| Overlay { port, neighbours }),
         reach: links::load(config).unwrap_or_default(),
@@ -237,14 +251,23 @@ fn agent_options(
     })
 }
 
-fn resolver(network: &Network, view: View, projects: compose::Projects, shutdown: &Shutdown) -> Result<Resolver> {
-    let options = discovery::resolver::Options {
-        listen: SocketAddr::from((network.gateway(), 53)),
+/// Starts the resolver, and returns the services and the Compose projects that it answers from.
+fn resolver(
+    config: &Config,
+    sockets: Sockets,
+    network: &Network,
+    store: &StoreClient,
+    shutdown: &Shutdown,
+) -> Result<(View, compose::Projects)> {
+    let view = View::follow(store, shutdown)?;
+    let projects = compose::Projects::load(config, network);
+    Resolver::start(discovery::resolver::Options {
+        sockets,
         resolv_conf: PathBuf::from("/etc/resolv.conf"),
         upstreams: Vec::new(),
-        view,
-        aliases: projects.aliases,
+        view: view.clone(),
+        aliases: projects.aliases.clone(),
         shutdown: shutdown.clone(),
-    };
-    Ok(Resolver::start(options)?)
+    })?;
+    Ok((view, projects))
 }

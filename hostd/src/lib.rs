@@ -6,18 +6,23 @@
 //! certificates, keys and permissions are pure functions in `core`, where tables of cases and seeded simulations test them.
 #![forbid(unsafe_code)]
 
+mod alerts;
 mod backups;
 pub mod bootstrap;
 pub mod config;
 mod core;
 mod daemon;
 pub mod datadir;
+mod health;
 pub mod identity;
 pub mod keyring;
 pub mod linkage;
+mod log_retention;
 mod membership;
+mod metrics;
 mod network;
 mod permissions;
+pub mod restart;
 mod sinks;
 pub mod store;
 mod systemd;

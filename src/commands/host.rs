@@ -51,6 +51,9 @@ enum Verb {
     },
     /// Restart the daemon with this binary; jobs keep running
     Restart,
+    /// Prepare a daemon of an earlier version for a restart by systemd; the package runs this
+    #[command(hide = true)]
+    PrepareRestart,
     /// Stop all jobs in order, then the daemon; data is kept, and the host starts again at boot
     Stop(stop::Stop),
     /// Show the status of this host
@@ -136,6 +139,7 @@ pub(crate) fn host(context: &Context, args: Host) -> Result<ExitCode> {
         Some(Verb::Exec { no_tty, job, command }) => return exec_here(&config, &job, command, !no_tty),
         Some(Verb::Start { wait }) => start(&config, wait),
         Some(Verb::Restart) => restart(&config),
+        Some(Verb::PrepareRestart) => hostd::restart::prepare(&config),
         Some(Verb::Stop(args)) => stop::stop(&config, &args),
         Some(Verb::Status) => status(context, &config),
         Some(Verb::List) => members::list(context, &config),

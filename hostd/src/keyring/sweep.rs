@@ -94,6 +94,10 @@ pub(super) fn sweep(store: &StoreClient, ring: &Keyring, seals: &str, mode: Mode
         let owner = sink.id.to_string();
         sink.config.secrets().into_iter().for_each(|text| sweep.text(&owner, text));
     })?;
+    sweep.rows(&api::alerts::DESTINATIONS, |sweep, record| {
+        let owner = record.owner();
+        record.secrets().for_each(|text| sweep.text(&owner, text));
+    })?;
     sweep.rows(&REGISTRIES, |sweep, record| {
         let owner = record.owner();
         record.passwords().for_each(|text| sweep.text(&owner, text));
