@@ -1,5 +1,6 @@
 //! Commands for the cluster as a whole.
 
+pub(crate) mod alert;
 pub(crate) mod backup;
 pub mod backups;
 pub(crate) mod clusters;

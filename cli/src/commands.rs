@@ -10,11 +10,11 @@ use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 
 use crate::access::{key, login, token};
 use crate::apps::{app, compose, env, export, import, meta, open, rename, secrets};
-use crate::cluster::{backup, backups, clusters, doctor, sink, status};
+use crate::cluster::{alert, backup, backups, clusters, doctor, sink, status};
 use crate::data::{datastore, resource, trash, volume};
 use crate::help::usage::{self, Parsed};
 use crate::help::{complete, docs, explain, groups, man, tree};
-use crate::jobs::{autoscale, cp, exec, limit, log, place, port, process, ps, run, task, top, why};
+use crate::jobs::{autoscale, cp, exec, limit, log, metrics, place, port, process, ps, run, task, top, why};
 use crate::releases::{builds, deploy, deployments, images, release, stack};
 use crate::routes::{acme, domain, link, maintenance, network, route};
 use crate::support::context::Context;
@@ -70,6 +70,8 @@ enum Command {
     Ps(ps::Ps),
     /// Show the CPU and memory use of jobs, live
     Top(top::Top),
+    /// Graph the CPU, memory, requests, errors and latency of the last 7 days
+    Metrics(metrics::Metrics),
     /// Show the state of the hosts, the store and pending jobs
     Status,
     /// Check this host and its cluster for problems, and suggest fixes
@@ -93,8 +95,13 @@ enum Command {
     Task(task::Tasks),
     /// Show an app's logs
     Log(log::Log),
+    /// Show or set the size and age up to which logs are kept
+    LogRetention(log::retention::LogRetention),
     /// Forward logs to syslog or HTTP services
     Sink(sink::Sinks),
+    /// Send alerts about problems and deployments to webhooks, Slack, ntfy or e-mail
+    #[command(alias = "alerts")]
+    Alert(alert::Alerts),
     /// Show or change config variables
     Env(env::Env),
     /// Set config variables without showing them, and rotate their encryption key
@@ -151,6 +158,8 @@ enum Command {
     Links(link::Links),
     /// Deny jobs private networks, add exceptions, and open host ports to apps
     Network(network::Network),
+    /// Show or set the time for which a host may be silent before its jobs are replaced
+    HostTimeout(crate::jobs::host_timeout::HostTimeout),
     /// Add and remove databases and other resources
     Resource(resource::Resources),
     /// Manage the app's PostgreSQL: console, dumps, members, backups, upgrades
@@ -285,6 +294,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Doctor => return doctor::doctor(context),
         Command::Ps(args) => ps::ps(context, &args),
         Command::Top(args) => top::top(context, &args),
+        Command::Metrics(args) => metrics::metrics(context, &args),
         Command::Why(args) => why::why(context, &args),
         Command::Scale(args) => ps::scale(context, &args),
         Command::Autoscale(args) => autoscale::autoscale(context, args),
@@ -293,7 +303,9 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Exec(args) => return exec::exec(context, args),
         Command::Cp(args) => cp::cp(context, &args),
         Command::Task(args) => task::task(context, args),
+        Command::LogRetention(args) => log::retention::run(context, &args),
         Command::Log(args) => log::log(context, &args),
+        Command::Alert(args) => alert::alert(context, args),
         Command::Sink(args) => sink::sink(context, args),
         Command::Env(args) => env::env(context, args),
         Command::Secrets(args) => secrets::secrets(context, args),
@@ -320,6 +332,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Domain(args) => domain::domain(context, args),
         Command::Links(args) => link::links(context, args),
         Command::Network(args) => network::network(context, args),
+        Command::HostTimeout(args) => crate::jobs::host_timeout::host_timeout(context, args),
         Command::Resource(args) => resource::resource(context, args),
         Command::Pg(args) => return datastore::pg(context, args),
         Command::Redis(args) => return datastore::redis(context, args),

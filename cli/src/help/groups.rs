@@ -11,11 +11,11 @@ const WIDTH: usize = 100;
 const GROUPS: [(&str, &str); 9] = [
     ("Apps", "create apps info open env secrets rename delete undelete trash remote meta export import"),
     ("Releases", "deploy compose rebuild releases rollback restart deployments builds plan image registry stack build"),
-    ("Jobs", "ps log scale run exec top task why autoscale process limit port place kill cp"),
+    ("Jobs", "ps log scale run exec top metrics task why autoscale process limit port place kill cp"),
     ("Routes", "route acme domain maintenance link network"),
     ("Data", "resource pg redis mysql volume provider"),
     ("Access", "login logout whoami key token audit"),
-    ("Cluster", "status doctor backups backup restore sink cluster"),
+    ("Cluster", "status doctor alert backups backup restore sink log-retention host-timeout cluster"),
     ("Hosts", "init join invite host store discover router oci"),
     ("Help", "help commands explain completions man version"),
 ];
