@@ -45,12 +45,17 @@ cargo xtask testbed VERB
                               for each planted missing sync, which the checks must detect
   kills [N] [--seed S]        kill -9 of the daemon N times (200) while jobs write, start and end
   starts [N]                  N jobs (1000) one after the other: start latency and leaked resources
+  scrapes [APPS]              duration of a scrape of 3 hosts with APPS apps (200) and 5 routes each, also with a host cut off
+  log-search [MB] [N]         N rounds (7) of `log --since --grep` over MB megabytes (1024) of logs, alternating with grep
   density [N]                 memory overhead of each of N idle jobs (200)
   crowd [APPS]                APPS apps (1000) with 5 releases and 10 jobs each, on simulated hosts: listing time, and event
                               latency on 100 streams
   errors [PART]               provoke some 95 failures (PART: apps, machine or hosts): each must report its code and a next step
                               within 10 s
   image-transfer [MB]         bytes that a laptop exchanges to deploy an image of MB megabytes (500) after one 1 MB layer changed
+  problems [WORD...]          inject problems into 3 hosts, or those whose names have a word: each must fail `doctor`, and cause one
+                              alert and one resolution
+  routine [MINUTES]           deployments, scaling and restarts of daemons on 3 hosts under load for MINUTES (30): no alert may be sent
   idle                        memory and CPU of an idle host, and the size of the binary
   store [--minutes N] [--members N] [--seed S] [--only FAULT,..] [--peer etcd|careless]
                               N minutes (30) of faults on a replicated store of 3 or 5 members, and a check of its history;
@@ -73,6 +78,8 @@ cargo xtask testbed VERB
   upgrade BINARY              a cluster of an earlier release, with data and a bucket that a rehearsal has written to, is upgraded
                               host by host: all of its data must open, and must survive a backup and a restore
   losses [N]                  N hosts (50) die, one after the other: downtime of an app with one job
+  unfit [N] [--only FAULT,..] N deployments and rollbacks (20) while one of 3 hosts has each fault: disk, inodes, unwritable, store
+  stalls [SECONDS]...         a host is cut off for each time (2 4 6 9 12 15) within the host timeout: nothing may be restarted
   news [N]                    N instances (200) come and go on 5 hosts: propagation latency, by watch and by DNS
   scan                        find the ports of all test hosts and jobs that a job can reach
   overlay [N]                 N rounds (7) of traffic between jobs of two hosts, beside a VXLAN made by hand (needs iperf3)
@@ -94,6 +101,23 @@ fn main() -> ExitCode {
     }
 }
 
+fn routine(minutes: u32) -> Result<()> {
+    use testbed::scenario::problems::{self, Rig};
+    let (changes, alerts) = problems::routine(&Rig::start(3), Duration::from_mins(minutes.into()));
+    anyhow::ensure!(alerts.is_empty(), "a healthy cluster sent alerts:{alerts}");
+    println!("{changes} changes in {minutes} minutes, and no alert");
+    Ok(())
+}
+
+fn inject_problems(words: &[String]) -> Result<()> {
+    use testbed::scenario::problems::{self, Rig, Selection};
+    let words = Vec::from_iter(words.iter().map(String::as_str));
+    let report = problems::run(&mut Rig::start(3), Selection::Full(&words));
+    print!("{report}");
+    anyhow::ensure!(report.failures.is_empty(), "some problems were not reported as they should be");
+    Ok(())
+}
+
 fn run() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let number = |at: usize, usual: u32| args.get(at).and_then(|text| text.parse().ok()).unwrap_or(usual);
@@ -111,7 +135,11 @@ fn run() -> Result<()> {
         Some("starts") => starts(number(1, 1_000)),
         Some("density") => density(number(1, 200)),
         Some("errors") => return explained(args.get(1).map(String::as_str)),
+        Some("log-search") => print!("{}", testbed::scenario::log_search::run(number(1, 1_024), number(2, 7))),
         Some("idle") => idle(),
+        Some("scrapes") => return testbed::scenario::scrapes::run(number(1, 200)),
+        Some("routine") => return routine(number(1, 30)),
+        Some("problems") => return inject_problems(&args[1..]),
         Some("image-transfer") => return image_transfer(number(1, 500)),
         Some("crowd") => crowded(number(1, 1_000)),
         Some("store") => return store(&args),
@@ -124,6 +152,7 @@ fn run() -> Result<()> {
         Some("upgrade") => testbed::scenario::upgrade::run(args.get(1).context("name the earlier binary")?.as_ref()),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),
+        Some("unfit" | "stalls") => return host_faults(&args, number(1, 20)),
         Some("news") => print!("{}", propagation::run(5, number(1, 200))),
         Some("scan") => {
             let mut hosts = Hosts::start(2);
@@ -149,6 +178,17 @@ fn disasters(count: u32, megabytes: u32, is_bare: bool) {
     for number in 1..=count {
         println!("run {number}: {}", run(Size { hosts: 3, apps: 10, megabytes, is_bare }));
     }
+}
+
+fn host_faults(args: &[String], count: u32) -> Result<()> {
+    use testbed::scenario::{stalls, unfit};
+    if args[0] == "unfit" {
+        unfit::run(count, &flag(args, "--only")?.map_or(unfit::FAULTS.to_vec(), |names| names.split(',').collect()));
+    } else {
+        let given: Vec<u64> = args[1..].iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+        stalls::run(if given.is_empty() { &[2, 4, 6, 9, 12, 15] } else { &given });
+    }
+    Ok(())
 }
 
 fn pg_faults(args: &[String]) -> Result<()> {

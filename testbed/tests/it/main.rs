@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test stops at what it did not expect")]
 
 mod afar;
+mod alerts;
 mod backups;
 mod bad_input;
 mod builds;
@@ -9,6 +10,7 @@ mod client;
 mod clients;
 mod comforts;
 mod compose;
+mod conditions;
 mod datastores;
 mod deployments;
 mod disk_full;
@@ -21,12 +23,14 @@ mod firewalls;
 mod first_run;
 mod first_settings;
 mod heroku_apps;
+mod host_health;
 mod hosts;
 mod image_habits;
 mod images;
 mod journey;
 mod limits;
 mod manual;
+mod metrics;
 mod moving;
 mod network_policy;
 mod permissions;
@@ -35,6 +39,7 @@ mod providers;
 mod pushes;
 mod quorum;
 mod registries;
+mod restarts;
 mod rollouts;
 mod routes;
 mod secrets;
