@@ -247,5 +247,6 @@ fn assert_searches_and_retention(cluster: &Cluster) {
     });
     let _ = cluster.slipway(&["log-retention", "--age", "1h"]).ok();
     wait_until("old lines to expire", LIMIT, || log(&["--all", "--grep", "duration="]).ok().is_empty().then_some(()));
-    assert_eq!(log(&["--all", "--grep", "^hello", "--raw"]).ok(), "hello\n");
+    run(cluster, "echo fresh");
+    wait_until("a new line", LIMIT, || (log(&["--all", "--grep", "^fresh", "--raw"]).ok() == "fresh\n").then_some(()));
 }
