@@ -13,8 +13,8 @@ use rpc::Client;
 use stdx::Instant;
 use types::HostId;
 
-/// The time for which a scrape waits for hosts.
-const SCRAPE_WAIT: Duration = Duration::from_millis(100);
+/// The time for which a scrape waits for hosts. It leaves most of 200 ms for writing and sending the metrics of a large cluster.
+const SCRAPE_WAIT: Duration = Duration::from_millis(75);
 
 /// Timeout of a request. The host itself may wait for a router and for its store member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
