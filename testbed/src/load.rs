@@ -98,8 +98,14 @@ fn ask(connection: &mut Option<Connection>, net: &Net, port: u16, host: &str) ->
     };
     let open = connection.insert(open);
     match open.get(host, "/") {
-        Ok(answer) if answer.status == 200 => Ok(()),
-        Ok(answer) => Err(format!("status {}: {}", answer.status, answer.body.lines().next().unwrap_or(""))),
+        Ok(answer) => {
+            // A router that is being replaced announces the end of the connection.
+            connection.take_if(|_| !answer.keeps);
+            match answer.status {
+                200 => Ok(()),
+                status => Err(format!("status {status}: {}", answer.body.lines().next().unwrap_or(""))),
+            }
+        }
         Err(error) => {
             *connection = None;
             Err(format!("read: {error}"))
