@@ -67,7 +67,7 @@ pub(crate) fn follow(config: &Config, tenants: &TenantNetwork, store: &StoreClie
 }
 
 /// A sink's turn.
-struct Turn {
+struct ActiveSender {
     /// The revision at which the sink was created. A sink changes only when it is resealed, but a new sink may reuse its id.
     created: u64,
     demand: Demand,
@@ -81,7 +81,7 @@ struct Dispatcher {
     dir: PathBuf,
     rows: BTreeMap<String, Row<Sink>>,
     idle: BTreeMap<String, Sender>,
-    turns: BTreeMap<String, Turn>,
+    turns: BTreeMap<String, ActiveSender>,
 }
 
 impl Dispatcher {
@@ -145,7 +145,7 @@ impl Dispatcher {
                 sender
             };
             match os::thread::spawn("sink", body) {
-                Ok(thread) => drop(self.turns.insert(id, Turn { created, demand, signals, thread })),
+                Ok(thread) => drop(self.turns.insert(id, ActiveSender { created, demand, signals, thread })),
                 // A new sender resumes from the saved positions.
                 Err(error) => log::warn!(sink:% = id, error:% = error; "cannot start the sink's thread"),
             }
