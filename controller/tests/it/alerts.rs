@@ -13,7 +13,7 @@ use types::access::Role;
 use crate::permissions::{outside, token};
 use crate::world::{World, refusal};
 
-fn webhook(app: &str) -> NewAlertDestination {
+pub(crate) fn webhook(app: &str) -> NewAlertDestination {
     NewAlertDestination {
         id: os::entropy::uuid(),
         app: app.into(),

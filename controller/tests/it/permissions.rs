@@ -219,7 +219,10 @@ fn what_belongs_to_another_app_is_not_there() {
     let operation = api::backup_tables::OperationRecord::new(resource.to_owned(), endpoints::BackupWork::Drill, "root");
     api::backup_tables::OPERATIONS.put(&world.store, &[resource], &operation, None).unwrap();
     let sink = crate::logs::add_sink(&world.client, "theirs", "syslog://127.0.0.1").unwrap().sink.id;
+    let alerts =
+        world.client.call(&endpoints::ALERT_DESTINATION_CREATE, &[], &crate::alerts::webhook("theirs")).unwrap();
     let fill = |part: &'static str| match part {
+        ":destination" => Some(alerts.id.as_str()),
         ":sink" => Some(sink.as_str()),
         ":release" => Some(release.id.as_str()),
         ":artifact" => Some(release.artifacts[0].as_str()),
