@@ -18,8 +18,7 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
         let short = format!("{:.8}", failing.id);
         let evidence = format!("{title} {short} fails: {}", failing.error);
         let subject = objects.subject(kind, short, failing.app.as_ref());
-        let app = subject.app_name.as_ref().map(|app| format!(" --app {app}")).unwrap_or_default();
         let found = Found::new(format!("{kind}/{}", failing.id), code, subject, Warning, &evidence);
-        report.add(found.next(format!("check the receiver; `slipway {kind}{app}` shows the state")).hold(LONG_HOLD_MS));
+        report.add(found.hold(LONG_HOLD_MS));
     }
 }
