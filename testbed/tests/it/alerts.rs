@@ -75,7 +75,7 @@ class Mail(socketserver.BaseRequestHandler):
                 raw = b''.join(line.removeprefix(b'.') for line in iter(lines.readline, b'.\r\n') if line or sys.exit())
                 mail = email.message_from_bytes(raw, policy=email.policy.strict)
                 keep(to=name, login=login, recipients=recipients, title=mail['Subject'], id=mail['Message-ID'], bcc=mail['Bcc'],
-                     resolves=mail['In-Reply-To'], year=mail['Date'].datetime.year, text=mail.get_content().replace('\r\n', '\n'))
+                     resolves=mail['In-Reply-To'], date=int(mail['Date'].datetime.timestamp()), text=mail.get_content().replace('\r\n', '\n'))
             line = ask(reply)
 ports = {}
 for name, handler in [('http', Web), ('smtp', Mail), ('smtps', Mail)]:
@@ -166,13 +166,14 @@ impl Site {
 
     /// Report a condition with hostile text, and its end, as the evaluator does.
     fn assert_text_stays_text(&self) {
+        let at_ms = os::clock::wall().unix_millis();
         let condition = json!({
             "id": "made-up", "code": "disk_low", "subject": {"kind": "host", "name": "hostile\r\nBcc: é@example.com"},
             "severity": "critical", "since_ms": 1, "evidence": HOSTILE, "next": "none",
         });
         let txn = [("a", Change::Fired), ("b", Change::Resolved)].into_iter().fold(Txn::new(), |txn, (key, change)| {
             let condition = serde_json::from_value(condition.clone()).unwrap();
-            TRANSITIONS.put_in(txn, &[key], &Transition { change, at_ms: 1_700_000_000_000, condition })
+            TRANSITIONS.put_in(txn, &[key], &Transition { change, at_ms, condition })
         });
         StoreClient::new(&api::paths::store_socket(&self.cluster.path("run"))).txn(txn, Repeat::Harmless).unwrap();
         for name in ["hook", "ntfy", "smtp", "smtps"] {
@@ -188,8 +189,8 @@ impl Site {
             let mails = self.received(name, "hostile");
             assert_eq!(mails[0]["recipients"], json!(["<a@example.com>", "<b@example.com>"]));
             assert_eq!(
-                (&mails[0]["login"], &mails[0]["bcc"], &mails[0]["year"]),
-                (&json!("ann:s3cret"), &Value::Null, &json!(2023))
+                (&mails[0]["login"], &mails[0]["bcc"], &mails[0]["date"]),
+                (&json!("ann:s3cret"), &Value::Null, &json!(at_ms / 1_000))
             );
             assert_eq!(mails[1]["resolves"], mails[0]["id"]);
         }
@@ -255,8 +256,6 @@ fn cluster_alerts_fire_once_and_resolve_once_in_every_format() {
     });
     let list = site.cluster.slipway(&["alert"]).ok();
     assert!(list.contains("status 503") && list.contains(" queued") && !list.contains("/late"), "{list}");
-    let _ = app.slipway_here(&["route", "remove", DOMAIN]).ok();
-    let _ = site.cluster.slipway(&["secrets", "rotate"]).ok();
     site.wait_for("beat", "", 2);
 
     site.cluster.kill_daemon();
@@ -264,6 +263,8 @@ fn cluster_alerts_fire_once_and_resolve_once_in_every_format() {
     std::fs::remove_file(site.cluster.path("late.down")).unwrap();
     site.cluster.boot();
     site.wait_for("beat", "", beats + 1);
+    let _ = site.cluster.slipway(&["route", "remove", DOMAIN, "--app", "shop"]).ok();
+    let _ = site.cluster.slipway(&["secrets", "rotate"]).ok();
     let _ = site.cluster.slipway(&["alert", "test", &late]).ok();
     for name in ["hook", "late", "new", "app", "ntfy", "smtp", "smtps"] {
         let found = site.wait_for(name, DOMAIN, 2);

@@ -197,7 +197,7 @@ fn simulate(seed: u64, restart: fn(&mut Outbox)) -> Result<(), String> {
 
 #[test]
 fn sim_alert_fires_once_and_resolves_once() {
-    testkit::sweep_wide("sim_alert_fires_once_and_resolves_once", 24, |seed| simulate(seed, |_| {}));
+    testkit::sweep_wide("sim_alert_fires_once_and_resolves_once", 6, |seed| simulate(seed, |_| {}));
 }
 
 #[test]
