@@ -17,7 +17,7 @@ use types::units::format_size;
 use types::{ApiError, AppName, Fault};
 
 use crate::core::command::{Command, CommandError, Verb};
-use crate::core::takeover::Turn;
+use crate::core::takeover::BuildAccess;
 use crate::core::{refs, upload};
 use crate::limits::{SUBJECT_CHARS_MAX, TRANSFER_TIMEOUT, VARIABLES_BYTES_MAX};
 use crate::receiver::Receiver;
@@ -37,7 +37,7 @@ pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'
     let output = &Output::new(&sink);
     let phases = Phases::begin(session.began, "Receiving");
     // A long wait needs the keep-alive lines of the response, which starts only after the upload.
-    let is_first = *gate::lock(&receiver.turn) == Turn::Granted;
+    let is_first = *gate::lock(&receiver.turn) == BuildAccess::Granted;
     let lock = is_first.then(|| session.lock(output)).transpose()?;
     let mut body = exchange.body();
     if let Some(bytes) = call.query("variables_bytes") {

@@ -8,7 +8,7 @@ use builder::Builder;
 use rpc::Client;
 use stdx::Instant;
 
-use crate::core::takeover::Turn;
+use crate::core::takeover::BuildAccess;
 use crate::gate::Gate;
 use crate::limits;
 use crate::options::Options;
@@ -23,7 +23,7 @@ pub(crate) struct Receiver {
     /// The start time of each SSH connection, by ID, until its first session.
     pub(crate) connections: Mutex<BTreeMap<String, Instant>>,
     /// Whether this receiver may build yet.
-    pub(crate) turn: Mutex<Turn>,
+    pub(crate) turn: Mutex<BuildAccess>,
 }
 
 impl Receiver {
@@ -40,7 +40,7 @@ impl Receiver {
                 .repeating(),
             sessions: Gate::new(limits::SESSIONS),
             connections: Mutex::default(),
-            turn: Mutex::new(Turn::Waiting),
+            turn: Mutex::new(BuildAccess::Waiting),
             options,
         }
     }

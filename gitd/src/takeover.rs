@@ -12,7 +12,7 @@ use builder::error::failed;
 use types::{ApiError, Code};
 
 use crate::cleanup;
-use crate::core::takeover::{Turn, predecessors, turn};
+use crate::core::takeover::{BuildAccess, predecessors, turn};
 use crate::gate::lock;
 use crate::receiver::Receiver;
 
@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Takes over now if possible, and otherwise on a thread. `host_key` is the cluster's SSH host key.
 pub(crate) fn start(receiver: &Arc<Receiver>, host_key: Confidential) -> Result<(), ApiError> {
-    if attempt(receiver, &host_key)? == Turn::Granted {
+    if attempt(receiver, &host_key)? == BuildAccess::Granted {
         return Ok(());
     }
     log::info!("builds wait until the previous receiver has exited");
@@ -30,8 +30,8 @@ pub(crate) fn start(receiver: &Arc<Receiver>, host_key: Confidential) -> Result<
         loop {
             os::clock::pause(POLL_INTERVAL);
             match attempt(&receiver, &host_key) {
-                Ok(Turn::Granted) => return,
-                Ok(Turn::Waiting | Turn::Never) => {}
+                Ok(BuildAccess::Granted) => return,
+                Ok(BuildAccess::Waiting | BuildAccess::Never) => {}
                 Err(error) => log::warn!(error:% = error; "cannot take over from the previous receiver; retrying"),
             }
         }
@@ -43,10 +43,10 @@ fn jobs(receiver: &Receiver) -> Result<Vec<Job>, ApiError> {
     Ok(receiver.builder.controller.call(&endpoints::JOBS, &[SERVICE], &())?)
 }
 
-fn attempt(receiver: &Receiver, host_key: &Confidential) -> Result<Turn, ApiError> {
+fn attempt(receiver: &Receiver, host_key: &Confidential) -> Result<BuildAccess, ApiError> {
     let jobs = jobs(receiver)?;
     let now = turn(&jobs, &receiver.options.job);
-    if now == Turn::Granted {
+    if now == BuildAccess::Granted {
         // Builds and build jobs that are still running have lost their receiver.
         receiver.builder.controller.call(&endpoints::RECEIVER_START, &[], host_key)?;
         builder::stop_orphaned_jobs(&receiver.builder)?;
@@ -76,13 +76,13 @@ pub(crate) fn wait(receiver: &Receiver, cancel: &Cancel, output: &Output<'_>) ->
     loop {
         let now = *lock(&receiver.turn);
         match now {
-            Turn::Granted => return Ok(()),
-            Turn::Never => {
+            BuildAccess::Granted => return Ok(()),
+            BuildAccess::Never => {
                 let error = ApiError::retryable(Code::Unavailable, "the update of the git receiver was rolled back");
                 return Err(error.hint("deploy again"));
             }
-            Turn::Waiting if std::mem::replace(&mut is_reported, true) => {}
-            Turn::Waiting => output.detail("waiting: the previous git receiver is finishing its builds"),
+            BuildAccess::Waiting if std::mem::replace(&mut is_reported, true) => {}
+            BuildAccess::Waiting => output.detail("waiting: the previous git receiver is finishing its builds"),
         }
         cancel.check()?;
         os::clock::pause(POLL_INTERVAL);

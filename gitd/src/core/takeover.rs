@@ -5,7 +5,7 @@ use types::JobId;
 
 /// The right of a receiver to build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum BuildAccess {
     /// An older receiver is still running.
     Waiting,
     /// No older receiver is left.
@@ -28,15 +28,15 @@ pub fn predecessors<'a>(jobs: &'a [Job], own: &JobId) -> Vec<&'a Job> {
 
 /// The turn of the receiver `own`, given the `jobs` of the app.
 #[must_use]
-pub fn turn(jobs: &[Job], own: &JobId) -> Turn {
+pub fn turn(jobs: &[Job], own: &JobId) -> BuildAccess {
     let older = predecessors(jobs, own);
     let is_stopping = |job: &Job| job.state == "stopping";
     if older.is_empty() {
-        Turn::Granted
+        BuildAccess::Granted
     } else if jobs.iter().any(|job| job.id == *own && is_stopping(job)) && !older.into_iter().all(is_stopping) {
-        Turn::Never
+        BuildAccess::Never
     } else {
-        Turn::Waiting
+        BuildAccess::Waiting
     }
 }
 
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     /// Jobs as `TYPE:STATE`, oldest first. `*` marks the own job.
-    fn turn_among(jobs: &str) -> Turn {
+    fn turn_among(jobs: &str) -> BuildAccess {
         let job = |(age, text): (usize, &str)| {
             let id = if text.starts_with('*') { "h1-own".to_owned() } else { format!("h2-{age}") };
             let (kind, state) = text.trim_start_matches('*').split_once(':').unwrap();
@@ -61,14 +61,14 @@ mod tests {
     #[test]
     fn only_the_oldest_receiver_builds() {
         for (jobs, expected) in [
-            ("*app:starting", Turn::Granted),
-            ("app:down app:pending run:up *app:up", Turn::Granted),
-            ("*app:stopping app:up", Turn::Granted),
-            ("app:up *app:starting", Turn::Waiting),
-            ("app:stopping *app:up", Turn::Waiting),
-            ("app:stopping *app:stopping app:up", Turn::Waiting),
-            ("app:up", Turn::Waiting),
-            ("app:up *app:stopping", Turn::Never),
+            ("*app:starting", BuildAccess::Granted),
+            ("app:down app:pending run:up *app:up", BuildAccess::Granted),
+            ("*app:stopping app:up", BuildAccess::Granted),
+            ("app:up *app:starting", BuildAccess::Waiting),
+            ("app:stopping *app:up", BuildAccess::Waiting),
+            ("app:stopping *app:stopping app:up", BuildAccess::Waiting),
+            ("app:up", BuildAccess::Waiting),
+            ("app:up *app:stopping", BuildAccess::Never),
         ] {
             assert_eq!(turn_among(jobs), expected, "{jobs}");
         }
