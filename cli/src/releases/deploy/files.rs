@@ -24,6 +24,8 @@ pub(super) struct File {
     pub(super) metadata: fs::Metadata,
     /// The mode in git's index, for file systems without modes.
     pub(super) git_mode: Option<u32>,
+    /// Whether it is sent empty, only so that its directory exists.
+    pub(super) is_placeholder: bool,
 }
 
 const SUBMODULE_MODE: u32 = 0o160_000;
@@ -54,7 +56,7 @@ impl Selection {
                     pending.extend((entry != ".git").then(|| name.join(entry)));
                 }
             } else if metadata.is_file() || metadata.is_symlink() {
-                self.files.entry(name).or_insert(File { metadata, git_mode: None });
+                self.files.entry(name).or_insert(File { metadata, git_mode: None, is_placeholder: false });
             }
         }
         Ok(())
@@ -83,7 +85,7 @@ impl Selection {
             let path = root.join(&name);
             match fs::symlink_metadata(&path) {
                 Ok(metadata) if metadata.is_file() || metadata.is_symlink() => {
-                    self.files.insert(name, File { metadata, git_mode });
+                    self.files.insert(name, File { metadata, git_mode, is_placeholder: false });
                 }
                 Ok(_) if name != relative && path.join(".git").exists() => self.add_directory(root, &name)?,
                 Ok(_) if git_mode == Some(SUBMODULE_MODE) => self.missing_submodules.push(name),

@@ -42,7 +42,11 @@ impl TarReader {
         let git_mode = file.git_mode.filter(|_| !cfg!(unix));
         git_mode.into_iter().for_each(|mode| header.set_mode(mode & 0o777));
         let mut content: Box<dyn Read> = Box::new(io::empty());
-        if file.metadata.is_symlink() || git_mode == Some(SYMLINK_MODE) {
+        if file.is_placeholder {
+            header.set_entry_type(EntryType::Regular);
+            header.set_size(0);
+            builder.append_data(&mut header, name, io::empty())?;
+        } else if file.metadata.is_symlink() || git_mode == Some(SYMLINK_MODE) {
             // Where links are not available, git checks one out as a file with the target in it.
             let target = if file.metadata.is_symlink() {
                 fs::read_link(&self.path)?

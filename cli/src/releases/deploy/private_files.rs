@@ -4,12 +4,12 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use types::app::Map;
 use types::stack::{APP_DIR_SETTING, BUILD_COMMAND, BUILD_CONTEXT, BUILDER, DOCKERFILE};
 
-use super::files::Selection;
+use super::files::{File, Selection};
 use crate::support::dockerignore::{Rules, Verdict};
 
 /// The files that the builder reads besides the Dockerfile and the context.
@@ -60,12 +60,24 @@ pub(super) fn remove(selection: &mut Selection, root: &Path, facts: &BuildFacts)
     };
     let text = types::text::decode(&fs::read(root.join(file))?).map_err(|error| io::Error::other(error.to_string()))?;
     let rules = Rules::parse(&text)?;
-    selection.files.retain(|path, file| {
+    let is_included = |path: &Path| {
         let parts = Vec::from_iter(path.iter().map(|part| part.to_string_lossy()));
-        file.git_mode.is_some()
-            || kept.contains(&path.as_path())
-            || rules.verdict(&parts.join("/")) == Verdict::Included
-    });
+        rules.verdict(&parts.join("/")) == Verdict::Included
+    };
+    let is_private = |path: &PathBuf, file: &mut File| {
+        file.git_mode.is_none() && !kept.contains(&path.as_path()) && !is_included(path)
+    };
+    let private = Vec::from_iter(selection.files.extract_if(.., is_private));
+    // A rule such as `log/*` keeps the directory, and a commit has none without a file. The builder excludes the placeholder.
+    for (path, file) in private {
+        let directory = path.ancestors().skip(1).find(|parent| parent.file_name().is_some() && is_included(parent));
+        let is_empty = |directory: &Path| {
+            selection.files.range(directory.to_owned()..).next().is_none_or(|(next, _)| !next.starts_with(directory))
+        };
+        if directory.is_some_and(is_empty) {
+            selection.files.insert(path, File { is_placeholder: true, ..file });
+        }
+    }
     Ok(())
 }
 
@@ -73,6 +85,22 @@ pub(super) fn remove(selection: &mut Selection, root: &Path, facts: &BuildFacts)
 #[cfg(unix)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn directory_of_excluded_files_stays_without_their_contents() {
+        let root = testkit::TempDir::new("private");
+        let script = "printf 'log/*\\ncache\\n**/.env\\n' >.dockerignore; mkdir -p log/old cache src; touch Dockerfile src/a; \
+                      for name in log/old/a log/z cache/a src/.env; do echo secret >$name; done";
+        let status = std::process::Command::new("sh").args(["-ec", script]).current_dir(root.path()).status();
+        assert!(status.unwrap().success());
+        let mut selection = super::super::files::select(root.path()).unwrap();
+        let facts = BuildFacts { env: Map::new(), is_built_by_dockerfile: true, is_new: false };
+        remove(&mut selection, root.path(), &facts).unwrap();
+        let names = Vec::from_iter(selection.files.keys().map(|path| path.to_str().unwrap())).join(" ");
+        assert_eq!(names, ".dockerignore Dockerfile log/old/a src/a");
+        let archive = io::read_to_string(super::super::pack::TarReader::new(root.path(), selection));
+        assert!(!archive.unwrap().contains("secret"));
+    }
 
     #[test]
     fn untracked_files_are_left_out_only_if_the_dockerfile_builds() {

@@ -102,7 +102,8 @@ fn directory(path: &Path, included: &[PathBuf], facts: &BuildFacts) -> Result<(B
         let error = Fault::Validation.error(format!("{} has no files to deploy", path.display()));
         return Err(error.hint("check the path, and the patterns in .gitignore").into());
     }
-    let size = format_size(selection.files.values().map(|file| file.metadata.len()).sum());
+    let size =
+        format_size(selection.files.values().filter(|file| !file.is_placeholder).map(|file| file.metadata.len()).sum());
     let noun = if count == 1 { "file" } else { "files" };
     let summary = format!("{count} {noun} ({size}, excluding .git and ignored files) from {}", path.display());
     Ok((Box::new(GzEncoder::new(TarReader::new(path, selection), Compression::fast())), summary))
