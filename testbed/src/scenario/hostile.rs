@@ -103,7 +103,7 @@ pub fn run(cluster: &Cluster, depth: Depth) -> Report {
     cluster.load_layers(&["build"]);
     let victim = App::from_files(cluster, "victim", &[("index.html", "victims-secret")]);
     victim.deploy(&[]);
-    let limit = |settings: &[&str]| cluster.slipway(&[&["env", "set", "--app", "gitd"], settings].concat()).ok();
+    let limit = |settings: &[&str]| set_limits(cluster, settings);
     limit(&["REPOSITORY_MIB=8", "BUILD_DISK_MIB=200"]);
     let before = host(cluster);
     let _ = cluster.slipway(&["create", "target", "--no-remote"]).ok();
@@ -126,9 +126,21 @@ pub fn run(cluster: &Cluster, depth: Depth) -> Report {
     let before = host(cluster);
     greed(cluster, depth, |told| told == TOO_LONG, &mut report);
     compare(cluster, &before, depth, &mut report);
+    // An honest build needs longer than that on a busy machine.
+    limit(&["BUILD_SECONDS=600"]);
     victim.change(&[("index.html", "still")]);
     victim.deploy(&[]);
     report
+}
+
+/// Replaces the git receiver, and waits for the old one, which outlives the deployment and must not be in a snapshot of the host.
+fn set_limits(cluster: &Cluster, settings: &[&str]) {
+    let _ = cluster.slipway(&[&["env", "set", "--app", "gitd"], settings].concat()).ok();
+    testkit::wait_until("the old git receiver to exit", Duration::from_secs(120), || {
+        let jobs = cluster.json(&["host", "ps"]);
+        let receivers = jobs.as_array().unwrap().iter().filter(|job| job["spec"]["app_name"] == "gitd");
+        (receivers.count() == 1).then_some(())
+    });
 }
 
 /// Push the greedy builds of whose end `is_due` holds.
@@ -209,14 +221,10 @@ fn compare(cluster: &Cluster, before: &(Snapshot, String), depth: Depth, report:
         // Other tests run beside a quick one.
         let mut new = if depth == Depth::Full { machine.new_since(&before.0) } else { Vec::new() };
         new.extend(inside.lines().filter(|line| !before.1.contains(line)).map(str::to_owned));
-        // The shim of the receiver that was replaced stays for a while.
-        new.extend(
-            before
-                .1
-                .lines()
-                .filter(|line| !inside.contains(line) && !line.contains(" shim "))
-                .map(|line| format!("gone: {line}")),
-        );
+        // The shim and the spool directory of the receiver that was replaced stay for a while.
+        let may_go = |line: &str| line.contains(" shim ") || line.contains("/spool/");
+        let gone = before.1.lines().filter(|line| !inside.contains(line) && !may_go(line));
+        new.extend(gone.map(|line| format!("gone: {line}")));
         new
     };
     if os::clock::wait_for(Duration::from_secs(60), || new().is_empty().then_some(())).is_none() {
