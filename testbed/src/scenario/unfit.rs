@@ -16,10 +16,15 @@ pub const FAULTS: [&str; 4] = ["disk", "inodes", "unwritable", "store"];
 const APP: &str = "steady";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Creates empty files until it is stopped.
-const FILL: &str = "import itertools, os
+/// Creates up to 20,000 empty files a second until it is stopped. It could outrun a starved host, so it keeps off the reserve of 3 %.
+const FILL: &str = "import itertools, os, sys, time
 for i in itertools.count():
     if i % 1000 == 0:
+        disk = os.statvfs('/data')
+        if disk.f_favail < disk.f_files * 0.05:
+            time.sleep(120)
+            sys.exit('not stopped')
+        time.sleep(0.05)
         folder = '/data/s%d' % i
         os.mkdir(folder)
     os.mknod('%s/%d' % (folder, i))";

@@ -124,8 +124,10 @@ impl Site {
         &self.host().net.name
     }
 
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.host().path("host.log")).unwrap()
+    /// The daemon logs a repair after it has made it.
+    fn wait_for_log(&self, text: &str) {
+        let log = self.host().path("host.log");
+        wait_until(text, SOON, || std::fs::read_to_string(&log).unwrap().contains(text).then_some(()));
     }
 }
 
@@ -147,7 +149,7 @@ impl Drop for Undo<'_> {
 fn cluster_jobs_work_after_a_flushed_ruleset() {
     let site = site();
     site.change("nft flush ruleset", &format!("nft list table inet {}", site.instance()));
-    assert!(site.log().contains("restored the nftables table"));
+    site.wait_for_log("restored the nftables table");
     sh(site.host(), "nft flush ruleset");
     let _ = site.host().slipway(&["--app", "probe", "restart"]).ok();
     site.assert_jobs_work();
@@ -159,7 +161,7 @@ fn cluster_jobs_work_after_forwarding_is_switched_off() {
     let links = ["0", "0x", "i"].map(|suffix| format!("{}{suffix}", site.instance())).join(" ");
     let restored = format!("for link in {links} priv0; do grep -q 1 /proc/sys/net/ipv4/conf/$link/forwarding; done");
     site.change("echo 1 > /proc/sys/net/ipv4/ip_forward; echo 0 > /proc/sys/net/ipv4/ip_forward", &restored);
-    assert!(site.log().contains(&format!("net.ipv4.conf.{}0.forwarding", site.instance())));
+    site.wait_for_log(&format!("net.ipv4.conf.{}0.forwarding", site.instance()));
 }
 
 #[test]
