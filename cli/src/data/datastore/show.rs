@@ -11,10 +11,14 @@ use super::progress::{failed, follow, members, word};
 use crate::data::resource::path;
 use crate::support::term::{self, Format};
 
+/// The controller builds the layer of a new version or extension before it answers.
+const CHANGE_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(20);
+
 impl Chosen<'_> {
     /// Request a change, and wait for it.
     pub(super) fn change(&self, doing: &str, change: &DatastoreChange) -> Result<()> {
-        let begun = self.controller.call(&endpoints::DATASTORE_CHANGE, &path(&self.resource), change)?;
+        let patient = self.controller.clone().timeout(Some(CHANGE_TIMEOUT));
+        let begun = patient.call(&endpoints::DATASTORE_CHANGE, &path(&self.resource), change)?;
         term::step(doing);
         let restarts = begun.deployment.is_some_and(|deployment| !deployment.status.is_final());
         let ended =
