@@ -3,11 +3,11 @@
 mod lint;
 mod suite;
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use suite::Suite;
+use suite::{Scope, Suite};
 
 /// Format, tidy, lints, and every test that needs neither root nor network.
 pub(crate) fn check() -> Result<()> {
@@ -19,16 +19,23 @@ pub(crate) fn check() -> Result<()> {
     crate::cargo(&["test", "--workspace", "--doc", "--quiet"], &[])
 }
 
-/// [`check`], the API docs, and the tests that need root. Nothing may be skipped.
-pub(crate) fn run() -> Result<()> {
+/// [`check`] and the tests that need root, of which none may be skipped. `--all` adds the API docs and the slow cluster tests.
+pub(crate) fn run(args: &[String]) -> Result<()> {
+    let scope = match args {
+        [] => Scope::Usual,
+        [all] if all == "--all" => Scope::All,
+        _ => bail!("usage: cargo xtask ci [--all]"),
+    };
     if !is_ci() {
         // Every step and every test reads the variable, and a process cannot safely set its own.
-        let status = std::process::Command::new(std::env::current_exe()?).arg("ci").env("CI", "true").status()?;
+        let status = Command::new(std::env::current_exe()?).arg("ci").args(args).env("CI", "true").status()?;
         return if status.success() { Ok(()) } else { bail!("ci failed") };
     }
     check()?;
-    crate::cargo(&["doc", "--workspace", "--no-deps", "--quiet"], &[("RUSTDOCFLAGS", "-D warnings")])?;
-    Suite::build()?.run_privileged()
+    if scope == Scope::All {
+        crate::cargo(&["doc", "--workspace", "--no-deps", "--quiet"], &[("RUSTDOCFLAGS", "-D warnings")])?;
+    }
+    Suite::build()?.run_privileged(scope)
 }
 
 /// Whether a missing tool is a failure.

@@ -17,7 +17,7 @@ const USAGE: &str = "\
 cargo xtask <task>
 
   check                               format, tidy, lints, and the tests that need neither root nor network
-  ci                                  everything CI runs: fmt, tidy, clippy, tests, docs
+  ci [--all]                          what CI runs: check, root tests and cluster tests; --all adds the slow ones and rustdoc
   tidy                                check the project's rules
   docs                                regenerate docs/cli.md and docs/errors.md
   dist [--binary PATH] [--target TRIPLE] [--out DIR] [--revision N]
@@ -50,7 +50,7 @@ fn run() -> Result<()> {
     let rest = args.get(1..).unwrap_or_default();
     match args.first().map(String::as_str) {
         Some("check") => ci::check(),
-        Some("ci") => ci::run(),
+        Some("ci") => ci::run(rest),
         Some("tidy") => tidy::run(),
         Some("docs") => docs(),
         Some("dist") => dist::run(rest, &caller),

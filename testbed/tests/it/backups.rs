@@ -91,6 +91,7 @@ fn cluster_is_destroyed_and_comes_back_from_its_bucket_and_key() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_backups_outlast_failures_and_restore_single_things() {
     let mut minio = Minio::start(true);
     let mut host = host();
@@ -212,6 +213,7 @@ fn rows_in_plain_postgres(host: &Cluster, database: &Database, tar: &[u8]) -> St
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_backups_in_a_directory_are_read_without_slipway_and_keep_their_histories_apart() {
     let host = &host();
     let database = shop(host);
@@ -309,6 +311,7 @@ fn rehearsal_leaves_production_alone(host: &Cluster, database: &Database, place:
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_drill_from_a_file_does_not_poison_the_bucket_of_a_database() {
     let minio = Minio::start(false);
     let production = &host();

@@ -219,6 +219,7 @@ fn app_is_built_without_a_cluster() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn repository_host_key_and_cache_outlive_their_hosts() {
     let mut hosts = Hosts::start(3);
     hosts.hosts.iter().for_each(|host| host.load_layers(&["build"]));
@@ -273,6 +274,7 @@ fn repository_host_key_and_cache_outlive_their_hosts() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn stack_is_updated_under_the_same_slug() {
     let mut cluster = Cluster::start(Options::default());
     let app = App::from_files(&cluster, "rebased", &[PAGE]);

@@ -193,6 +193,7 @@ fn relabel(cluster: &Cluster, app: &App<'_>, layers: &[(&str, &str)]) -> Vec<api
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn slug_on_the_layers_of_the_host_stays_there_and_its_next_push_keeps_its_python() {
     let mut cluster = Cluster::start(Options::default());
     let app = App::from_files(

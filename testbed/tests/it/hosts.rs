@@ -215,6 +215,7 @@ fn cluster_of_one_host_opens_with_its_first_token() {
 
 /// A few of the faults; `cargo xtask testbed soak` goes on with all of them.
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn five_hosts_get_over_faults() {
     if !testkit::root::granted("five_hosts_get_over_faults") {
         return;

@@ -305,6 +305,7 @@ fn earlier_datastore(host: &Cluster, _: &Database) {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_postgres_changes_its_size_version_and_extensions_in_place() {
     run(
         &["--version", "15", "--locale", "de_DE"],

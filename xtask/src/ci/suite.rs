@@ -29,6 +29,14 @@ const WITHOUT_CLUSTER: &str = "services::services_";
 
 const CODES_TEST: &str = "explained::every_code_is_provoked_by_a_test";
 
+/// Which cluster tests run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Usual,
+    /// Also those that are ignored because they take minutes.
+    All,
+}
+
 struct TestBinary {
     path: PathBuf,
     /// The directory of its package, where cargo would run it.
@@ -79,7 +87,7 @@ impl Suite {
     }
 
     /// Needs the records of [`Suite::run_unprivileged`].
-    pub(super) fn run_privileged(&self) -> Result<()> {
+    pub(super) fn run_privileged(&self, scope: Scope) -> Result<()> {
         let mut failures = Vec::new();
         for binary in self.binaries.iter().filter(|binary| !binary.has_cluster_tests) {
             let Ok(deferred) = std::fs::read_to_string(self.deferred_file(binary)) else { continue };
@@ -87,7 +95,11 @@ impl Suite {
         }
         let clusters = || self.binaries.iter().filter(|binary| binary.has_cluster_tests);
         for binary in clusters() {
-            failures.extend(execute(&binary.label, &mut self.command(binary), Echo::Always, PROGRESS_TIMEOUT).err());
+            let mut command = self.command(binary);
+            if scope == Scope::All {
+                command.args(["--include-ignored", "--skip", CODES_TEST]);
+            }
+            failures.extend(execute(&binary.label, &mut command, Echo::Always, PROGRESS_TIMEOUT).err());
         }
         // A test that failed may not have come as far as its codes.
         conclude(failures)?;
@@ -120,6 +132,8 @@ impl Suite {
             .env("CARGO_MANIFEST_DIR", &binary.directory)
             .env("CARGO_PKG_NAME", &binary.package)
             .env("SLIPWAY_BIN", &self.slipway)
+            // With `RUST_BACKTRACE` set, every command that fails would take ten times as long.
+            .env("RUST_LIB_BACKTRACE", "0")
             .env("SLIPWAY_TEST_CODES", self.records.join("codes"));
         command
     }
