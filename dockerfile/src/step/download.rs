@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{Read, Write};
 
 use data_encoding::HEXLOWER;
-use outbound::{Client, Options, ProxySettings, Trust, Uri};
+use outbound::{Client, Options, ProxySettings, Trust, redirect_target};
 use sha2::{Digest as _, Sha256};
 use types::app::Map;
 
@@ -23,7 +23,8 @@ pub(super) fn download(url: &str, host_env: &Map, mut file: &File) -> Result<Str
         let mut response = client.send("GET", &next, &[], &[]).map_err(|error| failed(os::text::chain(&error)))?;
         match (response.status, response.header("location")) {
             (301..=303 | 307 | 308, Some(location)) => {
-                next = join(&next, location).ok_or_else(|| failed("the server redirects to an invalid URL".into()))?;
+                next = redirect_target(&next, location)
+                    .ok_or_else(|| failed("the server redirects to an invalid URL".into()))?;
                 continue;
             }
             (200..=299, _) => {}
@@ -42,19 +43,6 @@ pub(super) fn download(url: &str, host_env: &Map, mut file: &File) -> Result<Str
         }
     }
     Err(failed(format!("there are more than {REDIRECTS_MAX} redirects")))
-}
-
-/// The URL that a `Location` header means.
-pub(super) fn join(base: &str, location: &str) -> Option<String> {
-    let base: Uri = base.parse().ok()?;
-    let scheme = base.scheme_str()?;
-    let origin = format!("{scheme}://{}", base.authority()?);
-    Some(match location {
-        _ if location.starts_with("http://") || location.starts_with("https://") => location.to_owned(),
-        _ if location.starts_with("//") => format!("{scheme}:{location}"),
-        _ if location.starts_with('/') => origin + location,
-        _ => format!("{origin}{}/{location}", base.path().rsplit_once('/')?.0),
-    })
 }
 
 /// The name of a download in a directory: the last part of its URL's path.

@@ -87,12 +87,7 @@ fn archives_are_known_by_their_content_and_stay_in_their_destination() {
 }
 
 #[test]
-fn urls_are_joined_and_named() {
-    for (location, expected) in
-        [("/c", "https://h:1/c"), ("c?d", "https://h:1/a/c?d"), ("//o/c", "https://o/c"), ("http://o", "http://o")]
-    {
-        assert_eq!(download::join("https://h:1/a/b?x", location).unwrap(), expected);
-    }
+fn downloads_are_named_after_their_path() {
     assert_eq!(download::file_name("https://h/a/b.tar?x=/y"), "b.tar");
     assert_eq!(download::file_name("https://h/.."), "__unnamed__");
 }

@@ -1,4 +1,5 @@
-//! Decisions without I/O: the choice of a proxy, and retries.
+//! Decisions without I/O: the choice of a proxy, the target of a redirect, and retries.
 
 pub(crate) mod proxy;
+pub(crate) mod redirect;
 pub(crate) mod retry;

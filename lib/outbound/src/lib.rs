@@ -32,3 +32,4 @@ pub use tls::Trust;
 pub use ureq::http::Uri;
 
 pub use crate::core::proxy::{ProxySettings, is_loopback};
+pub use crate::core::redirect::redirect_target;
