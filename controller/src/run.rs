@@ -82,6 +82,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
         ssh_port: options.ssh_port,
         used: Mutex::default(),
         refused_at: Mutex::default(),
+        routes: Mutex::default(),
         job: options.job,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         shutdown: shutdown.clone(),

@@ -79,3 +79,26 @@ fn keys(event: Option<WatchEvent>) -> Vec<String> {
         })
         .collect()
 }
+
+#[test]
+fn table_cache_equals_the_table_after_any_changes() {
+    const TABLE: store_client::table::Table<u64> = store_client::table::Table::new("numbers/");
+    let member = Member::start();
+    let client = member.client();
+    let mut cache = store_client::cache::TableCache::default();
+    let mut expected = std::collections::BTreeMap::new();
+    let mut rng = stdx::Rng::new(7);
+    for step in 0..200 {
+        let id = rng.index(6).to_string();
+        if rng.chance(1, 3) {
+            TABLE.delete(&client, &[&id]).unwrap();
+            expected.remove(&id);
+        } else {
+            TABLE.put(&client, &[&id], &step, None).unwrap();
+            expected.insert(id, step);
+        }
+        if rng.chance(1, 2) {
+            assert_eq!(*cache.read(&TABLE, &client).unwrap(), expected, "step {step}");
+        }
+    }
+}

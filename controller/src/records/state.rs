@@ -41,6 +41,8 @@ pub(crate) struct Controller {
     pub(crate) used: Mutex<BTreeMap<KeyId, Instant>>,
     /// When a refusal was last kept.
     pub(crate) refused_at: Mutex<Option<Instant>>,
+    /// All routes, for the quota of an app: reading them from the store would slow each new route down.
+    pub(crate) routes: Mutex<store_client::cache::TableCache<types::route::Route>>,
 }
 
 impl Controller {

@@ -16,6 +16,7 @@ use rpc::remote::Remote;
 use stdx::Instant;
 use types::{ApiError, Code, Fault};
 
+pub mod cache;
 pub mod lease;
 pub mod maintenance;
 pub mod table;
@@ -314,6 +315,22 @@ impl StoreClient {
             }
         }
         self.list_once(prefix)
+    }
+
+    /// Up to a page of the records below `prefix` that changed after `revision`, and the number of all records there. `None` if
+    /// more have changed.
+    fn changed_after(&self, prefix: &str, revision: u64) -> Result<Option<(Listing, u64)>, StoreError> {
+        let request = RangeRequest {
+            key: prefix.into(),
+            range_end: prefix_end(prefix).into(),
+            limit: Int(LIST_PAGE),
+            min_mod_revision: Int(revision.saturating_add(1).cast_signed()),
+            ..RangeRequest::default()
+        };
+        let reply = self.call(&endpoints::RANGE, &request, Repeat::Harmless)?;
+        let records = reply.kvs.into_iter().map(Record::from).collect();
+        let listing = Listing { records, revision: unsigned(reply.header.revision) };
+        Ok((!reply.more).then_some((listing, unsigned(reply.count))))
     }
 
     fn list_once(&self, prefix: &str) -> Result<Listing, StoreError> {

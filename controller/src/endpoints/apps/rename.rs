@@ -70,7 +70,7 @@ fn move_routes(
     let added = Vec::from_iter(missing.map(|route| routes::twin(route, to.clone())));
     change = added.iter().fold(change, |change, route| routes::put(change, app, route));
     if keep {
-        quota::check_totals(call, &routes::of_app(&controller.store, app)?, &added)?;
+        quota::check_totals(call, &Vec::from_iter(&routes::of_app(&controller.store, app)?), &added)?;
         return Ok(change);
     }
     Ok(own.iter().fold(change, |change, route| routes::remove(change, app, route)))

@@ -1,6 +1,9 @@
 //! The share of the routers and the store that one app's routes may take. A cluster administrator may exceed it.
 
+use std::sync::PoisonError;
+
 use api::controller::NewRoute;
+use api::objects::ROUTES;
 use rpc_server::serve::Call;
 use types::ApiError;
 use types::access::Role;
@@ -24,9 +27,11 @@ pub(super) fn check(
     if call.by().grant.role == Role::ClusterAdmin {
         return Ok(());
     }
-    let all = routes::of_app(&controller.store, app)?;
+    let parent = routes::parent_of(app);
+    let mut cache = controller.routes.lock().unwrap_or_else(PoisonError::into_inner);
+    let all = Vec::from_iter(cache.read(&ROUTES, &controller.store)?.values().filter(|one| one.parent_ref == parent));
     check_totals(call, &all, std::slice::from_ref(route))?;
-    let others = all.iter().filter(|other| other.id != route.id);
+    let others = all.iter().copied().filter(|other| other.id != route.id);
     if let given @ 1.. = certificates::given_bytes(new)
         && given + certificates::uploaded_bytes(&controller.store, others)? > CERTIFICATES_BYTES_MAX
     {
@@ -36,8 +41,8 @@ pub(super) fn check(
 }
 
 /// Check the routes that an app has after `written` are added to `before` or replace some of them.
-pub(crate) fn check_totals(call: &Call, before: &[Route], written: &[Route]) -> Result<(), ApiError> {
-    let kept = before.iter().filter(|old| written.iter().all(|route| route.id != old.id));
+pub(crate) fn check_totals(call: &Call, before: &[&Route], written: &[Route]) -> Result<(), ApiError> {
+    let kept = before.iter().copied().filter(|old| written.iter().all(|route| route.id != old.id));
     let after = Vec::from_iter(kept.chain(written));
     if after.len() > ROUTES_MAX.max(before.len()) {
         return exceeded(call, ROUTES_MAX, "routes of one app");

@@ -56,6 +56,7 @@ impl Fixture {
             ssh_port: 2222,
             used: std::sync::Mutex::default(),
             refused_at: std::sync::Mutex::default(),
+            routes: std::sync::Mutex::default(),
             job: "h1-00000000-c".parse().unwrap(),
             version: String::new(),
             shutdown: shutdown.clone(),
