@@ -3,6 +3,8 @@
 //! Runs at every start of the daemon until no step is left. Every step is idempotent, so an interruption at any point is harmless.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -40,13 +42,33 @@ const RETRY: Duration = Duration::from_secs(2);
 /// Interval between checks for a stack update, after which the git receiver needs new layers.
 const STACK_POLL: Duration = Duration::from_secs(10);
 
+/// The path of the platform's binary inside a system job.
+pub(crate) const JOB_BINARY: &str = "/usr/local/bin/slipway";
+
+/// Whether this daemon may still change system apps because it has just started.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Activity {
+    is_done: Arc<AtomicBool>,
+}
+
+impl Activity {
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.is_done.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn end(&self) {
+        self.is_done.store(true, Ordering::Release);
+    }
+}
+
 /// Brings every system app to its desired state, and again after each stack update.
-pub fn run(config: &Config, agent: &Agent, shutdown: &Shutdown) {
+pub(crate) fn run(config: &Config, agent: &Agent, activity: &Activity, shutdown: &Shutdown) {
     let store = StoreClient::new(&api::paths::store_socket(&config.run_dir));
     let mut observed = Observed::default();
     while !shutdown.asked() {
         let Some(step) = plan::next(&observed) else {
             log::info!("bootstrap complete");
+            activity.end();
             let is_updated = || stack_generation(&store).is_ok_and(|now| now != observed.generation);
             while !shutdown.wait_for(STACK_POLL) && !is_updated() {}
             observed.git_layers.clear();
@@ -132,7 +154,7 @@ fn make_layers(config: &Config, generation: u64, layers: &[LayerName]) -> Result
 fn desired(config: &Config, name: &'static str, git_layers: &[Digest]) -> Result<SystemApp> {
     let kind = ProcessType::parse(if name == "controller" { "web" } else { "app" })?;
     let mut process = ProcessSpec {
-        args: vec!["/usr/local/bin/slipway".to_owned(), name.to_owned()],
+        args: vec![JOB_BINARY.to_owned(), name.to_owned()],
         resources: Resources {
             memory_bytes: Some(memory_bytes(name, host_memory_bytes())),
             cpu_weight: Some(1_000),

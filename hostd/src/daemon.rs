@@ -79,6 +79,9 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     fence.attach(&agent);
     let ring = keyring::start(config, &members, &store, &agent, &shutdown).context("serve the keyring")?;
     let metrics = crate::metrics::Metrics::start(config, &agent, &shutdown).context("sample metrics")?;
+    let bootstrapping = bootstrap::Activity::default();
+    let upgrading =
+        crate::upgrade::serve(config, version, bootstrapping.clone(), &shutdown).context("serve upgrades")?;
     let listening = agent.serve_with(|service| metrics.serve(service)).context("serve the host's API")?;
     links::follow(config, &network, &view, &projects, &store, &shutdown).context("link jobs to services")?;
     if config.port.is_some() {
@@ -101,13 +104,13 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
         follow_hosts(config, &members, &network, &agent, &store, &shutdown)?;
     }
     crate::health::start(config, &tenants, &store, &shutdown).context("evaluate conditions")?;
-    start_bootstrap(config, &agent, &store, &shutdown).context("start the bootstrap")?;
+    start_bootstrap(config, &agent, &store, bootstrapping, &shutdown).context("start the bootstrap")?;
     log::info!(host:% = config.host; "host started");
     systemd.ready(&agent);
     shutdown.wait();
     systemd.stopping();
     log::info!("host stopping");
-    [listening, discovering, member_api].into_iter().chain(ring).for_each(Listening::finish);
+    [listening, discovering, member_api, upgrading].into_iter().chain(ring).for_each(Listening::finish);
     crate::restart::before_exit(config);
     metrics.finish();
     drop(agent);
@@ -118,7 +121,13 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
 }
 
 /// Starts the thread that installs the system apps, which only the leader does.
-fn start_bootstrap(config: &Config, agent: &Agent, store: &StoreClient, shutdown: &Shutdown) -> Result<()> {
+fn start_bootstrap(
+    config: &Config,
+    agent: &Agent,
+    store: &StoreClient,
+    activity: bootstrap::Activity,
+    shutdown: &Shutdown,
+) -> Result<()> {
     let config = config.clone();
     let agent = agent.clone();
     let store = store.clone();
@@ -131,7 +140,9 @@ fn start_bootstrap(config: &Config, agent: &Agent, store: &StoreClient, shutdown
             }
         }
         if config.port.is_none() || members::is_leader(&config, &store, &shutdown) {
-            bootstrap::run(&config, &agent, &shutdown);
+            bootstrap::run(&config, &agent, &activity, &shutdown);
+        } else if !shutdown.asked() {
+            activity.end();
         }
     })?;
     Ok(())

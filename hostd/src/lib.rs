@@ -27,6 +27,7 @@ mod sinks;
 pub mod store;
 mod systemd;
 pub mod tls;
+pub mod upgrade;
 
 pub use self::core::admission::EXTERNAL_STORE;
 pub use daemon::{LOG_FILE, log_file, run};

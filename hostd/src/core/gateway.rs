@@ -16,6 +16,8 @@ pub(crate) enum Target<'a> {
     Api,
     /// The keyring's keys.
     Keys,
+    /// The installation of builds.
+    Upgrade,
     /// This host's API.
     Host,
     /// A system service on this host.
@@ -29,6 +31,7 @@ impl<'a> Target<'a> {
             JOIN_TARGET => Some(Target::Join),
             rpc::tls::HTTP => Some(Target::Api),
             KEYS_TARGET => Some(Target::Keys),
+            api::upgrade::TARGET => Some(Target::Upgrade),
             peer_proxy::HOST => Some(Target::Host),
             _ => peer_proxy::service_of(name)
                 .filter(|service| SYSTEM_APPS.contains(service) || *service == OUTSIDE)
@@ -53,6 +56,7 @@ mod tests {
             (JOIN_TARGET, Some(Target::Join), true),
             ("http/1.1", Some(Target::Api), true),
             (KEYS_TARGET, Some(Target::Keys), false),
+            ("upgrade", Some(Target::Upgrade), false),
             ("host", Some(Target::Host), false),
             ("service/controller", Some(Target::Service("controller")), false),
             ("service/blobs", Some(Target::Service("blobs")), false),

@@ -13,7 +13,7 @@ const STORE: [(&str, Permissions); 3] = [
     (
         "controller",
         Permissions {
-            readable: &["discovery/", "health/", "acme/orders/"],
+            readable: &["discovery/", "health/", "acme/orders/", "upgrade/"],
             writable: &[
                 "objects/",
                 "routes/",
@@ -52,6 +52,8 @@ pub(crate) enum Socket {
     Keys,
     /// Registers services.
     Discovery,
+    /// Installs builds of Slipway.
+    Upgrade,
 }
 
 /// Whether a process may use `socket`.
@@ -60,7 +62,7 @@ pub(crate) fn may_use(peer: &Peer, socket: Socket) -> bool {
         Socket::HostApi => &["controller", "gitd"],
         Socket::Keyring => &["controller"],
         Socket::RouteKeys => &["router"],
-        Socket::Keys | Socket::Discovery => &[],
+        Socket::Keys | Socket::Discovery | Socket::Upgrade => &[],
     };
     match peer {
         Peer::Outside => true,

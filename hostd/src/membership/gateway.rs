@@ -54,6 +54,7 @@ impl Authorizer for Targets {
                 sockets
             }
             Some(Target::Keys) => vec![keyring::keys_socket(&self.run_dir)],
+            Some(Target::Upgrade) => vec![crate::upgrade::socket(&self.run_dir)],
             Some(Target::Host) => vec![paths::host_socket(&self.run_dir)],
             Some(Target::Service(name)) => paths::sockets_here(&self.run_dir, name),
             None => Vec::new(),

@@ -38,3 +38,4 @@ pub mod settings_json;
 pub mod sink_destination;
 pub mod timetable;
 pub mod trust;
+pub mod upgrade;

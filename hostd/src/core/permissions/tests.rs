@@ -18,6 +18,7 @@ fn each_socket_accepts_exactly_its_roles() {
         (Socket::RouteKeys, &["router"]),
         (Socket::Keys, &[]),
         (Socket::Discovery, &[]),
+        (Socket::Upgrade, &[]),
     ] {
         let apps = SYSTEM_APPS.into_iter().chain(["blog", "controller2"]);
         assert_eq!(apps.filter(|app| may_use(&job(app), socket)).collect::<Vec<_>>(), expected, "{socket:?}");

@@ -675,7 +675,23 @@ faults! {
         /// Hosts run different versions.
         VersionsDiffer = "versions_differ", Conflict,
             "An upgrade is incomplete. The cluster works, but new features are not available yet.",
-            ["install the newest binary on each host, then run `slipway host restart` there"];
+            ["`slipway upgrade FILE` installs one package or binary on every host"];
+        /// The file for an upgrade cannot be used.
+        UpgradeInvalid = "upgrade_invalid", Validation,
+            "Its checksum is wrong, or its binary does not run on a host. Nothing was installed.",
+            ["download the release again, and check that it is for the architecture of the hosts"];
+        /// The cluster is not in a state to be upgraded.
+        UpgradeRefused = "upgrade_refused", Conflict,
+            "An upgrade restarts every daemon, so it needs all hosts and a healthy platform. Nothing was installed.",
+            ["`slipway doctor` lists the problems; `slipway upgrade --status` shows the latest upgrade"];
+        /// An upgrade has failed.
+        UpgradeFailed = "upgrade_failed", Unavailable,
+            "A host or a system app did not work with the new build. The message says whether the cluster is back on the earlier one.",
+            ["`slipway host log` on that host, or `slipway log --app APP` for a system app, shows the cause"];
+        /// An upgrade has stopped before its end.
+        UpgradeInterrupted = "upgrade_interrupted", Unavailable,
+            "Its command was ended, or gave up waiting for a host. Hosts and system apps may run different builds.",
+            ["`slipway upgrade` continues it, and `slipway upgrade --rollback` undoes it"];
         /// A system app is missing.
         PlatformIncomplete = "platform_incomplete", Unavailable,
             "Bootstrap creates the system apps in order. One step is failing and being retried; the message names it.",
