@@ -46,6 +46,8 @@ fn objects(run_dir: &Path, store: &StoreClient, cluster: &ClusterStatus) -> Resu
         apps: apps(store, &formations, &deploying)?,
         controller_error: controller.call(&api::controller::PING, &[], &()).err().map(|error| error.to_string()),
         without_router: without_router(store, &formations, &hosts)?,
+        // A daemon of an earlier version does not let the controller read these rows.
+        has_interrupted_upgrade: api::upgrade::is_interrupted(store).unwrap_or(false),
         datastores: api::datastore::views(store)?,
         tasks: tasks(store)?,
         domains: domains(store, &routes)?,

@@ -114,10 +114,13 @@ fn clocks(seen: &Observation, report: &mut Report) {
 fn versions(seen: &Observation, report: &mut Report) {
     let statuses = seen.cluster.hosts.iter().filter_map(|host| host.status.as_ref());
     let versions: BTreeSet<&str> = statuses.map(|status| status.host.version.as_str()).collect();
-    if versions.len() > 1 {
+    if seen.objects.as_ref().is_some_and(|objects| objects.has_interrupted_upgrade) {
+        // It explains any difference of versions, so both are one condition.
+        report.add(of_cluster("versions", Fault::UpgradeInterrupted, Warning, "an upgrade has stopped before its end"));
+    } else if versions.len() > 1 {
         let evidence = format!("hosts run {}", Vec::from_iter(versions).join(" and "));
         report.add(of_cluster("versions", Fault::VersionsDiffer, Warning, &evidence).hold(LONG_HOLD_MS));
-    } else if seen.has_absent_host() {
+    } else if seen.has_absent_host() || seen.cluster.store.leader.is_none() {
         report.skip("versions");
     }
 }

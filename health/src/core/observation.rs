@@ -58,6 +58,8 @@ pub struct Objects {
     pub controller_error: Option<String>,
     /// Responding hosts that should have a router, and have none that reports to the store.
     pub without_router: BTreeSet<HostId>,
+    /// Whether an upgrade is unfinished, and no command continues it.
+    pub has_interrupted_upgrade: bool,
     /// The datastores.
     pub datastores: Vec<View>,
     /// The tasks that have a schedule.

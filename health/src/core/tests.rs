@@ -193,6 +193,7 @@ fn problems_of_the_cluster_have_one_alert_each() {
         (Fault::HostDraining, Info, |seen| seen.cluster.draining = [id("two")].into()),
         (Fault::ClockSkew, Warning, |seen| seen.cluster.hosts[1].ahead_ms = -7_400),
         (Fault::VersionsDiffer, Warning, |seen| seen.cluster.hosts[1].status.as_mut().unwrap().host.version.clear()),
+        (Fault::UpgradeInterrupted, Warning, |seen| objects(seen).has_interrupted_upgrade = true),
         (Fault::DiskLow, Warning, |seen| warn(seen, 0, Fault::DiskLow)),
         (Fault::DiskFull, Critical, |seen| {
             warn(seen, 0, Fault::DiskLow);
