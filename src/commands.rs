@@ -17,6 +17,7 @@ pub(crate) mod invite;
 mod join;
 mod preflight;
 mod store;
+mod upgrade;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -34,6 +35,8 @@ pub(crate) enum Command {
     Join(join::Join),
     /// Create a join token for another host
     Invite(invite::Invite),
+    /// Install a new version on every host and restart the system apps, one at a time
+    Upgrade(upgrade::Options),
     #[command(flatten)]
     Role(role::Command),
 }
@@ -47,6 +50,7 @@ pub(crate) fn dispatch(command: Command, context: &Context) -> Result<ExitCode> 
         Command::Init(args) => init::init(context, &args),
         Command::Join(args) => join::join(context, args),
         Command::Invite(args) => invite::invite(context, args),
+        Command::Upgrade(args) => upgrade::upgrade(context, &args),
         Command::Role(role) => return role::run(role),
     }?;
     Ok(Exit::Success.into())

@@ -54,6 +54,12 @@ enum Verb {
     /// Prepare a daemon of an earlier version for a restart by systemd; the package runs this
     #[command(hide = true)]
     PrepareRestart,
+    /// Install the build that `slipway upgrade` has requested; the daemon runs this
+    #[command(hide = true)]
+    InstallBuild {
+        /// Path of the installed binary
+        binary: std::path::PathBuf,
+    },
     /// Stop all jobs in order, then the daemon; data is kept, and the host starts again at boot
     Stop(stop::Stop),
     /// Show the status of this host
@@ -140,6 +146,7 @@ pub(crate) fn host(context: &Context, args: Host) -> Result<ExitCode> {
         Some(Verb::Start { wait }) => start(&config, wait),
         Some(Verb::Restart) => restart(&config),
         Some(Verb::PrepareRestart) => hostd::restart::prepare(&config),
+        Some(Verb::InstallBuild { binary }) => hostd::upgrade::installer::run(&config, &binary),
         Some(Verb::Stop(args)) => stop::stop(&config, &args),
         Some(Verb::Status) => status(context, &config),
         Some(Verb::List) => members::list(context, &config),

@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 9] = [
     ("Data", "resource pg redis mysql volume provider"),
     ("Access", "login logout whoami key token audit"),
     ("Cluster", "status doctor alert backups backup restore sink log-retention host-timeout cluster"),
-    ("Hosts", "init join invite host store discover router oci"),
+    ("Hosts", "init join invite host upgrade store discover router oci"),
     ("Help", "help commands explain completions man version"),
 ];
 

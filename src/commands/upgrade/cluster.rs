@@ -1,0 +1,221 @@
+//! The calls of an upgrade to the store, the hosts and the controller.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use api::controller::{self as endpoints, NewRelease};
+use api::objects::LATEST;
+use api::upgrade::{Build, INSTALL, Install, LOCK, STAGE, STATE, UPGRADE, Upgrade};
+use cli::support::failure;
+use hostd::bootstrap::SYSTEM_APPS;
+use hostd::config::Config;
+use os::signal::Shutdown;
+use rpc::client::{Body, with_query};
+use rpc::{CallError, Client};
+use store_client::{LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
+use types::app::DeploymentStatus;
+use types::condition::{Condition, Severity};
+use types::{Digest, Fault, HostId};
+
+use super::plan::{Seen, SystemApp};
+use super::refusal;
+
+/// The time after which the lock of a killed command is free. It covers a restart of this host's daemon.
+const LOCK_TTL: Duration = Duration::from_secs(20);
+
+/// Timeout of ordinary calls, and of a host's check of a new build.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+const STAGE_TIMEOUT: Duration = Duration::from_secs(300);
+
+pub(super) struct Cluster {
+    config: Config,
+    pub store: StoreClient,
+}
+
+impl Cluster {
+    pub(super) fn new(config: Config) -> Cluster {
+        let store = StoreClient::new(&api::paths::store_socket(&config.run_dir)).retry_timeout(CALL_TIMEOUT);
+        Cluster { config, store }
+    }
+
+    pub(super) fn download_dir(&self) -> PathBuf {
+        self.config.data_dir.join("upgrade/download")
+    }
+
+    pub(super) fn latest(&self) -> Result<Option<Upgrade>> {
+        Ok(UPGRADE.get(&self.store, &[LATEST])?.map(|row| row.value))
+    }
+
+    pub(super) fn observe(&self) -> Result<Seen> {
+        let status = health::status::<anyhow::Error>(&self.config.run_dir, hostd::members::last_known(&self.config)?)?;
+        if status.store.leader.is_none() {
+            bail!(failure::no_quorum(&status.store));
+        }
+        // The oldest host redefines the system apps when its daemon starts, so it comes last.
+        let joined: BTreeMap<String, u64> =
+            api::trust::HOSTS.list(&self.store, &[])?.0.into_iter().map(|row| (row.id, row.value.joined_ms)).collect();
+        let mut hosts = status.hosts;
+        hosts.sort_by_key(|host| std::cmp::Reverse((joined.get(host.id.as_str()).copied(), host.id.clone())));
+        let problems = status.conditions.into_iter().flatten().filter(blocks_upgrades);
+        let mut seen = Seen {
+            problems: problems.map(|condition| (condition.id, condition.evidence)).collect(),
+            apps: self.system_apps().unwrap_or_default(),
+            ..Seen::default()
+        };
+        for host in hosts {
+            let mut state = None;
+            if let Some(status) = &host.status {
+                let client = hostd::upgrade::client(&self.config, &status.host)?.timeout(Some(CALL_TIMEOUT));
+                state = client.call(&STATE, &[], &()).ok();
+                // A daemon that is restarting answers neither call.
+                let api = Client::socket(&api::paths::host_socket_of(&self.config.run_dir, &host.id));
+                let is_same = || {
+                    let again = api.timeout(Some(CALL_TIMEOUT)).call(&api::host::STATUS, &[], &());
+                    again.is_ok_and(|again| again.pid == status.pid)
+                };
+                seen.unsupported.extend((state.is_none() && is_same()).then(|| host.id.clone()));
+            }
+            seen.hosts.push((host.id, state));
+        }
+        Ok(seen)
+    }
+
+    fn controller(&self) -> Client {
+        Client::service(&self.config.run_dir, endpoints::SERVICE).timeout(Some(CALL_TIMEOUT))
+    }
+
+    fn system_apps(&self) -> Result<BTreeMap<&'static str, SystemApp>, CallError> {
+        let controller = self.controller();
+        let mut apps = BTreeMap::new();
+        for name in SYSTEM_APPS {
+            // In this order: the release changes when a deployment ends.
+            let latest = controller.call(&endpoints::DEPLOYMENTS, &[name], &())?.into_iter().next();
+            let release = controller.call(&endpoints::APP_RELEASE, &[name], &())?.id;
+            let is_deploying = latest.as_ref().is_some_and(|latest| !latest.status.is_final());
+            let failed = latest.filter(|latest| latest.status == DeploymentStatus::Failed);
+            let failure = failed.map(|failed| (failed.id.to_string(), failed.error.unwrap_or_default()));
+            apps.insert(name, SystemApp { release, is_deploying, failure });
+        }
+        Ok(apps)
+    }
+
+    fn host(&self, host: &HostId) -> Result<Client> {
+        let record =
+            api::cell::HOSTS.get(&self.store, &[host.as_str()])?.with_context(|| format!("{host} has no record"))?;
+        hostd::upgrade::client(&self.config, &record.value)
+    }
+
+    pub(super) fn stage(&self, host: &HostId, file: &Path, digest: &Digest, keep: &[&Digest]) -> Result<Build> {
+        let keep = Vec::from_iter(keep.iter().map(|digest| digest.as_str())).join(",");
+        let path = with_query(STAGE.fill(&[digest.as_str()]), &[("keep", &keep)]);
+        let client = self.host(host)?.timeout(Some(STAGE_TIMEOUT));
+        let response = client.request(&STAGE.method, &path, &[], Body::Reader(&mut File::open(file)?))?;
+        Ok(serde_json::from_reader(std::io::BufReader::new(response))?)
+    }
+
+    pub(super) fn install(&self, host: &HostId, request: &Install) -> Result<()> {
+        Ok(self.host(host)?.timeout(Some(CALL_TIMEOUT)).call(&INSTALL, &[], request)?)
+    }
+
+    /// Starts the deployment of a copy of a system app's release.
+    pub(super) fn restart(&self, app: &str) -> Result<()> {
+        let controller = self.controller();
+        let mut current = controller.call(&endpoints::APP_RELEASE, &[app], &())?;
+        current.meta.insert("restarted-at".to_owned(), os::clock::wall().to_string());
+        let new = NewRelease {
+            id: os::entropy::uuid(),
+            app_id: current.app_id.to_string(),
+            artifacts: current.artifacts.iter().map(ToString::to_string).collect(),
+            env: current.env,
+            meta: current.meta,
+            processes: current.processes,
+            description: "upgrade".to_owned(),
+            expects: Some(current.id.to_string()),
+            deploy: true,
+            ..NewRelease::default()
+        };
+        controller.repeating().call(&endpoints::RELEASE_CREATE, &[], &new)?;
+        Ok(())
+    }
+
+    /// Takes the cluster's lock for upgrades, waiting for that of a killed command to expire.
+    pub(super) fn lock(&self) -> Result<Lock<'_>> {
+        if let Some(status) = api::overview::store(&self.config.run_dir).ok().filter(|store| store.leader.is_none()) {
+            bail!(failure::no_quorum(&status));
+        }
+        let end = Shutdown::new();
+        let lease = LeaseKeeper::start(&self.store, LOCK_TTL, &end, |_| Ok(()))?;
+        let lock = Lock { cluster: self, lease, end };
+        let mut has_noted = false;
+        let taken = os::clock::wait_for(LOCK_TTL + CALL_TIMEOUT / 3, || {
+            let taken = lock.take().map(|is_held| is_held.then_some(())).transpose();
+            if taken.is_none() && !std::mem::replace(&mut has_noted, true) {
+                cli::support::term::note("waiting for the lock of another `slipway upgrade`");
+            }
+            taken
+        });
+        if taken.transpose()?.is_none() {
+            let holder =
+                LOCK.get(&self.store, &[LATEST])?.map_or("another host".to_owned(), |row| row.value.to_string());
+            let hint = "`slipway upgrade --status` shows its progress";
+            bail!(refusal(format!("`slipway upgrade` is running on {holder}")).hint(hint));
+        }
+        Ok(lock)
+    }
+}
+
+/// Problems of users' apps do not count: a tenant could block every upgrade.
+fn blocks_upgrades(condition: &Condition) -> bool {
+    let subject = &condition.subject;
+    let is_system = subject.app_name.as_ref().is_none_or(|app| SYSTEM_APPS.contains(&app.as_str()));
+    condition.severity == Severity::Critical && (is_system || subject.kind == "datastore")
+}
+
+/// The right to change the cluster's builds, until it is dropped.
+pub(super) struct Lock<'a> {
+    cluster: &'a Cluster,
+    lease: LeaseKeeper,
+    end: Shutdown,
+}
+
+impl Lock<'_> {
+    /// Whether this command holds the lock. One that has expired, as during a slow restart, is taken again if it is free.
+    fn take(&self) -> Result<bool, StoreError> {
+        let Cluster { config, store } = self.cluster;
+        let key = LOCK.key(&[LATEST]);
+        let lease = self.lease.id();
+        if store.get(&key)?.is_none() {
+            let txn = Txn::new().if_absent(&key).put_leased(&key, LOCK.encode(&config.host), Some(lease));
+            store.txn(txn, Repeat::Harmless)?;
+        }
+        Ok(store.lease_of(&key)? == Some(lease))
+    }
+
+    /// Fails if another command has taken over. The inner error is the store's, and may pass.
+    pub(super) fn check(&self) -> Result<Result<(), StoreError>> {
+        match self.take() {
+            Ok(false) => bail!(Fault::UpgradeInterrupted.error("another `slipway upgrade` has taken over")),
+            taken => Ok(taken.map(drop)),
+        }
+    }
+
+    /// Records an upgrade, unless it changes no host.
+    pub(super) fn save(&self, upgrade: &Upgrade) -> Result<()> {
+        if !upgrade.hosts.is_empty() {
+            self.check()??;
+            UPGRADE.put(&self.cluster.store, &[LATEST], upgrade, None)?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Lock<'_> {
+    fn drop(&mut self) {
+        // The process may exit before the keeper's thread has revoked the lease.
+        let _ = self.cluster.store.clone().retry_timeout(Duration::from_secs(1)).lease_revoke(self.lease.id());
+        self.end.ask();
+    }
+}
