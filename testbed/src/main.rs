@@ -46,6 +46,7 @@ cargo xtask testbed VERB
   kills [N] [--seed S]        kill -9 of the daemon N times (200) while jobs write, start and end
   starts [N]                  N jobs (1000) one after the other: start latency and leaked resources
   scrapes [APPS]              duration of a scrape of 3 hosts with APPS apps (200) and 5 routes each, also with a host cut off
+  route-cost [N]              the time to add the first and the last of N routes (1000) on 3 hosts
   log-search [MB] [N]         N rounds (7) of `log --since --grep` over MB megabytes (1024) of logs, alternating with grep
   density [N]                 memory overhead of each of N idle jobs (200)
   crowd [APPS]                APPS apps (1000) with 5 releases and 10 jobs each, on simulated hosts: listing time, and event
@@ -77,6 +78,9 @@ cargo xtask testbed VERB
                               with --bare, the new hosts build their stack layers
   upgrade BINARY              a cluster of an earlier release, with data and a bucket that a rehearsal has written to, is upgraded
                               host by host: all of its data must open, and must survive a backup and a restore
+  upgrades [--from BINARY] [--only PART,..] [--rate N]
+                              `slipway upgrade` on 3 hosts under N requests a second (200) that write to Postgres: none may fail. The
+                              parts are bad, upgrade, rollback, killed-command and killed-host; --from begins on an earlier release
   losses [N]                  N hosts (50) die, one after the other: downtime of an app with one job
   unfit [N] [--only FAULT,..] N deployments and rollbacks (20) while one of 3 hosts has each fault: disk, inodes, unwritable, store
   stalls [SECONDS]...         a host is cut off for each time (2 4 6 9 12 15) within the host timeout: nothing may be restarted
@@ -138,6 +142,7 @@ fn run() -> Result<()> {
         Some("log-search") => print!("{}", testbed::scenario::log_search::run(number(1, 1_024), number(2, 7))),
         Some("idle") => idle(),
         Some("scrapes") => return testbed::scenario::scrapes::run(number(1, 200)),
+        Some("route-cost") => return testbed::scenario::route_cost::run(number(1, 1_000)),
         Some("routine") => return routine(number(1, 30)),
         Some("problems") => return inject_problems(&args[1..]),
         Some("image-transfer") => return image_transfer(number(1, 500)),
@@ -150,6 +155,7 @@ fn run() -> Result<()> {
         Some("backup-faults") => testbed::scenario::backup_faults::run(number(1, 10), number(2, 20), seed(&args)?),
         Some("disasters") => disasters(number(1, 5), number(2, 2_048), args.iter().any(|arg| arg == "--bare")),
         Some("upgrade") => testbed::scenario::upgrade::run(args.get(1).context("name the earlier binary")?.as_ref()),
+        Some("upgrades") => return upgrades(&args),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),
         Some("unfit" | "stalls") => return host_faults(&args, number(1, 20)),
@@ -178,6 +184,16 @@ fn disasters(count: u32, megabytes: u32, is_bare: bool) {
     for number in 1..=count {
         println!("run {number}: {}", run(Size { hosts: 3, apps: 10, megabytes, is_bare }));
     }
+}
+
+fn upgrades(args: &[String]) -> Result<()> {
+    use testbed::scenario::upgrades::{Outcome, PARTS, run};
+    let parts = flag(args, "--only")?.map_or(PARTS.to_vec(), |names| names.split_terminator(',').collect());
+    let rate = number_flag(args, "--rate")?.unwrap_or(200).try_into()?;
+    let outcomes = run(flag(args, "--from")?.map(Path::new), &parts, rate);
+    outcomes.iter().for_each(|outcome| println!("{outcome}"));
+    anyhow::ensure!(outcomes.iter().all(Outcome::is_clean), "requests failed, or rows were lost");
+    Ok(())
 }
 
 fn host_faults(args: &[String], count: u32) -> Result<()> {

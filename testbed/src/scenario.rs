@@ -27,6 +27,7 @@ pub mod propagation;
 pub mod rollbacks;
 pub mod rollouts;
 pub mod rollovers;
+pub mod route_cost;
 pub mod samples;
 pub mod scan;
 pub mod scrapes;
@@ -36,6 +37,7 @@ pub mod starts;
 pub mod store;
 pub mod unfit;
 pub mod upgrade;
+pub mod upgrades;
 
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 //! A [`Container`] boots in seconds and runs in CI. A [`Vm`] is a stock Debian 13 with its own kernel. [`journey`] does the same
 //! things to both.
 
+use std::io::Write as _;
 use std::path::Path;
 
 use crate::shell::Output;
@@ -40,6 +41,8 @@ pub fn stage_releases(binary: &Path, dir: &Path) {
         crate::shell::run(std::process::Command::new("strip").args(["--strip-debug", "-o"]).arg(&small).arg(binary))
             .ok();
     for revision in ["1", "2"] {
+        // `slipway upgrade` tells builds apart by their digests.
+        std::fs::File::options().append(true).open(&small).unwrap().write_all(revision.as_bytes()).unwrap();
         let out = dir.join(format!("release-{revision}"));
         let _ = std::fs::remove_dir_all(&out);
         let mut dist = std::process::Command::new("cargo");

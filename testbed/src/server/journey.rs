@@ -44,7 +44,7 @@ struct Journey<'a> {
 /// At the first thing that is not as a user expects it, after printing the server's logs.
 pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<'a>) {
     type Step<'a> = (&'static str, fn(&mut Journey<'a>));
-    let steps: [Step<'a>; 16] = [
+    let steps: [Step<'a>; 17] = [
         ("install the package", Journey::install),
         ("init and start", Journey::start),
         ("push from the laptop", Journey::push),
@@ -54,6 +54,7 @@ pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<
         ("hang the daemon", Journey::hang),
         ("reboot", Journey::reboot),
         ("hard reset", Journey::reset),
+        ("slipway upgrade, and its rollback", Journey::upgrade_and_roll_back),
         ("upgrade the package", Journey::upgrade),
         ("move to the package from an older unit", Journey::leave_older_unit),
         ("host stop and reboot", Journey::stop_and_reboot),
@@ -264,6 +265,19 @@ impl Journey<'_> {
         assert_eq!(self.wait_for("/notes"), format!("{before} before-reset"));
         // The check after the reboot can tell the difference.
         assert!(self.previous_shutdown().contains("interrupted"));
+    }
+
+    fn upgrade_and_roll_back(&mut self) {
+        // The app's kill for memory is no reason to refuse.
+        for (command, revision) in [("/srv/release-2", "-2"), ("--rollback", "-1")] {
+            let _ = self.root(&format!("slipway upgrade {command}"));
+            assert!(self.root("dpkg-query --show --showformat '${Version}' slipway").ends_with(revision));
+            assert!(!self.root("dpkg --verify slipway").contains("/usr/bin/"));
+            let _ = self.root(
+                "for pid in $(pgrep -f 'slipway.* (host|router)$'); do cmp /proc/$pid/exe /usr/bin/slipway; done",
+            );
+            let _ = self.wait_for("/notes");
+        }
     }
 
     fn upgrade(&mut self) {

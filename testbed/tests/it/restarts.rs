@@ -8,6 +8,7 @@ use store_client::StoreClient;
 use testbed::cluster::{HTTP_PORT, Options, SSH_PORT};
 use testbed::load::Load;
 use testbed::scenario::pg::{self, Database, PATIENCE};
+use testbed::scenario::upgrades;
 use testbed::{App, Cluster, Hosts};
 use testkit::wait_until;
 use types::datastore::View;
@@ -183,4 +184,10 @@ fn cluster_one_host_fails_no_lookup_in_a_crash_and_nothing_while_system_apps_res
     let _ = host.slipway(&["host", "stop"]).ok();
     let _ = host.slipway(&["host", "prepare-restart"]).ok();
     assert_eq!(host.inside("sh", &["-c", "nft list tables; ss -Hlntu sport = :53"]).ok(), "");
+}
+
+#[test]
+fn cluster_upgrade_undoes_a_bad_build_and_continues_after_its_command_is_killed() {
+    let outcomes = upgrades::run(None, &["bad", "killed-command"], 12);
+    assert!(outcomes.iter().all(upgrades::Outcome::is_clean), "{outcomes:?}");
 }
