@@ -7,7 +7,7 @@ use os::clock::WallTime;
 use rpc::endpoint::percent_encode;
 use ureq::http::{HeaderMap, Request, Uri};
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector as _, TcpConnector};
-use ureq::{Agent, BodyReader, Proxy, ProxyProtocol};
+use ureq::{Agent, AsSendBody, Body, BodyReader, Proxy, ProxyProtocol};
 
 use crate::core::retry::{Outcome, Retry};
 use crate::resolver::{SystemResolver, is_confined, port_of};
@@ -24,8 +24,10 @@ pub struct Options {
     pub trust: Trust,
     /// The proxies. Default: those in the process's environment.
     pub proxy: ProxySettings,
-    /// The longest wait for the head of a response, and for each read or write. Default: 60 s. A transfer as a whole has no limit.
+    /// The longest wait for the head of a response, and for each read or write. Default: 60 s.
     pub stall_timeout: Duration,
+    /// The time for a whole request, with its retries and the body of its response. Default: no limit.
+    pub total_timeout: Option<Duration>,
 }
 
 impl Default for Options {
@@ -34,6 +36,7 @@ impl Default for Options {
             trust: Trust::System { extra: Vec::new() },
             proxy: ProxySettings::read(|name| std::env::var(name).ok()),
             stall_timeout: Duration::from_secs(60),
+            total_timeout: None,
         }
     }
 }
@@ -41,6 +44,7 @@ impl Default for Options {
 /// An HTTP/1.1 client with a connection pool.
 pub struct Client {
     proxy: ProxySettings,
+    total_timeout: Option<Duration>,
     direct: Agent,
     /// Agents for the two schemes. An unusable proxy URL fails only the requests that need it.
     https: Option<Result<Agent, &'static str>>,
@@ -85,6 +89,7 @@ impl Client {
                 .ok_or("expected http[s]://[USER:PASSWORD@]HOST[:PORT]; SOCKS is not supported")
         };
         Ok(Client {
+            total_timeout: options.total_timeout,
             direct: agent(None),
             https: options.proxy.https.as_ref().map(proxied),
             http: options.proxy.http.as_ref().map(proxied),
@@ -127,29 +132,40 @@ impl Client {
     ) -> Result<Response, Error> {
         let url: Uri = url.parse().map_err(|error| Error::invalid("URL", error))?;
         let mut retry = Retry::new(method, os::entropy::seed());
+        let start = os::clock::now();
+        let left = || self.total_timeout.map(|total| total.saturating_sub(os::clock::now().since(start)));
         loop {
-            let result = self.attempt(method, &url, headers, body);
+            let result = self.attempt(method, &url, headers, body, left());
             let outcome = match &result {
                 Ok(response) if final_statuses.contains(&response.status) => return result,
                 Ok(response) => Outcome::Response { status: response.status, retry_after: response.retry_after() },
                 Err(error) if error.is_interruption() => Outcome::Interrupted,
                 Err(_) => Outcome::Failed,
             };
-            let Some(wait) = retry.after(outcome) else { return result };
+            let Some(wait) = retry.after(outcome).filter(|wait| left().is_none_or(|left| *wait < left)) else {
+                return result;
+            };
             drop(result);
             log::debug!(host:% = host_of(&url), outcome:? = outcome, wait:? = wait; "retrying a request");
             os::clock::pause(wait);
         }
     }
 
-    fn attempt(&self, method: &str, url: &Uri, headers: &[(&str, &str)], body: &[u8]) -> Result<Response, Error> {
+    fn attempt(
+        &self,
+        method: &str,
+        url: &Uri,
+        headers: &[(&str, &str)],
+        body: &[u8],
+        timeout: Option<Duration>,
+    ) -> Result<Response, Error> {
         let agent = self.agent(url)?;
         let request = Request::builder().method(method).uri(url);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let sent = if body.is_empty() && !matches!(method, "POST" | "PUT" | "PATCH") {
-            request.body(()).map(|request| agent.run(request))
+            request.body(()).map(|request| run(agent, request, timeout))
         } else {
-            request.body(body).map(|request| agent.run(request))
+            request.body(body).map(|request| run(agent, request, timeout))
         };
         let response = sent.map_err(|error| Error::invalid("request", error))?.map_err(|error| {
             let via =
@@ -170,6 +186,17 @@ impl Client {
             Some(agent) => agent.as_ref().map_err(|reason| Error::invalid(setting, reason)),
             None => Ok(&self.direct),
         }
+    }
+}
+
+fn run(
+    agent: &Agent,
+    request: Request<impl AsSendBody>,
+    timeout: Option<Duration>,
+) -> Result<ureq::http::Response<Body>, ureq::Error> {
+    match timeout {
+        Some(_) => agent.run(agent.configure_request(request).timeout_global(timeout).build()),
+        None => agent.run(request),
     }
 }
 

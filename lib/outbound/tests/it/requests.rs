@@ -46,6 +46,15 @@ fn stalled_server_times_out_and_the_error_omits_the_path() {
 }
 
 #[test]
+fn total_timeout_ends_a_request_and_its_retries() {
+    let server = http(&[STALL, OK]);
+    let options = Options { total_timeout: Some(Duration::from_millis(500)), ..options(Trust::Any, &[]) };
+    let url = format!("http://{}/", server.address);
+    let text = os::text::chain(&Client::new(options).unwrap().send("GET", &url, &[], &[]).unwrap_err());
+    assert!(text.contains("timeout"), "{text}");
+}
+
+#[test]
 fn both_schemes_are_tunnelled_with_the_proxys_credentials() {
     let (config, certificate) = tls_config("origin.test", &TLS13);
     for (variable, url, port, origin) in [
