@@ -151,7 +151,8 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// The host for one more job, or why there is none. If capacity is the reason, lesser jobs are preempted.
+/// The host for one more job, or why there is none. If capacity is the reason, lesser jobs are preempted. If that
+/// cannot help either, a service goes to an unfit host.
 pub(crate) fn choose(draft: &mut Draft<'_>, template: &Template, counts: &Counts<'_>) -> Result<HostIx, String> {
     if let Some(reason) = volumes::blockage(draft, &template.spec) {
         return Err(reason);
@@ -168,8 +169,33 @@ pub(crate) fn choose(draft: &mut Draft<'_>, template: &Template, counts: &Counts
             return Ok(host);
         }
     }
-    preempt(draft, template, None);
-    Err(refusal.to_string())
+    let fallback = if preempt(draft, template, None) { None } else { unfit_with_capacity(draft, template, counts) };
+    fallback.ok_or_else(|| refusal.to_string())
+}
+
+/// An unfit host may still be able to start a job. One-off jobs wait instead, since they are not tried again, and so do jobs with
+/// volumes, which would stay there.
+fn unfit_with_capacity(draft: &Draft<'_>, template: &Template, counts: &Counts<'_>) -> Option<HostIx> {
+    let spec = &template.spec;
+    if !may_fall_back(spec) {
+        return None;
+    }
+    let has_capacity = |ix: &HostIx| {
+        matches!(obstacle(draft, template, *ix), Some(Obstacle::Unfit)) && shortage(draft, spec, *ix).is_none()
+    };
+    let hosts = draft.cell.zones().values().flatten().copied();
+    hosts.filter(has_capacity).min_by_key(|ix| (counts.on(*ix), load(draft.held(*ix), draft.cell.host(*ix).capacity())))
+}
+
+fn may_fall_back(spec: &JobSpec) -> bool {
+    spec.lifecycle == Lifecycle::Service && spec.volumes.is_empty()
+}
+
+/// Whether a job on this host should move because the host is unfit. One that [`choose`] would put back there should not.
+pub(crate) fn should_move(draft: &Draft<'_>, template: &Template, ix: HostIx) -> bool {
+    let mut hosts = draft.cell.zones().values().flatten();
+    avoids(draft, template, ix)
+        && (!may_fall_back(&template.spec) || hosts.any(|other| obstacle(draft, template, *other).is_none()))
 }
 
 /// Whether that very host can take one more job.
@@ -182,8 +208,9 @@ pub(crate) fn accepts(draft: &Draft<'_>, template: &Template, host: HostIx) -> R
 }
 
 /// Free capacity for a job that fits on no host, by stopping just enough of the lowest-priority jobs. Picks the host
-/// that needs the fewest stops, or `only`. Stops nothing if jobs that are already stopping will free enough.
-pub(crate) fn preempt(draft: &mut Draft<'_>, template: &Template, only: Option<HostIx>) {
+/// that needs the fewest stops, or `only`. Stops nothing if jobs that are already stopping will free enough. Returns whether
+/// there will be capacity.
+pub(crate) fn preempt(draft: &mut Draft<'_>, template: &Template, only: Option<HostIx>) -> bool {
     let (need, priority) = (need(&template.spec.resources), template.spec.priority);
     let cell = draft.cell;
     let mut best: Option<(usize, u64, Vec<ClaimIx>)> = None;
@@ -208,7 +235,7 @@ pub(crate) fn preempt(draft: &mut Draft<'_>, template: &Template, only: Option<H
             }
         }
         if fits(held) {
-            return;
+            return true;
         }
         lesser.sort_by_key(|(_, claim)| core::cmp::Reverse((claim.priority, claim.created_ms)));
         let mut victims = Vec::new();
@@ -224,9 +251,11 @@ pub(crate) fn preempt(draft: &mut Draft<'_>, template: &Template, only: Option<H
             best = Some((rank.0, rank.1, victims));
         }
     }
-    for ix in best.into_iter().flat_map(|(_, _, victims)| victims) {
+    let Some((_, _, victims)) = best else { return false };
+    for ix in victims {
         draft.stop(cell.claim_at(ix), StopOrder::Drain, Why::Preempted(template.spec.app.clone()));
     }
+    true
 }
 
 fn best_of(
@@ -290,10 +319,15 @@ fn obstacle(draft: &Draft<'_>, template: &Template, ix: HostIx) -> Option<Obstac
     if avoids(draft, template, ix) {
         return Some(Obstacle::Unfit);
     }
+    shortage(draft, spec, ix)
+}
+
+/// The port or the capacity that a host lacks for a job.
+fn shortage(draft: &Draft<'_>, spec: &JobSpec, ix: HostIx) -> Option<Obstacle> {
     if port_taken(draft, spec, ix, &spec.app) {
         return Some(Obstacle::Port);
     }
-    let left = subtract(host.capacity(), draft.held(ix));
+    let left = subtract(draft.cell.host(ix).capacity(), draft.held(ix));
     let need = need(&spec.resources);
     if need.memory_bytes > left.memory_bytes {
         return Some(Obstacle::Memory { left: left.memory_bytes });

@@ -113,7 +113,7 @@ fn members<'a>(draft: &mut Draft<'a>, target: &Target<'_>) -> Members<'a> {
             continue;
         }
         let is_avoided =
-            |want: &Want| want.spread == Spread::Total && placement::avoids(draft, &want.template, claim.host);
+            |want: &Want| want.spread == Spread::Total && placement::should_move(draft, &want.template, claim.host);
         let is_avoided = target.want.is_some_and(|(_, want)| is_avoided(want));
         let is_system = claim.lifecycle == Lifecycle::System;
         if is_avoided && claim.phase != Phase::Up && (claim.started_ms == 0 || is_system) {

@@ -679,16 +679,29 @@ impl Sim {
     }
 }
 
-/// No plan places a job on a host that its view shows as unfit, while a fit host is open.
+/// No plan places a job on a host that its view shows as unfit, while a fit host is open. A service may go there if the
+/// fit hosts have no capacity for it.
 fn check_fitness(view: &View, plan: &Plan, now: Instant) -> Checked {
     let cell = &view.cell;
+    let mut placed = BTreeSet::new();
     for step in plan.proposals.iter().flat_map(|proposal| &proposal.steps) {
-        if let Action::Place { host, job, .. } = &step.action
-            && cell.host(cell.host_ix(host).unwrap()).is_unfit()
-        {
-            let fit = cell.hosts().iter().find(|host| !host.is_unfit() && host.availability(now) == Availability::Open);
-            ensure!(fit.is_none(), "{job} was placed on an unfit host");
+        let Action::Place { host, job, spec, .. } = &step.action else { continue };
+        if cell.host(cell.host_ix(host).unwrap()).is_unfit() {
+            let mut fit =
+                cell.hosts().iter().filter(|host| !host.is_unfit() && host.availability(now) == Availability::Open);
+            let is_service = spec.lifecycle == types::job::Lifecycle::Service;
+            // A host that this plan has used may be full.
+            let may_be_full = |host: &scheduler_core::cell::HostEntry| {
+                let need = scheduler_core::cell::need(&spec.resources);
+                let all = host.capacity();
+                placed.contains(&host.id)
+                    || host.held.memory_bytes + need.memory_bytes > all.memory_bytes
+                    || host.held.cpu_milli + need.cpu_milli > all.cpu_milli
+                    || host.held.jobs + need.jobs > all.jobs
+            };
+            ensure!(fit.all(|host| is_service && may_be_full(host)), "{job} was placed on an unfit host");
         }
+        placed.insert(host.clone());
     }
     Ok(())
 }
