@@ -8,6 +8,7 @@ use rpc_server::serve::{Call, LineWriter};
 use serde::Serialize;
 use types::{ApiError, AppId, Code};
 
+use super::searches::{AppSearch, CORES};
 use super::streams::{FOLLOWED, SEARCHED};
 use crate::agent::Agent;
 use crate::logs::{self, LogQuery, Logs};
@@ -59,10 +60,14 @@ fn stream<R: Serialize>(
     let slot = query.follow.then(|| FOLLOWED.open()).transpose();
     // A log forwarder would retry forever without showing the reason.
     let _slot = slot.map_err(|refusal| ApiError { retryable: false, ..refusal })?;
-    let mut searching = query.is_search().then(|| SEARCHED.open()).transpose()?;
+    let share = query.app.as_ref().filter(|_| query.is_search()).map(AppSearch::open).transpose()?;
+    let mut searching = query.is_search().then(|| SEARCHED.open()).transpose()?.map(|slot| (slot, share));
+    let mut permit = searching.as_ref().map(|_| CORES.acquire());
     let options = &agent.shared.options;
     let mut is_complete = false;
     logs::read(&Logs::of(&options.data_dir), &options.host, query, &mut |event| {
+        // A slow client holds no core.
+        drop(permit.take());
         match event {
             SearchEvent::CaughtUp => {
                 is_complete = true;
@@ -72,7 +77,9 @@ fn stream<R: Serialize>(
             SearchEvent::Working if options.shutdown.asked() || out.client_gone() => return false,
             _ => {}
         }
-        item(event).is_none_or(|item| out.send(&item).is_ok())
+        let is_sent = item(event).is_none_or(|item| out.send(&item).is_ok());
+        permit = searching.as_ref().map(|_| CORES.acquire());
+        is_sent
     })?;
     if is_complete { Ok(()) } else { Err(ApiError::retryable(Code::Unavailable, "the host agent is shutting down")) }
 }

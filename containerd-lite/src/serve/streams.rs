@@ -23,7 +23,7 @@ pub(super) static FOLLOWED: Streams = Streams {
     hint: "try again when another client stops following; without `--follow` a log can be read at any time",
 };
 
-/// For searches of retained logs, each of which can keep a core busy.
+/// For searches of retained logs, which hold files and buffers while their clients read.
 pub(super) static SEARCHED: Streams =
     Streams { open: AtomicUsize::new(0), most: 32, what: "log searches", hint: "try again when one of them has ended" };
 
