@@ -112,7 +112,8 @@ pub(crate) fn run(task: &Task<'_>, schedule: BackupSchedule) -> Result<()> {
             .delete_prefix(SAVED_VOLUMES.prefix())
             .delete_prefix(SAVED_DATASTORES.prefix());
     }
-    let settings = Settings { destination: sealed, shown, schedule, history, ancestors, read_only: false };
+    let settings =
+        Settings { destination: sealed, shown, schedule, history, ancestors, read_only: false, since_ms: now_ms() };
     task.finish(SETTINGS.put_in(txn, &[LATEST], &settings), None).map(drop)
 }
 

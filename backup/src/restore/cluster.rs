@@ -64,6 +64,7 @@ pub(crate) fn run(task: &Task<'_>, choice: &RestoreChoice) -> Result<()> {
             history: crate::setup::new_history(),
             ancestors: [parent].into_iter().chain(manifest.ancestors.iter().cloned()).collect(),
             read_only: choice.read_only,
+            since_ms: os::clock::wall().unix_millis(),
         };
         let txn = Txn::new()
             .delete(&RESULTS.key(&[LATEST]))

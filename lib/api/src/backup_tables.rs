@@ -39,6 +39,9 @@ pub struct Settings {
     pub ancestors: Vec<(String, u64)>,
     /// Whether this cluster only reads from the destination.
     pub read_only: bool,
+    /// The time of the setup or the restore, in Unix milliseconds; 0 if it was not recorded.
+    #[serde(default)]
+    pub since_ms: u64,
 }
 
 /// A stored operation.
@@ -151,12 +154,19 @@ fn of_schedule(settings: &Settings, results: &BackupResults, now_ms: u64) -> Vec
         |message, hint: &str| BackupProblem { name: "schedule".to_owned(), app: None, message, hint: hint.to_owned() };
     let retried = "fix the cause; the backup is retried, and `slipway backups create` retries it at once";
     // An hour allows for a long backup on a short schedule.
-    let is_old =
-        results.complete_ms > 0 && now_ms > results.complete_ms + (2 * settings.schedule.every_s + 3_600) * 1_000;
-    let since = os::clock::WallTime::from_unix_millis(results.complete_ms);
+    let age_ms_max = (2 * settings.schedule.every_s + 3_600) * 1_000;
+    // A setup also counts as an attempt.
+    let since_ms = [results.complete_ms, settings.since_ms, results.attempt_ms].into_iter().find(|ms| *ms > 0);
+    let old = since_ms.filter(|since_ms| now_ms > since_ms + age_ms_max).map(|since_ms| {
+        let since = os::clock::WallTime::from_unix_millis(since_ms);
+        match results.complete_ms {
+            0 => format!("no backup has completed since {since}"),
+            _ => format!("the last complete backup is from {since}"),
+        }
+    });
     let all = [
         results.error.as_ref().map(|why| problem(format!("backups to {} fail: {why}", settings.shown), retried)),
-        is_old.then(|| problem(format!("the last complete backup is from {since}"), "slipway backups")),
+        old.map(|message| problem(message, "slipway backups")),
         (results.drill_error.as_ref()).map(|why| {
             let message = format!("the last restore drill failed: {why}");
             BackupProblem {
@@ -177,5 +187,30 @@ fn of_datastore(view: &View) -> Option<String> {
             Some(format!("cannot be restored: {}", report.trouble.as_ref()?))
         }
         _ => Some(format!("is not being backed up: {}", report.backup_error.as_ref()?)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_backup_that_never_completes_becomes_old() {
+        const HOUR_MS: u64 = 3_600_000;
+        for (since_ms, attempt_ms) in [(HOUR_MS, 0), (0, HOUR_MS)] {
+            let settings = Settings {
+                destination: BackupDestination::default(),
+                shown: String::new(),
+                schedule: BackupSchedule { every_s: 3_600, ..BackupSchedule::default() },
+                history: String::new(),
+                ancestors: Vec::new(),
+                read_only: false,
+                since_ms,
+            };
+            let results = BackupResults { attempt_ms, ..BackupResults::default() };
+            assert_eq!(of_schedule(&settings, &results, 4 * HOUR_MS), []);
+            let problems = of_schedule(&settings, &results, 5 * HOUR_MS);
+            assert!(matches!(&problems[..], [one] if one.message.starts_with("no backup has completed")));
+        }
     }
 }
