@@ -16,6 +16,7 @@ use net::Network;
 use store_client::{LeaseId, StoreClient, StoreError};
 use types::HostId;
 use types::job::Isolation;
+use types::network::Probe;
 
 use crate::agent::{Agent, Options};
 use crate::core::host_health::{HostHealth, Memory, SelfTest};
@@ -102,6 +103,10 @@ impl Health {
 
     pub(crate) fn set_isolated(&self, is_isolated: bool) {
         self.state().set_isolated(is_isolated);
+    }
+
+    pub(crate) fn probed(&self, probes: &[Probe]) {
+        self.state().probed(probes);
     }
 
     /// Find out whether the host is the cause of a failed start. The result is published before the failure is reported, so that

@@ -89,6 +89,8 @@ pub const RESTART_FIRST: Duration = Duration::from_millis(200);
 /// Maximum restart backoff; below the 30 s in which the platform must respond again after a power failure.
 pub const RESTART_LONGEST: Duration = Duration::from_secs(8);
 
+/// A run that lasted this long is no part of a crash loop.
+pub const CRASH_LOOP_RUN: Duration = Duration::from_secs(60);
 /// Run time after which the restart backoff is reset.
 pub const STABLE_AFTER: Duration = Duration::from_secs(30);
 

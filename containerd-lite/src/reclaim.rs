@@ -57,7 +57,7 @@ impl Reclaimer {
         !self.progress().is_exhausted && !disk.is_full()
     }
 
-    /// A clause for the host's warning about its disk, if entries were evicted recently.
+    /// A clause for the host's warning, if entries were evicted recently.
     pub(crate) fn warning(&self) -> Option<String> {
         let progress = self.progress();
         let recent = progress.evicted.iter().filter(|(at, _)| os::clock::wall().since(*at) < WARNING_AGE);

@@ -18,7 +18,7 @@ use crate::agent::Agent;
 use crate::container_spec;
 use crate::core::job::Hold;
 use crate::disk;
-use crate::limits::{ATTACH_WAIT, FREEZE_MAX};
+use crate::limits::{ATTACH_WAIT, CRASH_LOOP_RUN, FREEZE_MAX};
 use crate::secrets;
 use crate::shim::call;
 use crate::shim::wire::{AttachRequest, ExecRequest, Request};
@@ -29,6 +29,7 @@ mod log;
 mod moves;
 mod probes;
 mod rename;
+mod searches;
 mod services;
 mod staging;
 mod steps;
@@ -85,10 +86,11 @@ fn status(agent: &Agent) -> Result<HostStatus, ApiError> {
     let mut warnings = shared.tools.health.warnings(shared.tools.reclaimer.warning());
     warnings.extend(jobs.iter().filter_map(crash_loop));
     warnings.extend(shared.troubles.lock().unwrap_or_else(PoisonError::into_inner).values().cloned());
+    let is_healthy = warnings.iter().all(|warning| Fault::stamped(warning) == Some(Fault::TrashPurged));
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     Ok(HostStatus {
         host: shared.record.clone(),
-        status: if warnings.is_empty() { "healthy" } else { "degraded" }.to_owned(),
+        status: if is_healthy { "healthy" } else { "degraded" }.to_owned(),
         warnings,
         pid: std::process::id(),
         jobs_up: count(up),
@@ -106,19 +108,16 @@ fn status(agent: &Agent) -> Result<HostStatus, ApiError> {
 /// Restarts after which a crash-looping system job is reported.
 const CRASH_LOOP_RESTARTS: u32 = 3;
 
-/// A run that lasted this long is no part of a crash loop.
-const CRASH_LOOP_RUN_MS: u64 = 60_000;
-
 fn crash_loop(job: &JobView) -> Option<String> {
     let (spec, status) = (&job.claim.spec, &job.status);
     let age = os::clock::wall().unix_millis().saturating_sub(status.started_ms);
-    let lasts = status.state == JobState::Up && age >= CRASH_LOOP_RUN_MS;
-    if spec.lifecycle != Lifecycle::System || status.restarts < CRASH_LOOP_RESTARTS || lasts {
+    let lasts = status.state == JobState::Up && Duration::from_millis(age) >= CRASH_LOOP_RUN;
+    if spec.lifecycle != Lifecycle::System || job.recent_restarts < CRASH_LOOP_RESTARTS || lasts {
         return None;
     }
     let why = status.last_exit.as_ref().map(|exit| format!(": {exit}")).unwrap_or_default();
     let name = format!("{}/{}.{}", spec.app_name, spec.process_type, job.claim.job.short());
-    let text = format!("{name} was restarted {} times and does not stay up{why}", status.restarts);
+    let text = format!("{name} was restarted {} times and does not stay up{why}", job.recent_restarts);
     Some(Fault::CrashLoop.stamp(&text))
 }
 

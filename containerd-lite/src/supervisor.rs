@@ -83,6 +83,7 @@ pub(crate) enum Message {
 pub(crate) struct JobView {
     pub(crate) claim: Arc<Claim>,
     pub(crate) status: JobStatus,
+    pub(crate) recent_restarts: u32,
 }
 
 /// The supervisor's dependencies.
@@ -219,10 +220,11 @@ impl Supervisor {
             Message::Health(job, health) => self.health(&job, health),
             Message::LimitMonitor(job, run, said) => self.handle_monitor_effect(&job, run, said),
             Message::List(reply) => {
-                let list = self
-                    .entries
-                    .values()
-                    .map(|entry| JobView { claim: Arc::clone(&entry.claim), status: status(entry) });
+                let list = self.entries.values().map(|entry| JobView {
+                    claim: Arc::clone(&entry.claim),
+                    status: status(entry),
+                    recent_restarts: entry.job.recent_restarts(),
+                });
                 // The requester may be gone.
                 let _ = reply.send(list.collect());
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use stdx::Instant;
 use types::Fault;
+use types::network::{Probe, ProbeOutcome};
 use types::units::format_binary_size;
 
 use super::inodes::Disk;
@@ -18,6 +19,12 @@ const LOW_DISK_BYTES: u64 = 5_000_000_000;
 
 /// Available memory is low below both a tenth of the memory and this.
 const LOW_MEMORY_BYTES: u64 = 512 << 20;
+
+/// The probes of the job network whose result does not depend on another host.
+const LOCAL_PROBES: [&str; 3] = ["dns", "host-to-job", "outbound"];
+
+/// Rounds of probes that must fail in a row. A first failure is repeated at once, so this spans an interval between rounds.
+const PROBE_FAILURES_MIN: u32 = 3;
 
 /// The end of a warning whose cause makes the host unfit.
 pub const AVOIDED: &str = "; the scheduler avoids this host";
@@ -113,6 +120,8 @@ pub struct HostHealth {
     /// The errors of the tests that failed when they last ran.
     failed: BTreeMap<SelfTest, String>,
     is_isolated: bool,
+    /// The latest rounds of probes in which a local one failed.
+    probe_failures: u32,
 }
 
 impl HostHealth {
@@ -155,6 +164,13 @@ impl HostHealth {
         self.is_isolated = is_isolated;
     }
 
+    /// Record a round of probes of the job network. Their failure is a condition of the cluster, and has no warning here.
+    pub fn probed(&mut self, probes: &[Probe]) {
+        let is_blocked =
+            |probe: &Probe| probe.outcome == ProbeOutcome::Failed && LOCAL_PROBES.contains(&probe.name.as_str());
+        self.probe_failures = if probes.iter().any(is_blocked) { self.probe_failures.saturating_add(1) } else { 0 };
+    }
+
     /// The reason why the host cannot start jobs. It has no measured value, so it changes only with the cause.
     #[must_use]
     pub fn unfit(&self) -> Option<String> {
@@ -165,6 +181,7 @@ impl HostHealth {
             (_, Level::Short, _) => (Fault::InodesLow, "the disk is nearly out of inodes"),
             (.., Some(test)) => (Fault::HostUnfit, test.failure()),
             _ if self.is_isolated => (Fault::HostsCutOff, "its jobs reach no other host"),
+            _ if self.probe_failures >= PROBE_FAILURES_MIN => (Fault::JobNetworkBlocked, "its job network is blocked"),
             _ => return None,
         };
         Some(fault.stamp(text))
@@ -174,11 +191,7 @@ impl HostHealth {
     #[must_use]
     pub fn warnings(&self, dir: &str, purge: Option<String>) -> Vec<String> {
         let mut found = Vec::from_iter(self.space_warning(dir).into_iter().chain(self.inode_warning(dir)));
-        match (found.first_mut(), purge) {
-            (Some((_, text)), Some(purge)) => *text = format!("{text}; {purge}"),
-            (None, Some(purge)) => found.push((Fault::DiskLow, format!("the disk was nearly full, so {purge}"))),
-            (_, None) => {}
-        }
+        found.extend(purge.map(|purge| (Fault::TrashPurged, format!("the disk was nearly full, so {purge}"))));
         found.extend(self.memory_warning());
         // A full disk makes the tests fail.
         if self.space_gauge.level.max(self.inode_gauge.level) < Level::Full && !self.failed.is_empty() {

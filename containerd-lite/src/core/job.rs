@@ -91,6 +91,8 @@ pub struct Job {
     preparing_since: Option<Instant>,
     started: Option<Instant>,
     backoff: Backoff,
+    /// The restarts since the last run that lasted for [`limits::CRASH_LOOP_RUN`].
+    recent_restarts: u32,
     rng: Rng,
 }
 
@@ -120,6 +122,7 @@ impl Job {
             preparing_since: None,
             started: None,
             backoff: Backoff::new(limits::RESTART_FIRST, limits::RESTART_LONGEST),
+            recent_restarts: 0,
             rng,
         }
     }

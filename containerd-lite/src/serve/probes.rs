@@ -32,7 +32,9 @@ pub(super) fn run(agent: &Agent, request: &ProbeRequest) -> Result<Vec<Probe>, A
         outbound: policy.and_then(|row| row.value.probe),
         peers: peers.map(|(host, address)| (host.to_string(), *address)).collect(),
     };
-    network(agent)?.probe(&targets).map_err(|error| failed(&error))
+    let probes = network(agent)?.probe(&targets).map_err(|error| failed(&error))?;
+    agent.shared.tools.health.probed(&probes);
+    Ok(probes)
 }
 
 pub(super) fn listen(agent: &Agent, out: &mut LineWriter<'_, '_, SocketAddrV4>) -> Result<(), ApiError> {

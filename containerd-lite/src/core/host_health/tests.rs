@@ -94,6 +94,27 @@ fn failed_tests_have_one_warning_unless_a_full_disk_explains_them() {
     health.tested(SelfTest::Storage, Err("No space left on device".to_owned()));
     health.observe_disk(at(0), disk(0, 500_000));
     assert_eq!(codes(&health), [Fault::DiskFull]);
-    let warnings = health.warnings("/data", Some("the trash was purged".to_owned()));
-    assert!(matches!(warnings.as_slice(), [one] if one.ends_with("the trash was purged (disk_full)")), "{warnings:?}");
+}
+
+#[test]
+fn early_purge_of_the_trash_is_no_shortage() {
+    let warnings = HostHealth::default().warnings("/data", Some("the trash was purged".to_owned()));
+    assert_eq!(warnings, ["the disk was nearly full, so the trash was purged (trash_purged)"]);
+}
+
+#[test]
+fn repeated_failures_of_local_probes_make_the_host_unfit() {
+    let probe =
+        |name: &str, outcome| Probe { name: name.to_owned(), outcome, detail: String::new(), commands: Vec::new() };
+    let mut health = HostHealth::default();
+    for _ in 0..PROBE_FAILURES_MIN {
+        health.probed(&[probe("job-to-job", ProbeOutcome::Failed)]);
+    }
+    for _ in 0..PROBE_FAILURES_MIN {
+        assert_eq!(health.unfit(), None);
+        health.probed(&[probe("dns", ProbeOutcome::Failed)]);
+    }
+    assert_eq!(health.unfit().as_deref().and_then(Fault::stamped), Some(Fault::JobNetworkBlocked));
+    health.probed(&[probe("dns", ProbeOutcome::Passed)]);
+    assert_eq!(health.unfit(), None);
 }

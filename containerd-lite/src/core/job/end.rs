@@ -142,6 +142,9 @@ impl Job {
         if self.started.is_some_and(|at| now.since(at) >= limits::STABLE_AFTER) {
             self.backoff.reset();
         }
+        if self.started.is_some_and(|at| now.since(at) >= limits::CRASH_LOOP_RUN) {
+            self.recent_restarts = 0;
+        }
         effects.push(Effect::StopHealth);
         let reason = self.doomed.take().unwrap_or(reason);
         self.clean(Outcome::Ended(reason), effects);
@@ -165,6 +168,7 @@ impl Job {
             Outcome::Ended(reason) | Outcome::Retry(reason) => {
                 if self.record.begun {
                     self.record.restarts = self.record.restarts.saturating_add(1);
+                    self.recent_restarts = self.recent_restarts.saturating_add(1);
                 }
                 self.record.last_exit = Some(reason);
                 self.phase = Phase::Waiting { until: now.after(self.backoff.next(&mut self.rng)) };
@@ -172,6 +176,12 @@ impl Job {
                 effects.push(Effect::Report(JobState::Starting));
             }
         }
+    }
+
+    /// The number of restarts in place since the job last ran for a while.
+    #[must_use]
+    pub fn recent_restarts(&self) -> u32 {
+        self.recent_restarts
     }
 
     fn down(&mut self, reason: DownReason, effects: &mut Vec<Effect>) {

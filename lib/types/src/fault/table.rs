@@ -560,6 +560,10 @@ faults! {
         DiskLow = "disk_low", DiskFull,
             "Free space is below both 10% and 5 GB, or so close to the reserve that new jobs go to other hosts.",
             ["remove unused apps and images (`slipway apps`, `slipway image list`); docs/operations.md lists the data that can be deleted"];
+        /// The trash was purged early.
+        TrashPurged = "trash_purged", DiskFull,
+            "A host's disk was nearly full within the last 24 hours, so deleted apps or volumes were removed before their time.",
+            ["`slipway trash` lists the entries that can still be restored"];
         /// The disk has few inodes left.
         InodesLow = "inodes_low", DiskFull,
             "Every file and directory needs an inode, however small it is. An app that keeps creating files is stopped before none is left.",
@@ -606,7 +610,7 @@ faults! {
             ["bring the absent hosts back, or replace them; `slipway store members` lists the voters"];
         /// A datastore takes no writes.
         DatastoreNoPrimary = "datastore_no_primary", Unavailable,
-            "Its primary is down and no replica can take over, or the primary has no synchronous replica.",
+            "Its primary is down and no replica can take over, the primary has no synchronous replica, or a disk is nearly full.",
             ["`slipway pg info`, `slipway redis info` or `slipway mysql info` shows its members"];
         /// A datastore has fewer members than it should.
         DatastoreNoReplica = "datastore_no_replica", Unavailable,
@@ -622,7 +626,7 @@ faults! {
             ["`slipway task show NAME` lists its runs, and `slipway task run NAME` runs it again"];
         /// A scheduled task did not run.
         TaskMissed = "task_missed", Unavailable,
-            "No scheduler runs, or each run is still active when the next one is due.",
+            "No scheduler runs, no host can take the run, or a run is still active when the next one is due.",
             ["`slipway task show NAME` lists its runs"];
         /// An app answers many requests with a 5xx status.
         ErrorRateHigh = "error_rate_high", Unavailable,
@@ -640,10 +644,18 @@ faults! {
         HealthStale = "health_stale", Unavailable,
             "The store cannot be written, or no host runs a version that has conditions. Alerts and heartbeats have stopped.",
             ["`slipway host log` on each host shows the cause"];
+        /// Some checks of the cluster's health cannot run.
+        HealthIncomplete = "health_incomplete", Unavailable,
+            "A record in the store is damaged, or was written by a newer version. The conditions of those checks stay as they were.",
+            ["finish the upgrade if hosts run different versions; otherwise delete and recreate the object that the message names"];
         /// The store is responding slowly.
         StoreSlow = "store_slow", StoreUnavailable,
             "Every change waits for the disks of a majority of the members, and for the network between them.",
             ["check the load and disks of the hosts that `slipway store members` lists"];
+        /// A process type has fewer jobs up than it should.
+        JobsMissing = "jobs_missing", Unavailable,
+            "Its jobs have not started, or have not passed their health check, for five minutes.",
+            ["`slipway ps` and `slipway why TYPE` show the state of each job"];
         /// A job is crashing repeatedly.
         CrashLoop = "crash_loop", StartFailed,
             "The delay before each restart increases, up to a few minutes.",
