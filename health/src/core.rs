@@ -11,6 +11,8 @@ mod tasks;
 pub mod tracker;
 mod traffic;
 
+use std::collections::BTreeSet;
+
 use api::health::EVALUATION_AGE_MS_MAX;
 use types::Fault;
 use types::condition::Severity;
@@ -29,6 +31,19 @@ pub fn check(seen: &Observation) -> Report {
     tasks::check(seen, &mut report);
     certificates::check(seen, &mut report);
     deliveries::check(seen, &mut report);
+    for unread in &seen.unread {
+        unread.checks.iter().for_each(|check| report.skip(*check));
+    }
+    for error in BTreeSet::from_iter(seen.unread.iter().map(|unread| &unread.error)) {
+        let evidence = format!("some checks cannot run: {error}");
+        report.add(Found::new(
+            "unread".to_owned(),
+            Fault::HealthIncomplete,
+            cluster_subject(),
+            Severity::Warning,
+            &evidence,
+        ));
+    }
     report
 }
 

@@ -1,40 +1,47 @@
-//! Summaries of the two tables that are too large to read for each evaluation: ended jobs and deployments.
+//! Summaries of the tables that are too large to read for each evaluation: jobs, ended jobs and deployments.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use api::cell::ENDED;
+use api::cell::{CLAIMS, ENDED, STATUS};
 use api::objects::DEPLOYMENTS;
 use os::clock::WallTime;
 use os::signal::Shutdown;
 use store_client::StoreClient;
 use store_client::table::{Row, RowChange, TableEvent};
-use types::AppId;
 use types::app::Deployment;
 use types::host::{EndCause, EndedJob};
-use types::job::DownReason;
+use types::job::{DownReason, JobState};
+use types::{AppId, ProcessType};
 
 use crate::core::observation::{Crash, LastDeployment, Observation};
 
 /// The summaries of a table's rows, by id; `None` until the table has been read.
 type Mirror<T> = Arc<Mutex<Option<BTreeMap<String, T>>>>;
 
-/// Follows the crashes and deployments of all apps.
+/// Follows the jobs, crashes and deployments of all apps.
 #[derive(Debug)]
 pub struct History {
+    claims: Mirror<(AppId, ProcessType)>,
+    /// The jobs that are up, by the ids of their claims.
+    up: Mirror<()>,
     crashes: Mirror<Crash>,
     /// With the revision at which each was created.
     deployments: Mirror<(AppId, u64, LastDeployment)>,
 }
 
 impl History {
-    /// Follow both tables until `shutdown`.
+    /// Follow the tables until `shutdown`.
     ///
     /// # Errors
     /// If a thread cannot be started.
     pub fn follow(store: &StoreClient, shutdown: &Shutdown) -> io::Result<History> {
         Ok(History {
+            claims: mirror(CLAIMS.watch(store, &[], shutdown), |row, _| {
+                Some((row.value.spec.app, row.value.spec.process_type))
+            })?,
+            up: mirror(STATUS.watch(store, &[], shutdown), |row, _| (row.value.state == JobState::Up).then_some(()))?,
             crashes: mirror(ENDED.watch(store, &[], shutdown), |row, _| crash(row.value))?,
             deployments: mirror(DEPLOYMENTS.watch(store, &[], shutdown), deployment)?,
         })
@@ -42,6 +49,7 @@ impl History {
 
     /// Add the history to an observation.
     pub fn complete(&self, seen: &mut Observation) {
+        seen.jobs_up = self.jobs_up();
         seen.crashes = self.crashes.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|rows| {
             let mut crashes = Vec::from_iter(rows.values().cloned());
             crashes.sort_by_key(|crash| crash.ended_ms);
@@ -54,6 +62,17 @@ impl History {
             let latest: BTreeMap<&AppId, &LastDeployment> = all.into_iter().map(|(app, _, last)| (app, last)).collect();
             latest.into_iter().map(|(app, last)| (app.clone(), last.clone())).collect()
         });
+    }
+
+    fn jobs_up(&self) -> Option<BTreeMap<(AppId, ProcessType), u32>> {
+        let claims = self.claims.lock().unwrap_or_else(PoisonError::into_inner);
+        let up = self.up.lock().unwrap_or_else(PoisonError::into_inner);
+        let claims = claims.as_ref()?;
+        let mut counts = BTreeMap::new();
+        for process in up.as_ref()?.keys().filter_map(|id| claims.get(id)) {
+            *counts.entry(process.clone()).or_default() += 1;
+        }
+        Some(counts)
     }
 }
 
@@ -89,11 +108,12 @@ fn mirror<T: 'static, S: Send + 'static>(
 }
 
 fn crash(job: EndedJob) -> Option<Crash> {
-    let EndedJob { app, release, process_type, reason, cause, ended_ms, .. } = job;
+    let EndedJob { app, release, process_type, reason, cause, started_ms, ended_ms, .. } = job;
     // Tasks have checks of their own.
     let is_crash =
         cause == EndCause::Unasked && reason != DownReason::Lost && !process_type.as_str().starts_with("task-");
-    Some(Crash { app, release: release.filter(|_| is_crash)?, process_type, reason, ended_ms })
+    let ran_ms = if started_ms == 0 { 0 } else { ended_ms.saturating_sub(started_ms) };
+    Some(Crash { app, release: release.filter(|_| is_crash)?, process_type, reason, ran_ms, ended_ms })
 }
 
 fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, u64, LastDeployment)> {

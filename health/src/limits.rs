@@ -11,6 +11,10 @@ pub(crate) const HOLD_MS: u64 = 15 * SECOND;
 /// The same for states that routine work causes for longer, such as a database's restart or one failed delivery.
 pub(crate) const LONG_HOLD_MS: u64 = 35 * SECOND;
 
+/// The same for a problem whose cause has just ended. It covers the minute of responses that an error rate is taken from, the
+/// interval of the network probes, and the start of a replica.
+pub(crate) const AFTER_CAUSE_HOLD_MS: u64 = 75 * SECOND;
+
 /// The time for which a problem must be absent before its alert resolves. It doubles each time that the problem returns.
 pub(crate) const RESOLVE_MS: u64 = 15 * SECOND;
 pub(crate) const RESOLVE_MS_MAX: u64 = 16 * MINUTE;
@@ -18,8 +22,15 @@ pub(crate) const RESOLVE_MS_MAX: u64 = 16 * MINUTE;
 /// A problem that returns within this time is flapping.
 pub(crate) const FLAP_MEMORY_MS: u64 = 20 * MINUTE;
 
-/// A problem that has returned this often fires even if it never lasts for its hold time.
-pub(crate) const FLAPS_TO_FIRE: u32 = 4;
+/// A problem that has returned this often within this time fires even if it never lasts for its hold time.
+pub(crate) const FLAPS_TO_FIRE: usize = 4;
+pub(crate) const FLAP_WINDOW_MS: u64 = 5 * MINUTE;
+
+/// The time for which a router may be behind the store at every observation.
+pub(crate) const ROUTER_BEHIND_MS: u64 = MINUTE;
+
+/// The time for which a process type may have too few jobs up. It allows for fetching layers and for a slow start.
+pub(crate) const JOBS_MISSING_MS: u64 = 5 * MINUTE;
 
 /// Evidence quotes errors of other programs, and goes into every alert.
 pub(crate) const EVIDENCE_CHARS_MAX: usize = 2_000;
@@ -30,7 +41,8 @@ pub(crate) const SKEW_MS_MAX: u64 = 2 * SECOND;
 /// A store that takes longer to be read holds everything up.
 pub(crate) const READ_MS_MAX: u64 = 500;
 
-/// This many crashes, each within [`CRASH_GAP_MS_MAX`] of the one before, are a crash loop.
+/// This many rounds of crashes are a crash loop, if each is within [`CRASH_GAP_MS_MAX`] of the one before and of its job's start. A
+/// round is one crash for each desired job.
 pub(crate) const CRASHES_MIN: usize = 3;
 pub(crate) const CRASH_GAP_MS_MAX: u64 = 10 * MINUTE;
 
@@ -51,6 +63,12 @@ pub(crate) const TASK_LATE_MS: u64 = 30 * SECOND;
 
 /// Consecutive runs that were skipped or replaced because the one before was still active.
 pub(crate) const TASK_OVERLAPS_MIN: usize = 3;
+
+/// The interval of a schedule from which one skipped or replaced run is reported.
+pub(crate) const TASK_RARE_MS: u64 = HOUR;
+
+/// The time for which a run may wait for a host.
+pub(crate) const TASK_BLOCKED_MS: u64 = MINUTE;
 
 /// 5xx responses in a minute, and their share of all responses, from which an app's error rate is reported, and the share
 /// from which it is critical.

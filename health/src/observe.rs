@@ -4,19 +4,57 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use api::acme;
-use api::cell::{FORMATIONS, TASK_PROGRESS, TASKS};
+use api::cell::{FORMATIONS, LEADERS, ONEOFFS, TASK_PROGRESS, TASKS};
 use api::certificates::CERTIFICATES;
-use api::discovery::OBSERVERS;
+use api::discovery::{INSTANCES, OBSERVERS};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, RESOURCES, ROUTES, SINK_STATES, SINKS};
-use api::overview::{ANSWER_MAX, ClusterStatus, ask_all};
+use api::overview::{ANSWER_MAX, ClusterStatus, Part, ask_all};
 use rpc::{CallError, Client};
 use store_client::{StoreClient, StoreError};
-use types::cell::FormationSpec;
+use types::cell::{FormationSpec, OneOffState};
 use types::host::Host;
 use types::route::Route;
-use types::{AppId, HostId, JobId};
+use types::{AppId, Fault, HostId, JobId};
 
-use crate::core::observation::{AppState, Domain, FailingDelivery, Objects, Observation, ScheduledTask, Traffic};
+use crate::core::observation::{
+    AppState, Domain, FailingDelivery, Objects, Observation, Process, ScheduledTask, Traffic, Unread,
+};
+
+/// The checks that need the apps, with their formations and routes.
+const OF_APPS: &[&str] = &[
+    "crash/",
+    "blocked/",
+    "missing/",
+    "deployment/",
+    "errors/",
+    "task/",
+    "datastore/",
+    "certificate/",
+    "router/",
+    "scheduler",
+];
+
+/// The parts of an observation that could not be decoded. Any other error would repeat with each read, and ends the observation.
+#[derive(Default)]
+struct Gaps(Vec<Unread>);
+
+impl Gaps {
+    /// The result of a read, or an empty one and a note that `checks` cannot run.
+    fn allow<T: Default>(
+        &mut self,
+        checks: &'static [&'static str],
+        read: Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        match read {
+            Err(error @ StoreError::Decode { .. }) => {
+                // The cause can quote the record.
+                self.0.push(Unread { checks, error: format!("cannot {error}") });
+                Ok(T::default())
+            }
+            read => read,
+        }
+    }
+}
 
 /// Observe the cluster from the host with this run directory. `known` lists the expected hosts.
 ///
@@ -27,41 +65,59 @@ pub fn observe<E: From<CallError> + From<StoreError>>(
     store: &StoreClient,
     known: BTreeSet<HostId>,
 ) -> Result<Observation, E> {
-    let cluster = ClusterStatus::look::<E>(run_dir, known)?;
-    let objects = cluster.store.leader.is_some().then(|| objects(run_dir, store, &cluster)).transpose()?;
-    Ok(Observation { objects, ..Observation::new(os::clock::wall().unix_millis(), cluster) })
+    let mut gaps = Gaps::default();
+    let cluster = ClusterStatus::look::<E>(run_dir, known, |part, error| {
+        let checks: &[&str] = match part {
+            Part::Trouble => &["blocked/", "crash/"],
+            Part::Draining => &["host/"],
+            Part::Backups => &["backup/"],
+        };
+        gaps.allow(checks, Err(error))
+    })?;
+    let objects = cluster.store.leader.is_some().then(|| objects(run_dir, store, &cluster, &mut gaps)).transpose()?;
+    Ok(Observation { objects, unread: gaps.0, ..Observation::new(os::clock::wall().unix_millis(), cluster) })
 }
 
-fn objects(run_dir: &Path, store: &StoreClient, cluster: &ClusterStatus) -> Result<Objects, StoreError> {
+fn objects(
+    run_dir: &Path,
+    store: &StoreClient,
+    cluster: &ClusterStatus,
+    gaps: &mut Gaps,
+) -> Result<Objects, StoreError> {
     let start = os::clock::now();
-    let deploying = BTreeSet::from_iter(ACTIVE_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id));
+    let deploying = gaps.allow(OF_APPS, ACTIVE_DEPLOYMENTS.list(store, &[]))?.0;
+    let deploying = BTreeSet::from_iter(deploying.into_iter().map(|row| row.id));
     let read_ms = u64::try_from(os::clock::now().since(start).as_millis()).unwrap_or(u64::MAX);
-    let formations = Vec::from_iter(FORMATIONS.list(store, &[])?.0.into_iter().map(|row| row.value));
-    let routes = Vec::from_iter(ROUTES.list(store, &[])?.0.into_iter().map(|row| row.value));
+    let formations =
+        Vec::from_iter(gaps.allow(OF_APPS, FORMATIONS.list(store, &[]))?.0.into_iter().map(|row| row.value));
+    let routes = Vec::from_iter(
+        gaps.allow(&["certificate/", "errors/"], ROUTES.list(store, &[]))?.0.into_iter().map(|row| row.value),
+    );
     let hosts = Vec::from_iter(cluster.hosts.iter().filter_map(|host| Some(&host.status.as_ref()?.host)));
     let controller = Client::service(run_dir, api::controller::SERVICE).timeout(Some(ANSWER_MAX));
-    let alerts = api::alerts::failing(store)?.into_iter();
+    let alerts = gaps.allow(&["alert/"], api::alerts::failing(store))?.into_iter();
     Ok(Objects {
         read_ms,
-        apps: apps(store, &formations, &deploying)?,
+        apps: gaps.allow(OF_APPS, apps(store, &formations, &routes, &deploying))?,
         controller_error: controller.call(&api::controller::PING, &[], &()).err().map(|error| error.to_string()),
-        without_router: without_router(store, &formations, &hosts)?,
         // A daemon of an earlier version does not let the controller read these rows.
         has_interrupted_upgrade: api::upgrade::is_interrupted(store).unwrap_or(false),
-        datastores: api::datastore::views(store)?,
-        tasks: tasks(store)?,
-        domains: domains(store, &routes)?,
+        without_router: gaps.allow(&["router/"], without_router(store, &formations, &hosts))?,
+        router_behind: gaps.allow(&["router/"], router_behind(store))?,
+        lacks_scheduler: lacks_scheduler(store, &formations)?,
+        datastores: gaps.allow(&["datastore/"], api::datastore::views(store))?,
+        tasks: gaps.allow(&["task/"], tasks(store))?,
+        domains: gaps.allow(&["certificate/"], domains(store, &routes))?,
         traffic: traffic(run_dir, &hosts, &routes),
-        sinks: sinks(store)?,
-        alerts: alerts
-            .map(|alert| FailingDelivery { id: alert.id.to_string(), app: alert.app, error: alert.error })
-            .collect(),
+        sinks: gaps.allow(&["sink/"], sinks(store))?,
+        alerts: alerts.map(FailingDelivery::of_alerts).collect(),
     })
 }
 
 fn apps(
     store: &StoreClient,
     formations: &[FormationSpec],
+    routes: &[Route],
     deploying: &BTreeSet<String>,
 ) -> Result<BTreeMap<AppId, AppState>, StoreError> {
     let mut apps = BTreeMap::new();
@@ -70,16 +126,22 @@ fn apps(
         let state = AppState {
             name: row.value.name,
             release: row.value.release,
-            running: BTreeSet::new(),
+            running: BTreeMap::new(),
             is_deploying: deploying.contains(&row.id),
-            user: resource.and_then(|resource| resource.value.apps.into_iter().next()),
+            users: resource.map(|resource| resource.value.apps).unwrap_or_default(),
         };
         apps.insert(row.value.id, state);
     }
+    let routed = BTreeSet::from_iter(routes.iter().map(|route| &route.service));
     for formation in formations {
         if let Some(app) = apps.get_mut(&formation.app).filter(|app| app.release.as_ref() == Some(&formation.release)) {
             let running = formation.processes.iter().filter(|(_, process)| process.count > 0);
-            app.running = running.map(|(process_type, _)| process_type.clone()).collect();
+            for (process_type, desired) in running {
+                let is_routed =
+                    desired.template.spec.service.as_ref().is_some_and(|service| routed.contains(&service.name));
+                let process = Process { count: desired.count, is_omni: desired.template.omni, is_routed };
+                app.running.insert(process_type.clone(), process);
+            }
         }
     }
     Ok(apps)
@@ -101,16 +163,55 @@ fn without_router(
     Ok(hosts.iter().map(|host| &host.id).filter(|id| is_everywhere && !reporting.contains(*id)).cloned().collect())
 }
 
+fn router_behind(store: &StoreClient) -> Result<BTreeSet<HostId>, StoreError> {
+    let newest = store.list(INSTANCES.prefix())?.records.iter().map(|record| record.revision).max().unwrap_or(0);
+    let behind = OBSERVERS.list(store, &[])?.0.into_iter().filter(|row| row.value.seen < newest);
+    Ok(behind.filter_map(|row| JobId::parse(&row.id).ok()?.host()).collect())
+}
+
+/// A scheduler that is frozen or does not start loses its row as the leader.
+fn lacks_scheduler(store: &StoreClient, formations: &[FormationSpec]) -> Result<bool, StoreError> {
+    let name = api::scheduling::SERVICE;
+    let is_installed = formations.iter().any(|formation| formation.app_name.as_str() == name);
+    Ok(is_installed && store.get(&LEADERS.key(&[name]))?.is_none())
+}
+
+/// The oldest shard of each task that waits for a host, by the task's id. A missing volume is a condition of its own.
+fn blocked_shards(store: &StoreClient) -> Result<BTreeMap<String, (u64, String)>, StoreError> {
+    let mut requests = Vec::from_iter(ONEOFFS.list(store, &[])?.0.into_iter().map(|row| row.value));
+    requests.sort_by_key(|request| request.created_ms);
+    let mut blocked = BTreeMap::new();
+    for request in requests {
+        if let (Some(shard), OneOffState::Blocked { reason }) = (request.part, request.state)
+            && Fault::stamped(&reason) != Some(Fault::VolumeMissing)
+        {
+            blocked.entry(shard.task_id).or_insert((request.created_ms, reason));
+        }
+    }
+    Ok(blocked)
+}
+
 fn tasks(store: &StoreClient) -> Result<Vec<ScheduledTask>, StoreError> {
+    let mut blocked = blocked_shards(store)?;
     let mut progress =
         BTreeMap::from_iter(TASK_PROGRESS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)));
     let scheduled = TASKS.list(store, &[])?.0.into_iter().filter(|row| !row.value.schedule.is_empty());
     let all = scheduled.map(|row| {
         let task = row.value;
         let progress = progress.remove(&row.id).filter(|progress| progress.task_id == task.id);
+        let active_ms = progress.as_ref().and_then(|progress| progress.live.first()).map(|run| run.began_ms);
         let (processed_ms, ended) = progress.map(|progress| (progress.due_ms, progress.ended)).unwrap_or_default();
         let due_ms = api::timetable::next(&task.schedule, processed_ms.max(task.since_ms));
-        ScheduledTask { app: task.app, name: task.name.to_string(), due_ms, ended }
+        ScheduledTask {
+            app: task.app,
+            name: task.name.to_string(),
+            due_ms,
+            processed_ms,
+            overlap: task.overlap,
+            active_ms,
+            blocked: blocked.remove(&task.id),
+            ended,
+        }
     });
     Ok(all.collect())
 }
@@ -170,4 +271,18 @@ fn sinks(store: &StoreClient) -> Result<Vec<FailingDelivery>, StoreError> {
         }
     }
     Ok(failing.into_values().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_undecodable_record_leaves_a_gap() {
+        let source = serde_json::from_str::<u8>("\"secret\"").unwrap_err();
+        let mut gaps = Gaps::default();
+        gaps.allow::<()>(&["task/"], Err(StoreError::Decode { key: "cell/tasks/a".to_owned(), source })).unwrap();
+        gaps.allow::<()>(&["sink/"], Err(StoreError::Refused { code: 14, message: String::new() })).unwrap_err();
+        assert!(matches!(&gaps.0[..], [one] if one.error == "cannot decode cell/tasks/a"));
+    }
 }

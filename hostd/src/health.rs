@@ -41,6 +41,9 @@ const LEASE_TTL: Duration = Duration::from_secs(8);
 /// Timeout of one request to the store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Observations that may fail in a row before another host gets the chance to lead. Alerts are delivered meanwhile.
+const FAILURES_MAX: u32 = 3;
+
 /// Conditions that are written in one transaction, with two writes each.
 const UPDATES_PER_TXN: usize = 40;
 
@@ -83,7 +86,12 @@ fn lead(
     if !matches!(store.get(&key), Ok(None)) {
         return Ok(());
     }
-    let lease = LeaseKeeper::start(store, LEASE_TTL, end, |_| Ok(()))?.id();
+    let expired = end.clone();
+    let on_expiry = move |_| {
+        expired.ask();
+        Ok(())
+    };
+    let lease = LeaseKeeper::start(store, LEASE_TTL, end, on_expiry)?.id();
     let taken = store
         .txn(Txn::new().if_absent(&key).put_leased(&key, LEADER.encode(&config.host), Some(lease)), Repeat::Harmless)?;
     if !taken.succeeded {
@@ -95,17 +103,29 @@ fn lead(
     let probes = start_probes(config, store, end)?;
     start_alerts(config, network, store, &term)?;
     let mut recorded_ms = 0;
+    let mut failures = 0;
     loop {
-        let hosts = BTreeSet::from_iter(HOSTS.list(store, &[])?.0.into_iter().map(|row| row.value.id));
-        let mut seen = health::observe::<anyhow::Error>(&config.run_dir, store, hosts)?;
-        ensure!(seen.objects.is_some(), "the store has no leader");
+        let mut seen = match observe(config, store) {
+            Ok(seen) => seen,
+            Err(error) if failures == FAILURES_MAX => return Err(error),
+            Err(error) => {
+                log::warn!(error:% = format!("{error:#}"); "cannot observe the cluster; retrying");
+                failures += 1;
+                if shutdown.wait_for(ELECTION_INTERVAL) || end.asked() {
+                    return Ok(());
+                }
+                continue;
+            }
+        };
+        failures = 0;
         // A daemon that is stopping does not answer itself.
         if shutdown.asked() {
             return Ok(());
         }
         history.complete(&mut seen);
         seen.probes.clone_from(&probes.lock().unwrap_or_else(PoisonError::into_inner));
-        let stored = BTreeMap::from_iter(CONDITIONS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)));
+        let stored =
+            BTreeMap::from_iter(api::health::tracked(store)?.into_iter().map(|row| (row.condition.id.clone(), row)));
         for updates in tracker::plan(&stored, &health::core::check(&seen)).chunks(UPDATES_PER_TXN) {
             write(store, &term, updates)?;
         }
@@ -117,6 +137,14 @@ fn lead(
             return Ok(());
         }
     }
+}
+
+fn observe(config: &Config, store: &StoreClient) -> Result<health::Observation> {
+    let records = store.list(HOSTS.prefix())?.records;
+    let ids = records.iter().filter_map(|record| HostId::parse(record.key.strip_prefix(HOSTS.prefix())?).ok());
+    let seen = health::observe::<anyhow::Error>(&config.run_dir, store, BTreeSet::from_iter(ids))?;
+    ensure!(seen.objects.is_some(), "the store has no leader");
+    Ok(seen)
 }
 
 fn write(store: &StoreClient, term: &Term, updates: &[Update]) -> Result<()> {

@@ -7,12 +7,16 @@ use types::condition::Severity::{self, Critical, Info, Warning};
 use types::network::ProbeOutcome;
 use types::{Fault, HostId};
 
+use super::datastores;
 use super::observation::Observation;
 use super::report::{Found, Report, cluster_subject, unowned};
-use crate::limits::{LONG_HOLD_MS, READ_MS_MAX, SKEW_MS_MAX};
+use crate::limits::{LONG_HOLD_MS, READ_MS_MAX, ROUTER_BEHIND_MS, SKEW_MS_MAX};
 
 /// Every host reports its own side of a broken path, so one condition stands for all of them.
 const NETWORK: &str = "network";
+
+/// The id of the condition of a cluster in which no scheduler leads.
+pub(super) const SCHEDULER: &str = "scheduler";
 
 pub(super) fn check(seen: &Observation, report: &mut Report) {
     quorum(seen, report);
@@ -24,6 +28,7 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
                 "power it on and run `slipway host start` there; to remove it permanently, run `slipway host remove {id}`"
             )));
             report.skip(format!("host/{id}/"));
+            report.skip(format!("router/{id}"));
             continue;
         };
         if seen.cluster.draining.contains(id) {
@@ -81,7 +86,13 @@ fn warnings(seen: &Observation, host: &HostId, status: &HostStatus, report: &mut
         let code = Fault::stamped(warning).unwrap_or(Fault::Unavailable);
         let evidence = format!("{host}: {warning}");
         report.add(match code {
-            Fault::HostsCutOff => of_cluster(NETWORK, code, Critical, &evidence).effect_if(seen.has_absent_host()),
+            Fault::HostsCutOff => {
+                of_cluster(NETWORK, code, Critical, &evidence).effect_if(are_peers_absent(seen, warning))
+            }
+            Fault::CrashLoop if datastores::member_in(seen, warning).is_some() => continue,
+            Fault::CrashLoop => of_host(host, &format!("{code}/{}", crashing_app(warning)), code, Critical, &evidence),
+            Fault::TrashPurged => of_host(host, code.as_str(), code, Info, &evidence),
+            Fault::CertificateExpired => of_host(host, code.as_str(), code, Warning, &evidence),
             // A disk that fills up is one problem.
             Fault::DiskLow => of_host(host, "disk", code, Warning, &evidence),
             Fault::DiskFull | Fault::StoreDiskFull => of_host(host, "disk", code, Critical, &evidence),
@@ -91,6 +102,18 @@ fn warnings(seen: &Observation, host: &HostId, status: &HostStatus, report: &mut
             _ => of_host(host, code.as_str(), code, Critical, &evidence),
         });
     }
+}
+
+/// The app in a host's warning about a crash loop, which starts with `APP/TYPE`.
+pub(super) fn crashing_app(warning: &str) -> &str {
+    warning.split('/').next().unwrap_or_default()
+}
+
+/// Whether a warning or a probe is about paths to other hosts, and all of those are absent.
+fn are_peers_absent(seen: &Observation, text: &str) -> bool {
+    let after = ["do not reach those of ", "to a job on "].into_iter().flat_map(|words| text.split(words).skip(1));
+    let peers = Vec::from_iter(after.filter_map(|rest| rest.split([':', ' ']).next()));
+    !peers.is_empty() && peers.iter().all(|peer| seen.is_absent(peer))
 }
 
 /// The median clock is taken to be right, so that the observer's own wrong clock is not blamed on all other hosts.
@@ -133,7 +156,7 @@ fn probes(seen: &Observation, report: &mut Report) {
                 of_cluster(NETWORK, Fault::JobNetworkBlocked, Critical, &format!("{}: {}", host.host, probe.detail));
             // A failed probe was already repeated.
             let found = found.next("`slipway doctor` names the rule or setting to change".to_owned()).hold(0);
-            report.add(found.effect_if(seen.has_absent_host()));
+            report.add(found.effect_if(seen.is_absent(host.host.as_str()) || are_peers_absent(seen, &probe.detail)));
         }
     }
 }
@@ -141,14 +164,15 @@ fn probes(seen: &Observation, report: &mut Report) {
 fn platform(seen: &Observation, report: &mut Report) {
     let Some(objects) = &seen.objects else {
         report.skip("controller");
+        report.skip(SCHEDULER);
         return report.skip("router/");
     };
     // A host reports the crash loops of its system jobs, and the disk on which they cannot start.
     let is_host_failing = |host: &HostId| {
-        report
-            .found
-            .iter()
-            .any(|found| found.condition.severity == Critical && found.condition.subject.name == host.as_str())
+        let conditions = report.found.iter().map(|found| &found.condition);
+        conditions
+            .filter(|one| one.code != Fault::CrashLoop || one.id.ends_with("/router"))
+            .any(|one| one.severity == Critical && one.subject.name == host.as_str())
     };
     let mut all = Vec::new();
     if let Some(error) = &objects.controller_error {
@@ -162,6 +186,19 @@ fn platform(seen: &Observation, report: &mut Report) {
         let evidence = format!("the router of {host} does not report to the store");
         let found = Found::new(format!("router/{host}"), Fault::RouterSilent, subject, Critical, &evidence);
         all.push(found.effect_if(is_host_failing(host)));
+    }
+    for host in objects.router_behind.iter().filter(|host| !seen.is_absent(host.as_str())) {
+        let subject = unowned("host", host.as_str());
+        let evidence = format!("the router of {host} has not applied the latest changes");
+        let found = Found::new(format!("router/{host}"), Fault::RouterBehind, subject, Critical, &evidence);
+        all.push(found.only_after(ROUTER_BEHIND_MS).effect_if(is_host_failing(host)));
+    }
+    if objects.lacks_scheduler {
+        let evidence = "no scheduler leads, so no job is placed or replaced";
+        let next = "`slipway host ps` lists the scheduler's job on each host, and `slipway host log ID` prints its log";
+        let is_crashing = report.found.iter().any(|found| found.condition.id.ends_with("/crash_loop/scheduler"));
+        let found = of_cluster(SCHEDULER, Fault::Unavailable, Critical, evidence).next(next.to_owned());
+        all.push(found.only_after(LONG_HOLD_MS).effect_if(is_crashing));
     }
     for found in all {
         report.add(found);

@@ -2,8 +2,9 @@
 
 use types::Fault;
 use types::condition::Severity::{Critical, Info, Warning};
-use types::datastore::{Status, View};
+use types::datastore::{Kind, Status, View};
 
+use super::cluster::crashing_app;
 use super::observation::{Objects, Observation};
 use super::report::{Found, Report, unowned};
 use crate::limits::LONG_HOLD_MS;
@@ -11,7 +12,11 @@ use crate::limits::LONG_HOLD_MS;
 pub(super) fn check(seen: &Observation, report: &mut Report) {
     for problem in &seen.cluster.backups {
         let subject = match &seen.objects {
-            Some(objects) => objects.subject("backup", problem.name.clone(), problem.app.as_ref()),
+            Some(objects) => {
+                let view = objects.datastores.iter().find(|view| view.wanted.name.as_str() == problem.name);
+                let owner = problem.app.as_ref().map(|user| view.map_or(user, |view| &view.wanted.app));
+                objects.subject("backup", problem.name.clone(), owner)
+            }
             None => unowned("backup", &problem.name),
         };
         let found =
@@ -22,21 +27,58 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
     for found in objects.datastores.iter().filter_map(|view| of_datastore(seen, objects, view)) {
         report.add(found);
     }
+    // Only a running primary knows the state of the backups.
+    for view in objects.datastores.iter().filter(|view| view.primary().is_none()) {
+        report.skip(format!("backup/{}", view.wanted.name));
+    }
+    crashing_members(seen, objects, report);
+}
+
+/// The datastore whose member a host's warning about a crash loop names.
+pub(super) fn member_in<'a>(seen: &'a Observation, warning: &str) -> Option<&'a View> {
+    seen.objects.as_ref()?.datastores.iter().find(|view| view.wanted.name.as_str() == crashing_app(warning))
+}
+
+/// Members are restarted by their hosts, which report their crash loops.
+fn crashing_members(seen: &Observation, objects: &Objects, report: &mut Report) {
+    for status in seen.cluster.hosts.iter().filter_map(|host| host.status.as_ref()) {
+        for warning in status.warnings.iter().filter(|warning| Fault::stamped(warning) == Some(Fault::CrashLoop)) {
+            let Some(wanted) = member_in(seen, warning).map(|view| &view.wanted) else { continue };
+            let host = &status.host.id;
+            let id = format!("host/{host}/{}/{}", Fault::CrashLoop, wanted.name);
+            let subject = objects.subject("datastore", wanted.name.to_string(), Some(&wanted.app));
+            let found = Found::new(id, Fault::CrashLoop, subject, Warning, &format!("{host}: {warning}"));
+            let next = format!("`slipway {} logs` shows the database's log", wanted.kind.engine().command);
+            let is_explained = report.has(&format!("datastore/{}", wanted.app));
+            report.add(found.next(next).hold(LONG_HOLD_MS).effect_if(is_explained));
+        }
+    }
+}
+
+/// Whether the primary refuses writes because its disk is nearly full, or those of all replicas that could confirm them are.
+fn is_read_only(view: &View) -> bool {
+    let Some(primary) = view.serving() else { return false };
+    let others = view.members.values().filter(|member| member.report.id.seat != primary.report.id.seat);
+    let others_are_full = view.wanted.members > 1 && others.map(|member| member.report.full).min() == Some(true);
+    match view.wanted.kind {
+        Kind::Postgres => primary.report.full || others_are_full,
+        Kind::Mysql => primary.report.full,
+        Kind::Redis => false,
+    }
 }
 
 fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Found> {
     let wanted = &view.wanted;
     // Without a user, it is still being provisioned, or is in the trash.
-    let user = objects.apps.get(objects.apps.get(&wanted.app)?.user.as_ref()?)?;
-    let title = format!("datastore {} of {}", wanted.name, user.name);
+    let users = objects.apps.get(&wanted.app)?.users.iter().filter_map(|id| objects.apps.get(id));
+    let users = Vec::from_iter(users.map(|user| user.name.as_str()));
+    let user = if users.len() > 1 { "APP" } else { users.first()? };
+    let title = format!("datastore {} of {}", wanted.name, users.join(", "));
     let found = |code, severity, evidence: String| {
         let subject = objects.subject("datastore", wanted.name.to_string(), Some(&wanted.app));
         let command = wanted.kind.engine().command;
-        let next = format!(
-            "`slipway {command} info --app {} --resource {:.8}` shows its members",
-            user.name,
-            wanted.app.as_str()
-        );
+        let next =
+            format!("`slipway {command} info --app {user} --resource {:.8}` shows its members", wanted.app.as_str());
         Found::new(format!("datastore/{}", wanted.app), code, subject, severity, &evidence)
             .next(next)
             .hold(LONG_HOLD_MS)
@@ -56,6 +98,13 @@ fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Fo
         }
         return Some(found(Fault::DatastoreNoPrimary, Critical, format!("{title} takes no writes: {members}")));
     }
+    if is_read_only(view) {
+        let full = view.members.iter().filter(|(_, member)| member.report.full);
+        let hosts = Vec::from_iter(full.filter_map(|(slot, _)| Some(wanted.seats.get(slot)?.host.as_str())));
+        let evidence = format!("{title} is read-only, because the disk is nearly full on {}", hosts.join(", "));
+        let next = "free disk space there, or delete data in a transaction that is declared READ WRITE";
+        return Some(found(Fault::DatastoreNoPrimary, Critical, evidence).next(next.to_owned()));
+    }
     let ready = wanted.seats.len() - unready.len();
     if ready >= usize::from(wanted.members) {
         return None;
@@ -64,7 +113,9 @@ fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Fo
     let detail = if unready.is_empty() { "no host has a slot for the others".to_owned() } else { members };
     let evidence = format!("{title} has {ready} of its {} members: {detail}", wanted.members);
     let severity = if is_copying { Info } else { Warning };
-    Some(found(Fault::DatastoreNoReplica, severity, evidence).effect_if(seen.has_absent_host()))
+    let is_explained =
+        seen.has_absent_host() && unready.iter().all(|slot| seen.is_absent(wanted.seats[slot].host.as_str()));
+    Some(found(Fault::DatastoreNoReplica, severity, evidence).effect_if(is_explained))
 }
 
 fn describe(view: &View, slot: u8) -> String {

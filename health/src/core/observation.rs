@@ -6,7 +6,7 @@ use api::health::EVALUATION_AGE_MS_MAX;
 use api::overview::ClusterStatus;
 use api::probes::HostProbes;
 use types::app::DeploymentStatus;
-use types::cell::EndedRun;
+use types::cell::{EndedRun, Overlap};
 use types::condition::Subject;
 use types::datastore::View;
 use types::job::DownReason;
@@ -27,13 +27,26 @@ pub struct Observation {
     pub deployments: Option<BTreeMap<AppId, LastDeployment>>,
     /// The probes of the job network.
     pub probes: Option<Vec<HostProbes>>,
+    /// The number of jobs that are up, for each process type that has any.
+    pub jobs_up: Option<BTreeMap<(AppId, ProcessType), u32>>,
+    /// The parts that were left empty, because a record could not be decoded.
+    pub unread: Vec<Unread>,
 }
 
 impl Observation {
     /// An observation that has only a status.
     #[must_use]
     pub fn new(now_ms: u64, cluster: ClusterStatus) -> Observation {
-        Observation { now_ms, cluster, objects: None, crashes: None, deployments: None, probes: None }
+        Observation {
+            now_ms,
+            cluster,
+            objects: None,
+            crashes: None,
+            deployments: None,
+            probes: None,
+            jobs_up: None,
+            unread: Vec::new(),
+        }
     }
 
     /// Whether a daemon has run for long enough that a missing evaluation is a problem.
@@ -45,6 +58,19 @@ impl Observation {
     pub(super) fn has_absent_host(&self) -> bool {
         self.cluster.hosts.iter().any(|host| host.status.is_none())
     }
+
+    pub(super) fn is_absent(&self, id: &str) -> bool {
+        self.cluster.hosts.iter().any(|host| host.id.as_str() == id && host.status.is_none())
+    }
+}
+
+/// A part of the store that could not be decoded.
+#[derive(Clone, Debug)]
+pub struct Unread {
+    /// The ids of the conditions that depend on it, or their prefixes with a final slash.
+    pub checks: &'static [&'static str],
+    /// The error, which names the record.
+    pub error: String,
 }
 
 /// The parts of the store that checks need.
@@ -60,6 +86,10 @@ pub struct Objects {
     pub without_router: BTreeSet<HostId>,
     /// Whether an upgrade is unfinished, and no command continues it.
     pub has_interrupted_upgrade: bool,
+    /// Hosts whose router has not applied the latest change of instances.
+    pub router_behind: BTreeSet<HostId>,
+    /// Whether a scheduler should run, and none leads.
+    pub lacks_scheduler: bool,
     /// The datastores.
     pub datastores: Vec<View>,
     /// The tasks that have a schedule.
@@ -75,11 +105,13 @@ pub struct Objects {
 }
 
 impl Objects {
-    /// A subject that belongs to an app. The objects of a datastore belong to the app that uses it.
+    /// A subject that belongs to an app. The objects of a datastore belong to the apps that use it.
     pub(super) fn subject(&self, kind: &str, name: String, app: Option<&AppId>) -> Subject {
-        let user = app.map(|id| self.apps.get(id).and_then(|app| app.user.as_ref()).unwrap_or(id));
+        let users = app.and_then(|id| self.apps.get(id)).map_or(&[][..], |app| &app.users);
+        let user = users.first().or(app);
         let app_name = user.and_then(|id| self.apps.get(id)).map(|app| app.name.clone());
-        Subject { kind: kind.to_owned(), name, app: user.cloned(), app_name }
+        let other_apps = users.iter().skip(1).cloned().collect();
+        Subject { kind: kind.to_owned(), name, app: user.cloned(), app_name, other_apps }
     }
 }
 
@@ -91,11 +123,22 @@ pub struct AppState {
     /// Its current release.
     pub release: Option<ReleaseId>,
     /// The process types of that release that should have jobs.
-    pub running: BTreeSet<ProcessType>,
+    pub running: BTreeMap<ProcessType, Process>,
     /// Whether a deployment is in progress.
     pub is_deploying: bool,
-    /// For a datastore, the first app that uses it.
-    pub user: Option<AppId>,
+    /// For a datastore, the apps that use it.
+    pub users: Vec<AppId>,
+}
+
+/// A process type that should have jobs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Process {
+    /// The desired number of jobs.
+    pub count: u32,
+    /// Whether that number applies to each eligible host.
+    pub is_omni: bool,
+    /// Whether a route leads to its service.
+    pub is_routed: bool,
 }
 
 /// A job that ended without a request to stop.
@@ -109,6 +152,8 @@ pub struct Crash {
     pub process_type: ProcessType,
     /// The reason why it ended.
     pub reason: DownReason,
+    /// The time for which it ran, in milliseconds.
+    pub ran_ms: u64,
     /// The time at which it ended, in Unix milliseconds.
     pub ended_ms: u64,
 }
@@ -135,6 +180,14 @@ pub struct ScheduledTask {
     pub name: String,
     /// The first scheduled time that the scheduler has not processed, in Unix milliseconds.
     pub due_ms: Option<u64>,
+    /// The latest scheduled time that it has processed, in Unix milliseconds; 0 if there is none.
+    pub processed_ms: u64,
+    /// The policy for a run that is due while another is active.
+    pub overlap: Overlap,
+    /// The start of its oldest active run, in Unix milliseconds.
+    pub active_ms: Option<u64>,
+    /// The creation of the oldest shard that waits for a host, in Unix milliseconds, and the reason.
+    pub blocked: Option<(u64, String)>,
     /// Its finished runs, newest last.
     pub ended: Vec<EndedRun>,
 }
@@ -170,6 +223,14 @@ pub struct FailingDelivery {
     pub id: String,
     /// Its app, unless it is the cluster's.
     pub app: Option<AppId>,
-    /// The error.
+    /// The error, without anything that a reader of the app may not see.
     pub error: String,
+}
+
+impl FailingDelivery {
+    /// The error of an alert destination is for its admins: that of a mail server names recipients.
+    pub(crate) fn of_alerts(failing: api::alerts::Failing) -> FailingDelivery {
+        let error = format!("alerts are not delivered to {}", failing.address);
+        FailingDelivery { id: failing.id, app: failing.app, error }
+    }
 }

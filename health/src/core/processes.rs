@@ -1,4 +1,4 @@
-//! Checks of process types and deployments: jobs without a host, crash loops, kills for memory, and deployments that fail
+//! Checks of process types and deployments: jobs without a host or not up, crash loops, kills for memory, and deployments that fail
 //! or do not end.
 
 use std::collections::BTreeMap;
@@ -9,14 +9,17 @@ use types::condition::Severity::{Critical, Warning};
 use types::condition::Subject;
 use types::{AppId, Fault, ProcessType};
 
+use super::cluster::SCHEDULER;
 use super::observation::{AppState, Crash, LastDeployment, Objects, Observation};
 use super::report::{Found, Report, unowned};
 use super::time;
-use crate::limits::{CRASH_GAP_MS_MAX, CRASH_QUIET_MS_MIN, CRASHES_MIN, FAILED_DEPLOYMENT_MS, OOM_MS, STUCK_MS};
+use crate::limits::{
+    CRASH_GAP_MS_MAX, CRASH_QUIET_MS_MIN, CRASHES_MIN, FAILED_DEPLOYMENT_MS, JOBS_MISSING_MS, OOM_MS, STUCK_MS,
+};
 
 pub(super) fn check(seen: &Observation, report: &mut Report) {
     match (&seen.objects, &seen.crashes) {
-        (Some(objects), Some(crashes)) => crash_history(objects, crashes, report),
+        (Some(objects), Some(crashes)) => crash_history(objects, crashes, seen.cluster.hosts.len(), report),
         _ => report.skip("crash/"),
     }
     let apps = seen.objects.iter().flat_map(|objects| &objects.apps);
@@ -25,13 +28,45 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
         let app = process.split_once('/').and_then(|(name, _)| apps.get(name)).copied();
         scheduling(seen, process, app, condition, report);
     }
+    match (&seen.objects, &seen.jobs_up) {
+        (Some(objects), Some(jobs_up)) => missing_jobs(objects, jobs_up, report),
+        _ => report.skip("missing/"),
+    }
     let (Some(objects), Some(deployments)) = (&seen.objects, &seen.deployments) else {
         return report.skip("deployment/");
     };
     for (id, deployment) in deployments {
         if let Some(found) = of_deployment(objects, id, deployment, seen.now_ms) {
-            let is_explained = report.has("controller") || report.has(&format!("datastore/{id}"));
+            let is_explained =
+                report.has("controller") || report.has(SCHEDULER) || report.has(&format!("datastore/{id}"));
             report.add(found.effect_if(is_explained));
+        } else if deployment.status == DeploymentStatus::Failed
+            && Fault::stamped(&deployment.detail) != Some(Fault::DeployAborted)
+        {
+            report.expire(format!("deployment/{id}"));
+        }
+    }
+}
+
+/// Process types that stay below their count. Those that run on every host have no fixed count.
+fn missing_jobs(objects: &Objects, jobs_up: &BTreeMap<(AppId, ProcessType), u32>, report: &mut Report) {
+    let is_datastore = |id: &AppId| objects.datastores.iter().any(|view| view.wanted.app == *id);
+    for (id, app) in objects.apps.iter().filter(|(id, app)| !app.is_deploying && !is_datastore(id)) {
+        for (process_type, process) in app.running.iter().filter(|(_, process)| !process.is_omni) {
+            let up = jobs_up.get(&(id.clone(), process_type.clone())).copied().unwrap_or(0);
+            if up >= process.count {
+                continue;
+            }
+            let key = format!("{id}/{process_type}");
+            let name = format!("{}/{process_type}", app.name);
+            let evidence = format!("{name} has {up} of its {} jobs up", process.count);
+            let severity = if up == 0 { Critical } else { Warning };
+            let subject = objects.subject("process", name, Some(id));
+            let found = Found::new(format!("missing/{key}"), Fault::JobsMissing, subject, severity, &evidence);
+            let next = format!("`slipway why {process_type} --app {}` has details", app.name);
+            let is_explained =
+                report.has(SCHEDULER) || report.has(&format!("blocked/{key}")) || report.has(&format!("crash/{key}"));
+            report.add(found.next(next).only_after(JOBS_MISSING_MS).effect_if(is_explained));
         }
     }
 }
@@ -74,11 +109,12 @@ fn crash_advice(app: &str, process_type: &str) -> String {
     )
 }
 
-fn crash_history(objects: &Objects, crashes: &[Crash], report: &mut Report) {
+fn crash_history(objects: &Objects, crashes: &[Crash], hosts: usize, report: &mut Report) {
     let mut groups: BTreeMap<(&AppId, &ProcessType), Vec<&Crash>> = BTreeMap::new();
     for crash in crashes {
-        let is_current =
-            |app: &AppState| app.release.as_ref() == Some(&crash.release) && app.running.contains(&crash.process_type);
+        let is_current = |app: &AppState| {
+            app.release.as_ref() == Some(&crash.release) && app.running.contains_key(&crash.process_type)
+        };
         if objects.apps.get(&crash.app).is_some_and(is_current) {
             groups.entry((&crash.app, &crash.process_type)).or_default().push(crash);
         }
@@ -86,22 +122,25 @@ fn crash_history(objects: &Objects, crashes: &[Crash], report: &mut Report) {
     for ((id, process_type), crashes) in groups {
         let app = objects.apps[id].name.as_str();
         let subject = objects.subject("process", format!("{app}/{process_type}"), Some(id));
-        if let Some(found) = of_crashes(app, subject, &crashes, report.now_ms) {
+        let process = objects.apps[id].running[process_type];
+        let jobs = process.count as usize * if process.is_omni { hosts } else { 1 };
+        if let Some(found) = of_crashes(app, subject, &crashes, jobs, report.now_ms) {
             let is_explained = report.has(&format!("datastore/{id}"));
             report.add(found.effect_if(is_explained));
         }
     }
 }
 
-/// `crashes` are those of one process type, oldest first.
-fn of_crashes(app: &str, subject: Subject, crashes: &[&Crash], now_ms: u64) -> Option<Found> {
+/// `crashes` are those of one process type, oldest first, and `jobs` is its desired number of jobs.
+fn of_crashes(app: &str, subject: Subject, crashes: &[&Crash], jobs: usize, now_ms: u64) -> Option<Found> {
     let series =
         crashes.chunk_by(|one, next| next.ended_ms.saturating_sub(one.ended_ms) <= CRASH_GAP_MS_MAX).next_back()?;
     let last = series.last()?;
     let id = format!("crash/{}/{}", last.app, last.process_type);
     let process = subject.name.clone();
     // The longest of the last gaps, because the jobs of one process type often crash together.
-    let gaps = series.windows(2).rev().take(CRASHES_MIN).map(|pair| pair[1].ended_ms.saturating_sub(pair[0].ended_ms));
+    let gaps =
+        series.windows(2).rev().take(CRASHES_MIN * jobs).map(|pair| pair[1].ended_ms.saturating_sub(pair[0].ended_ms));
     let quiet_ms = (gaps.max().unwrap_or(0) * 2).clamp(CRASH_QUIET_MS_MIN, CRASH_GAP_MS_MAX);
     let age_ms = |crash: &Crash| now_ms.saturating_sub(crash.ended_ms);
     let is_for_memory = |crash: &Crash| matches!(crash.reason.fault(), Some(Fault::OomKilled | Fault::HostOutOfMemory));
@@ -112,7 +151,9 @@ fn of_crashes(app: &str, subject: Subject, crashes: &[&Crash], now_ms: u64) -> O
         Some(code @ Fault::HostOutOfMemory) => code.entry().todo.join("; "),
         _ => crash_advice(app, crash.process_type.as_str()),
     };
-    if series.len() >= CRASHES_MIN && age_ms(last) <= quiet_ms {
+    let is_early = |crash: &Crash| crash.ran_ms <= CRASH_GAP_MS_MAX;
+    let rounds = series.iter().filter(|crash| is_early(crash)).count().div_ceil(jobs.max(1));
+    if rounds >= CRASHES_MIN && series.iter().any(|crash| is_early(crash) && age_ms(crash) <= quiet_ms) {
         let evidence =
             format!("{process} has ended {} times, last at {}: {}", series.len(), time(last.ended_ms), last.reason);
         return Some(

@@ -1,6 +1,6 @@
 //! The output of the checks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use types::Fault;
 use types::condition::{Condition, Severity, Subject};
@@ -16,6 +16,8 @@ pub struct Found {
     pub hold_ms: u64,
     /// Whether another condition explains it. It is shown, but the other one has the alert.
     pub is_effect: bool,
+    /// Whether it is a normal state until it has lasted for its hold time, and is not shown before.
+    pub is_tentative: bool,
 }
 
 impl Found {
@@ -23,7 +25,7 @@ impl Found {
     pub(crate) fn new(id: String, code: Fault, subject: Subject, severity: Severity, evidence: &str) -> Found {
         let next = code.entry().todo.first().copied().unwrap_or_default().to_owned();
         let condition = Condition { id, code, subject, severity, since_ms: 0, evidence: one_line(evidence), next };
-        Found { condition, hold_ms: HOLD_MS, is_effect: false }
+        Found { condition, hold_ms: HOLD_MS, is_effect: false, is_tentative: false }
     }
 
     pub(crate) fn next(mut self, next: String) -> Found {
@@ -41,6 +43,11 @@ impl Found {
         Found { hold_ms, ..self }
     }
 
+    /// Make a state a problem only once it has lasted for this time.
+    pub(crate) fn only_after(self, hold_ms: u64) -> Found {
+        Found { hold_ms, is_tentative: true, ..self }
+    }
+
     pub(crate) fn effect_if(self, is_effect: bool) -> Found {
         Found { is_effect, ..self }
     }
@@ -55,6 +62,8 @@ pub struct Report {
     pub found: Vec<Found>,
     /// The id prefixes of the checks that did not run.
     unchecked: Vec<String>,
+    /// The ids of the problems that were not fixed, and are too old to report.
+    expired: BTreeSet<String>,
     positions: BTreeMap<String, usize>,
 }
 
@@ -64,6 +73,7 @@ impl Report {
     }
 
     /// Add a condition. A second one with the same id adds its evidence to the first; the more urgent one sets the code.
+    /// Together they are an effect only if both are.
     pub(crate) fn add(&mut self, mut found: Found) {
         if found.condition.since_ms == 0 || found.condition.since_ms > self.now_ms {
             found.condition.since_ms = self.now_ms;
@@ -74,7 +84,7 @@ impl Report {
             return;
         };
         let evidence = one_line(&format!("{}; {}", first.condition.evidence, found.condition.evidence));
-        if found.condition.severity > first.condition.severity {
+        if (!found.is_effect, found.condition.severity) > (!first.is_effect, first.condition.severity) {
             *first = found;
         }
         first.condition.evidence = evidence;
@@ -84,19 +94,30 @@ impl Report {
         self.positions.contains_key(id)
     }
 
-    /// Note that the check of the ids with this prefix did not run.
+    /// Note that a problem is left out only because of its age.
+    pub(crate) fn expire(&mut self, id: String) {
+        self.expired.insert(id);
+    }
+
+    pub(crate) fn has_expired(&self, id: &str) -> bool {
+        self.expired.contains(id)
+    }
+
+    /// Note that the check of this id did not run. With a final slash, it stands for all ids with that prefix.
     pub(crate) fn skip(&mut self, prefix: impl Into<String>) {
         self.unchecked.push(prefix.into());
     }
 
     /// Whether the absence of this id from the report means that the problem is absent.
     pub(crate) fn has_checked(&self, id: &str) -> bool {
-        !self.unchecked.iter().any(|prefix| id.starts_with(prefix))
+        !self.unchecked.iter().any(|prefix| if prefix.ends_with('/') { id.starts_with(prefix) } else { id == prefix })
     }
 
-    /// The found conditions with the start times of the stored ones, then the stored ones that were not checked.
+    /// The found conditions with the start times of the stored ones, then the stored ones that were not checked. Only the
+    /// stored ones show that a tentative condition has lasted.
     pub(crate) fn merge(self, stored: Vec<Condition>) -> Vec<Condition> {
         let mut all: Vec<Condition> = self.found.iter().map(|found| found.condition.clone()).collect();
+        let known = BTreeSet::from_iter(stored.iter().map(|stored| stored.id.clone()));
         for stored in stored {
             match self.positions.get(&stored.id) {
                 Some(at) => all[*at].since_ms = stored.since_ms,
@@ -104,6 +125,8 @@ impl Report {
                 None => {}
             }
         }
+        let is_tentative = |id: &String| self.positions.get(id).is_some_and(|at| self.found[*at].is_tentative);
+        all.retain(|condition| known.contains(&condition.id) || !is_tentative(&condition.id));
         all
     }
 }
@@ -114,7 +137,7 @@ pub(crate) fn cluster_subject() -> Subject {
 
 /// A subject that belongs to no app.
 pub(crate) fn unowned(kind: &str, name: &str) -> Subject {
-    Subject { kind: kind.to_owned(), name: name.to_owned(), app: None, app_name: None }
+    Subject { kind: kind.to_owned(), name: name.to_owned(), app: None, app_name: None, other_apps: Vec::new() }
 }
 
 /// Evidence can quote the output of jobs and remote servers.

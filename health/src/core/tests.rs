@@ -4,16 +4,21 @@ use api::controller::BackupProblem;
 use api::overview::{ClusterStatus, SeenHost, StoreStatus};
 use api::probes::HostProbes;
 use types::app::DeploymentStatus;
-use types::cell::{EndedRun, Outcome, ProcessCondition};
+use types::cell::{EndedRun, Outcome, Overlap, ProcessCondition};
 use types::condition::Severity::{Critical, Info, Warning};
 use types::datastore::{ClusterState, Datastore, Kind, Member, MemberId, Status, View};
 use types::job::DownReason;
 use types::network::{Probe, ProbeOutcome};
 use types::{AppId, HostId};
 
-use super::observation::{AppState, Crash, Domain, FailingDelivery, LastDeployment, Objects, ScheduledTask, Traffic};
+use super::observation::{
+    AppState, Crash, Domain, FailingDelivery, LastDeployment, Objects, Process, ScheduledTask, Traffic,
+};
 use super::*;
 use crate::limits::{DAY, HOUR, MINUTE, SECOND};
+
+mod causes;
+mod coverage;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const SHOP: &str = "00000000-0000-4000-8000-000000000001";
@@ -64,12 +69,12 @@ fn healthy() -> Observation {
         backups: Vec::new(),
         conditions: None,
     };
-    let app = |name, user| AppState {
+    let app = |name, user: Option<AppId>| AppState {
         name: id(name),
         release: Some(id(RELEASE)),
-        running: [id("web")].into(),
+        running: [(id("web"), Process { count: 1, is_omni: false, is_routed: true })].into(),
         is_deploying: false,
-        user,
+        users: Vec::from_iter(user),
     };
     let objects = Objects {
         apps: [(id(SHOP), app("shop", None)), (id(DATABASE), app("postgres-1", Some(id(SHOP))))].into(),
@@ -91,7 +96,7 @@ fn objects(seen: &mut Observation) -> &mut Objects {
 }
 
 fn warn(seen: &mut Observation, at: usize, code: Fault) {
-    seen.cluster.hosts[at].status.as_mut().unwrap().warnings.push(code.stamp("a warning"));
+    seen.cluster.hosts[at].status.as_mut().unwrap().warnings.push(code.stamp("jobs do not reach those of two: why?"));
 }
 
 fn crash(seen: &mut Observation, reason: &DownReason, seconds_ago: &[u64]) {
@@ -100,6 +105,7 @@ fn crash(seen: &mut Observation, reason: &DownReason, seconds_ago: &[u64]) {
         release: id(RELEASE),
         process_type: id("web"),
         reason: reason.clone(),
+        ran_ms: SECOND,
         ended_ms: NOW_MS - ago * SECOND,
     }));
 }
@@ -121,7 +127,16 @@ fn task(seen: &mut Observation, due_ms: u64, outcomes: &[Outcome]) {
         reason: "exited\nwith \u{1b}[1mcode 1".to_owned(),
     };
     let ended = outcomes.iter().map(run).collect();
-    objects(seen).tasks.push(ScheduledTask { app: id(SHOP), name: "nightly".to_owned(), due_ms: Some(due_ms), ended });
+    objects(seen).tasks.push(ScheduledTask {
+        app: id(SHOP),
+        name: "nightly".to_owned(),
+        due_ms: Some(due_ms),
+        processed_ms: due_ms - MINUTE,
+        overlap: Overlap::Skip,
+        active_ms: None,
+        blocked: None,
+        ended,
+    });
 }
 
 /// A certificate of 90 days.
@@ -148,7 +163,7 @@ fn fail_probe(seen: &mut Observation, host: &str) {
     let probe = Probe {
         name: "dns".to_owned(),
         outcome: ProbeOutcome::Failed,
-        detail: "dropped".to_owned(),
+        detail: "from a job to a job on two: dropped".to_owned(),
         commands: Vec::new(),
     };
     seen.probes.as_mut().unwrap().push(HostProbes { host: id(host), probes: vec![probe] });

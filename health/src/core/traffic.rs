@@ -18,8 +18,13 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
             continue;
         };
         let name = &app.name;
-        let is_cause = |found: &Found| {
-            !found.is_effect && found.condition.severity == Critical && found.condition.subject.app.as_ref() == Some(id)
+        let routed = app.running.iter().filter(|(_, process)| process.is_routed);
+        let causes = Vec::from_iter(
+            routed.flat_map(|(kind, _)| ["crash", "blocked"].map(|check| format!("{check}/{id}/{kind}"))),
+        );
+        let is_cause = |Found { condition, is_effect, .. }: &Found| {
+            let is_datastore = condition.id.starts_with("datastore/") && condition.subject.apps().any(|app| app == id);
+            !is_effect && condition.severity == Critical && (is_datastore || causes.contains(&condition.id))
         };
         let is_explained = report.found.iter().any(is_cause);
         let severity = if percent >= ERROR_PERCENT_CRITICAL { Critical } else { Warning };

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use api::alerts::CURSOR;
-use api::health::{CONDITIONS, TRANSITIONS};
+use api::health::TRANSITIONS;
 use api::objects::{APPS, LATEST, RELEASES, TRASH};
 use store_client::{Record, Txn};
 
@@ -86,7 +86,7 @@ pub(super) fn catch_up(records: &mut Records, guard: Guard<'_>) -> Result<()> {
     if keys.is_empty() {
         return Ok(());
     }
-    let tracked: Vec<_> = CONDITIONS.list(&records.store, &[])?.0.into_iter().map(|row| row.value).collect();
+    let tracked = api::health::tracked(&records.store)?;
     // The conditions are ahead of the queues. The watch of the transitions causes another step.
     if !waiting_transitions(records)?.is_empty() {
         return Ok(());

@@ -302,6 +302,8 @@ pub struct Alert {
     pub data: serde_json::Value,
     /// The id of the firing that this alert resolves.
     pub resolves: Option<String>,
+    /// The id of the firing whose severity has risen.
+    pub escalates: Option<String>,
 }
 
 impl Alert {

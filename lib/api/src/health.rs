@@ -35,9 +35,28 @@ pub struct Tracked {
     /// The severity that its alert has fired with; `None` before the alert, and after its resolution.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fired: Option<types::condition::Severity>,
-    /// The number of times that it has returned soon after it ended. Each one delays the resolution further.
+    /// The number of times that it has ended since an alert, without a long pause. Each one delays the resolution further.
     #[serde(default)]
     pub flaps: u32,
+    /// The observations that decide when the next alert is due.
+    #[serde(default)]
+    pub timing: Timing,
+}
+
+/// The recent past of a condition. Times are Unix milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Timing {
+    /// Whether it is a normal state that has not yet lasted long enough to be a problem. It is not shown.
+    pub is_pending: bool,
+    /// Whether another condition explained it when it was last observed.
+    pub is_effect: bool,
+    /// The time at which the condition that explained it ended.
+    pub cause_ended_ms: Option<u64>,
+    /// The time since which its severity has been above that of its alert.
+    pub worse_ms: Option<u64>,
+    /// The latest times at which it returned, oldest first.
+    pub returns_ms: Vec<u64>,
 }
 
 /// The change that an alert reports.
@@ -46,10 +65,12 @@ pub struct Tracked {
 pub enum Change {
     /// The problem has begun.
     Fired,
-    /// The severity has risen. Only destinations that did not receive the lower one are alerted.
+    /// The severity has risen.
     Escalated,
     /// The problem has ended.
     Resolved,
+    /// The problem is too old to be reported, and was not fixed. It ends an alert as a resolution does.
+    Expired,
 }
 
 /// A row of [`TRANSITIONS`].
@@ -63,13 +84,22 @@ pub struct Transition {
     pub condition: Condition,
 }
 
+/// The rows of [`CONDITIONS`]. One that cannot be decoded is left out, so that it does not hide the others.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn tracked(store: &StoreClient) -> Result<Vec<Tracked>, StoreError> {
+    let records = store.list(CONDITIONS.prefix())?.records;
+    Ok(records.iter().filter_map(|record| Some(CONDITIONS.decode(record).ok()?.value)).collect())
+}
+
 /// The open conditions, most urgent first.
 ///
 /// # Errors
 /// If the store cannot be read.
 pub fn conditions(store: &StoreClient) -> Result<Vec<Condition>, StoreError> {
-    let rows = CONDITIONS.list(store, &[])?.0.into_iter().map(|row| row.value);
-    let mut open: Vec<Condition> = rows.filter(|row| row.cleared_ms.is_none()).map(|row| row.condition).collect();
+    let rows = tracked(store)?.into_iter().filter(|row| row.cleared_ms.is_none() && !row.timing.is_pending);
+    let mut open: Vec<Condition> = rows.map(|row| row.condition).collect();
     open.sort_by_key(|condition| (std::cmp::Reverse(condition.severity), condition.since_ms));
     Ok(open)
 }

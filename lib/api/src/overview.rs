@@ -61,21 +61,37 @@ pub struct SeenHost {
     pub ahead_ms: i64,
 }
 
+/// A part of the status that comes from the store's tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// [`ClusterStatus::trouble`].
+    Trouble,
+    /// [`ClusterStatus::draining`].
+    Draining,
+    /// [`ClusterStatus::backups`].
+    Backups,
+}
+
 impl ClusterStatus {
     /// Collect the status, without conditions, from the host with this run directory. `known` lists the expected hosts.
+    /// `unread` receives the error of a part that cannot be read, and decides whether that part may stay empty.
     ///
     /// # Errors
     /// If the local store member does not respond, or has a leader but cannot be read.
     pub fn look<E: From<CallError> + From<StoreError>>(
         run_dir: &Path,
         known: BTreeSet<HostId>,
+        mut unread: impl FnMut(Part, StoreError) -> Result<(), StoreError>,
     ) -> Result<ClusterStatus, E> {
         let store = store(run_dir)?;
         let hosts = hosts(run_dir, known);
         let is_led = store.leader.is_some();
-        let trouble = if is_led { trouble(run_dir)? } else { BTreeMap::new() };
-        let draining = if is_led { draining(run_dir)? } else { BTreeSet::new() };
-        let backups = if is_led { backups(run_dir)? } else { Vec::new() };
+        let trouble = if is_led { trouble(run_dir) } else { Ok(BTreeMap::new()) };
+        let trouble = trouble.or_else(|error| unread(Part::Trouble, error).map(|()| BTreeMap::new()))?;
+        let draining = if is_led { draining(run_dir) } else { Ok(BTreeSet::new()) };
+        let draining = draining.or_else(|error| unread(Part::Draining, error).map(|()| BTreeSet::new()))?;
+        let backups = if is_led { backups(run_dir) } else { Ok(Vec::new()) };
+        let backups = backups.or_else(|error| unread(Part::Backups, error).map(|()| Vec::new()))?;
         Ok(ClusterStatus { backups, store, hosts, draining, trouble, conditions: None })
     }
 }

@@ -1,6 +1,7 @@
 //! Conditions: the problems of a cluster, as `status`, `doctor`, `info`, the API, metrics and alerts report them.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 
 use schemars::JsonSchema;
@@ -55,6 +56,16 @@ pub struct Subject {
     /// The name of that app.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app_name: Option<AppName>,
+    /// The other apps that use a shared datastore. The condition belongs to them too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_apps: Vec<AppId>,
+}
+
+impl Subject {
+    /// All apps that the object belongs to.
+    pub fn apps(&self) -> impl Iterator<Item = &AppId> {
+        self.app.iter().chain(&self.other_apps)
+    }
 }
 
 impl fmt::Display for Subject {

@@ -153,6 +153,9 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
     if conditions.iter().any(|condition| matches!(condition.code, Fault::DiskLow | Fault::DiskFull)) {
         all.retain(|finding| finding.code != Fault::DiskLow);
     }
+    if conditions.iter().any(|condition| condition.code == Fault::CertificateExpired) {
+        all.retain(|finding| finding.code != Fault::CertificateExpired);
+    }
     all.extend(conditions.into_iter().map(Finding::from));
     all.extend(of_probes(seen));
     let versions = Vec::from_iter(statuses(seen).map(|status| status.host.version.as_str()).collect::<BTreeSet<_>>());

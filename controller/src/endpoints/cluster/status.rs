@@ -36,9 +36,7 @@ pub(crate) fn conditions_of_app(controller: &Controller, call: &Call) -> Result<
 /// Everybody is told when the list is out of date, since an empty one would then mean nothing.
 fn of_apps(controller: &Controller, is_included: impl Fn(&AppId) -> bool) -> Result<Vec<Condition>, ApiError> {
     let mut all = health::stored(&controller.store)?;
-    all.retain(|condition| {
-        condition.code == Fault::HealthStale || condition.subject.app.as_ref().is_some_and(&is_included)
-    });
+    all.retain(|condition| condition.code == Fault::HealthStale || condition.subject.apps().any(&is_included));
     Ok(all)
 }
 

@@ -42,7 +42,9 @@ fn conditions(out: &mut Writer, snapshot: &Snapshot) {
     let mut severities = Severity::ALL.map(|severity| (Labels::NONE.with("severity", severity), 0_u64));
     for condition in &snapshot.conditions {
         let subject = &condition.subject;
-        let Some(labels) = owner(snapshot, subject.app.as_ref()) else { continue };
+        // A shared datastore has one series, for the first of its apps that is in the scope.
+        let app = subject.apps().find(|app| snapshot.apps.contains_key(*app));
+        let Some(labels) = owner(snapshot, app) else { continue };
         let labels = labels.with("code", condition.code).with("kind", &subject.kind).with("subject", &subject.name);
         // Two checks can report the same code for one subject, and a series must not occur twice.
         *open.entry(labels.with("severity", condition.severity)).or_default() += 1;

@@ -15,6 +15,7 @@ enum State {
     Absent,
     Present(Severity),
     Effect,
+    Tentative,
     Unchecked,
 }
 
@@ -25,6 +26,7 @@ fn report(state: State, now_ms: u64) -> Report {
         State::Absent => {}
         State::Present(severity) => report.add(found(severity)),
         State::Effect => report.add(found(Severity::Warning).effect_if(true)),
+        State::Tentative => report.add(found(Severity::Warning).only_after(30 * SECOND)),
         State::Unchecked => report.skip("disk"),
     }
     report
@@ -45,12 +47,13 @@ fn run(states: &[State], mut commits: impl FnMut(usize) -> bool) -> (Vec<Transit
     (sent, stored)
 }
 
-/// One letter for each evaluation: `.` absent, `w` warning, `c` critical, `e` an effect, `?` unchecked.
+/// One letter for each evaluation: `.` absent, `w` warning, `c` critical, `e` an effect, `t` tentative, `?` unchecked.
 fn alerts(script: &str) -> Vec<(u64, Change)> {
     let state = |letter| match letter {
         'w' => State::Present(Severity::Warning),
         'c' => State::Present(Severity::Critical),
         'e' => State::Effect,
+        't' => State::Tentative,
         '?' => State::Unchecked,
         _ => State::Absent,
     };
@@ -61,18 +64,22 @@ fn alerts(script: &str) -> Vec<(u64, Change)> {
 #[test]
 fn alert_fires_after_its_hold_time_and_resolves_after_a_quiet_time() {
     use Change::{Escalated, Fired, Resolved};
-    let cases: [(&str, &[(u64, Change)]); 8] = [
+    let cases: &[(&str, &[(u64, Change)])] = &[
         ("ww......", &[]),
         ("wwwww...", &[(2, Fired), (7, Resolved)]),
         ("www.ww....", &[(2, Fired), (9, Resolved)]),
-        ("wwwccwwc...", &[(2, Fired), (3, Escalated), (10, Resolved)]),
+        ("wwwcccwc...", &[(2, Fired), (5, Escalated), (10, Resolved)]),
+        ("wwwccwwc...", &[(2, Fired), (10, Resolved)]),
         ("www????????www...", &[(2, Fired), (16, Resolved)]),
         ("eeeeee....", &[]),
-        ("eeeeew...", &[(5, Fired), (8, Resolved)]),
+        ("eeeeewwwwwww...", &[]),
+        ("eeeeewwwwwwwww...", &[(13, Fired), (16, Resolved)]),
+        ("e.e.e.e.e.e.........www...", &[(22, Fired), (25, Resolved)]),
+        ("t.t.t.t.t.t.ttt.tttt", &[(19, Fired)]),
         ("w.w.w.w.w.w.w.w.w", &[(8, Fired)]),
     ];
     for (script, expected) in cases {
-        assert_eq!(alerts(script), expected, "{script}");
+        assert_eq!(alerts(script), *expected, "{script}");
     }
 }
 
@@ -83,6 +90,31 @@ fn problem_that_flaps_for_a_day_has_few_alerts() {
         let sent = alerts(&period.repeat(24 * 360 / period.len()));
         assert!((1..=13).contains(&sent.len()), "{period}: {sent:?}");
     }
+}
+
+#[test]
+fn rare_blips_send_no_alert() {
+    assert_eq!(alerts(&format!("c{}", ".".repeat(60)).repeat(20)), []);
+}
+
+#[test]
+fn tentative_condition_is_hidden_until_it_has_lasted() {
+    for (steps, is_pending) in [(3, true), (4, false)] {
+        let (_, stored) = run(&vec![State::Tentative; steps], |_| true);
+        assert_eq!(stored["disk"].timing.is_pending, is_pending);
+    }
+    let found = report(State::Tentative, START_MS);
+    assert_eq!(found.clone().merge(Vec::new()), []);
+    assert_eq!(found.clone().merge(vec![found.found[0].condition.clone()]).len(), 1);
+}
+
+#[test]
+fn problem_that_is_too_old_expires_instead_of_resolving() {
+    let (_, mut stored) = run(&[State::Present(Severity::Warning); 3], |_| true);
+    stored.values_mut().for_each(|row| row.cleared_ms = Some(START_MS));
+    let mut later = report(State::Absent, START_MS + MINUTE);
+    later.expire("disk".to_owned());
+    assert_eq!(plan(&stored, &later)[0].transition.as_ref().unwrap().change, Change::Expired);
 }
 
 #[test]
@@ -108,7 +140,7 @@ fn sim_each_firing_has_one_resolution_whichever_writes_are_lost() {
             states.extend(vec![all[rng.index(all.len())]; 1 + rng.index(longest)]);
         }
         let unreliable = states.len();
-        states.extend([State::Present(Severity::Critical); 3]);
+        states.extend([State::Present(Severity::Critical); 9]);
         let due_ms = START_MS + states.len() as u64 * STEP_MS;
         states.extend([State::Absent; 150]);
         let (sent, stored) = run(&states, |step| step >= unreliable || rng.chance(9, 10));

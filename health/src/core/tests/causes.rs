@@ -1,0 +1,110 @@
+//! A condition is explained only by its own cause, and ends only when its check has run.
+
+use super::*;
+use crate::core::observation::Unread;
+
+/// The codes of the conditions that alert.
+pub(super) fn alerting(inject: impl FnOnce(&mut Observation)) -> Vec<Fault> {
+    let mut seen = healthy();
+    inject(&mut seen);
+    let found = check(&seen).found.into_iter().filter(|found| !found.is_effect);
+    found.map(|found| testkit::codes::record(found.condition.code)).collect()
+}
+
+fn restarts(seen: &mut Observation, app: &str) {
+    let warning = Fault::CrashLoop.stamp(&format!("{app}/m1.0a1b2c3d was restarted 3 times and does not stay up"));
+    seen.cluster.hosts[0].status.as_mut().unwrap().warnings.push(warning);
+}
+
+#[test]
+fn absent_host_explains_only_its_own_replicas_and_paths() {
+    let cases: [(Inject, Fault); 3] = [
+        (|seen| drop(objects(seen).datastores[0].members.remove(&2)), Fault::DatastoreNoReplica),
+        (|seen| fail_probe(seen, "one"), Fault::JobNetworkBlocked),
+        (|seen| warn(seen, 0, Fault::HostsCutOff), Fault::HostsCutOff),
+    ];
+    for (inject, code) in cases {
+        let without = |at: usize| {
+            alerting(|seen| {
+                inject(seen);
+                seen.cluster.hosts[at].status = None;
+            })
+        };
+        assert_eq!(without(1), [Fault::HostAbsent]);
+        assert!(without(2).contains(&code), "{code}");
+    }
+    let codes = alerting(|seen| {
+        seen.cluster.hosts[1].status = None;
+        warn(seen, 0, Fault::HostsCutOff);
+        fail_probe(seen, "one");
+        seen.probes.as_mut().unwrap()[0].probes[0].detail = "DNS from a job: dropped".to_owned();
+    });
+    assert_eq!(codes, [Fault::HostAbsent, Fault::JobNetworkBlocked]);
+}
+
+#[test]
+fn errors_are_not_explained_by_a_certificate_or_a_worker() {
+    let codes = alerting(|seen| {
+        certificate(seen, NOW_MS, false, None);
+        crash(seen, &EXIT, &[30, 18, 6]);
+        objects(seen).apps.values_mut().flat_map(|app| app.running.values_mut()).for_each(|one| one.is_routed = false);
+        traffic(seen, 100, 100);
+    });
+    assert_eq!(codes, [Fault::CrashLoop, Fault::ErrorRateHigh, Fault::RouteCertificateExpiring]);
+}
+
+#[test]
+fn crashing_member_is_a_problem_of_its_datastore_and_hides_nothing_on_its_host() {
+    let codes = alerting(|seen| {
+        restarts(seen, "postgres-1");
+        objects(seen).datastores[0].members.clear();
+    });
+    assert_eq!(codes, [Fault::DatastoreNoPrimary]);
+    assert_one_alert(Some(&id(SHOP)), &[(Fault::CrashLoop, Warning, |seen| restarts(seen, "postgres-1"))]);
+    let codes = |apps: &[&str]| {
+        alerting(|seen| {
+            apps.iter().for_each(|app| restarts(seen, app));
+            objects(seen).without_router = [id("one")].into();
+        })
+    };
+    assert_eq!(codes(&["gitd", "blobs"]), [Fault::CrashLoop, Fault::CrashLoop, Fault::RouterSilent]);
+    assert_eq!(codes(&["router"]), [Fault::CrashLoop]);
+}
+
+#[test]
+fn missing_scheduler_explains_late_tasks_and_missing_jobs() {
+    let codes = alerting(|seen| {
+        objects(seen).lacks_scheduler = true;
+        task(seen, NOW_MS - MINUTE, &[]);
+        seen.jobs_up = Some(BTreeMap::new());
+    });
+    assert_eq!(codes, [Fault::Unavailable]);
+}
+
+#[test]
+fn absent_host_or_primary_resolves_nothing() {
+    let mut seen = healthy();
+    seen.cluster.hosts[0].status = None;
+    objects(&mut seen).datastores[0].members.clear();
+    let report = check(&seen);
+    assert!(!report.has_checked("router/one") && !report.has_checked("backup/postgres-1"));
+    assert!(report.has_checked("router/one2") && report.has_checked("backup/schedule"));
+}
+
+#[test]
+fn failed_deployment_expires_unless_another_follows() {
+    for (status, has_expired) in [(DeploymentStatus::Failed, true), (DeploymentStatus::Complete, false)] {
+        let mut seen = healthy();
+        deploy(&mut seen, status, "crashed", 2 * HOUR);
+        assert_eq!(check(&seen).has_expired(&format!("deployment/{SHOP}")), has_expired);
+    }
+}
+
+#[test]
+fn unreadable_record_stops_only_its_own_checks() {
+    let mut seen = healthy();
+    seen.unread.push(Unread { checks: &["task/"], error: "cannot decode cell/tasks/a".to_owned() });
+    let report = check(&seen);
+    assert!(!report.has_checked("task/a/b") && report.has_checked("sink/a"));
+    assert_eq!(alerting(|other| *other = seen), [Fault::HealthIncomplete]);
+}
