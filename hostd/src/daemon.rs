@@ -100,7 +100,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     );
     let discovering = discovering.context("serve the API of discovery")?;
     if let Some(port) = config.port {
-        accept_hosts(config, port, &members, &store, &shutdown).context("accept other hosts")?;
+        accept_hosts(config, port, &members, &agent, &store, &shutdown).context("accept other hosts")?;
         follow_hosts(config, &members, &network, &agent, &store, &shutdown)?;
     }
     crate::health::start(config, &tenants, &store, &shutdown).context("evaluate conditions")?;
@@ -149,8 +149,15 @@ fn start_bootstrap(
 }
 
 /// Starts certificate maintenance, the join endpoint and the TLS gateway.
-fn accept_hosts(config: &Config, port: u16, members: &Members, store: &StoreClient, shutdown: &Shutdown) -> Result<()> {
-    ca::start(config, store, shutdown)?;
+fn accept_hosts(
+    config: &Config,
+    port: u16,
+    members: &Members,
+    agent: &Agent,
+    store: &StoreClient,
+    shutdown: &Shutdown,
+) -> Result<()> {
+    ca::start(config, agent, store, shutdown)?;
     admission::serve(config, store, shutdown)?;
     gateway::open(config, port, members, store, shutdown)
 }

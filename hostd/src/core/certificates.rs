@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use trust::Subject;
+use types::Fault;
 
 const DAY_SECONDS: u64 = 24 * 3600;
 
@@ -47,6 +48,17 @@ pub(crate) fn needs_renewal(issued: u64, now: u64) -> bool {
         Some(age) => age >= RENEWAL_AGE_SECONDS,
         None => POSTDATED_SECONDS.contains(&(issued - now)),
     }
+}
+
+/// The host's warning about a renewal that has failed, once it has been due for as long as its interval. A host that was switched
+/// off for that long renews at its first attempt.
+pub(crate) fn renewal_warning(issued: u64, now: u64) -> Option<String> {
+    let age = now.checked_sub(issued).filter(|age| *age >= 2 * RENEWAL_AGE_SECONDS)?;
+    let days = age / DAY_SECONDS;
+    let lifetime = HOST_LIFETIME.as_secs() / DAY_SECONDS;
+    let text =
+        format!("this host's certificate cannot be renewed: it is {days} days old, and expires after {lifetime}");
+    Some(Fault::CertificateExpired.stamp(&text))
 }
 
 /// Whether the API needs another certificate for `domain`, given the names of the pinned one and the domains already served.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use api::objects::{AUTHORITY_SETTING, PIN_SETTING, SETTINGS, Setting};
 use api::trust::{AUTHORITY, AUTHORITY_ID, CaRecord, HOSTS, HostRecord, OUTSIDE, OutsideRecord, SUBNETS};
+use containerd_lite::Agent;
 use os::file::Durability;
 use os::signal::Shutdown;
 use rpc::tls::TlsFiles;
@@ -17,11 +18,14 @@ use store_client::{Repeat, StoreClient, Txn};
 use trust::{ClusterCa, Secret, Subject, TrustError};
 
 use crate::config::Config;
-use crate::core::certificates::{Profile, needs_renewal};
+use crate::core::certificates::{Profile, needs_renewal, renewal_warning};
 use crate::{identity, keyring};
 
 /// Interval between checks of the certificates.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The name of the warning about a renewal that keeps failing.
+const CONDITION: &str = "certificate";
 
 /// Delay between attempts to put the CA into the store.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -136,15 +140,16 @@ pub(crate) fn sign(issuer: &ClusterCa, public_key: &str, profile: &Profile) -> R
 }
 
 /// Starts the thread that puts the CA into the store and renews this host's certificate until `shutdown`.
-pub(crate) fn start(config: &Config, store: &StoreClient, shutdown: &Shutdown) -> Result<()> {
+pub(crate) fn start(config: &Config, agent: &Agent, store: &StoreClient, shutdown: &Shutdown) -> Result<()> {
     let config = config.clone();
     let store = store.clone();
     let shutdown = shutdown.clone();
-    os::thread::spawn("trust", move || maintain(&config, &store, &shutdown))?;
+    let agent = agent.clone();
+    os::thread::spawn("trust", move || maintain(&config, &agent, &store, &shutdown))?;
     Ok(())
 }
 
-fn maintain(config: &Config, store: &StoreClient, shutdown: &Shutdown) {
+fn maintain(config: &Config, agent: &Agent, store: &StoreClient, shutdown: &Shutdown) {
     while let Err(error) = identity::apply_initial(config, store).and_then(|()| register_first_host(config, store)) {
         log::debug!(error:% = format!("{error:#}"); "the CA is not in the store yet");
         if shutdown.wait_for(RETRY_DELAY) {
@@ -160,10 +165,15 @@ fn maintain(config: &Config, store: &StoreClient, shutdown: &Shutdown) {
             log::debug!(error:% = format!("{error:#}"); "this host's key is not in the list yet");
         }
         let written = std::fs::metadata(path(config, "host.crt")).map_or(0, |metadata| metadata.mtime());
-        if !needs_renewal(u64::try_from(written).unwrap_or(0), os::clock::wall().unix_millis() / 1000) {
+        let written = u64::try_from(written).unwrap_or(0);
+        let now = os::clock::wall().unix_millis() / 1000;
+        if !needs_renewal(written, now) {
+            agent.set_condition(CONDITION, None);
             continue;
         }
-        match load(config, store).and_then(|authority| issue(config, &authority)) {
+        let renewed = load(config, store).and_then(|authority| issue(config, &authority));
+        agent.set_condition(CONDITION, renewal_warning(written, now).filter(|_| renewed.is_err()));
+        match renewed {
             Ok(()) => log::info!("this host's certificate was renewed"),
             Err(error) => log::warn!(error:% = format!("{error:#}"); "cannot renew this host's certificate; retrying"),
         }

@@ -50,6 +50,14 @@ fn certificate_is_renewed_after_ten_days() {
 }
 
 #[test]
+fn renewal_that_keeps_failing_is_a_warning() {
+    assert_eq!(renewal_warning(START, START + 11 * DAY), None);
+    assert_eq!(renewal_warning(START, START - DAY), None);
+    let warning = renewal_warning(START, START + 21 * DAY).unwrap();
+    assert!(warning.contains("21 days old") && Fault::stamped(&warning) == Some(Fault::CertificateExpired));
+}
+
+#[test]
 fn postdated_certificate_is_renewed_unless_the_clock_was_reset() {
     for (ahead, expected) in
         [(11 * HOUR, false), (12 * HOUR, true), (180 * DAY, true), (200 * DAY, false), (START, false)]
