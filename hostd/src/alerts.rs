@@ -56,7 +56,12 @@ pub(crate) fn run(config: &Config, store: &StoreClient, network: &TenantNetwork,
         }
         let dispatcher = Dispatcher {
             term,
-            sender: Sender { config: config.clone(), store: store.clone(), network: network.clone() },
+            sender: Sender {
+                config: config.clone(),
+                store: store.clone(),
+                network: network.clone(),
+                term: term.clone(),
+            },
             records: Records::new(store),
             wake,
             has_changes: true,

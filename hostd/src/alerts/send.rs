@@ -14,11 +14,14 @@ use super::records::queue_key;
 use crate::config::Config;
 use crate::core::alerts::outbox::Outcome;
 use crate::core::alerts::{http, mail, message, smtp};
+use crate::health::Term;
 use crate::keyring;
 use crate::network::tenant::TenantNetwork;
 
 /// The wait for an HTTP response, and for each write.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time for a whole HTTP request, with its connection and its retries.
+const HTTP_TIMEOUT: Duration = Duration::from_secs(45);
 /// The time for a whole SMTP session. Servers scan a message before they accept it.
 const SMTP_TIMEOUT: Duration = Duration::from_secs(45);
 /// The length of a stored error.
@@ -48,6 +51,7 @@ pub(super) struct Sender {
     pub(super) config: Config,
     pub(super) store: StoreClient,
     pub(super) network: TenantNetwork,
+    pub(super) term: Term,
 }
 
 impl Sender {
@@ -55,6 +59,9 @@ impl Sender {
     pub(super) fn send(&self, attempt: &Attempt) -> Option<Outcome> {
         let Attempt { destination, purpose, alert, .. } = attempt;
         // These reads need a quorum, so a host that is cut off neither repeats an alert nor reports the cluster as alive.
+        if !self.term.lasts(&self.store).ok()? {
+            return None;
+        }
         if let Purpose::Queued { position } = purpose {
             let record = self.store.get(&queue_key(&destination.key(), *position)).ok()??;
             QUEUE.decode(&record).ok().filter(|row| row.value.id == alert.id)?;
@@ -99,7 +106,12 @@ impl Sender {
 }
 
 fn by_http(destination: &DestinationRecord, trust: &Trust, attempt: &Attempt) -> Result<Outcome> {
-    let client = Client::new(Options { trust: trust.clone(), stall_timeout: STALL_TIMEOUT, ..Options::default() })?;
+    let client = Client::new(Options {
+        trust: trust.clone(),
+        stall_timeout: STALL_TIMEOUT,
+        total_timeout: Some(HTTP_TIMEOUT),
+        ..Options::default()
+    })?;
     let request = http::request(destination, &attempt.alert, &attempt.cluster, os::clock::wall().unix_millis());
     let headers: Vec<(&str, &str)> = request.headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let response =

@@ -45,6 +45,9 @@ fn webhook(alert: &Alert, cluster: &str, key: &[u8], now_ms: u64) -> Request {
     if let Some(firing) = &alert.resolves {
         body["resolves"] = json!(firing);
     }
+    if let Some(firing) = &alert.escalates {
+        body["escalates"] = json!(firing);
+    }
     let body = body.to_string();
     let sent = (now_ms / 1_000).to_string();
     let signature =

@@ -70,7 +70,7 @@ pub(crate) fn message(settings: &AlertSettings, alert: &Alert, cluster: &str) ->
         ("Content-Type", "text/plain; charset=utf-8".to_owned()),
         ("Content-Transfer-Encoding", "quoted-printable".to_owned()),
     ];
-    if let Some(firing) = &alert.resolves {
+    if let Some(firing) = alert.resolves.as_ref().or(alert.escalates.as_ref()) {
         headers.extend(["In-Reply-To", "References"].map(|name| (name, format!("<{firing}@{domain}>"))));
     }
     let mut out = String::new();

@@ -78,7 +78,28 @@ pub(crate) fn firing(destination: &str, condition: &Condition, at_ms: u64) -> Al
         title: line(&format!("{}: {subject}: {code}", severity.as_str().to_ascii_uppercase()), TITLE_BYTES_MAX),
         text: format!("{evidence}\n\nNext: {next}\nSince: {}", timestamp(condition.since_ms)),
         data: json!({ "condition": condition }),
-        resolves: None,
+        ..Alert::default()
+    }
+}
+
+/// The alert about a condition whose severity has risen since its firing.
+pub(crate) fn escalation(destination: &str, condition: &Condition, at_ms: u64) -> Alert {
+    let alert = firing(destination, condition, at_ms);
+    Alert {
+        id: delivery_id(&[&alert.id, condition.severity.as_str()]),
+        event: "condition.escalated".to_owned(),
+        escalates: Some(alert.id.clone()),
+        ..alert
+    }
+}
+
+/// The resolution of a condition that has only become too old to report.
+pub(crate) fn expiry(destination: &str, condition: &Condition, at_ms: u64) -> Alert {
+    let Condition { code, subject, evidence, since_ms, .. } = &bounded(condition);
+    Alert {
+        title: line(&format!("EXPIRED: {subject}: {code}"), TITLE_BYTES_MAX),
+        text: format!("This is no longer reported, but was not fixed: {evidence}\n\nSince: {}", timestamp(*since_ms)),
+        ..resolution(destination, condition, at_ms)
     }
 }
 
@@ -99,6 +120,7 @@ pub(crate) fn resolution(destination: &str, condition: &Condition, at_ms: u64) -
         ),
         data: json!({ "condition": condition }),
         resolves: Some(firing),
+        escalates: None,
     }
 }
 
@@ -197,6 +219,6 @@ pub(crate) fn deployment(
             "id": id, "app": app, "app_name": names.app, "release": new_release, "version": names.version,
             "description": description, "created_by": created_by, "error": error,
         }}),
-        resolves: None,
+        ..Alert::default()
     }
 }

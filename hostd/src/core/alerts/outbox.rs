@@ -1,7 +1,7 @@
 //! The queue of one destination: which alerts enter it, when the first is retried, and which are given up.
 //!
 //! Invariants:
-//! - A firing is queued once, and its resolution only if the firing was not given up.
+//! - A firing is queued once, and its escalations and its resolution only if the firing was not given up.
 //! - The first alert leaves the queue only by the outcome of an attempt, because it may have arrived already.
 //! - A resolution is never refused. The queue exceeds its limit by at most the number of conditions that have fired.
 
@@ -90,17 +90,21 @@ pub(crate) struct Outbox {
     pub(crate) queue: BTreeMap<u64, Alert>,
 }
 
-fn covers(destination: &DestinationRecord, app: Option<&AppId>) -> bool {
-    destination.app.is_none() || destination.app.as_ref() == app
+fn covers(destination: &DestinationRecord, app: &AppId) -> bool {
+    destination.app.as_ref().is_none_or(|own| own == app)
+}
+
+fn covers_subject(destination: &DestinationRecord, condition: &Condition) -> bool {
+    destination.app.is_none() || condition.subject.apps().any(|app| covers(destination, app))
 }
 
 fn wants(destination: &DestinationRecord, condition: &Condition) -> bool {
-    covers(destination, condition.subject.app.as_ref())
+    covers_subject(destination, condition)
         && destination.settings.threshold().is_some_and(|threshold| condition.severity >= threshold)
 }
 
 pub(crate) fn wants_deployment(destination: &DestinationRecord, app: &AppId, stage: DeploymentStage) -> bool {
-    covers(destination, Some(app)) && destination.settings.deployments.contains(&stage)
+    covers(destination, app) && destination.settings.deployments.contains(&stage)
 }
 
 fn capacity(destination: &DestinationRecord) -> usize {
@@ -116,8 +120,9 @@ impl Outbox {
     pub(crate) fn is_affected(&self, destination: &DestinationRecord, transition: &Transition) -> bool {
         let has_fired = || self.state.fired.contains(&message::firing_id(&destination.id, &transition.condition));
         match transition.change {
-            Change::Fired | Change::Escalated => wants(destination, &transition.condition) && !has_fired(),
-            Change::Resolved => !self.state.fired.is_empty() && has_fired(),
+            Change::Fired => wants(destination, &transition.condition) && !has_fired(),
+            Change::Escalated => wants(destination, &transition.condition),
+            Change::Resolved | Change::Expired => !self.state.fired.is_empty() && has_fired(),
         }
     }
 
@@ -127,14 +132,18 @@ impl Outbox {
             return Coverage::Complete;
         }
         let Transition { change, at_ms, condition } = transition;
-        if *change == Change::Resolved {
-            self.state.fired.remove(&message::firing_id(&destination.id, condition));
-            self.push(message::resolution(&destination.id, condition, *at_ms));
+        let id = message::firing_id(&destination.id, condition);
+        if matches!(change, Change::Resolved | Change::Expired) {
+            let end = if *change == Change::Expired { message::expiry } else { message::resolution };
+            self.state.fired.remove(&id);
+            self.push(end(&destination.id, condition, *at_ms));
             return Coverage::Complete;
         }
-        let firing = message::firing(&destination.id, condition, *at_ms);
-        let id = firing.id.clone();
-        if !self.offer(destination, firing, now_ms) {
+        if self.state.fired.contains(&id) {
+            self.offer(destination, message::escalation(&destination.id, condition, *at_ms), now_ms);
+            return Coverage::Complete;
+        }
+        if !self.offer(destination, message::firing(&destination.id, condition, *at_ms), now_ms) {
             return Coverage::Partial;
         }
         self.state.fired.insert(id);
@@ -164,7 +173,7 @@ impl Outbox {
     /// read while no transition was waiting.
     pub(crate) fn catch_up(&mut self, destination: &DestinationRecord, tracked: &[Tracked], now_ms: u64) -> Coverage {
         let fired = tracked.iter().filter_map(|one| Some(Condition { severity: one.fired?, ..one.condition.clone() }));
-        let mut fired: Vec<Condition> = fired.filter(|one| covers(destination, one.subject.app.as_ref())).collect();
+        let mut fired: Vec<Condition> = fired.filter(|one| covers_subject(destination, one)).collect();
         fired.sort_by_key(|condition| (std::cmp::Reverse(condition.severity), condition.since_ms));
         let ids: BTreeSet<String> = fired.iter().map(|one| message::firing_id(&destination.id, one)).collect();
         self.state.fired.retain(|id| ids.contains(id));
@@ -205,8 +214,10 @@ impl Outbox {
             Some(error) if self.state.rejections >= REJECTIONS_MAX => {
                 self.give_up(&alert, attempts, error, now_ms);
                 self.state.fired.remove(id);
-                if let Some(resolution) = self.resolution_of(id).and_then(|position| self.take(position)) {
-                    self.give_up(&resolution, 0, "its firing was not delivered", now_ms);
+                for position in self.sequels_of(id) {
+                    if let Some(sequel) = self.take(position) {
+                        self.give_up(&sequel, 0, "its firing was not delivered", now_ms);
+                    }
                 }
             }
             Some(_) => {
@@ -264,12 +275,14 @@ impl Outbox {
         alert
     }
 
-    fn resolution_of(&self, firing: &str) -> Option<u64> {
-        self.queue.iter().find(|(_, alert)| alert.resolves.as_deref() == Some(firing)).map(|(position, _)| *position)
+    /// The positions of a firing's escalations and of its resolution.
+    fn sequels_of(&self, firing: &str) -> Vec<u64> {
+        let follows = |alert: &Alert| alert.resolves.as_deref().or(alert.escalates.as_deref()) == Some(firing);
+        self.queue.iter().filter(|(_, alert)| follows(alert)).map(|(position, _)| *position).collect()
     }
 
     /// Give up the oldest deployment event from before `before_ms`, or else the oldest firing that was resolved by then, with its
-    /// resolution. Returns whether there was one.
+    /// sequels. Returns whether there was one.
     fn drop_outdated(&mut self, before_ms: u64, why: &str, now_ms: u64) -> bool {
         let old = || self.queue.iter().skip(1).filter(|(_, alert)| alert.at_ms < before_ms);
         let deployment =
@@ -277,7 +290,8 @@ impl Outbox {
         let positions = deployment.or_else(|| {
             let waiting: BTreeMap<&str, u64> =
                 self.queue.iter().skip(1).map(|(position, alert)| (alert.id.as_str(), *position)).collect();
-            old().find_map(|(position, alert)| Some(vec![*waiting.get(alert.resolves.as_deref()?)?, *position]))
+            let (firing, position) = old().find_map(|(_, alert)| waiting.get_key_value(alert.resolves.as_deref()?))?;
+            Some([vec![*position], self.sequels_of(firing)].concat())
         });
         let Some(positions) = positions else { return false };
         for position in positions {

@@ -37,12 +37,58 @@ fn destination_gets_only_its_scope_and_severity() {
         (Some("blog"), json!({"kind": "slack"}), None, "critical", false),
     ] {
         let mut outbox = Outbox::default();
-        for change in [Change::Fired, Change::Escalated, Change::Resolved, Change::Resolved] {
+        for change in [Change::Fired, Change::Fired, Change::Resolved, Change::Resolved] {
             let transition = Transition { change, at_ms: 0, condition: condition("c", subject, severity, 0) };
             outbox.apply(&destination(app, "", &settings), &transition, 0);
         }
         assert_eq!(outbox.queue.len(), if expected { 2 } else { 0 }, "{app:?} {settings} {subject:?} {severity}");
     }
+}
+
+#[test]
+fn warning_that_becomes_critical_is_sent_again_and_resolves_once() {
+    for (min_severity, expected) in [
+        ("warning", &["condition.fired", "condition.escalated", "condition.resolved"][..]),
+        ("critical", &["condition.fired", "condition.resolved"]),
+    ] {
+        let destination = destination(None, "", &json!({"kind": "slack", "min_severity": min_severity}));
+        let mut outbox = Outbox::default();
+        for (change, severity) in
+            [(Change::Fired, "warning"), (Change::Escalated, "critical"), (Change::Resolved, "critical")]
+        {
+            outbox.apply(
+                &destination,
+                &Transition { change, at_ms: 0, condition: condition("c", None, severity, 0) },
+                0,
+            );
+        }
+        let alerts = Vec::from_iter(outbox.queue.values());
+        assert_eq!(Vec::from_iter(alerts.iter().map(|alert| alert.event.as_str())), expected);
+        for alert in &alerts[1..] {
+            assert!(
+                alert.id != alerts[0].id && alert.escalates.as_ref().or(alert.resolves.as_ref()) == Some(&alerts[0].id)
+            );
+        }
+    }
+}
+
+#[test]
+fn expiry_ends_an_alert_without_claiming_a_repair() {
+    let mut outbox = Outbox::default();
+    for change in [Change::Fired, Change::Expired] {
+        outbox.apply(&of_app(), &transition(change, "a", 0), 0);
+    }
+    let end = &outbox.queue[&1];
+    assert!(end.title.starts_with("EXPIRED") && end.text.contains("not fixed") && end.resolves.is_some(), "{end:?}");
+    assert!(outbox.state.fired.is_empty());
+}
+
+#[test]
+fn every_app_of_a_shared_datastore_is_alerted() {
+    let mut shared =
+        Transition { change: Change::Fired, at_ms: 0, condition: condition("c", Some("shop"), "critical", 0) };
+    shared.condition.subject.other_apps.extend(of_app().app);
+    assert!(Outbox::default().is_affected(&of_app(), &shared));
 }
 
 #[test]
@@ -67,7 +113,13 @@ fn retries_back_off_and_honour_retry_after() {
 #[test]
 fn rejected_firing_takes_its_resolution_with_it() {
     let mut outbox = Outbox::default();
-    for (change, id) in [(Change::Fired, "a"), (Change::Fired, "b"), (Change::Resolved, "a"), (Change::Fired, "c")] {
+    for (change, id) in [
+        (Change::Fired, "a"),
+        (Change::Fired, "b"),
+        (Change::Escalated, "a"),
+        (Change::Resolved, "a"),
+        (Change::Fired, "c"),
+    ] {
         outbox.apply(&of_app(), &transition(change, id, 0), 0);
     }
     for _ in 0..2 * REJECTIONS_MAX {
@@ -75,7 +127,7 @@ fn rejected_firing_takes_its_resolution_with_it() {
     }
     outbox.apply(&of_app(), &transition(Change::Resolved, "b", 0), 0);
     assert_eq!(Vec::from_iter(outbox.queue.values().map(|alert| alert.title.as_str())), ["WARNING: host c: disk_full"]);
-    assert_eq!(outbox.state.dropped, 3);
+    assert_eq!(outbox.state.dropped, 4);
 }
 
 #[test]
@@ -157,6 +209,7 @@ fn simulate(seed: u64, restart: fn(&mut Outbox)) -> Result<(), String> {
                         cleared_ms: None,
                         fired: Some(Severity::Warning),
                         flaps: 0,
+                        timing: api::health::Timing::default(),
                     },
                 );
             }
