@@ -19,6 +19,7 @@ pub mod condition;
 pub mod container;
 pub mod datastore;
 pub mod dotenv;
+pub mod encryption;
 pub mod error;
 pub mod fault;
 pub mod flynn;

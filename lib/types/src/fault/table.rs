@@ -675,7 +675,17 @@ faults! {
         /// Jobs on two hosts cannot reach each other.
         HostsCutOff = "hosts_cut_off", Unavailable,
             "A firewall or tunnel between the hosts drops the packets that carry job traffic.",
-            ["allow UDP and TCP port 7400, and TCP port 7401, between all hosts"];
+            ["allow TCP ports 7400 and 7401, and UDP ports 7400 to 7402, between all hosts"];
+        /// A host cannot use WireGuard, which encrypts job traffic between hosts.
+        WireguardMissing = "wireguard_missing", Conflict,
+            "Its kernel lacks WireGuard, or its interface cannot be set up. An encrypted cluster never falls back to unencrypted traffic.",
+            ["boot a kernel on which `modprobe wireguard` succeeds, such as Debian's",
+             "on a private network, `slipway network encryption off` lets the cluster run without it"];
+        /// A change of the encryption between hosts does not finish.
+        EncryptionStalled = "encryption_stalled", Unavailable,
+            "Each step needs every host, and traffic moves only when all hosts reach each other the new way. Until then it flows as before.",
+            ["allow UDP ports 7400 to 7402 between all hosts, and start or remove hosts that are down; the change then continues",
+             "`slipway network encryption` shows its progress"];
         /// A probe from inside the network of jobs failed.
         JobNetworkBlocked = "job_network_blocked", Unavailable,
             "A firewall rule, a route or a kernel setting of the host blocks traffic that jobs need.",
