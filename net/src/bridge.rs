@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use netlink_packet_route::link::InfoKind;
 
 use crate::core::name::{End, Mac, mac};
-use crate::core::overlay;
 use crate::core::subnet::Subnet;
+use crate::core::{overlay, tunnel};
 use crate::error::NetError;
-use crate::limits::{MTU_DEFAULT, OVERLAY_BYTES};
+use crate::limits::{MTU_DEFAULT, OVERLAY_BYTES, TUNNEL_BYTES};
 use crate::netlink::{Address, Link, Netlink};
 use crate::options::Options;
 use crate::sysctl;
@@ -33,9 +33,18 @@ pub(crate) fn find_uplink(netlink: &Netlink, options: &Options) -> Result<Option
 }
 
 /// The MTU of jobs: small enough to avoid fragmentation on the way to other hosts, if there are any.
-pub(crate) fn mtu(options: &Options, uplink: Option<&Uplink>) -> u32 {
+///
+/// `current` is the bridge's. It is not raised when encryption is switched off: running jobs keep the lower MTU, and a bridge
+/// drops frames that are too large for a port without telling the sender.
+pub(crate) fn mtu(options: &Options, uplink: Option<&Uplink>, current: Option<u32>) -> u32 {
     let whole = uplink.map_or(MTU_DEFAULT, |uplink| uplink.mtu);
-    if options.overlay.is_some() { whole - OVERLAY_BYTES } else { whole }
+    match &options.overlay {
+        Some(overlay) if overlay.transports.has_tunnel() || current == Some(whole - TUNNEL_BYTES) => {
+            whole - TUNNEL_BYTES
+        }
+        Some(_) => whole - OVERLAY_BYTES,
+        None => whole,
+    }
 }
 
 /// Create, adopt or repair the bridge with its address and route. Returns its index, and appends the missing parts to `made`.
@@ -54,6 +63,7 @@ pub(crate) fn ensure(netlink: &Netlink, options: &Options, mtu: u32, made: &mut 
     };
     sysctl::refuse_shortcuts(name)?;
     configure(netlink, &link, address, mtu, (gateway, options.subnet.prefix()), made)?;
+    raise(netlink, &link, made)?;
     if !netlink
         .routes()?
         .iter()
@@ -65,7 +75,7 @@ pub(crate) fn ensure(netlink: &Netlink, options: &Options, mtu: u32, made: &mut 
     Ok(link.index)
 }
 
-/// Give the bridge or the VXLAN link its addresses and MTU, and bring it up. Changes only the settings that differ.
+/// Give the bridge or the VXLAN link its addresses and MTU. Changes only the settings that differ.
 pub(crate) fn configure(
     netlink: &Netlink,
     link: &Link,
@@ -85,9 +95,14 @@ pub(crate) fn configure(
         netlink.add_address(link.index, address, prefix)?;
         made.push(format!("the address of {name}"));
     }
+    Ok(())
+}
+
+/// Bring a link up, unless it is.
+pub(crate) fn raise(netlink: &Netlink, link: &Link, made: &mut Vec<String>) -> Result<(), NetError> {
     if !link.is_up {
-        netlink.raise(link.index, name)?;
-        made.push(format!("the up state of {name}"));
+        netlink.raise(link.index, &link.name)?;
+        made.push(format!("the up state of {}", link.name));
     }
     Ok(())
 }
@@ -95,7 +110,8 @@ pub(crate) fn configure(
 /// Refuse a subnet that another interface has an address in.
 pub(crate) fn refuse_overlap(netlink: &Netlink, options: &Options) -> Result<(), NetError> {
     let subnet = options.subnet;
-    let own = [netlink.link(&options.bridge)?, netlink.link(&overlay::link(&options.bridge))?];
+    let names = [[options.bridge.clone(), overlay::link(&options.bridge)], tunnel::links(&options.bridge)].concat();
+    let own = names.iter().map(|name| netlink.link(name)).collect::<Result<Vec<_>, _>>()?;
     let is_own = |index| own.iter().flatten().any(|link| link.index == index);
     for found in netlink.addresses()?.into_iter().filter(|found| !is_own(found.index)) {
         let Some(other) = Subnet::of(found.address, found.prefix) else { continue };

@@ -9,4 +9,5 @@ pub mod name;
 pub mod overlay;
 pub mod ruleset;
 pub mod subnet;
+pub mod tunnel;
 pub mod virtual_address;

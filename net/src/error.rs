@@ -82,6 +82,15 @@ pub enum NetError {
         /// The interface.
         name: String,
     },
+    /// The kernel was built without WireGuard, or its module is not installed.
+    #[error("the kernel has no WireGuard")]
+    NoWireguard,
+    /// Another program has the port of a tunnel.
+    #[error("UDP port {port} is in use by another program")]
+    PortTaken {
+        /// The port.
+        port: u16,
+    },
     /// Other hosts cannot be configured without an overlay.
     #[error("there is no overlay on this host")]
     NoOverlay,

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::core::firewalld::Wanted;
-use crate::core::overlay;
+use crate::core::{overlay, tunnel};
 use crate::error::NetError;
 use crate::limits::{LEGACY_INTERVAL, RETRY_INTERVAL, TICK, TOOL_RETRY_INTERVAL, TOOL_TRIES_QUICK};
 use crate::nft::Reader;
@@ -37,8 +37,8 @@ fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn interfaces(bridge: &str) -> [String; 2] {
-    [bridge.to_owned(), overlay::link(bridge)]
+fn interfaces(bridge: &str) -> Vec<String> {
+    [[bridge.to_owned(), overlay::link(bridge)], tunnel::links(bridge)].concat()
 }
 
 fn wanted(options: &Options) -> Wanted {
@@ -46,7 +46,14 @@ fn wanted(options: &Options) -> Wanted {
         return Wanted { interfaces: vec![options.bridge.clone()], ..Wanted::default() };
     };
     let peers = overlay.neighbours.iter().flat_map(|neighbour| neighbour.addresses.iter().copied()).collect();
-    Wanted { interfaces: interfaces(&options.bridge).to_vec(), peers, port: overlay.port }
+    let interfaces = vec![options.bridge.clone(), overlay::link(&options.bridge)];
+    let mut wanted = Wanted { interfaces, peers, port: overlay.port, tunnel_ports: Vec::new() };
+    // Both at once, so that a rotation does not wait for firewalld.
+    if overlay.transports.has_tunnel() {
+        wanted.interfaces.extend(tunnel::links(&options.bridge));
+        wanted.tunnel_ports.extend(tunnel::ports(overlay.port));
+    }
+    wanted
 }
 
 impl Exemptions {

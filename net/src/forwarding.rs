@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use crate::bridge::Uplink;
 use crate::core::firewall::Interfaces;
 use crate::core::name::{End, address_of};
+use crate::core::tunnel;
 use crate::error::NetError;
 use crate::limits::ALIAS_BYTES_MAX;
 use crate::netlink::{LOOPBACK_INDEX, Link, Netlink};
@@ -46,7 +47,10 @@ pub(crate) fn survey(
             survey.interfaces.siblings.push(link.name);
         } else if is_docker_bridge(&link.name) {
             survey.interfaces.docker.push(link.name);
-        } else if address_of(End::Overlay, &link.mac).is_none() && !names.contains(&link.name) {
+        } else if address_of(End::Overlay, &link.mac).is_none()
+            && link.alias != tunnel::ALIAS
+            && !names.contains(&link.name)
+        {
             names.push(link.name);
         }
     }

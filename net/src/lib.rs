@@ -9,7 +9,7 @@
 //! [`Network::link`] allows traffic between jobs, and [`Network::teardown`] removes everything. [`Network::restrict`]
 //! applies the operator's policy, and [`Network::probe`] tests the network from inside. A job without a network needs
 //! only [`raise_loopback`]. [`Network::translate`] gives jobs fixed addresses for other services, and [`Network::namespace`]
-//! lets a thread connect as a job would.
+//! lets a thread connect as a job would. [`Network::encrypt`] sets the WireGuard tunnels to other hosts.
 //!
 //! ```text
 //!  job's namespace            host's namespace
@@ -24,6 +24,8 @@
 //! - The kernel is the only record: names are derived from job ids, and addresses from MAC addresses. A restarted
 //!   daemon adopts the existing state and interrupts no connection.
 //! - Kernel state is compared with the desired state whenever it changes, and restored (`owner::repair`, `table`).
+//! - Without the plain transport, packets to and from other hosts' jobs pass through a tunnel or are dropped, even if the
+//!   tunnel's interface or route is missing.
 //! - The host's other traffic is neither allowed nor blocked. In other firewalls we add only rules that carry our name
 //!   and accept our own traffic (`exempt`); our table still filters that traffic.
 //!
@@ -56,11 +58,14 @@ mod routes;
 mod sysctl;
 mod table;
 mod tool;
+mod tunnel;
 mod upgrade;
+mod wireguard;
 
 pub use crate::core::firewall::{ANY_PORT, Access, Grants};
 pub use crate::core::overlay::Neighbour;
 pub use crate::core::subnet::Subnet;
+pub use crate::core::tunnel::{PrivateKey, PublicKey, Transports, Tunnel, TunnelPeer};
 pub use error::NetError;
 pub use group_namespace::GroupNamespace;
 pub use netns::raise_loopback;
@@ -69,4 +74,6 @@ pub use options::{Options, Overlay};
 pub use ping::ping;
 pub use probe::{ProbeListener, ProbeTargets};
 pub use routes::{HostRoute, routes};
+pub use tunnel::TunnelStatus;
 pub use upgrade::silence_resolver;
+pub use wireguard::has_wireguard;

@@ -78,3 +78,15 @@ pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(1);
 
 /// Consecutive lost pings after which a path counts as blocked.
 pub(crate) const ECHO_TRIES: u32 = 3;
+
+/// WireGuard overhead per packet: the IPv4 and UDP headers, its own header, and the authentication tag.
+pub(crate) const TUNNEL_BYTES: u32 = 60;
+
+/// Seconds between keepalive packets, which hold a NAT's mapping open. Many NATs forget an idle one after 30 s.
+pub(crate) const KEEPALIVE_SECONDS: u16 = 25;
+
+/// Seconds after a handshake at which WireGuard rejects its session. A working tunnel has a new one by then.
+pub(crate) const SESSION_SECONDS: u64 = 180;
+
+/// Peers in one netlink message, whose attributes hold at most 64 KiB.
+pub(crate) const PEERS_PER_MESSAGE: usize = 128;

@@ -27,7 +27,7 @@ use netlink_packet_route::route::{
 use nix::errno::Errno;
 use rtnetlink::{
     Handle, LinkBridge, LinkBridgePort, LinkGetRequest, LinkMessageBuilder, LinkUnspec, LinkVeth, LinkVxlan,
-    RouteMessageBuilder,
+    LinkWireguard, RouteMessageBuilder,
 };
 use tokio::runtime::{Builder, Runtime};
 
@@ -285,6 +285,15 @@ impl Netlink {
         self.wait("add overlay", name, self.handle.link().add(message).execute())
     }
 
+    /// Add a WireGuard interface, without keys or peers.
+    pub(crate) fn add_wireguard(&self, name: &str, mtu: u32) -> Result<(), NetError> {
+        self.wait(
+            "add WireGuard link",
+            name,
+            self.handle.link().add(LinkWireguard::new(name).mtu(mtu).build()).execute(),
+        )
+    }
+
     /// The routes to other hosts on which this one sends its own packets as one of `own`.
     pub(crate) fn routes_of(&self, own: &[Ipv4Addr]) -> Result<Vec<Route>, NetError> {
         let every = RouteMessageBuilder::<Ipv4Addr>::new().build();
@@ -487,6 +496,16 @@ impl Netlink {
     pub(crate) fn raise(&self, index: u32, name: &str) -> Result<(), NetError> {
         let message = LinkUnspec::new_with_index(index).up().build();
         self.wait("raise", name, self.handle.link().change(message).execute())
+    }
+
+    pub(crate) fn lower(&self, index: u32, name: &str) -> Result<(), NetError> {
+        let message = LinkUnspec::new_with_index(index).down().build();
+        self.wait("bring down", name, self.handle.link().change(message).execute())
+    }
+
+    pub(crate) fn set_mtu(&self, index: u32, name: &str, mtu: u32) -> Result<(), NetError> {
+        let message = LinkUnspec::new_with_index(index).mtu(mtu).build();
+        self.wait("set MTU of", name, self.handle.link().change(message).execute())
     }
 
     pub(crate) fn set_alias(&self, index: u32, name: &str, alias: &str) -> Result<(), NetError> {

@@ -12,13 +12,15 @@ use types::job::PublishedPort;
 use crate::core::firewall::Access;
 use crate::core::overlay::{self, Neighbour};
 use crate::core::subnet::Subnet;
+use crate::core::tunnel::{self, Transports};
 use crate::core::virtual_address::Backends;
 use crate::error::NetError;
 use crate::limits::{ANSWER_WAIT, CALLS_MAX, ECHO_TRIES};
 use crate::netlink::{Netlink, Route};
 use crate::options::Options;
 use crate::owner::{Call, Known, Owner};
-use crate::ping::ping;
+use crate::ping::{ping, ping_through};
+use crate::tunnel::TunnelStatus;
 
 /// The services of jobs that jobs of each group may connect to. The port [`ANY_PORT`](crate::ANY_PORT) opens all ports of a job.
 pub type Reach = BTreeMap<String, BTreeSet<SocketAddrV4>>;
@@ -65,7 +67,8 @@ pub fn uplink_address() -> Result<Option<Ipv4Addr>, NetError> {
 pub fn own_addresses(bridge: &str) -> Result<Vec<Ipv4Addr>, NetError> {
     let netlink = Netlink::open()?;
     let links = netlink.links()?;
-    let inner = ["lo".to_owned(), bridge.to_owned(), overlay::link(bridge)];
+    let mut inner = vec!["lo".to_owned(), bridge.to_owned(), overlay::link(bridge)];
+    inner.extend(tunnel::links(bridge));
     let is_outer = |index| links.iter().any(|link| link.index == index && !inner.contains(&link.name));
     let found = netlink.addresses()?.into_iter().filter(|found| is_outer(found.index));
     Ok(found.map(|found| found.address).collect())
@@ -99,6 +102,7 @@ pub struct Network {
     gateway: Ipv4Addr,
     subnet: Subnet,
     dns_port: u16,
+    vxlan: Arc<str>,
 }
 
 impl Network {
@@ -110,6 +114,7 @@ impl Network {
     pub fn open(options: Options) -> Result<Network, NetError> {
         options.check()?;
         let (gateway, subnet, dns_port) = (options.gateway(), options.subnet, options.dns_port);
+        let vxlan = overlay::link(&options.bridge).into();
         let (calls, inbox) = sync_channel(CALLS_MAX);
         let (opened, outcome) = sync_channel(1);
         let groups = Groups::default();
@@ -125,7 +130,7 @@ impl Network {
         })
         .map_err(|source| NetError::Thread { source })?;
         outcome.recv().map_err(|_| NetError::Closed)??;
-        Ok(Network { calls, groups, gateway, subnet, dns_port })
+        Ok(Network { calls, groups, gateway, subnet, dns_port, vxlan })
     }
 
     /// The bridge's address: every job's gateway, and where the resolver listens.
@@ -251,6 +256,30 @@ impl Network {
     /// If the kernel rejects the change or there is no overlay; the call can be retried.
     pub fn meet(&self, neighbours: Vec<Neighbour>) -> Result<(), NetError> {
         self.call(|reply| Call::Meet { neighbours, reply })?
+    }
+
+    /// Replace the transports to other hosts, and return the state of each tunnel by its generation. Routes move in one step, and
+    /// sessions of tunnels that remain are not disturbed.
+    ///
+    /// # Errors
+    /// If the rules or routes cannot be changed; the call can be retried. A tunnel that cannot be set up is not an error: its
+    /// status has the reason, and traffic for it is dropped.
+    pub fn encrypt(&self, transports: Transports) -> Result<BTreeMap<u32, Result<TunnelStatus, NetError>>, NetError> {
+        self.call(|reply| Call::Encrypt { transports, reply })?
+    }
+
+    /// The UDP port of job traffic between hosts, if there is an overlay.
+    ///
+    /// # Errors
+    /// After [`Network::teardown`].
+    pub fn traffic_port(&self) -> Result<Option<u16>, NetError> {
+        self.call(|reply| Call::TrafficPort { reply })
+    }
+
+    /// Whether a packet sent through VXLAN arrives at the host with this subnet, whichever transport is active.
+    #[must_use]
+    pub fn reaches_by_vxlan(&self, subnet: Subnet) -> bool {
+        ping_through(Some(&self.vxlan), overlay::endpoint(subnet), 0, ANSWER_WAIT).unwrap_or(false)
     }
 
     /// Route directly, without the overlay, to hosts on the uplink's segment that respond to unencapsulated packets,

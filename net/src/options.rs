@@ -6,6 +6,7 @@ use crate::core::firewall::{self, Access, Interfaces, JobAccess, Policy};
 use crate::core::name::LINK_NAME_BYTES_MAX;
 use crate::core::overlay::{self, Neighbour};
 use crate::core::subnet::Subnet;
+use crate::core::tunnel::{self, Transports};
 use crate::error::NetError;
 use crate::limits::{HOST_PORTS_MAX, PREFIX_BITS};
 use crate::network::Reach;
@@ -33,13 +34,17 @@ pub struct Options {
     pub access: Access,
 }
 
-/// The overlay network between hosts: VXLAN, with static entries and no address learning.
+/// The overlay network between hosts: VXLAN, with static entries and no address learning, or WireGuard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overlay {
     /// The UDP port of VXLAN traffic, the same on all hosts.
     pub port: u16,
     /// The initial list of other hosts; [`crate::Network::meet`] replaces it.
     pub neighbours: Vec<Neighbour>,
+    /// The initial transports; [`crate::Network::encrypt`] replaces them.
+    pub transports: Transports,
+    /// A TCP port that other hosts may connect to at this host's overlay address: the git receiver's.
+    pub host_port: Option<u16>,
 }
 
 impl Options {
@@ -49,6 +54,16 @@ impl Options {
         self.subnet.gateway()
     }
 
+    /// The tunnel through which traffic to other hosts is sent, if it is encrypted.
+    pub(crate) fn active_tunnel(&self) -> Option<&tunnel::Tunnel> {
+        self.overlay.as_ref()?.transports.active.as_ref()
+    }
+
+    /// The UDP port at which other hosts receive job traffic, if they have this host's cluster port.
+    pub(crate) fn traffic_port(&self) -> Option<u16> {
+        self.active_tunnel().map(|tunnel| tunnel.port).or(self.overlay.as_ref().map(|overlay| overlay.port))
+    }
+
     pub(crate) fn policy(&self) -> Policy {
         Policy {
             table: self.table.clone(),
@@ -56,11 +71,16 @@ impl Options {
             subnet: self.subnet,
             dns_port: self.dns_port,
             host_ports: self.host_ports.clone(),
-            overlay: self.overlay.as_ref().map(|Overlay { port, neighbours }| firewall::Overlay {
-                link: overlay::link(&self.bridge),
-                port: *port,
-                neighbours: neighbours.clone(),
-                near: firewall::Near::default(),
+            overlay: self.overlay.as_ref().map(|Overlay { port, neighbours, transports, host_port }| {
+                firewall::Overlay {
+                    link: overlay::link(&self.bridge),
+                    port: *port,
+                    neighbours: neighbours.clone(),
+                    near: firewall::Near::default(),
+                    tunnels: if transports.has_tunnel() { tunnel::links(&self.bridge).into() } else { Vec::new() },
+                    accepts_plain: transports.accepts_plain,
+                    host_port: *host_port,
+                }
             }),
             published: Vec::new(),
             interfaces: Interfaces::default(),

@@ -6,6 +6,9 @@
 //! Packets for a host on the uplink's segment need no encapsulation if the network and that host let them pass, which
 //! clouds and firewalls often do not. Each such host is therefore probed at its gateway address over a direct route,
 //! and job traffic uses that route only if the host responds.
+//!
+//! With encryption, the routes lead into a WireGuard interface instead (`tunnel`). The VXLAN interface is then down, which
+//! closes its port, and only keeps the host's overlay address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -18,7 +21,7 @@ use crate::core::subnet::Subnet;
 use crate::error::NetError;
 use crate::netlink::{FarEnd, Link, Netlink, Route};
 use crate::options::Options;
-use crate::sysctl;
+use crate::{sysctl, tunnel};
 
 /// The number of our network among those that may share the port. It is the same in every cluster, since each has its port.
 pub(crate) const NETWORK: u32 = 1;
@@ -36,6 +39,9 @@ pub(crate) struct HostPaths {
 /// A plain route comes before the one through the overlay.
 const PLAIN_METRIC: u32 = 10;
 const OVERLAY_METRIC: u32 = 20;
+
+/// Behind a tunnel's route, the one through VXLAN serves probes that name its interface.
+const STANDBY_METRIC: u32 = 30;
 
 /// Create, adopt or repair the interface, if an overlay is configured. Returns its index, and appends the missing parts
 /// to `made`.
@@ -56,6 +62,14 @@ pub(crate) fn ensure(
     }
     let link = find(netlink, &name)?;
     bridge::configure(netlink, &link, address, mtu, (own, 32), made)?;
+    if overlay.transports.has_tunnel() {
+        sysctl::allow_asymmetric_routes(&name)?;
+    }
+    if overlay.transports.accepts_plain {
+        bridge::raise(netlink, &link, made)?;
+    } else if link.is_up {
+        netlink.lower(link.index, &name)?;
+    }
     Ok(Some(link.index))
 }
 
@@ -63,7 +77,7 @@ pub(crate) fn ensure(
 pub(crate) fn near(netlink: &Netlink, options: &Options, uplink: Option<&Uplink>) -> Result<Vec<Route>, NetError> {
     let (Some(overlay), Some(uplink)) = (&options.overlay, uplink) else { return Ok(Vec::new()) };
     // For a while the two hosts may have chosen differently: packets then come by one way, and answers go by the other.
-    if sysctl::is_strict(&uplink.name) {
+    if sysctl::is_strict(&uplink.name) || !overlay.transports.accepts_plain {
         return Ok(Vec::new());
     }
     let link = find(netlink, &uplink.name)?.index;
@@ -92,6 +106,11 @@ pub(crate) fn lead(netlink: &Netlink, options: &Options, ways: &HostPaths) -> Re
     let mut made = Vec::new();
     let Some(overlay) = &options.overlay else { return Ok(made) };
     let link = find(netlink, &link(&options.bridge))?.index;
+    // The index of the interface to send through; none if that is a tunnel which could not be set up.
+    let active = match options.active_tunnel() {
+        Some(active) => netlink.link(&active.link(&options.bridge))?.filter(tunnel::is_usable).map(|link| link.index),
+        None => Some(link),
+    };
     let arp = netlink.neighbours(link)?;
     let entries = netlink.forwarding_entries()?;
     let own = endpoint(options.subnet);
@@ -107,21 +126,27 @@ pub(crate) fn lead(netlink: &Netlink, options: &Options, ways: &HostPaths) -> Re
     for neighbour in &overlay.neighbours {
         let Some(host) = neighbour.address() else { continue };
         let far = far_end(neighbour.subnet);
-        if arp.get(&far.address) != Some(&far.mac) || entries.get(&far.mac) != Some(&Some(host)) {
-            netlink.add_end(far, host)?;
-            made.push(format!("the VXLAN entries for {host}"));
+        let to = neighbour.subnet;
+        let route = Route { link, to, host: endpoint(to), own, metric: OVERLAY_METRIC, mtu: mtu(to) };
+        if overlay.transports.accepts_plain {
+            if arp.get(&far.address) != Some(&far.mac) || entries.get(&far.mac) != Some(&Some(host)) {
+                netlink.add_end(far, host)?;
+                made.push(format!("the VXLAN entries for {host}"));
+            }
+            if active != Some(link) {
+                want(Route { metric: STANDBY_METRIC, ..route });
+            }
         }
-        let end = endpoint(neighbour.subnet);
         // It stays where there is a plain one, too: that goes whenever its interface does.
-        want(Route { link, to: neighbour.subnet, host: end, own, metric: OVERLAY_METRIC, mtu: mtu(neighbour.subnet) });
+        active.into_iter().for_each(|link| want(Route { link, ..route }));
     }
     let is_there = |end: &Ipv4Addr| overlay.neighbours.iter().any(|neighbour| endpoint(neighbour.subnet) == *end);
     for end in ways.narrow.keys().copied().filter(is_there) {
         // A path MTU probe must not be limited by an earlier result.
         let to = single(end);
-        want(Route { link, to, host: end, own, metric: OVERLAY_METRIC, mtu: 0 });
+        active.into_iter().for_each(|link| want(Route { link, to, host: end, own, metric: OVERLAY_METRIC, mtu: 0 }));
     }
-    for route in &ways.near {
+    for route in ways.near.iter().filter(|_| active == Some(link)) {
         want(question(*route, options));
         if ways.straight.contains(route) {
             want(*route);
@@ -143,7 +168,7 @@ pub(crate) fn lead(netlink: &Netlink, options: &Options, ways: &HostPaths) -> Re
     Ok(made)
 }
 
-fn find(netlink: &Netlink, name: &str) -> Result<Link, NetError> {
+pub(crate) fn find(netlink: &Netlink, name: &str) -> Result<Link, NetError> {
     let gone = || NetError::Netlink {
         action: "find link",
         subject: name.to_owned(),

@@ -16,6 +16,7 @@ use crate::core::firewall::{self, Access, Grants, Interfaces, JobAccess, Link, N
 use crate::core::ipam::Ipam;
 use crate::core::name::{End, JOB_LINK, VETH_PREFIX, address_of, mac, veth};
 use crate::core::overlay::Neighbour;
+use crate::core::tunnel::Transports;
 use crate::core::virtual_address::Backends;
 use crate::error::NetError;
 use crate::events::{Changes, Events};
@@ -27,9 +28,11 @@ use crate::network::{Attachment, Groups, Reach, Reconciled};
 use crate::options::Options;
 use crate::overlay::{self, HostPaths};
 use crate::table::Table;
+use crate::tunnel::{self, Tunnels};
 use crate::{forwarding, nft, sysctl};
 
 mod repair;
+mod transports;
 mod virtual_addresses;
 
 /// A request to the owner thread.
@@ -41,6 +44,8 @@ pub(crate) enum Call {
     Attachment { job: JobId, reply: SyncSender<Option<Attachment>> },
     Reconcile { live: BTreeSet<JobId>, reply: SyncSender<Result<Reconciled, NetError>> },
     Meet { neighbours: Vec<Neighbour>, reply: SyncSender<Result<(), NetError>> },
+    Encrypt { transports: Transports, reply: SyncSender<Result<Tunnels, NetError>> },
+    TrafficPort { reply: SyncSender<Option<u16>> },
     Near { reply: SyncSender<Vec<Route>> },
     Straighten { routes: BTreeSet<Route>, reply: SyncSender<Result<(), NetError>> },
     Narrow { narrow: BTreeMap<Ipv4Addr, u32>, reply: SyncSender<Result<(), NetError>> },
@@ -105,6 +110,8 @@ pub(crate) struct Owner {
     netlink: Netlink,
     bridge: u32,
     uplink: Option<Uplink>,
+    /// The MTU of the bridge and of new jobs.
+    mtu: u32,
     ways: HostPaths,
     ipam: Ipam,
     /// The jobs that are connected.
@@ -132,7 +139,7 @@ impl Owner {
     pub(crate) fn open(options: Options, groups: Groups) -> Result<Owner, NetError> {
         let netlink = Netlink::open()?;
         let uplink = bridge::find_uplink(&netlink, &options)?;
-        let mtu = bridge::mtu(&options, uplink.as_ref());
+        let mtu = bridge::mtu(&options, uplink.as_ref(), netlink.link(&options.bridge)?.map(|link| link.mtu));
         bridge::refuse_overlap(&netlink, &options)?;
         let events = Events::open()?;
         let index = bridge::ensure(&netlink, &options, mtu, &mut Vec::new())?;
@@ -148,6 +155,8 @@ impl Owner {
         let policy = policy(&options, uplink.as_ref(), &ways.near, &ipam, &jobs, &interfaces);
         let table = Table::open(policy, links)?;
         let overlay = overlay::ensure(&netlink, &options, mtu, &mut Vec::new())?;
+        // The first check reports a tunnel that cannot be set up. The daemon must run, so that encryption can be switched off.
+        tunnel::ensure(&netlink, &options, mtu, &mut Vec::new())?;
         overlay::lead(&netlink, &options, &ways)?;
         if uplink.is_none() {
             log::warn!(bridge = options.bridge.as_str(); "no default route yet: jobs reach this host only");
@@ -159,6 +168,7 @@ impl Owner {
             netlink,
             bridge: index,
             uplink,
+            mtu,
             ways,
             ipam,
             jobs,
@@ -214,7 +224,12 @@ impl Owner {
             }
             Call::Reconcile { live, reply } => drop(reply.send(self.reconcile(&live))),
             Call::Meet { neighbours, reply } => drop(reply.send(self.meet(neighbours))),
-            Call::Near { reply } => drop(reply.send(self.ways.near.clone())),
+            Call::Encrypt { transports, reply } => drop(reply.send(self.encrypt(transports))),
+            Call::TrafficPort { reply } => drop(reply.send(self.options.traffic_port())),
+            Call::Near { reply } => {
+                let is_plain = self.options.active_tunnel().is_none();
+                drop(reply.send(if is_plain { self.ways.near.clone() } else { Vec::new() }));
+            }
             Call::Straighten { routes, reply } => {
                 self.ways.straight = routes;
                 drop(reply.send(overlay::lead(&self.netlink, &self.options, &self.ways).map(drop)));
@@ -241,10 +256,7 @@ impl Owner {
                 let errors = self.errors.iter().cloned().chain(exemptions).collect();
                 drop(reply.send(Inspection { options: self.options.clone(), errors }));
             }
-            Call::Mtu { reply } => {
-                let mtu = bridge::mtu(&self.options, self.uplink.as_ref());
-                let _ = reply.send(usize::try_from(mtu).unwrap_or(usize::MAX));
-            }
+            Call::Mtu { reply } => drop(reply.send(usize::try_from(self.mtu).unwrap_or(usize::MAX))),
             Call::Teardown { reply } => {
                 let outcome = self.teardown();
                 let next = if outcome.is_ok() { Next::End } else { Next::Go };
@@ -343,7 +355,7 @@ impl Owner {
             mac: mac(End::Host, address),
             job_mac,
             bridge: self.bridge,
-            mtu: bridge::mtu(&self.options, self.uplink.as_ref()),
+            mtu: self.mtu,
             netns: netns.as_fd(),
         };
         match self.netlink.add_wire(wire) {
@@ -490,7 +502,8 @@ impl Owner {
         let Some(overlay) = &mut self.options.overlay else { return Err(NetError::NoOverlay) };
         overlay.neighbours = neighbours;
         self.exemptions.iter().for_each(|exemptions| exemptions.update(&self.options));
-        self.lead()
+        self.lead()?;
+        tunnel::ensure(&self.netlink, &self.options, self.mtu, &mut Vec::new()).map(drop)
     }
 
     fn lead(&mut self) -> Result<(), NetError> {
@@ -518,6 +531,7 @@ pub(crate) fn remove(
     let links = netlink.links()?;
     forwarding::restore(&links, bridge, switched)?;
     netlink.remove(&crate::core::overlay::link(bridge))?;
+    crate::core::tunnel::links(bridge).iter().try_for_each(|name| tunnel::remove(netlink, name))?;
     // A link of that name that is no bridge was never ours.
     if links.iter().any(|link| link.name == bridge && address_of(End::Bridge, &link.mac).is_some()) {
         netlink.remove(bridge)?;

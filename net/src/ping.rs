@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, recv, sendto, setsockopt, socket,
-    sockopt::ReceiveTimeout,
+    sockopt::{BindToDevice, ReceiveTimeout},
 };
 use nix::sys::time::{TimeVal, TimeValLike};
 
@@ -20,14 +20,24 @@ const HEADERS: usize = 28;
 /// # Errors
 /// If it cannot be sent: there is no route, or the packet exceeds the MTU.
 pub fn ping(to: Ipv4Addr, bytes: usize, limit: Duration) -> io::Result<bool> {
-    let echo = socket(AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Icmp)?;
+    ping_through(None, to, bytes, limit)
+}
+
+/// As [`ping`], but the request leaves through `link`, if there is one. The reply may arrive on any interface.
+pub(crate) fn ping_through(link: Option<&str>, to: Ipv4Addr, bytes: usize, limit: Duration) -> io::Result<bool> {
+    let open = || socket(AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Icmp);
+    let echo = open()?;
+    let bound =
+        link.map(|link| open().and_then(|bound| setsockopt(&bound, BindToDevice, &link.into()).map(|()| bound)));
+    let bound = bound.transpose()?;
+    let sender = bound.as_ref().unwrap_or(&echo);
     let mark = os::entropy::seed().to_be_bytes();
     // The rest of a header is a number of ours, by which the answer is known.
     let mut packet = vec![8, 0, 0, 0, mark[0], mark[1], mark[2], mark[3]];
     packet.resize(bytes.saturating_sub(HEADERS - packet.len()).max(packet.len()), 0);
     let sum = checksum(&packet).to_be_bytes();
     packet[2..4].copy_from_slice(&sum);
-    sendto(echo.as_raw_fd(), &packet, &SockaddrIn::from(SocketAddrV4::new(to, 0)), MsgFlags::empty())?;
+    sendto(sender.as_raw_fd(), &packet, &SockaddrIn::from(SocketAddrV4::new(to, 0)), MsgFlags::empty())?;
     let deadline = os::clock::now().after(limit);
     let mut answer = [0; 2048];
     loop {

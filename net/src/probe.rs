@@ -158,7 +158,7 @@ impl Network {
         for (check, probe) in checks.iter().zip(attempt(options, &job, &checks, &BTreeSet::new())) {
             if probe.outcome == ProbeOutcome::Failed { failed.push(check.clone()) } else { probes.push(probe) }
         }
-        // Once more, since a firewall may just have been reloaded. Now VXLAN packets are traced too, which costs more.
+        // Once more, since a firewall may just have been reloaded. Now encapsulated packets are traced too, which costs more.
         if !failed.is_empty() {
             os::clock::pause(PROBE_TIMEOUT);
             let hosts = failed.iter().flat_map(|check| check.hosts(options)).collect();
@@ -186,14 +186,13 @@ fn outbound(configured: Option<&str>) -> Result<Result<Check, String>, NetError>
     Ok(address.map(Check::Outbound).ok_or_else(|| format!("the host finds no outside IPv4 address for {target}")))
 }
 
-/// Run the checks at once, tracing the job's packets and the VXLAN packets of `hosts`.
+/// Run the checks at once, tracing the job's packets and the encapsulated packets of `hosts`.
 fn attempt(options: &Options, job: &ProbeListener, checks: &[Check], hosts: &BTreeSet<Ipv4Addr>) -> Vec<Probe> {
     let both_ways = |address: Ipv4Addr| [Match::Source(single(address)), Match::Destination(single(address))];
     let own = *job.address.ip();
     let mut selectors: Vec<Vec<Match>> = both_ways(own).map(|address| vec![address]).into();
-    if let Some(overlay) = &options.overlay {
-        selectors
-            .extend(hosts.iter().copied().flat_map(both_ways).map(|address| vec![address, Match::Udp(overlay.port)]));
+    if let Some(port) = options.traffic_port() {
+        selectors.extend(hosts.iter().copied().flat_map(both_ways).map(|address| vec![address, Match::Udp(port)]));
     }
     let counters = legacy::counters();
     let tracer = Tracer::start(&format!("{}-{}", options.table, job.job), &selectors)

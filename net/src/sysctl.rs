@@ -58,6 +58,12 @@ pub(crate) fn is_strict(link: &str) -> bool {
     ["all", link].into_iter().filter_map(|link| filter(link).trim().parse::<u8>().ok()).max() == Some(1)
 }
 
+/// Accept packets whose replies leave by another interface, as they do while hosts change their transport one by one. The
+/// loose mode overrides a strict one that is set for all interfaces.
+pub(crate) fn allow_asymmetric_routes(link: &str) -> Result<(), NetError> {
+    write(path("ipv4", link, "rp_filter"), "2")
+}
+
 /// Disable ICMP redirects: traffic between jobs goes through the gateway on purpose.
 pub(crate) fn refuse_shortcuts(link: &str) -> Result<(), NetError> {
     write(path("ipv4", link, "send_redirects"), "0")

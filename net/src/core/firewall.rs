@@ -10,6 +10,7 @@ use super::overlay::{Neighbour, endpoint};
 use super::subnet::Subnet;
 
 mod access;
+mod encrypted;
 mod marks;
 
 pub use access::{Access, Grants, JobAccess};
@@ -83,6 +84,12 @@ pub struct Overlay {
     pub neighbours: Vec<Neighbour>,
     /// Hosts whose job traffic may arrive without encapsulation.
     pub near: Near,
+    /// The WireGuard interfaces that may exist.
+    pub tunnels: Vec<String>,
+    /// Whether job traffic may cross between hosts without encryption.
+    pub accepts_plain: bool,
+    /// A TCP port that other hosts may connect to at this host's overlay address.
+    pub host_port: Option<u16>,
 }
 
 /// Hosts on the same segment as one of our interfaces.
@@ -95,6 +102,11 @@ pub struct Near {
 }
 
 impl Overlay {
+    /// The interfaces that lead to other hosts.
+    fn links(&self) -> impl Iterator<Item = &String> {
+        [&self.link].into_iter().chain(&self.tunnels)
+    }
+
     fn near(&self) -> impl Iterator<Item = (&String, Subnet)> {
         self.near.subnets.iter().map(|subnet| (&self.near.link, *subnet))
     }
@@ -261,6 +273,7 @@ pub fn replace(policy: &Policy, links: &BTreeSet<Link>) -> Vec<Op> {
     ops.extend(silence_resolver(&policy.bridge, policy.dns_port));
     ops.extend(chains(policy).map(Op::AddChain));
     ops.extend(rules(policy).into_iter().chain(marks::rules(policy)).map(Op::AddRule));
+    ops.extend(encrypted::only(policy));
     ops
 }
 
@@ -379,7 +392,7 @@ fn rules(policy: &Policy) -> Vec<Rule> {
     let mut leaves = vec![Match::Source(*subnet), Match::NotTo(bridge.clone())];
     if let Some(overlay) = &policy.overlay {
         rules.extend(between_hosts(policy, overlay));
-        leaves.push(Match::NotTo(overlay.link.clone()));
+        leaves.extend(overlay.links().cloned().map(Match::NotTo));
     }
     rules.extend(access::outbound(&policy.access));
     rules.extend(transit(&policy.interfaces));
@@ -417,7 +430,7 @@ fn transit(interfaces: &Interfaces) -> Vec<Rule> {
 }
 
 /// Accept other hosts' reachability checks over the job network: ping and, without encapsulation, the resolver's port.
-/// These rules come first, because nothing else may reach the gateway.
+/// Routers also reach the git receiver this way. These rules come first, because nothing else may reach the gateway.
 fn from_hosts(policy: &Policy, overlay: &Overlay) -> Vec<Rule> {
     let rule = |chain, when, then| Rule { chain, when, then };
     let resolver = vec![Match::Destination(single(policy.subnet.gateway())), Match::Tcp(policy.dns_port)];
@@ -425,9 +438,15 @@ fn from_hosts(policy: &Policy, overlay: &Overlay) -> Vec<Rule> {
         rule("host-to-host", vec![Match::Established], Verdict::Accept),
         rule("host-to-host", vec![Match::Icmp], Verdict::Accept),
         rule("host-to-host", resolver, Verdict::Accept),
-        rule("host-to-host", vec![], Verdict::Drop),
-        rule("input", vec![Match::From(overlay.link.clone())], Verdict::Jump("host-to-host")),
     ];
+    if let Some(port) = overlay.host_port {
+        let own = Match::Destination(single(endpoint(policy.subnet)));
+        rules.push(rule("host-to-host", vec![own, Match::Tcp(port)], Verdict::Accept));
+    }
+    rules.push(rule("host-to-host", vec![], Verdict::Drop));
+    rules.extend(
+        overlay.links().map(|link| rule("input", vec![Match::From(link.clone())], Verdict::Jump("host-to-host"))),
+    );
     for (link, subnet) in overlay.near() {
         let from = || vec![Match::From(link.clone()), Match::Source(subnet)];
         rules.push(rule("input", from(), Verdict::Jump("host-to-host")));
@@ -445,16 +464,15 @@ fn from_hosts(policy: &Policy, overlay: &Overlay) -> Vec<Rule> {
 /// address or by masquerading.
 fn between_hosts(policy: &Policy, overlay: &Overlay) -> Vec<Rule> {
     let rule = |chain, when, then| Rule { chain, when, then };
-    let from = || Match::From(overlay.link.clone());
     let own = single(endpoint(policy.subnet));
-    let mut rules = vec![
-        rule("input", vec![Match::Udp(overlay.port)], Verdict::Jump("hosts")),
-        rule("forward", vec![from(), Match::NotTo(policy.bridge.clone())], Verdict::Drop),
-        rule("job-in", vec![from()], Verdict::Jump("host-to-job")),
-        rule("host-to-job", vec![Match::Established], Verdict::Accept),
-        rule("job-out", vec![Match::Source(own)], Verdict::Drop),
-        rule("job-out", vec![Match::To(overlay.link.clone())], Verdict::Reject),
-    ];
+    let mut rules = vec![rule("input", vec![Match::Udp(overlay.port)], Verdict::Jump("hosts"))];
+    for from in overlay.links().cloned().map(Match::From) {
+        rules.push(rule("forward", vec![from.clone(), Match::NotTo(policy.bridge.clone())], Verdict::Drop));
+        rules.push(rule("job-in", vec![from], Verdict::Jump("host-to-job")));
+    }
+    rules.push(rule("host-to-job", vec![Match::Established], Verdict::Accept));
+    rules.push(rule("job-out", vec![Match::Source(own)], Verdict::Drop));
+    rules.extend(overlay.links().map(|link| rule("job-out", vec![Match::To(link.clone())], Verdict::Reject)));
     for neighbour in &overlay.neighbours {
         // Traffic from remote jobs has already passed their host's rules, which enforce the links.
         rules.push(rule("host-to-job", vec![Match::Source(neighbour.subnet)], Verdict::Accept));

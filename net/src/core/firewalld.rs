@@ -18,6 +18,8 @@ pub struct Wanted {
     pub peers: BTreeSet<Ipv4Addr>,
     /// The cluster's port.
     pub port: u16,
+    /// The UDP ports of WireGuard.
+    pub tunnel_ports: Vec<u16>,
 }
 
 #[derive(Debug, Default)]
@@ -60,14 +62,15 @@ pub fn plan(listing: &str, default_zone: &str, owner: &str, own: &[String], want
     call(TRUSTED, unwanted.map(|name| format!("--remove-interface={name}")).collect());
 
     let tag = format!("log prefix=\"{owner}:transit\"");
-    let ports = [(wanted.port, "udp"), (wanted.port, "tcp"), (wanted.port.saturating_add(1), "tcp")];
+    let mut ports = vec![(wanted.port, "udp"), (wanted.port, "tcp"), (wanted.port.saturating_add(1), "tcp")];
+    ports.extend(wanted.tunnel_ports.iter().map(|port| (*port, "udp")));
     let rule = |peer: &Ipv4Addr, (port, protocol): (u16, &str)| {
         format!(
             "rule family=\"ipv4\" source address=\"{peer}\" port port=\"{port}\" protocol=\"{protocol}\" {tag} \
              level=\"debug\" limit value=\"1/h\" accept"
         )
     };
-    let rules: Vec<String> = wanted.peers.iter().flat_map(|peer| ports.map(|port| rule(peer, port))).collect();
+    let rules: Vec<String> = wanted.peers.iter().flat_map(|peer| ports.iter().map(|port| rule(peer, *port))).collect();
     for zone in &zones {
         let rules = if zone.is_in_use && zone.name != TRUSTED { rules.as_slice() } else { &[] };
         let missing = rules.iter().filter(|rule| !zone.rich_rules.contains(&rule.as_str()));

@@ -40,6 +40,7 @@ impl Owner {
             self.check_uplink(),
             self.check_links(&mut changes, &mut restored),
             self.check_wires(&changes, &mut restored).inspect_err(|_| self.changes.all_links = true),
+            self.check_tunnels(&mut restored),
             self.check_routes(&mut restored),
             self.check_forwarding(&mut restored),
             self.check_exemptions(),
@@ -67,8 +68,9 @@ impl Owner {
         Ok(())
     }
 
-    fn check_links(&mut self, changes: &mut Changes, restored: &mut Restored) -> Result<(), NetError> {
-        let mtu = bridge::mtu(&self.options, self.uplink.as_ref());
+    pub(super) fn check_links(&mut self, changes: &mut Changes, restored: &mut Restored) -> Result<(), NetError> {
+        let mtu = bridge::mtu(&self.options, self.uplink.as_ref(), Some(self.mtu));
+        self.mtu = mtu;
         let index = bridge::ensure(&self.netlink, &self.options, mtu, restored)?;
         changes.all_links |= index != self.bridge;
         self.bridge = index;

@@ -25,9 +25,9 @@ pub(super) fn find(options: &Options, check: &Check, dropped: Option<&Dropped>, 
         return of_nftables(options, check, dropped);
     }
     of_route(options, check).or_else(|| of_legacy(options, check, counters)).unwrap_or_else(|| {
-        let hint = match (check, &options.overlay) {
-            (Check::Peer(host, _), Some(overlay)) => {
-                format!("check the firewall of {host}, and that UDP port {} passes between the hosts", overlay.port)
+        let hint = match (check, options.traffic_port()) {
+            (Check::Peer(host, _), Some(port)) => {
+                format!("check the firewall of {host}, and that UDP port {port} passes between the hosts")
             }
             (Check::Dns(_), _) => "the daemon's resolver does not reply".to_owned(),
             _ => "check `ip rule`, NAT rules and firewalls outside this host".to_owned(),
@@ -44,8 +44,8 @@ fn selectors(options: &Options, check: &Check) -> Vec<Selector> {
         selector(format!("iifname {bridge}"), format!("-i {bridge}")),
         selector(format!("oifname {bridge}"), format!("-o {bridge}")),
     ];
-    if let (Check::Peer(..), Some(crate::Overlay { port, .. })) = (check, &options.overlay) {
-        let link = overlay::link(bridge);
+    if let (Check::Peer(..), Some(port)) = (check, options.traffic_port()) {
+        let link = options.active_tunnel().map_or_else(|| overlay::link(bridge), |tunnel| tunnel.link(bridge));
         all.push(selector(format!("iifname {link}"), format!("-i {link}")));
         for host in check.hosts(options) {
             all.push(selector(format!("ip saddr {host} udp dport {port}"), format!("-s {host} -p udp --dport {port}")));

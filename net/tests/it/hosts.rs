@@ -210,3 +210,50 @@ fn root_packets_between_hosts_fit_the_wire() {
         assert!(ns.tool(&format!("ip -o link show {link}")).contains(" mtu 1450 "), "{link}");
     }
 }
+
+/// The tunnel has no peers, so this holds whether or not the kernel has WireGuard.
+#[test]
+fn root_encrypted_host_neither_sends_nor_accepts_plain_job_traffic() {
+    if !granted("root_encrypted_host_neither_sends_nor_accepts_plain_job_traffic") {
+        return;
+    }
+    let lan = Hosts::new(2);
+    let [a, b] = &lan.hosts[..] else { unreachable!() };
+    let (_on_a, on_b) = (lan.open(0, &[], lan.neighbours(0)), lan.open(1, &[], lan.neighbours(1)));
+    let server = Namespace::new();
+    let place = on_b.attach(&job(1), "app", server.holder).unwrap();
+    let bind = |ns: &Namespace| {
+        let socket = ns.run(|| std::net::UdpSocket::bind("0.0.0.0:0").unwrap());
+        socket.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+        socket
+    };
+    let (on_host, in_job) = (bind(a), bind(&server));
+    let to_job = (place.ip, in_job.local_addr().unwrap().port());
+    let to_host = (Ipv4Addr::new(100, 100, 0, 0), on_host.local_addr().unwrap().port());
+    let passes = |from: &std::net::UdpSocket, address, to: &std::net::UdpSocket| {
+        from.send_to(b"knock", address).is_ok() && to.recv(&mut [0; 8]).is_ok()
+    };
+    // The flow is established from here on, which the other chains accept on any interface.
+    assert!(passes(&on_host, to_job, &in_job) && passes(&in_job, to_host, &on_host));
+
+    let tunnel =
+        net::Tunnel { generation: 1, private_key: net::PrivateKey::new([1; 32]), port: 7401, peers: [].into() };
+    let encrypted = net::Transports { active: Some(tunnel), standby: None, accepts_plain: false };
+    on_b.encrypt(encrypted.clone()).unwrap();
+    assert!(!passes(&on_host, to_job, &in_job), "VXLAN was accepted");
+    a.tool(&format!("ip route add {} via {} src 100.100.0.0", place.ip, Hosts::address(1)));
+    b.tool(&format!("ip route add 100.100.0.0 via {}", Hosts::address(0)));
+    assert!(!passes(&on_host, to_job, &in_job), "a packet without encapsulation was accepted");
+    assert!(!passes(&in_job, to_host, &on_host), "a job's packet left by another route");
+    assert!(!passes(&bind(b), to_host, &on_host), "the host's packet left by another route");
+
+    on_b.encrypt(net::Transports { accepts_plain: true, ..encrypted }).unwrap();
+    assert!(passes(&on_host, to_job, &in_job) && passes(&in_job, to_host, &on_host), "the routes do not work");
+    b.tool("ip route del 100.100.0.0");
+    assert!(b.run({
+        let on_b = on_b.clone();
+        move || on_b.reaches_by_vxlan("100.100.0.0/24".parse().unwrap())
+    }));
+    on_b.teardown().unwrap();
+    assert_eq!(b.tool("ip -o link").lines().count(), 2);
+}

@@ -440,7 +440,12 @@ fn root_rules_in_the_kernel_are_the_written_ones() {
     }
     let host = Host::new();
     let neighbour = || Neighbour { subnet: "100.100.8.0/24".parse().unwrap(), addresses: vec![INTERNET] };
-    let overlay = Some(Overlay { port: OVERLAY_PORT, neighbours: vec![neighbour()] });
+    let overlay = Some(Overlay {
+        port: OVERLAY_PORT,
+        neighbours: vec![neighbour()],
+        transports: net::Transports::default(),
+        host_port: None,
+    });
     let network = host.open(net::Options { overlay, ..options(&[80, 443]) }).unwrap();
     let inside = Namespace::new();
     let port = PublishedPort { host: 5432, job: 5000 };
@@ -464,6 +469,9 @@ fn root_rules_in_the_kernel_are_the_written_ones() {
             port: OVERLAY_PORT,
             neighbours: vec![neighbour()],
             near: net::core::firewall::Near { link: "up0".into(), subnets: vec![neighbour().subnet] },
+            tunnels: Vec::new(),
+            accepts_plain: true,
+            host_port: None,
         }),
         published: vec![net::core::firewall::Published { port: 5432, to: SocketAddrV4::new(place.ip, 5000) }],
         interfaces: net::core::firewall::Interfaces { guarded: vec!["up0".into()], ..Default::default() },

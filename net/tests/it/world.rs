@@ -239,7 +239,8 @@ impl Hosts {
     }
 
     pub(crate) fn open(&self, n: u8, host_ports: &[u16], neighbours: Vec<Neighbour>) -> Network {
-        let overlay = Some(Overlay { port: OVERLAY_PORT, neighbours });
+        let overlay =
+            Some(Overlay { port: OVERLAY_PORT, neighbours, transports: net::Transports::default(), host_port: None });
         let options = Options { subnet: Hosts::subnet(n), overlay, ..options(host_ports) };
         self.hosts[usize::from(n)].run(move || Network::open(options)).unwrap()
     }

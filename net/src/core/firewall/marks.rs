@@ -5,6 +5,7 @@
 //! is flushed the foreign rules match nothing. A job cannot set a mark: the kernel clears it between namespaces.
 
 use super::{Chain, Hook, Match, Path, Policy, Rule, Verdict, single};
+use crate::core::tunnel;
 
 /// The bits of a packet's mark that we use.
 pub const MARK_MASK: u32 = 0xff00_0000;
@@ -45,7 +46,7 @@ pub(super) fn rules(policy: &Policy) -> Vec<Rule> {
     let mut rules: Vec<Rule> = policy.interfaces.docker.iter().map(skip).collect();
     rules.push(mark("mark-forward", vec![Match::From(policy.bridge.clone())], Mark::Transit));
     rules.push(mark("mark-forward", vec![Match::To(policy.bridge.clone())], Mark::Transit));
-    for link in [&policy.bridge].into_iter().chain(policy.overlay.as_ref().map(|overlay| &overlay.link)) {
+    for link in [&policy.bridge].into_iter().chain(policy.overlay.iter().flat_map(super::Overlay::links)) {
         rules.push(mark("mark-input", vec![Match::From(link.clone())], Mark::Local));
         rules.push(mark("mark-output", vec![Match::To(link.clone())], Mark::Local));
     }
@@ -54,7 +55,9 @@ pub(super) fn rules(policy: &Policy) -> Vec<Rule> {
         rules.push(mark("mark-input", vec![Match::From(link.clone()), Match::Source(subnet)], Mark::Local));
         rules.push(mark("mark-output", vec![Match::Destination(subnet)], Mark::Local));
     }
-    for port in [Match::Udp(overlay.port), Match::Tcp(overlay.port), Match::Tcp(overlay.port.saturating_add(1))] {
+    let ports = [Match::Udp(overlay.port), Match::Tcp(overlay.port), Match::Tcp(overlay.port.saturating_add(1))];
+    let of_tunnels = tunnel::ports(overlay.port).into_iter().filter(|_| !overlay.tunnels.is_empty()).map(Match::Udp);
+    for port in ports.into_iter().chain(of_tunnels) {
         rules.push(Rule { chain: "mark-input", when: vec![port.clone()], then: Verdict::Jump("mark-from-hosts") });
         rules.push(Rule { chain: "mark-output", when: vec![port], then: Verdict::Jump("mark-to-hosts") });
     }

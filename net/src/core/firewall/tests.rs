@@ -101,7 +101,15 @@ fn rules_between_hosts_are_these() {
         addresses: vec![Ipv4Addr::new(10, 0, 0, 8), Ipv4Addr::new(192, 0, 2, 8)],
     }];
     let near = Near { link: "eth0".into(), subnets: vec![neighbours[0].subnet] };
-    let overlay = Some(Overlay { link: "slipway0x".into(), port: 7400, neighbours, near });
+    let overlay = Some(Overlay {
+        link: "slipway0x".into(),
+        port: 7400,
+        neighbours,
+        near,
+        tunnels: Vec::new(),
+        accepts_plain: true,
+        host_port: None,
+    });
     let alone = written(&replace(&policy(), &links()));
     let text = written(&replace(&Policy { overlay, ..policy() }, &links()));
     let added: Vec<&str> = text.lines().filter(|line| !alone.lines().any(|other| other == *line)).collect();
@@ -172,7 +180,15 @@ fn chains_for_jobs_end_with_a_verdict_for_every_packet() {
 fn with_overlay() -> Policy {
     let neighbour =
         Neighbour { subnet: "100.100.8.0/24".parse().unwrap(), addresses: vec![Ipv4Addr::new(10, 0, 0, 8)] };
-    let overlay = Overlay { link: "slipway0x".into(), port: 7400, neighbours: vec![neighbour], near: Near::default() };
+    let overlay = Overlay {
+        link: "slipway0x".into(),
+        port: 7400,
+        neighbours: vec![neighbour],
+        near: Near::default(),
+        tunnels: Vec::new(),
+        accepts_plain: true,
+        host_port: None,
+    };
     Policy { overlay: Some(overlay), ..policy() }
 }
 
@@ -207,4 +223,32 @@ fn the_ports_of_the_cluster_are_never_opened_to_a_job() {
     let policy = Policy { access: JobAccess { jobs, ..JobAccess::default() }, ..with_overlay() };
     let opened: Vec<String> = access::host_ports(&policy, "job-to-host").iter().map(Rule::to_string).collect();
     assert_eq!(opened, ["job-to-host ip saddr 100.100.7.2 tcp dport 7402 accept"]);
+}
+
+#[test]
+fn without_the_plain_transport_other_hosts_are_reached_only_through_tunnels() {
+    let mut policy = with_overlay();
+    let overlay = policy.overlay.as_mut().unwrap();
+    overlay.tunnels = vec!["slipway0a".into()];
+    overlay.accepts_plain = false;
+    let text = written(&replace(&policy, &links()));
+    let added: Vec<&str> = text.lines().filter(|line| line.contains("encrypted-")).collect();
+    let expected = r#"add chain inet slipway encrypted-in { type filter hook prerouting priority filter; policy accept; }
+add rule inet slipway encrypted-in iifname "slipway0a" accept
+add rule inet slipway encrypted-in iifname "slipway0" accept
+add rule inet slipway encrypted-in ip saddr 100.100.8.0/24 drop
+add chain inet slipway encrypted-forward { type filter hook forward priority filter; policy accept; }
+add rule inet slipway encrypted-forward oifname "slipway0a" accept
+add rule inet slipway encrypted-forward oifname "slipway0" accept
+add rule inet slipway encrypted-forward ip daddr 100.100.8.0/24 drop
+add chain inet slipway encrypted-out { type filter hook output priority filter; policy accept; }
+add rule inet slipway encrypted-out oifname "slipway0a" accept
+add rule inet slipway encrypted-out oifname "slipway0" accept
+add rule inet slipway encrypted-out ip daddr 100.100.8.0/24 drop"#;
+    assert_eq!(added.join("\n"), expected);
+    // A tunnel is filtered and exempted as VXLAN is.
+    for rule in text.lines().filter(|line| line.contains("slipway0x") && !line.contains("masquerade")) {
+        assert!(text.contains(&rule.replace("slipway0x", "slipway0a")), "{rule}");
+    }
+    assert!(text.contains("mark-input udp dport 7401 jump") && text.contains("mark-output udp dport 7402 jump"));
 }

@@ -92,7 +92,7 @@ fn sim_two_networks_settle_in_one_step_each_and_keep_foreign_rules() {
 fn firewalld_gets_what_is_missing_and_loses_only_what_is_ours() {
     let own = ["s0".to_owned(), "s0x".to_owned()];
     let peers = BTreeSet::from(["192.0.2.8".parse().unwrap()]);
-    let wanted = firewalld::Wanted { interfaces: own.to_vec(), peers, port: 7400 };
+    let wanted = firewalld::Wanted { interfaces: own.to_vec(), peers, port: 7400, tunnel_ports: Vec::new() };
     let listing = |rules: &str, interfaces: &str| {
         format!(
             "dmz\n  interfaces: \n\npublic (default)\n  interfaces: \n  rich rules: \n\trule family=\"ipv4\" drop\n{rules}\n\
