@@ -58,6 +58,8 @@ pub struct Identity {
     pub ssh_port: u16,
     /// The cluster port, if it is open.
     pub port: Option<u16>,
+    /// Whether job traffic between hosts is encrypted.
+    pub encrypted: bool,
     /// The CA.
     pub ca: Option<CaRecord>,
     /// The API's certificate, which clients pin.

@@ -156,7 +156,7 @@ enum Command {
     /// Let this app connect to other apps on the private network
     #[command(name = "link")]
     Links(link::Links),
-    /// Deny jobs private networks, add exceptions, and open host ports to apps
+    /// Deny jobs private networks, open host ports, and encrypt between hosts
     Network(network::Network),
     /// Show or set the time for which a host may be silent before its jobs are replaced
     HostTimeout(crate::jobs::host_timeout::HostTimeout),

@@ -223,8 +223,10 @@ impl Agent {
             Box::new(move |job, run, said| drop(monitored.send(Message::LimitMonitor(job.clone(), run, said)))),
         )
         .map_err(thread("limits"))?;
+        let (address, receiver_address) = service_addresses(&options);
         let parts = Parts {
-            address: options.address,
+            address,
+            receiver_address,
             host: options.host.clone(),
             is_in_unit: options.operator_env.contains_key("NOTIFY_SOCKET"),
             store: options.store.clone().retry_timeout(Duration::from_secs(1)),
@@ -537,4 +539,16 @@ fn follow_claims(options: &Options, sender: SyncSender<Message>) -> io::Result<(
         }
     })
     .map(drop)
+}
+
+/// The addresses of services that use the host network: that of most, and that of the git receiver.
+fn service_addresses(options: &Options) -> (IpAddr, IpAddr) {
+    let Some(net) = options.net.as_ref().filter(|_| options.door.is_some()) else {
+        return (options.address, options.address);
+    };
+    let overlay = net::core::overlay::endpoint(net.subnet()).into();
+    // Behind a NAT, health checks do not get through to the host's public address.
+    let is_own =
+        options.address.is_loopback() || options.address.is_ipv6() || options.addresses.contains(&options.address);
+    (if is_own { options.address } else { overlay }, overlay)
 }

@@ -91,6 +91,8 @@ pub(crate) struct JobView {
 pub(crate) struct Parts {
     /// Where jobs that use the host's own network are reached.
     pub(crate) address: IpAddr,
+    /// Where the git receiver is reached. Routers send it tokens, which must cross between hosts as job traffic does.
+    pub(crate) receiver_address: IpAddr,
     pub(crate) host: HostId,
     /// Whether systemd has started the daemon.
     pub(crate) is_in_unit: bool,
@@ -619,6 +621,9 @@ impl Supervisor {
         let port = entry.port()?;
         let ip = match entry.claim.spec.network {
             NetworkMode::Bridge => IpAddr::V4(entry.address?),
+            NetworkMode::Host if entry.claim.spec.app_name.as_str() == api::receiver::SERVICE => {
+                self.parts.receiver_address
+            }
             NetworkMode::Host => self.parts.address,
             NetworkMode::Loopback => IpAddr::V4(Ipv4Addr::LOCALHOST),
         };

@@ -78,3 +78,6 @@ pub(crate) const ERROR_PERCENT_CRITICAL: u64 = 50;
 
 /// The notice before an uploaded certificate expires: enough to buy another one.
 pub(crate) const CERTIFICATE_NOTICE_MS: u64 = 14 * DAY;
+
+/// Duration of a change of the encryption between hosts after which it is stalled. It includes several retries of a handshake.
+pub(crate) const ENCRYPTION_CHANGE_MS_MAX: u64 = 30 * SECOND;

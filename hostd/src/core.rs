@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod alerts;
 pub(crate) mod certificates;
 pub(crate) mod compose;
+pub(crate) mod encryption;
 pub(crate) mod gateway;
 pub(crate) mod history;
 pub(crate) mod keyring;

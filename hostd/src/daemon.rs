@@ -23,7 +23,7 @@ use crate::network::{compose, links, policy, reachability, ssh_relay};
 use crate::permissions::{self, Socket};
 use crate::store::Store;
 use crate::tls::{acme, ca};
-use crate::{bootstrap, datadir, keyring, sinks, systemd};
+use crate::{bootstrap, datadir, encryption, keyring, sinks, systemd};
 
 /// Environment variable that names a log file to use instead of standard error.
 pub const LOG_FILE: &str = "SLIPWAY_LOG_FILE";
@@ -56,7 +56,8 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     let store_socket = api::paths::store_socket(&config.run_dir);
     let keeper = Store::start(config, &members, &store_socket)?;
     let store = StoreClient::new(&store_socket);
-    let network = network(config, members.neighbours()).context("set up the network of jobs")?;
+    let encryption = encryption::Local::load(config);
+    let network = network(config, members.neighbours(), &encryption).context("set up the network of jobs")?;
     let (view, projects) = resolver(config, dns, &network, &store, &shutdown).context("start the resolver")?;
     policy::follow(config, &network, &store, &shutdown).context("follow the network policy")?;
     // Before the agent, which mounts this socket's directory into jobs.
@@ -77,6 +78,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
         started => started.context("start the host agent")?,
     };
     fence.attach(&agent);
+    encryption.follow(config, &network, &agent, &store, &shutdown).context("follow the encryption between hosts")?;
     let ring = keyring::start(config, &members, &store, &agent, &shutdown).context("serve the keyring")?;
     let metrics = crate::metrics::Metrics::start(config, &agent, &shutdown).context("sample metrics")?;
     let bootstrapping = bootstrap::Activity::default();
@@ -219,7 +221,8 @@ fn subnet(config: &Config) -> Result<net::Subnet> {
 }
 
 /// Creates or adopts this host's job network.
-fn network(config: &Config, neighbours: Vec<Neighbour>) -> Result<Network> {
+fn network(config: &Config, neighbours: Vec<Neighbour>, encryption: &encryption::Local) -> Result<Network> {
+    let host_port = Some(config.ssh_port);
     let options = net::Options {
         bridge: bootstrap::bridge(config),
         table: config.instance.clone(),
@@ -227,7 +230,12 @@ fn network(config: &Config, neighbours: Vec<Neighbour>) -> Result<Network> {
         uplink: None,
         dns_port: crate::restart::DNS_PORT,
         host_ports: std::iter::once(config.http_port).chain(config.https_port).collect(),
-        overlay: config.port.map(|port| Overlay { port, neighbours }),
+        overlay: config.port.map(|port| Overlay {
+            port,
+            neighbours,
+            transports: encryption.transports(port),
+            host_port,
+        }),
         reach: links::load(config).unwrap_or_default(),
         access: policy::load(config),
     };

@@ -88,6 +88,7 @@ pub(crate) fn current(config: &Config, store: &StoreClient) -> Result<Identity> 
         https_port: config.https_port,
         ssh_port: config.ssh_port,
         port: config.port,
+        encrypted: crate::encryption::current(config, store)?.target.generation().is_some(),
         ca: AUTHORITY.get(store, &[AUTHORITY_ID])?.map(|row| row.value),
         api: OUTSIDE.get(store, &[AUTHORITY_ID])?.map(|row| row.value),
         ssh_key: HOST_KEYS.get(store, &[LATEST])?.map(|row| row.value),

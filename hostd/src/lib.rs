@@ -2,8 +2,9 @@
 //! apps.
 //!
 //! [`run`] starts them in order. The daemon also tracks the other hosts ([`members`]), admits new ones, holds the cluster's CA
-//! ([`tls`]) and its encryption keys ([`keyring`]), orders certificates, and ships logs to sinks. The decisions about membership,
-//! certificates, keys and permissions are pure functions in `core`, where tables of cases and seeded simulations test them.
+//! ([`tls`]) and its encryption keys ([`keyring`]), orders certificates, encrypts traffic between hosts ([`encryption`]), and ships
+//! logs to sinks. The decisions about membership, certificates, keys and permissions are pure functions in `core`, where tables of cases and
+//! seeded simulations test them.
 #![forbid(unsafe_code)]
 
 mod alerts;
@@ -13,6 +14,7 @@ pub mod config;
 mod core;
 mod daemon;
 pub mod datadir;
+pub mod encryption;
 mod health;
 pub mod identity;
 pub mod keyring;

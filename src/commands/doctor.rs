@@ -78,6 +78,7 @@ fn waiting_store(config: &Config) -> Option<ClusterStatus> {
         trouble: BTreeMap::new(),
         backups: Vec::new(),
         conditions: None,
+        encryption: None,
     })
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use api::acme::{AcmeSettings, LETS_ENCRYPT};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use cli::Context;
 use cli::cluster::backups::RestoreOptions;
 use cli::support::failure::invalid;
@@ -15,6 +15,7 @@ use hostd::datadir;
 use hostd::tls;
 use nix::sys::statfs::statfs;
 use types::Fault;
+use types::encryption::EncryptionState;
 
 use self::restore::Restore;
 use crate::commands::preflight;
@@ -78,6 +79,9 @@ pub(crate) struct Init {
     /// Cluster port for other hosts and remote clients; the store uses the next one [default: none]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
+    /// Encrypt job traffic between the hosts of a new cluster [default: on, if the kernel has WireGuard]
+    #[arg(long, value_enum, value_name = "on|off", hide_possible_values = true)]
+    encryption: Option<Encryption>,
     /// Use an external etcd cluster instead of the built-in store, e.g. etcd+http://10.0.0.1:2379,10.0.0.2:2379
     #[arg(long, value_name = "URL")]
     store: Option<String>,
@@ -86,6 +90,12 @@ pub(crate) struct Init {
     restore: Option<String>,
     #[command(flatten)]
     restore_options: RestoreOptions,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Encryption {
+    On,
+    Off,
 }
 
 pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
@@ -113,9 +123,13 @@ pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
     }
     let checked = raw.clone().check(&file)?;
     let acme = acme_settings(args, &checked, fresh)?;
+    let encryption = choose_encryption(args, restore.as_ref(), fresh)?;
     crate::commands::host::check_ports(&checked)?;
     check_disk(&checked.data_dir)?;
     datadir::claim(&checked)?;
+    if let Some(state) = encryption {
+        hostd::encryption::begin(&checked, state)?;
+    }
     if let Some(settings) = &acme {
         tls::acme::set_initial(&checked, settings)?;
     }
@@ -181,6 +195,27 @@ fn check_machine(args: &Init, raw: &Raw, file: &Path) -> Result<String> {
         preflight::refuse_overlap(subnet, &routes)?;
     }
     Ok(chosen.clone())
+}
+
+/// The state of a new cluster that is encrypted. A restored cluster loses its encryption only on request.
+fn choose_encryption(args: &Init, restore: Option<&Restore>, fresh: bool) -> Result<Option<EncryptionState>> {
+    if !fresh && args.encryption.is_some() {
+        let error = Fault::SettingIsFixed.error("--encryption applies only to a new cluster");
+        return Err(error.hint("`slipway network encryption on` and `off` switch it without downtime").into());
+    }
+    if !fresh || args.encryption == Some(Encryption::Off) {
+        return Ok(None);
+    }
+    if net::has_wireguard() {
+        return Ok(Some(EncryptionState::encrypted(os::clock::wall().unix_millis())));
+    }
+    let needed_by = match args.encryption {
+        Some(_) => "--encryption on",
+        None if restore.is_some_and(Restore::was_encrypted) => "the cluster of this backup",
+        None => return Ok(None),
+    };
+    let error = Fault::WireguardMissing.error(format!("{needed_by} needs WireGuard, which this kernel lacks"));
+    Err(error.hint("boot a kernel on which `modprobe wireguard` succeeds, or use --encryption off").into())
 }
 
 fn acme_settings(args: &Init, config: &Config, fresh: bool) -> Result<Option<AcmeSettings>> {

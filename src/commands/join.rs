@@ -97,6 +97,7 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
         ssh_port: planned.ssh_port,
         opens_seals: true,
         routes: routes.iter().map(|route| route.destination.to_string()).collect(),
+        wireguard: Some(net::has_wireguard()),
     };
     let reply = request_join(&address, &token, &request)?;
     let raw = Raw { cluster: Some(reply.cluster), domain: Some(reply.domain), subnet: Some(reply.subnet), ..raw };
@@ -107,6 +108,7 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
     hostd::tls::ca::write(&joined, &key.pem(), &reply.authority, &reply.certificate)?;
     hostd::keyring::begin(&joined, &reply.ring)?;
     hostd::members::begin(&joined, reply.hosts)?;
+    hostd::encryption::begin(&joined, reply.encryption)?;
     consensus::invite(&joined.data_dir.join("store"), &reply.members)?;
     config::write(&file, &raw)?;
     if context.format == Format::Json {

@@ -40,6 +40,9 @@ fn print(cluster: &ClusterStatus) {
         Some(leader) => term::out(&format!("Store     led by {leader}; {} vote", cluster.store.voters.len())),
         None => term::out("Store     no quorum"),
     }
+    if let Some(encryption) = cluster.encryption.as_ref().filter(|_| cluster.hosts.len() > 1) {
+        term::out(&format!("Network   {}", encryption.summary()));
+    }
     for condition in health::conditions_of(cluster) {
         print_condition(&condition, 10);
     }

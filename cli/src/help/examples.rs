@@ -288,6 +288,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway network open 8125/udp", "let this app reach a service that runs on the hosts"),
     ("slipway network close 8125/udp", "close it again"),
     ("slipway network probe example.com:443", "have doctor test the connection to this server"),
+    ("slipway network encryption on", "encrypt job traffic between hosts, without downtime"),
     ("slipway key list", "SSH keys that may push"),
     ("slipway key add", "your key from ~/.ssh"),
     ("slipway key remove SHA256:oHzA3J", "by its fingerprint"),

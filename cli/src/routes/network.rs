@@ -1,4 +1,4 @@
-//! `network`: the operator's policy for outbound connections of jobs.
+//! `network`: the operator's policy for outbound connections of jobs, and the encryption between hosts.
 
 use anyhow::{Result, bail};
 use api::controller as endpoints;
@@ -9,6 +9,8 @@ use types::{AppName, Fault};
 
 use crate::support::context::{Context, named};
 use crate::support::term::{self, Format};
+
+mod encryption;
 
 #[derive(Debug, Args)]
 pub(crate) struct Network {
@@ -62,12 +64,15 @@ enum Verb {
         /// HOST:PORT, or `gateway` for each host's default gateway
         target: String,
     },
+    /// Show or switch the encryption of job traffic between hosts, or rotate its keys
+    Encryption(encryption::Encryption),
 }
 
 pub(crate) fn network(context: &Context, args: Network) -> Result<()> {
     let controller = context.controller()?;
     let done = match args.verb.unwrap_or(Verb::List) {
         Verb::List => None,
+        Verb::Encryption(args) => return encryption::run(context, &controller, &args),
         verb => Some(change(context, &controller, verb)?),
     };
     match done {
@@ -84,7 +89,7 @@ fn change(context: &Context, controller: &Client, verb: Verb) -> Result<String> 
         |only: Option<AppName>| only.map(Ok).or(context.app_if_named().map(|name| name.parse())).transpose();
     let port_app = |only: Option<AppName>| only.map_or_else(|| context.app(controller).map(|app| app.name), Ok);
     Ok(match verb {
-        Verb::List => String::new(),
+        Verb::List | Verb::Encryption(_) => String::new(),
         Verb::Deny { .. } if context.app_if_named().is_some() => {
             let error = Fault::Validation.error("a destination is denied to all apps, and cannot be denied to one");
             bail!(error.hint(

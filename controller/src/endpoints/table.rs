@@ -96,6 +96,8 @@ fn with_network(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::APP_NETWORK, |c, call, ()| network::of_app(c, call))
         .on(&endpoints::APP_NETWORK_SET, |c, call, body| network::set_of_app(c, call, &body))
         .on(&endpoints::NETWORK_PROBE, |c, _, ()| network::probe(c))
+        .on(&endpoints::ENCRYPTION, |c, _, ()| network::encryption(&c.store))
+        .on(&endpoints::ENCRYPTION_CHANGE, network::change_encryption)
 }
 
 fn with_registries(service: Service<Controller>) -> Service<Controller> {

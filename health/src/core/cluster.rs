@@ -10,7 +10,7 @@ use types::{Fault, HostId};
 use super::datastores;
 use super::observation::Observation;
 use super::report::{Found, Report, cluster_subject, unowned};
-use crate::limits::{LONG_HOLD_MS, READ_MS_MAX, ROUTER_BEHIND_MS, SKEW_MS_MAX};
+use crate::limits::{ENCRYPTION_CHANGE_MS_MAX, LONG_HOLD_MS, READ_MS_MAX, ROUTER_BEHIND_MS, SKEW_MS_MAX};
 
 /// Every host reports its own side of a broken path, so one condition stands for all of them.
 const NETWORK: &str = "network";
@@ -40,6 +40,7 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
     }
     clocks(seen, report);
     versions(seen, report);
+    encryption(seen, report);
     probes(seen, report);
     platform(seen, report);
 }
@@ -145,6 +146,15 @@ fn versions(seen: &Observation, report: &mut Report) {
         report.add(of_cluster("versions", Fault::VersionsDiffer, Warning, &evidence).hold(LONG_HOLD_MS));
     } else if seen.has_absent_host() || seen.cluster.store.leader.is_none() {
         report.skip("versions");
+    }
+}
+
+fn encryption(seen: &Observation, report: &mut Report) {
+    let Some(status) = &seen.cluster.encryption else { return report.skip("encryption") };
+    if !status.waiting.is_empty() && seen.now_ms.saturating_sub(status.requested_ms) > ENCRYPTION_CHANGE_MS_MAX {
+        let evidence = format!("{}, but {}", status.summary(), status.waiting.join("; "));
+        let found = of_cluster("encryption", Fault::EncryptionStalled, Warning, &evidence);
+        report.add(found.effect_if(seen.has_absent_host()));
     }
 }
 

@@ -68,6 +68,7 @@ fn healthy() -> Observation {
         trouble: [].into(),
         backups: Vec::new(),
         conditions: None,
+        encryption: None,
     };
     let app = |name, user: Option<AppId>| AppState {
         name: id(name),
@@ -351,4 +352,19 @@ fn missing_evaluations_are_a_condition() {
     for evaluated_ms in [None, Some(NOW_MS - 2 * MINUTE)] {
         assert_eq!(testkit::codes::record(stale(evaluated_ms, NOW_MS).unwrap().condition.code), Fault::HealthStale);
     }
+}
+
+#[test]
+fn change_of_encryption_is_stalled_only_after_it_has_waited() {
+    let codes = |ago_ms: u64, waiting: &[&str]| {
+        let mut seen = healthy();
+        let waiting = waiting.iter().map(|reason| (*reason).to_owned()).collect();
+        seen.cluster.encryption =
+            Some(types::encryption::EncryptionStatus { requested_ms: NOW_MS - ago_ms, waiting, ..Default::default() });
+        Vec::from_iter(check(&seen).found.iter().map(|found| testkit::codes::record(found.condition.code)))
+    };
+    let reason = ["one does not reach two on UDP port 7401"];
+    assert_eq!(codes(MINUTE, &reason), [Fault::EncryptionStalled]);
+    assert_eq!(codes(10 * SECOND, &reason), []);
+    assert_eq!(codes(MINUTE, &[]), []);
 }

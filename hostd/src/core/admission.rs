@@ -24,6 +24,8 @@ pub(crate) struct Policy {
     /// The admitting host's own subnet, which determines the job network.
     pub(crate) subnet: Subnet,
     pub(crate) has_external_store: bool,
+    /// Whether traffic between hosts is encrypted, or is about to be.
+    pub(crate) needs_wireguard: bool,
 }
 
 /// Names and subnets in use.
@@ -106,6 +108,15 @@ impl Policy {
         if !request.opens_seals {
             let text = "this host has an older version, which cannot read the config variables of apps";
             return Err(ApiError::new(Code::Validation, text).hint("install the version that the cluster runs"));
+        }
+        if self.needs_wireguard && request.wireguard != Some(true) {
+            let text = "this cluster encrypts job traffic between hosts";
+            return Err(match request.wireguard {
+                Some(_) => Fault::WireguardMissing.error(format!("{text}, and this machine's kernel has no WireGuard")),
+                None => Fault::VersionsDiffer
+                    .error(format!("{text}, which this machine's older version cannot do"))
+                    .hint("install the version that the cluster runs"),
+            });
         }
         Ok(Invitation { name: row.id, revision: row.revision })
     }

@@ -13,7 +13,7 @@ const STORE: [(&str, Permissions); 3] = [
     (
         "controller",
         Permissions {
-            readable: &["discovery/", "health/", "acme/orders/", "upgrade/"],
+            readable: &["discovery/", "health/", "acme/orders/", "upgrade/", "trust/tunnels/"],
             writable: &[
                 "objects/",
                 "routes/",

@@ -45,7 +45,9 @@ fn internal(error: impl Into<anyhow::Error>) -> ApiError {
 
 impl State {
     fn join(&self, request: &JoinRequest) -> Result<JoinReply, ApiError> {
+        let encryption = crate::encryption::current(&self.config, &self.store)?;
         let policy = Policy {
+            needs_wireguard: encryption.needs_wireguard(),
             http_port: self.config.http_port,
             ssh_port: self.config.ssh_port,
             subnet: self.config.subnet,
@@ -75,6 +77,7 @@ impl State {
                     https_port: self.config.https_port,
                     hosts: self.hosts()?,
                     ring: keys,
+                    encryption,
                 });
             }
             if TOKENS.get(&self.store, &[invitation.name()])?.is_none() {
@@ -106,6 +109,8 @@ impl State {
         for (key, revision) in admission.conditions() {
             txn = txn.if_unchanged(&key, revision);
         }
+        // An older version does not delete the keys of a host that it removes.
+        txn = txn.delete(&api::encryption::REPORTS.key(&[admission.host.as_str()]));
         txn = HOSTS.put_in(txn, &[admission.host.as_str()], &record);
         txn = SUBNETS.put_in(txn, &[&admission.subnet.number().to_string()], &admission.host);
         Ok(self.store.txn(txn, Repeat::Harmful)?.succeeded)

@@ -316,15 +316,16 @@ fn neighbour(host: &Host) -> Option<Neighbour> {
     Some(Neighbour { subnet, addresses })
 }
 
-fn follow<T: Serialize + DeserializeOwned + Send + 'static>(
+/// Sends the events of a table to `sender` until `shutdown`.
+pub(crate) fn follow<T: Serialize + DeserializeOwned + Send + 'static, E: Send + 'static>(
     table: &Table<T>,
-    wrap: fn(TableEvent<T>) -> Event,
+    wrap: fn(TableEvent<T>) -> E,
     store: &StoreClient,
-    sender: &SyncSender<Event>,
+    sender: &SyncSender<E>,
     shutdown: &Shutdown,
 ) -> io::Result<()> {
     let (events, sender) = (table.watch(store, &[], shutdown), sender.clone());
-    os::thread::spawn("members-watch", move || {
+    os::thread::spawn("table-watch", move || {
         for event in events {
             if sender.send(wrap(event)).is_err() {
                 return;

@@ -32,9 +32,7 @@ const MOVED: &str = "address";
 
 /// Reports unreachable hosts and changes of this host's address, and adjusts the MTU for each host, until `shutdown`.
 pub(crate) fn watch(config: &Config, members: &Members, network: &Network, agent: &Agent, shutdown: &Shutdown) {
-    let port = config.port.unwrap_or_default();
     let began_at = config.reached_at().ok();
-    let mut narrow = network.narrowed().unwrap_or_default();
     let mut isolated_rounds = 0_u32;
     while !shutdown.wait_for(PROBE_INTERVAL) {
         let now_at = config.reached_at().ok();
@@ -43,6 +41,8 @@ pub(crate) fn watch(config: &Config, members: &Members, network: &Network, agent
             log::warn!(error:% = os::text::chain(&error); "packets for hosts on the same segment go through the overlay");
             BTreeSet::new()
         });
+        let port = network.traffic_port().ok().flatten().unwrap_or_default();
+        let narrow = network.narrowed().unwrap_or_default();
         let whole = network.mtu().unwrap_or(SMALL);
         let peers: Vec<Endpoint> = members.present().into_iter().filter(|peer| !straight.contains(&peer.end)).collect();
         let found: Vec<(&Endpoint, Option<usize>)> = std::thread::scope(|scope| {
@@ -77,11 +77,8 @@ pub(crate) fn watch(config: &Config, members: &Members, network: &Network, agent
         }
         if now != narrow {
             log::info!(longest:? = now, default = whole; "the path MTU to some hosts has changed");
-            match network.narrow(now.clone()) {
-                Ok(()) => narrow = now,
-                Err(error) => {
-                    log::warn!(error:% = os::text::chain(&error); "cannot set the path MTU; large packets to some hosts are dropped")
-                }
+            if let Err(error) = network.narrow(now) {
+                log::warn!(error:% = os::text::chain(&error); "cannot set the path MTU; large packets to some hosts are dropped");
             }
         }
     }

@@ -166,6 +166,10 @@ endpoints! {
     APP_NETWORK_SET: put "/apps/:app/network", Needs::Cluster, AppNetwork => AppNetwork;
     /// Probe the network of jobs on every host, as `slipway doctor` does.
     NETWORK_PROBE: post "/network/probe", Needs::Cluster, () => Vec<HostProbes>;
+    /// Get the state of the encryption of job traffic between hosts.
+    ENCRYPTION: get "/network/encryption", Needs::Cluster, () => types::encryption::EncryptionStatus;
+    /// Switch the encryption between hosts on or off, or rotate its keys. The change is complete when `changing` is null.
+    ENCRYPTION_CHANGE: post "/network/encryption", Needs::Cluster, crate::encryption::EncryptionChange => types::encryption::EncryptionStatus;
 
     /// Get an app's current release, or 404 if it has none. With the query `coming`, get the release that will be
     /// current after all pending deployments, on which a further change must be based.

@@ -17,6 +17,7 @@ pub mod certificates;
 pub mod controller;
 pub mod datastore;
 pub mod discovery;
+pub mod encryption;
 pub mod following;
 pub mod health;
 pub mod host;

@@ -37,6 +37,9 @@ pub struct ClusterStatus {
     /// All problems of the cluster, causes before their effects; absent if the controller predates conditions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Vec<types::condition::Condition>>,
+    /// The encryption of job traffic between hosts; absent if it cannot be read, or the controller predates it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<types::encryption::EncryptionStatus>,
 }
 
 /// The membership of the store.
@@ -92,7 +95,9 @@ impl ClusterStatus {
         let draining = draining.or_else(|error| unread(Part::Draining, error).map(|()| BTreeSet::new()))?;
         let backups = if is_led { backups(run_dir) } else { Ok(Vec::new()) };
         let backups = backups.or_else(|error| unread(Part::Backups, error).map(|()| Vec::new()))?;
-        Ok(ClusterStatus { backups, store, hosts, draining, trouble, conditions: None })
+        // A daemon of an older version does not let the controller read the reports of hosts.
+        let encryption = crate::encryption::read(&client(run_dir).stale()).ok().map(|(found, _)| found.status());
+        Ok(ClusterStatus { backups, store, hosts, draining, trouble, conditions: None, encryption })
     }
 }
 

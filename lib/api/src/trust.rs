@@ -102,6 +102,9 @@ pub struct JoinRequest {
     /// Address ranges that are in use on the machine, as `ADDRESS/PREFIX`. No host's subnet may overlap one.
     #[serde(default)]
     pub routes: Vec<String>,
+    /// Whether its kernel has WireGuard. Older versions omit the field.
+    #[serde(default)]
+    pub wireguard: Option<bool>,
 }
 
 /// The configuration that a new host needs.
@@ -132,4 +135,7 @@ pub struct JoinReply {
     /// The cluster's [keys](crate::keyring).
     #[serde(default)]
     pub ring: Confidential,
+    /// The encryption between hosts, which the new host applies before it can read the store.
+    #[serde(default)]
+    pub encryption: types::encryption::EncryptionState,
 }

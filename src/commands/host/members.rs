@@ -230,6 +230,7 @@ pub(super) fn remove(config: &Config, host: &str, force: bool) -> Result<()> {
     }
     // The records of its volumes stay, so that their jobs do not start on empty ones.
     let mut txn = Txn::new().delete(&trust::HOSTS.key(&[host])).delete(&HOSTS.key(&[host]));
+    txn = txn.delete(&api::encryption::REPORTS.key(&[host]));
     for row in SUBNETS.list(&store, &[])?.0.iter().filter(|row| row.value.as_str() == host) {
         let until = os::clock::wall().unix_millis() + u64::try_from(QUARANTINE.as_millis())?;
         txn = RESTING.put_in(txn.delete(&SUBNETS.key(&[&row.id])), &[&row.id], &until);

@@ -59,6 +59,10 @@ impl Restore {
         raw.port = raw.port.or(identity.port).or((self.choice.hosts > 1).then_some(PORT));
     }
 
+    pub(super) fn was_encrypted(&self) -> bool {
+        self.backup.identity.encrypted
+    }
+
     pub(super) fn leave_identity(&self, config: &Config) -> Result<()> {
         hostd::identity::set_initial(config, &self.backup.identity)
     }

@@ -175,7 +175,7 @@ fn version(text: &str) -> Option<(u32, u32)> {
 /// The routes that claim addresses: all but default routes, the two halves with which VPNs replace them, and routes that an earlier
 /// cluster left on our own interfaces.
 pub(super) fn in_use(mut routes: Vec<HostRoute>, bridge: &str) -> Vec<HostRoute> {
-    let is_ours = |name: &str| name.strip_prefix(bridge).is_some_and(|rest| rest.is_empty() || rest == "x");
+    let is_ours = |name: &str| name.strip_prefix(bridge).is_some_and(|rest| ["", "x", "a", "b"].contains(&rest));
     routes.retain(|route| route.destination.prefix() >= 8 && !route.interface.as_deref().is_some_and(is_ours));
     routes
 }

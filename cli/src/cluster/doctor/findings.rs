@@ -236,6 +236,10 @@ pub(super) fn fine(seen: &Seen) -> Vec<String> {
     if !passed.is_empty() {
         all.push(format!("network    {}", passed.join(", ")));
     }
+    let several = seen.cluster.as_ref().filter(|cluster| cluster.hosts.len() > 1);
+    if let Some(encryption) = several.and_then(|cluster| cluster.encryption.as_ref()) {
+        all.push(format!("traffic    {}", encryption.summary()));
+    }
     if let Some((domain, Ok(()))) = &seen.domain {
         all.push(format!("domain     *.{domain} resolves"));
     }

@@ -1,14 +1,17 @@
-//! Network policy: the destinations denied to jobs, exceptions, and host ports opened to apps. Hosts enforce it.
+//! Network policy: the destinations denied to jobs, exceptions, and host ports opened to apps; and the encryption between hosts.
+//! Hosts enforce both.
 
 use std::collections::BTreeMap;
 
 use api::cell::HOSTS;
+use api::encryption::{self, EncryptionChange};
 use api::objects::{APP_NETWORKS, LATEST, NETWORK};
 use api::probes::{self, HostProbes};
 use controller_core::validate;
 use rpc_server::serve::Call;
 use store_client::StoreClient;
 use types::app::App;
+use types::encryption::{Encryption, EncryptionStatus};
 use types::network::{AppNetwork, NetworkPolicy};
 use types::{ApiError, Fault};
 
@@ -81,4 +84,28 @@ pub(crate) fn put_of_app(app: &App, network: &AppNetwork) -> Change {
 pub(crate) fn probe(controller: &Controller) -> Result<Vec<HostProbes>, ApiError> {
     let hosts: Vec<_> = HOSTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value.id).collect();
     Ok(probes::run(&controller.run_dir, &hosts))
+}
+
+/// `GET /network/encryption`
+pub(crate) fn encryption(store: &StoreClient) -> Result<EncryptionStatus, ApiError> {
+    Ok(encryption::read(store)?.0.status())
+}
+
+/// `POST /network/encryption`
+pub(crate) fn change_encryption(
+    controller: &Controller,
+    call: &Call,
+    change: EncryptionChange,
+) -> Result<EncryptionStatus, ApiError> {
+    let build = || {
+        let (cluster, revision) = encryption::read(&controller.store)?;
+        let state = cluster.request(change.action, os::clock::wall().unix_millis())?;
+        let mut write = Change::new();
+        if state != cluster.state {
+            write = write.with(|txn| encryption::replace_in(txn, revision, &state));
+            write = write.tell(None, "encryption", "encryption", json(&change));
+        }
+        Ok((write, Encryption { state, ..cluster }.status()))
+    };
+    Ok(controller.writer.commit(call, build)?.0)
 }

@@ -9,6 +9,7 @@ const POLICY: Policy = Policy {
     ssh_port: 2222,
     subnet: Subnet { address: Ipv4Addr::new(10, 213, 0, 0), prefix: 24 },
     has_external_store: false,
+    needs_wireguard: false,
 };
 
 const EXPIRES_MS: u64 = 1_000;
@@ -26,6 +27,7 @@ fn request(token: &Token, host: &str) -> JoinRequest {
         ssh_port: 2222,
         opens_seals: true,
         routes: Vec::new(),
+        wireguard: Some(false),
     }
 }
 
@@ -77,6 +79,18 @@ fn settings_must_match_and_are_revealed_only_with_a_valid_token() {
         assert!(error.message.contains(expected), "{}", error.message);
         assert_eq!(POLICY.authorize(&request, &token, None, 0).unwrap_err().fault(), Fault::InvitationInvalid);
     }
+}
+
+#[test]
+fn encrypted_cluster_admits_only_hosts_with_wireguard() {
+    let token = new_token();
+    let policy = Policy { needs_wireguard: true, ..POLICY };
+    let join = |wireguard| {
+        policy.authorize(&JoinRequest { wireguard, ..request(&token, "h2") }, &token, Some(row(&token, 1)), 0)
+    };
+    assert_eq!(join(Some(false)).unwrap_err().fault(), Fault::WireguardMissing);
+    assert_eq!(join(None).unwrap_err().fault(), Fault::VersionsDiffer);
+    assert!(join(Some(true)).is_ok());
 }
 
 fn admit(routes: &[&str], allocations: &Allocations) -> Result<Admission, ApiError> {

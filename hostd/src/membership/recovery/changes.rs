@@ -92,7 +92,9 @@ pub(super) fn plan(copy: &MemberCopy, own: &HostId, kept: &BTreeSet<HostId>, now
         // A host that stays is absent too, until it has followed.
         changes.push((cell::PRESENCE.key(&id), None));
         if !kept.contains(host) {
-            changes.extend([trust::HOSTS.key(&id), cell::HOSTS.key(&id)].map(|key| (key, None)));
+            changes.extend(
+                [trust::HOSTS.key(&id), cell::HOSTS.key(&id), api::encryption::REPORTS.key(&id)].map(|key| (key, None)),
+            );
         }
     }
     for subnet in rows(copy, &trust::SUBNETS)?.iter().filter(|row| !kept.contains(&row.value)) {

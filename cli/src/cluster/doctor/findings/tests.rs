@@ -12,6 +12,7 @@ fn cluster(conditions: Option<Vec<Condition>>) -> ClusterStatus {
         trouble: BTreeMap::new(),
         backups: Vec::new(),
         conditions,
+        encryption: None,
     }
 }
 
