@@ -50,6 +50,8 @@ pub struct Options {
     pub on_etcd: bool,
     /// Whether other hosts may come in.
     pub is_open: bool,
+    /// Whether `init` may encrypt traffic between hosts, as it does by default. Otherwise tests behave alike on all kernels.
+    pub may_encrypt: bool,
     /// It joins a cluster with this token, instead of making one.
     pub joins: Option<String>,
     /// It has no layers of the stack yet, as a new machine.
@@ -146,6 +148,9 @@ impl Cluster {
         args.extend(folders);
         if cluster.options.is_open {
             args.extend(["--port", "7400"]);
+        }
+        if !cluster.options.may_encrypt && cluster.options.earlier_release.is_none() {
+            args.extend(["--encryption", "off"]);
         }
         let url = Etcd::url(cluster.dir.path());
         if cluster.options.on_etcd || std::env::var("TESTBED_STORE").is_ok_and(|store| store == "etcd") {

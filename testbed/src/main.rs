@@ -87,6 +87,7 @@ cargo xtask testbed VERB
   news [N]                    N instances (200) come and go on 5 hosts: propagation latency, by watch and by DNS
   scan                        find the ports of all test hosts and jobs that a job can reach
   overlay [N]                 N rounds (7) of traffic between jobs of two hosts, beside a VXLAN made by hand (needs iperf3)
+  encryption [PART ...]       encryption between hosts: switch, throughput and nat (needs WireGuard: `cargo xtask vm encryption`)
   first-url                   seconds from the package file to a static site's URL, under systemd and without stack layers
   machine                     script/up twice and script/down --purge on this machine; nothing may be left behind
   shell                       open a shell in a new cluster, which ends with the shell
@@ -169,6 +170,7 @@ fn run() -> Result<()> {
             hosts.purge();
         }
         Some("overlay") => print!("{}", overlay::run(number(1, 7))),
+        Some("encryption") => testbed::scenario::encryption::run(&args[1..]),
         Some("pg-faults") => return pg_faults(&args),
         Some("first-url") => print!("{}", testbed::server::first_url::run()),
         Some("machine") => return machine(),

@@ -6,6 +6,7 @@ pub mod density;
 pub mod deploys;
 pub mod disasters;
 pub mod dockerfiles;
+pub mod encryption;
 pub mod errors;
 pub mod examples;
 pub mod hostile;

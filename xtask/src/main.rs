@@ -27,6 +27,7 @@ cargo xtask <task>
   fuzz PARSER [--minutes N]           mutate a parser's inputs for longer than the tests do
   escapes [N]                         the escape suite, its races N times as long (10), with its table of attempts
   vm journey [--app DIR]              the package on a stock Debian 13 in QEMU, from install to purge
+  vm encryption [PART ...]            the scenario of encryption between hosts, on a kernel with WireGuard
   vm [systemd | TEST ...]             root tests on Debian's kernel with control groups v2, in QEMU
   bench NAME ...                      compare Slipway with its peers: `bench help` lists them
   testbed VERB ...                    clusters on this machine: `testbed help` lists the verbs

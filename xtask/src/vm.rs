@@ -9,6 +9,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 
+mod encryption;
+
 /// Crates, and the tests of theirs that are run. What is left out needs other programs, or times that this machine cannot keep.
 const TESTS: [(&str, &[&str]); 2] = [
     ("runtime", &["--skip", "root_no_escape_reaches_the_host", "--skip", "engines"]),
@@ -37,6 +39,9 @@ pub(crate) fn run(names: &[String]) -> Result<()> {
     }
     let place = Path::new("target/vm");
     let kernel = kernel(&place.join("kernel"))?;
+    if let Some(parts) = names.strip_prefix(&["encryption".to_owned()]) {
+        return encryption::run(place, &kernel, parts);
+    }
     let root = place.join("root");
     if root.exists() {
         fs::remove_dir_all(&root)?;
@@ -66,10 +71,15 @@ pub(crate) fn run(names: &[String]) -> Result<()> {
         }
     }
     fs::write(root.join("tests"), script + "exit $failed\n")?;
+    boot(&kernel, &early(place, &kernel)?, &disk(place, &root)?, &["-accel", "tcg,thread=multi", "-smp", "2"])
+}
+
+/// An ext4 image with the contents of `root`.
+fn disk(place: &Path, root: &Path) -> Result<PathBuf> {
     let disk = place.join("disk");
-    drop(fs::File::create(&disk)?.set_len(4 << 30));
-    do_it(Command::new("mkfs.ext4").args(["-q", "-F", "-d"]).arg(&root).arg(&disk))?;
-    boot(&kernel, &early(place, &kernel)?, &disk)
+    drop(fs::File::create(&disk)?.set_len(8 << 30));
+    do_it(Command::new("mkfs.ext4").args(["-q", "-F", "-d"]).arg(root).arg(&disk))?;
+    Ok(disk)
 }
 
 /// Run `testbed/vm/journey.rs` on the release binary, or on the one that `SLIPWAY_BIN` names.
@@ -168,11 +178,12 @@ fn early(place: &Path, kernel: &Path) -> Result<PathBuf> {
 }
 
 /// Run the machine to its end and print what it says.
-fn boot(kernel: &Path, early: &Path, disk: &Path) -> Result<()> {
+fn boot(kernel: &Path, early: &Path, disk: &Path, processors: &[&str]) -> Result<()> {
     let image = find(&kernel.join("boot"), |name| name.starts_with("vmlinuz")).context("no kernel in its package")?;
     let drive = format!("file={},format=raw,if=virtio,cache=unsafe", disk.display());
     let mut machine = Command::new("qemu-system-x86_64")
-        .args(["-accel", "tcg,thread=multi", "-smp", "2", "-cpu", "max", "-m", "2048"])
+        .args(processors)
+        .args(["-cpu", "max", "-m", "2048"])
         .args(["-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio", "-net", "none"])
         .args(["-append", "console=ttyS0 quiet panic=-1", "-drive", &drive])
         .arg("-kernel")

@@ -8,6 +8,7 @@ use testbed::cluster::{AfterCut, Cluster, Options};
 use testbed::scenario::deploys::release_app;
 use testbed::scenario::scan;
 use testbed::scenario::soak::{self, Fault};
+use types::encryption::EncryptionState;
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -226,4 +227,39 @@ fn five_hosts_get_over_faults() {
         soak::run(&soak::Options { hosts: 5, time: Duration::from_mins(10), faults_max: count, seed: 5, only });
     assert_eq!(report.faults.values().sum::<u32>(), count);
     assert!(report.checks > 0 && report.drained > 0, "{report}");
+}
+
+/// `cargo xtask vm encryption` tests the tunnels themselves, since not every kernel has WireGuard.
+#[test]
+fn cluster_says_whether_traffic_is_encrypted_and_never_falls_back() {
+    if !testkit::root::granted("cluster_says_whether_traffic_is_encrypted_and_never_falls_back") {
+        return;
+    }
+    let mut hosts = Hosts::start(2);
+    let host = &hosts.hosts[0];
+    let passes = || host.net.connect(([100, 100, 1, 1], 53).into(), Duration::from_secs(1)).is_ok();
+    assert!(host.slipway(&["status"]).ok().contains("job traffic between hosts is NOT encrypted"));
+    assert!(host.slipway(&["network", "encryption", "rotate"]).failed().contains("no keys to rotate"));
+    assert!(passes());
+    if host.json(&["network", "encryption"])["hosts"][0]["wireguard"] == true {
+        assert_eq!(host.json(&["network", "encryption", "on"])["encrypted"], true);
+        assert!(passes());
+    } else {
+        assert!(host.slipway(&["network", "encryption", "on"]).failed().contains("(wireguard_missing)"));
+        // As after the hosts of an encrypted cluster have booted this kernel.
+        let store = store_client::StoreClient::new(&api::paths::store_socket(&host.path("run")));
+        let state = EncryptionState::encrypted(os::clock::wall().unix_millis());
+        api::encryption::STATE.put(&store, &[api::objects::LATEST], &state, None).unwrap();
+        testkit::wait_until("the condition", SOON, || {
+            host.slipway(&["status"]).stdout.contains("host1: job traffic to other hosts is blocked").then_some(())
+        });
+        assert!(!passes());
+        let machine = Cluster::make(Options { is_blank: true, ..Options::default() });
+        let data = machine.path("data");
+        let refused = machine.slipway(&["join", &hosts.token(), "--data-dir", data.to_str().unwrap()]).failed();
+        assert!(refused.contains("(wireguard_missing)"), "{refused}");
+    }
+    assert_eq!(host.json(&["network", "encryption", "off"])["encrypted"], false);
+    assert!(passes());
+    hosts.purge();
 }

@@ -1,0 +1,61 @@
+//! `vm encryption`: the test bed's scenario of that name, with whole clusters on a kernel that has WireGuard.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+use super::{boot, disk, do_it, early, put};
+
+/// The programs of the test bed, of a host and of the scenario.
+const PACKAGES: &str =
+    "busybox-static,iproute2,nftables,slirp4netns,openssh-client,procps,mmdebstrap,tcpdump,iperf3,wireguard-tools";
+
+/// The stack layers of the system apps. The guest has no network to make them.
+const LAYERS: [&str; 2] = ["run-", "git-"];
+
+/// The guest's clock advances by a nanosecond per instruction. Leases then do not expire because emulation is slow, and throughput
+/// does not depend on the load of this machine.
+const PROCESSORS: [&str; 4] = ["-accel", "tcg", "-icount", "shift=0"];
+
+/// Run the scenario with the release binary, or with the one that `SLIPWAY_BIN` names.
+pub(super) fn run(place: &Path, kernel: &Path, parts: &[String]) -> Result<()> {
+    let binary =
+        std::env::var("SLIPWAY_BIN").or_else(|_| crate::ci::build_binary(&["--release", "--package", "slipway"]))?;
+    crate::cargo(&["build", "--quiet", "--package", "testbed", "--bin", "testbed"], &[])?;
+    let testbed = std::env::current_exe()?.with_file_name("testbed");
+    let root = place.join("debian");
+    // Written last, so a root with it is complete.
+    if !root.join("sbin/modprobe").is_symlink() {
+        if root.exists() {
+            fs::remove_dir_all(&root)?;
+        }
+        do_it(Command::new("mmdebstrap").args(["--variant=minbase", "--include", PACKAGES, "bookworm"]).arg(&root))?;
+        do_it(Command::new("cp").arg("-r").arg(kernel.join("lib/modules")).arg(root.join("lib")))?;
+        fs::write(root.join("etc/resolv.conf"), "")?;
+        symlink("/bin/busybox", root.join("sbin/modprobe"))?;
+    }
+    copy_layers(&root)?;
+    put(Path::new("testbed/vm/start"), &root.join("sbin/start"))?;
+    for (program, name) in [(binary.into(), "slipway"), (testbed, "testbed")] {
+        do_it(Command::new("strip").arg("-o").arg(root.join("usr/bin").join(name)).arg(program))?;
+    }
+    fs::write(root.join("tests"), format!("SLIPWAY_BIN=/usr/bin/slipway testbed encryption {}\n", parts.join(" ")))?;
+    boot(kernel, &early(place, kernel)?, &disk(place, &root)?, &PROCESSORS)
+}
+
+/// Put the test bed's cached layers at the same path in the guest.
+fn copy_layers(root: &Path) -> Result<()> {
+    let cache = std::path::absolute("target/testbed-stack/stack")?;
+    ensure!(cache.exists(), "there are no stack layers yet: `cargo xtask testbed shell` makes them");
+    let copy = root.join(cache.strip_prefix("/")?);
+    fs::create_dir_all(&copy)?;
+    for entry in fs::read_dir(&cache)?.flatten() {
+        if LAYERS.iter().any(|layer| entry.file_name().to_string_lossy().starts_with(layer)) {
+            do_it(Command::new("cp").arg("-aln").arg(entry.path()).arg(&copy))?;
+        }
+    }
+    Ok(())
+}
