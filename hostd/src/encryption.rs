@@ -20,7 +20,7 @@ use types::host::Host;
 
 use crate::config::Config;
 use crate::core::encryption::{Keys, Peer, Tunnels, View};
-use crate::membership::members::follow as follow_table;
+use crate::table_watch::follow as follow_table;
 
 mod files;
 

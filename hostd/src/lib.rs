@@ -28,6 +28,7 @@ pub mod restart;
 mod sinks;
 pub mod store;
 mod systemd;
+mod table_watch;
 pub mod tls;
 pub mod upgrade;
 

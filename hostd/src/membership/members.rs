@@ -4,10 +4,9 @@
 //! its jobs and router still reach theirs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -19,10 +18,8 @@ use os::file::Durability;
 use os::signal::Shutdown;
 use rpc_server::gateway::Caller;
 use rpc_server::peer_proxy::{Peer, PeerProxy};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use store_client::StoreClient;
-use store_client::table::{Row, Table, TableEvent};
+use store_client::table::{Row, TableEvent};
 use types::HostId;
 use types::host::Host;
 
@@ -31,6 +28,7 @@ use crate::core::membership::recovery::Contact;
 use crate::core::membership::{Membership, PeerIdentity, Roster, leader};
 use crate::core::system_apps::{BY_HOST, SYSTEM_APPS};
 use crate::permissions::{self, Socket};
+use crate::table_watch::follow;
 use crate::tls::ca;
 
 /// Capacity of the queue of store events.
@@ -314,25 +312,6 @@ fn neighbour(host: &Host) -> Option<Neighbour> {
         }
     }
     Some(Neighbour { subnet, addresses })
-}
-
-/// Sends the events of a table to `sender` until `shutdown`.
-pub(crate) fn follow<T: Serialize + DeserializeOwned + Send + 'static, E: Send + 'static>(
-    table: &Table<T>,
-    wrap: fn(TableEvent<T>) -> E,
-    store: &StoreClient,
-    sender: &SyncSender<E>,
-    shutdown: &Shutdown,
-) -> io::Result<()> {
-    let (events, sender) = (table.watch(store, &[], shutdown), sender.clone());
-    os::thread::spawn("table-watch", move || {
-        for event in events {
-            if sender.send(wrap(event)).is_err() {
-                return;
-            }
-        }
-    })
-    .map(drop)
 }
 
 fn member((id, row): (&String, &Row<membership::HostRecord>)) -> Option<(HostId, String)> {
