@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -20,12 +20,12 @@ const LAYERS: [&str; 2] = ["run-", "git-"];
 /// does not depend on the load of this machine.
 const PROCESSORS: [&str; 4] = ["-accel", "tcg", "-icount", "shift=0"];
 
-/// Run the scenario with the release binary, or with the one that `SLIPWAY_BIN` names.
+/// Run the scenario with the release binary, or with the one that `SLIPWAY_BIN` names. `TESTBED_BIN` names a test bed that is
+/// already built.
 pub(super) fn run(place: &Path, kernel: &Path, parts: &[String]) -> Result<()> {
     let binary =
         std::env::var("SLIPWAY_BIN").or_else(|_| crate::ci::build_binary(&["--release", "--package", "slipway"]))?;
-    crate::cargo(&["build", "--quiet", "--package", "testbed", "--bin", "testbed"], &[])?;
-    let testbed = std::env::current_exe()?.with_file_name("testbed");
+    let testbed = std::env::var_os("TESTBED_BIN").map_or_else(build_testbed, |path| Ok(path.into()))?;
     let root = place.join("debian");
     // Written last, so a root with it is complete.
     if !root.join("sbin/modprobe").is_symlink() {
@@ -44,6 +44,11 @@ pub(super) fn run(place: &Path, kernel: &Path, parts: &[String]) -> Result<()> {
     }
     fs::write(root.join("tests"), format!("SLIPWAY_BIN=/usr/bin/slipway testbed encryption {}\n", parts.join(" ")))?;
     boot(kernel, &early(place, kernel)?, &disk(place, &root)?, &PROCESSORS)
+}
+
+fn build_testbed() -> Result<PathBuf> {
+    crate::cargo(&["build", "--quiet", "--package", "testbed", "--bin", "testbed"], &[])?;
+    Ok(std::env::current_exe()?.with_file_name("testbed"))
 }
 
 /// Put the test bed's cached layers at the same path in the guest.
