@@ -129,7 +129,7 @@ impl Cluster {
     /// A daemon that starts knows only its files, and then reads the current store.
     fn set_down(&mut self, at: usize, is_down: bool) {
         self.hosts[at].is_down = is_down;
-        self.write(|store| drop(if is_down { store.present.remove(&id(at)) } else { store.present.insert(id(at)) }));
+        self.write(|store| _ = if is_down { store.present.remove(&id(at)) } else { store.present.insert(id(at)) });
         if !is_down {
             if self.bug == Some(Bug::ForgetsKeys) {
                 self.hosts[at].keys.clear();
