@@ -35,6 +35,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.send_response(400 if self.path == '/refuse' else 200)
         self.send_header('Content-Length', '0')
         self.end_headers()
+    def do_GET(self):
+        self.send_response(204)
+        self.end_headers()
 server = http.server.ThreadingHTTPServer(('', 0), Handler)
 open(port + '.new', 'w').write(str(server.server_address[1]))
 os.rename(port + '.new', port)
@@ -76,7 +79,7 @@ pub struct Rig {
     _receiver: Held,
     /// The cluster.
     pub hosts: Hosts,
-    url: String,
+    pub(super) url: String,
 }
 
 impl Rig {
@@ -86,6 +89,15 @@ impl Rig {
     /// If it does not come up.
     #[must_use]
     pub fn start(count: usize) -> Rig {
+        let rig = Rig::without_apps(count);
+        for name in catalogue::APPS {
+            let _ = App::from_files(&rig.hosts.hosts[0], name, catalogue::FILES).push().ok();
+        }
+        rig.shell(0, catalogue::SETUP);
+        rig
+    }
+
+    pub(super) fn without_apps(count: usize) -> Rig {
         let options = |at| Options { disk_bytes: (at == 2).then_some(DISK_BYTES), ..Options::default() };
         let hosts = Hosts::start_with(&Vec::from_iter((0..count).map(options)));
         let first = &hosts.hosts[0];
@@ -94,12 +106,7 @@ impl Rig {
         let port = testkit::wait_until("the receiver's port", TIMEOUT, || std::fs::read_to_string(&port).ok());
         let url = format!("http://{}:{port}", first.net.address());
         let _ = first.slipway(&["alert", "add", "webhook", &format!("{url}/alerts")]).ok();
-        for name in catalogue::APPS {
-            let _ = App::from_files(first, name, catalogue::FILES).push().ok();
-        }
-        let rig = Rig { _receiver: receiver, hosts, url };
-        rig.shell(0, catalogue::SETUP);
-        rig
+        Rig { _receiver: receiver, hosts, url }
     }
 
     /// The firings and resolutions received so far.

@@ -76,6 +76,7 @@ fn cluster_full_disk_is_freed_by_deleting_an_app() {
     }
     let status = cluster.slipway(&["host", "status"]).ok();
     assert!(status.contains("the trash was purged early, most recently: app large"), "{status}");
+    assert!(status.contains(&format!("({})", testkit::codes::record(types::Fault::TrashPurged))), "{status}");
     let create = ["create", "--no-remote", "next"];
     let again = os::clock::wait_for(ANSWER, || (cluster.slipway(&create).code == 0).then_some(()));
     assert!(again.is_some(), "{}", cluster.slipway(&create));

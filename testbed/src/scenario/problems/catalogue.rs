@@ -1,10 +1,13 @@
 //! The problems, and the apps that have them.
 
 use serde_json::Value;
+use store_client::StoreClient;
 use types::Fault;
+use types::datastore::View;
 
 use self::Action::{OnAll, OnLast, Run};
 use crate::Hosts;
+use crate::scenario::pg::{self, Database};
 
 pub(super) const APPS: [&str; 2] = ["shop", "docs"];
 
@@ -22,7 +25,7 @@ http.server.ThreadingHTTPServer(("", int(os.environ["PORT"])), Handler).serve_fo
 
 const PROCFILE: &str = "web: python3 server.py\ncrash: exit 3\nslow: sleep 12; exit 1\nmissing: no-such-program\n\
     hungry: tail /dev/zero\nhuge: sleep 100000\nbusy: sleep 100000\ntagged: sleep 100000\n\
-    talk: while sleep 1; do echo hello; done\n";
+    talk: while sleep 1; do echo hello; done\nspike: sleep 50; tail /dev/zero\n";
 
 pub(super) const FILES: &[(&str, &str)] = &[("server.py", SERVER), ("requirements.txt", ""), ("Procfile", PROCFILE)];
 
@@ -31,6 +34,7 @@ pub(super) const SETUP: &str = "
     slipway host tags host1 first=yes
     for app in shop docs; do slipway place web first=yes --app $app; done
     slipway limit set hungry memory=32M --app shop
+    slipway limit set spike memory=32M --app shop
     slipway limit set huge memory=900G --app shop
     slipway limit set busy cpu=900 --app shop
     slipway place tagged nowhere=yes --app shop";
@@ -170,11 +174,28 @@ pub(super) const WAVES: &[&[Problem]] = &[
             Run("slipway acme on --agree-terms --directory https://127.0.0.1:9/dir; slipway route add auto.test --app shop"),
             Run("slipway acme off"),
         ),
+        problem("a job is killed for memory once", Fault::OomKilled, "process shop/spike", Run("scale spike=1; sleep 50"), Run("scale spike=0")),
+    ],
+    &[
+        problem(
+            "a record in the store is damaged",
+            Fault::HealthIncomplete,
+            "cluster ",
+            Action::Hosts(|hosts| _ = store(hosts).put(DAMAGED_KEY, b"{", None).unwrap()),
+            Action::Hosts(|hosts| _ = store(hosts).delete(DAMAGED_KEY).unwrap()),
+        ),
+        problem(
+            "no host can run a task",
+            Fault::TaskMissed,
+            "task shop/large",
+            Run("slipway task set large --at '0 3 1 1 *' --now --app shop --limit memory=900G -- true; sleep 60"),
+            Run("slipway task remove large --app shop"),
+        ),
     ],
     &[problem(
         "the scheduler is frozen, and a task is due",
-        Fault::TaskMissed,
-        "task shop/often",
+        Fault::Unavailable,
+        "cluster ",
         OnAll("each_job pause scheduler; slipway task set often --at '* * * * *' --app shop -- true"),
         OnAll("each_job resume scheduler"),
     )],
@@ -225,6 +246,13 @@ pub(super) const WAVES: &[&[Problem]] = &[
         OnAll("each_job resume redis"),
     )],
     &[problem(
+        "the replicas of a Postgres are frozen, so it takes no writes",
+        Fault::DatastoreNoPrimary,
+        "datastore postgres",
+        Action::Hosts(freeze_replicas),
+        OnAll("each_job resume postgres || true"),
+    )],
+    &[problem(
         "the directory of the backups is gone",
         Fault::BackupFailed,
         "backup ",
@@ -234,6 +262,21 @@ pub(super) const WAVES: &[&[Problem]] = &[
         Run("rm backups; mv away backups; slipway backups create"),
     )],
 ];
+
+const DAMAGED_KEY: &str = "objects/sink-states/damaged";
+
+fn store(hosts: &Hosts) -> StoreClient {
+    StoreClient::new(&api::paths::store_socket(&hosts.hosts[0].path("run")))
+}
+
+fn freeze_replicas(hosts: &mut Hosts) {
+    pg::prepare(&hosts.hosts);
+    let view = Database::add(&hosts.hosts[0], "bank", &[]).until(&hosts.hosts[0], View::is_settled);
+    for member in view.members.values().filter(|member| member.job != view.serving().unwrap().job) {
+        let host = &hosts.hosts[hosts.place(member.job.host().unwrap().as_str())];
+        let _ = host.slipway(&["host", "pause", member.job.as_str()]).ok();
+    }
+}
 
 fn restart_at(hosts: &mut Hosts, clock_offset_s: i64) {
     hosts.hosts[1].kill_daemon();
