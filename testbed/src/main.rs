@@ -57,7 +57,7 @@ cargo xtask testbed VERB
   problems [WORD...]          inject problems into 3 hosts, or those whose names have a word: each must fail `doctor`, and cause one
                               alert and one resolution
   routine [MINUTES]           deployments, scaling and restarts of daemons on 3 hosts under load for MINUTES (30): no alert may be sent
-  idle                        memory and CPU of an idle host, and the size of the binary
+  idle [APPS] [HOSTS]         memory and CPU of the platform on each of HOSTS idle hosts (3) with APPS web apps (50) and alerts
   store [--minutes N] [--members N] [--seed S] [--only FAULT,..] [--peer etcd|careless]
                               N minutes (30) of faults on a replicated store of 3 or 5 members, and a check of its history;
                               `careless` is etcd used incorrectly, which the check must detect
@@ -83,7 +83,9 @@ cargo xtask testbed VERB
                               parts are bad, upgrade, rollback, killed-command and killed-host; --from begins on an earlier release
   losses [N]                  N hosts (50) die, one after the other: downtime of an app with one job
   unfit [N] [--only FAULT,..] N deployments and rollbacks (20) while one of 3 hosts has each fault: disk, inodes, unwritable, store
-  stalls [SECONDS]...         a host is cut off for each time (2 4 6 9 12 15) within the host timeout: nothing may be restarted
+  stalls [SECONDS]... [--delay MS]
+                              a host is cut off for each time (2 4 6 9 12 15) within the host timeout, on a network that delays each
+                              packet by MS (100): nothing may be restarted
   news [N]                    N instances (200) come and go on 5 hosts: propagation latency, by watch and by DNS
   scan                        find the ports of all test hosts and jobs that a job can reach
   overlay [N]                 N rounds (7) of traffic between jobs of two hosts, beside a VXLAN made by hand (needs iperf3)
@@ -141,7 +143,7 @@ fn run() -> Result<()> {
         Some("density") => density(number(1, 200)),
         Some("errors") => return explained(args.get(1).map(String::as_str)),
         Some("log-search") => print!("{}", testbed::scenario::log_search::run(number(1, 1_024), number(2, 7))),
-        Some("idle") => idle(),
+        Some("idle") => idle::measure(number(1, 50), number(2, 3).try_into()?),
         Some("scrapes") => return testbed::scenario::scrapes::run(number(1, 200)),
         Some("route-cost") => return testbed::scenario::route_cost::run(number(1, 1_000)),
         Some("routine") => return routine(number(1, 30)),
@@ -203,8 +205,10 @@ fn host_faults(args: &[String], count: u32) -> Result<()> {
     if args[0] == "unfit" {
         unfit::run(count, &flag(args, "--only")?.map_or(unfit::FAULTS.to_vec(), |names| names.split(',').collect()));
     } else {
-        let given: Vec<u64> = args[1..].iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
-        stalls::run(if given.is_empty() { &[2, 4, 6, 9, 12, 15] } else { &given });
+        let given = args[1..].iter().take_while(|text| *text != "--delay");
+        let given: Vec<u64> = given.map(|text| text.parse()).collect::<Result<_, _>>()?;
+        let delay = Duration::from_millis(number_flag(args, "--delay")?.unwrap_or(100));
+        stalls::run(if given.is_empty() { &[2, 4, 6, 9, 12, 15] } else { &given }, delay);
     }
     Ok(())
 }
@@ -400,22 +404,6 @@ fn image_transfer(megabytes: u32) -> Result<()> {
         bail!("the change took more than 2 MB");
     }
     Ok(())
-}
-
-fn idle() {
-    let mut cluster = Cluster::start(Options::default());
-    let report = idle::run(&cluster, Duration::from_secs(20));
-    let number = |value: u64| f64::from(u32::try_from(value).unwrap_or(0));
-    for (program, kib) in &report.pss_kib {
-        println!("{program:<24} {:>6.1} MB", number(*kib) * 1.024 / 1_000.0);
-    }
-    println!(
-        "control plane: {} MB proportional, {:.1} % of a core; binary {:.1} MB",
-        report.total_mb(),
-        number(report.cpu_milli) / 10.0,
-        number(report.binary_bytes / 1_000) / 1_000.0
-    );
-    cluster.purge();
 }
 
 fn machine() -> Result<()> {

@@ -43,7 +43,10 @@ pub fn run(cluster: &Cluster, jobs: u32) -> Report {
 
 /// Of all shims and first processes together, and of the daemon.
 fn memory(cluster: &Cluster) -> (u64, u64) {
-    let programs = idle::run(cluster, Duration::from_secs(5)).pss_kib;
-    let of = |role: &str| programs.iter().filter(|(name, _)| name.ends_with(role)).map(|(_, kib)| kib).sum::<u64>();
+    os::clock::pause(Duration::from_secs(5));
+    let programs = idle::sample(cluster);
+    let of = |role: &str| {
+        programs.iter().filter(|(name, _)| name.ends_with(role)).map(|(_, used)| used.pss_kib).sum::<u64>()
+    };
     (of(" shim") + of(" runtime-init"), of(" host"))
 }

@@ -3,79 +3,89 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::{Cluster, shell};
+use super::problems::Rig;
+use super::scrapes;
+use crate::{Cluster, say, shell};
 
-/// The figures.
-#[derive(Clone, Debug, Default)]
-pub struct Report {
-    /// Proportional memory in KiB, by program.
-    pub pss_kib: BTreeMap<String, u64>,
-    /// Bytes of the binary.
-    pub binary_bytes: u64,
-    /// CPU of all of it, in thousandths of a core, over the time that was looked at.
-    pub cpu_milli: u64,
+/// The time after the last change until the measurement begins, and its length. Each covers the slowest periodic work twice.
+const SPAN: Duration = Duration::from_secs(120);
+
+/// The programs of the test and of its apps.
+const OTHER_PROGRAMS: [&str; 9] = ["bash", "sh", "sleep", "sed", "tr", "cut", "cat", "nginx:", "python3"];
+
+/// The use of all processes of one program.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    /// Proportional memory.
+    pub pss_kib: u64,
+    /// CPU time since their start, with that of their finished children.
+    pub cpu_ms: u64,
 }
 
-impl Report {
-    /// All memory, in MB.
-    #[must_use]
-    pub fn total_mb(&self) -> u64 {
-        self.pss_kib.values().sum::<u64>() * 1_024 / 1_000_000
+/// Print the use of each host of a cluster with this many web apps, and with an alert destination and a heartbeat.
+///
+/// # Panics
+/// If the cluster cannot be filled, or sends an alert.
+pub fn measure(apps: u32, hosts: usize) {
+    let mut rig = Rig::without_apps(hosts);
+    let first = &rig.hosts.hosts[0];
+    let _ = first.slipway(&["alert", "add", "heartbeat", &format!("{}/heartbeat", rig.url)]).ok();
+    for domain in scrapes::fill(first, apps, "web", 1) {
+        assert_eq!(first.get_host(&domain).unwrap().status, 200);
     }
+    os::clock::pause(SPAN);
+    let before = Vec::from_iter(rig.hosts.hosts.iter().map(|host| (sample(host), os::clock::now())));
+    os::clock::pause(SPAN);
+    let number = |value: u64| f64::from(u32::try_from(value).unwrap());
+    for (host, (before, start)) in rig.hosts.hosts.iter().zip(before) {
+        let seconds = os::clock::now().since(start).as_secs_f64();
+        let show = |name: &str, used: Usage| {
+            let megabytes = number(used.pss_kib) * 1.024 / 1_000.0;
+            say(&format!("{name:<24} {megabytes:>6.1} MB {:>5.2} % of a core", number(used.cpu_ms) / seconds / 10.0));
+        };
+        let mut total = Usage::default();
+        for (name, mut used) in sample(host) {
+            used.cpu_ms = used.cpu_ms.saturating_sub(before.get(&name).map_or(0, |before| before.cpu_ms));
+            total = Usage { pss_kib: total.pss_kib + used.pss_kib, cpu_ms: total.cpu_ms + used.cpu_ms };
+            show(&format!("  {name}"), used);
+        }
+        show("the host's total", total);
+    }
+    say(&format!("the binary has {} bytes", std::fs::metadata(shell::binary()).unwrap().len()));
+    assert_eq!(rig.alerts(), Vec::<serde_json::Value>::new());
+    rig.hosts.purge();
 }
 
-/// Look at everything in the cluster's pid namespace for `span`.
+/// The use of each program of the platform in a host's pid namespace.
 ///
 /// # Panics
 /// If `/proc` cannot be read.
 #[must_use]
-pub fn run(cluster: &Cluster, span: Duration) -> Report {
-    let before = cpu_ticks(cluster);
-    let start = os::clock::now();
-    os::clock::pause(span);
-    let ticks = cpu_ticks(cluster).saturating_sub(before);
-    // A tick is 10 ms on every Linux that people run.
-    let millis = u64::try_from(os::clock::now().since(start).as_millis()).unwrap().max(1);
-    let mut report = Report { cpu_milli: ticks * 10 * 1_000 / millis, ..Report::default() };
-    let script = "for p in /proc/[0-9]*; do \
-        pss=$(sed -n 's/^Pss: *\\([0-9]*\\).*/\\1/p' $p/smaps_rollup 2>/dev/null); \
-        [ -n \"$pss\" ] && echo \"$pss $(tr '\\0' ' ' < $p/cmdline | cut -c 1-200)\"; done";
+pub fn sample(cluster: &Cluster) -> BTreeMap<String, Usage> {
+    // Fields 14 to 17 of `stat` are in ticks of 10 ms.
+    let script = r#"for p in /proc/[0-9]*; do
+        pss=$(sed -n 's/^Pss: *\([0-9]*\).*/\1/p' $p/smaps_rollup 2>/dev/null)
+        [ -n "$pss" ] && set -- $(sed 's/.*) //' $p/stat) || continue
+        echo "$pss $(((${12:-0} + ${13:-0} + ${14:-0} + ${15:-0}) * 10)) $(tr '\0\n' '  ' <$p/cmdline | cut -c 1-200)"
+    done"#;
+    let mut programs: BTreeMap<String, Usage> = BTreeMap::new();
     for line in cluster.inside("bash", &["-c", script]).ok().lines() {
-        let Some((pss, words)) = line.split_once(' ') else { continue };
-        if let (Ok(pss), Some(name)) = (pss.parse::<u64>(), program(words)) {
-            *report.pss_kib.entry(name).or_default() += pss;
-        }
+        let [pss_kib, cpu_ms, words] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { continue };
+        let Some(name) = program(words) else { continue };
+        let used = programs.entry(name).or_default();
+        used.pss_kib += pss_kib.parse::<u64>().unwrap();
+        used.cpu_ms += cpu_ms.parse::<u64>().unwrap();
     }
-    report.binary_bytes = std::fs::metadata(shell::binary()).unwrap().len();
-    report
+    programs
 }
 
-/// Which part of the control plane a command line is; the test's own shell and tools are none.
+/// The part of the platform that has this command line.
 fn program(words: &str) -> Option<String> {
     if words.contains("sshd") {
         return Some("sshd".to_owned());
     }
     let mut parts = words.split_whitespace();
-    let first = parts.next()?;
-    if ["bash", "sleep", "sed", "tr", "cut", "cat"].contains(&first) {
-        return None;
-    }
-    let name = first.rsplit('/').next().unwrap_or(first);
+    let name = parts.next()?.rsplit('/').next().filter(|name| !OTHER_PROGRAMS.contains(name))?;
     let role = parts.find(|word| !word.starts_with('-') && !word.contains('/')).unwrap_or("");
     Some(format!("{} {role}", if name.starts_with("slipway") { "slipway" } else { name }))
-}
-
-fn cpu_ticks(cluster: &Cluster) -> u64 {
-    let script = "cat /proc/[0-9]*/stat 2>/dev/null";
-    let stat = cluster.inside("bash", &["-c", script]);
-    let ticks = |line: &str| -> Option<u64> {
-        let (head, rest) = line.rsplit_once(") ")?;
-        // The first process of the namespace and its sleep are the test's.
-        if head.contains("(bash") || head.contains("(sleep") || head.contains("(cat") {
-            return Some(0);
-        }
-        let fields: Vec<&str> = rest.split(' ').collect();
-        Some(fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?)
-    };
-    stat.stdout.lines().filter_map(ticks).sum()
 }

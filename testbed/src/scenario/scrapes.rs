@@ -23,7 +23,7 @@ const SCRAPES: usize = 20;
 /// If the cluster cannot be filled, or a scrape fails or is incomplete.
 pub fn run(apps: u32) -> anyhow::Result<()> {
     let mut hosts = Hosts::start(3);
-    let domains = fill(&hosts.hosts[0], apps);
+    let domains = fill(&hosts.hosts[0], apps, "idle", ROUTES_PER_APP);
     let controller = hosts.hosts[0].controller();
     let place = hosts
         .place(controller.call(&endpoints::STATUS, &[], &()).unwrap().data.leader.unwrap().host().unwrap().as_str());
@@ -62,29 +62,36 @@ pub fn run(apps: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Create the apps from the release of one push, and return the domains of their routes.
-fn fill(cluster: &Cluster, apps: u32) -> Vec<String> {
+/// Create apps from the release of one push, each with one job of the type `web` or `idle`. Returns the domains of their routes.
+pub(super) fn fill(cluster: &Cluster, apps: u32, process_type: &str, routes_per_app: u32) -> Vec<String> {
     App::from_files(cluster, "model", &[("index.html", "x\n"), ("Procfile", "idle: sleep 1000000\n")]).deploy(&[]);
     let controller = cluster.controller();
     let mut model = controller.call(&endpoints::APP_RELEASE, &["model"], &()).unwrap();
-    model.processes.retain(|name, _| name.as_str() == "idle");
+    model.processes.retain(|name, _| name.as_str() == process_type);
     let mut domains = Vec::new();
     for name in (0..apps).map(|number| format!("app-{number}")) {
         controller
             .call(&endpoints::APP_CREATE, &[], &NewApp { name: Some(name.clone()), ..NewApp::default() })
             .unwrap();
+        let mut processes = model.processes.clone();
+        for process in processes.values_mut() {
+            *process = serde_json::from_str(
+                &serde_json::to_string(process).unwrap().replace("model-web", &format!("{name}-web")),
+            )
+            .unwrap();
+        }
         let new = NewRelease {
             app_id: name.clone(),
             artifacts: model.artifacts.iter().map(ToString::to_string).collect(),
-            processes: model.processes.clone(),
+            processes,
             ..NewRelease::default()
         };
         let release = controller.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap().id.to_string();
         controller.call(&endpoints::APP_RELEASE_SET, &[&name], &ReleaseChoice { id: release.clone() }).unwrap();
-        let new = NewFormation { processes: [("idle".parse().unwrap(), 1)].into(), ..NewFormation::default() };
+        let new = NewFormation { processes: [(process_type.parse().unwrap(), 1)].into(), ..NewFormation::default() };
         controller.call(&endpoints::FORMATION_SET, &[&name, &release], &new).unwrap();
         domains.push(format!("{name}.slipway.localhost"));
-        for domain in (1..ROUTES_PER_APP).map(|number| format!("{name}-{number}.example.com")) {
+        for domain in (1..routes_per_app).map(|number| format!("{name}-{number}.example.com")) {
             let new = NewRoute { domain: domain.clone(), ..NewRoute::default() };
             controller.call(&endpoints::ROUTE_CREATE, &[&name], &new).unwrap();
             domains.push(domain);

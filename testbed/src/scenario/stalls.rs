@@ -21,12 +21,12 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// A stall after which the lease has certainly expired, even if the store had to elect a leader.
 const EXPIRED_S: u64 = 6;
 
-/// Cut off the host of a database's primary for each of `stalls_s` seconds. Then check that an override replaces only its own
-/// process type.
+/// Cut off the host of a database's primary for each of `stalls_s` seconds, while every packet between hosts takes `delay`. Then
+/// check that an override replaces only its own process type.
 ///
 /// # Panics
 /// If a job is replaced or the primary is deposed.
-pub fn run(stalls_s: &[u64]) {
+pub fn run(stalls_s: &[u64], delay: Duration) {
     let options = Options { layers: Some(&FEW_LAYERS[..]), ..Options::default() };
     let mut hosts = Hosts::start_with(&[options.clone(), options.clone(), options]);
     pg::prepare(&hosts.hosts);
@@ -37,6 +37,8 @@ pub fn run(stalls_s: &[u64]) {
     let other = (victim + 1) % 3;
     let store = store_of(&hosts.hosts[other]);
     let before = jobs(&store);
+    let slow_down = |hosts: &mut Hosts| (0..3).filter(|_| !delay.is_zero()).for_each(|host| hosts.delay(host, delay));
+    slow_down(&mut hosts);
     for seconds in stalls_s {
         hosts.cut(victim, None);
         let end = os::clock::now().after(Duration::from_secs(*seconds));
@@ -49,6 +51,7 @@ pub fn run(stalls_s: &[u64]) {
         // The stall is the fault under test.
         os::clock::pause(end.since(os::clock::now()));
         hosts.heal();
+        slow_down(&mut hosts);
         let healed = os::clock::now();
         testkit::wait_until("traffic to return", TIMEOUT, || is_routed(&store, &primary)?.then_some(()));
         let after = database.until(&hosts.hosts[other], View::is_settled);

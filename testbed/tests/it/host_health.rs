@@ -9,5 +9,5 @@ fn cluster_deploys_beside_an_unfit_host_and_stops_the_app_that_uses_up_inodes() 
 
 #[test]
 fn cluster_stall_within_the_host_timeout_restarts_nothing() {
-    stalls::run(&[9]);
+    stalls::run(&[9], std::time::Duration::ZERO);
 }
