@@ -17,6 +17,7 @@ use crate::host_config::HostConfig as _;
 mod cluster;
 mod plan;
 mod release;
+mod resume;
 mod rollout;
 mod source;
 
@@ -39,7 +40,7 @@ pub(crate) struct Options {
     /// Allow a version that is older than the running one
     #[arg(long, requires = "source")]
     allow_downgrade: bool,
-    /// Ignore the critical conditions that exist now
+    /// Ignore the critical conditions that exist now; with a source, also replace an unfinished upgrade or rollback
     #[arg(long)]
     force: bool,
     /// Return to the builds before the latest upgrade
@@ -64,6 +65,10 @@ pub(crate) fn upgrade(context: &Context, options: &Options) -> Result<()> {
     let seen = cluster.observe()?;
     let latest = cluster.latest()?;
     let unfinished = latest.clone().filter(|latest| latest.finished_ms.is_none());
+    if let Some(unfinished) = unfinished.as_ref().filter(|_| options.source.is_none()) {
+        let running = seen.hosts.iter().filter_map(|(host, state)| Some((host, &state.as_ref()?.running)));
+        resume::check_builds(unfinished, running)?;
+    }
     let mut upgrade = if options.rollback {
         rollback(latest, &seen)?
     } else if let Some(source) = &options.source {
@@ -72,7 +77,7 @@ pub(crate) fn upgrade(context: &Context, options: &Options) -> Result<()> {
             check_health(&seen, options.force)?;
         }
         let hosts = stage(&cluster, source, options, &states, latest.as_ref())?;
-        let upgrade = choose(hosts, unfinished)?;
+        let upgrade = resume::choose(hosts, unfinished, options.force, os::clock::wall().unix_millis())?;
         if options.dry_run {
             term::out("Verified on every host; nothing was installed");
             return Ok(());
@@ -168,21 +173,6 @@ fn stage(
 
 fn is_package(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension == "deb")
-}
-
-/// The upgrade that leads to these builds. The same command continues an unfinished one.
-fn choose(hosts: Vec<HostChange>, unfinished: Option<Upgrade>) -> Result<Upgrade> {
-    if let Some(unfinished) = unfinished {
-        let agrees = |new: &HostChange| unfinished.hosts.iter().all(|old| old.host != new.host || old.to == new.to);
-        if unfinished.is_rollback || !hosts.iter().all(agrees) {
-            let hint = "`slipway upgrade` finishes it, and `slipway upgrade --rollback` undoes it";
-            bail!(refusal("an earlier upgrade or rollback is not finished").hint(hint));
-        }
-        return Ok(unfinished);
-    }
-    // Without a change, the record of the latest upgrade stays, and with it the way back.
-    let hosts = if hosts.iter().all(|change| change.from == change.to) { Vec::new() } else { hosts };
-    Ok(Upgrade { hosts, started_ms: os::clock::wall().unix_millis(), ..Upgrade::default() })
 }
 
 fn rollback(latest: Option<Upgrade>, seen: &Seen) -> Result<Upgrade> {
