@@ -183,7 +183,7 @@ fn version_of(binary: &Path) -> Result<String> {
     };
     call(&["host", "install-build", "--help"]).map_err(|_| {
         anyhow!(
-            "slipway {version} is only the client, or older than `slipway upgrade`; install it on each host by hand"
+            "version {version} is only the client, or older than `slipway upgrade`; install it on each host by hand"
         )
     })?;
     Ok(format!("{version}+{commit}"))

@@ -14,7 +14,7 @@ use super::subnet::Subnet;
 use crate::limits::{KEEPALIVE_SECONDS, SESSION_SECONDS};
 
 /// The alias of our WireGuard interfaces, by which other networks on the machine recognize them.
-pub const ALIAS: &str = "slipway tunnel";
+pub const ALIAS: &str = "slipway-tunnel";
 
 /// A Curve25519 public key.
 pub type PublicKey = [u8; 32];
