@@ -250,5 +250,8 @@ add rule inet slipway encrypted-out ip daddr 100.100.8.0/24 drop"#;
     for rule in text.lines().filter(|line| line.contains("slipway0x") && !line.contains("masquerade")) {
         assert!(text.contains(&rule.replace("slipway0x", "slipway0a")), "{rule}");
     }
-    assert!(text.contains("mark-input udp dport 7401 jump") && text.contains("mark-output udp dport 7402 jump"));
+    let marks: Vec<String> = marks::rules(&policy).iter().map(Rule::to_string).collect();
+    for rule in ["mark-input udp dport 7401 jump mark-from-hosts", "mark-output udp dport 7402 jump mark-to-hosts"] {
+        assert!(marks.iter().any(|mark| mark == rule), "{marks:?}");
+    }
 }
