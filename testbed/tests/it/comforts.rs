@@ -165,6 +165,7 @@ fn documents(cluster: &Cluster, app: &App<'_>) -> BTreeMap<String, Output> {
         "acme",
         "link",
         "network",
+        "network encryption",
         "key",
         "host status",
         "host list",
