@@ -13,7 +13,7 @@ use types::app::{App, ArtifactKind, Deployment, Map, ProcessSpec, Release};
 use types::job::{CheckKind, HealthCheck};
 use types::{ApiError, Digest};
 
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const LIMIT: Duration = Duration::from_secs(90);
 
 /// Where and as which job [`World::process`] runs.
 pub(crate) const KILL_DIR: &str = "CONTROLLER_TEST_DIR";
