@@ -29,7 +29,7 @@ const WITHOUT_CLUSTER: &str = "services::services_";
 
 const CODES_TEST: &str = "explained::every_code_is_provoked_by_a_test";
 
-/// Which cluster tests run.
+/// The set of cluster tests to run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     Usual,
