@@ -8,6 +8,8 @@ use types::{ApiError, Code};
 /// How much is read at once.
 const READ_BYTES: usize = 16 * 1024;
 
+static ZEROS: [u8; READ_BYTES] = [0; READ_BYTES];
+
 /// The largest JSON body, in bytes. Bodies are small; the largest are releases with large environments.
 pub const BODY_BYTES_MAX: u64 = 4 << 20;
 
@@ -66,7 +68,8 @@ impl<S: Read + Write> Wire<S> {
         self.buffer.drain(..self.start);
         self.start = 0;
         let old = self.buffer.len();
-        self.buffer.resize(old + READ_BYTES, 0);
+        // Unlike `resize`, this is fast in a development build too.
+        self.buffer.extend_from_slice(&ZEROS);
         let got = loop {
             match self.stream.read(&mut self.buffer[old..]) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
