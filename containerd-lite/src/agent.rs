@@ -233,6 +233,7 @@ impl Agent {
             tools: tools.clone(),
             slow,
             quick: Workers::start("quick", limits::QUICK_WORKERS, limits::WORK_QUEUE).map_err(thread("workers"))?,
+            host_ports: Workers::start("host-ports", 1, limits::WORK_QUEUE).map_err(thread("workers"))?,
             registrar,
             reporter: Reporter::start(&options.store, &options.host, &options.shutdown).map_err(thread("statuses"))?,
             follower: Follower::start(move |job, said| drop(heard.send(Message::ShimEvent(job.clone(), said))))

@@ -100,6 +100,8 @@ pub(crate) struct Parts {
     pub(crate) tools: Tools,
     pub(crate) slow: Workers,
     pub(crate) quick: Workers,
+    /// One thread, so that the changes to a job's host ports keep their order.
+    pub(crate) host_ports: Workers,
     pub(crate) registrar: Registrar,
     pub(crate) reporter: Reporter,
     pub(crate) follower: Follower,
@@ -545,40 +547,44 @@ impl Supervisor {
             Effect::ScanPorts { run, probe } => self.scan_ports(job, run, probe),
             Effect::StopHealth => self.parts.checks.uncheck(job),
             Effect::Register { run } => {
-                self.publish(job, true);
-                self.register(job, run);
+                let order = self.instance(job).map(|instance| Order::Register { run, instance: Box::new(instance) });
+                self.route_traffic(job, true, order);
             }
             Effect::MarkDraining { run } => {
-                self.publish(job, false);
-                let Some(entry) = self.entries.get(job) else { return };
                 let time = Duration::from_millis(entry.claim.spec.drain_ms);
-                match self.instance(job) {
-                    Some(instance) => {
-                        self.parts.registrar.order(Order::Drain { run, instance: Box::new(instance), time })
-                    }
-                    // Without an instance there is nothing to drain.
-                    None => self.feed(job, Event::Drained { run }),
+                let order = self.instance(job).map(|instance| Order::Drain { run, instance: Box::new(instance), time });
+                let has_instance = order.is_some();
+                self.route_traffic(job, false, order);
+                if !has_instance {
+                    self.feed(job, Event::Drained { run });
                 }
             }
             Effect::Deregister => {
-                self.publish(job, false);
-                let Some(entry) = self.entries.get(job) else { return };
-                if let Some(service) = &entry.claim.spec.service {
-                    self.parts.registrar.order(Order::Deregister { service: service.name.clone(), job: job.clone() });
-                }
+                let service = entry.claim.spec.service.as_ref();
+                let order =
+                    service.map(|service| Order::Deregister { service: service.name.clone(), job: job.clone() });
+                self.route_traffic(job, false, order);
             }
             Effect::Remove => self.remove(job),
         }
     }
 
-    /// Forward host ports to a job only while it is healthy.
-    fn publish(&self, job: &JobId, is_well: bool) {
+    /// Forward host ports to a job only while it is healthy, and then change its instance. The job is up when its instance is
+    /// registered, so the ports are open by then.
+    fn route_traffic(&self, job: &JobId, is_healthy: bool, order: Option<Order>) {
         let Some(entry) = self.entries.get(job) else { return };
+        let registrar = self.parts.registrar.clone();
+        let change_instance = move || order.into_iter().for_each(|order| registrar.order(order));
         let ports = entry.claim.spec.published.clone();
-        if !ports.is_empty() {
-            let (job, tools) = (job.clone(), Arc::clone(&self.tools));
-            self.parts.quick.push(move || tools.publish(&job, if is_well { &ports } else { &[] }));
+        if ports.is_empty() {
+            return change_instance();
         }
+        let job = job.clone();
+        let tools = Arc::clone(&self.tools);
+        self.parts.host_ports.push(move || {
+            tools.publish(&job, if is_healthy { &ports } else { &[] });
+            change_instance();
+        });
     }
 
     fn have_done(&self, job: &JobId, pace: Pace, work: impl FnOnce(&Tools) -> Done + Send + 'static) {
@@ -688,12 +694,6 @@ impl Supervisor {
                 let fault = cpu.and_then(|_| ports::fault(port, pid));
                 Event::Looked { run, fault, cpu: cpu.unwrap_or_default() }.into()
             });
-        }
-    }
-
-    fn register(&mut self, job: &JobId, run: u32) {
-        if let Some(instance) = self.instance(job) {
-            self.parts.registrar.order(Order::Register { run, instance: Box::new(instance) });
         }
     }
 
