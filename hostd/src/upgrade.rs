@@ -73,6 +73,14 @@ pub(crate) fn serve(
     Ok(service.listen_to(permissions::of(config, Socket::Upgrade), &socket(&config.run_dir), shutdown)?)
 }
 
+/// The kernel's boot id, and the start time of the first process. A host in a container shares its kernel.
+fn boot() -> String {
+    let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
+    let first = read("/proc/1/stat");
+    let started = first.rsplit_once(')').and_then(|(_, fields)| fields.split_whitespace().nth(19));
+    format!("{}/{}", read("/proc/sys/kernel/random/boot_id").trim(), started.unwrap_or_default())
+}
+
 fn api_error(error: anyhow::Error) -> ApiError {
     error.downcast().unwrap_or_else(|error: anyhow::Error| Fault::UpgradeFailed.error(format!("{error:#}")))
 }
@@ -96,6 +104,7 @@ impl Upgrader {
         let last = builds.last()?;
         Ok(HostState {
             pid: std::process::id(),
+            boot: boot(),
             architecture: std::env::consts::ARCH.replace("x86_64", "amd64").replace("aarch64", "arm64"),
             is_packaged: package::owns(&self.installed),
             is_installing,

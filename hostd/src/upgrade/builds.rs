@@ -31,11 +31,13 @@ const QUOTED_CHARS_MAX: usize = 1_500;
 
 pub(super) struct Builds {
     dir: PathBuf,
+    /// The record of an installation while the data directory is full, which must not prevent a rollback. It is in memory.
+    spare_record: PathBuf,
 }
 
 impl Builds {
     pub(super) fn of(config: &Config) -> Builds {
-        Builds { dir: config.data_dir.join("upgrade") }
+        Builds { dir: config.data_dir.join("upgrade"), spare_record: config.run_dir.join("upgrade.json") }
     }
 
     fn path(&self, build: &Digest) -> PathBuf {
@@ -54,9 +56,9 @@ impl Builds {
         Some(self.path(build).join(PACKAGE)).filter(|package| package.exists())
     }
 
-    /// The installer's output.
+    /// The installer's output, which is beside its record.
     pub(super) fn log(&self) -> PathBuf {
-        self.dir.join("install.log")
+        if self.spare_record.exists() { self.spare_record.with_extension("log") } else { self.dir.join("install.log") }
     }
 
     /// The lock that every change needs. It lasts as long as the file or a copy of it is open.
@@ -77,13 +79,19 @@ impl Builds {
     }
 
     pub(super) fn last(&self) -> Result<Option<Installation>> {
-        let text = os::file::read_if_exists(&self.dir.join("last.json"))?;
+        let text = match os::file::read_if_exists(&self.spare_record)? {
+            None => os::file::read_if_exists(&self.dir.join("last.json"))?,
+            spare => spare,
+        };
         text.map(|text| serde_json::from_slice(&text).context("read the record of the last installation")).transpose()
     }
 
     pub(super) fn record(&self, installation: &Installation) -> Result<()> {
         let text = serde_json::to_vec(installation)?;
-        Ok(os::file::replace(&self.dir.join("last.json"), &text, 0o600, Durability::Synced)?)
+        match os::file::replace(&self.dir.join("last.json"), &text, 0o600, Durability::Synced) {
+            Ok(()) => Ok(os::file::remove_if_exists(&self.spare_record)?),
+            Err(error) => Ok(os::file::replace(&self.spare_record, &text, 0o600, Durability::Synced).or(Err(error))?),
+        }
     }
 
     /// Deletes all builds but those with these digests.

@@ -31,8 +31,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) fn start(config: &Config, installed: &Path, request: &Install) -> Result<()> {
     let builds = Builds::of(config);
     let lock = builds.lock()?;
-    let log = File::create(builds.log())?;
     builds.record(&Installation { request: request.clone(), is_finished: false, error: None })?;
+    let log = File::create(builds.log())?;
     let mut command = Command::new(OWN_BINARY);
     command.arg0("slipway").arg("--config").arg(&config.file).args(["host", "install-build"]).arg(installed);
     // The installer inherits the lock as its input, so that there is no moment without a holder.

@@ -47,6 +47,9 @@ pub struct HostState {
     pub running: Build,
     /// The daemon's PID.
     pub pid: u32,
+    /// Identifies the host's boot, so that a reboot is not taken for a crash.
+    #[serde(default)]
+    pub boot: String,
     /// The architecture, by Debian's name.
     pub architecture: String,
     /// Whether the daemon's binary belongs to the Debian package.

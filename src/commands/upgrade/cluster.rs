@@ -18,6 +18,7 @@ use rpc::{CallError, Client};
 use store_client::{LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
 use types::app::DeploymentStatus;
 use types::condition::{Condition, Severity};
+use types::network::ProbeOutcome;
 use types::{Digest, Fault, HostId};
 
 use super::plan::{Seen, SystemApp};
@@ -118,6 +119,30 @@ impl Cluster {
 
     pub(super) fn install(&self, host: &HostId, request: &Install) -> Result<()> {
         Ok(self.host(host)?.timeout(Some(CALL_TIMEOUT)).call(&INSTALL, &[], request)?)
+    }
+
+    /// The first failure of the job network's probes.
+    pub(super) fn probe(&self, seen: &Seen) -> Option<String> {
+        let hosts = Vec::from_iter(seen.hosts.iter().map(|(host, _)| host.clone()));
+        api::probes::run(&self.config.run_dir, &hosts).into_iter().find_map(|found| {
+            let failed = found.probes.into_iter().find(|probe| probe.outcome == ProbeOutcome::Failed)?;
+            Some(format!("{}: {}", found.host, failed.detail))
+        })
+    }
+
+    /// Kills the jobs of a system app on one host, without the controller.
+    pub(super) fn kill(&self, host: &HostId, app: &str) -> Result<()> {
+        let client =
+            Client::socket(&api::paths::host_socket_of(&self.config.run_dir, host)).timeout(Some(CALL_TIMEOUT));
+        let jobs = client.call(&api::host::JOBS, &[], &())?;
+        for job in jobs.iter().filter(|job| job.spec.app_name.as_str() == app && job.status.pid.is_some()) {
+            match client.call(&api::host::SIGNAL, &[job.id.as_str()], &api::host::Signal { signal: 9 }) {
+                // A job that is not running starts with the installed binary.
+                Ok(()) | Err(CallError::Refused(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
     }
 
     /// Starts the deployment of a copy of a system app's release.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use api::upgrade::{HostState, Install, Upgrade};
+use api::upgrade::{HostChange, HostState, Install, Upgrade};
 use hostd::bootstrap::SYSTEM_APPS;
 use types::{HostId, ReleaseId};
 
@@ -16,6 +16,18 @@ const LONG_TIMEOUT: Duration = Duration::from_mins(70);
 
 /// Restarts of one app after which its jobs must run the daemon's binary. A job may start during the installation.
 const RESTARTS_MAX: u32 = 2;
+
+/// Installations on one host that may end without a result, unless it reboots.
+const INSTALLS_MAX: u32 = 2;
+
+/// Exits of upgraded daemons from which the build counts as broken. A single one may be an operator's restart.
+const EXITS_MAX: u32 = 2;
+
+/// The id of the condition that failing network probes cause.
+const NETWORK: &str = "network";
+
+/// The system apps without which no deployment runs.
+const DEPLOYERS: [&str; 2] = ["controller", "scheduler"];
 
 /// The cluster at one time.
 #[derive(Clone, Debug, Default)]
@@ -44,22 +56,65 @@ pub(super) struct Attempt {
     id: String,
     earlier_failures: BTreeSet<String>,
     restarts: BTreeMap<&'static str, u32>,
+    hosts: BTreeMap<HostId, Watch>,
+    /// Whether the network probes have passed since the last installation.
+    is_probed: bool,
+}
+
+/// The history of a host in one attempt, since its boot.
+#[derive(Debug, Default)]
+struct Watch {
+    boot: String,
+    installs: u32,
+    /// The PID of its daemon, once that runs the new build.
+    pid: Option<u32>,
+    exits: u32,
+    killed: BTreeSet<&'static str>,
 }
 
 impl Attempt {
     pub(super) fn new(id: String, seen: &Seen) -> Attempt {
         let failures = seen.apps.values().filter_map(|app| app.failure.as_ref());
-        Attempt { id, earlier_failures: failures.map(|(id, _)| id.clone()).collect(), restarts: BTreeMap::new() }
+        let earlier_failures = failures.map(|(id, _)| id.clone()).collect();
+        Attempt { id, earlier_failures, restarts: BTreeMap::new(), hosts: BTreeMap::new(), is_probed: false }
     }
 
-    pub(super) fn count_restart(&mut self, app: &'static str) {
-        *self.restarts.entry(app).or_default() += 1;
+    /// Takes note of reboots, and of the exits of upgraded daemons.
+    pub(super) fn observe(&mut self, upgrade: &Upgrade, seen: &Seen) {
+        for (host, state) in seen.hosts.iter().filter_map(|(host, state)| Some((host, state.as_ref()?))) {
+            let watch = self.hosts.entry(host.clone()).or_default();
+            if watch.boot != state.boot {
+                *watch = Watch { boot: state.boot.clone(), ..Watch::default() };
+            }
+            let is_upgraded = |change: &HostChange| change.host == *host && change.to == state.running;
+            let pid = (!state.is_installing && upgrade.hosts.iter().any(is_upgraded)).then_some(state.pid);
+            watch.exits += u32::from(watch.pid.zip(pid).is_some_and(|(before, now)| before != now));
+            watch.pid = pid;
+        }
+    }
+
+    /// Takes note of a step that was started, or of probes that passed.
+    pub(super) fn count(&mut self, step: &Step) {
+        match step {
+            Step::Install(host, _) => {
+                self.hosts.entry(host.clone()).or_default().installs += 1;
+                self.is_probed = false;
+            }
+            Step::Probe => self.is_probed = true,
+            Step::Kill(host, app) => _ = self.hosts.entry(host.clone()).or_default().killed.insert(app),
+            Step::Restart(app) => *self.restarts.entry(app).or_default() += 1,
+            Step::Wait(_) | Step::RollBack(_) | Step::Stop(_) | Step::Done => {}
+        }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Install(HostId, Install),
+    /// Probe the job network of all hosts. Its condition would take up to a minute to appear.
+    Probe,
+    /// Kill a system app's jobs on a host, which restarts them with the installed binary.
+    Kill(HostId, &'static str),
     Restart(&'static str),
     Wait(Wait),
     /// Turn around, for this reason.
@@ -109,19 +164,44 @@ pub(super) fn next(upgrade: &Upgrade, attempt: &Attempt, seen: &Seen) -> Step {
     if let Some((host, _)) = seen.hosts.iter().find(|(_, state)| state.is_none()) {
         return Step::Wait(Wait::Host(host.clone()));
     }
+    let exited = attempt.hosts.iter().filter(|(_, watch)| watch.exits > 0);
+    if !upgrade.is_rollback && exited.clone().map(|(_, watch)| watch.exits).sum::<u32>() >= EXITS_MAX {
+        let hosts = Vec::from_iter(exited.map(|(host, _)| host.as_str())).join(", ");
+        return fail(
+            upgrade,
+            format!("the new daemon keeps exiting on {hosts}; `slipway host log` there has its output"),
+        );
+    }
     // A rollback is the cure for such problems, so it does not wait for them.
     let problem = seen.problems.iter().find(|(id, _)| !upgrade.is_rollback && !upgrade.ignored.contains(*id));
     if let Some((_, evidence)) = problem {
         return Step::Wait(Wait::Problem(evidence.clone()));
+    }
+    if !(attempt.is_probed || upgrade.is_rollback || upgrade.hosts.is_empty() || upgrade.ignored.contains(NETWORK)) {
+        return Step::Probe;
     }
     for change in &upgrade.hosts {
         // A host that is not listed has been removed.
         let Some((host, state)) = answering().find(|(host, _)| **host == change.host) else { continue };
         let (wanted, other) = if upgrade.is_rollback { (&change.from, &change.to) } else { (&change.to, &change.from) };
         if state.running.digest != wanted.digest || state.last.as_ref().is_some_and(|last| !last.is_finished) {
+            if attempt.hosts.get(host).is_some_and(|watch| watch.installs >= INSTALLS_MAX) {
+                let reason =
+                    "the installer ends without a result; `upgrade/install.log` in its data directory has the output";
+                return fail(upgrade, format!("{host}: {reason}"));
+            }
             let build = wanted.digest.clone();
             let install = Install { attempt: attempt.id.clone(), build, fallback: other.digest.clone() };
             return Step::Install(host.clone(), install);
+        }
+    }
+    // The failed build may be unable to deploy its own replacement.
+    if upgrade.is_rollback && (upgrade.failure.is_some() || seen.apps.is_empty()) {
+        for (host, state) in answering() {
+            let is_killed = |app: &str| attempt.hosts.get(host).is_some_and(|watch| watch.killed.contains(app));
+            if let Some(app) = DEPLOYERS.into_iter().find(|app| state.outdated.contains_key(*app) && !is_killed(app)) {
+                return Step::Kill(host.clone(), app);
+            }
         }
     }
     if let Some((host, _)) = answering().find(|(_, state)| state.is_bootstrapping) {

@@ -37,9 +37,20 @@ pub(super) fn run(
     let mut has_acted = false;
     let mut seen = first.clone();
     loop {
-        let planned = cluster.observe().map(|now| seen = now).map(|()| plan::next(&upgrade, &attempt, &seen));
+        let planned = cluster.observe().map(|now| {
+            seen = now;
+            attempt.observe(&upgrade, &seen);
+            plan::next(&upgrade, &attempt, &seen)
+        });
         let mut step = planned.unwrap_or_else(|error| Step::Wait(Wait::Store(format!("{error:#}"))));
-        if matches!(step, Step::Install(..) | Step::Restart(_)) {
+        if step == Step::Probe {
+            let Some(failure) = cluster.probe(&seen) else {
+                attempt.count(&step);
+                continue;
+            };
+            step = Step::Wait(Wait::Problem(failure));
+        }
+        if matches!(step, Step::Install(..) | Step::Kill(..) | Step::Restart(_)) {
             let Some(next) = act(cluster, lock, &upgrade, &mut attempt, step)? else {
                 has_acted = true;
                 waiting = None;
@@ -65,7 +76,9 @@ pub(super) fn run(
                 bail!(Fault::UpgradeInterrupted.error(format!("the {what} has stopped: {reason}")));
             }
             Step::Done => break,
-            Step::Wait(_) | Step::Install(..) | Step::Restart(_) => os::clock::pause(POLL),
+            Step::Wait(_) | Step::Install(..) | Step::Probe | Step::Kill(..) | Step::Restart(_) => {
+                os::clock::pause(POLL)
+            }
         }
     }
     upgrade.finished_ms = Some(os::clock::wall().unix_millis());
@@ -95,7 +108,7 @@ fn act(
     if let Err(error) = lock.check()? {
         return Ok(Some(Step::Wait(Wait::Store(error.to_string()))));
     }
-    let (subject, wait, outcome) = match step {
+    let (subject, wait, outcome) = match step.clone() {
         Step::Install(host, request) => {
             let outcome = cluster.install(&host, &request);
             let turn = upgrade.hosts.iter().position(|change| change.host == host).unwrap_or(0) + 1;
@@ -108,9 +121,13 @@ fn act(
             let outcome = cluster.restart(app);
             if outcome.is_ok() {
                 term::step(&format!("Restarting {app}"));
-                attempt.count_restart(app);
             }
             (app.to_owned(), Wait::Controller, outcome)
+        }
+        Step::Kill(host, app) => {
+            term::step(&format!("Restarting {app} on {host}"));
+            let outcome = cluster.kill(&host, app);
+            (host.to_string(), Wait::Host(host), outcome)
         }
         step => return Ok(Some(step)),
     };
@@ -121,7 +138,10 @@ fn act(
         _ => false,
     };
     Ok(match outcome {
-        Ok(()) => None,
+        Ok(()) => {
+            attempt.count(&step);
+            None
+        }
         Err(error) if is_refusal(&error) => Some(plan::fail(upgrade, format!("{subject}: {error:#}"))),
         Err(_) => Some(Step::Wait(wait)),
     })

@@ -24,6 +24,14 @@ enum Defect {
     DaemonExits(usize),
     Unhealthy(usize),
     AppFails(&'static str),
+    /// Every new daemon exits at short intervals, after its installer has ended.
+    DaemonExitsLater,
+    /// The installer of one host dies at its start.
+    InstallerDies(usize),
+    /// Only the probes see that the job network is broken.
+    NetworkBroken,
+    /// The new controller passes its deployment, and then does not answer.
+    ControllerHangs,
 }
 
 struct Host {
@@ -32,6 +40,8 @@ struct Host {
     last: Option<Installation>,
     /// Ticks until the installer ends. The daemon is down in the middle ones.
     installing: u64,
+    pid: u32,
+    boots: u32,
     /// Ticks until the power returns.
     off: u64,
     /// The binary of each system app's job.
@@ -53,15 +63,21 @@ impl World {
             installed: build('a'),
             last: None,
             installing: 0,
+            pid: 1,
+            boots: 0,
             off: 0,
             jobs: SYSTEM_APPS.map(|app| (app, build('a'))).into(),
         };
         let failure = rng.index(2).checked_sub(1).map(|_| ("earlier".to_owned(), "a failure of last week".to_owned()));
         let app = SystemApp { release: release(0), is_deploying: false, failure };
-        let defect = match rng.index(5) {
+        let defect = match rng.index(9) {
             0 => Defect::DaemonExits(rng.index(count)),
             1 => Defect::Unhealthy(rng.index(count)),
             2 => Defect::AppFails(SYSTEM_APPS[rng.index(SYSTEM_APPS.len())]),
+            3 => Defect::DaemonExitsLater,
+            4 => Defect::InstallerDies(rng.index(count)),
+            5 => Defect::NetworkBroken,
+            6 => Defect::ControllerHangs,
             _ => Defect::None,
         };
         let apps = SYSTEM_APPS.map(|name| (name, app.clone())).into();
@@ -77,7 +93,8 @@ impl World {
             let outdated = host.jobs.iter().filter(|(_, binary)| **binary != host.running);
             (host.off == 0 && !(3..6).contains(&host.installing)).then(|| HostState {
                 running: host.running.clone(),
-                pid: 1,
+                pid: host.pid,
+                boot: host.boots.to_string(),
                 architecture: "amd64".to_owned(),
                 is_packaged: false,
                 is_installing: host.installing > 0,
@@ -93,14 +110,23 @@ impl World {
             hosts: self.hosts.iter().enumerate().map(|(at, host)| (World::id(at), state(host))).collect(),
             unsupported: Vec::new(),
             problems: is_sick.then(|| ("network".to_owned(), "blocked".to_owned())).into_iter().collect(),
-            apps: self.apps.clone(),
+            apps: if self.hangs() { BTreeMap::new() } else { self.apps.clone() },
         }
+    }
+
+    fn hangs(&self) -> bool {
+        self.defect == Defect::ControllerHangs && self.hosts.iter().any(|host| host.jobs["controller"] == build('b'))
+    }
+
+    fn has_broken_network(&self) -> bool {
+        self.defect == Defect::NetworkBroken && self.hosts.iter().any(|host| host.running == build('b'))
     }
 
     fn tick(&mut self, rng: &mut Rng, has_faults: bool) {
         for (at, host) in self.hosts.iter_mut().enumerate() {
             if has_faults && rng.index(150) == 0 {
                 host.installing = 0;
+                host.boots += 1;
                 host.off = 1 + rng.index(60) as u64;
             } else if host.off > 0 {
                 host.off -= 1;
@@ -116,12 +142,15 @@ impl World {
                 let wanted = build(last.request.build.as_str().chars().next().unwrap());
                 let fails = self.defect == Defect::DaemonExits(at) && wanted == build('b');
                 match host.installing {
+                    7 if self.defect == Defect::InstallerDies(at) && wanted == build('b') => host.installing = 0,
                     6 => host.installed = wanted,
                     4 if fails => host.installed = build('a'),
-                    3 => host.running = host.installed.clone(),
+                    3 => (host.running, host.pid) = (host.installed.clone(), host.pid + 1),
                     0 => (last.is_finished, last.error) = (true, fails.then(|| "exited".to_owned())),
                     _ => {}
                 }
+            } else if self.defect == Defect::DaemonExitsLater && host.running == build('b') {
+                host.pid += 1;
             }
         }
         for (name, app) in self.apps.iter_mut().filter(|(_, app)| app.is_deploying) {
@@ -146,8 +175,16 @@ impl World {
         match step {
             Step::Install(id, request) => {
                 let at = (0..self.hosts.len()).find(|at| World::id(*at) == id).unwrap();
+                if request.build == build('b').digest && self.has_broken_network() {
+                    return Err(format!("{id} gets a build that has broken the network of another host"));
+                }
                 self.hosts[at].installing = 8;
                 self.hosts[at].last = Some(Installation { request, is_finished: false, error: None });
+            }
+            Step::Kill(id, app) => {
+                let at = (0..self.hosts.len()).find(|at| World::id(*at) == id).unwrap();
+                let host = &mut self.hosts[at];
+                host.jobs.insert(app, host.installed.clone());
             }
             Step::Restart(app) if self.hosts.iter().all(|host| host.installed == *wanted) => {
                 let app = self.apps.get_mut(app).unwrap();
@@ -181,7 +218,11 @@ fn simulate(seed: u64, distort: fn(&mut Seen)) -> Result<(), String> {
         world.tick(&mut rng, has_faults);
         let mut seen = world.seen();
         distort(&mut seen);
+        attempt.observe(&upgrade, &seen);
         let mut step = next(&upgrade, &attempt, &seen);
+        if step == Step::Probe && world.has_broken_network() {
+            step = Step::Wait(Wait::Problem("a probe fails".to_owned()));
+        }
         if let Step::Wait(wait) = &step {
             waited += Duration::from_secs(1);
             step = after(&upgrade, wait, waited, TIMEOUT).unwrap_or(step);
@@ -201,18 +242,26 @@ fn simulate(seed: u64, distort: fn(&mut Seen)) -> Result<(), String> {
                 upgrade.is_rollback |= matches!(step, Step::RollBack(_));
                 attempt = Attempt::new(tick.to_string(), &seen);
             }
-            Step::Restart(app) => {
-                attempt.count_restart(app);
+            Step::Probe => attempt.count(&step),
+            Step::Install(..) | Step::Kill(..) | Step::Restart(_) => {
+                attempt.count(&step);
                 world.apply(step, &wanted)?;
             }
-            Step::Install(..) => world.apply(step, &wanted)?,
             Step::Done => {
                 world.apply(step, &wanted)?;
                 // A power cut restarts a job without a deployment, which would have shown the defect.
                 let is_right = match world.defect {
                     Defect::None => upgrade.is_rollback == is_asked,
                     Defect::AppFails(app) => upgrade.is_rollback || world.apps[app].release == release(0),
-                    Defect::DaemonExits(_) | Defect::Unhealthy(_) => upgrade.is_rollback,
+                    // A reboot or an interruption may hide exits, and a reboot restarts the system apps.
+                    Defect::DaemonExitsLater => {
+                        upgrade.is_rollback || world.hosts.iter().any(|host| host.boots > 0) || attempt.id != "first"
+                    }
+                    Defect::DaemonExits(_)
+                    | Defect::Unhealthy(_)
+                    | Defect::InstallerDies(_)
+                    | Defect::NetworkBroken
+                    | Defect::ControllerHangs => upgrade.is_rollback,
                 };
                 return if is_right { Ok(()) } else { Err(format!("{:?} ended as {upgrade:?}", world.defect)) };
             }
@@ -232,7 +281,9 @@ fn sim_finds_planted_bugs() {
     fn states(seen: &mut Seen) -> impl Iterator<Item = &mut HostState> {
         seen.hosts.iter_mut().filter_map(|(_, state)| state.as_mut())
     }
-    let bugs: [fn(&mut Seen); 6] = [
+    let bugs: [fn(&mut Seen); 8] = [
+        |seen| states(seen).for_each(|state| state.pid = 1),
+        |seen| states(seen).for_each(|state| state.boot.clear()),
         |seen| seen.hosts.retain(|(_, state)| state.is_some()),
         |seen| seen.problems.clear(),
         |seen| seen.apps.values_mut().for_each(|app| app.failure = None),
