@@ -159,12 +159,20 @@ impl Follower {
             (host.id.clone(), Peer { subnet: host.subnet.clone(), keys })
         };
         let peers = hosts.values().map(|row| &row.value).filter(|host| host.id != own).map(peer).collect();
-        let report = self.apply(View { state, peers })?;
-        if reports.get(own.as_str()).map(|row| &row.value) != Some(&report) {
+        let applied = self.apply(View { state, peers });
+        let published = reports.get(own.as_str()).map(|row| &row.value);
+        let mut report = applied.as_ref().cloned().unwrap_or_else(|error| TunnelReport {
+            error: Some(format!("{error:#}")),
+            has_wireguard: self.has_wireguard,
+            ..published.cloned().unwrap_or_default()
+        });
+        report.version = hosts.get(own.as_str()).map(|row| row.value.version.clone()).unwrap_or_default();
+        if published != Some(&report) {
             // A host that was removed must not leave a key behind.
             let txn = Txn::new().if_present(&HOSTS.key(&[own.as_str()]));
             self.store.txn(REPORTS.put_in(txn, &[own.as_str()], &report), Repeat::Harmless)?;
         }
+        applied?;
         let now_ms = os::clock::wall().unix_millis();
         if !state.is_settled() || state.is_rotation_due(now_ms) {
             let (cluster, revision) = api::encryption::read(&self.store)?;

@@ -100,6 +100,7 @@ impl View {
         };
         let unreached = self.peers.iter().filter(|(_, peer)| state.is_preparing() && !is_reached(peer));
         TunnelReport {
+            version: String::new(),
             has_wireguard: tunnels.values().any(Result::is_ok),
             step: state.step,
             refuses_plain: state.accepted().all(|transport| transport != Transport::Plain),

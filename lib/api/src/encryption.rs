@@ -8,6 +8,7 @@ use store_client::table::Table;
 use store_client::{StoreClient, StoreError, Txn};
 use types::HostId;
 use types::encryption::{Encryption, EncryptionAction, EncryptionState, TunnelReport};
+use types::host::Host;
 
 use crate::cell;
 use crate::objects::LATEST;
@@ -34,9 +35,10 @@ pub struct EncryptionChange {
 /// If the store cannot be read.
 pub fn read(store: &StoreClient) -> Result<(Encryption, u64), StoreError> {
     let (state, revision) = STATE.get(store, &[LATEST])?.map(|row| (row.value, row.revision)).unwrap_or_default();
-    let hosts = cell::HOSTS.list(store, &[])?.0.into_iter().map(|row| row.value.id);
+    let hosts = cell::HOSTS.list(store, &[])?.0.into_iter().map(|row| row.value);
     let mut reports = BTreeMap::from_iter(REPORTS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)));
-    let reports = hosts.map(|host| (host.clone(), reports.remove(host.as_str()))).collect();
+    let mut current = |host: &Host| reports.remove(host.id.as_str()).filter(|report| report.version == host.version);
+    let reports = hosts.map(|host| (host.id.clone(), current(&host))).collect();
     let present = cell::PRESENCE.list(store, &[])?.0.iter().filter_map(|row| HostId::parse(&row.id).ok()).collect();
     Ok((Encryption { state, reports, present }, revision))
 }

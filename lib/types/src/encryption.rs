@@ -96,6 +96,8 @@ pub struct TunnelKey {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TunnelReport {
+    /// The version of the daemon that wrote it. The report stays when a daemon without encryption takes over.
+    pub version: String,
     /// Whether its kernel has WireGuard.
     pub has_wireguard: bool,
     /// The step that it has applied.
@@ -106,7 +108,7 @@ pub struct TunnelReport {
     pub keys: BTreeMap<u32, TunnelKey>,
     /// While the target is prepared: the hosts that it does not reach on it yet.
     pub unreached: BTreeSet<HostId>,
-    /// The reason why one of its WireGuard interfaces does not exist.
+    /// The reason why one of its WireGuard interfaces does not exist, or why it cannot apply the next step.
     pub error: Option<String>,
 }
 
@@ -272,6 +274,7 @@ impl Encryption {
                 return Some(match (self.present.contains(host), report) {
                     (false, _) => format!("{host} is down"),
                     (true, None) => format!("{host} is starting, or runs a version without encryption"),
+                    (true, Some(TunnelReport { error: Some(error), .. })) => format!("{host}: {error}"),
                     (true, Some(_)) => format!("{host} has not applied the change yet"),
                 });
             };
@@ -301,10 +304,13 @@ impl Encryption {
     #[must_use]
     pub fn status(&self) -> EncryptionStatus {
         let state = &self.state;
-        // A host that has joined since has no report yet, and began with this step.
         let reports = || self.reports.values().flatten();
-        let is_changing = !state.is_settled() || reports().any(|report| report.step != state.step);
+        // Such a host may send in the clear.
+        let lacks_report = state.needs_wireguard()
+            && self.reports.iter().any(|(host, report)| report.is_none() && self.present.contains(host));
+        let is_changing = !state.is_settled() || lacks_report || reports().any(|report| report.step != state.step);
         let encrypted = state.accepted().all(|transport| transport != Transport::Plain)
+            && !lacks_report
             && reports().all(|report| report.refuses_plain);
         let action = match state.target {
             Transport::Plain => EncryptionAction::Off,

@@ -89,3 +89,22 @@ fn broken_tunnel_does_not_keep_encryption_on() {
     let broken = Tunnels::from([(1, Err("the kernel has no WireGuard".to_owned()))]);
     assert!(view.report(&broken, &BTreeSet::new(), 7400).unreached.is_empty());
 }
+
+#[test]
+fn running_host_without_a_report_is_named_and_not_called_encrypted() {
+    let mut encrypted = cluster(EncryptionState::encrypted(5));
+    encrypted.reports.insert(id("two"), None);
+    let status = encrypted.status();
+    assert!(!status.encrypted);
+    assert_eq!(status.waiting, ["two is starting, or runs a version without encryption"]);
+    encrypted.present.remove(&id("two"));
+    assert!(encrypted.status().encrypted);
+}
+
+#[test]
+fn host_that_cannot_apply_a_change_gives_the_reason() {
+    let mut plain = cluster(EncryptionState::default());
+    plain.state = plain.request(On, 1).unwrap();
+    report_of(&mut plain, "two").error = Some("No space left on device".to_owned());
+    assert_eq!(plain.status().waiting, ["one has not applied the change yet", "two: No space left on device"]);
+}
