@@ -30,7 +30,10 @@ pub const SSH_PORT: u16 = 2222;
 /// The stack layers that most tests need.
 const DEFAULT_LAYERS: [&str; 5] = ["run", "git", "static", "python", "installer"];
 
-/// The same with only the default Python, for hosts whose disks get copies instead of hard links.
+/// The layers of all languages that several tests use. The first test that builds one leaves it in the cache.
+pub const COMMON_LAYERS: [&str; 8] = ["run", "git", "static", "python", "installer", "build", "nodejs", "go"];
+
+/// The default layers with only the default Python, for hosts whose disks get copies instead of hard links.
 pub const FEW_LAYERS: [&str; 5] = ["run", "git", "static", "python-3.13", "installer"];
 
 /// Timeout for the killed processes of a host to end.
@@ -532,6 +535,7 @@ impl Cluster {
     /// # Panics
     /// If it fails.
     pub fn purge(&mut self) {
+        self.save_missing_layers();
         // Somebody may have done so from inside.
         if self.config(&self.data()).exists() {
             let _ = self.slipway(&["host", "stop", "--purge", "--yes"]).ok();
@@ -579,19 +583,46 @@ impl Cluster {
         self.disk.iter().for_each(Device::sync);
     }
 
-    /// Keep what this cluster made.
+    /// Put the layers that this host has built, and its downloads, into the cache.
     pub fn save_stack(&self) {
+        self.save_layers(|_| true);
+    }
+
+    fn save_layers(&self, is_wanted: impl Fn(&str) -> bool) {
         if self.options.disk_bytes.is_some() {
             return;
         }
-        let cache = Cluster::stack_cache();
-        std::fs::create_dir_all(&cache).unwrap();
-        for name in STACK_FOLDERS {
-            let from = self.path("data").join(name);
-            if from.exists() {
+        let cache = Cluster::stack_cache().join("stack");
+        for entry in std::fs::read_dir(self.path("data/stack")).into_iter().flatten().flatten() {
+            let name = entry.file_name().into_string().unwrap();
+            let from = entry.path();
+            if name.starts_with("work-") || !is_wanted(&name) {
+                continue;
+            }
+            std::fs::create_dir_all(&cache).unwrap();
+            if !from.join("manifest.json").exists() {
                 let _ = shell::sh("cp", &["-aln", from.to_str().unwrap(), cache.to_str().unwrap()]);
+            } else if !cache.join(&name).exists() {
+                // Other tests must not load half a layer.
+                let copy = Cluster::stack_cache().join(&self.instance);
+                if shell::sh("cp", &["-al", from.to_str().unwrap(), copy.to_str().unwrap()]).code == 0 {
+                    let _ = std::fs::rename(&copy, cache.join(&name));
+                }
+                let _ = std::fs::remove_dir_all(copy);
             }
         }
+    }
+
+    /// Save the common layers that the cache lacks. Some tests build other variants of those that it has.
+    fn save_missing_layers(&self) {
+        if self.options.earlier_release.is_some() {
+            return;
+        }
+        let without_key = |name: &str| name.rsplit_once('-').map(|(layer, _)| layer.to_owned());
+        let cached = std::fs::read_dir(Cluster::stack_cache().join("stack")).into_iter().flatten().flatten();
+        let cached = Vec::from_iter(cached.map(|entry| without_key(&entry.file_name().to_string_lossy())));
+        let is_common = |name: &str| COMMON_LAYERS.iter().any(|layer| name.starts_with(&format!("{layer}-")));
+        self.save_layers(|name| is_common(name) && !cached.contains(&without_key(name)));
     }
 
     /// The environment of requests that are made by hand, for messages.
@@ -639,13 +670,12 @@ impl Drop for Held {
     }
 }
 
-/// Folders of a host's data that hold stack layers and nothing else.
-const STACK_FOLDERS: [&str; 1] = ["stack"];
-
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             say(&format!("the cluster of a failed test: {:?}", self.describe()));
+        } else {
+            self.save_missing_layers();
         }
         // The last hosts of several have no quorum, and would wait a minute for it.
         let is_alone = !self.options.is_open && self.options.joins.is_none() && !self.options.is_blank;

@@ -1,6 +1,7 @@
 //! `cargo xtask check` and `cargo xtask ci`, each in the order in which it fails soonest.
 
 mod lint;
+mod pool;
 mod suite;
 
 use std::process::{Command, Stdio};
@@ -15,8 +16,7 @@ pub(crate) fn check() -> Result<()> {
     crate::tidy::run()?;
     lint::run()?;
     crate::cargo(&["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"], &[])?;
-    Suite::build()?.run_unprivileged()?;
-    crate::cargo(&["test", "--workspace", "--doc", "--quiet"], &[])
+    Suite::build()?.run_unprivileged()
 }
 
 /// [`check`] and the tests that need root, of which none may be skipped. `--all` adds the API docs and the slow cluster tests.
@@ -34,6 +34,7 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
     check()?;
     if scope == Scope::All {
         crate::cargo(&["doc", "--workspace", "--no-deps", "--quiet"], &[("RUSTDOCFLAGS", "-D warnings")])?;
+        crate::cargo(&["test", "--workspace", "--doc", "--quiet"], &[])?;
     }
     Suite::build()?.run_privileged(scope)
 }

@@ -2,7 +2,7 @@
 
 use testbed::{App, Cluster};
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 const GOOD: [(&str, &str); 3] = [
     (
@@ -37,7 +37,7 @@ fn refused(cluster: &Cluster, app: &App<'_>, files: &[(&str, &str)], words: &[&s
 
 #[test]
 fn cluster_bad_pushes_are_refused_and_the_old_release_serves() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = good(&cluster, "steadfast");
     refused(
         &cluster,
@@ -58,7 +58,7 @@ fn cluster_bad_pushes_are_refused_and_the_old_release_serves() {
 
 #[test]
 fn cluster_app_on_the_wrong_port_is_told_so() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = good(&cluster, "deaf");
     refused(
         &cluster,
@@ -71,7 +71,7 @@ fn cluster_app_on_the_wrong_port_is_told_so() {
 
 #[test]
 fn cluster_unknown_source_says_what_was_looked_for() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "nothing", &[("notes.txt", "no code here\n")]);
     let said = app.push().failed();
     for word in ["requirements.txt", "package.json", "go.mod", "index.html", "notes.txt"] {
@@ -82,7 +82,7 @@ fn cluster_unknown_source_says_what_was_looked_for() {
 
 #[test]
 fn cluster_other_branches_and_tags_get_the_right_command() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "branches", &[("index.html", "x\n")]);
     let said = app.git(&["push", "slipway", "main:feature"]).failed();
     assert!(said.contains("git push slipway feature:main"), "{said}");
@@ -100,7 +100,7 @@ fn cluster_other_branches_and_tags_get_the_right_command() {
 
 #[test]
 fn cluster_names_and_keys_are_checked() {
-    let cluster = shared();
+    let cluster = single_host();
     let cases: [(&[&str], &str); 7] = [
         (&["create", "--no-remote", "Not_A_Name"], "lower-case"),
         (&["info", "--app", "nobody"], "nobody"),
@@ -124,7 +124,7 @@ fn cluster_names_and_keys_are_checked() {
 
 #[test]
 fn cluster_unknown_key_and_unknown_app_are_refused_by_ssh() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "locked", &[("index.html", "x\n")]);
     let other = cluster.path("home/other-key");
     let _ = testbed::shell::sh("ssh-keygen", &["-q", "-t", "ed25519", "-N", "", "-f", other.to_str().unwrap()]).ok();

@@ -8,7 +8,7 @@ use testbed::scenario::{hostile, matrix};
 use testbed::{App, Cluster, Hosts, shell};
 use testkit::wait_until;
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 const PAGE: (&str, &str) = ("index.html", "one");
 const PROCFILE: (&str, &str) = ("Procfile", "worker: exec sleep 600\n");
@@ -60,7 +60,7 @@ fn every_client_pushes_and_nothing_hostile_gets_through() {
 
 #[test]
 fn cluster_builds_are_kept_and_what_is_unchanged_is_not_done_again() {
-    let cluster = shared();
+    let cluster = single_host();
     // What is left out of archives is not left out of builds.
     let app =
         App::from_files(&cluster, "kept", &[PAGE, ("vendor/lib.js", "1"), (".gitattributes", "vendor export-ignore")]);
@@ -92,7 +92,7 @@ fn cluster_builds_are_kept_and_what_is_unchanged_is_not_done_again() {
 
 #[test]
 fn cluster_pusher_who_leaves_ends_the_build_by_either_protocol() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(
         &cluster,
         "leaves",
@@ -119,7 +119,7 @@ fn cluster_pusher_who_leaves_ends_the_build_by_either_protocol() {
 
 #[test]
 fn cluster_packs_are_merged_and_nothing_is_sent_twice() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "merged", &[]);
     let http = format!("http://git:{}@git.slipway.localhost/merged.git", cluster.token("app-deploy", Some("merged")));
     noise(&app, "large", "1M");
@@ -140,7 +140,7 @@ fn cluster_packs_are_merged_and_nothing_is_sent_twice() {
 
 #[test]
 fn cluster_full_clone_can_push_after_a_shallow_one() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "deepened", &[PAGE]);
     app.change(&[]);
     std::fs::write(app.dir.join(".git/shallow"), head(&app)).unwrap();
@@ -156,7 +156,7 @@ fn cluster_full_clone_can_push_after_a_shallow_one() {
 
 #[test]
 fn cluster_app_json_gives_variables_counts_tasks_and_scripts() {
-    let cluster = shared();
+    let cluster = single_host();
     let manifest = r#"{
         "buildpacks": [{"url": "static"}], "formation": {"worker": {"quantity": 2}}, "cron": [{"command": "true", "schedule": "@hourly"}],
         "env": {"PLAIN": "default", "SET": {"value": "default"}, "KEY": {"generator": "secret"}, "NEEDED": {}},
@@ -174,7 +174,7 @@ fn cluster_app_json_gives_variables_counts_tasks_and_scripts() {
 
 #[test]
 fn cluster_app_of_another_platform_is_whole_with_its_first_push() {
-    let cluster = shared();
+    let cluster = single_host();
     let app =
         App::from_files(&cluster, "arrived", &[PAGE, PROCFILE, ("app.json", r#"{"scripts": {"postdeploy": "echo"}}"#)]);
     let _ = app.slipway_here(&["delete", "--yes"]).ok();

@@ -9,7 +9,7 @@ use serde_json::Value;
 use testbed::shell::{self, Output};
 use testbed::{App, Cluster};
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 const SERVER: &str = "import os, http.server\nhttp.server.HTTPServer(('', int(os.environ['PORT'])), http.server.SimpleHTTPRequestHandler).serve_forever()\n";
 
@@ -25,7 +25,7 @@ fn page<'a>(cluster: &'a Cluster, name: &str) -> App<'a> {
 
 #[test]
 fn cluster_files_go_into_jobs_and_out() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = page(&cluster, "files");
     let dir = cluster.path("files-here");
     std::fs::create_dir_all(dir.join("from/below")).unwrap();
@@ -84,7 +84,7 @@ printf '%s\n' "${COMPREPLY[@]}""#;
 
 #[test]
 fn cluster_shell_completes_what_there_is() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = page(&cluster, "typed");
     let has = |line: &[&str], wanted: &[&str]| {
         let found = complete(&cluster, line);
@@ -194,7 +194,7 @@ fn documents(cluster: &Cluster, app: &App<'_>) -> BTreeMap<String, Output> {
 /// written into it.
 #[test]
 fn cluster_json_has_the_fields_that_are_documented() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = page(&cluster, "shape");
     let setup: [&[&str]; 5] = [
         &["task", "set", "nightly", "--at", "0 3 * * *", "--now", "--", "true"],

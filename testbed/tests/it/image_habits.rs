@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use testbed::Cluster;
 use testbed::images::{self, Entry, WEB, busybox, directory, file, hard_link, symlink};
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 const SERVE: &str = "exec httpd -f -p 8080 -h /www";
 
@@ -78,7 +78,7 @@ fn script(line: &str) -> Value {
 
 #[test]
 fn cluster_images_of_other_builders_run() {
-    let cluster = shared();
+    let cluster = single_host();
     let mut trial = Trial::new(&cluster, "builders");
     let ko = vec![directory("ko-app"), file("/ko-app/app", format!("#!/bin/sh\n{SERVE}\n"))];
     trial.deploy("ko", &[ko], &json!({ "Entrypoint": ["/ko-app/app"] }));
@@ -117,7 +117,7 @@ fn cluster_images_of_other_builders_run() {
 
 #[test]
 fn cluster_entry_point_is_pid_1_unless_an_init_is_asked_for() {
-    let cluster = shared();
+    let cluster = single_host();
     let mut trial = Trial::new(&cluster, "first");
     let init =
         format!("#!/bin/sh\n[ $$ = 1 ] || {{ echo \"can only run as pid 1, and is $$\" >&2; exit 100; }}\n{SERVE}\n");
@@ -150,7 +150,7 @@ fn cluster_entry_point_is_pid_1_unless_an_init_is_asked_for() {
 
 #[test]
 fn cluster_new_volume_starts_with_the_files_of_the_image() {
-    let cluster = shared();
+    let cluster = single_host();
     let mut trial = Trial::new(&cluster, "seeded");
     let data = vec![
         directory("data").owner(1000, 1000).mode(0o750),
@@ -170,7 +170,7 @@ fn cluster_new_volume_starts_with_the_files_of_the_image() {
 
 #[test]
 fn cluster_port_and_health_check_come_from_the_image() {
-    let cluster = shared();
+    let cluster = single_host();
     let mut trial = Trial::new(&cluster, "habits");
     let two = |other: u16, web: u16| {
         let command = format!("nc -ll -p {other} -e echo SSH-2.0 & exec httpd -f -p {web} -h /www");

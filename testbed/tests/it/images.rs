@@ -3,7 +3,7 @@
 use testbed::images::Registry;
 use testbed::{Cluster, shell};
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 /// Layouts of a web server as other tools make them, in two versions.
 const MAKE: &str = r#"
@@ -28,7 +28,7 @@ done
 
 #[test]
 fn cluster_image_is_pulled_run_deployed_and_removed() {
-    let cluster = shared();
+    let cluster = single_host();
     let dir = cluster.path("images");
     std::fs::create_dir_all(&dir).unwrap();
     let out = shell::run(cluster.command("sh".as_ref()).args(["-c", MAKE]).current_dir(&dir));
@@ -114,7 +114,7 @@ fn failures(cluster: &Cluster, registry: &Registry) {
 
 #[test]
 fn cluster_image_from_a_file_needs_no_registry() {
-    let cluster = shared();
+    let cluster = single_host();
     let dir = cluster.path("files");
     std::fs::create_dir_all(&dir).unwrap();
     let out = shell::run(cluster.command("sh".as_ref()).args(["-c", MAKE]).current_dir(&dir));

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use testbed::scenario::examples::EXAMPLES;
 use testbed::{App, Cluster, shell};
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 #[test]
 fn cluster_every_example_is_pushed_and_answers() {
-    let cluster = shared();
+    let cluster = single_host();
     cluster.load_layers(&["nodejs", "go", "build"]);
     for (example, name) in EXAMPLES {
         let app = App::from_example(&cluster, name, example);
@@ -82,7 +82,7 @@ fn answering_job<'a>(cluster: &Cluster, app: &App<'_>, jobs: &'a [String]) -> &'
 
 #[test]
 fn cluster_run_with_a_terminal_behaves_like_one() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "terminal", &[("index.html", "hello\n")]);
     let out = app.push();
     assert_eq!(out.code, 0, "{out}");
@@ -106,7 +106,7 @@ fn cluster_run_with_a_terminal_behaves_like_one() {
 
 #[test]
 fn cluster_system_apps_are_apps_like_others() {
-    let cluster = shared();
+    let cluster = single_host();
     let apps = cluster.slipway(&["apps", "--system"]).ok();
     for name in ["controller", "scheduler", "router", "gitd", "blobs"] {
         assert!(apps.contains(name), "{apps}");
@@ -146,7 +146,7 @@ fn cluster_system_apps_are_apps_like_others() {
 
 #[test]
 fn cluster_listings_are_json_on_request() {
-    let cluster = shared();
+    let cluster = single_host();
     for args in
         [&["apps"][..], &["apps", "--system"], &["key", "list"], &["host", "status"], &["host", "ps"], &["version"]]
     {

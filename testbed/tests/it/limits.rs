@@ -5,11 +5,11 @@ use rpc::Client;
 use testbed::App;
 use types::limit::LimitKind;
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 #[test]
 fn cluster_limits_are_reported_in_events_ps_and_log() {
-    let cluster = shared();
+    let cluster = single_host();
     let files = [("index.html", "x\n"), ("Procfile", "spin: sleep 1; while :; do :; done\n")];
     let app = App::from_files(&cluster, "limits", &files);
     assert_eq!(app.push().code, 0);

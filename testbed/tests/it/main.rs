@@ -39,6 +39,7 @@ mod providers;
 mod pushes;
 mod quorum;
 mod registries;
+mod released;
 mod restarts;
 mod rollouts;
 mod routes;
@@ -54,7 +55,6 @@ mod uploads;
 mod user_input;
 mod volumes;
 
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use testbed::cluster::{Cluster, Options};
@@ -62,10 +62,9 @@ use testbed::cluster::{Cluster, Options};
 /// How long an app may take from its push to its answer.
 const ANSWER: Duration = Duration::from_secs(30);
 
-/// One cluster for the tests that leave it as it is: starting one is most of a short test's time.
-/// Tests take turns, so that what one measures is not another's doing.
-fn shared() -> MutexGuard<'static, Cluster> {
-    static CLUSTER: OnceLock<Mutex<Cluster>> = OnceLock::new();
-    let cluster = CLUSTER.get_or_init(|| Mutex::new(Cluster::start(Options::default())));
-    cluster.lock().unwrap_or_else(PoisonError::into_inner)
+/// A cluster of one host, with the stack layers of all languages that earlier tests have built.
+fn single_host() -> Cluster {
+    let cluster = Cluster::start(Options::default());
+    cluster.load_layers(&testbed::cluster::COMMON_LAYERS);
+    cluster
 }

@@ -5,11 +5,11 @@ use std::os::unix::fs::MetadataExt as _;
 use testbed::cluster::Options;
 use testbed::{App, Cluster, shell};
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 #[test]
 fn cluster_exported_app_comes_back_with_all_that_it_was() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "mover", &[("index.html", "moved\n")]);
     assert_eq!(app.push().code, 0);
     let setup: [&[&str]; 6] = [
@@ -130,7 +130,7 @@ fn cluster_app_is_moved_to_another_cluster_over_the_network() {
 
 #[test]
 fn cluster_decommissioned_volume_is_kept_and_the_next_job_has_a_new_one() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "hoarder", &[("index.html", "x\n")]);
     assert_eq!(app.push().code, 0);
     let out = app.slipway_here(&["volume", "attach", "notes", "web", "/notes"]);

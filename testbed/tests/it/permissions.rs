@@ -3,7 +3,7 @@
 use api::keyring::ROUTERS;
 use testbed::Cluster;
 
-use crate::shared;
+use crate::single_host;
 
 /// Ask a socket of the platform as a process in the control group of that job, or of none.
 fn ask(cluster: &Cluster, job: Option<&str>, socket: &str, path: &str, body: &str) -> String {
@@ -30,7 +30,7 @@ fn pid(cluster: &Cluster, role: &str) -> String {
 
 #[test]
 fn cluster_role_may_ask_for_what_it_needs_alone() {
-    let cluster = shared();
+    let cluster = single_host();
     let range = |prefix: &str| {
         let end = format!("{}0", prefix.trim_end_matches('/'));
         let text = |text: &str| data_encoding::BASE64.encode(text.as_bytes());
@@ -67,7 +67,7 @@ fn cluster_role_may_ask_for_what_it_needs_alone() {
 
 #[test]
 fn cluster_router_opens_keys_of_certificates_and_nothing_else() {
-    let cluster = shared();
+    let cluster = single_host();
     let (router, controller) = (pid(&cluster, "router"), pid(&cluster, "controller"));
     let ring = |path, body: String| ask(&cluster, Some(&controller), "ring.sock", path, &body);
     let seal = |owner| ring("/ring/seal", format!(r#"{{"owner":"{owner}","values":[{{"value":"secret"}}]}}"#));

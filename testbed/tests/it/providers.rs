@@ -2,7 +2,7 @@
 
 use testbed::App;
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 /// Makes what it is asked for, keeps that in memory, and says how many there are.
 const PROVIDER: &str = r#"
@@ -40,7 +40,7 @@ ThreadingHTTPServer(("", int(os.environ["PORT"])), Databases).serve_forever()
 
 #[test]
 fn cluster_provider_makes_resources_for_apps() {
-    let cluster = shared();
+    let cluster = single_host();
     let files = [("Procfile", "web: python3 provider.py\n"), ("requirements.txt", ""), ("provider.py", PROVIDER)];
     let databases = App::from_files(&cluster, "databases", &files);
     let out = databases.push();

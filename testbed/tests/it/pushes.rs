@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use testbed::{App, Cluster};
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 const SLOW: (&str, &str) = ("Procfile", "release: echo slow; sleep 600\n");
 
@@ -29,7 +29,7 @@ fn begin(cluster: &Cluster, app: &App<'_>) -> Child {
 
 #[test]
 fn cluster_release_command_runs_before_anything_serves() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "migrates", &[("index.html", "one\n")]);
     app.change(&[("Procfile", "release: echo moving $WORD from $PWD; [ -f index.html ]\n")]);
     let _ = app.slipway_here(&["env", "set", "WORD=tables"]).ok();
@@ -49,7 +49,7 @@ fn cluster_release_command_runs_before_anything_serves() {
 
 #[test]
 fn cluster_second_push_is_refused_and_a_cancelled_one_is_not_in_the_way() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "twice", &[("index.html", "x\n")]);
     let mut first = begin(&cluster, &app);
     let said = app.push().failed();
@@ -66,7 +66,7 @@ fn cluster_second_push_is_refused_and_a_cancelled_one_is_not_in_the_way() {
 
 #[test]
 fn cluster_branch_and_what_runs_stay_the_same() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "oneness", &[("index.html", "main\n")]);
     let who = ["-c", "user.name=testbed", "-c", "user.email=testbed@localhost"];
     let _ = app.git(&[&who[..], &["tag", "-a", "v1", "-m", "one"]].concat()).ok();

@@ -6,7 +6,7 @@ use testbed::App;
 use testbed::scenario::deploys::release_app;
 use testbed::scenario::rollouts;
 
-use crate::shared;
+use crate::single_host;
 
 #[test]
 fn cluster_rollouts_cut_nobody_off() {
@@ -31,7 +31,7 @@ fn cluster_rollouts_cut_nobody_off() {
 
 #[test]
 fn cluster_app_that_sleeps_wakes_with_its_first_request() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = release_app(&cluster, "drowsy");
     let _ = app.slipway_here(&["scale", "web=0", "--wake", "--idle", "30s"]).ok();
     let shown = app.slipway_here(&["scale"]).ok();
@@ -53,7 +53,7 @@ fn cluster_app_that_sleeps_wakes_with_its_first_request() {
 
 #[test]
 fn cluster_count_follows_the_cpu_time_of_its_jobs() {
-    let cluster = shared();
+    let cluster = single_host();
     let procfile = "web: python3 -m http.server $PORT\nworker: sh busy.sh\n";
     let files = [("busy.sh", "while true; do :; done\n"), ("requirements.txt", ""), ("Procfile", procfile)];
     let app = App::from_files(&cluster, "burner", &files);

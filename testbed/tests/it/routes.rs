@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use testbed::cluster::{AfterCut, Options};
 use testbed::{App, Cluster};
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 /// Answers with the name of its job.
 const SERVER: &str = "web: echo job $SLIPWAY_JOB > /tmp/index.html; exec python3 -m http.server -d /tmp $PORT\n";
@@ -23,7 +23,7 @@ fn curl(cluster: &Cluster, args: &[&str], wanted: &str) -> String {
 
 #[test]
 fn cluster_serves_https_sticky_clients_and_tcp() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "routed", &[("requirements.txt", ""), ("Procfile", SERVER)]);
     let _ = app.push().ok();
     let slipway = |line: &str| app.slipway_here(&line.split(' ').collect::<Vec<_>>()).ok();

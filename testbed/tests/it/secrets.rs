@@ -8,7 +8,7 @@ use testbed::cluster::{AfterCut, Cluster};
 use testbed::shell::{binary, run_with_input, sh};
 use testbed::{App, Hosts};
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 const SOON: Duration = Duration::from_secs(90);
 const SECRET: &str = "plum-Vortex-8841-amber";
@@ -66,7 +66,7 @@ fn ring(cluster: &Cluster) -> std::path::PathBuf {
 
 #[test]
 fn cluster_has_no_secret_in_plain_on_any_disk() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = vault(&cluster);
     set(&cluster, &["secrets", "set", "PASSWORD"], SECRET);
     set(&cluster, &["secrets", "set", "KEY=-", "--as-file"], &format!("{SECRET}-2"));

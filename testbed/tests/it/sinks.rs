@@ -8,7 +8,7 @@ use testbed::cluster::Options;
 use testbed::{App, Cluster};
 use testkit::wait_until;
 
-use crate::shared;
+use crate::single_host;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -57,7 +57,7 @@ fn port(cluster: &Cluster, kind: &str) -> String {
 
 #[test]
 fn cluster_logs_are_sent_elsewhere_and_wait_for_who_is_away() {
-    let cluster = shared();
+    let cluster = single_host();
     let files = [
         ("talk.sh", TALK),
         ("requirements.txt", ""),

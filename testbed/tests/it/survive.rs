@@ -7,7 +7,7 @@ use testbed::cluster::Options;
 use testbed::scenario::{deploys, power};
 use testbed::{App, Cluster, load::Load};
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 #[test]
 fn cluster_daemon_killed_jobs_answer_and_are_taken_back() {
@@ -37,7 +37,7 @@ fn cluster_daemon_killed_jobs_answer_and_are_taken_back() {
 
 #[test]
 fn cluster_push_succeeds_while_the_controller_is_killed() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_example(&cluster, "patient", "static");
     let pushed = AtomicBool::new(false);
     let (out, kills) = std::thread::scope(|scope| {
@@ -84,7 +84,7 @@ fn cluster_power_cuts_lose_nothing_unless_a_sync_is_missing() {
 
 #[test]
 fn cluster_deploys_under_load_drop_nothing() {
-    let cluster = shared();
+    let cluster = single_host();
     let report = deploys::run(&cluster, 4, 100);
     assert_eq!(report.seen.failed(), 0, "{:?}", report.seen.failures);
     let _ = cluster.slipway(&["delete", "--yes", "steady"]).ok();

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use testbed::App;
 use testkit::wait_until;
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 #[test]
 fn cluster_variables_are_imported_from_files_as_people_save_them() {
-    let cluster = shared();
+    let cluster = single_host();
     let fifty: String = (0..50).map(|number| format!("A_VARIABLE_WITH_A_LONG_NAME_{number}={number}\r\n")).collect();
     let dotenv = format!("\u{feff}# mine\r\nexport GREETING=\"two\r\nlines\" # note\r\nPORT=3000\r\n{fifty}");
     let files = [
@@ -32,7 +32,7 @@ fn cluster_variables_are_imported_from_files_as_people_save_them() {
 
 #[test]
 fn cluster_workers_under_a_script_and_in_a_pipe_finish_when_stopped() {
-    let cluster = shared();
+    let cluster = single_host();
     let work = "trap 'sleep 1; echo $1 finished; exit' TERM\r\necho $1 works\r\nwhile :; do sleep 0.2; done\r\n";
     let manifest = r#"{"formation": {"web": {"quantity": "0"}, "wrap": {"quantity": 1}, "pipe": {"quantity": 1}},
         "cron": [{"command": "true", "schedule": "0 3 * * * UTC+2"}, {"command": "true", "schedule": "0 3 30 2 *"}]}"#;

@@ -5,11 +5,11 @@ mod moves;
 use testbed::App;
 use testbed::cluster::Cluster;
 
-use crate::{ANSWER, shared};
+use crate::{ANSWER, single_host};
 
 #[test]
 fn cluster_volume_outlives_its_jobs_and_goes_back_to_a_snapshot() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "keeper", &[("index.html", "x\n")]);
     assert_eq!(app.push().code, 0);
     let _ = app.slipway_here(&["volume", "create", "notes"]).ok();
@@ -49,7 +49,7 @@ fn shows(cluster: &Cluster, args: &[&str], words: &[&str]) {
 
 #[test]
 fn cluster_volume_without_its_directory_blocks_its_jobs_and_tasks() {
-    let cluster = shared();
+    let cluster = single_host();
     let app = App::from_files(&cluster, "vanished", &[("index.html", "x\n")]);
     assert_eq!(app.push().code, 0);
     let ok = |args: &[&str]| app.slipway_here(args).ok();

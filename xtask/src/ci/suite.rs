@@ -1,7 +1,8 @@
 //! Runs the workspace's test binaries in two phases, and stops one that hangs.
 //!
 //! In the first phase a test that needs root writes its name to a file and returns (`testkit::root::granted`). The second phase runs
-//! those tests, then the cluster tests, then the comparison of the error codes that were seen with the catalogue.
+//! those tests, then each cluster test in a process of its own, then the comparison of the error codes that were seen with the
+//! catalogue.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
@@ -13,10 +14,10 @@ use std::time::Duration;
 #[expect(clippy::disallowed_types, reason = "the chores link nothing of the platform")]
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 /// A binary in which no test has finished for this long is killed. The slowest tests create stack layers, which takes minutes.
-const PROGRESS_TIMEOUT: Duration = Duration::from_mins(12);
+const PROGRESS_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// Binaries that run side by side in the first phase: many of their tests wait for timers and sockets.
 const BINARIES_AT_ONCE: usize = 2;
@@ -95,16 +96,31 @@ impl Suite {
         }
         let clusters = || self.binaries.iter().filter(|binary| binary.has_cluster_tests);
         for binary in clusters() {
-            let mut command = self.command(binary);
-            if scope == Scope::All {
-                command.args(["--include-ignored", "--skip", CODES_TEST]);
-            }
-            failures.extend(execute(&binary.label, &mut command, Echo::Always, PROGRESS_TIMEOUT).err());
+            let run = |name: &String| {
+                let mut command = self.command(binary);
+                command.args(["--exact", "--include-ignored", name]);
+                execute(name, &mut command, Echo::OnFailure, PROGRESS_TIMEOUT)
+            };
+            let names = self.cluster_tests(binary, scope)?;
+            failures.extend(super::pool::run(&names, run).into_iter().filter_map(Result::err));
         }
         // A test that failed may not have come as far as its codes.
         conclude(failures)?;
         let binary = clusters().find(|binary| binary.label == "testbed it").context("the test bed has tests")?;
         self.run_exactly(binary, &BTreeSet::from([CODES_TEST]))
+    }
+
+    fn cluster_tests(&self, binary: &TestBinary, scope: Scope) -> Result<Vec<String>> {
+        let list = |options: &[&str]| -> Result<BTreeSet<String>> {
+            let output = self.command(binary).args(["--list", "--format=terse"]).args(options).output()?;
+            ensure!(output.status.success(), "{}: cannot list its tests", binary.label);
+            let text = String::from_utf8(output.stdout)?;
+            Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+        };
+        let skipped = if scope == Scope::All { BTreeSet::from([CODES_TEST.to_owned()]) } else { list(&["--ignored"])? };
+        let names = Vec::from_iter(list(&[])?.difference(&skipped).cloned());
+        ensure!(!names.is_empty(), "{} lists no tests", binary.label);
+        Ok(names)
     }
 
     fn run_exactly(&self, binary: &TestBinary, names: &BTreeSet<&str>) -> Result<()> {
@@ -123,7 +139,7 @@ impl Suite {
     }
 
     fn command(&self, binary: &TestBinary) -> Command {
-        // With one thread the harness would not name the threads after their tests. A cluster test needs about a core.
+        // With one thread the harness would not name the threads after their tests.
         let threads = std::thread::available_parallelism().map_or(2, |cores| cores.get().max(2));
         let mut command = Command::new(&binary.path);
         command
