@@ -127,6 +127,7 @@ impl World {
             if has_faults && rng.index(150) == 0 {
                 host.installing = 0;
                 host.boots += 1;
+                host.pid += 1;
                 host.off = 1 + rng.index(60) as u64;
             } else if host.off > 0 {
                 host.off -= 1;
