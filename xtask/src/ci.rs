@@ -19,7 +19,7 @@ pub(crate) fn check() -> Result<()> {
     Suite::build()?.run_unprivileged()
 }
 
-/// [`check`] and the tests that need root, of which none may be skipped. `--all` adds the API docs and the slow cluster tests.
+/// [`check`] and the tests that need root, of which none may be skipped. `--all` adds the API docs and the slow tests.
 pub(crate) fn run(args: &[String]) -> Result<()> {
     let scope = match args {
         [] => Scope::Usual,

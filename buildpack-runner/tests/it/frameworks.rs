@@ -67,6 +67,7 @@ fn root_fastapi_answers() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_streamlit_answers() {
     let files = [
         ("pyproject.toml", r#"project = { name = "board", version = "1", dependencies = ["streamlit==1.*"] }"#),
@@ -93,6 +94,7 @@ fn root_next_answers() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_nuxt_answers() {
     let files = [
         (
@@ -106,6 +108,7 @@ fn root_nuxt_answers() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_sveltekit_answers() {
     let files = [
         (
@@ -129,6 +132,7 @@ fn root_sveltekit_answers() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_astro_answers() {
     let files = [
         (
@@ -142,6 +146,7 @@ fn root_astro_answers() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_react_router_answers() {
     let files = [
         (
@@ -161,6 +166,7 @@ fn root_react_router_answers() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_nestjs_answers() {
     let files = [
         (

@@ -30,7 +30,7 @@ const WITHOUT_CLUSTER: &str = "services::services_";
 
 const CODES_TEST: &str = "explained::every_code_is_provoked_by_a_test";
 
-/// The set of cluster tests to run.
+/// The set of tests to run as root.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     Usual,
@@ -92,7 +92,9 @@ impl Suite {
         let mut failures = Vec::new();
         for binary in self.binaries.iter().filter(|binary| !binary.has_cluster_tests) {
             let Ok(deferred) = std::fs::read_to_string(self.deferred_file(binary)) else { continue };
-            failures.extend(self.run_exactly(binary, &deferred.lines().collect()).err());
+            let slow = if scope == Scope::All { self.list(binary, &["--ignored"])? } else { BTreeSet::new() };
+            let names = deferred.lines().chain(slow.iter().map(String::as_str)).collect();
+            failures.extend(self.run_exactly(binary, &names).err());
         }
         let clusters = || self.binaries.iter().filter(|binary| binary.has_cluster_tests);
         for binary in clusters() {
@@ -110,15 +112,20 @@ impl Suite {
         self.run_exactly(binary, &BTreeSet::from([CODES_TEST]))
     }
 
+    fn list(&self, binary: &TestBinary, options: &[&str]) -> Result<BTreeSet<String>> {
+        let output = self.command(binary).args(["--list", "--format=terse"]).args(options).output()?;
+        ensure!(output.status.success(), "{}: cannot list its tests", binary.label);
+        let text = String::from_utf8(output.stdout)?;
+        Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+    }
+
     fn cluster_tests(&self, binary: &TestBinary, scope: Scope) -> Result<Vec<String>> {
-        let list = |options: &[&str]| -> Result<BTreeSet<String>> {
-            let output = self.command(binary).args(["--list", "--format=terse"]).args(options).output()?;
-            ensure!(output.status.success(), "{}: cannot list its tests", binary.label);
-            let text = String::from_utf8(output.stdout)?;
-            Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+        let skipped = if scope == Scope::All {
+            BTreeSet::from([CODES_TEST.to_owned()])
+        } else {
+            self.list(binary, &["--ignored"])?
         };
-        let skipped = if scope == Scope::All { BTreeSet::from([CODES_TEST.to_owned()]) } else { list(&["--ignored"])? };
-        let names = Vec::from_iter(list(&[])?.difference(&skipped).cloned());
+        let names = Vec::from_iter(self.list(binary, &[])?.difference(&skipped).cloned());
         ensure!(!names.is_empty(), "{} lists no tests", binary.label);
         Ok(names)
     }
