@@ -78,6 +78,7 @@ cargo xtask testbed VERB
                               with --bare, the new hosts build their stack layers
   upgrade BINARY              a cluster of an earlier release, with data and a bucket that a rehearsal has written to, is upgraded
                               host by host: all of its data must open, and must survive a backup and a restore
+  released BINARY DIR         write a data directory, a backup and an export with the binary of a release, for the tests of later ones
   upgrades [--from BINARY] [--only PART,..] [--rate N]
                               `slipway upgrade` on 3 hosts under N requests a second (200) that write to Postgres: none may fail. The
                               parts are bad, upgrade, rollback, killed-command and killed-host; --from begins on an earlier release
@@ -158,6 +159,7 @@ fn run() -> Result<()> {
         Some("backup-faults") => testbed::scenario::backup_faults::run(number(1, 10), number(2, 20), seed(&args)?),
         Some("disasters") => disasters(number(1, 5), number(2, 2_048), args.iter().any(|arg| arg == "--bare")),
         Some("upgrade") => testbed::scenario::upgrade::run(args.get(1).context("name the earlier binary")?.as_ref()),
+        Some("released") if args.len() == 3 => testbed::scenario::released::write(args[1].as_ref(), args[2].as_ref()),
         Some("upgrades") => return upgrades(&args),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),

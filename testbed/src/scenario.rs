@@ -25,6 +25,7 @@ pub mod pg;
 pub mod power;
 pub mod problems;
 pub mod propagation;
+pub mod released;
 pub mod rollbacks;
 pub mod rollouts;
 pub mod rollovers;
