@@ -44,7 +44,23 @@ fn main() -> Result<(), Box<dyn Error>> {
     if env::var("TARGET")?.ends_with("-linux-gnu") && !is_static {
         link_statically()?;
     }
+    if env::var("PROFILE")? == "release" && links_with_lld() {
+        // Many crates instantiate the same generic functions, and the binary may have 40 MB.
+        println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
+    }
     Ok(())
+}
+
+/// Whether rustc uses its own copy of LLD, as its official builds do for this one target. GNU ld cannot fold identical code.
+fn links_with_lld() -> bool {
+    const TARGET: &str = "x86_64-unknown-linux-gnu";
+    let has_choice = env::var("CARGO_ENCODED_RUSTFLAGS").is_ok_and(|flags| flags.contains("link"));
+    if has_choice || env::var_os("RUSTC_LINKER").is_some() || !env::var("TARGET").is_ok_and(|target| target == TARGET) {
+        return false;
+    }
+    let sysroot = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into())).arg("--print=sysroot").output();
+    let sysroot = sysroot.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default();
+    Path::new(&format!("{sysroot}/lib/rustlib/{TARGET}/bin/gcc-ld")).exists()
 }
 
 /// The commit of this checkout, with `-dirty` if sources differ from it.

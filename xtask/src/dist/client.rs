@@ -50,14 +50,19 @@ pub(super) fn build(target: &str, out: &Path) -> Result<PathBuf> {
 fn compile(target: &str) -> Result<Vec<u8>> {
     let mut cargo = crate::plain_cargo();
     cargo.args([
-        "build",
+        "rustc",
         "--release",
         "--locked",
         "--package=cli",
+        "--bin=slipway-client",
         "--message-format=json-render-diagnostics",
         "--target",
         target,
     ]);
+    if target == "x86_64-unknown-linux-gnu" {
+        // Folds identical code. The official toolchain links this target with LLD.
+        cargo.args(["--", "-Clink-arg=-Wl,--icf=all"]);
+    }
     cargo.envs(last_commit("%H").map(|commit| ("SLIPWAY_CLIENT_COMMIT", commit)));
     let messages = output(cargo.stderr(std::process::Stdio::inherit()))?;
     let executable =
