@@ -37,10 +37,13 @@ pub fn run(parts: &[String]) {
         parts.iter().all(|part| all.iter().any(|(name, _)| name == part)),
         "the parts are switch, throughput and nat"
     );
+    let mut failed = Vec::new();
     for (name, part) in all.into_iter().filter(|(name, _)| parts.is_empty() || parts.iter().any(|part| part == name)) {
         say(&format!("encryption: {name}"));
-        part();
+        // The machine takes minutes to start, so one run reports every part.
+        failed.extend(std::panic::catch_unwind(part).err().map(|_| name));
     }
+    assert!(failed.is_empty(), "these parts failed: {failed:?}");
 }
 
 fn options() -> Options {
@@ -137,7 +140,7 @@ fn tunnels(host: &Cluster) -> Vec<String> {
 fn block(hosts: &Hosts, packets: Option<&str>) {
     let rule = packets.map(|packets| format!("{packets} drop;")).unwrap_or_default();
     let rules = format!(
-        "add table ip block; delete table ip block; table ip block {{ chain all {{ type filter hook forward priority 0; {rule} }}; }}"
+        "add table ip block; delete table ip block; table ip block {{ chain between {{ type filter hook forward priority 0; {rule} }}; }}"
     );
     let _ = hosts.hosts[0].net.at_gateway("nft", &[&rules]).ok();
 }
