@@ -57,7 +57,7 @@ fn deploy(hosts: &[Cluster]) {
         vec![file("www/index.html", MARKER).mode(0o644), file("www/large", "x".repeat(LARGE_BYTES)).mode(0o644)];
     let layout = host.path("layout");
     images::write_layout(&layout, &[busybox(), pages], &json!({ "Cmd": images::WEB, "User": "app" }));
-    let _ = host.slipway(&["create", APP]).ok();
+    let _ = host.slipway(&["create", APP, "--no-remote"]).ok();
     let _ = host.slipway(&["--app", APP, "deploy", layout.to_str().unwrap(), "-p", PORT]).ok();
     let _ = host.slipway(&["--app", APP, "scale", "web=2"]).ok();
     hosts.iter().for_each(|host| drop(Job::on(host)));

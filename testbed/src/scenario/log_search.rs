@@ -61,7 +61,7 @@ pub fn plant(dir: &Path, megabytes: u32) -> usize {
 #[must_use]
 pub fn run(megabytes: u32, rounds: u32) -> String {
     let cluster = Cluster::start(Options::default());
-    let _ = cluster.slipway(&["create", "searched"]).ok();
+    let _ = cluster.slipway(&["create", "searched", "--no-remote"]).ok();
     let _ = cluster.slipway(&["log-retention", "--size", &format!("{}M", megabytes * 2), "--disk-percent", "80"]).ok();
     let app = cluster.controller().call(&api::controller::APP, &["searched"], &()).unwrap();
     let dir = cluster.data().join("logs").join(app.id.as_str());

@@ -106,7 +106,7 @@ fn cluster_counts_across_replacements_and_keeps_its_history() {
     }
     let mut host = Cluster::start(Options { is_open: true, ..Options::default() });
     App::from_files(&host, "blog", &[("index.html", "hello\n")]).deploy(&[]);
-    let _ = host.slipway(&["create", "empty"]).ok();
+    let _ = host.slipway(&["create", "empty", "--no-remote"]).ok();
     let made = host.json(&["token", "create", "prometheus", "--metrics"]);
     let secret = made["token"]["secret"].as_str().unwrap();
     let _ = host.wait_answer("blog", ANSWER);
