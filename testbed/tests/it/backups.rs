@@ -213,6 +213,7 @@ fn rows_in_plain_postgres(host: &Cluster, database: &Database, tar: &[u8]) -> St
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_backups_in_a_directory_are_read_without_slipway_and_keep_their_histories_apart() {
     let host = &host();
     let database = shop(host);

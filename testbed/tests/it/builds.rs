@@ -29,6 +29,7 @@ fn head(app: &App<'_>) -> String {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn every_client_pushes_and_nothing_hostile_gets_through() {
     if testkit::python("dulwich").is_none() {
         return;

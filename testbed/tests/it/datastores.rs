@@ -272,6 +272,7 @@ fn cluster_datastores_come_back_from_a_bucket() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_postgres_stays_when_frozen_leaves_a_drained_host_and_gives_up_a_dead_one() {
     let mut hosts = Hosts::start(3);
     pg::prepare(&hosts.hosts);

@@ -35,7 +35,7 @@ fn cluster_errors_between_hosts_have_a_code_and_a_next_step() {
 }
 
 #[test]
-#[ignore = "reads what all other tests recorded: `cargo xtask ci` runs it last"]
+#[ignore = "reads what all other tests recorded: `cargo xtask ci --all` runs it last"]
 fn every_code_is_provoked_by_a_test() {
     let file = std::env::var(testkit::codes::FILE_VARIABLE).expect("`cargo xtask ci` names the file of recorded codes");
     let seen: BTreeSet<Fault> = std::fs::read_to_string(file).unwrap().lines().filter_map(Fault::parse).collect();

@@ -8,6 +8,7 @@ use testbed::{App, Cluster, shell};
 use crate::{ANSWER, single_host};
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_every_example_is_pushed_and_answers() {
     let cluster = single_host();
     cluster.load_layers(&["nodejs", "go", "build"]);

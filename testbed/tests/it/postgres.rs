@@ -178,6 +178,7 @@ fn connections_of_each_plan(host: &Cluster, shop: &Database) {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_postgres_serves_owners_drivers_and_dumps_within_its_memory() {
     run(
         &[],

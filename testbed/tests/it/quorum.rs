@@ -223,6 +223,7 @@ fn cluster_continues_on_one_survivor_of_three() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_continues_on_two_survivors_of_five_and_stops_the_partitioned_hosts() {
     if !testkit::root::granted("cluster_continues_on_two_survivors_of_five_and_stops_the_partitioned_hosts") {
         return;

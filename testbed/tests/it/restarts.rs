@@ -124,6 +124,7 @@ fn restart_slowly(hosts: &mut Hosts, at: usize) {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_three_hosts_fail_nothing_while_daemons_and_system_apps_restart() {
     let mut hosts = Hosts::start(3);
     pg::prepare(&hosts.hosts);

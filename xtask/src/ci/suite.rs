@@ -1,8 +1,8 @@
 //! Runs the workspace's test binaries in two phases, and stops one that hangs.
 //!
 //! In the first phase a test that needs root writes its name to a file and returns (`testkit::root::granted`). The second phase runs
-//! those tests, then each cluster test in a process of its own, then the comparison of the error codes that were seen with the
-//! catalogue.
+//! those tests, then each cluster test in a process of its own, and with the slow tests also the comparison of the error codes
+//! that were seen with the catalogue.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
@@ -108,6 +108,10 @@ impl Suite {
         }
         // A test that failed may not have come as far as its codes.
         conclude(failures)?;
+        if scope == Scope::Usual {
+            // Only slow tests provoke some of the codes.
+            return Ok(());
+        }
         let binary = clusters().find(|binary| binary.label == "testbed it").context("the test bed has tests")?;
         self.run_exactly(binary, &BTreeSet::from([CODES_TEST]))
     }
