@@ -116,8 +116,15 @@ impl Rig {
     #[must_use]
     pub fn alerts(&self) -> Vec<Value> {
         let text = std::fs::read_to_string(self.hosts.hosts[0].path("received")).unwrap_or_default();
+        let text = self.with_host_numbers(text);
         let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
         lines.map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    /// Joined hosts are named after their namespaces, and the catalogue calls them `host2` and `host3`.
+    fn with_host_numbers(&self, text: String) -> String {
+        let joined = self.hosts.hosts.iter().enumerate().skip(1);
+        joined.fold(text, |text, (at, host)| text.replace(&host.net.name, &format!("host{}", at + 1)))
     }
 
     fn shell(&self, at: usize, script: &str) {
@@ -145,7 +152,7 @@ impl Rig {
     /// Whether `doctor` fails and names the problem.
     fn is_diagnosed(&self, problem: &Problem) -> bool {
         let output = self.hosts.hosts[0].slipway(&["doctor", "--json"]);
-        let report: Value = serde_json::from_str(&output.stdout).unwrap_or_default();
+        let report: Value = serde_json::from_str(&self.with_host_numbers(output.stdout)).unwrap_or_default();
         let mut findings = report["findings"].as_array().into_iter().flatten();
         let names = |finding: &Value| finding["code"] == problem.code.as_str() && finding["weight"] == "wrong";
         output.code == 1

@@ -28,9 +28,10 @@ pub(super) fn run() {
         assert_eq!(encryption(&hosts.hosts[0], &["on"])["encrypted"], true);
     });
     reboot(&mut hosts);
-    let _ = testkit::wait_until("doctor to pass", super::TIMEOUT, || {
-        Some(hosts.hosts[0].slipway(&["doctor"])).filter(|doctor| doctor.code == 0)
-    });
+    let doctor = hosts.hosts[0].slipway(&["doctor"]).to_string();
+    say(&doctor);
+    // The machine has no uplink, and the power cut has left its traces.
+    assert!(["hosts_cut_off", "encryption_stalled"].iter().all(|code| !doctor.contains(code)));
     hosts.purge();
     let _ = hosts.hosts[0].net.at_gateway("nft", &["delete table ip nat"]).ok();
 }

@@ -22,7 +22,8 @@ pub(super) fn run() {
     let mut hosts = Hosts::start_with(&[Options { may_encrypt: true, ..options() }, options()]);
     deploy(&hosts.hosts);
     assert_eq!(super::encryption(&hosts.hosts[0], &[])["encrypted"], true);
-    let _ = hosts.hosts[0].slipway(&["--app", APP, "port", "set", "web", PORT, "--check", "exec:true"]).ok();
+    let _ =
+        hosts.hosts[0].slipway(&["--app", APP, "port", "set", "web", PORT, "--primary", "--check", "exec:true"]).ok();
     let ratio = measure(&hosts.hosts);
     hosts.purge();
     assert!(ratio >= RATIO_MIN, "the ratio is below {RATIO_MIN}");
@@ -33,13 +34,27 @@ fn measure(hosts: &[Cluster]) -> f64 {
     by_hand([&client, &server]);
     let iperf = ["iperf3", "-s", "-p", PORT];
     let _servers = [server.host.hold(&server.words(&iperf)), server.host.hold(&iperf)];
-    let speed = |words: &[&str]| {
-        wait_until("a result of iperf3", TIMEOUT, || {
-            let result: Value = serde_json::from_str(&client.host.inside(words[0], &words[1..]).stdout).ok()?;
-            Some(result["end"]["sum_received"]["bits_per_second"].as_f64()? / 1e6)
-        })
+    // A server listens again after each run.
+    let wait_for_servers = || {
+        let listeners = ["ss", "-Hltn", "sport", "=", PORT];
+        for words in [server.words(&listeners), listeners.to_vec()] {
+            wait_until("iperf3 to listen", TIMEOUT / 10, || {
+                (!server.host.inside(words[0], &words[1..]).ok().is_empty()).then_some(())
+            });
+        }
     };
-    let to = |address| ["iperf3", "-J", "-t", "2", "--connect-timeout", "3000", "-p", PORT, "-c", address];
+    wait_for_servers();
+    let speed = |words: &[&str]| {
+        let output = client.host.inside(words[0], &words[1..]);
+        let result: Value = serde_json::from_str(&output.stdout).unwrap_or_default();
+        let Some(bits) = result["end"]["sum_received"]["bits_per_second"].as_f64() else {
+            panic!("{output}");
+        };
+        say(&format!("{:.0} Mbit/s to {}", bits / 1e6, words[words.len() - 1]));
+        wait_for_servers();
+        bits / 1e6
+    };
+    let to = |address| ["iperf3", "-J", "-t", "1", "--connect-timeout", "3000", "-p", PORT, "-c", address];
     let paths = [client.words(&to(&server.address)), client.words(&to("10.77.2.2")), to("10.77.0.2").to_vec()];
     let rounds = Vec::from_iter((0..=ROUNDS).map(|_| paths.each_ref().map(|words| speed(words))).skip(1));
     let median = |value: &dyn Fn(&[f64; 3]) -> f64| {
