@@ -133,7 +133,7 @@ impl Rig {
             "slipway() {{ '{}' \"$@\"; }}; cd '{}'; DATA='{}' RECEIVER={}\n{}\n{script}",
             host.binary().display(),
             host.path("").display(),
-            host.data().display(),
+            host.path("data").display(),
             self.url,
             catalogue::FUNCTIONS,
         );
