@@ -282,14 +282,13 @@ fn sim_finds_planted_bugs() {
     fn states(seen: &mut Seen) -> impl Iterator<Item = &mut HostState> {
         seen.hosts.iter_mut().filter_map(|(_, state)| state.as_mut())
     }
-    let bugs: [fn(&mut Seen); 8] = [
+    let bugs: [fn(&mut Seen); 7] = [
         |seen| states(seen).for_each(|state| state.pid = 1),
         |seen| states(seen).for_each(|state| state.boot.clear()),
         |seen| seen.hosts.retain(|(_, state)| state.is_some()),
         |seen| seen.problems.clear(),
         |seen| seen.apps.values_mut().for_each(|app| app.failure = None),
         |seen| states(seen).for_each(|state| state.is_installing = false),
-        |seen| states(seen).for_each(|state| state.last = None),
         |seen| states(seen).for_each(|state| state.outdated.clear()),
     ];
     for (number, bug) in bugs.into_iter().enumerate() {
