@@ -49,8 +49,8 @@ fn root_program_without_an_init_is_pid_1_and_still_ends_on_request() {
     let bed = Bed::new("rt-pid1");
     let first = |script: &str| runtime::Spec { init: runtime::Init::None, ..bed.spec(script) };
     assert_eq!(
-        bed.run(&first("echo $$ >/proc/1/fd/1; ls /proc/1/fd | grep -c '^3$'; exit 5")),
-        (Exit::Exited(5), "1\n0\n".to_owned())
+        bed.run(&first("echo $$ >/proc/1/fd/1; test -e /proc/1/fd/3 || echo closed; exit 5")),
+        (Exit::Exited(5), "1\nclosed\n".to_owned())
     );
     let mut missing = first("");
     missing.program.args = vec!["foo".to_owned()];
