@@ -583,6 +583,16 @@ impl Cluster {
         self.disk.iter().for_each(Device::sync);
     }
 
+    /// Builds a stack layer of today's distribution, unless the host has it.
+    ///
+    /// # Panics
+    /// If the build fails.
+    pub fn build_layer(&self, layer: &str) {
+        let query = [("distribution", "debian-13")];
+        let steps = self.controller().timeout(None).lines(&api::controller::STACK_LAYER, &[layer], &query, &());
+        steps.unwrap().for_each(|step| drop(step.unwrap()));
+    }
+
     /// Put the layers that this host has built, and its downloads, into the cache.
     pub fn save_stack(&self) {
         self.save_layers(|_| true);

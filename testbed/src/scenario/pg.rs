@@ -34,13 +34,7 @@ pub fn prepare(hosts: &[Cluster]) {
     for host in hosts {
         host.load_layers(&["pgbouncer", "postgresql", "redis"]);
         for layer in layers {
-            let steps = host.controller().timeout(None).lines(
-                &api::controller::STACK_LAYER,
-                &[layer],
-                &[("distribution", "debian-13")],
-                &(),
-            );
-            steps.unwrap().for_each(|step| drop(step.unwrap()));
+            host.build_layer(layer);
         }
         host.save_stack();
     }

@@ -25,8 +25,8 @@ fn sh(script: &str, paths: &[&Path]) {
 }
 
 fn fill(binary: &Path) -> Cluster {
-    let host = Cluster::start(Options { earlier_release: Some(binary.to_owned()), ..Options::default() });
-    host.load_layers(&["redis", "postgresql", "pgbouncer"]);
+    let host =
+        Cluster::start(Options { earlier_release: Some(binary.to_owned()), layers: Some(&[]), ..Options::default() });
     let app = App::from_files(&host, APP, &[("index.html", "first")]);
     app.deploy(&[]);
     app.change(&[("index.html", "second")]);
@@ -56,9 +56,11 @@ pub fn write(binary: &Path, out: &Path) {
     let mut host = fill(&copy);
     host.power_cut(AfterCut::NothingButDisk);
     fs::create_dir_all(out).unwrap();
-    // Stack layers and the root file systems of jobs have other projects' files, and a host makes them again.
-    let script = r#"tar -C "$0" --numeric-owner --xattrs --exclude data/stack \
-        --exclude 'data/jobs/*/files' --exclude 'data/jobs/*/scratch' -c host.json data | xz -9 >"$1""#;
+    // Stack layers and the root file systems of jobs have other projects' files, so only the layers' manifests are kept.
+    let script = r#"cd "$0"; mv data/stack stack; mkdir data/stack
+        (cd stack; cp --parents */manifest.json ../data/stack)
+        tar --numeric-owner --xattrs --exclude 'data/jobs/*/files' --exclude 'data/jobs/*/scratch' \
+            -c host.json data | xz -9 >"$1""#;
     sh(script, &[&host.path(""), &out.join("host.tar.xz")]);
 
     let host = fill(&copy);
@@ -69,7 +71,26 @@ pub fn write(binary: &Path, out: &Path) {
         slipway(&host, &[command, &["-f", file.to_str().unwrap()]].concat());
         sh(r#"xz -9 <"$0" >"$1""#, &[&file, &out.join(format!("{name}.tar.xz"))]);
     }
-    host.save_stack();
+}
+
+/// Fills the stack layers of `host`, which have only their manifests, with the files of today's layers of the same names.
+///
+/// Releases and jobs name layers by digest, and a later build gives another one as soon as Debian changes a package.
+fn fill_layers(host: &Cluster) {
+    let source = Cluster::start(Options::default());
+    source.load_layers(&["redis"]);
+    for entry in fs::read_dir(host.path("data/stack")).unwrap() {
+        let dir = entry.unwrap().path();
+        let Ok(manifest) = fs::read(dir.join("manifest.json")) else { continue };
+        let manifest: Value = serde_json::from_slice(&manifest).unwrap();
+        let name = manifest["name"].as_str().unwrap();
+        source.build_layer(name);
+        let script = format!(
+            r#"cp -al "$(dirname "$(grep -l '"debian-13"' "$0"/{name}-*/manifest.json | head -1)")/fs" "$1/fs""#
+        );
+        sh(&script, &[&source.path("data/stack"), &dir]);
+    }
+    source.save_stack();
 }
 
 /// Starts the binary under test on the data directory in `dir`, which was left by a power cut.
@@ -77,13 +98,14 @@ pub fn write(binary: &Path, out: &Path) {
 /// # Panics
 /// If anything is missing.
 pub fn open_data_directory(dir: &Path) {
-    let mut host = Cluster::make(Options { is_blank: true, ..Options::default() });
+    let mut host = Cluster::make(Options { is_blank: true, layers: Some(&[]), ..Options::default() });
     sh(r#"tar -C "$0" --numeric-owner --xattrs -xpJf "$1""#, &[&host.path(""), &dir.join("host.tar.xz")]);
     let mut config: Value = serde_json::from_slice(&fs::read(host.path("host.json")).unwrap()).unwrap();
     config["instance"] = host.net.name.clone().into();
     config["data_dir"] = host.path("data").to_str().into();
     config["run_dir"] = host.path("run").to_str().into();
     fs::write(host.path("host.json"), config.to_string()).unwrap();
+    fill_layers(&host);
     host.load_layers(&[&COMMON_LAYERS[..], &["redis"]].concat());
     host.boot();
     let _ = host.slipway(&["host", "start", "--wait"]).ok();
@@ -110,7 +132,6 @@ pub fn open_data_directory(dir: &Path) {
     assert_eq!(host.inside("sh", &["-ec", clone, url.trim()]).ok(), "first");
     slipway(&host, &["rollback", "v1"]);
     assert_eq!(host.get(APP).unwrap().body, "first");
-    host.save_stack();
 }
 
 /// Restores the backup in `dir` into a new cluster, and imports the export.
