@@ -22,8 +22,8 @@
 //!
 //! Invariants:
 //! - Every message is parsed, validated and re-encoded; no byte of a peer's framing is passed on.
-//! - A request goes to a second backend only if no byte of it can have been acted on: the connection was refused, or it is
-//!   idempotent, came without a body and hit a pooled connection that closed unanswered.
+//! - A request goes to a second backend only if the connection was refused, or if it is idempotent, has no body, and its
+//!   connection closed without a byte of a response. After a new connection has closed that way, it is repeated only once.
 //! - Memory per session is bounded by [`Settings`], whatever the peers send and however slowly they read.
 //! - Every phase has a deadline.
 //! - A web socket is ended by this router only between two frames, and only when its backend or the router must stop.

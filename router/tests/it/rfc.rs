@@ -5,6 +5,7 @@
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -215,6 +216,35 @@ fn rfc9110_9_2_2_request_that_is_not_idempotent_is_never_sent_twice() {
     check("on a pooled connection", &head(&mut served), &["POST"]);
     drop(served);
     check("it has failed", &[(); 2].map(|()| head(client.stream()))[1], &["502", "backend_closed"]);
+}
+
+#[test]
+fn rfc9110_9_2_2_idempotent_request_goes_to_one_other_backend_when_its_own_fails() {
+    // The route, the number of backends that close without a response, and the status.
+    for (route, failing, status) in
+        [(Value::Null, 1, "204"), (Value::Null, 2, "502"), (json!({"policy": {"attempts": 1}}), 1, "502")]
+    {
+        let servers = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        servers.iter().for_each(|server| server.set_nonblocking(true).unwrap());
+        let (_dir, router) = Standalone::with(&plan(route, &servers.each_ref().map(|one| one.local_addr().unwrap())));
+        let mut client = router.client();
+        send(client.stream(), "GET / HTTP/1.1|Host: h||");
+        let mut untried = Vec::from_iter(&servers);
+        let mut next = || {
+            let (at, (mut served, _)) = testkit::wait_until("a request", Duration::from_secs(60), || {
+                untried.iter().enumerate().find_map(|(at, server)| Some((at, server.accept().ok()?)))
+            });
+            untried.remove(at);
+            head(&mut served);
+            served
+        };
+        (0..failing).for_each(|_| drop(next()));
+        if status == "204" {
+            send(&mut next(), "HTTP/1.1 204 ||");
+        }
+        check("the response", &head(client.stream()), &[status]);
+        assert!(servers.iter().all(|server| server.accept().is_err()), "one attempt too many");
+    }
 }
 
 #[test]

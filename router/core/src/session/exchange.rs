@@ -31,6 +31,8 @@ pub(super) struct Exchange {
     pub(super) tried: Vec<BackendId>,
     /// Whether a backend refused it before it waited.
     pub(super) was_refused: bool,
+    /// Whether a backend closed a new connection without responding to it. It gets one more backend, and does not wait for it.
+    pub(super) was_dropped: bool,
     /// When its backend is stopped, if that is known.
     pub(super) leaves: Option<Instant>,
     pub(super) entry: Option<Rc<Entry>>,
@@ -74,6 +76,7 @@ impl Exchange {
             started: now,
             tried: Vec::new(),
             was_refused: false,
+            was_dropped: false,
             leaves: None,
             entry: None,
             has_entered: false,
@@ -104,9 +107,10 @@ impl Exchange {
         self.request.is_moved() && self.request.bytes == 0 && self.head.method.is_idempotent()
     }
 
-    /// Whether it can be sent again because no backend can have acted on it: see the crate's invariants.
-    fn is_replayable(&self) -> bool {
-        self.connection == Connection::Reused && !self.answered && self.is_repeatable()
+    /// Note that the chosen backend has failed. Returns whether the route allows another attempt.
+    fn note_failed_attempt(&mut self, default_max: usize) -> bool {
+        self.tried.extend(self.choice.take().map(|choice| choice.backend));
+        self.tried.len() < self.policy().and_then(|policy| policy.attempts).map_or(default_max, usize::from)
     }
 }
 
@@ -140,9 +144,7 @@ impl Session {
 
     pub(super) fn refused(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let Some(exchange) = self.exchange.as_mut().filter(|_| self.phase == Phase::Opening) else { return };
-        exchange.tried.extend(exchange.choice.take().map(|choice| choice.backend));
-        let attempts = exchange.policy().and_then(|policy| policy.attempts);
-        if exchange.tried.len() < attempts.map_or(self.settings.attempts_max, usize::from) {
+        if exchange.note_failed_attempt(self.settings.attempts_max) {
             self.since = now;
             effects.push(Effect::Open(exchange.allowed()));
         } else {
@@ -331,7 +333,13 @@ impl Session {
 
     fn backend_gone(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let Some(exchange) = self.exchange.as_deref_mut() else { return };
-        if !exchange.is_replayable() {
+        let mut may_repeat = !exchange.answered && exchange.is_repeatable();
+        // A pooled connection may only have been stale. The end of a new one means that the backend has failed.
+        if may_repeat && exchange.connection == Connection::Fresh {
+            may_repeat = !exchange.was_dropped && exchange.note_failed_attempt(self.settings.attempts_max);
+            exchange.was_dropped = true;
+        }
+        if !may_repeat {
             return self.answer(now, Fault::Gone, effects);
         }
         exchange.choice = None;

@@ -18,7 +18,7 @@ impl Session {
 
     /// Wait, if the time for that is not over.
     pub(super) fn queue(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        if now < self.held_until() {
+        if now < self.held_until() && !self.was_dropped() {
             effects.push(Effect::Queue);
         } else {
             self.give_up(now, Unroutable::Starting, effects);
@@ -49,6 +49,10 @@ impl Session {
         self.enter(now, Phase::Opening);
     }
 
+    fn was_dropped(&self) -> bool {
+        self.exchange.as_ref().is_some_and(|exchange| exchange.was_dropped)
+    }
+
     fn held_until(&self) -> Instant {
         let started = self.exchange.as_ref().map_or(self.since, |exchange| exchange.started);
         let until = started.after(self.settings.held_wait);
@@ -71,6 +75,7 @@ impl Session {
     fn give_up(&mut self, now: Instant, why: Unroutable, effects: &mut Vec<Effect>) {
         let was_refused = self.exchange.as_ref().is_some_and(|one| one.was_refused || !one.tried.is_empty());
         let fault = match why {
+            _ if self.was_dropped() => Fault::Gone,
             Unroutable::Crowded => Fault::Crowded,
             Unroutable::NoBackend | Unroutable::Starting if was_refused => Fault::Refused,
             Unroutable::Starting => Fault::Starting,
