@@ -10,19 +10,7 @@ use super::report::{Found, Report, unowned};
 use crate::limits::LONG_HOLD_MS;
 
 pub(super) fn check(seen: &Observation, report: &mut Report) {
-    for problem in &seen.cluster.backups {
-        let subject = match &seen.objects {
-            Some(objects) => {
-                let view = objects.datastores.iter().find(|view| view.wanted.name.as_str() == problem.name);
-                let owner = problem.app.as_ref().map(|user| view.map_or(user, |view| &view.wanted.app));
-                objects.subject("backup", problem.name.clone(), owner)
-            }
-            None => unowned("backup", &problem.name),
-        };
-        let found =
-            Found::new(format!("backup/{}", problem.name), Fault::BackupFailed, subject, Warning, &problem.message);
-        report.add(found.next(problem.hint.clone()));
-    }
+    backups(seen, report);
     let Some(objects) = &seen.objects else { return report.skip("datastore/") };
     for found in objects.datastores.iter().filter_map(|view| of_datastore(seen, objects, view)) {
         report.add(found);
@@ -32,6 +20,30 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
         report.skip(format!("backup/{}", view.wanted.name));
     }
     crashing_members(seen, objects, report);
+}
+
+fn backups(seen: &Observation, report: &mut Report) {
+    for problem in &seen.cluster.backups {
+        let mut views = seen.objects.iter().flat_map(|objects| &objects.datastores);
+        let view = views.find(|view| view.wanted.name.as_str() == problem.name);
+        let subject = match &seen.objects {
+            Some(objects) => {
+                let owner = problem.app.as_ref().map(|user| view.map_or(user, |view| &view.wanted.app));
+                objects.subject("backup", problem.name.clone(), owner)
+            }
+            None => unowned("backup", &problem.name),
+        };
+        let found =
+            Found::new(format!("backup/{}", problem.name), Fault::BackupFailed, subject, Warning, &problem.message);
+        // A backup ends with a commit.
+        report.add(found.next(problem.hint.clone()).effect_if(view.is_some_and(waits_for_replica)));
+    }
+}
+
+/// Whether the primary runs, but its synchronous replica does not, so that commits wait.
+fn waits_for_replica(view: &View) -> bool {
+    let sync = view.state.as_ref().filter(|state| !state.singleton).and_then(|state| state.sync);
+    view.serving().is_some() && sync.is_some_and(|sync| view.member(sync).is_none())
 }
 
 /// The datastore whose member a host's warning about a crash loop names.
@@ -97,6 +109,10 @@ fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Fo
             ));
         }
         return Some(found(Fault::DatastoreNoPrimary, Critical, format!("{title} takes no writes: {members}")));
+    }
+    if waits_for_replica(view) {
+        let evidence = format!("{title} takes no writes, because no replica confirms them: {members}");
+        return Some(found(Fault::DatastoreNoPrimary, Critical, evidence));
     }
     if is_read_only(view) {
         let full = view.members.iter().filter(|(_, member)| member.report.full);

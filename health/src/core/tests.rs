@@ -59,6 +59,19 @@ fn database() -> View {
     }
 }
 
+/// Gives the database a third member as its synchronous replica, and stops the one on host "two".
+fn lose_async_replica(seen: &mut Observation) {
+    let view = &mut objects(seen).datastores[0];
+    let mut member = view.members.remove(&2).unwrap();
+    member.report.id.seat = 3;
+    view.state.as_mut().unwrap().sync = Some(member.report.id);
+    view.members.insert(3, member);
+    let mut slot = view.wanted.seats[&2].clone();
+    slot.host = id("three");
+    view.wanted.seats.insert(3, slot);
+    view.wanted.members = 3;
+}
+
 fn healthy() -> Observation {
     let names = ["one", "two", "three"];
     let cluster = ClusterStatus {
@@ -267,7 +280,8 @@ fn problems_of_an_app_have_one_alert_each() {
             traffic(seen, 100, 100);
         }),
         (Fault::DatastoreNoPrimary, Critical, |seen| objects(seen).datastores[0].state.as_mut().unwrap().sync = None),
-        (Fault::DatastoreNoReplica, Warning, |seen| drop(objects(seen).datastores[0].members.remove(&2))),
+        (Fault::DatastoreNoPrimary, Critical, |seen| drop(objects(seen).datastores[0].members.remove(&2))),
+        (Fault::DatastoreNoReplica, Warning, lose_async_replica),
         (Fault::SinkFailing, Warning, |seen| objects(seen).sinks = failing()),
         (Fault::AlertFailing, Warning, |seen| objects(seen).alerts = failing()),
     ];

@@ -19,7 +19,7 @@ fn restarts(seen: &mut Observation, app: &str) {
 #[test]
 fn absent_host_explains_only_its_own_replicas_and_paths() {
     let cases: [(Inject, Fault); 3] = [
-        (|seen| drop(objects(seen).datastores[0].members.remove(&2)), Fault::DatastoreNoReplica),
+        (lose_async_replica, Fault::DatastoreNoReplica),
         (|seen| fail_probe(seen, "one"), Fault::JobNetworkBlocked),
         (|seen| warn(seen, 0, Fault::HostsCutOff), Fault::HostsCutOff),
     ];
@@ -40,6 +40,20 @@ fn absent_host_explains_only_its_own_replicas_and_paths() {
         seen.probes.as_mut().unwrap()[0].probes[0].detail = "DNS from a job: dropped".to_owned();
     });
     assert_eq!(codes, [Fault::JobNetworkBlocked, Fault::HostAbsent]);
+}
+
+#[test]
+fn missing_synchronous_replica_explains_a_failed_backup() {
+    fn fail_backup(seen: &mut Observation) {
+        let problem = serde_json::json!({ "name": "postgres-1", "message": "timeout", "hint": "" });
+        seen.cluster.backups.push(serde_json::from_value(problem).unwrap());
+    }
+    assert_eq!(alerting(fail_backup), [Fault::BackupFailed]);
+    let codes = alerting(|seen| {
+        fail_backup(seen);
+        objects(seen).datastores[0].members.remove(&2);
+    });
+    assert_eq!(codes, [Fault::DatastoreNoPrimary]);
 }
 
 #[test]

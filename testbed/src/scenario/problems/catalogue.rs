@@ -271,7 +271,9 @@ fn store(hosts: &Hosts) -> StoreClient {
 
 fn freeze_replicas(hosts: &mut Hosts) {
     pg::prepare(&hosts.hosts);
-    let view = Database::add(&hosts.hosts[0], "bank", &[]).until(&hosts.hosts[0], View::is_settled);
+    let database = Database::add(&hosts.hosts[0], "bank", &[]);
+    database.backed_up(&hosts.hosts[0], 1);
+    let view = database.until(&hosts.hosts[0], View::is_settled);
     for member in view.members.values().filter(|member| member.job != view.serving().unwrap().job) {
         let host = &hosts.hosts[hosts.place(member.job.host().unwrap().as_str())];
         let _ = host.slipway(&["host", "pause", member.job.as_str()]).ok();
