@@ -177,6 +177,13 @@ pub(crate) fn hidden_stage(args: &[OsString]) -> Option<ExitCode> {
     runtime::init_stage();
     match args {
         [_, verb, dir] if verb == "shim" => Some(containerd_lite::shim::main(Path::new(dir))),
+        // This process stays beside the app's, and the command line's parser would leave 3 MB in it.
+        [_, verb, name]
+            if verb == "start"
+                && let Some(name) = name.to_str().filter(|name| !name.starts_with('-')) =>
+        {
+            Some(start(Vec::new(), Some(name.to_owned())).unwrap_or_else(|error| cli::report(&error).into()))
+        }
         [_, verb, rest @ ..] if verb == "oci" => Some(runtime::oci::main(rest.to_vec())),
         // Engines are given a runtime by the path of a program: a link of this name is one.
         [name, rest @ ..] if Path::new(name).file_name().is_some_and(|name| name == "containerd-lite") => {

@@ -16,5 +16,5 @@ pub mod support;
 
 pub use commands::{command, main};
 pub use support::context::Context;
-pub use support::failure::Exit;
+pub use support::failure::{Exit, report};
 pub use support::program::{HostSettings, LocalHost, Program};

@@ -131,7 +131,8 @@ impl From<Exit> for ExitCode {
 }
 
 /// Print a failure once, with its causes and advice.
-pub(crate) fn report(error: &anyhow::Error) -> Exit {
+#[must_use]
+pub fn report(error: &anyhow::Error) -> Exit {
     let failure = of(error);
     term::fail(&failure.text, Some(&failure.hint));
     failure.exit
