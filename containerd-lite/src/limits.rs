@@ -112,6 +112,9 @@ pub const WORK_QUEUE: usize = JOBS_MAX * 4;
 /// Interval between polls of observers' progress while a job waits for them.
 pub const OBSERVERS_PAUSE: Duration = Duration::from_millis(20);
 
+/// Interval at which an idle thread checks for a shutdown. Nothing waits for such a thread to end.
+pub(crate) const SHUTDOWN_CHECK: Duration = Duration::from_secs(2);
+
 /// Delay before retrying a failed status write.
 pub const REPORT_AGAIN: Duration = Duration::from_millis(500);
 

@@ -13,7 +13,7 @@ use store_client::StoreClient;
 use types::{JobId, ServiceName};
 
 use crate::core::job::Event;
-use crate::limits::{INBOX, OBSERVERS_PAUSE, REPORT_AGAIN};
+use crate::limits::{INBOX, OBSERVERS_PAUSE, REPORT_AGAIN, SHUTDOWN_CHECK};
 
 /// A change to an instance.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ impl Registrar {
 impl State {
     fn run(mut self, inbox: &Receiver<Order>) {
         while !self.shutdown.asked() {
-            let pause = if self.waits.is_empty() { Duration::from_millis(200) } else { OBSERVERS_PAUSE };
+            let pause = if self.waits.is_empty() { SHUTDOWN_CHECK } else { OBSERVERS_PAUSE };
             match inbox.recv_timeout(pause) {
                 Ok(order) => self.execute(&order),
                 Err(RecvTimeoutError::Timeout) => {}

@@ -11,7 +11,7 @@ use store_client::{StoreClient, StoreError};
 use types::job::JobStatus;
 use types::{HostId, JobId};
 
-use crate::limits::REPORT_AGAIN;
+use crate::limits::{REPORT_AGAIN, SHUTDOWN_CHECK};
 
 /// One status per job waits at most, so this is bounded by the number of jobs.
 type Waiting = BTreeMap<JobId, Option<JobStatus>>;
@@ -61,12 +61,11 @@ impl Shared {
 }
 
 fn run(shared: &Shared, store: &StoreClient, host: &HostId, shutdown: &Shutdown) {
-    let look = Duration::from_millis(200);
     loop {
         let batch = {
             let mut waiting = shared.waiting();
             while waiting.is_empty() && !shutdown.asked() {
-                waiting = shared.more.wait_timeout(waiting, look).unwrap_or_else(PoisonError::into_inner).0;
+                waiting = shared.more.wait_timeout(waiting, SHUTDOWN_CHECK).unwrap_or_else(PoisonError::into_inner).0;
             }
             std::mem::take(&mut *waiting)
         };

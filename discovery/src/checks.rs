@@ -17,7 +17,7 @@ use types::job::{CheckKind, HealthCheck};
 
 use crate::agent::{AgentError, Begin, Health, ProbeTarget};
 use crate::core::health::{Effect, Event, HealthMachine};
-use crate::limits::{CHECK_COMMANDS_MAX, CHECKS_MAX, SHUTDOWN_CHECK};
+use crate::limits::{CHECK_COMMANDS_MAX, CHECKS_MAX};
 use crate::probe::Probe;
 
 enum Command {
@@ -103,7 +103,7 @@ impl Prober {
         while !shutdown.asked() {
             self.take_commands();
             self.tick(os::clock::now());
-            let ready = self.wait();
+            let ready = self.wait(shutdown);
             self.advance(&ready);
         }
     }
@@ -173,10 +173,10 @@ impl Prober {
     }
 
     /// Sleep until a socket is ready, a deadline is there or a command comes. The jobs whose probes can go on.
-    fn wait(&self) -> Vec<JobId> {
+    fn wait(&self, shutdown: &Shutdown) -> Vec<JobId> {
         let now = os::clock::now();
-        let mut sleep = SHUTDOWN_CHECK;
-        let mut fds = vec![PollFd::new(self.woken.as_fd(), PollFlags::POLLIN)];
+        let mut sleep = Duration::MAX;
+        let mut fds = Vec::from([self.woken.as_fd(), shutdown.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
         let mut jobs = Vec::new();
         let mut ready = Vec::new();
         for (job, check) in &self.checks {
@@ -202,7 +202,7 @@ impl Prober {
             log::debug!(error:% = errno; "poll was interrupted");
             return ready;
         }
-        let pending = fds.iter().skip(1).zip(jobs);
+        let pending = fds.iter().skip(2).zip(jobs);
         ready.extend(pending.filter(|(fd, _)| fd.any().unwrap_or(true)).map(|(_, job)| job.clone()));
         ready
     }

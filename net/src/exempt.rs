@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::core::firewalld::Wanted;
 use crate::core::{overlay, tunnel};
 use crate::error::NetError;
-use crate::limits::{LEGACY_INTERVAL, RETRY_INTERVAL, TICK, TOOL_RETRY_INTERVAL, TOOL_TRIES_QUICK};
+use crate::limits::{FIREWALLD_INTERVAL, LEGACY_INTERVAL, RETRY_INTERVAL, TICK, TOOL_RETRY_INTERVAL, TOOL_TRIES_QUICK};
 use crate::nft::Reader;
 use crate::options::Options;
 
@@ -62,7 +62,7 @@ impl Exemptions {
         let steps: [(&str, Step, Duration); 3] = [
             ("net-nftables", Worker::nftables, TICK),
             ("net-iptables", |worker| legacy::ensure(&worker.owner), LEGACY_INTERVAL),
-            ("net-firewalld", Worker::firewalld, TICK),
+            ("net-firewalld", Worker::firewalld, FIREWALLD_INTERVAL),
         ];
         let mut threads = Vec::new();
         for (index, (name, step, interval)) in steps.into_iter().enumerate() {

@@ -47,6 +47,9 @@ pub(crate) const REPLACE_TRIES: u32 = 3;
 /// Polling interval for iptables-legacy, on hosts that use it.
 pub(crate) const LEGACY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Interval between checks of firewalld's table. A repair takes about as long.
+pub(crate) const FIREWALLD_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Timeout for another firewall's program. `firewall-cmd` waits while firewalld reloads.
 pub(crate) const TOOL_TIMEOUT: Duration = Duration::from_secs(20);
 

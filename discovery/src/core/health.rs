@@ -23,6 +23,9 @@ const START_PAUSE_MAX_EXEC: Duration = Duration::from_millis(500);
 /// Maximum delay between the probes of an unhealthy job. With a long interval it would be replaced before its recovery is seen.
 const RECOVERY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
+/// Probes of healthy jobs are moved forward to a multiple of this, so that an idle host wakes up once for all of them.
+const BATCH_MS: u64 = 1_000;
+
 /// Minimum probe interval of a check.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
@@ -84,6 +87,8 @@ pub struct HealthMachine {
     timeout: Duration,
     threshold: u32,
     start_pause_max: Duration,
+    /// Whether its probes are aligned with those of other jobs. Programs are not, because they would compete for the CPU.
+    is_batched: bool,
     state: State,
     /// Counts probes, so that a late result of an abandoned one is known.
     number: u64,
@@ -99,15 +104,13 @@ impl HealthMachine {
     #[must_use]
     pub fn new(now: Instant, check: &HealthCheck) -> HealthMachine {
         let start = Duration::from_millis(check.start_timeout_ms);
+        let is_exec = matches!(check.kind, CheckKind::Exec { .. });
         HealthMachine {
             interval: Duration::from_millis(check.interval_ms).max(INTERVAL_MIN),
             timeout: Duration::from_millis(check.timeout_ms).max(INTERVAL_MIN),
             threshold: check.threshold.max(1),
-            start_pause_max: if matches!(check.kind, CheckKind::Exec { .. }) {
-                START_PAUSE_MAX_EXEC
-            } else {
-                START_PAUSE_MAX
-            },
+            start_pause_max: if is_exec { START_PAUSE_MAX_EXEC } else { START_PAUSE_MAX },
+            is_batched: !is_exec && check.interval_ms > 0 && check.interval_ms.is_multiple_of(BATCH_MS),
             state: State::Starting { until: now.after(start), pause: START_PAUSE_FIRST },
             number: 0,
             probing: false,
@@ -126,6 +129,9 @@ impl HealthMachine {
         let was_healthy = matches!(self.state, State::Healthy { .. });
         self.state = State::Healthy { failures: 0 };
         self.next = now.after(self.interval);
+        if was_healthy && self.is_batched {
+            self.next = Instant::from_millis(self.next.millis() / BATCH_MS * BATCH_MS);
+        }
         if !was_healthy {
             effects.push(Effect::Healthy);
         }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
+use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use os::signal::Shutdown;
@@ -70,7 +71,7 @@ impl Server {
     pub(super) fn run(mut self) {
         let mut end = None;
         while end.is_none_or(|end| os::clock::now() < end) {
-            let ready = self.wait();
+            let ready = self.wait(end.is_some());
             if ready.first().copied().unwrap_or(true) {
                 self.take_questions();
             }
@@ -81,17 +82,21 @@ impl Server {
     }
 
     /// Returns the readiness of each socket: the server's first, then each forward's.
-    fn wait(&self) -> Vec<bool> {
+    fn wait(&self, is_lingering: bool) -> Vec<bool> {
         let now = os::clock::now();
         let retry = (!self.held.is_empty()).then_some(HOLD_RETRY);
         let next = self.forwards.iter().map(|forward| forward.deadline.since(now)).chain(retry).min();
-        let sleep = next.unwrap_or(SHUTDOWN_CHECK).min(SHUTDOWN_CHECK).as_micros().div_ceil(1000);
+        // The shutdown's descriptor stays readable, so it cannot be polled while the server lingers.
+        let shutdown = Some(self.shutdown.as_fd()).filter(|_| !is_lingering);
+        let longest = if is_lingering { SHUTDOWN_CHECK } else { Duration::MAX };
+        let sleep = next.unwrap_or(longest).min(longest).as_micros().div_ceil(1000);
         let timeout = PollTimeout::from(u16::try_from(sleep).unwrap_or(u16::MAX));
         let sockets = self.forwards.iter().filter_map(|forward| forward.socket.as_ref());
-        let mut fds: Vec<PollFd<'_>> =
-            std::iter::once(&self.socket).chain(sockets).map(|s| PollFd::new(s.as_fd(), PollFlags::POLLIN)).collect();
+        let sockets = std::iter::once(&self.socket).chain(sockets).map(AsFd::as_fd);
+        let mut fds = Vec::from_iter(sockets.chain(shutdown).map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
+        let sockets = fds.len() - usize::from(shutdown.is_some());
         match poll(&mut fds, timeout) {
-            Ok(_) => fds.iter().map(|fd| fd.any().unwrap_or(true)).collect(),
+            Ok(_) => fds[..sockets].iter().map(|fd| fd.any().unwrap_or(true)).collect(),
             Err(_) => Vec::new(),
         }
     }
