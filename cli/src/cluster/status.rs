@@ -59,7 +59,7 @@ pub(crate) fn print_condition(condition: &Condition, width: usize) {
         Severity::Warning => "Warning",
         Severity::Info => "Note",
     };
-    let age = term::age(os::clock::wall().unix_millis().saturating_sub(condition.since_ms));
+    let age = term::age(condition.since_ms);
     term::out_verbatim(&format!(
         "{label:<width$}{}, for {age}",
         term::field(&condition.code.stamp(&condition.evidence))

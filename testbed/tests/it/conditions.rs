@@ -26,6 +26,8 @@ fn cluster_problems_fail_doctor_and_alert_once_across_a_restart() {
             shown.contains("task bad of shop failed") && shown.contains("next: `slipway task show bad --app shop`"),
             "{shown}"
         );
+        let age = shown.lines().find_map(|line| line.split_once("task bad of shop failed")?.1.rsplit_once(", for "));
+        assert!(!age.unwrap().1.contains('d'), "the age of a new condition is given in days: {shown}");
     }
     assert_eq!(host.json(&["info", "--app", "docs"])["conditions"], serde_json::json!([]));
     for (app, count) in [("shop", 1), ("docs", 0)] {
