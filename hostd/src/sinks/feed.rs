@@ -1,6 +1,6 @@
 //! The unsent lines of one sink: its position in each log, saved on disk. No line stays in memory between deliveries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use os::file::Durability;
 use stdx::Instant;
 use types::{AppId, HostId, JobId};
 
-use super::index::Index;
+use super::index::{Entry, Index};
 
 /// Delay before positions are saved after a delivery, and after lines were only passed over.
 const SAVE_DELAY: Duration = Duration::from_secs(5);
@@ -48,6 +48,8 @@ pub(super) struct Feed {
     app: Option<AppId>,
     file: PathBuf,
     sources: BTreeMap<JobId, Source>,
+    /// The logs that were already archived when the sink was added.
+    skipped: BTreeSet<JobId>,
     /// The index's version at the last sync.
     version: Option<u64>,
     /// The job of the last batch that was sent. Logs take turns.
@@ -64,17 +66,22 @@ impl Feed {
         let saved: Option<Positions> = text.and_then(|text| serde_json::from_slice(&text).ok());
         let sources = BTreeMap::new();
         let save_at = Some(Instant::START).filter(|_| saved.is_none());
-        let mut feed =
-            Feed { host: host.clone(), app, file, sources, version: None, previous: None, pending: None, save_at };
-        let logs = index.entries.values().map(|entry| &entry.log);
+        let mut feed = Feed {
+            host: host.clone(),
+            app,
+            file,
+            sources,
+            skipped: BTreeSet::new(),
+            version: None,
+            previous: None,
+            pending: None,
+            save_at,
+        };
         let Some(saved) = saved else {
-            for log in logs {
-                if feed.origin(log).is_some() {
-                    feed.add(log, Reader::end(log.dir()).unwrap_or_default());
-                }
-            }
+            index.entries.values().for_each(|entry| feed.add_from_end(entry));
             return feed;
         };
+        let logs = index.entries.values().map(|entry| &entry.log);
         let mut archived = Vec::new();
         if saved.keys().any(|job| !index.entries.contains_key(job)) {
             let apps = index.logs.archived_apps().unwrap_or_default();
@@ -105,6 +112,16 @@ impl Feed {
             .insert(log.job.clone(), Source { tail, saved: at, end: at, version: 0, drained: at, has_unread: true });
     }
 
+    /// Adds a log that is older than the sink. Its earlier lines are neither sent nor missed, even if their files are gone.
+    fn add_from_end(&mut self, entry: &Entry) {
+        if entry.archived_at.is_some() {
+            self.skipped.insert(entry.log.job.clone());
+        } else if self.origin(&entry.log).is_some() {
+            self.add(&entry.log, Reader::end(entry.log.dir()).unwrap_or_default());
+            self.sources.entry(entry.log.job.clone()).and_modify(|source| source.drained = entry.end.max(source.end));
+        }
+    }
+
     /// Take over the index's new jobs and ends.
     pub(super) fn sync(&mut self, index: &Index) {
         let version = Some(index.version(self.app.as_ref()));
@@ -112,7 +129,7 @@ impl Feed {
             return;
         }
         for (job, entry) in &index.entries {
-            if !self.sources.contains_key(job) {
+            if !self.sources.contains_key(job) && !self.skipped.contains(job) {
                 self.add(&entry.log, Position::default());
             }
             if let Some(source) = self.sources.get_mut(job).filter(|source| source.version != entry.version) {

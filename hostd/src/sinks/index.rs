@@ -25,7 +25,7 @@ pub(super) struct Entry {
     /// The index's version at its last change.
     pub(super) version: u64,
     has_ended: bool,
-    archived_at: Option<Instant>,
+    pub(super) archived_at: Option<Instant>,
 }
 
 #[derive(Debug)]

@@ -106,3 +106,20 @@ fn log_that_is_deleted_unsent_counts_as_lost_once() {
     assert_eq!(host.drain(&mut feed), (vec![], 11));
     assert_eq!(host.drain(&mut feed), (vec![], 0));
 }
+
+#[test]
+fn new_sink_neither_gets_nor_misses_the_lines_of_earlier_jobs() {
+    let mut host = Host::new();
+    for job in ["h-archived", "h-deleted", "h-expired"] {
+        host.job(job, "blog").append(b"1 oF before\n").unwrap();
+    }
+    host.refresh();
+    let data = host.dir.path();
+    fs::create_dir_all(data.join("logs/blog")).unwrap();
+    fs::rename(data.join("jobs/h-archived/log"), data.join("logs/blog/h-archived.web")).unwrap();
+    fs::remove_dir_all(data.join("jobs/h-expired/log")).unwrap();
+    host.remove("h-archived");
+    host.remove("h-deleted");
+    let mut feed = host.feed();
+    assert_eq!(host.drain(&mut feed), (vec![], 0));
+}
