@@ -176,7 +176,34 @@ fn unpack(file: &Path, work: &Path) -> Result<()> {
     } else {
         bail!("the file is not a Debian package, a .tar.gz or a program");
     }
+    check_elf(&binary).context("the binary does not run on this machine")?;
     Ok(os::file::set_mode(&binary, 0o755)?)
+}
+
+/// Refuses an ELF file that is cut short or built for another processor (elf(5)). `execvp` would pass it to a shell.
+fn check_elf(binary: &Path) -> Result<()> {
+    const HEADER_BYTES: u64 = 64;
+    let header_of = |file: &Path| {
+        let mut header = Vec::new();
+        File::open(file)?.take(HEADER_BYTES).read_to_end(&mut header).map(|_| header)
+    };
+    let header = header_of(binary)?;
+    if !header.starts_with(b"\x7fELF") {
+        return Ok(());
+    }
+    let number =
+        |at: usize, len: usize| header.iter().skip(at).take(len).rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+    let (machine, own) = (header.get(18..20), header_of(Path::new("/proc/self/exe"))?);
+    if header.len() as u64 == HEADER_BYTES && machine != own.get(18..20) {
+        bail!("it is not built for {}", std::env::consts::ARCH);
+    }
+    // The table of sections ends the file.
+    let expected = number(40, 8).saturating_add(number(58, 2) * number(60, 2)).max(HEADER_BYTES);
+    let bytes = fs::metadata(binary)?.len();
+    if bytes < expected {
+        bail!("it is cut short: {bytes} of {expected} bytes");
+    }
+    Ok(())
 }
 
 /// The version of a binary that runs on this machine, and can take part in upgrades.

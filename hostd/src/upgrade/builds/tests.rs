@@ -54,7 +54,9 @@ fn unusable_files_are_refused_with_their_cause_and_leave_nothing() {
     for (program, script, cause) in [
         ("<html>", "cp program file", "not a Debian package"),
         ("", "cp program file", "not a Debian package"),
-        ("\x7fELF cut short", "cp program file", "does not run on this machine"),
+        ("\x7fELF cut short", "cp program file", "does not run on this machine: it is cut short"),
+        ("", "head -c 5000 /bin/sh > file", "it is cut short: 5000 of"),
+        ("", "{ head -c 18 /bin/sh; printf xx; tail -c +21 /bin/sh; } > file", "it is not built for"),
         ("#!/bin/sh\necho hello", "cp program file", "not Slipway"),
         (client.as_str(), "cp program file", "only the client"),
         (PROGRAM, "tar czf file program", "no bin/slipway"),
