@@ -208,7 +208,10 @@ fn test(context: &Context, controller: &Client, id: &str) -> Result<()> {
     if test.status == DeliveryStatus::Failed {
         let error =
             Fault::AlertFailing.error(format!("the test alert was not delivered: {}", test.error.unwrap_or_default()));
-        bail!(error.hint("repair the receiver and test again, or replace the destination: `slipway alert add --help`"));
+        bail!(error.hint(
+            "repair the receiver and test again. An app's destination reaches only what the app's jobs can: \
+             `slipway network open PORT` opens a port of a host to them"
+        ));
     }
     if context.format == Format::Json {
         return term::json(&test);

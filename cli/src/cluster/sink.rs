@@ -20,7 +20,7 @@ pub(crate) struct Sinks {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// List log sinks with their status
+    /// List log sinks with their status; with --app, those that get that app's logs
     List,
     /// Forward new logs to a sink; with --app, only that app's
     Add {
@@ -63,8 +63,13 @@ pub(crate) fn sink(context: &Context, args: Sinks) -> Result<()> {
     let controller = context.controller()?;
     let verb = match args.verb.unwrap_or(Verb::List) {
         Verb::List => {
-            let sinks = controller.call(&endpoints::SINKS, &[], &())?;
-            return list(context.format, &sinks);
+            let mut sinks = controller.call(&endpoints::SINKS, &[], &())?;
+            if let Some(name) = context.app_if_named() {
+                let id =
+                    controller.call(&endpoints::APP, &[&name], &()).map_err(|error| named(error, "app", &name))?.id;
+                sinks.retain(|known| known.sink.app.as_ref().is_none_or(|app| *app == id));
+            }
+            return list(context.format, &controller, &sinks);
         }
         other => other,
     };
@@ -109,7 +114,7 @@ pub(crate) fn sink(context: &Context, args: Sinks) -> Result<()> {
     Ok(())
 }
 
-fn list(format: Format, sinks: &[KnownSink]) -> Result<()> {
+fn list(format: Format, controller: &rpc::Client, sinks: &[KnownSink]) -> Result<()> {
     if format == Format::Json {
         return term::json(&sinks);
     }
@@ -117,6 +122,11 @@ fn list(format: Format, sinks: &[KnownSink]) -> Result<()> {
         term::note("no log sinks; `slipway sink add syslog+tls://HOST:PORT` forwards logs");
         return Ok(());
     }
+    let name = |app: &types::AppId| {
+        controller
+            .call(&endpoints::APP, &[app.as_str()], &())
+            .map_or_else(|_| app.to_string(), |app| app.name.to_string())
+    };
     let row = |known: &KnownSink| {
         let troubled =
             known.hosts.iter().filter_map(|state| Some(format!("{}: {}", state.host, state.error.as_ref()?)));
@@ -125,7 +135,7 @@ fn list(format: Format, sinks: &[KnownSink]) -> Result<()> {
         let lost = if lost > 0 { format!("; {} lost", format_size(lost)) } else { String::new() };
         vec![
             known.sink.id.as_str().chars().take(8).collect(),
-            known.sink.app.as_ref().map_or("all apps".to_owned(), ToString::to_string),
+            known.sink.app.as_ref().map_or("all apps".to_owned(), name),
             known.sink.config.url.clone()
                 + &known.auth.as_ref().map(|auth| format!(" ({auth} auth)")).unwrap_or_default(),
             format!("{}{lost}", if troubled.is_empty() { "ok".to_owned() } else { troubled.join("; ") }),

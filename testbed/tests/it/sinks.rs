@@ -240,6 +240,7 @@ fn assert_searches_and_retention(cluster: &Cluster) {
     assert!(log(&["--grep", "a("]).failed().contains("not a valid regular expression"));
 
     assert!(cluster.slipway(&["log-retention", "--size", "1K"]).failed().contains("from 2M"));
+    assert!(cluster.slipway(&["log-retention", "--age", "30"]).failed().contains("as in 30d"));
     assert_eq!(cluster.json(&["log-retention", "--size", "5M"])["app_bytes"], 5 << 20);
     wait_until("old logs to be deleted", LIMIT, || {
         let files = cluster.inside("find", &[archive.to_str().unwrap(), "-type", "f"]).stdout.lines().count();

@@ -162,7 +162,14 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
     if let [version] = versions[..]
         && version != seen.version
     {
-        all.push(found(Fault::VersionsDiffer, format!("hosts run {version}, and this command is of {}", seen.version)));
+        let mut finding =
+            found(Fault::VersionsDiffer, format!("hosts run {version}, and this command is of {}", seen.version));
+        // On another machine, the difference is no problem of the cluster.
+        if seen.daemon.is_none() {
+            (finding.weight, finding.todo) =
+                (Weight::Note, vec!["install the client of the cluster's version".to_owned()]);
+        }
+        all.push(finding);
     }
     if let Some(Err(why)) = &seen.router {
         all.push(found(Fault::RouterSilent, format!("the router of this host does not answer: {why}")));

@@ -17,11 +17,19 @@ pub(crate) struct LogRetention {
     #[arg(long, value_name = "SIZE", value_parser = units::bytes)]
     size: Option<u64>,
     /// Age at which lines expire; default: 30d
-    #[arg(long, value_name = "TIME", value_parser = units::seconds)]
+    #[arg(long, value_name = "TIME", value_parser = age)]
     age: Option<u32>,
     /// Share of a host's disk that the logs of all apps may use; default: 10
     #[arg(long, value_name = "PERCENT")]
     disk_percent: Option<u8>,
+}
+
+/// Parses an age, which needs a unit: 30 meant as days and read as seconds would delete all logs at once.
+fn age(text: &str) -> Result<u32> {
+    if text.trim().parse::<f64>().is_ok() {
+        bail!("the age needs a unit, as in {}d", text.trim());
+    }
+    Ok(units::seconds(text)?)
 }
 
 pub(crate) fn run(context: &Context, args: &LogRetention) -> Result<()> {

@@ -6,7 +6,7 @@ use super::*;
 
 fn cluster(conditions: Option<Vec<Condition>>) -> ClusterStatus {
     ClusterStatus {
-        store: StoreStatus { leader: Some("one".to_owned()), voters: vec!["one".to_owned()] },
+        store: StoreStatus { leader: Some("one".to_owned()), voters: vec!["one".to_owned()], awaited: Vec::new() },
         hosts: Vec::new(),
         draining: BTreeSet::new(),
         trouble: BTreeMap::new(),
@@ -42,6 +42,14 @@ fn doctor_finds_nothing_where_all_is_well() {
     let seen = well();
     assert!(judge(&seen).is_empty(), "{:?}", judge(&seen));
     assert_eq!(fine(&seen).len(), 5, "{:?}", fine(&seen));
+}
+
+#[test]
+fn other_version_is_a_problem_only_on_a_host() {
+    for (daemon, weight) in [(Some(true), Weight::Wrong), (None, Weight::Note)] {
+        let found = judge(&Seen { version: "2.0.0".to_owned(), daemon, ..well() });
+        assert_eq!((found[0].code, found[0].weight), (Fault::VersionsDiffer, weight));
+    }
 }
 
 #[test]
