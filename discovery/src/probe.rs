@@ -169,7 +169,7 @@ impl Probe {
     /// Interim answers (100 to 199) come before the one that counts (RFC 9110 15.2).
     fn parse_response(&mut self) -> Option<Result<(), String>> {
         loop {
-            match self.parser.response(&self.received, &Limits::STANDARD) {
+            match self.parser.response(&self.received, &Limits::TOLERANT) {
                 Err(error) => return Some(Err(format!("the response is not valid HTTP: {error}"))),
                 Ok(Parsed::Incomplete) if self.received.len() > PROBE_HEAD_BYTES_MAX => {
                     return Some(Err("the response head is too long".to_owned()));

@@ -24,6 +24,7 @@ pub struct BodyStep {
 #[derive(Debug)]
 pub struct BodyReader {
     state: State,
+    is_irregular: bool,
 }
 
 #[derive(Debug)]
@@ -45,7 +46,13 @@ impl BodyReader {
             BodyLength::Chunked => State::Chunked(Box::new(Chunked::new(limits))),
             BodyLength::UntilClose => State::UntilClose,
         };
-        BodyReader { state }
+        BodyReader { state, is_irregular: false }
+    }
+
+    /// Whether its framing was accepted only through [`Limits::is_tolerant`]. The connection must then not be reused.
+    #[must_use]
+    pub const fn is_irregular(&self) -> bool {
+        self.is_irregular
     }
 
     /// Whether the whole body was read.
@@ -83,6 +90,7 @@ impl BodyReader {
             }
             State::Chunked(chunked) => {
                 let step = chunked.read(buffer)?;
+                self.is_irregular = chunked.is_irregular;
                 if step.done {
                     self.state = State::Done(chunked.take_trailers().map(Box::new));
                 }

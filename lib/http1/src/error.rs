@@ -1,5 +1,10 @@
 //! Parse errors, and the response status for each.
 
+use alloc::format;
+use alloc::string::{String, ToString as _};
+
+use crate::Limits;
+
 /// The reason a message was rejected. Its connection must not be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -61,6 +66,9 @@ pub enum Error {
     /// Two Content-Length lines, equal or not.
     #[error("more than one Content-Length header")]
     ContentLengthRepeated,
+    /// Content-Length values of a tolerated response that differ.
+    #[error("conflicting Content-Length values")]
+    ContentLengthConflict,
     /// Both Content-Length and Transfer-Encoding are present.
     #[error("both Content-Length and Transfer-Encoding")]
     LengthAndCoding,
@@ -106,6 +114,21 @@ pub enum Error {
 }
 
 impl Error {
+    /// Describes the error, with the value of the limit that was exceeded.
+    #[must_use]
+    pub fn describe(self, limits: &Limits) -> String {
+        let (limit, unit) = match self {
+            Error::RequestLineTooLong => (limits.first_line_bytes_max, "bytes"),
+            Error::HeaderLineTooLong => (limits.header_line_bytes_max, "bytes"),
+            Error::TooManyHeaders => (limits.headers_max, "fields"),
+            Error::HeadTooLarge => (limits.head_bytes_max, "bytes"),
+            Error::ChunkLineTooLong => (limits.chunk_line_bytes_max, "bytes"),
+            Error::TrailersTooLarge => (limits.trailer_bytes_max, "bytes"),
+            _ => return self.to_string(),
+        };
+        format!("{self} (the limit is {limit} {unit})")
+    }
+
     /// The response status for this error.
     #[must_use]
     pub const fn status(self) -> u16 {

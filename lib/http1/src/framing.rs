@@ -44,6 +44,28 @@ pub fn response_body(head: &ResponseHead, request_method: &Method) -> Result<Bod
     Ok(framed.unwrap_or(BodyLength::UntilClose))
 }
 
+/// As [`response_body`], but first repairs fields that have only one meaning, and then marks the head as irregular: a length
+/// that is repeated (RFC 9110 8.6), a length beside `chunked` (RFC 9112 6.3), and `chunked` in HTTP/1.0.
+///
+/// # Errors
+/// If the framing is malformed or ambiguous.
+pub fn tolerant_response_body(head: &mut ResponseHead, request_method: &Method) -> Result<BodyLength, Error> {
+    response_body(head, request_method).or_else(|error| {
+        head.is_irregular = true;
+        if coding(&head.headers)? {
+            head.version = Version::Http11;
+            head.headers.remove("content-length");
+        } else {
+            let length = head.headers.tokens("content-length").next().ok_or(error)?.to_vec();
+            if head.headers.tokens("content-length").any(|other| other != length) {
+                return Err(Error::ContentLengthConflict);
+            }
+            head.headers.set("Content-Length", length)?;
+        }
+        response_body(head, request_method)
+    })
+}
+
 /// The body length according to the header fields alone.
 fn framing_fields(version: Version, headers: &Headers) -> Result<Option<BodyLength>, Error> {
     let coded = coding(headers)?;

@@ -5,7 +5,7 @@ use core::fmt;
 use core::mem::MaybeUninit;
 
 use crate::headers::is_value_byte;
-use crate::{Error, Headers, HostAndPort, Limits, Method, Target};
+use crate::{Error, Headers, HostAndPort, Limits, Method, Target, repair};
 
 /// The supported HTTP versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,11 +87,13 @@ impl RequestHead {
 pub struct ResponseHead {
     /// The sender's version.
     pub version: Version,
-    /// 100 to 599.
+    /// 100 to 999.
     pub status: u16,
-    reason: String,
+    pub(crate) reason: String,
     /// The header fields.
     pub headers: Headers,
+    /// Whether its framing was accepted only through [`Limits::is_tolerant`]. The connection must then not be reused.
+    pub is_irregular: bool,
 }
 
 impl ResponseHead {
@@ -99,7 +101,7 @@ impl ResponseHead {
     #[must_use]
     pub fn new(status: u16) -> ResponseHead {
         let reason = crate::reason(status).into();
-        ResponseHead { version: Version::Http11, status, reason, headers: Headers::new() }
+        ResponseHead { version: Version::Http11, status, reason, headers: Headers::new(), is_irregular: false }
     }
 
     /// The reason phrase; often empty, never to be acted on.
@@ -158,6 +160,8 @@ pub struct HeadParser {
     first: usize,
     /// Lines that have ended, an empty one in front not counted.
     lines: usize,
+    /// Whether a bare LF or a leading empty line of a response was tolerated.
+    is_irregular: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -170,7 +174,7 @@ impl HeadParser {
     /// A parser positioned at the start of a buffer.
     #[must_use]
     pub const fn new() -> HeadParser {
-        HeadParser { at: 0, line: 0, first: 0, lines: 0 }
+        HeadParser { at: 0, line: 0, first: 0, lines: 0, is_irregular: false }
     }
 
     /// Whether nothing of a head has been seen.
@@ -185,7 +189,9 @@ impl HeadParser {
     /// If the head is invalid or exceeds a limit, as soon as the offending bytes have arrived.
     pub fn request(&mut self, buffer: &[u8], limits: &Limits) -> Result<Parsed<RequestHead>, Error> {
         let Some(end) = self.find_end(buffer, limits, Kind::Request)? else { return Ok(Parsed::Incomplete) };
-        let head = request_head(&buffer[self.first..end], limits)?;
+        let text = &buffer[self.first..end];
+        let head = request_head(text, limits)
+            .or_else(|error| request_head(&repair::with_escaped_target(text).ok_or(error)?, limits))?;
         *self = HeadParser::new();
         Ok(Parsed::Complete { head, consumed: end })
     }
@@ -196,7 +202,12 @@ impl HeadParser {
     /// If the head is invalid or exceeds a limit, as soon as the offending bytes have arrived.
     pub fn response(&mut self, buffer: &[u8], limits: &Limits) -> Result<Parsed<ResponseHead>, Error> {
         let Some(end) = self.find_end(buffer, limits, Kind::Response)? else { return Ok(Parsed::Incomplete) };
-        let head = response_head(&buffer[self.first..end], limits)?;
+        let text = &buffer[self.first..end];
+        let mut head = match response_head(text, limits) {
+            Err(_) if limits.is_tolerant => repair::response_head(text)?,
+            parsed => parsed?,
+        };
+        head.is_irregular |= self.is_irregular;
         *self = HeadParser::new();
         Ok(Parsed::Complete { head, consumed: end })
     }
@@ -213,9 +224,10 @@ impl HeadParser {
             self.at += 1;
             if byte == b'\n' {
                 if !after_cr {
-                    return Err(Error::BareLf);
+                    self.tolerate(limits, kind, Error::BareLf)?;
                 }
-                if self.end_line(window, limits, kind)? {
+                let end = self.at - 1 - usize::from(after_cr);
+                if self.end_line(&window[self.line..end], limits, kind)? {
                     return Ok(Some(self.at));
                 }
             } else if after_cr {
@@ -228,17 +240,25 @@ impl HeadParser {
         if buffer.len() >= limits.head_bytes_max { Err(Error::HeadTooLarge) } else { Ok(None) }
     }
 
+    /// Notes an irregularity, or returns it as an error. Requests are never tolerated.
+    fn tolerate(&mut self, limits: &Limits, kind: Kind, error: Error) -> Result<(), Error> {
+        self.is_irregular = true;
+        if limits.is_tolerant && kind == Kind::Response { Ok(()) } else { Err(error) }
+    }
+
     /// Take in the end of a line; whether the head ended with it.
-    fn end_line(&mut self, window: &[u8], limits: &Limits, kind: Kind) -> Result<bool, Error> {
+    fn end_line(&mut self, line: &[u8], limits: &Limits, kind: Kind) -> Result<bool, Error> {
         self.check_line_length(limits, kind)?;
-        let line = &window[self.line..self.at - 2];
         self.line = self.at;
         if line.is_empty() {
             if self.lines > 0 {
                 return Ok(true);
             }
-            if kind == Kind::Response || self.first > 0 {
+            if self.first > 0 {
                 return Err(if kind == Kind::Request { Error::RequestLine } else { Error::StatusLine });
+            }
+            if kind == Kind::Response {
+                self.tolerate(limits, kind, Error::StatusLine)?;
             }
             self.first = self.at;
             return Ok(false);
@@ -325,11 +345,12 @@ fn response_head(text: &[u8], limits: &Limits) -> Result<ResponseHead, Error> {
             httparse::Error::Version => Error::Version,
             httparse::Error::Token | httparse::Error::Status => Error::StatusLine,
         })?;
-    let (httparse::Status::Complete(_), Some(status @ 100..=599), Some(minor)) = (parsed, raw.code, raw.version) else {
+    let (httparse::Status::Complete(_), Some(status @ 100..=999), Some(minor)) = (parsed, raw.code, raw.version) else {
         return Err(Error::StatusLine);
     };
     let headers = copy_headers(raw.headers, text.len(), limits)?;
-    Ok(ResponseHead { version: version(minor), status, reason: raw.reason.unwrap_or("").into(), headers })
+    let reason = raw.reason.unwrap_or("").into();
+    Ok(ResponseHead { version: version(minor), status, reason, headers, is_irregular: false })
 }
 
 fn copy_headers(raw: &[httparse::Header<'_>], bytes: usize, limits: &Limits) -> Result<Headers, Error> {

@@ -17,6 +17,7 @@
 //! - **Refuse, do not repair.** Input that two parsers could read differently is an [`Error`]: a bare LF or CR, a
 //!   control byte, a fold, whitespace before a colon, a second or listed length, a length beside a transfer
 //!   coding, a coding that is not exactly `chunked`, a transfer coding in HTTP/1.0, a malformed chunk line.
+//!   The exception is a response read with [`Limits::TOLERANT`]: if it has only one meaning, it is accepted and marked irregular.
 //! - **One framing decision.** Only `framing.rs` decides how long a body is; the same bytes split anywhere give
 //!   the same messages (`fuzz_split_*`).
 //! - **Everything is bounded** by [`Limits`], and work is linear in the bytes received, however they are split.
@@ -43,6 +44,7 @@ mod head;
 mod headers;
 mod limits;
 mod method;
+mod repair;
 mod target;
 
 pub use body::{BodyReader, BodyStep};
@@ -54,11 +56,12 @@ pub use encode::{
     encode_response, encode_response_line, reason,
 };
 pub use error::Error;
-pub use framing::{BodyLength, request_body, response_body};
+pub use framing::{BodyLength, request_body, response_body, tolerant_response_body};
 pub use head::{HeadParser, Parsed, RequestHead, ResponseHead, Version, parse_request, parse_response};
 pub use headers::Headers;
 pub use limits::Limits;
 pub use method::Method;
+pub use repair::{escape_target, guess_destination};
 pub use target::{HostAndPort, Target};
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ pub struct Limits {
     pub first_line_bytes_max: usize,
     /// One header line.
     pub header_line_bytes_max: usize,
-    /// Header lines in a head; at most [`Limits::HEADERS_CEILING`].
+    /// Header lines in a head. More than [`Limits::HEADERS_CEILING`] are read only in a tolerated response.
     pub headers_max: usize,
     /// A chunk-size line with its extensions.
     pub chunk_line_bytes_max: usize,
@@ -21,10 +21,12 @@ pub struct Limits {
     pub trailer_bytes_max: usize,
     /// Fields in a trailer section.
     pub trailers_max: usize,
+    /// Whether to accept response heads and chunked bodies that break the grammar but have only one meaning.
+    pub is_tolerant: bool,
 }
 
 impl Limits {
-    /// The most header lines any limit can allow: the parser's table lives on the stack.
+    /// The most header lines that the strict parser reads: its table lives on the stack.
     pub const HEADERS_CEILING: usize = 128;
 
     /// Limits typical of public servers. Browsers stay far below them, and cookies of 16 KiB still pass.
@@ -37,7 +39,13 @@ impl Limits {
         chunk_overhead_bytes_max: 16 * 1024,
         trailer_bytes_max: 8 * 1024,
         trailers_max: 32,
+        is_tolerant: false,
     };
+
+    /// Limits for the responses of an app, which are encoded again before anyone else reads them. Only the size of a head limits
+    /// the number of its fields.
+    pub const TOLERANT: Limits =
+        Limits { headers_max: Limits::STANDARD.head_bytes_max, is_tolerant: true, ..Limits::STANDARD };
 }
 
 const _: () = {

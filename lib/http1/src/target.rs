@@ -147,6 +147,8 @@ impl<'a> HostAndPort<'a> {
             Some(digits) if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) => {
                 Some(digits.parse().map_err(|_| Error::HostInvalid)?)
             }
+            // The port may be empty (RFC 3986 3.2.3).
+            Some("") => None,
             None if port.is_empty() => None,
             _ => return Err(Error::HostInvalid),
         };

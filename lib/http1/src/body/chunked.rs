@@ -1,4 +1,4 @@
-//! The chunked transfer coding (RFC 9112 7.1), read strictly.
+//! The chunked transfer coding (RFC 9112 7.1). A tolerant reader also accepts LF line ends and blanks after a size.
 
 use alloc::vec::Vec;
 
@@ -15,6 +15,7 @@ pub(super) struct Chunked {
     content_bytes: u64,
     trailer_text: Vec<u8>,
     trailers: Option<Headers>,
+    pub(super) is_irregular: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +24,11 @@ enum At {
     Size {
         size: u64,
         digits: usize,
+        line: usize,
+    },
+    /// In blanks after a size.
+    Padding {
+        size: u64,
         line: usize,
     },
     /// In an extension; the byte before was blank or not.
@@ -57,6 +63,7 @@ impl Chunked {
             content_bytes: 0,
             trailer_text: Vec::new(),
             trailers: None,
+            is_irregular: false,
         }
     }
 
@@ -96,7 +103,16 @@ impl Chunked {
                 return Err(Error::ChunkOverhead);
             }
         }
+        let awaits_cr = match self.at {
+            At::Size { digits: 1.., .. } | At::Padding { .. } | At::Extension { .. } | At::ContentCr => true,
+            At::Trailers => self.trailer_text.last() != Some(&b'\r'),
+            _ => false,
+        };
+        if byte == b'\n' && awaits_cr && self.tolerates() {
+            self.framing(b'\r')?;
+        }
         self.at = match self.at {
+            At::Padding { size, line } => self.padding_byte(byte, size, line)?,
             At::Size { size, digits, line } => self.size_byte(byte, size, digits, line)?,
             At::Extension { size, line, after_blank } => self.extension_byte(byte, size, line, after_blank)?,
             At::SizeLf { size } => match (byte, size) {
@@ -113,7 +129,23 @@ impl Chunked {
         Ok(())
     }
 
-    fn size_byte(&self, byte: u8, size: u64, digits: usize, line: usize) -> Result<At, Error> {
+    /// Notes an irregularity, and returns whether it is accepted.
+    fn tolerates(&mut self) -> bool {
+        self.is_irregular = true;
+        self.limits.is_tolerant
+    }
+
+    fn padding_byte(&self, byte: u8, size: u64, line: usize) -> Result<At, Error> {
+        match byte {
+            _ if line >= self.limits.chunk_line_bytes_max => Err(Error::ChunkLineTooLong),
+            b' ' | b'\t' => Ok(At::Padding { size, line: line + 1 }),
+            b'\r' => Ok(At::SizeLf { size }),
+            b';' => Ok(At::Extension { size, line: line + 1, after_blank: false }),
+            _ => Err(Error::ChunkSize),
+        }
+    }
+
+    fn size_byte(&mut self, byte: u8, size: u64, digits: usize, line: usize) -> Result<At, Error> {
         if line >= self.limits.chunk_line_bytes_max {
             return Err(Error::ChunkLineTooLong);
         }
@@ -124,6 +156,7 @@ impl Chunked {
             _ if digits == 0 => return Err(Error::ChunkSize),
             b'\r' => return Ok(At::SizeLf { size }),
             b';' => return Ok(At::Extension { size, line: line + 1, after_blank: false }),
+            b' ' | b'\t' if self.tolerates() => return Ok(At::Padding { size, line: line + 1 }),
             _ => return Err(Error::ChunkSize),
         };
         // Sixteen digits are 64 bits. More could only be zeros in front, which some parsers let overflow.
@@ -133,12 +166,12 @@ impl Chunked {
         Ok(At::Size { size: size << 4 | u64::from(digit), digits: digits + 1, line: line + 1 })
     }
 
-    fn extension_byte(&self, byte: u8, size: u64, line: usize, after_blank: bool) -> Result<At, Error> {
+    fn extension_byte(&mut self, byte: u8, size: u64, line: usize, after_blank: bool) -> Result<At, Error> {
         if line >= self.limits.chunk_line_bytes_max {
             return Err(Error::ChunkLineTooLong);
         }
         match byte {
-            b'\r' if !after_blank => Ok(At::SizeLf { size }),
+            b'\r' if !after_blank || self.tolerates() => Ok(At::SizeLf { size }),
             b'\n' => Err(Error::BareLf),
             _ if !is_value_byte(byte) || byte >= 0x80 => Err(Error::ChunkExtension),
             _ => Ok(At::Extension { size, line: line + 1, after_blank: byte == b' ' || byte == b'\t' }),
@@ -178,6 +211,10 @@ fn parse_trailers(text: &[u8], limits: &Limits) -> Result<Headers, Error> {
         let forbidden =
             ["host", "content-length", "content-encoding", "content-type", "content-range", "authorization"];
         if crate::is_hop_by_hop(field.name) || forbidden.iter().any(|name| field.name.eq_ignore_ascii_case(name)) {
+            // A recipient may discard trailers (RFC 9112 7.1.2), and the content before them is sound.
+            if limits.is_tolerant {
+                continue;
+            }
             return Err(Error::TrailerForbidden);
         }
         trailers.append(field.name, field.value).map_err(|_| Error::Trailer)?;

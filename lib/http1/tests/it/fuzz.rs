@@ -3,10 +3,10 @@
 use http1::{Limits, Parsed};
 use stdx::Rng;
 
-use crate::split::{REQUESTS, RESPONSES};
+use crate::split::{REQUESTS, RESPONSES, TOLERATED};
 use crate::stream::{Side, Stream, round_trip};
 
-const SEEDS: u64 = 4_000;
+const SEEDS: u64 = 6_000;
 
 /// Bytes and words that parsers have disagreed on.
 const DICTIONARY: &[&str] = &[
@@ -63,7 +63,12 @@ fn mutants(mut check: impl FnMut(u64, Side, &[u8], &mut Rng)) {
     let seeds = std::env::var("SIM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(SEEDS);
     for seed in 0..seeds {
         let mut rng = Rng::new(seed);
-        let (side, corpus) = if rng.chance(2, 3) { (Side::Requests, REQUESTS) } else { (Side::Responses, RESPONSES) };
+        let (side, corpus) = match rng.index(6) {
+            0 => (Side::Responses, RESPONSES),
+            1 => (Side::Tolerated, RESPONSES),
+            2 => (Side::Tolerated, TOLERATED),
+            _ => (Side::Requests, REQUESTS),
+        };
         let seed_text = corpus[rng.index(corpus.len())].as_bytes();
         let text = mutate(&mut rng, seed_text);
         check(seed, side, &text, &mut rng);

@@ -5,3 +5,4 @@ mod fuzz;
 mod rfc;
 mod split;
 mod stream;
+mod tolerance;

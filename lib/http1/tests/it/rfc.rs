@@ -61,7 +61,8 @@ fn rfc9112_3_request_line() {
         (" GET / HTTP/1.1\r\nHost: h\r\n\r\n", Error::RequestLine),
         ("G(T / HTTP/1.1\r\nHost: h\r\n\r\n", Error::RequestLine),
         ("GET /a b HTTP/1.1\r\nHost: h\r\n\r\n", Error::RequestLine),
-        ("GET /caf\u{e9} HTTP/1.1\r\nHost: h\r\n\r\n", Error::Target),
+        ("G\u{e9}T /caf\u{e9} HTTP/1.1\r\nHost: h\r\n\r\n", Error::RequestLine),
+        ("GET http://caf\u{e9}/ HTTP/1.1\r\nHost: h\r\n\r\n", Error::HostInvalid),
         ("GET /a#b HTTP/1.1\r\nHost: h\r\n\r\n", Error::Target),
         ("GET a HTTP/1.1\r\nHost: h\r\n\r\n", Error::Target),
         ("GET * HTTP/1.1\r\nHost: h\r\n\r\n", Error::Target),
@@ -86,7 +87,7 @@ fn rfc9112_3_2_host() {
         ("GET / HTTP/1.1\r\nHost: a b\r\n\r\n", Error::HostInvalid),
         ("GET / HTTP/1.1\r\nHost: a/b\r\n\r\n", Error::HostInvalid),
         ("GET / HTTP/1.1\r\nHost: u@h\r\n\r\n", Error::HostInvalid),
-        ("GET / HTTP/1.1\r\nHost: h:\r\n\r\n", Error::HostInvalid),
+        ("GET / HTTP/1.1\r\nHost: h::\r\n\r\n", Error::HostInvalid),
         ("GET / HTTP/1.1\r\nHost: h:99999\r\n\r\n", Error::HostInvalid),
         ("GET / HTTP/1.1\r\nHost: h:8o\r\n\r\n", Error::HostInvalid),
         ("GET / HTTP/1.1\r\nHost: [::1\r\n\r\n", Error::HostInvalid),
@@ -142,12 +143,13 @@ fn rfc9112_4_status_line() {
         ("HTTP/1.1 200 OK\r\n\r\n", 200, "OK"),
         ("HTTP/1.1 200 \r\n\r\n", 200, ""),
         ("HTTP/1.1 404\r\n\r\n", 404, ""),
-        ("HTTP/1.0 599 Odd one\r\n\r\n", 599, "Odd one"),
+        ("HTTP/1.0 999 Odd one\r\n\r\n", 999, "Odd one"),
     ] {
         let head = response(text).unwrap();
         assert_eq!((head.status, head.reason()), (status, reason), "{text:?}");
     }
-    for text in ["HTTP/1.1 099 X\r\n\r\n", "HTTP/1.1 600 X\r\n\r\n", "HTTP/1.1 20 X\r\n\r\n", "HTTP/1.1  200 X\r\n\r\n"]
+    for text in
+        ["HTTP/1.1 099 X\r\n\r\n", "HTTP/1.1 1000 X\r\n\r\n", "HTTP/1.1 20 X\r\n\r\n", "HTTP/1.1  200 X\r\n\r\n"]
     {
         assert!(response(text).is_err(), "{text:?}");
     }

@@ -21,9 +21,15 @@ pub(crate) const RESPONSES: &[&str] = &[
     "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n",
 ];
 
+pub(crate) const TOLERATED: &[&str] = &[
+    "\nHTTP/1.1  200 OK\nContent-Length: 2\nA: b\nContent-Length: 2, 2\n\nokHTTP/1.1 999\r\n\nrest",
+    "HTTP/1.0 200 OK\r\nContent-Length: 9\r\nTransfer-Encoding: chunked\r\n\r\n3 \t\r\nabc\n1 ;x \nd\r\n0\nT: 1\nHost: h\n\n",
+];
+
 fn each(check: impl Fn(Side, &[u8])) {
     REQUESTS.iter().for_each(|text| check(Side::Requests, text.as_bytes()));
     RESPONSES.iter().for_each(|text| check(Side::Responses, text.as_bytes()));
+    RESPONSES.iter().chain(TOLERATED).for_each(|text| check(Side::Tolerated, text.as_bytes()));
 }
 
 #[test]

@@ -7,6 +7,8 @@ use http1::{BodyReader, Error, HeadParser, Limits, Method, Parsed, RequestHead, 
 pub(crate) enum Side {
     Requests,
     Responses,
+    /// Responses that are read with [`Limits::TOLERANT`].
+    Tolerated,
 }
 
 #[derive(Debug)]
@@ -67,7 +69,7 @@ impl Stream {
     }
 
     fn step(&mut self) -> Result<bool, Error> {
-        let limits = &Limits::STANDARD;
+        let limits = if self.side == Side::Tolerated { &Limits::TOLERANT } else { &Limits::STANDARD };
         match &mut self.at {
             At::Stopped => Ok(false),
             At::Head(parser) => {
@@ -81,11 +83,15 @@ impl Stream {
                             (consumed, reader)
                         }
                     },
-                    Side::Responses => match parser.response(&self.buffer, limits)? {
+                    Side::Responses | Side::Tolerated => match parser.response(&self.buffer, limits)? {
                         Parsed::Incomplete => return Ok(false),
-                        Parsed::Complete { head, consumed } => {
+                        Parsed::Complete { mut head, consumed } => {
                             self.record.push(format!("{head:?}"));
-                            let length = http1::response_body(&head, &Method::Get)?;
+                            let length = match self.side {
+                                Side::Tolerated => http1::tolerant_response_body(&mut head, &Method::Get)?,
+                                _ => http1::response_body(&head, &Method::Get)?,
+                            };
+                            check_strict_reading(&head, length);
                             (consumed, BodyReader::new(length, limits))
                         }
                     },
@@ -127,4 +133,15 @@ pub(crate) fn response_round_trip(head: &ResponseHead) {
     http1::encode_response(head, &mut text);
     let parsed = http1::parse_response(&text, &Limits::STANDARD).unwrap();
     assert_eq!(parsed, Parsed::Complete { head: head.clone(), consumed: text.len() });
+}
+
+/// An accepted response, encoded again, has the same fields and length for a strict parser.
+fn check_strict_reading(head: &ResponseHead, length: http1::BodyLength) {
+    let mut text = Vec::new();
+    http1::encode_response(head, &mut text);
+    let Ok(Parsed::Complete { head: again, .. }) = http1::parse_response(&text, &Limits::STANDARD) else {
+        panic!("{} does not read back", text.escape_ascii())
+    };
+    assert_eq!((again.status, &again.headers), (head.status, &head.headers));
+    assert_eq!(http1::response_body(&again, &Method::Get), Ok(length));
 }
