@@ -9,7 +9,6 @@ use alloc::vec::Vec;
 
 use stdx::Instant;
 
-use crate::Code;
 use crate::budget::Budget;
 use crate::frame::{self, FIRST_WINDOW, NUMBER_MAX, Opening, PREFACE, StreamId, narrow};
 use crate::hpack::Decoder;
@@ -19,6 +18,7 @@ use crate::limits::{
 };
 use crate::message::Framing;
 use crate::stream::{Outbound, Stream, Window};
+use crate::{Code, RefusedRequest, Violation};
 
 /// A stream event that the connection's owner must handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +97,7 @@ pub struct Connection {
     announced: u32,
     resets: VecDeque<StreamId>,
     events: VecDeque<StreamEvent>,
+    refusals: VecDeque<RefusedRequest>,
     /// Streams waiting for connection capacity, in service order.
     queued: VecDeque<StreamId>,
     window: Window,
@@ -149,6 +150,7 @@ impl Connection {
             announced: NUMBER_MAX,
             resets: VecDeque::new(),
             events: VecDeque::new(),
+            refusals: VecDeque::new(),
             queued: VecDeque::new(),
             window,
             unread: 0,
@@ -208,6 +210,17 @@ impl Connection {
         Some(StreamEvent::Ready(id))
     }
 
+    /// The next request that was refused without a stream event.
+    pub fn next_refusal(&mut self) -> Option<RefusedRequest> {
+        self.refusals.pop_front()
+    }
+
+    /// The reason why a stream was reset, if the peer's message was malformed.
+    #[must_use]
+    pub fn violation(&self, id: StreamId) -> Option<Violation> {
+        self.streams.get(&id)?.violation
+    }
+
     /// Whether a client can begin another stream.
     #[must_use]
     pub fn can_open(&self) -> bool {
@@ -231,7 +244,8 @@ impl Connection {
     /// If the stream was reset.
     pub fn read(&mut self, id: StreamId, space: &mut [u8]) -> Result<Read, Reset> {
         let stream = self.streams.get_mut(&id).filter(|stream| !stream.is_reset).ok_or(Reset)?;
-        if self.role == Role::Server && stream.is_sent() && !stream.is_tunnel {
+        let has_upload = !stream.inbound.has_ended && stream.inbound.framing != Some(Framing::Tunnel);
+        if self.role == Role::Server && stream.is_sent() && !stream.is_tunnel && !has_upload {
             return Ok(Read::End);
         }
         let mut filled = 0;

@@ -1,5 +1,9 @@
 //! Stream and connection errors.
 
+use alloc::string::String;
+
+use crate::limits::FIELDS_BYTES_MAX;
+
 /// The error codes of RFC 9113 7 that this crate sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
@@ -31,4 +35,29 @@ impl Code {
     pub(crate) const fn because(self, what: &'static str) -> Error {
         Error { code: self, what }
     }
+}
+
+/// The reason why one message was refused. The connection stays usable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Violation {
+    /// It breaks a rule of HTTP/2.
+    #[error("{0}")]
+    Rule(&'static str),
+    /// It breaks a rule of all HTTP versions.
+    #[error(transparent)]
+    Http(#[from] http1::Error),
+    /// Its fields exceed [`FIELDS_BYTES_MAX`].
+    #[error("header fields too large (the limit is {FIELDS_BYTES_MAX} bytes, counting 32 for each field)")]
+    TooLarge,
+}
+
+/// A request that was refused before its stream opened, for a log line. Its texts are unchecked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusedRequest {
+    /// Its `:authority`; empty if it had none.
+    pub authority: String,
+    /// Its `:path`; empty if it had none.
+    pub path: String,
+    /// The reason.
+    pub violation: Violation,
 }

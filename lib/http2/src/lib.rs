@@ -41,7 +41,7 @@ mod message;
 mod stream;
 
 pub use connection::{Connection, Read, Reset, StreamEvent};
-pub use error::{Code, Error};
+pub use error::{Code, Error, RefusedRequest, Violation};
 pub use frame::{PREFACE, StreamId};
 
 /// The protocol's ALPN identifier.

@@ -37,6 +37,9 @@ pub const OUTPUT_BYTES_MAX: usize = 64 * 1024;
 /// The number of locally reset streams that are remembered, so that their late frames are ignored (RFC 9113 5.1).
 pub const RESETS_KEPT: usize = 2 * STREAMS_MAX;
 
+/// The number of refused requests that are kept until the connection's owner takes them. Later ones are not reported.
+pub const REFUSALS_KEPT: usize = 8;
+
 /// The burst of frames without content that a peer may send.
 pub const BUDGET_MAX: u32 = 2_000;
 

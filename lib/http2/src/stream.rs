@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use http1::{BodyReader, HeadParser, Headers, Method};
 use stdx::Instant;
 
+use crate::Violation;
 use crate::frame::{self, StreamId, Then};
 use crate::limits::{STREAM_WINDOW_BYTES, WINDOW_STEP_BYTES};
 use crate::message::Framing;
@@ -123,9 +124,12 @@ pub(crate) struct Stream {
     pub(crate) window: Window,
     /// The send window. It is negative if the peer has shrunk all windows.
     pub(crate) credit: i64,
+    pub(crate) has_sent_interim: bool,
     /// A tunnel was asked for and agreed to.
     pub(crate) is_tunnel: bool,
     pub(crate) is_reset: bool,
+    /// The reason why the peer's message was refused.
+    pub(crate) violation: Option<Violation>,
     /// By the peer, with `CANCEL`.
     pub(crate) is_cancelled: bool,
     /// An event for the stream is queued.
@@ -144,12 +148,19 @@ impl Stream {
             outbound: Outbound::Head(HeadParser::new(), Vec::new()),
             window: Window::new(STREAM_WINDOW_BYTES),
             credit: credit.into(),
+            has_sent_interim: false,
             is_tunnel: false,
             is_reset: false,
+            violation: None,
             is_cancelled: false,
             has_event: false,
             is_queued: false,
         }
+    }
+
+    /// Whether the final head of our own message was sent.
+    pub(crate) const fn is_answered(&self) -> bool {
+        !matches!(self.outbound, Outbound::Head(..))
     }
 
     pub(crate) const fn is_sent(&self) -> bool {

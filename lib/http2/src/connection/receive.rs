@@ -8,10 +8,12 @@ use stdx::Instant;
 
 use super::{Awaited, Connection, Phase, Role, StreamEvent};
 use crate::frame::{self, Frame, NUMBER_MAX, Opening, StreamId, Then, narrow};
-use crate::limits::{BLOCK_BYTES_MAX, FIELDS_BYTES_MAX, PIECE_BYTES_MIN, RESET_COST, STREAMS_MAX, YOUNG};
-use crate::message::{self, Fields, Refusal};
+use crate::limits::{
+    BLOCK_BYTES_MAX, FIELDS_BYTES_MAX, PIECE_BYTES_MIN, REFUSALS_KEPT, RESET_COST, STREAMS_MAX, YOUNG,
+};
+use crate::message::{self, Fields, WRONG_LENGTH, require};
 use crate::stream::{Outbound, Stream};
-use crate::{Code, Error};
+use crate::{Code, Error, Violation};
 
 const OVERFLOW: Error = Code::FlowControl.because("a window beyond 2^31");
 
@@ -192,8 +194,25 @@ impl Connection {
                     self.notify(id);
                     return self.budget.spend(u32::from(kept == 0 && then == Then::More));
                 }
-                true => Code::Protocol,
-                false => Code::FlowControl,
+                // curl ends its upload in this way when it sees an error status, and then reads the rest of the response.
+                true if self.role == Role::Server
+                    && then == Then::End
+                    && stream.is_answered()
+                    && content.is_empty() =>
+                {
+                    stream.inbound.has_ended = true;
+                    self.window.free(StreamId::CONNECTION, counted, &mut self.output);
+                    self.notify(id);
+                    return Ok(());
+                }
+                true => {
+                    stream.violation = Some(WRONG_LENGTH);
+                    Code::Protocol
+                }
+                false => {
+                    stream.violation = Some(Violation::Rule("content beyond the stream's window"));
+                    Code::FlowControl
+                }
             },
         };
         self.window.free(StreamId::CONNECTION, counted, &mut self.output);
@@ -238,21 +257,26 @@ impl Connection {
         if inbound.has_ended {
             return self.refuse(id, Code::StreamClosed);
         }
-        let is_taken = if inbound.framing.is_some() {
-            fields.trailers(opening.then).is_ok_and(|trailers| inbound.add(&[], Then::End, Some(&trailers)))
+        let taken = if inbound.framing.is_some() {
+            let trailers = fields.trailers(opening.then);
+            trailers.and_then(|trailers| inbound.add(&[], Then::End, Some(&trailers)).then_some(()).ok_or(WRONG_LENGTH))
         } else {
-            fields.response(&stream.method, opening.then).is_ok_and(|(head, framing)| {
+            fields.response(&stream.method, opening.then).and_then(|(head, framing)| {
                 http1::encode_response(&head, &mut inbound.text);
                 (inbound.framing, inbound.has_ended) = (framing, opening.then == Then::End);
                 // No window holds interim responses back.
-                inbound.text.len() <= 2 * FIELDS_BYTES_MAX
+                require(
+                    inbound.text.len() <= 2 * FIELDS_BYTES_MAX,
+                    "interim responses faster than the client reads them",
+                )
             })
         };
+        stream.violation = taken.err();
         self.notify(id);
-        if is_taken { Ok(()) } else { self.refuse(id, Code::Protocol) }
+        if taken.is_ok() { Ok(()) } else { self.refuse(id, Code::Protocol) }
     }
 
-    fn request(&mut self, id: StreamId, opening: Opening, fields: Fields) -> Result<(), Error> {
+    fn request(&mut self, id: StreamId, opening: Opening, mut fields: Fields) -> Result<(), Error> {
         self.last = id.0;
         // The client no longer counts those that it has reset; their users have not closed them yet.
         let is_full = self.streams.len() >= STREAMS_MAX
@@ -261,8 +285,15 @@ impl Connection {
         if is_full || self.phase == Phase::Closing {
             return self.refuse(id, Code::RefusedStream);
         }
-        match fields.request(opening.then) {
-            Ok((head, framing)) if !opening.depends_on_itself => {
+        let request = require(!opening.depends_on_itself, "stream that depends on itself");
+        let request = request.and_then(|()| fields.request(opening.then));
+        if let Err(violation) = request
+            && self.refusals.len() < REFUSALS_KEPT
+        {
+            self.refusals.push_back(fields.refused(violation));
+        }
+        match request {
+            Ok((head, framing)) => {
                 let mut stream = Box::new(Stream::new(self.now, self.first_credit));
                 http1::encode_request(&head, &mut stream.inbound.text);
                 (stream.inbound.framing, stream.inbound.has_ended) = (Some(framing), opening.then == Then::End);
@@ -271,11 +302,11 @@ impl Connection {
                 self.events.push_back(StreamEvent::Opened(id));
                 Ok(())
             }
-            Err(Refusal::TooLarge) => {
+            Err(Violation::TooLarge) => {
                 self.send_fields(id, Then::End, |block| message::encode_response(431, &Headers::new(), block));
                 if opening.then == Then::More { self.refuse(id, Code::NoError) } else { self.budget.spend(RESET_COST) }
             }
-            Ok(_) | Err(Refusal::Malformed) => self.refuse(id, Code::Protocol),
+            Err(_) => self.refuse(id, Code::Protocol),
         }
     }
 }

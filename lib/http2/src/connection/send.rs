@@ -6,7 +6,7 @@ use http1::{BodyLength, BodyReader, HeadParser, Limits, Parsed, ResponseHead};
 
 use super::{Connection, Reset, Role};
 use crate::frame::{self, StreamId, Then, narrow};
-use crate::limits::FRAME_BYTES_MAX;
+use crate::limits::{FRAME_BYTES_MAX, OUTPUT_BYTES_MAX};
 use crate::message::{self, Framing};
 use crate::stream::{Outbound, Stream};
 use crate::{Code, hpack};
@@ -16,8 +16,8 @@ const OWN: Limits = Limits {
     head_bytes_max: 2 * Limits::STANDARD.head_bytes_max,
     header_line_bytes_max: 2 * Limits::STANDARD.head_bytes_max,
     trailer_bytes_max: 2 * Limits::STANDARD.trailer_bytes_max,
-    headers_max: Limits::HEADERS_CEILING,
-    ..Limits::STANDARD
+    first_line_bytes_max: 2 * Limits::STANDARD.head_bytes_max,
+    ..Limits::TOLERANT
 };
 
 /// The frames that a peer may send in reply to one message frame: two window updates and a ping, or a priority.
@@ -73,6 +73,11 @@ impl Connection {
     }
 
     fn write_head(&mut self, id: StreamId, stream: &mut Stream, bytes: &[u8]) -> Result<usize, http1::Error> {
+        // No window holds heads back, and a server may send any number of interim responses.
+        if stream.has_sent_interim && self.pending().len() >= OUTPUT_BYTES_MAX {
+            self.queue(id, stream);
+            return Ok(0);
+        }
         let fresh = Outbound::Head(HeadParser::new(), Vec::new());
         let Outbound::Head(mut parser, mut so_far) = core::mem::replace(&mut stream.outbound, fresh) else {
             return Ok(0);
@@ -110,6 +115,7 @@ impl Connection {
             (status @ ..200, _) => (status, Then::More),
             (status, _) => (status, begin_body(stream, length)),
         };
+        stream.has_sent_interim = status < 200;
         self.send_fields(id, then, |block| message::encode_response(status, &head.headers, block));
         self.budget.earn(ANSWERS_PER_FRAME);
         Ok(())
@@ -122,8 +128,8 @@ impl Connection {
             // The last chunk needs no window.
             0 if !reader.is_in_content() => 1,
             0 => {
-                if own > 0 && !core::mem::replace(&mut stream.is_queued, true) {
-                    self.queued.push_back(id);
+                if own > 0 {
+                    self.queue(id, stream);
                 }
                 return Ok(0);
             }
@@ -146,6 +152,13 @@ impl Connection {
             stream.outbound = Outbound::Ended;
         }
         Ok(step.consumed)
+    }
+
+    /// Makes a stream wait for connection capacity.
+    fn queue(&mut self, id: StreamId, stream: &mut Stream) {
+        if !core::mem::replace(&mut stream.is_queued, true) {
+            self.queued.push_back(id);
+        }
     }
 
     pub(super) fn send_fields(&mut self, id: StreamId, then: Then, encode: impl FnOnce(&mut Vec<u8>)) {
