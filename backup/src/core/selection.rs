@@ -90,6 +90,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         BackupObject::Keep(_)
         | BackupObject::Network(_)
         | BackupObject::LogRetention(_)
+        | BackupObject::RouteTimeouts(_)
         | BackupObject::Sink(_)
         | BackupObject::Key(_)
         | BackupObject::Token(_) => false,

@@ -264,6 +264,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway route show example.com", "its settings and its certificate"),
     ("slipway route top", "request rate and latency of each route"),
     ("slipway route watch www.example.com", "follow its requests"),
+    ("slipway route timeouts --keepalive 2m", "keep idle connections longer than a load balancer in front does"),
     ("slipway route remove www.example.com", "remove a domain"),
     ("slipway maintenance on", "clients get 503; jobs keep running"),
     ("slipway maintenance off", "clients reach the app again"),

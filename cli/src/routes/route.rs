@@ -17,6 +17,7 @@ use crate::support::input;
 use crate::support::term::{self, Format};
 
 mod policy;
+mod timeouts;
 mod traffic;
 
 #[derive(Debug, Args)]
@@ -61,6 +62,8 @@ enum Verb {
         #[arg(short = 'n', long)]
         count: Option<usize>,
     },
+    /// Show or change the timeouts of client connections, for the whole cluster
+    Timeouts(timeouts::Timeouts),
     /// Remove a route
     Remove {
         /// Route id, `DOMAIN[/PATH]` or `tcp:PORT`
@@ -147,10 +150,15 @@ impl Settings {
 }
 
 pub(crate) fn routes(context: &Context, args: Routes) -> Result<()> {
+    let verb = args.verb.unwrap_or(Verb::List);
+    if let Verb::Timeouts(args) = &verb {
+        return timeouts::run(context, args);
+    }
     let front = context.front()?;
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    let (done, route) = match args.verb.unwrap_or(Verb::List) {
+    let (done, route) = match verb {
+        Verb::Timeouts(_) => unreachable!("it needs no app, and was handled above"),
         Verb::List => return list(context, &front, &controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?),
         Verb::Show { route } => return show(context, &front, &find(&controller, &app, &route)?),
         Verb::Top => return traffic::top(context, &controller, &app),

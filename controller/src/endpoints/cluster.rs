@@ -8,6 +8,7 @@ pub(crate) mod log_retention;
 pub(crate) mod network;
 pub(crate) mod restore;
 pub(crate) mod retention;
+pub(crate) mod route_timeouts;
 pub(crate) mod scheduled_backups;
 pub(crate) mod sinks;
 pub(crate) mod status;

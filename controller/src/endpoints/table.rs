@@ -232,6 +232,8 @@ fn with_flynns(service: Service<Controller>, listener: Listener) -> Service<Cont
             crate::endpoints::flynn::push_elsewhere(c, call, exchange);
             Ok(())
         })
+        .on(&endpoints::ROUTE_TIMEOUTS, |c, _, ()| super::cluster::route_timeouts::get(c))
+        .on(&endpoints::ROUTE_TIMEOUTS_SET, super::cluster::route_timeouts::set)
         .on(&endpoints::LOG_RETENTION, |c, _, ()| super::cluster::log_retention::get(c))
         .on(&endpoints::LOG_RETENTION_SET, |c, call, body| super::cluster::log_retention::set(c, call, &body))
         .raw(&endpoints::SINKS, sinks::all)

@@ -114,7 +114,7 @@ fn retention_is_validated_changed_in_part_and_restored() {
 }
 
 /// A new cluster with the chosen objects of this one's backup.
-fn restore_all(world: &World, is_chosen: impl Fn(&BackupObject) -> bool) -> World {
+pub(crate) fn restore_all(world: &World, is_chosen: impl Fn(&BackupObject) -> bool) -> World {
     let restored = World::new();
     for object in
         world.client.lines(&endpoints::BACKUP_OBJECTS, &[], &[], &()).unwrap().map(Result::unwrap).filter(is_chosen)

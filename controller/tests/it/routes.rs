@@ -246,3 +246,16 @@ fn tenant_cannot_fill_the_routers_with_rates_or_certificates() {
         assert!(allowed.contains(&nth) && why.contains("of one app"), "{nth}: {why}");
     }
 }
+
+#[test]
+fn client_timeouts_are_validated_and_restored() {
+    let world = World::new();
+    let set = |timeouts| world.client.call(&endpoints::ROUTE_TIMEOUTS_SET, &[], &timeouts);
+    let timeouts = types::route::ClientTimeouts { header_timeout_ms: 5_000, keepalive_timeout_ms: 120_000 };
+    assert_eq!(set(timeouts).unwrap(), timeouts);
+    let error = refusal(set(types::route::ClientTimeouts { header_timeout_ms: 5, ..timeouts }));
+    assert!(error.message.contains("header_timeout_ms"), "{error:?}");
+    let is_chosen = |object: &_| matches!(object, endpoints::BackupObject::RouteTimeouts(_));
+    let restored = crate::logs::restore_all(&world, is_chosen);
+    assert_eq!(restored.client.call(&endpoints::ROUTE_TIMEOUTS, &[], &()).unwrap(), timeouts);
+}

@@ -493,6 +493,10 @@ endpoints! {
     LOG_RETENTION: get "/log-retention", Needs::Some(Role::AppRead), () => crate::logs::LogRetention;
     /// Change the retention of logs. Hosts delete what exceeds it at once.
     LOG_RETENTION_SET: put "/log-retention", Needs::Cluster, crate::logs::LogRetentionChange => crate::logs::LogRetention;
+    /// Get the routers' timeouts of client connections.
+    ROUTE_TIMEOUTS: get "/route-timeouts", Needs::Some(Role::AppRead), () => types::route::ClientTimeouts;
+    /// Replace the routers' timeouts of client connections. An absent field gets its default.
+    ROUTE_TIMEOUTS_SET: put "/route-timeouts", Needs::Cluster, types::route::ClientTimeouts => types::route::ClientTimeouts;
     /// List the alert destinations that the caller administers, oldest first. The query `app` selects those of one app.
     ALERT_DESTINATIONS: get "/alert-destinations" ["app"], Needs::Some(Role::AppAdmin), () => Vec<AlertDestination>;
     /// Create an alert destination. One without an app needs the role `cluster-admin`.

@@ -3,8 +3,12 @@
 use std::collections::BTreeMap;
 
 use rpc::endpoint::{Endpoint, Lines};
+use store_client::{StoreClient, StoreError};
 use types::RouteId;
+use types::route::ClientTimeouts;
 use types::traffic::{Access, Tally};
+
+use crate::objects::SETTINGS;
 
 /// The name of the service and of its socket directory.
 pub const SERVICE: &str = "router";
@@ -13,6 +17,17 @@ pub const SERVICE: &str = "router";
 pub const TRAFFIC: Endpoint<(), BTreeMap<RouteId, Tally>> = Endpoint::get("/traffic");
 /// Stream one route's requests as they complete, regardless of its log settings. A slow reader misses some.
 pub const REQUESTS: Endpoint<(), Lines<Access>> = Endpoint::get("/routes/:id/requests");
+
+/// The cluster setting that holds the [`ClientTimeouts`] as JSON.
+pub const TIMEOUTS_SETTING: &str = "route-timeouts";
+
+/// The cluster's timeouts of client connections, if they were ever changed.
+///
+/// # Errors
+/// When the store does not respond.
+pub fn stored_timeouts(store: &StoreClient) -> Result<Option<ClientTimeouts>, StoreError> {
+    Ok(SETTINGS.get(store, &[TIMEOUTS_SETTING])?.and_then(|row| serde_json::from_str(&row.value.value).ok()))
+}
 
 /// The text between the timestamp and the app id in an access log line.
 pub const ACCESS_MARK: &str = "level=info target=router::access msg=request app=";

@@ -249,6 +249,13 @@ pub struct Policy {
     /// Idle timeout for uploads, responses, WebSockets and TCP connections, in milliseconds.
     #[serde(skip_serializing_if = "is_usual")]
     pub idle_timeout_ms: Option<u64>,
+    /// Idle timeout for a response that has begun, such as an event stream, in milliseconds. Default: `idle_timeout_ms`, or
+    /// 300,000.
+    #[serde(skip_serializing_if = "is_usual")]
+    pub stream_timeout_ms: Option<u64>,
+    /// Time for which a request waits for an instance to start, in milliseconds. Default: 30,000.
+    #[serde(skip_serializing_if = "is_usual")]
+    pub queue_timeout_ms: Option<u64>,
     /// Headers to set on requests, replacing existing ones. An empty value removes the header.
     #[serde(skip_serializing_if = "is_usual")]
     pub request_headers: Map,
@@ -291,6 +298,8 @@ impl Policy {
             ("connect_timeout_ms", self.connect_timeout_ms, 1..=TIMEOUT_MS_MAX),
             ("response_timeout_ms", self.response_timeout_ms, 1..=TIMEOUT_MS_MAX),
             ("idle_timeout_ms", self.idle_timeout_ms, 1..=TIMEOUT_MS_MAX),
+            ("stream_timeout_ms", self.stream_timeout_ms, 1..=TIMEOUT_MS_MAX),
+            ("queue_timeout_ms", self.queue_timeout_ms, 1..=TIMEOUT_MS_MAX),
             ("log_percent", self.log_percent.map(u64::from), 0..=100),
         ];
         if let Some((field, _, range)) =
@@ -304,6 +313,7 @@ impl Policy {
             ("h2c", self.h2c),
             ("body_bytes", self.body_bytes.is_some()),
             ("response_timeout_ms", self.response_timeout_ms.is_some()),
+            ("stream_timeout_ms", self.stream_timeout_ms.is_some()),
             ("request_headers", !self.request_headers.is_empty()),
             ("response_headers", !self.response_headers.is_empty()),
             ("compress", self.compress),
@@ -336,6 +346,45 @@ impl Policy {
             .try_for_each(|(field, headers)| broken_rule(headers).map_or(Ok(()), |rule| invalid(field, &rule)))
     }
 }
+
+/// The timeouts of client connections. They apply to all routes, because a request's route is known only after its head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ClientTimeouts {
+    /// Timeout for a TLS handshake, and for the request line and headers, in milliseconds. Default: 15,000.
+    pub header_timeout_ms: u64,
+    /// Idle timeout of a connection between requests, in milliseconds. Default: 60,000.
+    pub keepalive_timeout_ms: u64,
+}
+
+impl Default for ClientTimeouts {
+    fn default() -> ClientTimeouts {
+        ClientTimeouts::STANDARD
+    }
+}
+
+impl ClientTimeouts {
+    /// The defaults.
+    pub const STANDARD: ClientTimeouts = ClientTimeouts { header_timeout_ms: 15_000, keepalive_timeout_ms: 60_000 };
+
+    /// Validate the timeouts.
+    ///
+    /// # Errors
+    /// Names the first invalid field.
+    pub fn check(&self) -> Result<(), ApiError> {
+        let fields =
+            [("header_timeout_ms", self.header_timeout_ms), ("keepalive_timeout_ms", self.keepalive_timeout_ms)];
+        match fields.iter().find(|(_, ms)| !(CLIENT_TIMEOUT_MS_MIN..=TIMEOUT_MS_MAX).contains(ms)) {
+            Some((field, _)) => {
+                Err(ApiError::invalid(field, &format!("must be from {CLIENT_TIMEOUT_MS_MIN} to {TIMEOUT_MS_MAX}")))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// The shortest timeout of a client connection. A shorter one would lock distant clients out of every app.
+const CLIENT_TIMEOUT_MS_MIN: u64 = 1_000;
 
 fn broken_rule(headers: &Map) -> Option<String> {
     if headers.len() > HEADERS_MAX || bytes(headers) > HEADERS_BYTES_MAX {

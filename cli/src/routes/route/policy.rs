@@ -22,7 +22,7 @@ enum Unit {
 }
 
 /// Each key with its field and value syntax. A key that ends with a dot is followed by a name.
-const KEYS: [(&str, &str, Unit); 22] = [
+const KEYS: [(&str, &str, Unit); 24] = [
     ("https_only", "https_only", Unit::Switch),
     ("hsts", "hsts_s", Unit::Seconds),
     ("h2c", "h2c", Unit::Switch),
@@ -38,6 +38,8 @@ const KEYS: [(&str, &str, Unit); 22] = [
     ("connect_timeout", "connect_timeout_ms", Unit::Millis),
     ("response_timeout", "response_timeout_ms", Unit::Millis),
     ("idle_timeout", "idle_timeout_ms", Unit::Millis),
+    ("stream_timeout", "stream_timeout_ms", Unit::Millis),
+    ("queue_timeout", "queue_timeout_ms", Unit::Millis),
     ("request_headers.", "request_headers", Unit::Text),
     ("response_headers.", "response_headers", Unit::Text),
     ("compress", "compress", Unit::Switch),
@@ -139,6 +141,7 @@ mod tests {
     fn every_setting_is_shown_as_it_was_typed_and_can_be_taken_back() {
         let typed = "https_only=on hsts=365d h2c=on proxy_protocol=2 weights.blog-next=10% body=10M rate=5 burst=9 \
             concurrency=7 attempts=2 breaker=3 connect_timeout=500ms response_timeout=20s idle_timeout=5m \
+            stream_timeout=1h queue_timeout=2m \
             request_headers.X-A=b=c response_headers.Server= compress=on maintenance=on pages.503=sorry log=1% log_json=on";
         let typed: Vec<String> = typed.split(' ').map(str::to_owned).collect();
         let policy = apply(&Policy::default(), &typed).unwrap();

@@ -63,7 +63,7 @@ fn row(route: &Route, tally: &Tally, all: u64, span: Duration) -> Vec<String> {
     let [bytes_in, bytes_out] = [tally.bytes_in, tally.bytes_out].map(|bytes| format_size(each_second(bytes)));
     vec![
         route.to_string(),
-        rate(0..600),
+        rate(0..1000),
         rate(400..500),
         rate(500..600),
         p50,

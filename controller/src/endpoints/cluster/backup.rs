@@ -162,6 +162,9 @@ impl Walk<'_> {
     /// users.
     fn objects(&mut self) -> Result<BTreeMap<Digest, String>, ApiError> {
         self.add(&BackupObject::Keep(retention::told(self.store)?))?;
+        if let Some(timeouts) = api::router::stored_timeouts(self.store)? {
+            self.add(&BackupObject::RouteTimeouts(timeouts))?;
+        }
         if let Some(retention) = api::logs::LogRetention::stored(self.store)? {
             self.add(&BackupObject::LogRetention(retention))?;
         }

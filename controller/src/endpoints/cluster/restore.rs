@@ -133,6 +133,7 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
         }
         BackupObject::Repository { app, repository } => target.repository(app, repository),
         BackupObject::Registries(record) => target.registries(record),
+        BackupObject::RouteTimeouts(timeouts) => super::route_timeouts::restore(controller, call, *timeouts),
         BackupObject::LogRetention(retention) => super::log_retention::restore(controller, call, *retention),
         BackupObject::Sink(sink) => target.sink(sink),
         BackupObject::AlertDestination(record) => super::alerts::restore(controller, call, record),

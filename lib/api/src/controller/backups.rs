@@ -140,6 +140,8 @@ pub enum BackupObject {
     Registries(super::RegistryRecord),
     /// The retention of logs, if it was changed.
     LogRetention(crate::logs::LogRetention),
+    /// The routers' timeouts of client connections.
+    RouteTimeouts(types::route::ClientTimeouts),
     /// A log sink.
     Sink(Sink),
     /// An alert destination.
