@@ -13,7 +13,7 @@ use router_core::session::Proto;
 use router_core::{Change, Load, Mirror, Progress, Settings};
 use types::ServiceName;
 use types::app::Share;
-use types::route::{Route, RouteKind};
+use types::route::{ClientTimeouts, Route, RouteKind};
 
 use crate::access::{self, AccessLog, Tap};
 use crate::budget::Budget;
@@ -348,6 +348,11 @@ impl Engine {
     /// Selects from the routes without copying them.
     pub(crate) fn map_routes<T>(&self, select: impl FnMut(&Route) -> Option<T>) -> Vec<T> {
         self.state().mirror.routes().filter_map(select).collect()
+    }
+
+    /// Replaces the timeouts of client connections, also of those that are open.
+    pub(crate) fn set_timeouts(&self, timeouts: ClientTimeouts) {
+        self.broadcast(|| Message::Timeouts(timeouts));
     }
 
     /// Subscribes to the requests of a route.

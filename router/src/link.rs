@@ -62,6 +62,15 @@ impl Link {
         if let Layer::Tls(tls) = &self.layer { tls.protocol() } else { None }
     }
 
+    /// Returns the requested server name and the cause, if `error` is a refusal by this side's TLS.
+    pub(crate) fn tls_refusal(&self, error: &io::Error) -> Option<(&str, String)> {
+        let Layer::Tls(tls) = &self.layer else { return None };
+        match error.get_ref()?.downcast_ref()? {
+            rustls::Error::AlertReceived(_) => None,
+            error => Some((tls.server_name().unwrap_or(""), format!("TLS: {error}"))),
+        }
+    }
+
     /// Whether a read may succeed, so that a buffer is worth allocating.
     pub(crate) fn may_read(&self) -> bool {
         match &self.layer {
@@ -157,8 +166,14 @@ pub(crate) fn read_stream(
         Ok(http2::Read::Bytes(n)) => Ok(n),
         Ok(http2::Read::End) => Ok(0),
         Ok(http2::Read::Wait) => Err(io::ErrorKind::WouldBlock.into()),
-        Err(http2::Reset) => Err(io::ErrorKind::ConnectionReset.into()),
+        Err(http2::Reset) => Err(stream_error(connection, id)),
     }
+}
+
+/// The cause of a stream's reset.
+pub(crate) fn stream_error(connection: &http2::Connection, id: http2::StreamId) -> io::Error {
+    let cause = connection.violation(id).map_or("the stream was reset".into(), |violation| violation.to_string());
+    io::Error::new(io::ErrorKind::ConnectionReset, format!("HTTP/2: {cause}"))
 }
 
 /// Write to one as much of the first part as it takes, which may be nothing.
@@ -169,6 +184,6 @@ pub(crate) fn write_stream(
 ) -> io::Result<usize> {
     match parts {
         [[], []] => Ok(0),
-        [[], part] | [part, _] => connection.write(id, part).map_err(|http2::Reset| io::ErrorKind::BrokenPipe.into()),
+        [[], part] | [part, _] => connection.write(id, part).map_err(|http2::Reset| stream_error(connection, id)),
     }
 }

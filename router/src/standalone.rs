@@ -101,6 +101,7 @@ impl Loaded {
         self.seen = self.stamps().into_iter().take(self.named.len()).chain(own).collect();
         let (routes, certificates) = (plan.routes()?, plan.certificates(self.directory())?);
         let listen = plan.options()?.listen;
+        let timeouts = plan.timeouts()?;
         // At the start a port that is taken is waited for. A change must not give up one that works for it.
         let had: BTreeSet<u16> = engine.routes().iter().map(|route| route.port).chain([0]).collect();
         for route in routes.iter().filter(|route| engine.is_open() && !had.contains(&route.port)) {
@@ -110,10 +111,11 @@ impl Loaded {
         engine.listen(&listen)?;
         if plan.fixed() != self.plan.fixed() {
             log::warn!(
-                "only listen, certificates, routes and services are reloaded; start a new router to apply the rest"
+                "only listen, certificates, routes, services and timeouts are reloaded; start a new router to apply the rest"
             );
         }
         engine.certify(certificates);
+        engine.set_timeouts(timeouts);
         log::info!(listen:? = engine.addrs(), routes = routes.len(), services = plan.services.len(); "configuration loaded");
         // New servers, then the routes, and only then the old servers go: no request finds a route without one.
         self.revision += 1;

@@ -12,7 +12,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use api::discovery::{INSTANCES, InstanceState, LOADS, OBSERVERS, Observer, SERVICES, SHARES, WANTED};
-use api::objects::ROUTES;
+use api::objects::{ROUTES, SETTINGS};
+use api::router::TIMEOUTS_SETTING;
 use os::signal::Shutdown;
 use os::text::chain;
 use router_core::{Change, Instance, Progress};
@@ -61,12 +62,13 @@ impl Follower {
 type Follow = fn(&Follower);
 
 /// The watch threads, with their names.
-const TABLES: [(&str, Follow); 5] = [
+const TABLES: [(&str, Follow); 6] = [
     ("routes", follow_routes),
     ("instances", follow_instances),
     ("formations", follow_wanted),
     ("shares", follow_shares),
     ("leaders", follow_leaders),
+    ("settings", follow_timeouts),
 ];
 
 /// Watches the store in the run directory, and starts accepting clients once all tables are loaded.
@@ -136,6 +138,19 @@ fn follow_leaders(follower: &Follower) {
             .values()
             .filter_map(|row| Some((ServiceName::parse(&row.id).ok()?, row.value.leader.as_ref()?.to_string())));
         follower.engine.apply(vec![Change::Leaders(chosen.collect())]);
+        follower.listed();
+    }
+}
+
+fn follow_timeouts(follower: &Follower) {
+    let mut settings = BTreeMap::new();
+    let mut applied = None;
+    for event in SETTINGS.watch(&follower.store, &[], &follower.shutdown) {
+        event.apply(&mut settings);
+        let stored = settings.get(TIMEOUTS_SETTING).and_then(|row| serde_json::from_str(&row.value.value).ok());
+        if std::mem::replace(&mut applied, stored) != stored {
+            follower.engine.set_timeouts(stored.unwrap_or_default());
+        }
         follower.listed();
     }
 }
@@ -218,7 +233,7 @@ impl Reporter {
             // A thread that is gone went with the shutdown.
             let _ = go.try_send(());
         }
-        let (mut loads_at, mut waits) = (Instant::START, 0);
+        let (mut loads_at, mut waits, mut gap_from) = (Instant::START, 0, Instant::START);
         while !self.shutdown.asked() {
             match progress_changed.recv_timeout(Duration::from_millis(200)) {
                 Ok(()) | Err(RecvTimeoutError::Timeout) => {}
@@ -246,7 +261,9 @@ impl Reporter {
                     loads_at = now.after(LOADS_RETRY);
                 }
             }
-            os::clock::pause(REPORT_GAP);
+            // Only a series of reports is slowed down, so that the first waiting request is reported at once.
+            os::clock::pause(gap_from.after(REPORT_GAP).since(now));
+            gap_from = os::clock::now();
         }
     }
 

@@ -22,6 +22,7 @@ use rustls::ServerConfig;
 use slab::Slab;
 use stdx::{Instant, Rng};
 use types::ServiceName;
+use types::route::ClientTimeouts;
 
 use self::accept::Listeners;
 use self::h2_clients::Multiplexed;
@@ -42,6 +43,8 @@ pub(crate) enum Message {
     Changes(Arc<Vec<Change>>),
     /// Replace the worker's listeners.
     Listeners(Vec<Listener>),
+    /// Replace the timeouts of client connections.
+    Timeouts(ClientTimeouts),
     /// Reply with the worker's counters.
     Survey(SyncSender<Survey>),
     /// Reply with the load of each service.
@@ -300,6 +303,12 @@ impl Worker {
                 self.follow_up(due);
             }
             Message::Listeners(listeners) => self.set_listeners(listeners)?,
+            Message::Timeouts(timeouts) => {
+                self.change_settings(|settings| settings.set_timeouts(timeouts));
+                // Open connections get their new deadlines.
+                self.deliver_all(&Event::Tick);
+                self.due.extend(self.h2_clients.iter().map(|(key, _)| Client::H2(key)));
+            }
             Message::Survey(reply) => drop(reply.try_send(Survey::of(self.now, &self.routing, &self.counts))),
             Message::Loads(reply) => drop(reply.try_send(self.routing.loads(self.now))),
             Message::Tap(tap) => self.access.tap(tap),
@@ -352,6 +361,7 @@ impl Worker {
     fn change_settings(&mut self, change: impl FnOnce(&mut Settings)) {
         change(Arc::make_mut(&mut self.settings));
         self.downs.iter_mut().for_each(|(_, down)| down.session.adopt(Arc::clone(&self.settings)));
+        self.h2_clients.iter_mut().for_each(|(_, client)| client.h2.adopt(Arc::clone(&self.settings)));
     }
 
     /// Runs the work that is due at the end of every loop iteration.

@@ -119,4 +119,7 @@ pub struct Access {
     /// The error code, for `slipway explain`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
+    /// The exact cause of the failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
 }

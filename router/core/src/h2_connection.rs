@@ -78,6 +78,11 @@ impl H2Connection {
         self.connection.awaits_turn(id).then_some(self.moved)
     }
 
+    /// Replaces the connection's settings.
+    pub fn adopt(&mut self, settings: Arc<Settings>) {
+        self.settings = settings;
+    }
+
     /// Record that a stream was opened.
     pub fn used(&mut self) {
         (self.idle, self.was_used) = (None, true);

@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use http1::Limits;
 use stdx::Instant;
+use types::route::ClientTimeouts;
 
 use crate::Proxies;
 
@@ -23,11 +24,19 @@ pub const OUTPUT_BYTES_MAX: usize = 16 * 1024;
 /// buffer.
 pub const COPY_BYTES_MAX: usize = 2 * 1024;
 
-/// The maximum number of interim responses per exchange, so that a backend cannot send them endlessly.
-pub const INTERIM_MAX: u8 = 8;
-
-/// The maximum number of bytes read and discarded after the last response, so that the client can read it before a TCP reset.
+/// The maximum number of bytes read and discarded after the last frame of an HTTP/2 connection. Its client has no upload left.
 pub const LINGER_BYTES_MAX: u64 = 256 * 1024;
+
+/// Time for which the rest of an upload is discarded after the last response. Many clients read only when they have sent
+/// everything, and a TCP reset would make them lose the response.
+pub const DISCARD_WAIT: Duration = Duration::from_secs(30);
+
+/// Time for which such an upload may pause.
+pub const DISCARD_IDLE_WAIT: Duration = Duration::from_secs(5);
+
+/// Idle timeout of an exchange with an HTTP/2 backend after its client has closed the sending side. HTTP/2 cannot pass that on
+/// except by cancelling the request.
+pub const H2C_HALF_CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// A client's request id is kept if its length is in this range.
 pub const REQUEST_ID_BYTES: core::ops::RangeInclusive<usize> = 20..=200;
@@ -89,7 +98,7 @@ pub const COMPRESSORS_MAX: usize = 16;
 /// Limits and timeouts for the sessions of one worker.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Limits of message heads and chunked bodies.
+    /// Limits of requests. Responses are read with [`Limits::TOLERANT`].
     pub http: Limits,
     /// Timeout for a request head, from its first byte or, on a new connection, from the accept.
     pub head_wait: Duration,
@@ -135,8 +144,8 @@ impl Settings {
     /// Defaults in line with public HTTP servers, with timeouts longer than the heartbeats of streams and web sockets.
     pub const STANDARD: Settings = Settings {
         http: Limits::STANDARD,
-        head_wait: Duration::from_secs(15),
-        idle_wait: Duration::from_secs(60),
+        head_wait: Duration::from_millis(ClientTimeouts::STANDARD.header_timeout_ms),
+        idle_wait: Duration::from_millis(ClientTimeouts::STANDARD.keepalive_timeout_ms),
         body_wait: Duration::from_secs(30),
         held_wait: Duration::from_secs(30),
         retry_wait: Duration::from_secs(1),
@@ -154,6 +163,12 @@ impl Settings {
         https_port: 443,
         unix_millis_at_start: 0,
     };
+
+    /// Replaces the timeouts that the operator can set.
+    pub fn set_timeouts(&mut self, timeouts: ClientTimeouts) {
+        self.head_wait = Duration::from_millis(timeouts.header_timeout_ms);
+        self.idle_wait = Duration::from_millis(timeouts.keepalive_timeout_ms);
+    }
 }
 
 const _: () = {

@@ -13,12 +13,14 @@ use crate::limits::{FAIL_FAST, HELD_MAX};
 /// Waiting requests, by the shell's session key.
 #[derive(Debug)]
 pub(crate) struct Queue {
-    /// How long a request waits at most.
+    /// The queue timeout of routes that set none.
     wait: Duration,
-    waiting: BTreeMap<usize, (ServiceName, Instant)>,
+    /// The service, the start and the timeout of each wait.
+    waiting: BTreeMap<usize, (ServiceName, Instant, Duration)>,
     services: BTreeMap<ServiceName, BTreeSet<usize>>,
-    /// Services for which a wait timed out, and the time until which their requests fail immediately.
-    fail_fast: BTreeMap<ServiceName, Instant>,
+    /// Services for which a wait timed out, and the time until which their requests fail immediately, unless
+    /// they have a longer timeout than that wait.
+    fail_fast: BTreeMap<ServiceName, (Instant, Duration)>,
     /// Grows with every service that begins or ends to be waited for.
     turns: u64,
 }
@@ -29,12 +31,19 @@ impl Queue {
     }
 
     /// Wait. One that waits already keeps its place.
-    pub(crate) fn join(&mut self, now: Instant, service: &ServiceName, key: usize) -> Result<(), Unroutable> {
+    pub(crate) fn join(
+        &mut self,
+        now: Instant,
+        service: &ServiceName,
+        key: usize,
+        wait: Option<Duration>,
+    ) -> Result<(), Unroutable> {
+        let wait = wait.unwrap_or(self.wait);
         if self.waiting.contains_key(&key) {
             return Ok(());
         }
-        self.fail_fast.retain(|_, until| *until > now);
-        if self.fail_fast.contains_key(service) {
+        self.fail_fast.retain(|_, (until, _)| *until > now);
+        if self.fail_fast.get(service).is_some_and(|(_, timed_out)| wait <= *timed_out) {
             return Err(Unroutable::Starting);
         }
         let keys = self.services.entry(service.clone()).or_default();
@@ -43,15 +52,15 @@ impl Queue {
         }
         self.turns += u64::from(keys.is_empty());
         keys.insert(key);
-        self.waiting.insert(key, (service.clone(), now));
+        self.waiting.insert(key, (service.clone(), now, wait));
         Ok(())
     }
 
     /// Removes a request from the queue.
     pub(crate) fn leave(&mut self, now: Instant, key: usize) {
-        let Some((service, since)) = self.waiting.remove(&key) else { return };
-        if now.since(since) >= self.wait {
-            self.fail_fast.insert(service.clone(), now.after(FAIL_FAST));
+        let Some((service, since, wait)) = self.waiting.remove(&key) else { return };
+        if now.since(since) >= wait {
+            self.fail_fast.insert(service.clone(), (now.after(FAIL_FAST.min(wait)), wait));
         }
         if let Some(keys) = self.services.get_mut(&service) {
             keys.remove(&key);
@@ -92,11 +101,11 @@ mod tests {
     fn queue_holds_so_many_of_each_service() {
         let (mut queue, now) = (Queue::new(WAIT), Instant::START);
         for key in 0..HELD_MAX {
-            assert_eq!(queue.join(now, &service("a"), key), Ok(()));
+            assert_eq!(queue.join(now, &service("a"), key, None), Ok(()));
         }
-        assert_eq!(queue.join(now, &service("a"), HELD_MAX), Err(Unroutable::Crowded));
-        assert_eq!(queue.join(now, &service("a"), 0), Ok(()), "it waits already");
-        assert_eq!(queue.join(now, &service("b"), HELD_MAX), Ok(()), "another one's crowd is no matter");
+        assert_eq!(queue.join(now, &service("a"), HELD_MAX, None), Err(Unroutable::Crowded));
+        assert_eq!(queue.join(now, &service("a"), 0, None), Ok(()), "it waits already");
+        assert_eq!(queue.join(now, &service("b"), HELD_MAX, None), Ok(()), "another one's crowd is no matter");
         assert_eq!(queue.counts().map(|(_, count)| count).collect::<Vec<_>>(), [HELD_MAX as u64, 1]);
         assert_eq!(queue.turns(), 2);
         assert_eq!(queue.awaited(&service("a")).len(), HELD_MAX);
@@ -107,13 +116,19 @@ mod tests {
     #[test]
     fn queue_is_closed_for_a_while_after_waiting_in_vain() {
         let (mut queue, now) = (Queue::new(WAIT), Instant::START);
-        queue.join(now, &service("a"), 1).unwrap();
+        queue.join(now, &service("a"), 1, None).unwrap();
         let late = now.after(WAIT);
         queue.leave(late, 1);
-        assert_eq!(queue.join(late, &service("a"), 2), Err(Unroutable::Starting));
-        assert_eq!(queue.join(late.after(FAIL_FAST), &service("a"), 2), Ok(()), "and then tried again");
+        assert_eq!(queue.join(late, &service("a"), 2, None), Err(Unroutable::Starting));
+        assert_eq!(queue.join(late, &service("a"), 9, Some(WAIT * 2)), Ok(()), "its route waits longer");
+        queue.leave(late, 9);
+        assert_eq!(queue.join(late.after(FAIL_FAST), &service("a"), 2, None), Ok(()), "and then tried again");
         queue.leave(late.after(FAIL_FAST + WAIT), 2);
         assert!(queue.awaited(&service("a")).is_empty());
-        assert_eq!(queue.join(late.after(FAIL_FAST + WAIT), &service("a"), 3), Ok(()), "a backend brings hope back");
+        assert_eq!(
+            queue.join(late.after(FAIL_FAST + WAIT), &service("a"), 3, None),
+            Ok(()),
+            "a backend brings hope back"
+        );
     }
 }

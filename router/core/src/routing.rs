@@ -268,7 +268,12 @@ impl RoutingState {
     }
 
     /// Record a finished exchange in the counters of its route and its backend.
-    pub fn record(&mut self, now: Instant, record: &Record) {
+    ///
+    /// A request that was refused before it was routed gets the route that it names, so that its app's log has it.
+    pub fn record(&mut self, now: Instant, record: &mut Record) {
+        if let Some(Found::Route(entry)) = record.unrouted_query().map(|query| self.find(query)) {
+            record.entry = Some(entry);
+        }
         if let Some(entry) = &record.entry {
             record.count(&mut entry.tally.borrow_mut());
         }
@@ -280,11 +285,11 @@ impl RoutingState {
     ///
     /// # Errors
     /// When the service expects no backends, or the queue refuses the request.
-    pub fn queue(&mut self, now: Instant, service: &ServiceName, key: usize) -> Result<(), Unroutable> {
-        if !self.wanted.contains(service) {
+    pub fn queue(&mut self, now: Instant, route: &Route, key: usize) -> Result<(), Unroutable> {
+        if !self.wanted.contains(&route.service) {
             return Err(Unroutable::NoBackend);
         }
-        self.queue.join(now, service, key)
+        self.queue.join(now, &route.service, key, route.policy.queue_timeout_ms.map(Duration::from_millis))
     }
 
     /// Remove the request from the queue, if it is queued.

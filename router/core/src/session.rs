@@ -1,6 +1,7 @@
 //! One downstream connection and its current exchange.
 
 mod answer;
+mod cause;
 mod end;
 mod event;
 mod exchange;
@@ -16,6 +17,7 @@ mod tunnel;
 mod wire;
 
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -29,7 +31,7 @@ pub use self::policy::BackendProtocol;
 pub use self::record::Record;
 use self::tunnel::Tunnel;
 use self::wire::Wire;
-use crate::limits::{SPLICE_BYTES_MIN, earned};
+use crate::limits::{DISCARD_IDLE_WAIT, DISCARD_WAIT, SPLICE_BYTES_MIN, earned};
 use crate::{Buffer, BufferPool, Ends, Settings};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +106,8 @@ pub struct Session {
     last: Option<Box<Ending>>,
     /// Whether the connection is rejected for lack of capacity.
     turned_away: bool,
-    lingered: u64,
+    /// Whether the client may still be sending a request that was already answered.
+    is_discarding: bool,
     tunnel: Option<Box<Tunnel>>,
 }
 
@@ -129,7 +132,7 @@ impl Session {
             keeps: false,
             last: None,
             turned_away: false,
-            lingered: 0,
+            is_discarding: false,
             tunnel: None,
         }
     }
@@ -152,7 +155,8 @@ impl Session {
     #[must_use]
     pub fn wants_read(&self, side: Side) -> bool {
         let (wire, open) = match side {
-            Side::Down => (&self.down, !matches!(self.phase, Phase::Answering | Phase::Closed)),
+            Side::Down if self.phase == Phase::Answering => (&self.down, !self.keeps),
+            Side::Down => (&self.down, self.phase != Phase::Closed),
             Side::Up => (&self.up, self.upstream == Upstream::Open),
         };
         open && !wire.eof && !wire.input.is_full() && self.piped(side.other()) == 0
@@ -320,14 +324,12 @@ impl Session {
             // Neither a path nor a version: whatever it speaks, it could read no answer (RFC 9113 3.4).
             Err(error @ http1::Error::RequestLine) if !self.was_used && !self.unread().contains(&b'/') => {
                 self.record = Some(self.new_record(None));
+                self.explain("the connection does not begin with an HTTP request");
                 self.abort(now, error.status(), Fault::Bad(error).code(), effects);
                 true
             }
             Err(error) => {
                 self.was_used = true;
-                let record = self.new_record(None);
-                self.record.insert(record).method =
-                    self.down.input.filled().starts_with(b"HEAD ").then_some(Method::Head);
                 self.answer(now, Fault::Bad(error), effects);
                 true
             }
@@ -361,8 +363,7 @@ impl Session {
 
     /// A connection to a TCP route's port is an implicit tunnel request.
     fn begin_tcp(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        let head =
-            RequestHead::new(Method::Connect, &alloc::format!("tcp:{}", self.peer.port)).expect("a host and a port");
+        let head = RequestHead::new(Method::Connect, &format!("tcp:{}", self.peer.port)).expect("a host and a port");
         let mut record = self.new_record(Some(&head));
         record.host = head.target.as_str().into();
         let exchange =
@@ -373,30 +374,23 @@ impl Session {
     }
 
     fn new_record(&mut self, head: Option<&RequestHead>) -> Box<Record> {
-        let host = head.and_then(|head| head.authority().ok().flatten());
-        Box::new(Record {
-            method: head.map(|head| head.method.clone()),
-            path: head.map_or("-", |head| head.target.path()).into(),
-            host: host.map_or("", |authority| authority.host).into(),
-            status: 0,
-            service: core::time::Duration::ZERO,
-            connect: None,
-            bytes_out: 0,
-            bytes_in: 0,
-            request_id: rewrite::request_id(head, &mut self.ids),
-            code: None,
-            backend: None,
-            entry: None,
-            client: self.peer.ends.client.ip(),
-            protocol: self.peer.protocol(),
-        })
+        let id = rewrite::request_id(head, &mut self.ids);
+        let unread = self.unread();
+        let (method, (host, path)) = match head {
+            Some(head) => {
+                let host = head.authority().ok().flatten().map(|authority| authority.host);
+                (Some(head.method.clone()), (host, Some(head.target.path())))
+            }
+            None => (unread.starts_with(b"HEAD ").then_some(Method::Head), http1::guess_destination(unread)),
+        };
+        Box::new(Record { method, ..Record::new(&self.peer, host, path, id) })
     }
 
     fn filled(&mut self, now: Instant, side: Side, n: usize) {
         // Bytes sent after the request are not progress: a trickle could otherwise hold a backend forever.
         let is_ahead = side == Side::Down
             && self.phase == Phase::Exchange
-            && self.exchange.as_ref().is_some_and(|exchange| exchange.request.is_read());
+            && self.exchange.as_ref().is_some_and(|exchange| exchange.request.is_read() || exchange.request_stopped);
         // Nor is it progress that more piles up for a client that does not read.
         if !is_ahead && self.down.is_flushed() {
             self.activity = now;
@@ -444,7 +438,7 @@ impl Session {
             Phase::Opening | Phase::Held | Phase::Exchange if self.is_unanswered() => {
                 self.answer(now, Fault::Overloaded, effects);
             }
-            _ => self.abort(now, 503, "overloaded", effects),
+            _ => self.fail(now, Fault::Overloaded, effects),
         }
     }
 
@@ -454,10 +448,9 @@ impl Session {
         }
         match self.phase {
             Phase::Idle => self.linger(now, effects),
-            Phase::Head => {
-                self.answer(now, Fault::RequestTimeout, effects);
-            }
+            Phase::Head => self.answer(now, Fault::HeadTimeout, effects),
             Phase::Opening => {
+                self.note_error(Side::Up, format!("no connection within {:?} (connect_timeout)", self.connect_wait()));
                 self.upstream = Upstream::None;
                 effects.push(Effect::Abandon);
                 self.refused(now, effects);
@@ -465,7 +458,7 @@ impl Session {
             Phase::Held => self.held_timeout(now, effects),
             Phase::Exchange => self.exchange_timeout(now, effects),
             Phase::Tunnel => self.tunnel_timeout(now, effects),
-            Phase::Answering => self.abort(now, 499, "client_stalled", effects),
+            Phase::Answering => self.abort_stalled(now, effects),
             Phase::Lingering => self.close(effects),
             Phase::Closed => {}
         }
@@ -539,11 +532,14 @@ impl Machine for Session {
             Phase::Idle if !self.was_used => self.activity.after(settings.head_wait),
             Phase::Idle => self.activity.after(settings.idle_wait),
             Phase::Head => self.since.after(settings.head_wait),
-            Phase::Opening => self.since.after(self.wait(|policy| policy.connect_timeout_ms, settings.connect_wait)),
+            Phase::Opening => self.since.after(self.connect_wait()),
             Phase::Held => self.held_deadline(),
             Phase::Exchange => self.exchange_deadline(),
             Phase::Tunnel => self.tunnel_deadline(),
             Phase::Answering => self.activity.after(settings.write_wait),
+            Phase::Lingering if self.is_discarding => {
+                self.activity.after(DISCARD_IDLE_WAIT).min(self.since.after(DISCARD_WAIT))
+            }
             Phase::Lingering => self.since.after(settings.linger_wait),
             Phase::Closed => return None,
         })

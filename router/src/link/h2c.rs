@@ -71,7 +71,9 @@ impl H2c {
         }
         match socket.read(scratch)? {
             0 => return Err(ErrorKind::UnexpectedEof.into()),
-            n => self.connection.receive(now, &scratch[..n]).map_err(io::Error::other)?,
+            n => self.connection.receive(now, &scratch[..n]).map_err(|error| {
+                io::Error::other(format!("HTTP/2: {error}; the route has h2c=on, so the app must speak HTTP/2"))
+            })?,
         }
         // The one stream is looked at anyway.
         while self.connection.next_event().is_some() {}

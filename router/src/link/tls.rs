@@ -43,6 +43,10 @@ impl Tls {
         self.session.alpn_protocol()
     }
 
+    pub(super) fn server_name(&self) -> Option<&str> {
+        self.session.server_name()
+    }
+
     pub(super) fn held_bytes(&self) -> usize {
         TLS_SESSION_BYTES + self.input.held_bytes() + self.unfinished + self.owed
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use router_core::session::Proto;
 use router_core::{Instance, Proxies, Settings};
 use serde::Deserialize;
-use types::route::{Policy, Route, RouteKind};
+use types::route::{ClientTimeouts, Policy, Route, RouteKind};
 use types::{RouteId, ServiceName};
 
 use super::StandaloneError;
@@ -27,6 +27,8 @@ pub(super) struct Plan {
     trusted_proxies: Vec<String>,
     #[serde(default)]
     proxy_protocol_from: Vec<String>,
+    header_timeout_ms: Option<u64>,
+    keepalive_timeout_ms: Option<u64>,
     #[serde(default)]
     workers: usize,
     memory_bytes: Option<u64>,
@@ -118,6 +120,14 @@ impl Plan {
             access_log: self.access_log,
             memory_bytes: self.memory_bytes,
         })
+    }
+
+    pub(super) fn timeouts(&self) -> Result<ClientTimeouts, StandaloneError> {
+        let timeouts = ClientTimeouts {
+            header_timeout_ms: self.header_timeout_ms.unwrap_or(ClientTimeouts::STANDARD.header_timeout_ms),
+            keepalive_timeout_ms: self.keepalive_timeout_ms.unwrap_or(ClientTimeouts::STANDARD.keepalive_timeout_ms),
+        };
+        timeouts.check().map(|()| timeouts).map_err(|error| invalid("timeouts", error.message))
     }
 
     pub(super) fn routes(&self) -> Result<Vec<Route>, StandaloneError> {

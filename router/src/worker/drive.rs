@@ -2,7 +2,8 @@
 
 use std::io::{self, ErrorKind};
 
-use router_core::{Effect, Event, Reuse, Side};
+use nix::errno::Errno;
+use router_core::{Effect, Event, Record, Reuse, Side};
 use slab::Slab;
 use stdx::Machine;
 
@@ -112,7 +113,7 @@ impl Worker {
         let ended = |event| {
             if let Event::Filled { n: 0, .. } | Event::Piped { n: 0, .. } = event { Event::Eof(side) } else { event }
         };
-        self.report(index, result.map(ended), Event::Failed(side))
+        self.report(index, side, result.map(ended), Event::Failed)
     }
 
     fn write(&mut self, index: usize, side: Side) -> bool {
@@ -139,18 +140,35 @@ impl Worker {
             },
         };
         !matches!(result, Ok(0))
-            && self.report(index, result.map(|n| Event::Wrote { side, n }), Event::Unwritable(side))
+            && self.report(index, side, result.map(|n| Event::Wrote { side, n }), Event::Unwritable)
     }
 
     /// Passes the result of a read or write to a session. Returns whether there was progress.
-    fn report(&mut self, index: usize, result: io::Result<Event>, failure: Event) -> bool {
-        match result.map_err(|error| error.kind()) {
+    fn report(&mut self, index: usize, side: Side, result: io::Result<Event>, failure: fn(Side) -> Event) -> bool {
+        match result {
             Ok(event) => self.feed(index, event),
-            Err(ErrorKind::WouldBlock) => return false,
-            Err(ErrorKind::Interrupted) => {}
-            Err(_) => self.feed(index, failure),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => {
+                self.note_error(index, side, &error);
+                self.feed(index, failure(side));
+            }
         }
         true
+    }
+
+    /// Keeps the cause of a connection's failure for the log. A refusal by TLS before any request gets a line of its own.
+    #[cold]
+    pub(super) fn note_error(&mut self, index: usize, side: Side, error: &io::Error) {
+        let Some(Down { session, transport, .. }) = self.downs.get_mut(index) else { return };
+        if let (Transport::Link(link), Side::Down, true) = (transport, side, session.is_idle())
+            && let Some((name, cause)) = link.tls_refusal(error)
+        {
+            let mut record = Record::refused(&session.peer(), (name, "/"), 400, cause, &mut self.rng);
+            return self.record(&mut record);
+        }
+        let text = error.raw_os_error().map_or_else(|| error.to_string(), |code| Errno::from_raw(code).desc().into());
+        session.note_error(side, text);
     }
 
     /// Delivers an event to a session and executes its effects. All effects of one event run before the next event.
@@ -176,7 +194,7 @@ impl Worker {
             }
             Effect::Open(connection) => self.open(index, connection),
             Effect::Queue => {
-                let queued = session.backend_query().map(|ask| self.routing.queue(self.now, &ask.route.service, index));
+                let queued = session.backend_query().map(|ask| self.routing.queue(self.now, ask.route, index));
                 self.events.extend(queued.map(|queued| queued.map_or_else(Event::NotQueued, |()| Event::Queued)));
             }
             Effect::Abandon => self.abandon(index),
@@ -195,11 +213,9 @@ impl Worker {
                     [None, _] => {}
                 }
             }
-            Effect::Record(record) => {
+            Effect::Record(mut record) => {
                 self.routing.unqueue(self.now, index);
-                record.count(&mut self.counts.all);
-                self.routing.record(self.now, &record);
-                self.access.add(self.now, &record, &self.routing, &mut self.rng);
+                self.record(&mut record);
             }
             Effect::Close => match self.remove_down(index) {
                 Some(Transport::Stream(key, id)) => self.close_stream(key, id),
@@ -210,6 +226,13 @@ impl Worker {
                 None => {}
             },
         }
+    }
+
+    /// Counts and logs a finished exchange.
+    pub(super) fn record(&mut self, record: &mut Record) {
+        record.count(&mut self.counts.all);
+        self.routing.record(self.now, record);
+        self.access.add(self.now, record, &self.routing, &mut self.rng);
     }
 
     /// Removes a session, releases its resources and returns its transport.

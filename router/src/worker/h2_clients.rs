@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use http2::{StreamEvent, StreamId};
+use http2::{RefusedRequest, StreamEvent, StreamId, Violation};
 use mio::Interest;
 use router_core::h2_connection::Step;
 use router_core::session::Carrier;
-use router_core::{Buffer, Event, H2Connection, Peer, Side};
+use router_core::{Buffer, Event, H2Connection, Peer, Record, Side};
 
 use super::{Client, Source, Transport, Worker};
 use crate::budget::{Cost, Flow, Upstream};
 use crate::limits::ROUNDS_MAX;
-use crate::link::Link;
+use crate::link::{Link, stream_error};
 
 /// An HTTP/2 connection with its socket and sessions.
 pub(super) struct Multiplexed {
@@ -32,7 +32,9 @@ impl Worker {
         let Some(session) = self.downs.get(index).map(|down| &down.session) else { return };
         let (mut h2, peer) =
             (H2Connection::new(Arc::clone(&self.settings)), Peer { carrier: Carrier::Stream, ..session.peer() });
-        self.counts.h2_refused += u64::from(h2.receive(self.now, &[session.unread(), more].concat()).is_err());
+        if let Err(error) = h2.receive(self.now, &[session.unread(), more].concat()) {
+            self.refuse_h2(&peer, error);
+        }
         let Some(Transport::Link(mut link)) = self.remove_down(index) else { return };
         let token = Source::Client(Client::H2(self.h2_clients.vacant_key())).token();
         if let Err(error) =
@@ -83,9 +85,19 @@ impl Worker {
                 StreamEvent::Opened(id) => self.open_stream(key, id),
                 StreamEvent::Ready(id) => session(id).into_iter().for_each(|index| self.drive(index)),
                 StreamEvent::Reset(id) => {
-                    session(id).into_iter().for_each(|index| self.feed(index, Event::Failed(Side::Down)))
+                    let Some(index) = session(id) else { continue };
+                    self.note_error(index, Side::Down, &stream_error(&self.h2_clients[key].h2.connection, id));
+                    self.feed(index, Event::Failed(Side::Down));
                 }
             }
+        }
+        while let Some(Multiplexed { h2, peer, .. }) = self.h2_clients.get_mut(key)
+            && let Some(RefusedRequest { authority, path, violation }) = h2.connection.next_refusal()
+        {
+            let status = if violation == Violation::TooLarge { 431 } else { 400 };
+            let cause = format!("HTTP/2: {violation}");
+            let mut record = Record::refused(peer, (&authority, &path), status, cause, &mut self.rng);
+            self.record(&mut record);
         }
         let Some(Multiplexed { link, h2, .. }) = self.h2_clients.get_mut(key) else { return Ok(false) };
         if self.finish_by.is_some() {
@@ -106,11 +118,21 @@ impl Worker {
         if let Ok(n) = read
             && let Err(error) = h2.receive(self.now, &space[..n])
         {
-            log::debug!(client:% = peer.ends.client, error:% = error; "HTTP/2 client disconnected for a protocol error");
-            self.counts.h2_refused += 1;
+            let peer = *peer;
+            let sessions = Vec::from_iter(self.h2_clients[key].sessions.values().copied());
+            let cause = io::Error::other(format!("HTTP/2: {error}"));
+            sessions.into_iter().for_each(|index| self.note_error(index, Side::Down, &cause));
+            self.refuse_h2(&peer, error);
         }
         scratch.recycle(&mut self.buffers);
         if read? == 0 { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(true) }
+    }
+
+    /// Counts and logs a connection that ends for a protocol error.
+    fn refuse_h2(&mut self, peer: &Peer, error: http2::Error) {
+        self.counts.h2_refused += 1;
+        let mut record = Record::refused(peer, ("", ""), 400, format!("HTTP/2: {error}"), &mut self.rng);
+        self.record(&mut record);
     }
 
     fn open_stream(&mut self, key: usize, id: StreamId) {

@@ -7,7 +7,7 @@ use mio::Interest;
 use mio::net::TcpStream;
 use nix::errno::Errno;
 use nix::sys::socket::{setsockopt, sockopt};
-use router_core::{BackendId, BackendProtocol, Choice, Connection, Event, Outcome, Reuse, Unroutable};
+use router_core::{BackendId, BackendProtocol, Choice, Connection, Event, Outcome, Reuse, Side, Unroutable};
 use stdx::Instant;
 
 use super::{Source, Worker};
@@ -77,7 +77,7 @@ impl Worker {
             self.counts.reused += 1;
             self.events.push_back(Event::Opened(Connection::Reused));
         } else if let Err(error) = self.connect(index, choice, backend_protocol) {
-            log::debug!(backend:% = choice.addr, error:% = error; "backend not reached");
+            self.note_error(index, Side::Up, &error);
             // Our own shortage must not have a healthy backend ejected.
             let is_ours = matches!(
                 error.raw_os_error().map(Errno::from_raw),
@@ -134,8 +134,9 @@ impl Worker {
             up.use_ = Use::Session(index);
             self.routing.connected(up.pool.0);
             self.deliver(&[index], &Event::Opened(Connection::Fresh));
-        } else if !matches!(stream.take_error(), Ok(None)) {
+        } else if let Ok(Some(error)) | Err(error) = stream.take_error() {
             // Without an error it was an event that came before the connection did.
+            self.note_error(index, Side::Up, &error);
             self.abandon(index);
             self.deliver(&[index], &Event::Refused);
         }

@@ -2,8 +2,10 @@
 #![expect(clippy::unwrap_used, reason = "a test states what must hold")]
 
 mod admin;
+mod causes;
 mod exchange;
 mod flood;
+mod ordinary;
 mod peers;
 mod policy;
 mod replace;

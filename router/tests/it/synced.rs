@@ -1,10 +1,11 @@
 //! The whole role: routes and instances from a store, progress back to it.
 
+use std::io::Read as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use api::discovery::{INSTANCES, Instance, InstanceState, LOADS, OBSERVERS, SHARES, Share, WANTED};
-use api::objects::ROUTES;
+use api::objects::{ROUTES, SETTINGS, Setting};
 use http1::Method;
 use os::signal::Shutdown;
 use router::{AccessLog, Options, Settings};
@@ -70,6 +71,16 @@ fn keeps_shares(store: &StoreClient, web: &mut Client) {
         wait("the share is kept", || (0..10).all(|_| web.get("/").unwrap().1 == wanted.as_bytes()));
     }
     SHARES.delete(store, &[service().as_str()]).unwrap();
+}
+
+/// The cluster's keepalive timeout applies to a connection that is already open.
+fn follows_timeouts(store: &StoreClient, addr: SocketAddr) {
+    let mut idle = Client::new(addr);
+    idle.get("/").unwrap();
+    let setting = Setting { value: r#"{"keepalive_timeout_ms":1000}"#.into() };
+    SETTINGS.put(store, &[api::router::TIMEOUTS_SETTING], &setting, None).unwrap();
+    // The read times out before the default of one minute ends.
+    assert_eq!(idle.stream().read(&mut [0]).unwrap(), 0);
 }
 
 #[test]
@@ -145,6 +156,8 @@ fn role_follows_the_store_reports_back_and_outlives_it() {
     wait("the one that is gone is forgotten", || {
         client.call(&BACKENDS, &[], &()).is_ok_and(|backends| backends.as_array().is_some_and(|all| all.len() == 2))
     });
+
+    follows_timeouts(&store, addr);
 
     shutdown.ask();
     running.join().unwrap().unwrap();

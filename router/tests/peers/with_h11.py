@@ -7,6 +7,7 @@ import http.client
 import io
 import os
 import random
+import re
 import socket
 import sys
 import threading
@@ -92,9 +93,10 @@ for seed in range(seeds):
     for _ in range(rng.randint(1, 3)):
         at = rng.randrange(1, len(text))
         text[at : at + rng.choice([0, 0, 1, 4])] = rng.choice([b"", *WORDS])
-    meant = []
+    # h11 refuses a raw byte in a target, which the router escapes. The hidden request stays as it is.
+    meant, escaped = [], re.sub(rb"(?:POST|GET) (?![^ ]*den|[^ ]*hid)[^ \r\n]*", lambda line: line[0].replace(b"\x85", b"%85"), text)
     try:
-        meant.extend((head.method, head.target, content) for head, content in requests(io.BytesIO(text).read))
+        meant.extend((head.method, head.target, content) for head, content in requests(io.BytesIO(escaped).read))
     except h11.RemoteProtocolError:
         pass
     heard.clear()

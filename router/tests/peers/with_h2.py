@@ -76,7 +76,7 @@ def trailers_pass_through_small_windows(client):
 
 
 def answer_that_is_cut_off_is_reset(client):
-    stream = client.ask("POST", "/say", content=b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n?")
+    stream = client.ask("POST", "/say", content=b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2000\r\n" + b"a" * 0x2000 + b"\r\n?")
     client.until(lambda: stream in client.ends)
     assert client.ends[stream] == 2
 

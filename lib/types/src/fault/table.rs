@@ -231,7 +231,7 @@ faults! {
         /// The job was lost with its host.
         HostLost = "host_lost", StartFailed,
             "The host lost power or network connectivity while the job was running. Jobs of a formation are restarted on other hosts; one-off jobs are not.",
-            ["`slipway status` shows the hosts; run the job again if it is still needed"];
+            ["`slipway status` shows the hosts. A formation's job is replaced after the host timeout; run a one-off job again"];
         /// The job could not be started.
         StartFailed = "start_failed", StartFailed,
             "The host could not set up the job's container. The message gives the reason.",
@@ -606,7 +606,7 @@ faults! {
             ["fix the cause in the message; orders are retried, and `slipway route` shows their state"];
         /// One more lost host would stop all changes.
         QuorumAtRisk = "quorum_at_risk", StoreUnavailable,
-            "Only a bare majority of the store's voters responds.",
+            "Only a bare majority of the store's voters responds, or a new member cannot vote yet.",
             ["bring the absent hosts back, or replace them; `slipway store members` lists the voters"];
         /// A datastore takes no writes.
         DatastoreNoPrimary = "datastore_no_primary", Unavailable,
@@ -767,7 +767,7 @@ faults! {
         /// The app's response is not valid HTTP.
         BackendInvalid = "backend_invalid", Unavailable,
             "HTTP 502. The app sent a malformed or ambiguous HTTP response, which was rejected.",
-            ["`slipway log --app router` shows the problem; fix the app's response"];
+            ["`slipway log --requests` names the cause; fix the app's response"];
         /// The app did not respond in time.
         BackendTimeout = "backend_timeout", Timeout,
             "HTTP 504. The app accepted the connection but did not start a response before the timeout.",
@@ -779,7 +779,7 @@ faults! {
         /// The request is malformed or exceeds a limit.
         BadRequest = "bad_request", Syntax,
             "HTTP 400 to 505. The error page describes the problem.",
-            ["fix the client's request"];
+            ["fix the client's request; `slipway log --requests` names the cause"];
         /// The request did not arrive in time.
         RequestTimeout = "request_timeout", Timeout,
             "HTTP 408. The client is too slow or stopped sending.",

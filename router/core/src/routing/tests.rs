@@ -39,7 +39,7 @@ fn leader_is_the_oldest_or_the_chosen_one_and_nobody_stands_in_for_it() {
     assert_eq!((first.addr.port(), routing.open(now, ask(&route, &[first.backend]))), (1, Err(Unroutable::Starting)));
     routing.apply(Change::Leaders([(route.service.clone(), "absent".into())].into()), &mut due);
     assert_eq!(routing.open(now, ask(&route, &[])), Err(Unroutable::Starting));
-    routing.queue(now, &route.service, 7).unwrap();
+    routing.queue(now, &route, 7).unwrap();
     routing.apply(Change::Leaders([(route.service.clone(), "young".into())].into()), &mut due);
     assert_eq!((due.awaited, routing.open(now, ask(&route, &[])).unwrap().addr.port()), (vec![7], 2));
 }
@@ -105,10 +105,10 @@ fn seen_never_goes_back() {
 #[test]
 fn requests_wait_for_a_service_that_is_to_have_backends() {
     let (mut routing, mut due, now) = (routing(), Due::default(), Instant::START);
-    assert_eq!(routing.queue(now, &route().service, 7), Err(Unroutable::NoBackend));
+    assert_eq!(routing.queue(now, &route(), 7), Err(Unroutable::NoBackend));
     routing.apply(Change::DesiredServices([ServiceName::parse("web").unwrap()].into()), &mut due);
     assert_eq!(routing.open(now, ask(&route(), &[])), Err(Unroutable::Starting));
-    routing.queue(now, &route().service, 7).unwrap();
+    routing.queue(now, &route(), 7).unwrap();
     assert_eq!((routing.waits(), routing.loads(now).values().map(|load| load.waiting).sum::<u64>()), (1, 1));
     routing.apply(Change::Instance(instance("one", 1, false), 5), &mut due);
     assert_eq!(due.awaited, [7]);

@@ -23,7 +23,9 @@ pub(super) enum Fault {
     Method,
     /// An `https` URL was requested without TLS.
     Misdirected,
-    /// The head or the body did not come in time.
+    /// The head did not come in time.
+    HeadTimeout,
+    /// The body did not come in time.
     RequestTimeout,
     /// No route.
     NoRoute,
@@ -38,7 +40,9 @@ pub(super) enum Fault {
     /// The backend closed without an answer.
     Gone,
     /// The backend's answer is malformed.
-    Invalid,
+    Invalid(Error),
+    /// The backend switched to a protocol that the client did not offer.
+    Upgrade,
     /// The backend did not answer in time.
     BackendTimeout,
     /// The router is out of capacity.
@@ -57,10 +61,10 @@ impl Fault {
             Fault::Bad(error) => error.status(),
             Fault::Method => 405,
             Fault::Misdirected => 421,
-            Fault::RequestTimeout => 408,
+            Fault::HeadTimeout | Fault::RequestTimeout => 408,
             Fault::NoRoute => 404,
             Fault::NoBackend | Fault::Starting | Fault::Crowded | Fault::Overloaded => 503,
-            Fault::Refused | Fault::Gone | Fault::Invalid => 502,
+            Fault::Refused | Fault::Gone | Fault::Invalid(_) | Fault::Upgrade => 502,
             Fault::BackendTimeout => 504,
             Fault::TooLarge => 413,
             Fault::Guarded(Refusal::Rate) => 429,
@@ -73,14 +77,14 @@ impl Fault {
         match self {
             Fault::Bad(_) | Fault::Misdirected => "bad_request",
             Fault::Method => "method_not_allowed",
-            Fault::RequestTimeout => "request_timeout",
+            Fault::HeadTimeout | Fault::RequestTimeout => "request_timeout",
             Fault::NoRoute => "no_such_app",
             Fault::NoBackend => "no_backend",
             Fault::Starting => "app_starting",
             Fault::Crowded => "app_starting_crowded",
             Fault::Refused => "backend_refused",
             Fault::Gone => "backend_closed",
-            Fault::Invalid => "backend_invalid",
+            Fault::Invalid(_) | Fault::Upgrade => "backend_invalid",
             Fault::BackendTimeout => "backend_timeout",
             Fault::Overloaded => "overloaded",
             Fault::Maintenance => "maintenance",
@@ -91,12 +95,12 @@ impl Fault {
         }
     }
 
-    fn what(self, host: &str) -> String {
+    pub(super) fn what(self, host: &str) -> String {
         match self {
             Fault::Bad(error) => format!("the request was refused: {error}"),
             Fault::Misdirected => "an https URL was requested without TLS".into(),
             Fault::Method => "CONNECT and TRACE are not supported".into(),
-            Fault::RequestTimeout => "the request did not arrive in time".into(),
+            Fault::HeadTimeout | Fault::RequestTimeout => "the request did not arrive in time".into(),
             Fault::NoRoute if host.is_empty() => "the request names no host".into(),
             Fault::NoRoute => format!("no app has the route {host:?}"),
             Fault::NoBackend => "the app has no running web job".into(),
@@ -104,7 +108,7 @@ impl Fault {
             Fault::Crowded => "the app is starting, and its queue of waiting requests is full".into(),
             Fault::Refused => "the app does not accept connections".into(),
             Fault::Gone => "the app closed the connection without a response".into(),
-            Fault::Invalid => "the app's response is not valid HTTP".into(),
+            Fault::Invalid(_) | Fault::Upgrade => "the app's response is not valid HTTP".into(),
             Fault::BackendTimeout => "the app did not respond in time".into(),
             Fault::Overloaded => "the router has more connections than it has memory for".into(),
             Fault::Maintenance => "the app is down for maintenance".into(),
@@ -119,7 +123,7 @@ impl Fault {
         match self {
             Fault::Bad(_) | Fault::Misdirected => "correct the request and send it again",
             Fault::Method => "use another method",
-            Fault::RequestTimeout => "try again on a faster connection",
+            Fault::HeadTimeout | Fault::RequestTimeout => "try again on a faster connection",
             Fault::NoRoute => "check the name, or add it with `slipway route add HOST` in the app's directory",
             Fault::NoBackend => "see `slipway ps`; start one with `slipway scale web=1`",
             Fault::Starting => "try again in a few seconds; if this persists, see `slipway ps` and `slipway log`",
@@ -127,7 +131,8 @@ impl Fault {
             Fault::TooLarge => "send a smaller body",
             Fault::Crowded | Fault::Overloaded | Fault::Guarded(_) => "try again in a few seconds",
             Fault::Refused => "it must listen on 0.0.0.0 at the port in $PORT; see `slipway log`",
-            Fault::Gone | Fault::Invalid | Fault::BackendTimeout => "see `slipway log` for the app's output",
+            Fault::Invalid(_) | Fault::Upgrade => "see the cause in `slipway log --requests`",
+            Fault::Gone | Fault::BackendTimeout => "see `slipway log` for the app's output",
         }
     }
 }
@@ -166,10 +171,14 @@ fn page(fault: Fault, record: &Record, accept: &str) -> (&'static str, String) {
 impl Session {
     /// Answer by ourselves. Only while no byte of a response was sent.
     pub(super) fn answer(&mut self, now: Instant, fault: Fault, effects: &mut Vec<Effect>) {
+        if self.record.is_none() {
+            self.record = Some(self.new_record(None));
+        }
+        self.explain(self.cause(fault));
         if self.peer.proto == Proto::Tcp {
             return self.abort(now, fault.status(), fault.code(), effects);
         }
-        let mut record = self.record.take().unwrap_or_else(|| self.new_record(None));
+        let Some(mut record) = self.record.take() else { return };
         record.code = Some(fault.code());
         let accept = self.exchange.as_ref().and_then(|exchange| exchange.head.headers.get_str("accept"));
         let (kind, content) = page(fault, &record, accept.unwrap_or(""));
@@ -227,6 +236,9 @@ impl Session {
     }
 
     pub(super) fn finish_answer(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
+        if !self.keeps {
+            self.discard_input();
+        }
         let is_sent = self.down.is_flushed();
         if is_sent {
             self.finish(now, effects);

@@ -4,15 +4,18 @@ use alloc::vec::Vec;
 
 use stdx::Instant;
 
-use super::{Effect, Phase, Proto, Reuse, Session, Side, Upstream};
+use super::answer::Fault;
+use super::{Carrier, Effect, Phase, Proto, Reuse, Session, Side, Upstream};
 use crate::guard::Health;
-use crate::limits::LINGER_BYTES_MAX;
 
 impl Session {
     /// The exchange is over and the client has all of it.
     pub(super) fn finish(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.write_record(now, effects);
-        let is_said = self.exchange.take().is_some_and(|exchange| exchange.is_last && exchange.request.is_read());
+        let exchange = self.exchange.take().filter(|exchange| exchange.request.is_read());
+        // A stream only lingers briefly. Its reset loses no response, and browsers upload until they get it.
+        self.is_discarding = exchange.is_none() && self.peer.carrier != Carrier::Stream;
+        let is_said = exchange.is_some_and(|exchange| exchange.is_last);
         let unread = self.up.input.len();
         self.up.input.consume(unread);
         self.up.eof = false;
@@ -48,13 +51,31 @@ impl Session {
     }
 
     pub(super) fn linger_step(&mut self, effects: &mut Vec<Effect>) -> bool {
-        let read = self.down.input.len();
-        self.down.input.consume(read);
-        self.lingered += read as u64;
-        if self.down.eof || self.lingered > LINGER_BYTES_MAX {
+        self.discard_input();
+        if self.down.eof {
             self.close(effects);
         }
         false
+    }
+
+    /// Drops the client's unread bytes.
+    pub(super) fn discard_input(&mut self) {
+        self.down.input.consume(self.down.input.len());
+    }
+
+    /// Ends an exchange with an error page if no byte of its response has left, and aborts it otherwise.
+    pub(super) fn fail(&mut self, now: Instant, fault: Fault, effects: &mut Vec<Effect>) {
+        if let Some(exchange) = self.exchange.as_deref_mut().filter(|_| self.phase == Phase::Exchange) {
+            if let Some(start) = exchange.unsent_from.take() {
+                self.down.take_back(start, &mut self.up.input);
+                exchange.response = None;
+            }
+            if exchange.response.is_none() && fault != Fault::Overloaded {
+                return self.answer(now, fault, effects);
+            }
+        }
+        self.explain(self.cause(fault));
+        self.abort(now, fault.status(), fault.code(), effects);
     }
 
     /// The client is gone, or nothing sensible can be sent to it any more.

@@ -12,9 +12,9 @@ use super::answer::Fault;
 use super::gzip::Gzip;
 use super::rewrite::{self, Wants};
 use super::wire::{Coding, Flow};
-use super::{BackendProtocol, Connection, Effect, Phase, Proto, Reuse, Session, Upstream};
+use super::{BackendProtocol, Carrier, Connection, Effect, Phase, Proto, Reuse, Session, Side, Upstream};
 use crate::guard::Health;
-use crate::limits::{INTERIM_MAX, RATE_MIN};
+use crate::limits::{H2C_HALF_CLOSE_WAIT, RATE_MIN};
 use crate::{BackendId, Choice, Entry, preamble};
 
 /// One request and its response.
@@ -49,10 +49,19 @@ pub(super) struct Exchange {
     parser: HeadParser,
     pub(super) response: Option<Flow>,
     /// Whether a byte of a response came.
-    answered: bool,
+    pub(super) answered: bool,
+    /// Whether the head of the final response came.
+    pub(super) has_final_head: bool,
     /// Whether the backend's connection broke instead of ending.
     pub(super) reset: bool,
-    interim: u8,
+    /// The last failure of a backend connection, as the shell described it.
+    pub(super) backend_error: Option<String>,
+    /// The position of the response in the output, until the shell has had a chance to write it.
+    pub(super) unsent_from: Option<usize>,
+    /// Whether the client's FIN was passed on to the backend.
+    is_half_closed: bool,
+    /// Whether the framing of a response head was only tolerated.
+    is_irregular: bool,
     backend_keeps: bool,
     /// Those of the response.
     drops_trailers: bool,
@@ -89,8 +98,12 @@ impl Exchange {
             parser: HeadParser::new(),
             response: None,
             answered: false,
+            has_final_head: false,
             reset: false,
-            interim: 0,
+            backend_error: None,
+            unsent_from: None,
+            is_half_closed: false,
+            is_irregular: false,
             backend_keeps: false,
             drops_trailers: false,
         }
@@ -127,6 +140,7 @@ impl Session {
     pub(super) fn opened(&mut self, now: Instant, connection: Connection) {
         let Some(exchange) = self.exchange.as_mut().filter(|_| self.upstream == Upstream::Opening) else { return };
         exchange.connection = connection;
+        exchange.backend_error = None;
         if let Some(record) = &mut self.record {
             record.connect = Some(now.since(exchange.started));
         }
@@ -203,11 +217,7 @@ impl Session {
             };
             let broken = exchange.request.pump(&mut self.down, &mut self.up, passes).err().map(Fault::Bad);
             if let Some(fault) = broken.or_else(|| exchange.is_too_large().then_some(Fault::TooLarge)) {
-                if exchange.response.is_none() {
-                    self.answer(now, fault, effects);
-                } else {
-                    self.abort(now, fault.status(), fault.code(), effects);
-                }
+                self.fail(now, fault, effects);
                 return true;
             }
             let cut_off = self.down.eof && self.down.input.is_empty() && !exchange.request.is_read();
@@ -216,22 +226,44 @@ impl Session {
                 return true;
             }
         }
-        match exchange.response {
-            None => self.read_response_head(now, effects),
-            Some(_) => self.move_response(now, effects),
+        let has_response = exchange.response.is_some();
+        // A client that reads only after its upload would never take a response larger than the socket's buffer.
+        if exchange.request_stopped && has_response && !exchange.request.is_read() {
+            self.discard_input();
+        }
+        let has_moved =
+            if has_response { self.move_response(now, effects) } else { self.read_response_head(now, effects) };
+        if !has_moved && self.down.eof {
+            self.pass_half_close(effects);
+        }
+        has_moved
+    }
+
+    /// Passes the client's FIN on after the request. Only the backend knows whether it serves such clients or takes them as gone.
+    fn pass_half_close(&mut self, effects: &mut Vec<Effect>) {
+        // A stream's input ends with its response, and an HTTP/2 backend needs the connection in both directions.
+        let applies = self.peer.carrier == Carrier::Connection && self.backend_protocol() == BackendProtocol::Plain;
+        let Some(exchange) = self.exchange.as_deref_mut().filter(|_| applies) else { return };
+        // After an upgrade, the client's remaining bytes have yet to be forwarded.
+        let is_sent = exchange.request.is_moved()
+            && self.up.is_flushed()
+            && (exchange.wants.upgrade.is_none() || self.down.input.is_empty());
+        if is_sent && self.upstream == Upstream::Open && !core::mem::replace(&mut exchange.is_half_closed, true) {
+            effects.push(Effect::ShutdownWrite(Side::Up));
         }
     }
 
     fn read_response_head(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
-        let Some(exchange) = self.exchange.as_deref_mut() else { return false };
-        match exchange.parser.response(self.up.input.filled(), &self.settings.http) {
+        // Interim responses are limited only by the client's reading.
+        let Some(exchange) = self.exchange.as_deref_mut().filter(|_| self.down.has_room()) else { return false };
+        match exchange.parser.response(self.up.input.filled(), &Limits::TOLERANT) {
             Ok(Parsed::Incomplete) if self.up.eof => {
                 self.backend_gone(now, effects);
                 true
             }
             Ok(Parsed::Incomplete) => {
                 if self.up.input.is_full() {
-                    self.up.input.grow(self.settings.http.head_bytes_max);
+                    self.up.input.grow(Limits::TOLERANT.head_bytes_max);
                 }
                 false
             }
@@ -240,8 +272,8 @@ impl Session {
                 self.take_response_head(now, head, effects);
                 true
             }
-            Err(_) => {
-                self.answer(now, Fault::Invalid, effects);
+            Err(error) => {
+                self.answer(now, Fault::Invalid(error), effects);
                 true
             }
         }
@@ -251,10 +283,8 @@ impl Session {
         let (keeps, backend_protocol) = (self.may_keep(), self.backend_protocol());
         let Some(exchange) = self.exchange.as_deref_mut() else { return };
         if head.is_interim() {
-            exchange.interim += 1;
-            if exchange.interim > INTERIM_MAX {
-                self.answer(now, Fault::Invalid, effects);
-            } else if exchange.version == Version::Http11 {
+            exchange.is_irregular |= head.is_irregular;
+            if exchange.version == Version::Http11 {
                 http1::strip_hop_by_hop(&mut head.headers);
                 head.headers.remove("content-length");
                 head.version = Version::Http11;
@@ -265,9 +295,11 @@ impl Session {
         if head.status == 101 {
             return self.begin_tunnel(now, head, effects);
         }
-        let Ok(body) = http1::response_body(&head, &exchange.head.method) else {
-            return self.answer(now, Fault::Invalid, effects);
+        let body = match http1::tolerant_response_body(&mut head, &exchange.head.method) {
+            Ok(body) => body,
+            Err(error) => return self.answer(now, Fault::Invalid(error), effects),
         };
+        exchange.is_irregular |= head.is_irregular;
         exchange.backend_keeps = body != BodyLength::UntilClose && http1::keep_alive(head.version, &head.headers);
         exchange.backend_keeps &= exchange.allowed() == Connection::Reused;
         // Servers leave content unread that they do not expect or need, and would take it for the start of the next client's request.
@@ -287,25 +319,28 @@ impl Session {
         if let Some(record) = &mut self.record {
             record.status = head.status;
         }
+        exchange.has_final_head = true;
+        exchange.unsent_from = Some(self.down.position());
         http1::encode_response(&head, self.down.out());
-        exchange.response.insert(Flow::new(body, sending.coding, &self.settings.http)).gzip = gzip;
+        exchange.response.insert(Flow::new(body, sending.coding, &Limits::TOLERANT)).gzip = gzip;
         self.note_health(now, Health::Healthy);
     }
 
     fn move_response(&mut self, now: Instant, effects: &mut Vec<Effect>) -> bool {
         let Some(exchange) = self.exchange.as_deref_mut() else { return false };
         let Some(flow) = exchange.response.as_mut() else { return false };
-        if flow.pump(&mut self.up, &mut self.down, |_| !exchange.drops_trailers).is_err() {
-            self.abort(now, 502, "backend_invalid", effects);
+        if let Err(error) = flow.pump(&mut self.up, &mut self.down, |_| !exchange.drops_trailers) {
+            self.fail(now, Fault::Invalid(error), effects);
             return true;
         }
         if self.up.eof && self.up.input.is_empty() && !flow.is_read() {
             // Where the close delimits the body, a reset must still count as a failure.
             if exchange.reset || flow.end_of_input().is_err() {
-                self.abort(now, 502, "backend_closed", effects);
+                self.backend_closed(now, effects);
             }
             return true;
         }
+        exchange.unsent_from = None;
         let (read, moved, bytes) = (flow.is_read(), flow.is_moved(), flow.bytes);
         if let Some(record) = &mut self.record {
             record.bytes_out = bytes;
@@ -326,21 +361,32 @@ impl Session {
         let all_sent = exchange.request.is_moved() && self.up.is_flushed() && !exchange.request_stopped;
         // More bytes than the response had would be taken for the answer to the next request.
         let in_step = self.up.input.len() == self.down.passing() && !self.up.eof;
-        let reuse = if exchange.backend_keeps && all_sent && in_step { Reuse::Keep } else { Reuse::Close };
+        let is_irregular = exchange.is_irregular || exchange.response.as_ref().is_some_and(Flow::is_irregular);
+        let is_sound = all_sent && in_step && !is_irregular && !exchange.is_half_closed;
+        let reuse = if exchange.backend_keeps && is_sound { Reuse::Keep } else { Reuse::Close };
         exchange.request_stopped = true;
         self.let_go(now, reuse, effects);
     }
 
+    /// The backend's connection ended before the response did. After a client's FIN, that is how servers abandon a request.
+    fn backend_closed(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        if self.exchange.as_ref().is_some_and(|exchange| exchange.is_half_closed) {
+            self.abort(now, 499, "client_closed", effects);
+        } else {
+            self.fail(now, Fault::Gone, effects);
+        }
+    }
+
     fn backend_gone(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let Some(exchange) = self.exchange.as_deref_mut() else { return };
-        let mut may_repeat = !exchange.answered && exchange.is_repeatable();
+        let mut may_repeat = !exchange.answered && !exchange.is_half_closed && exchange.is_repeatable();
         // A pooled connection may only have been stale. The end of a new one means that the backend has failed.
         if may_repeat && exchange.connection == Connection::Fresh {
             may_repeat = !exchange.was_dropped && exchange.note_failed_attempt(self.settings.attempts_max);
             exchange.was_dropped = true;
         }
         if !may_repeat {
-            return self.answer(now, Fault::Gone, effects);
+            return self.backend_closed(now, effects);
         }
         exchange.choice = None;
         exchange.leaves = None;
@@ -353,18 +399,28 @@ impl Session {
         effects.push(Effect::Open(Connection::Fresh));
     }
 
-    pub(super) fn exchange_deadline(&self) -> Instant {
+    /// Returns the timeout that applies to the exchange now, and the name of its setting.
+    pub(super) fn exchange_wait(&self) -> (Duration, &'static str) {
         let settings = &self.settings;
-        let Some(exchange) = &self.exchange else { return self.since };
-        let request_sent = exchange.request.is_moved() && self.up.is_flushed();
-        let wait = match &exchange.response {
-            _ if !self.down.is_flushed() => settings.write_wait,
-            Some(_) => self.wait(|policy| policy.idle_timeout_ms, settings.stream_wait),
-            None if request_sent || exchange.request_stopped => {
-                self.wait(|policy| policy.response_timeout_ms, settings.response_wait)
+        let is_sent =
+            |exchange: &Exchange| (exchange.request.is_moved() && self.up.is_flushed()) || exchange.request_stopped;
+        match self.exchange.as_deref() {
+            _ if !self.down.is_flushed() => (settings.write_wait, "download rate"),
+            Some(exchange) if exchange.response.is_some() => {
+                let wait =
+                    self.wait(|policy| policy.stream_timeout_ms.or(policy.idle_timeout_ms), settings.stream_wait);
+                (wait, "stream_timeout")
             }
-            None => self.wait(|policy| policy.idle_timeout_ms, settings.body_wait),
-        };
+            Some(exchange) if is_sent(exchange) => {
+                (self.wait(|policy| policy.response_timeout_ms, settings.response_wait), "response_timeout")
+            }
+            _ => (self.wait(|policy| policy.idle_timeout_ms, settings.body_wait), "idle_timeout"),
+        }
+    }
+
+    pub(super) fn exchange_deadline(&self) -> Instant {
+        let Some(exchange) = &self.exchange else { return self.since };
+        let (wait, _) = self.exchange_wait();
         let mut deadline = self.activity.after(wait);
         // gRPC streams can be nearly idle for hours.
         let is_upload = exchange.request.plain_bytes_left() > 0
@@ -372,19 +428,26 @@ impl Session {
         if exchange.response.is_none() && is_upload && self.up.is_flushed() {
             deadline = deadline.min(self.since.after(wait + Duration::from_secs(exchange.request.bytes / RATE_MIN)));
         }
-        if self.down.eof { deadline.min(self.activity.after(settings.half_close_wait)) } else { deadline }
+        if !self.down.eof {
+            return deadline;
+        }
+        let is_cancellable = self.backend_protocol() == BackendProtocol::H2c && self.down.is_flushed();
+        deadline.min(self.activity.after(if is_cancellable {
+            H2C_HALF_CLOSE_WAIT
+        } else {
+            self.settings.half_close_wait
+        }))
     }
 
     pub(super) fn exchange_timeout(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let Some(exchange) = &self.exchange else { return };
         let backend_is_late = exchange.request_stopped || exchange.request.is_moved() || !self.up.is_flushed();
-        if self.down.eof || !self.down.is_flushed() || (exchange.response.is_some() && !backend_is_late) {
-            self.abort(now, 499, if self.down.eof { "client_closed" } else { "client_stalled" }, effects);
-        } else if exchange.response.is_some() {
-            self.abort(now, 504, "backend_timeout", effects);
+        if self.down.eof {
+            self.abort(now, 499, "client_closed", effects);
+        } else if !self.down.is_flushed() || (exchange.response.is_some() && !backend_is_late) {
+            self.abort_stalled(now, effects);
         } else {
-            let fault = if backend_is_late { Fault::BackendTimeout } else { Fault::RequestTimeout };
-            self.answer(now, fault, effects);
+            self.fail(now, if backend_is_late { Fault::BackendTimeout } else { Fault::RequestTimeout }, effects);
         }
     }
 

@@ -55,7 +55,7 @@ impl Session {
 
     fn held_until(&self) -> Instant {
         let started = self.exchange.as_ref().map_or(self.since, |exchange| exchange.started);
-        let until = started.after(self.settings.held_wait);
+        let until = started.after(self.queue_wait());
         // Where a whole host is stopped, there will be no backend any more.
         self.last.as_ref().map_or(until, |last| until.min(last.since.after(self.settings.last_idle_wait)))
     }

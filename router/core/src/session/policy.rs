@@ -102,6 +102,14 @@ impl Session {
         effects.push(Effect::Open(exchange.allowed()));
     }
 
+    pub(super) fn connect_wait(&self) -> Duration {
+        self.wait(|policy| policy.connect_timeout_ms, self.settings.connect_wait)
+    }
+
+    pub(super) fn queue_wait(&self) -> Duration {
+        self.wait(|policy| policy.queue_timeout_ms, self.settings.held_wait)
+    }
+
     /// Returns the route's timeout, or the default.
     pub(super) fn wait(&self, own: fn(&Policy) -> Option<u64>, usual: Duration) -> Duration {
         self.exchange.as_ref().and_then(|exchange| own(exchange.policy()?)).map_or(usual, Duration::from_millis)

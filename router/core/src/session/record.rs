@@ -5,11 +5,13 @@ use alloc::string::String;
 use core::net::IpAddr;
 use core::time::Duration;
 
-use http1::Method;
+use http1::{HostAndPort, Method};
+use stdx::Rng;
 use types::traffic::Tally;
 
+use super::{Peer, rewrite};
 use crate::guard::Health;
-use crate::{BackendId, Entry};
+use crate::{BackendId, Entry, RouteQuery};
 
 /// One exchange, for the access log and the metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +36,8 @@ pub struct Record {
     pub request_id: String,
     /// Stable error code, if the exchange failed.
     pub code: Option<&'static str>,
+    /// The exact cause of that failure.
+    pub cause: Option<String>,
     /// The last backend that the request was sent to.
     pub backend: Option<BackendId>,
     /// The matched route.
@@ -45,6 +49,51 @@ pub struct Record {
 }
 
 impl Record {
+    pub(super) fn new(peer: &Peer, host: Option<&str>, path: Option<&str>, request_id: String) -> Record {
+        Record {
+            method: None,
+            path: path.unwrap_or("-").into(),
+            host: host.unwrap_or("").into(),
+            status: 0,
+            service: Duration::ZERO,
+            connect: None,
+            bytes_out: 0,
+            bytes_in: 0,
+            request_id,
+            code: None,
+            cause: None,
+            backend: None,
+            entry: None,
+            client: peer.ends.client.ip(),
+            protocol: peer.protocol(),
+        }
+    }
+
+    /// The record of a request or a connection that TLS or HTTP/2 refused before a session could read it. The authority and the
+    /// target are the client's unchecked words.
+    #[must_use]
+    pub fn refused(
+        peer: &Peer,
+        (authority, target): (&str, &str),
+        status: u16,
+        cause: String,
+        ids: &mut Rng,
+    ) -> Record {
+        let host = HostAndPort::parse(authority).ok().map(|authority| authority.host);
+        let path = target.split(['?', '#']).next();
+        let path = path.filter(|path| path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic()));
+        let record = Record::new(peer, host, path, rewrite::request_id(None, ids));
+        Record { status, code: Some("bad_request"), cause: Some(cause), ..record }
+    }
+
+    /// Returns the key of the route whose app should see this record, if the request was refused before it was routed.
+    #[must_use]
+    pub fn unrouted_query(&self) -> Option<RouteQuery<'_>> {
+        let path = if self.path.starts_with('/') { &self.path } else { "/" };
+        let is_unrouted = self.entry.is_none() && self.code.is_some() && !self.host.is_empty();
+        (is_unrouted && self.protocol != "tcp").then_some(RouteQuery::Url { host: &self.host, path })
+    }
+
     /// Add it to a tally.
     pub fn count(&self, tally: &mut Tally) {
         tally.count(self.status, self.service, (self.bytes_in, self.bytes_out));

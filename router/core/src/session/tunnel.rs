@@ -110,7 +110,7 @@ impl Session {
         let offered = self.offered_upgrade();
         let Some(protocol) = offered.filter(|offered| agreed == Some(offered.to_ascii_lowercase().into_bytes())) else {
             // A backend that changes protocol unasked would speak to the client past this router.
-            return self.answer(now, Fault::Invalid, effects);
+            return self.answer(now, Fault::Upgrade, effects);
         };
         http1::strip_hop_by_hop(&mut head.headers);
         head.headers.remove("content-length");

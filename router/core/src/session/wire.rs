@@ -93,6 +93,18 @@ impl Wire {
         (self.written, self.passed, self.piped, self.chunk_open) = (0, 0, 0, false);
     }
 
+    /// The position of the next byte of output.
+    pub(super) fn position(&self) -> usize {
+        self.output.len()
+    }
+
+    /// Drops the output from a [`Wire::position`] on. Nothing may have been written since that was taken.
+    pub(super) fn take_back(&mut self, position: usize, other: &mut Buffer) {
+        other.consume(self.passed);
+        self.output.truncate(position);
+        (self.passed, self.piped, self.chunk_open) = (0, 0, false);
+    }
+
     /// Whether a run waits to be written from the other side's input.
     pub(super) fn is_passing(&self) -> bool {
         self.passed > 0
@@ -130,7 +142,7 @@ impl Wire {
         }
     }
 
-    fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         self.passed == 0 && self.output.len() < OUTPUT_BYTES_MAX
     }
 
@@ -181,6 +193,11 @@ impl Flow {
     pub(super) fn skip(&mut self, n: u64, limits: &Limits) {
         self.reader = BodyReader::new(BodyLength::Length(self.plain_bytes_left().saturating_sub(n)), limits);
         self.bytes += n;
+    }
+
+    /// Whether its framing was only tolerated.
+    pub(super) fn is_irregular(&self) -> bool {
+        self.reader.is_irregular()
     }
 
     /// Whether all of it was read from its sender.

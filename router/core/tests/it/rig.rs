@@ -198,14 +198,15 @@ impl Rig {
         let text = match effect {
             Effect::Route => return self.event(Event::Routed(self.routing.find(self.session.route_query().unwrap()))),
             Effect::Record(record) => format!(
-                "record {} {} {} {} in {} out {} {}",
+                "record {} {} {} {} in {} out {} {}{}",
                 record.method.as_ref().map_or("-", http1::Method::as_str),
                 record.path,
                 if record.host.is_empty() { "-" } else { &record.host },
                 record.status,
                 record.bytes_in,
                 record.bytes_out,
-                record.code.unwrap_or("-")
+                record.code.unwrap_or("-"),
+                record.cause.as_ref().map_or(String::new(), |cause| format!(" ({cause})"))
             ),
             other => format!("{other:?}").to_lowercase(),
         };

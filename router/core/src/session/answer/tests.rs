@@ -13,7 +13,7 @@ fn every_answer_of_our_own_is_in_the_catalogue() {
         Fault::Starting,
         Fault::Refused,
         Fault::Gone,
-        Fault::Invalid,
+        Fault::Upgrade,
         Fault::BackendTimeout,
         Fault::Overloaded,
         Fault::Maintenance,
