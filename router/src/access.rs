@@ -2,17 +2,19 @@
 
 use std::io::{self, Write as _};
 use std::sync::Weak;
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
-use api::router::ACCESS_MARK;
 use router_core::{Record, RoutingState};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use stdx::{Instant, Rng};
 use types::RouteId;
 use types::traffic::Access;
 
-use crate::limits::{LOG_BATCH_BYTES, LOG_BATCHES_MAX, LOG_DELAY, LOG_VALUE_BYTES_MAX};
+use self::line::Line;
+use crate::limits::{LOG_BATCH_BYTES, LOG_BATCHES_MAX, LOG_DELAY};
+
+mod line;
 
 /// How requests are written to standard error, which is the job's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -102,20 +104,19 @@ impl Writer {
             self.round = Some(now);
             self.time = os::clock::wall().to_string();
         }
-        let access = describe(&self.time, record, routing);
+        let instance = record.backend.and_then(|id| routing.backend(id)).map(|backend| backend.instance.as_str());
+        let line = Line { time: &self.time, record, instance };
         // A slow subscriber misses some requests.
-        taps.for_each(|tap| drop(tap.to.try_send(access.clone())));
+        taps.for_each(|tap| drop(tap.to.try_send(line.to_access())));
         if !is_logged {
             return;
         }
-        let is_json = self.form == AccessLog::Json || route.is_some_and(|route| route.policy.log_json);
         let app = route.and_then(|route| route.parent_ref.rsplit_once('/')).map(|(_, app)| app);
-        let written = if is_json {
-            json(&mut self.batch, app, &access)
+        if self.form == AccessLog::Json || route.is_some_and(|route| route.policy.log_json) {
+            line.write_json(app, &mut self.batch);
         } else {
-            logfmt(&mut self.batch, app.unwrap_or("-"), &access)
-        };
-        written.expect("memory takes every write");
+            line.write_logfmt(app.unwrap_or("-"), &mut self.batch);
+        }
         self.batch.push(b'\n');
         self.due.get_or_insert(now.after(LOG_DELAY));
         self.lines += 1;
@@ -147,72 +148,11 @@ impl Writer {
         self.due = None;
         let Some(queue) = self.queue.as_ref().filter(|_| !self.batch.is_empty()) else { return };
         let lines = std::mem::take(&mut self.lines);
-        if let Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) =
-            queue.try_send(std::mem::take(&mut self.batch))
-        {
+        // The next batch is probably as long, and growing to that size would copy it several times.
+        let next = Vec::with_capacity(self.batch.len() + self.batch.len() / 16);
+        if queue.try_send(std::mem::replace(&mut self.batch, next)).is_err() {
             self.lost += lines;
         }
-    }
-}
-
-fn describe(time: &str, record: &Record, routing: &RoutingState) -> Access {
-    let ms = |duration: std::time::Duration| (duration.as_secs_f64() * 100_000.0).round() / 100.0;
-    Access {
-        time: time.to_owned(),
-        method: cut(record.method.as_ref().map_or("-", http1::Method::as_str)),
-        path: cut(&record.path),
-        host: cut(&record.host),
-        status: record.status,
-        service_ms: ms(record.service),
-        connect_ms: record.connect.map(ms),
-        bytes: record.bytes_out,
-        bytes_in: record.bytes_in,
-        request_id: record.request_id.clone(),
-        client: record.client.to_string(),
-        protocol: record.protocol.to_owned(),
-        instance: record.backend.and_then(|id| routing.backend(id)).map(|backend| backend.instance.clone()),
-        code: record.code.map(str::to_owned),
-    }
-}
-
-/// So that no client fills the log.
-fn cut(text: &str) -> String {
-    text.get(..LOG_VALUE_BYTES_MAX).map_or_else(|| text.to_owned(), |start| format!("{start}..."))
-}
-
-/// The app comes first, where [`api::router::request_in`] looks for it.
-fn json(line: &mut Vec<u8>, app: Option<&str>, access: &Access) -> io::Result<()> {
-    #[derive(Serialize)]
-    struct Line<'a> {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        app: Option<&'a str>,
-        #[serde(flatten)]
-        access: &'a Access,
-    }
-    Ok(serde_json::to_writer(line, &Line { app, access })?)
-}
-
-fn logfmt(line: &mut Vec<u8>, app: &str, access: &Access) -> io::Result<()> {
-    let Access { time, status, service_ms, bytes, bytes_in, client, protocol, .. } = access;
-    let [method, path, host, id] =
-        [&access.method, &access.path, &access.host, &access.request_id].map(|text| Plain(text));
-    write!(
-        line,
-        "time={time} {ACCESS_MARK}{app} method={method} path={path} host={host} status={status} service_ms={service_ms:.2}"
-    )?;
-    access.connect_ms.iter().try_for_each(|ms| write!(line, " connect_ms={ms:.2}"))?;
-    write!(line, " bytes={bytes} bytes_in={bytes_in} request_id={id} client={client} protocol={protocol}")?;
-    access.instance.iter().try_for_each(|instance| write!(line, " instance={instance}"))?;
-    access.code.iter().try_for_each(|code| write!(line, " code={code}"))
-}
-
-/// As the log sink writes values: quoted where a reader would be misled.
-struct Plain<'a>(&'a str);
-
-impl std::fmt::Display for Plain<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let plain = !self.0.is_empty() && self.0.bytes().all(|b| b > b' ' && b != b'"' && b != b'=' && b < 0x7f);
-        if plain { f.write_str(self.0) } else { write!(f, "{:?}", self.0) }
     }
 }
 

@@ -85,10 +85,10 @@ pub(crate) const BACKLOG: i32 = 4096;
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Batches of log lines that may wait to be written.
-pub(crate) const LOG_BATCHES_MAX: usize = 64;
+pub(crate) const LOG_BATCHES_MAX: usize = 32;
 
-/// A batch is handed over when it is that long, or so old.
-pub(crate) const LOG_BATCH_BYTES: usize = 32 * 1024;
+/// A batch is handed over when it is that long, which just fits into a pipe, or so old.
+pub(crate) const LOG_BATCH_BYTES: usize = 60 * 1024;
 pub(crate) const LOG_DELAY: Duration = Duration::from_millis(20);
 
 /// Of a path or a host that much is logged.

@@ -4,23 +4,50 @@ use router_core::{Change, Due, Found, RouteQuery};
 
 use super::*;
 
-#[test]
-fn line_quotes_what_would_mislead_and_leaves_out_what_is_not() {
-    let text = r#"{"time": "T", "method": "GET", "path": "/a=b", "status": 502, "service_ms": 1.234, "bytes": 7, "request_id": "id",
-        "client": "::1", "protocol": "h2", "code": "backend_closed"}"#;
+fn record(path: &str, status: u16) -> Record {
+    Record {
+        method: Some(http1::Method::Get),
+        path: path.into(),
+        host: String::new(),
+        status,
+        service: Duration::from_micros(1_034),
+        connect: None,
+        bytes_out: 7,
+        bytes_in: 0,
+        request_id: "id".into(),
+        code: None,
+        cause: None,
+        backend: None,
+        entry: None,
+        client: [10, 0, 0, 255].into(),
+        protocol: "h2",
+    }
+}
+
+fn logfmt(record: &Record) -> String {
     let mut line = Vec::new();
-    logfmt(&mut line, "a1", &serde_json::from_str(text).unwrap()).unwrap();
-    assert_eq!(
-        String::from_utf8(line).unwrap(),
-        "time=T level=info target=router::access msg=request app=a1 method=GET path=\"/a=b\" host=\"\" status=502 \
-         service_ms=1.23 bytes=7 bytes_in=0 request_id=id client=::1 protocol=h2 code=backend_closed"
-    );
+    Line { time: "T", record, instance: None }.write_logfmt("a1", &mut line);
+    String::from_utf8(line).unwrap()
 }
 
 #[test]
-fn long_path_is_cut() {
-    let text = cut(&"x".repeat(16_000));
-    assert!(text.len() < 1_100 && text.ends_with("xx..."), "{} bytes", text.len());
+fn line_quotes_what_would_mislead_and_leaves_out_what_is_not() {
+    let failed = Record { code: Some("backend_closed"), cause: Some("a\nb".into()), ..record("/a=b", 502) };
+    assert_eq!(
+        logfmt(&failed),
+        "time=T level=info target=router::access msg=request app=a1 method=GET path=\"/a=b\" host=\"\" status=502 \
+         service_ms=1.03 bytes=7 bytes_in=0 request_id=id client=10.0.0.255 protocol=h2 code=backend_closed cause=\"a\\nb\""
+    );
+    let far = Record { client: "::1".parse().unwrap(), connect: Some(Duration::from_micros(19_996)), ..failed };
+    assert!(logfmt(&far).contains(" connect_ms=20.00 ") && logfmt(&far).contains(" client=::1 "));
+}
+
+#[test]
+fn long_path_is_cut_at_any_character() {
+    for path in ["x".repeat(16_000), "x".to_owned() + &"\u{fc}".repeat(8_000)] {
+        let line = logfmt(&record(&path, 200));
+        assert!(line.len() < 1_400 && line.contains("..."), "{} bytes", line.len());
+    }
 }
 
 #[test]
@@ -32,22 +59,7 @@ fn route_has_a_sample_and_all_its_failures_logged_in_its_own_form() {
     routing.apply(Change::route(serde_json::from_str(route).unwrap()), &mut Due::default());
     let Found::Route(entry) = routing.find(RouteQuery::Url { host: "h", path: "/" }) else { panic!("no route") };
     for (status, expected) in [(200, 70..=130), (500, 1_000..=1_000)] {
-        let record = Record {
-            method: None,
-            path: "/\"".into(),
-            host: "h".into(),
-            status,
-            service: Duration::ZERO,
-            connect: None,
-            bytes_out: 0,
-            bytes_in: 0,
-            request_id: String::new(),
-            code: None,
-            backend: None,
-            entry: Some(entry.clone()),
-            client: [0; 4].into(),
-            protocol: "http",
-        };
+        let record = Record { entry: Some(entry.clone()), ..record("/\"", status) };
         (0..1_000).for_each(|_| writer.add(Instant::START, &record, &routing, &mut rng));
         let lines = String::from_utf8(std::mem::take(&mut writer.batch)).unwrap();
         assert!(expected.contains(&lines.lines().count()), "{status}");
