@@ -315,31 +315,14 @@ impl Cgroup {
     /// # Errors
     /// If the process has exited or the kernel rejects the move.
     pub fn attach(&self, pid: i32) -> Result<(), CgroupError> {
-        self.attach_v1(pid)?;
+        self.v1.attach(pid)?;
         self.v2.as_ref().map_or(Ok(()), |group| write(&group.dir().join("cgroup.procs"), &pid.to_string()))
     }
 
-    /// Only the part that clone cannot do.
-    pub(crate) fn attach_v1(&self, pid: i32) -> Result<(), CgroupError> {
-        self.v1.attach(pid)
-    }
-
-    /// Spawn a child inside the v1 groups, by moving this thread there while `born` runs. Moving another process waits
-    /// for every CPU, about 5 ms; a thread that moves itself does not wait. Returns `None` without calling `born` if
-    /// this thread could not move back.
-    ///
-    /// # Errors
-    /// If a system call fails.
-    pub(crate) fn bear_v1<T>(
-        &self,
-        hierarchies: &Hierarchies,
-        born: impl FnOnce() -> T,
-    ) -> Result<Option<T>, CgroupError> {
-        let Some(home) = self.v1.home(hierarchies) else { return Ok(None) };
-        let entered = self.v1.enter();
-        let child = entered.map(|()| born());
-        home.iter().try_for_each(|dir| v1::enter(dir))?;
-        child.map(Some)
+    /// The `tasks` files of the v1 groups, for a child that moves itself.
+    pub(crate) fn v1_tasks(&self) -> io::Result<Vec<OwnedFd>> {
+        let open = |dir: &Path| fs::OpenOptions::new().write(true).open(dir.join("tasks")).map(OwnedFd::from);
+        self.v1.dirs().into_iter().map(open).collect()
     }
 
     /// The v2 directory for `CLONE_INTO_CGROUP`.

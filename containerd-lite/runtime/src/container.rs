@@ -180,7 +180,7 @@ impl Runtime {
         cgroup: Option<&Cgroup>,
         born: impl FnOnce(i32),
     ) -> Result<(Staged, Option<Console>, Vec<String>), CreateError> {
-        let staged = self.begin(spec, cgroup)?;
+        let staged = self.stage(spec, cgroup)?;
         born(staged.pid);
         let ready = self.order(spec, stdio, &staged);
         match ready {
@@ -196,22 +196,8 @@ impl Runtime {
     }
 
     /// Start the stage in its control group.
-    fn begin(&self, spec: &Spec, cgroup: Option<&Cgroup>) -> Result<Staged, CreateError> {
-        let Some(group) = cgroup else { return self.stage(spec, None) };
-        if let Some(staged) = group.bear_v1(self.hierarchies()?, || self.stage(spec, cgroup))? {
-            return staged;
-        }
-        let staged = self.stage(spec, cgroup)?;
-        if let Err(error) = group.attach_v1(staged.pid) {
-            staged.abandon();
-            return Err(error.into());
-        }
-        Ok(staged)
-    }
-
     fn stage(&self, spec: &Spec, cgroup: Option<&Cgroup>) -> Result<Staged, CreateError> {
         let failed = |(step, source)| CreateError::Launch { step, source };
-        let group = cgroup.and_then(Cgroup::clone_target).transpose().map_err(|e| failed(("open group", e)))?;
         let mut flags = libc::CLONE_NEWNS | libc::CLONE_NEWPID | libc::CLONE_NEWUTS | libc::CLONE_NEWIPC;
         if spec.user_namespace != UserNamespace::Host {
             flags |= libc::CLONE_NEWUSER;
@@ -220,7 +206,7 @@ impl Runtime {
             flags |= libc::CLONE_NEWNET;
         }
         let flags = u64::from(flags.cast_unsigned());
-        let spaces = Spaces { flags, cgroup: group.as_ref().map(AsFd::as_fd), ids: IdText::of(spec.user_namespace) };
+        let spaces = Spaces { flags, cgroup, ids: IdText::of(spec.user_namespace) };
         let Network::Join(path) = &spec.network else {
             return Staged::start(self.binary.as_fd(), &spaces).map_err(failed);
         };

@@ -91,10 +91,8 @@ impl Runtime {
     /// Start a program in a container and return when it runs.
     pub(crate) fn enter(&self, entry: Entry<'_>) -> Result<(Staged, Option<Console>), ExecError> {
         let launch = |(step, source)| ExecError::Launch { step, source };
-        let group = entry.cgroup.and_then(Cgroup::clone_target).transpose();
-        let group = group.map_err(|error| launch(("open group", error)))?;
         // The stage joins all namespaces by itself, so no ids are mapped for it here.
-        let spaces = Spaces { flags: 0, cgroup: group.as_ref().map(AsFd::as_fd), ids: None };
+        let spaces = Spaces { flags: 0, cgroup: entry.cgroup, ids: None };
         let mut staged = Staged::start(self.binary(), &spaces).map_err(launch)?;
         staged.channel.set_timeout(entry.patience).map_err(|error| launch(("create a channel", error)))?;
         match order_join(&mut staged, entry) {
@@ -125,9 +123,6 @@ fn order_join(staged: &mut Staged, entry: Entry<'_>) -> Result<Option<Console>, 
             return Err(ExecError::NotRunning { pid: entry.pid });
         }
         (other, _) => return Err(refusal(other, &program).into()),
-    }
-    if let Some(group) = entry.cgroup {
-        group.attach_v1(staged.pid)?;
     }
     for warning in set_rlimits(staged.pid, &program.rlimits) {
         log::warn!(pid = staged.pid, reason:% = warning; "program runs without a setting");

@@ -2,16 +2,17 @@
 
 use std::ffi::CString;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use crate::cgroup::Cgroup;
 use crate::channel::Channel;
 use crate::error::CreateError;
 use crate::spec::UserNamespace;
-use crate::sys::{self, Launch, NewUser, Recursion};
+use crate::sys::{self, Launch, NewUser, Recursion, SelfMove};
 use crate::{INIT_STAGE_ARG, rootfs};
 
 /// The binary that becomes a container's first process. It must call [`crate::init_stage`] first in `main`.
@@ -68,8 +69,8 @@ pub(crate) struct Staged {
 pub(crate) struct Spaces<'a> {
     /// `CLONE_NEW*`.
     pub(crate) flags: u64,
-    /// The v2 group to be born in.
-    pub(crate) cgroup: Option<BorrowedFd<'a>>,
+    /// The group that it is in before it runs anything.
+    pub(crate) cgroup: Option<&'a Cgroup>,
     /// Ids of a new user namespace, when `flags` ask for one.
     pub(crate) ids: Option<IdText>,
 }
@@ -95,9 +96,14 @@ impl Staged {
         let argv = [c"slipway".to_owned(), CString::new(INIT_STAGE_ARG).unwrap_or_default()];
         let (ours, theirs) = UnixStream::pair().map_err(|error| ("create a channel", error))?;
         let null = rootfs::open_null().map_err(|error| ("open /dev/null", error))?;
+        let opening = |error| ("open the control group", error);
+        let v2 = spaces.cgroup.and_then(Cgroup::clone_target).transpose().map_err(opening)?;
+        let tasks = spaces.cgroup.map(Cgroup::v1_tasks).transpose().map_err(opening)?.unwrap_or_default();
+        let moved = (!tasks.is_empty()).then(io::pipe).transpose().map_err(|error| ("create a pipe", error))?;
         let launch = Launch {
             namespaces: spaces.flags,
-            cgroup: spaces.cgroup,
+            cgroup: v2.as_ref().map(AsFd::as_fd),
+            v1: moved.as_ref().map(|(_, result)| SelfMove { tasks: &tasks, result: result.as_fd() }),
             binary,
             null: null.as_fd(),
             channel: theirs.as_fd(),
@@ -105,6 +111,10 @@ impl Staged {
         };
         let (pid, pidfd) = sys::launch(&launch, &argv).map_err(|error| ("clone", error))?;
         let staged = Staged { pid, pidfd, channel: Channel::new(ours) };
+        if let Some(Err(error)) = moved.map(await_move) {
+            staged.abandon();
+            return Err(("enter the control group", error));
+        }
         if let Some(ids) = &spaces.ids {
             let mapped = staged.map_ids(ids).and_then(|()| staged.channel.send_byte());
             if let Err(error) = mapped {
@@ -136,6 +146,14 @@ impl Staged {
         sys::pidfd_signal(self.pidfd.as_fd(), libc::SIGKILL).ok();
         sys::wait_pidfd(self.pidfd.as_fd(), 0).ok();
     }
+}
+
+/// Reads the result of a child's [`SelfMove`].
+fn await_move((mut result, childs_end): (io::PipeReader, io::PipeWriter)) -> io::Result<()> {
+    drop(childs_end);
+    let mut errno = [0];
+    result.read_exact(&mut errno)?;
+    if errno == [0] { Ok(()) } else { Err(io::Error::from_raw_os_error(errno[0].into())) }
 }
 
 /// Run `body` on a temporary thread, because it changes the thread's namespaces irreversibly.

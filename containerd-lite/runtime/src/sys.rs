@@ -91,11 +91,30 @@ pub(crate) fn place(fd: BorrowedFd<'_>, number: RawFd) -> io::Result<()> {
 pub(crate) struct Launch<'a> {
     pub(crate) namespaces: u64,
     pub(crate) cgroup: Option<BorrowedFd<'a>>,
+    pub(crate) v1: Option<SelfMove<'a>>,
     pub(crate) binary: BorrowedFd<'a>,
     pub(crate) null: BorrowedFd<'a>,
     pub(crate) channel: BorrowedFd<'a>,
     /// Wait for one byte on the channel, then become id 0 of the new user namespace.
     pub(crate) new_user: NewUser,
+}
+
+/// How a child moves itself into cgroup v1 groups. Moving another process waits for every CPU, 5 to 20 ms. A thread that moves itself
+/// does not wait.
+#[derive(Clone, Copy)]
+pub(crate) struct SelfMove<'a> {
+    /// The `tasks` file of each group.
+    pub(crate) tasks: &'a [OwnedFd],
+    /// Receives one byte: the error number, or 0.
+    pub(crate) result: BorrowedFd<'a>,
+}
+
+impl SelfMove<'_> {
+    /// Makes only system calls, so it is safe between clone and exec.
+    fn run(self) -> bool {
+        let error = self.tasks.iter().find_map(|tasks| nix::unistd::write(tasks, b"0").err());
+        nix::unistd::write(self.result, &[error.map_or(0, |errno| errno as u8)]).is_ok() && error.is_none()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -123,10 +142,13 @@ pub(crate) fn launch(launch: &Launch<'_>, argv: &[CString]) -> io::Result<(i32, 
         args.flags |= CLONE_INTO_CGROUP;
         args.cgroup = group.as_raw_fd().cast_unsigned().into();
     }
-    // SAFETY: without CLONE_VM this is a fork: the child has its own copy of all memory. It calls only `become_stage`,
-    // which makes system calls and touches no lock or allocator of libc.
+    // SAFETY: without CLONE_VM this is a fork: the child has its own copy of all memory. It calls only functions
+    // that make system calls and touch no lock or allocator of libc.
     let pid = unsafe { libc::syscall(libc::SYS_clone3, &raw mut args, mem::size_of::<libc::clone_args>()) };
     if pid == 0 {
+        if launch.v1.is_some_and(|entry| !entry.run()) {
+            exit_now(NOT_EXECUTED);
+        }
         let numbers = [binary.as_raw_fd(), null.as_raw_fd(), channel.as_raw_fd()];
         // SAFETY: the arrays outlive the call, end with null, and point to strings that end with NUL.
         unsafe { become_stage(numbers, launch.new_user, pointers.as_ptr(), environment.as_ptr()) };

@@ -15,9 +15,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    CgroupError, Controller, Hierarchies, Limits, Refusals, Stats, make_dirs, read_field, read_number, read_pids, write,
-};
+use super::{CgroupError, Controller, Limits, Refusals, Stats, make_dirs, read_field, read_number, read_pids, write};
 use crate::limits::KILL_ROUNDS_MAX;
 
 /// The default weight of v2 and the default shares of v1.
@@ -66,29 +64,6 @@ impl Group {
 
     pub(super) fn attach(&self, pid: i32) -> Result<(), CgroupError> {
         self.dirs().into_iter().try_for_each(|dir| write(&dir.join("cgroup.procs"), &pid.to_string()))
-    }
-
-    /// Move the calling thread into the group.
-    pub(super) fn enter(&self) -> Result<(), CgroupError> {
-        self.dirs().into_iter().try_for_each(enter)
-    }
-
-    /// Where the calling thread is now, in the hierarchies of this group. None when that cannot be seen from here.
-    pub(super) fn home(&self, hierarchies: &Hierarchies) -> Option<Vec<PathBuf>> {
-        // proc_pid_cgroup(5): number, controllers, path.
-        let own = fs::read_to_string("/proc/thread-self/cgroup").ok()?;
-        let of = |controller: &Controller| {
-            let named = |line: &&str| {
-                line.split(':').nth(1).is_some_and(|names| names.split(',').any(|name| name == controller.name_v1()))
-            };
-            let path = own.lines().find(named)?.splitn(3, ':').nth(2)?.strip_prefix('/')?;
-            let dir = hierarchies.v1.get(controller)?.join(path);
-            (!path.starts_with("..") && dir.is_dir()).then_some(dir)
-        };
-        let mut home: Vec<PathBuf> = self.joined.keys().map(of).collect::<Option<_>>()?;
-        home.sort_unstable();
-        home.dedup();
-        Some(home)
     }
 
     /// The limits that v2 must apply.
@@ -205,11 +180,6 @@ impl Group {
         }
         Ok(())
     }
-}
-
-/// Move the calling thread into the group at `dir`.
-pub(super) fn enter(dir: &Path) -> Result<(), CgroupError> {
-    write(&dir.join("tasks"), "0")
 }
 
 /// A new cpuset is empty and cannot be entered, so copy the parents' settings from the top down.

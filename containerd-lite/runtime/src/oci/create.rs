@@ -175,11 +175,10 @@ impl<'a> Making<'a> {
             // The first process will be a child of one that ends: it is to become ours, so that `run` can wait for it.
             nix::sys::prctl::set_child_subreaper(true).map_err(|errno| kernel("adopt orphans")(errno.into()))?;
         }
-        let target = self.group.clone_target().transpose().map_err(kernel("open the control group"))?;
         let spaces = Spaces {
             // Namespaces that a joined user namespace must own are created after joining it.
             flags: if joins_user { 0 } else { self.blueprint.spaces },
-            cgroup: target.as_ref().map(AsFd::as_fd),
+            cgroup: Some(&self.group),
             ids: self.blueprint.ids.text(),
         };
         let start = || Staged::start(self.runtime.binary(), &spaces);
@@ -187,12 +186,7 @@ impl<'a> Making<'a> {
             Some((_, path)) if !joins_user => in_pid_namespace(path, start)?,
             _ => start(),
         };
-        let staged = staged.map_err(|(step, source)| CreateError::Launch { step, source })?;
-        if let Err(error) = self.group.attach_v1(staged.pid) {
-            staged.abandon();
-            return Err(error.into());
-        }
-        Ok(staged)
+        Ok(staged.map_err(|(step, source)| CreateError::Launch { step, source })?)
     }
 
     fn set_up(&self, folder: &StateDir, staged: &mut Staged) -> Result<(Record, Option<OwnedFd>), OciError> {
