@@ -604,7 +604,7 @@ impl Raft {
             return;
         }
         if matches!(&self.role, Role::Leader(leader) if leader.wants_round()) {
-            self.start_round(now, effects);
+            self.start_read_round(now, effects);
         }
         self.send_all(now, effects);
         // A single-member leader is its own quorum.

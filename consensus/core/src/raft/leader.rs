@@ -3,6 +3,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::time::Duration;
 
 use stdx::Instant;
@@ -201,6 +202,29 @@ impl Raft {
         }
     }
 
+    /// Start a round for the pending reads, with only as many voters as a majority needs: those that answered the latest round
+    /// first. If one of them has failed, the next heartbeat proves the reads, and others are chosen from then on.
+    pub(super) fn start_read_round(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let (from, term, commit, membership) = (self.config.id, self.hard.term, self.commit, self.log.membership());
+        let Role::Leader(leader) = &mut self.role else { return };
+        let needed = membership.voters().count() / 2;
+        let streaming =
+            leader.progress.iter_mut().filter(|(id, peer)| membership.is_voter(**id) && peer.pace == Pace::Stream);
+        let mut peers =
+            Vec::from_iter(streaming.filter_map(|(id, peer)| Some((*id, self.log.term(peer.next - 1)?, peer))));
+        if peers.len() < needed || !membership.is_voter(from) {
+            return self.start_round(now, effects);
+        }
+        peers.sort_unstable_by_key(|(id, _, peer)| (Reverse(peer.round), peer.round_at, *id));
+        leader.round += 1;
+        for (to, prev_term, peer) in peers.into_iter().take(needed) {
+            peer.told = commit;
+            let body =
+                Body::Append { prev_index: peer.next - 1, prev_term, commit, round: leader.round, entries: Vec::new() };
+            effects.push(Effect::Send(Message { from, to, term, body }));
+        }
+    }
+
     /// Send a heartbeat to every peer, with a new round number that the replies echo.
     pub(super) fn start_round(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let term = self.hard.term;
@@ -285,7 +309,9 @@ impl Raft {
         let current = leader.round;
         let progress = leader.progress.get_mut(&from)?;
         progress.heard_at = now;
-        progress.round = progress.round.max(round.min(current));
+        if round.min(current) > progress.round {
+            (progress.round, progress.round_at) = (round.min(current), now);
+        }
         Some(progress)
     }
 

@@ -28,6 +28,8 @@ pub(super) struct Progress {
     pub(super) heard_at: Instant,
     /// The last heartbeat round that the peer acknowledged.
     pub(super) round: u64,
+    /// When it did.
+    pub(super) round_at: Instant,
     /// The last commit index sent to the peer.
     pub(super) told: u64,
     /// Last index and bytes of each message sent ahead.
@@ -43,6 +45,7 @@ impl Progress {
             durable: 0,
             heard_at: now,
             round: 0,
+            round_at: now,
             told: 0,
             inflight: VecDeque::new(),
             inflight_bytes: 0,
