@@ -91,7 +91,7 @@ enum Verb {
     Remove {
         /// Host id
         host: String,
-        /// Remove it even if it runs jobs or holds the only copy of a volume
+        /// Remove it even if it runs jobs, holds the only copy of a volume, or a new host cannot vote yet
         #[arg(long)]
         force: bool,
     },

@@ -40,6 +40,9 @@ fn print(cluster: &ClusterStatus) {
         Some(leader) => term::out(&format!("Store     led by {leader}; {} vote", cluster.store.voters.len())),
         None => term::out("Store     no quorum"),
     }
+    if !cluster.store.awaited.is_empty() {
+        term::out(&format!("          {} cannot vote yet: keep all other hosts up", cluster.store.awaited.join(", ")));
+    }
     if let Some(encryption) = cluster.encryption.as_ref().filter(|_| cluster.hosts.len() > 1) {
         term::out(&format!("Network   {}", encryption.summary()));
     }

@@ -2,21 +2,12 @@
 
 use consensus_core::raft::{Change, MemberId, MemberRole, Membership, PeerStatus};
 use stdx::Instant;
+use store_client::maintenance::voters_wanted;
 
 use super::Member;
 use super::answer::{Operation, Requester, Waiting};
 use super::message::LeaderRequest;
 use crate::limits::REQUEST_TIMEOUT;
-
-/// The desired number of voters. It is odd, because one more would survive no more failures, and at most five, because
-/// each write waits for a majority.
-fn voters_wanted(members: usize) -> usize {
-    match members {
-        0..3 => 1,
-        3..5 => 3,
-        _ => 5,
-    }
-}
 
 /// The next change towards enough responsive voters, if one is needed. A voter that is unresponsive for `replace_after`
 /// counts as lost.

@@ -70,6 +70,14 @@ fn quorum(seen: &Observation, report: &mut Report) {
             voters.len()
         );
         report.add(of_cluster("quorum-margin", Fault::QuorumAtRisk, Warning, &evidence).effect_if(true));
+    } else if let awaited @ [_, ..] = seen.cluster.store.awaited.as_slice() {
+        let evidence =
+            format!("the store has only {} voters, because {} cannot vote yet", voters.len(), awaited.join(", "));
+        let found = of_cluster("quorum-margin", Fault::QuorumAtRisk, Warning, &evidence).only_after(LONG_HOLD_MS);
+        let found = found.effect_if(awaited.iter().any(|member| seen.is_absent(member)));
+        report.add(
+            found.next("keep all other hosts up; `slipway store status` shows how far it has caught up".to_owned()),
+        );
     }
     match &seen.objects {
         Some(objects) if objects.read_ms > READ_MS_MAX => {

@@ -75,7 +75,11 @@ fn lose_async_replica(seen: &mut Observation) {
 fn healthy() -> Observation {
     let names = ["one", "two", "three"];
     let cluster = ClusterStatus {
-        store: StoreStatus { leader: Some("one".to_owned()), voters: names.map(str::to_owned).into() },
+        store: StoreStatus {
+            leader: Some("one".to_owned()),
+            voters: names.map(str::to_owned).into(),
+            awaited: Vec::new(),
+        },
         hosts: names.map(host).into(),
         draining: [].into(),
         trouble: [].into(),

@@ -8,6 +8,8 @@ use std::time::Duration;
 use rpc::client::{CallError, Client};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use store_client::maintenance::MemberInfo;
+use store_client::wire::Int;
 use store_client::{StoreClient, StoreError, maintenance};
 use types::cell::{ProcessCondition, engine_without_log, lost_mount_message};
 use types::host::HostState;
@@ -49,6 +51,30 @@ pub struct StoreStatus {
     pub leader: Option<String>,
     /// The hosts that vote.
     pub voters: Vec<String>,
+    /// The hosts that should vote and do not yet. Until they do, the store survives fewer failures than its size suggests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub awaited: Vec<String>,
+}
+
+impl StoreStatus {
+    fn of(leader: Int, members: &[MemberInfo]) -> StoreStatus {
+        // A member that was added through the etcd API has no name until it starts.
+        let name =
+            |member: &MemberInfo| if member.name.is_empty() { member.peer_urls.join(",") } else { member.name.clone() };
+        let (learners, voters): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.is_learner);
+        let lacks_voters = voters.len() < maintenance::voters_wanted(members.len());
+        StoreStatus {
+            leader: members.iter().find(|member| member.id == leader).map(name),
+            voters: voters.into_iter().map(name).collect(),
+            awaited: learners.into_iter().filter(|_| lacks_voters).map(name).collect(),
+        }
+    }
+
+    /// Returns the awaited voters that a voter should wait for before it leaves.
+    #[must_use]
+    pub fn awaited_before_leaving(&self, host: &str) -> Option<String> {
+        (!self.awaited.is_empty() && self.voters.iter().any(|voter| voter == host)).then(|| self.awaited.join(", "))
+    }
 }
 
 /// A host's status, as observed by another host.
@@ -108,11 +134,7 @@ impl ClusterStatus {
 pub fn store(run_dir: &Path) -> Result<StoreStatus, CallError> {
     let client = Client::socket(&paths::store_socket(run_dir)).timeout(Some(ANSWER_MAX));
     let leader = maintenance::status(&client)?.leader;
-    let members = maintenance::members(&client)?.members;
-    Ok(StoreStatus {
-        leader: members.iter().find(|member| member.id == leader).map(|member| member.name.clone()),
-        voters: members.into_iter().filter(|member| !member.is_learner).map(|member| member.name).collect(),
-    })
+    Ok(StoreStatus::of(leader, &maintenance::members(&client)?.members))
 }
 
 /// Send a request to all hosts in parallel, so that unreachable hosts time out together. `limit` is the timeout of
@@ -236,13 +258,28 @@ pub fn trouble(run_dir: &Path) -> Result<BTreeMap<String, ProcessCondition>, Sto
 
 #[cfg(test)]
 mod tests {
-    use super::ahead;
+    use super::*;
 
     #[test]
     fn clock_is_off_by_what_the_call_does_not_explain() {
         let cases = [(0, 0), (99, -1), (100, 0), (105, 0), (110, 0), (5_110, 5_000)];
         for (there, expected) in cases {
             assert_eq!(ahead(100, there, 110), expected, "{there}");
+        }
+    }
+
+    #[test]
+    fn learner_is_awaited_only_while_voters_are_missing() {
+        // Upper case votes.
+        for (members, awaited) in
+            [("A", ""), ("Ab", ""), ("ABc", "c"), ("Abc", "bc"), ("ABCd", ""), ("ABCDe", "e"), ("ABCDEf", "")]
+        {
+            let member =
+                |name: char| MemberInfo { name: name.into(), is_learner: name.is_lowercase(), ..MemberInfo::default() };
+            let status = StoreStatus::of(Int(0), &Vec::from_iter(members.chars().map(member)));
+            assert_eq!(status.awaited.concat(), awaited, "{members}");
+            assert_eq!(status.awaited_before_leaving("A").is_some(), !awaited.is_empty(), "{members}");
+            assert_eq!(status.awaited_before_leaving("c"), None, "a learner may always leave");
         }
     }
 }

@@ -96,6 +96,17 @@ pub fn status(client: &Client) -> Result<StatusReply, CallError> {
     call(client, &Endpoint::<(), StatusReply>::post("/v3/maintenance/status"), &())
 }
 
+/// The desired number of voters. It is odd, because one more would survive no more failures, and at most five, because
+/// each write waits for a majority.
+#[must_use]
+pub fn voters_wanted(members: usize) -> usize {
+    match members {
+        0..3 => 1,
+        3..5 => 3,
+        _ => 5,
+    }
+}
+
 /// List the members.
 ///
 /// # Errors

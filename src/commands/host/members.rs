@@ -24,6 +24,9 @@ pub(super) use departure::{claims, is_movable};
 /// Quarantine of a removed host's subnet: longer than any client caches an address in it.
 const QUARANTINE: Duration = Duration::from_secs(600);
 
+/// Time for which a removal waits for a new member of the store to vote. One that has caught up does so within three seconds.
+const PROMOTION_WAIT: Duration = Duration::from_secs(10);
+
 /// Attempts at changing a record that others change concurrently.
 const TRIES_MAX: u32 = 8;
 
@@ -195,6 +198,19 @@ pub(super) fn tags(context: &Context, config: &Config, host: &str, tags: &[Strin
     Ok(())
 }
 
+/// Waits until new members of the store vote, if `host` is a voter. They serve before that, so they look ready.
+fn await_voters(config: &Config, host: &str) -> Result<()> {
+    let awaited = || api::overview::store(&config.run_dir).map(|store| store.awaited_before_leaving(host));
+    if config.store.is_some()
+        || os::clock::wait_for(PROMOTION_WAIT, || matches!(awaited(), Ok(None)).then_some(())).is_some()
+    {
+        return Ok(());
+    }
+    let Some(members) = awaited()? else { return Ok(()) };
+    let error = Fault::QuorumAtRisk.error(format!("{members} cannot vote in the store yet, so it still needs {host}"));
+    bail!(error.hint("try again when `slipway status` no longer says so, or add --force"))
+}
+
 /// Removes a host permanently.
 pub(super) fn remove(config: &Config, host: &str, force: bool) -> Result<()> {
     let store = store(config);
@@ -218,6 +234,7 @@ pub(super) fn remove(config: &Config, host: &str, force: bool) -> Result<()> {
         return Err(Fault::HostHasVolumes.error(format!("volumes on {host} would be lost: {volumes}")).into());
     }
     if let Some(record) = record.filter(|_| is_here && !force) {
+        await_voters(config, host)?;
         copies::spread_stack(config, &store, &record.id, &others_open(&store, host)?)?;
     }
     // First, since it may be refused: without this member the store might have no quorum.

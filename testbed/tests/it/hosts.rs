@@ -157,6 +157,19 @@ fn cluster_spreads_apps_over_hosts_and_outlives_each() {
     assert!(status.contains("3 of 3 answer"), "{status}");
 }
 
+/// Adds a fifth member to the store that never starts, so that it lacks a voter for as long as that member exists.
+fn removal_waits_for_new_voters(host: &Cluster, leaving: &str) {
+    let store = rpc::Client::socket(&api::paths::store_socket(&host.path("run")));
+    let add = rpc::endpoint::Endpoint::<serde_json::Value, serde_json::Value>::post("/v3/cluster/member/add");
+    let added =
+        store.call(&add, &[], &serde_json::json!({ "peerURLs": ["https://127.0.0.1:9"], "isLearner": true })).unwrap();
+    testkit::wait_until("four voters", SOON, || host.slipway(&["status"]).stdout.contains("; 4 vote").then_some(()));
+    assert!(host.slipway(&["status"]).stdout.contains("127.0.0.1:9 cannot vote yet"));
+    let refused = host.slipway(&["host", "remove", leaving]).failed();
+    assert!(refused.contains("(quorum_at_risk)"), "{refused}");
+    store_client::maintenance::remove(&store, serde_json::from_value(added["member"]["ID"].clone()).unwrap()).unwrap();
+}
+
 #[test]
 fn cluster_lets_a_host_go_and_not_come_back() {
     if !testkit::root::granted("cluster_lets_a_host_go_and_not_come_back") {
@@ -169,6 +182,7 @@ fn cluster_lets_a_host_go_and_not_come_back() {
     let refused = hosts.hosts[0].slipway(&["host", "remove", &second]).failed();
     assert!(refused.contains("slipway host drain"), "{refused}");
     let _ = hosts.hosts[0].slipway(&["host", "drain", &second]).ok();
+    removal_waits_for_new_voters(&hosts.hosts[0], &second);
     let _ = hosts.hosts[0].slipway(&["host", "remove", &second]).ok();
     testkit::wait_until("the removed host to end", SOON, || {
         hosts.hosts[1].slipway(&["host", "status"]).stderr.contains("(host_removed)").then_some(())
