@@ -11,8 +11,11 @@ use core::time::Duration;
 use stdx::{Instant, Machine};
 use types::job::{CheckKind, HealthCheck};
 
-/// The first probe comes at once and the next ones soon: a job that starts in 20 ms is seen in 40.
-const START_PAUSE_FIRST: Duration = Duration::from_millis(10);
+/// The first probe comes at once. The pauses then grow by an eighth, so a start is seen at most about that much late.
+const START_PAUSE_FIRST: Duration = Duration::from_millis(2);
+
+/// The first pause of a check that starts a program. Its pauses double.
+const START_PAUSE_FIRST_EXEC: Duration = Duration::from_millis(10);
 
 /// Maximum delay between startup probes, so that a slow start is still detected promptly.
 const START_PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -86,7 +89,7 @@ pub struct HealthMachine {
     interval: Duration,
     timeout: Duration,
     threshold: u32,
-    start_pause_max: Duration,
+    is_exec: bool,
     /// Whether its probes are aligned with those of other jobs. Programs are not, because they would compete for the CPU.
     is_batched: bool,
     state: State,
@@ -109,9 +112,12 @@ impl HealthMachine {
             interval: Duration::from_millis(check.interval_ms).max(INTERVAL_MIN),
             timeout: Duration::from_millis(check.timeout_ms).max(INTERVAL_MIN),
             threshold: check.threshold.max(1),
-            start_pause_max: if is_exec { START_PAUSE_MAX_EXEC } else { START_PAUSE_MAX },
+            is_exec,
             is_batched: !is_exec && check.interval_ms > 0 && check.interval_ms.is_multiple_of(BATCH_MS),
-            state: State::Starting { until: now.after(start), pause: START_PAUSE_FIRST },
+            state: State::Starting {
+                until: now.after(start),
+                pause: if is_exec { START_PAUSE_FIRST_EXEC } else { START_PAUSE_FIRST },
+            },
             number: 0,
             probing: false,
             next: now,
@@ -143,7 +149,12 @@ impl HealthMachine {
             State::Starting { pause, .. } => {
                 // Failures do not count until the start timeout has passed.
                 self.next = now.after(*pause);
-                *pause = (*pause * 2).min(self.start_pause_max).min(self.interval);
+                let next = if self.is_exec {
+                    (*pause * 2).min(START_PAUSE_MAX_EXEC)
+                } else {
+                    (*pause * 9 / 8).min(START_PAUSE_MAX)
+                };
+                *pause = next.min(self.interval);
             }
             State::Healthy { failures } => {
                 *failures += 1;
@@ -225,6 +236,18 @@ mod tests {
         let result = if passes { Event::Passed { number } } else { Event::Failed { number, reason: String::new() } };
         machine.handle(now, result, &mut Vec::new());
         machine.deadline().unwrap().since(now)
+    }
+
+    #[test]
+    fn start_is_seen_at_most_an_eighth_late() {
+        let mut machine = HealthMachine::new(Instant::START, &HealthCheck::new(CheckKind::Tcp));
+        let mut elapsed = Duration::ZERO;
+        for _ in 0..60 {
+            let pause = probe(&mut machine, false);
+            assert!(pause <= (START_PAUSE_FIRST + elapsed / 8).min(START_PAUSE_MAX), "{pause:?} after {elapsed:?}");
+            elapsed += pause;
+        }
+        assert_eq!(probe(&mut machine, false), START_PAUSE_MAX);
     }
 
     #[test]
