@@ -36,6 +36,7 @@ cargo xtask testbed VERB
            [--requests N] [--seed S]
                               all of that (100, 50, 100, 20, 0, 0) on 3 hosts under RATE requests a second (500), web sockets (100)
                               and slow uploads: none may fail or be cut
+  wakes [N] [HOSTS]           the time to the response of a sleeping static site, N times (100) on HOSTS hosts (1), by step
   rollbacks [N]               N times (20) back and forth between two releases on 3 hosts: how soon all traffic has moved, with
                               the time of each step
   rollovers [N] [--seed S]    N deployments (50) of all strategies on 3 hosts, in each of which the acting controller, the scheduler
@@ -161,6 +162,7 @@ fn run() -> Result<()> {
         Some("upgrade") => testbed::scenario::upgrade::run(args.get(1).context("name the earlier binary")?.as_ref()),
         Some("released") if args.len() == 3 => testbed::scenario::released::write(args[1].as_ref(), args[2].as_ref()),
         Some("upgrades") => return upgrades(&args),
+        Some("wakes") => testbed::scenario::wakes::run(number(1, 100), number(2, 1).try_into()?),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),
         Some("unfit" | "stalls") => return host_faults(&args, number(1, 20)),

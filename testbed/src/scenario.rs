@@ -40,6 +40,7 @@ pub mod store;
 pub mod unfit;
 pub mod upgrade;
 pub mod upgrades;
+pub mod wakes;
 
 use std::time::Duration;
 

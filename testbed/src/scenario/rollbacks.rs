@@ -47,7 +47,7 @@ pub struct Report {
     pub phases: Vec<[Duration; PHASES.len()]>,
 }
 
-fn part(times: impl Iterator<Item = Duration>, percent: usize) -> f64 {
+pub(super) fn part(times: impl Iterator<Item = Duration>, percent: usize) -> f64 {
     let mut times: Vec<Duration> = times.collect();
     times.sort();
     times.get((times.len().max(1) - 1) * percent / 100).map_or(0.0, Duration::as_secs_f64) * 1_000.0
@@ -94,19 +94,7 @@ fn on(hosts: &[Cluster], count: u32) -> Report {
         let _ = host.wait_answer("back", COMMAND_MAX);
     }
     let shutdown = Shutdown::new();
-    let (tell, told) = sync_channel(10_000);
-    let store = StoreClient::new(&api::paths::store_socket(&hosts[0].path("run")));
-    for prefix in ["cell/", "discovery/"] {
-        let (watch, tell) = (store.watch(prefix, &shutdown), tell.clone());
-        os::thread::spawn("timeline", move || {
-            for event in watch {
-                if tell.send((os::clock::now(), event)).is_err() {
-                    return;
-                }
-            }
-        })
-        .unwrap();
-    }
+    let told = watch_store(&hosts[0], &shutdown);
     let mut report = Report::default();
     for number in 0..count {
         let (to, answer) = if number % 2 == 0 { ("v1", "release first\n") } else { ("v2", "release second\n") };
@@ -118,6 +106,24 @@ fn on(hosts: &[Cluster], count: u32) -> Report {
     }
     shutdown.ask();
     report
+}
+
+/// The changes to jobs and instances, with the time at which each was seen.
+pub(super) fn watch_store(host: &Cluster, shutdown: &Shutdown) -> Receiver<(Instant, WatchEvent)> {
+    let (tell, told) = sync_channel(10_000);
+    let store = StoreClient::new(&api::paths::store_socket(&host.path("run")));
+    for prefix in ["cell/", "discovery/"] {
+        let (watch, tell) = (store.watch(prefix, shutdown), tell.clone());
+        os::thread::spawn("timeline", move || {
+            for event in watch {
+                if tell.send((os::clock::now(), event)).is_err() {
+                    return;
+                }
+            }
+        })
+        .unwrap();
+    }
+    told
 }
 
 /// One deployment of `to`: when all traffic was there, how long the command took, and its steps.
