@@ -10,6 +10,9 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/capability.h>
+#include <linux/filter.h>
+#include <linux/sched.h>
+#include <linux/seccomp.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdio.h>
@@ -98,55 +101,75 @@ static void drop(void) {
 	must(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), "no new privileges");
 }
 
+/* The cheapest filter there is. Compiling and loading an engine's profile is left to the runtimes. */
+static void filter(void) {
+	struct sock_filter allow = BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW);
+	struct sock_fprog program = {1, &allow};
+	must((int)syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, 0, &program), "load a filter");
+}
+
+/* A file of a group, or its directory. Version 2 has no controller in its paths. */
+static const char *in_group(const char *controller, const char *group, const char *file) {
+	static char path[4096];
+	snprintf(path, sizeof path, "/sys/fs/cgroup/%s/%s/%s", controller, group, file);
+	return path;
+}
+
+/* The limits are those of the bundle in runtime.rs. */
+static void make_v1(const char *group) {
+	static const char *const sets[] = {"cpuset.cpus", "cpuset.mems"};
+	for (size_t at = 0; at < COUNT(controllers); at++)
+		must(mkdir(in_group(controllers[at], group, ""), 0755), controllers[at]);
+	/* A new cpuset is empty, and takes nobody in before it has what its parent has. */
+	for (size_t set = 0; set < COUNT(sets); set++) {
+		char value[256] = {0};
+		int file = open(in_group("cpuset", "", sets[set]), O_RDONLY | O_CLOEXEC);
+		must((int)read(file, value, sizeof value - 1), sets[set]);
+		close(file);
+		put(in_group("cpuset", group, sets[set]), value);
+	}
+	put(in_group("memory", group, "memory.limit_in_bytes"), "268435456");
+	put(in_group("cpu", group, "cpu.cfs_quota_us"), "200000");
+	put(in_group("pids", group, "pids.max"), "2048");
+}
+
+static int make_v2(const char *group) {
+	must(mkdir(in_group("", group, ""), 0755), group);
+	put(in_group("", group, "memory.max"), "268435456");
+	put(in_group("", group, "cpu.max"), "200000 100000");
+	put(in_group("", group, "pids.max"), "2048");
+	return open(in_group("", group, ""), O_RDONLY | O_CLOEXEC);
+}
+
 static int run(const char *root, const char *group, int with_network) {
-	char path[4096], pid[16];
-	struct {
-		unsigned long flags, pidfd, child_tid, parent_tid, exit_signal, stack, stack_size, tls, set_tid, set_tid_size,
-			cgroup;
-	} args = {0};
-	int gate[2], status;
+	const int is_v2 = access("/sys/fs/cgroup/cgroup.controllers", F_OK) == 0;
+	struct clone_args args = {0};
+	int status;
 
 	args.flags = CLONE_NEWPID | CLONE_NEWNS | CLONE_NEWUTS | CLONE_NEWIPC | (with_network ? CLONE_NEWNET : 0);
 	args.exit_signal = SIGCHLD;
-	for (size_t at = 0; at < COUNT(controllers); at++) {
-		snprintf(path, sizeof path, "/sys/fs/cgroup/%s/%s", controllers[at], group);
-		mkdir(path, 0755);
+	if (is_v2) {
+		args.flags |= CLONE_INTO_CGROUP;
+		args.cgroup = (unsigned)make_v2(group);
+	} else {
+		make_v1(group);
 	}
-	must(pipe2(gate, O_CLOEXEC), "make a pipe");
 	long child = syscall(SYS_clone3, &args, sizeof args);
 	must((int)child, "clone");
 	if (child == 0) {
-		char byte;
-		close(gate[1]);
-		must((int)read(gate[0], &byte, 1), "wait for the groups");
+		/* A thread that moves itself does not wait for the other CPUs. */
+		for (size_t at = 0; !is_v2 && at < COUNT(controllers); at++)
+			put(in_group(controllers[at], group, "tasks"), "0");
 		must(unshare(CLONE_NEWCGROUP), "cgroup namespace");
 		enter(root);
 		drop();
+		filter();
 		execl("/bin/true", "true", (char *)NULL);
 		must(-1, "/bin/true");
 	}
-	snprintf(pid, sizeof pid, "%ld", child);
-	for (size_t at = 0; at < COUNT(controllers); at++) {
-		/* A new cpuset is empty, and takes nobody in before it has what its parent has. */
-		static const char *const sets[] = {"cpuset.cpus", "cpuset.mems"};
-		for (size_t set = 0; set < COUNT(sets) && strcmp(controllers[at], "cpuset") == 0; set++) {
-			char value[256] = {0};
-			snprintf(path, sizeof path, "/sys/fs/cgroup/cpuset/%s", sets[set]);
-			int file = open(path, O_RDONLY | O_CLOEXEC);
-			must((int)read(file, value, sizeof value - 1), path);
-			close(file);
-			snprintf(path, sizeof path, "/sys/fs/cgroup/cpuset/%s/%s", group, sets[set]);
-			put(path, value);
-		}
-		snprintf(path, sizeof path, "/sys/fs/cgroup/%s/%s/cgroup.procs", controllers[at], group);
-		put(path, pid);
-	}
-	must((int)write(gate[1], "", 1), "let it go on");
 	must(waitpid((pid_t)child, &status, 0), "wait");
-	for (size_t at = 0; at < COUNT(controllers); at++) {
-		snprintf(path, sizeof path, "/sys/fs/cgroup/%s/%s", controllers[at], group);
-		must(rmdir(path), path);
-	}
+	for (size_t at = 0; at < (is_v2 ? 1 : COUNT(controllers)); at++)
+		must(rmdir(in_group(is_v2 ? "" : controllers[at], group, "")), group);
 	return WIFEXITED(status) ? WEXITSTATUS(status) : 1;
 }
 

@@ -10,6 +10,7 @@
 
 use std::process::ExitCode;
 
+mod h2_frames;
 mod pg;
 mod router;
 mod runtime;
@@ -18,13 +19,18 @@ mod store;
 const USAGE: &str = "\
 cargo xtask bench NAME
 
-  runtime [N]     create, start, wait and delete of /bin/true, N times (300) each, beside crun and runc;
-                  and 100 containers at once
+  runtime [N] [--serial]
+                  create, start, wait and delete of /bin/true, N times (300) each, beside the crun and runc on the PATH;
+                  then, without --serial, 100 containers at once
   pg [add|switchover|overhead|pitr|change|restore]...
                   a new Postgres; switchovers under pgbench; route and pool beside none; ten restores to a second;
                   3, 2, 1, 3 members and a major upgrade under writes; a restore of 5 GB beside a plain copy
   router [--rounds N] [--row PART]
-                  our router, HAProxy and nginx (from Debian), one worker each
+                  our router, and the HAProxy and nginx on the PATH, one worker each
+  router cluster [--rounds N]
+                  our router in a one-host cluster with its access log, beside a standalone one without
+  router differential
+                  curl, PHP, Node.js, gunicorn, Python, Go and Java as clients and servers, through all three proxies
   router idle|churn|slow|floods|large|upgrades|soak [--millions N]
                   memory of idle connections; 10,000 routes that change; slow clients; 2 GiB each way;
                   50 upgrades under load; 50 million requests
@@ -38,7 +44,7 @@ fn main() -> ExitCode {
     let number = |usual: usize| args.get(1).and_then(|text| text.parse().ok()).unwrap_or(usual);
     match args.first().map(String::as_str) {
         Some("pg") => pg::run(&args[1..]),
-        Some("runtime") => runtime::run(number(300)),
+        Some("runtime") => runtime::run(number(300), !args.iter().any(|arg| arg == "--serial")),
         Some("router") => {
             if let Err(error) = router::run(&args[1..]) {
                 eprintln!("bench router: {error:#}");
@@ -71,4 +77,12 @@ fn quantile(values: &[f64], share: f64) -> f64 {
     )]
     let at = ((sorted.len() - 1) as f64 * share).round() as usize;
     sorted[at]
+}
+
+/// The first line that a peer prints about its version.
+fn version(program: &str, flag: &str) -> anyhow::Result<String> {
+    use anyhow::Context as _;
+    let output = std::process::Command::new(program).arg(flag).output();
+    let output = output.with_context(|| format!("{program} is not on the PATH"))?;
+    Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).lines().next().unwrap_or_default().to_owned())
 }

@@ -1,6 +1,8 @@
-//! The router beside HAProxy and nginx from Debian: each has one worker on one core, and takes its turn with the same clients and the
-//! same backend, which share another core.
+//! The router beside the HAProxy and nginx on the PATH: each has one worker on one core, and takes its turn with the same clients
+//! and the same backend, which share another core.
 
+mod cluster;
+mod differential;
 mod floods;
 mod load;
 mod proxies;
@@ -30,6 +32,7 @@ const ROWS: &[Row] = &[
     Row { name: "1 MiB up", connections: 16, upload: 1 << 20, ..Row::KEPT },
     Row { name: "TLS, kept", protocol: Protocol::Https, ..Row::KEPT },
     Row { name: "TLS, handshakes", protocol: Protocol::Https, lasts: 1, ..Row::KEPT },
+    Row { name: "HTTP/2, 8 streams", protocol: Protocol::Https, connections: 8, h2_streams: 8, ..Row::KEPT },
     Row { name: "TCP, small", protocol: Protocol::Tcp, connections: 32, ..Row::KEPT },
     Row { name: "TCP, large", protocol: Protocol::Tcp, connections: 8, answer: 10 << 20, ..Row::KEPT },
     Row { name: "web socket echo", ..Row::SOCKET },
@@ -45,7 +48,11 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
         given(name).map_or(Ok(usual), |text| text.parse().with_context(|| format!("{name} {text}")))
     };
     let _ = os::file::allow_open();
-    load::pin(1)?;
+    match args.first().copied() {
+        Some("cluster") => return cluster::run(number("--rounds", 15)?),
+        Some("differential") => return differential::run(),
+        _ => load::pin(1)?,
+    }
     match args.first().copied().filter(|arg| !arg.starts_with("--")) {
         None => compare(given("--row").unwrap_or(""), number("--rounds", 15)?),
         Some("idle") => strains::idle(),
@@ -60,12 +67,16 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
 }
 
 fn compare(only: &str, rounds: usize) -> Result<()> {
+    for who in Who::PROXIES {
+        println!("{}", who.version()?);
+    }
     println!(
         "medians                        CPU s/10,000     req/s    p50 ms    p99 ms  ours against it, over 1 is better"
     );
     for row in ROWS.iter().filter(|row| row.name.contains(only)) {
         let (mut bench, mut all) = (Bench::new()?, Vec::new());
-        for who in Who::PROXIES.into_iter().chain((row.protocol == Protocol::Tcp).then_some(Who::Splice)) {
+        let has_floor = row.protocol == Protocol::Tcp || row.answer.max(row.upload) >= 1 << 20;
+        for who in Who::PROXIES.into_iter().chain(has_floor.then_some(Who::Splice)) {
             all.push((Proxy::start(who, bench.port())?, Vec::new()));
         }
         for round in 0..rounds {

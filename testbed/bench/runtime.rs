@@ -22,6 +22,9 @@ use crate::quantile;
 const AT_ONCE: usize = 100;
 const ROUNDS: usize = 5;
 
+/// Podman's seccomp profile, from Debian's package golang-github-containers-common.
+const PROFILE: &str = "/usr/share/containers/seccomp.json";
+
 /// One that takes part.
 enum Runner {
     /// The C program.
@@ -43,14 +46,16 @@ struct Cost {
     cpu: f64,
 }
 
-pub(crate) fn run(times: usize) {
+pub(crate) fn run(times: usize, with_crowd: bool) {
     let bench = Bench::new();
     for network in ["with a network namespace", "without"] {
         bench.configure(network == "without", &["/bin/true"]);
         bench.one_by_one(network, times);
     }
-    bench.configure(false, &["/bin/sleep", "600"]);
-    bench.at_once();
+    if with_crowd {
+        bench.configure(false, &["/bin/sleep", "600"]);
+        bench.at_once();
+    }
 }
 
 impl Runner {
@@ -62,14 +67,24 @@ impl Runner {
     }
 }
 
+impl Drop for Bench {
+    fn drop(&mut self) {
+        let _ = umount2(&self.dir.path().join("state"), MntFlags::MNT_DETACH);
+    }
+}
+
 impl Bench {
     fn new() -> Bench {
         // Who starts a container has its first process when the starting command has ended.
         nix::sys::prctl::set_child_subreaper(true).unwrap();
         only_v1_groups();
         let dir = TempDir::new("bench-runtime");
-        let floor = dir.path().join("floor");
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("bench/floor.c");
+        // Engines keep a runtime's state below /run, which is in memory.
+        let state = dir.path().join("state");
+        fs::create_dir(&state).unwrap();
+        mount(Some("tmpfs"), &state, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
+        let (floor, source) = (dir.path().join("floor"), dir.path().join("floor.c"));
+        fs::write(&source, include_str!("floor.c")).unwrap();
         let _ = shell::sh("gcc", &["-O2", "-static", "-o", floor.to_str().unwrap(), source.to_str().unwrap()]).ok();
         let root = dir.path().join("rootfs");
         for folder in ["bin", "dev", "proc", "sys", "tmp"] {
@@ -82,15 +97,18 @@ impl Bench {
         let ours = vec![shell::binary().display().to_string(), "oci".to_owned()];
         let mut runners = vec![Runner::Floor, Runner::Oci("slipway", ours)];
         for peer in ["crun", "runc"] {
-            match Command::new(peer).arg("--version").stdout(Stdio::null()).status() {
-                Ok(_) => runners.push(Runner::Oci(peer, vec![peer.to_owned()])),
-                Err(_) => eprintln!("{peer} is not installed and takes no part (apt-get install {peer})"),
+            match crate::version(peer, "--version") {
+                Ok(version) => {
+                    println!("{version}");
+                    runners.push(Runner::Oci(peer, vec![peer.to_owned()]));
+                }
+                Err(error) => eprintln!("{error}, and takes no part"),
             }
         }
         Bench { dir, floor, runners }
     }
 
-    /// What `spec` writes, with another program; the same file for all.
+    /// What `spec` writes, with what an engine adds: limits and a seccomp profile. The same file for all.
     fn configure(&self, shares_network: bool, args: &[&str]) {
         let bundle = self.dir.path().to_str().unwrap();
         let file = self.dir.path().join("config.json");
@@ -99,17 +117,31 @@ impl Bench {
         let mut config: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
         config["process"]["args"] = json!(args);
         config["process"]["terminal"] = json!(false);
+        config["linux"]["seccomp"] = seccomp();
+        let resources = &mut config["linux"]["resources"];
+        resources["memory"] = json!({ "limit": 256 << 20 });
+        resources["cpu"] = json!({ "quota": 200_000, "period": 100_000 });
+        resources["pids"] = json!({ "limit": 2_048 });
+        config["linux"]["cgroupsPath"] = json!("/@ID");
         if shares_network {
             config["linux"]["namespaces"].as_array_mut().unwrap().retain(|space| space["type"] != "network");
         }
+        config["root"]["path"] = json!(self.dir.path().join("rootfs"));
         fs::write(file, config.to_string()).unwrap();
+    }
+
+    /// Writes the bundle of one container, which names its control group.
+    fn prepare(&self, id: &str) {
+        let config = fs::read_to_string(self.dir.path().join("config.json")).unwrap().replace("@ID", id);
+        fs::create_dir_all(self.dir.path().join(id)).unwrap();
+        fs::write(self.dir.path().join(id).join("config.json"), config).unwrap();
     }
 
     fn command(&self, runner: &[String], verb: &[&str], id: &str) -> Command {
         let mut command = Command::new(&runner[0]);
         let name = Path::new(&runner[0]).file_name().unwrap_or_default();
         command.args(&runner[1..]).arg("--root").arg(self.dir.path().join("state").join(name));
-        command.args(verb).arg(id).current_dir(self.dir.path());
+        command.args(verb).arg(id).current_dir(self.dir.path().join(id));
         command.stdin(Stdio::null()).stdout(Stdio::null());
         command
     }
@@ -125,6 +157,7 @@ impl Bench {
     }
 
     fn once(&self, runner: &Runner, id: &str, shares_network: bool) -> Cost {
+        self.prepare(id);
         let (before, start) = (cpu_ms(), os::clock::now());
         match runner {
             Runner::Floor => {
@@ -178,12 +211,13 @@ impl Bench {
     fn peak_rss(&self, runner: &Runner) -> String {
         let Runner::Oci(_, runner) = runner else { return "-".to_owned() };
         let id = format!("bench-{}-rss", std::process::id());
+        self.prepare(&id);
         let pid = self.dir.path().join("rss.pid");
         let create = self.command(runner, &["create", "--pid-file", pid.to_str().unwrap()], &id);
         // A container that was created holds the output of its creator open: it goes to a file.
         let out = self.dir.path().join("rss.out");
         let mut measured = Command::new(&self.floor);
-        measured.arg("rss").arg(create.get_program()).args(create.get_args()).current_dir(self.dir.path());
+        measured.arg("rss").arg(create.get_program()).args(create.get_args()).current_dir(self.dir.path().join(&id));
         measured.stdin(Stdio::null()).stdout(fs::File::create(&out).unwrap());
         assert!(measured.status().unwrap().success());
         assert!(self.command(runner, &["delete", "--force"], &id).status().unwrap().success());
@@ -209,6 +243,7 @@ impl Bench {
             for (at, (_, runner)) in runners.iter().enumerate() {
                 let ids: Vec<String> =
                     (0..AT_ONCE).map(|nth| format!("bench-{}-{round}-{at}-{nth}", std::process::id())).collect();
+                ids.iter().for_each(|id| self.prepare(id));
                 let start = os::clock::now();
                 std::thread::scope(|scope| {
                     for id in &ids {
@@ -232,6 +267,30 @@ impl Bench {
             println!("| {name} | {} | {ratio} |", rounds.join(" "));
         }
     }
+}
+
+/// The profile as Podman passes it to a runtime: the rules for this architecture, and for a container without special capabilities.
+fn seccomp() -> Value {
+    let profile: Value = serde_json::from_slice(&fs::read(PROFILE).expect(PROFILE)).unwrap();
+    let (name, architectures) = if cfg!(target_arch = "x86_64") {
+        ("amd64", ["SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_X32"].as_slice())
+    } else {
+        ("arm64", ["SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"].as_slice())
+    };
+    let applies = |rule: &&Value| {
+        let includes = &rule["includes"];
+        includes["caps"].is_null() && includes["arches"].as_array().is_none_or(|names| names.contains(&json!(name)))
+    };
+    let fields = |rule: &Value| {
+        let present = ["names", "action", "args", "errnoRet"].into_iter().filter(|field| !rule[field].is_null());
+        Value::from_iter(present.map(|field| (field, rule[field].clone())))
+    };
+    json!({
+        "defaultAction": profile["defaultAction"],
+        "defaultErrnoRet": profile["defaultErrnoRet"],
+        "architectures": architectures,
+        "syscalls": Value::from_iter(profile["syscalls"].as_array().unwrap().iter().filter(applies).map(fields)),
+    })
 }
 
 /// Debian 12's crun refuses a machine with both kinds of control groups. In a mount namespace of our own there is one.

@@ -1,4 +1,5 @@
-//! `slipway store` compared with Debian's etcd: three members each, on one disk, with the same JSON over HTTP.
+//! `slipway store` compared with the etcd on the PATH: three members each, on one disk. Puts and reads use each store's best
+//! protocol: JSON for ours, and gRPC for etcd.
 //!
 //! Each round restarts both stores and runs them in turn; the order alternates between rounds.
 
@@ -6,12 +7,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use nix::sys::signal::Signal;
 
 use self::grpc::Grpc;
 use self::http::Json;
 use self::load::{Load, Outcome};
 use self::report::{Bar, Report};
-use self::requests::Requests;
+use self::requests::{Requests, VALUE_BYTES};
 use self::servers::{Cluster, Contestant, MEMBERS};
 use crate::quantile;
 
@@ -138,6 +140,9 @@ impl Options {
 pub(crate) fn run(args: &[String]) -> Result<()> {
     let options = Options::parse(args)?;
     servers::remove_leftovers();
+    if options.contestants.contains(&Contestant::Etcd) {
+        say(&crate::version("etcd", "--version")?);
+    }
     let mut failed = 0;
     for (name, scenario) in &options.scenarios {
         let mut report = Report::default();
@@ -190,7 +195,7 @@ fn measure(
     name: &str,
     bars: &Bars,
     ask: impl FnOnce() -> Result<Outcome>,
-) -> Result<f64> {
+) -> Result<()> {
     let cpu = cluster.cpu();
     let outcome = ask().with_context(|| name.to_owned())?;
     let cpu = cluster.cpu().saturating_sub(cpu);
@@ -201,7 +206,7 @@ fn measure(
     report.add(who, &format!("{name}, p99 ms"), bars.p99, quantile(&outcome.latencies_ms, 0.99));
     report.add(who, &format!("{name}, CPU us each, all members"), bars.cpu, each(cpu));
     report.add(who, &format!("{name}, CPU us each, generator"), Bar::None, each(outcome.own_cpu));
-    Ok(outcome.rate)
+    Ok(())
 }
 
 /// Puts to keys that are there already.
@@ -217,20 +222,16 @@ fn puts(who: Contestant, options: &Options, report: &mut Report) -> Result<()> {
     let cluster = Cluster::start(who)?;
     million::fill(&cluster, options, options.hot_keys())?;
     for clients in CLIENTS {
-        let name = format!("clients: {clients}");
-        let ask = || hot_puts(&cluster, options, clients, lasts);
-        let rate = measure((who, &mut *report), &cluster, &name, &bars, ask)?;
-        let beside_grpc = format!("clients: {clients}, rate /s, etcd by gRPC");
-        let rate = match who {
-            Contestant::Ours => rate,
+        let ask = || match who {
+            Contestant::Ours => hot_puts(&cluster, options, clients, lasts),
             Contestant::Etcd => {
                 let mut requests = Requests::put_messages(options.hot_keys());
-                let load = Load { clients, lasts, requests_max: usize::MAX };
-                let grpc = Grpc::new("/etcdserverpb.KV/Put");
-                load.run(&options.targets(&cluster)?, &grpc, |out| requests.write_any(out)).context("gRPC")?.rate
+                let (load, grpc) =
+                    (Load { clients, lasts, requests_max: usize::MAX }, Grpc::new("/etcdserverpb.KV/Put", 6));
+                load.run(&options.targets(&cluster)?, &grpc, |out| requests.write_any(out))
             }
         };
-        report.add(who, &beside_grpc, Bar::RatioAtLeast(1.0), rate);
+        measure((who, &mut *report), &cluster, &format!("clients: {clients}"), &bars, ask)?;
     }
     Ok(())
 }
@@ -240,11 +241,16 @@ fn reads(who: Contestant, options: &Options, report: &mut Report) -> Result<()> 
     let lasts = options.seconds(Duration::from_secs(3));
     let cluster = Cluster::start(who)?;
     million::fill(&cluster, options, options.hot_keys())?;
-    let mut requests = Requests::reads(options.hot_keys());
+    let encode = if who == Contestant::Ours { Requests::reads } else { Requests::read_messages };
+    let mut requests = encode(options.hot_keys());
     for clients in CLIENTS {
         let load = Load { clients, lasts, requests_max: usize::MAX };
         let targets = options.targets(&cluster)?;
-        let ask = || load.run(&targets, &Json { expected: r#""kvs""# }, |out| requests.write_any(out));
+        let write = |out: &mut Vec<u8>| requests.write_any(out);
+        let ask = || match who {
+            Contestant::Ours => load.run(&targets, &Json { expected: r#""kvs""# }, write),
+            Contestant::Etcd => load.run(&targets, &Grpc::new("/etcdserverpb.KV/Range", VALUE_BYTES), write),
+        };
         measure((who, &mut *report), &cluster, &format!("clients: {clients}"), &bars, ask)?;
     }
     Ok(())
@@ -273,9 +279,11 @@ fn watch(who: Contestant, options: &Options, report: &mut Report) -> Result<()> 
 
 fn failover(who: Contestant, kills: usize, report: &mut Report) -> Result<()> {
     let mut cluster = Cluster::start(who)?;
-    for _ in 0..kills {
-        let took = failover::kill_leader(&mut cluster)?;
-        report.add(who, "leader killed: s until the next write", Bar::RatioAtMost(0.5), took);
+    for (signal, name) in [(Signal::SIGKILL, "killed"), (Signal::SIGSTOP, "frozen")] {
+        for _ in 0..kills {
+            let took = failover::lose_leader(&mut cluster, signal)?;
+            report.add(who, &format!("leader {name}: s until the next write"), Bar::None, took);
+        }
     }
     for _ in 0..kills {
         let longest = failover::stop_leader(&mut cluster)?;

@@ -28,6 +28,7 @@ cargo xtask <task>
   escapes [N]                         the escape suite, its races N times as long (10), with its table of attempts
   vm journey [--app DIR]              the package on a stock Debian 13 in QEMU, from install to purge
   vm encryption [PART ...]            the scenario of encryption between hosts, on a kernel with WireGuard
+  vm bench-runtime                    `bench runtime` on control groups v2, against the crun of Debian unstable
   vm [systemd | TEST ...]             root tests on Debian's kernel with control groups v2, in QEMU
   bench NAME ...                      compare Slipway with its peers: `bench help` lists them
   testbed VERB ...                    clusters on this machine: `testbed help` lists the verbs

@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail, ensure};
 
 mod encryption;
+mod runtime_bench;
 
 /// Crates, and the tests of theirs that are run. What is left out needs other programs, or times that this machine cannot keep.
 const TESTS: [(&str, &[&str]); 2] = [
@@ -42,6 +43,9 @@ pub(crate) fn run(names: &[String]) -> Result<()> {
     if let Some(parts) = names.strip_prefix(&["encryption".to_owned()]) {
         return encryption::run(place, &kernel, parts);
     }
+    if names == ["bench-runtime"] {
+        return runtime_bench::run(place, &kernel);
+    }
     let root = place.join("root");
     if root.exists() {
         fs::remove_dir_all(&root)?;
@@ -72,6 +76,21 @@ pub(crate) fn run(names: &[String]) -> Result<()> {
     }
     fs::write(root.join("tests"), script + "exit $failed\n")?;
     boot(&kernel, &early(place, &kernel)?, &disk(place, &root)?, &["-accel", "tcg,thread=multi", "-smp", "2"])
+}
+
+/// A minimal Debian with the kernel's modules. It is kept for later runs.
+fn debian(root: &Path, kernel: &Path, suite: &str, packages: &str) -> Result<PathBuf> {
+    // Written last, so a root with it is complete.
+    if !root.join("sbin/modprobe").is_symlink() {
+        if root.exists() {
+            fs::remove_dir_all(root)?;
+        }
+        do_it(Command::new("mmdebstrap").args(["--variant=minbase", "--include", packages, suite]).arg(root))?;
+        do_it(Command::new("cp").arg("-r").arg(kernel.join("lib/modules")).arg(root.join("lib")))?;
+        fs::write(root.join("etc/resolv.conf"), "")?;
+        symlink("/bin/busybox", root.join("sbin/modprobe"))?;
+    }
+    Ok(root.to_owned())
 }
 
 /// An ext4 image with the contents of `root`.

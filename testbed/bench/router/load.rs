@@ -47,6 +47,8 @@ pub(crate) struct Row {
     pub(crate) is_socket: bool,
     /// So many host names are asked for in turn.
     pub(crate) hosts: usize,
+    /// With HTTP/2, the number of requests that a client sends together, as for the parts of a page. Otherwise 0.
+    pub(crate) h2_streams: usize,
 }
 
 impl Row {
@@ -59,8 +61,17 @@ impl Row {
         upload: 0,
         is_socket: false,
         hosts: 1,
+        h2_streams: 0,
     };
     pub(crate) const SOCKET: Row = Row { is_socket: true, answer: 100, ..Row::KEPT };
+
+    fn send(&self, wire: &mut Wire, serial: usize) -> io::Result<()> {
+        if self.h2_streams > 0 {
+            wire.send_streams(self.h2_streams, self.answer)
+        } else {
+            wire.send(self.request(serial).as_bytes(), self.upload)
+        }
+    }
 
     fn request(&self, serial: usize) -> String {
         let (method, more) = match self.upload {
@@ -172,10 +183,11 @@ impl Bench {
     }
 
     fn connect(&self, index: usize, row: &Row, proxy: &Proxy) -> Result<Client> {
-        let (since, tls) = (os::clock::now(), (row.protocol == Protocol::Https).then(|| proxy.tls()).transpose()?);
+        let (since, tls) =
+            (os::clock::now(), (row.protocol == Protocol::Https).then(|| proxy.tls(row.h2_streams > 0)).transpose()?);
         let mut wire = Wire::new(TcpStream::connect(proxy.addr(row.protocol))?, tls)?;
         self.epoll.add(&wire.stream, EpollEvent::new(EDGES, (index as u64) << 1 | CLIENT))?;
-        wire.send(row.request(index).as_bytes(), row.upload)?;
+        row.send(&mut wire, index)?;
         Ok(Client { wire, row: *row, since, left: row.lasts })
     }
 
@@ -229,9 +241,10 @@ impl Bench {
                 }
                 Message::Upgrade => {}
                 whole @ (Message::Answer(bytes) | Message::LastAnswer(bytes) | Message::Frame(bytes))
-                    if bytes == row.answer =>
+                    if bytes == row.answer * row.h2_streams.max(1) =>
                 {
-                    self.times.push(os::clock::now().since(*since).as_secs_f64() * 1e3);
+                    let took = os::clock::now().since(*since).as_secs_f64() * 1e3;
+                    self.times.extend(std::iter::repeat_n(took, row.h2_streams.max(1)));
                     *left = if whole == Message::LastAnswer(bytes) { 0 } else { *left - 1 };
                     if self.rests || whole == Message::LastAnswer(bytes) {
                         continue;
@@ -243,7 +256,7 @@ impl Bench {
             match *left {
                 0 => break,
                 _ if row.is_socket => wire.send(&[0x82, 0x80 | u8::try_from(row.answer)?, 0, 0, 0, 0], row.answer)?,
-                _ => wire.send(row.request(self.times.len()).as_bytes(), row.upload)?,
+                _ => row.send(wire, self.times.len())?,
             }
         }
         let row = *row;

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,13 @@ impl Who {
     pub(crate) fn name(self) -> &'static str {
         ["slipway", "haproxy", "nginx", "splice"][self as usize]
     }
+
+    pub(crate) fn version(self) -> Result<String> {
+        match self {
+            Who::Haproxy | Who::Nginx => crate::version(self.name(), "-v"),
+            Who::Slipway | Who::Splice => Ok(self.name().to_owned()),
+        }
+    }
 }
 
 /// A program that ends with this.
@@ -46,7 +54,9 @@ pub(crate) struct Proxy {
     addrs: [SocketAddr; 3],
     args: Vec<String>,
     trust: Arc<ClientConfig>,
-    running: Running,
+    pid: u32,
+    /// Absent for a router that belongs to a cluster.
+    _running: Option<Running>,
     dir: TempDir,
 }
 
@@ -83,13 +93,15 @@ impl Proxy {
             ("@SECURE", secure),
             ("@TCP", tcp),
             ("@BACKEND", backend),
+            ("@MODULES", if who == Who::Nginx { nginx_modules()? } else { String::new() }),
             ("@DIR", dir.path().display().to_string()),
         ];
         let fill = |text: &str| words.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value));
         fs::write(dir.path().join("config"), fill(&config))?;
         let (args, trust) =
             ([program].into_iter().chain(args.split(' ').map(fill)).collect::<Vec<_>>(), certify(&dir)?);
-        let proxy = Proxy { who, addrs, running: launch(&args)?, args, trust, dir };
+        let running = launch(&args)?;
+        let proxy = Proxy { who, addrs, pid: running.0.id(), _running: Some(running), args, trust, dir };
         let up = os::clock::wait_for(Duration::from_secs(10), || TcpStream::connect(proxy.addr(Protocol::Tcp)).ok());
         up.with_context(|| {
             format!(
@@ -100,48 +112,76 @@ impl Proxy {
         Ok(proxy)
     }
 
+    /// A router that already serves plain HTTP.
+    pub(crate) fn attach(pid: u32, addr: SocketAddr) -> Result<Proxy> {
+        let dir = TempDir::new("bench-router");
+        Ok(Proxy {
+            who: Who::Slipway,
+            addrs: [addr; 3],
+            args: Vec::new(),
+            trust: certify(&dir)?,
+            pid,
+            _running: None,
+            dir,
+        })
+    }
+
     /// The same program once more, with the same file.
     pub(crate) fn successor(&self) -> Result<Running> {
         launch(&self.args)
     }
 
     pub(crate) fn addr(&self, protocol: Protocol) -> SocketAddr {
-        self.addrs[protocol as usize]
+        self.addrs[if self.who == Who::Splice { Protocol::Tcp } else { protocol } as usize]
     }
 
-    pub(crate) fn tls(&self) -> Result<ClientConnection> {
-        Ok(ClientConnection::new(Arc::clone(&self.trust), "r0.example".try_into()?)?)
+    pub(crate) fn tls(&self, is_h2: bool) -> Result<ClientConnection> {
+        let protocols = Vec::from_iter(is_h2.then(|| b"h2".to_vec()));
+        Ok(ClientConnection::new_with_alpn(Arc::clone(&self.trust), "r0.example".try_into()?, protocols)?)
     }
 
     pub(crate) fn admin(&self) -> rpc::Client {
         rpc::Client::socket(&self.dir.path().join("admin.sock"))
     }
 
-    fn entries(&self, folder: &str) -> impl Iterator<Item = fs::DirEntry> {
-        fs::read_dir(format!("/proc/{}/{folder}", self.running.0.id())).into_iter().flatten().flatten()
-    }
-
-    /// CPU time that it has used, in microseconds.
     pub(crate) fn cpu_micros(&self) -> f64 {
-        let nanos = |task: fs::DirEntry| {
-            fs::read_to_string(task.path().join("schedstat")).ok()?.split(' ').next()?.parse::<f64>().ok()
-        };
-        self.entries("task").filter_map(nanos).sum::<f64>() / 1_000.0
+        cpu_micros(self.pid)
     }
 
     pub(crate) fn files(&self) -> usize {
-        self.entries("fd").count()
+        entries(self.pid, "fd").count()
     }
 
     /// A line of its status, in KiB.
     pub(crate) fn memory(&self, name: &str) -> Result<f64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.running.0.id()))?;
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid))?;
         Ok(status
             .lines()
             .find_map(|line| line.strip_prefix(name)?.split_whitespace().nth(1))
             .context("it has ended")?
             .parse()?)
     }
+}
+
+fn entries(pid: u32, folder: &str) -> impl Iterator<Item = fs::DirEntry> {
+    fs::read_dir(format!("/proc/{pid}/{folder}")).into_iter().flatten().flatten()
+}
+
+/// CPU time that the living threads of a process have used, in microseconds.
+pub(crate) fn cpu_micros(pid: u32) -> f64 {
+    let nanos = |task: fs::DirEntry| {
+        fs::read_to_string(task.path().join("schedstat")).ok()?.split(' ').next()?.parse::<f64>().ok()
+    };
+    entries(pid, "task").filter_map(nanos).sum::<f64>() / 1_000.0
+}
+
+/// The directive that loads the stream module, for a build such as Debian's that does not include it.
+fn nginx_modules() -> Result<String> {
+    let built = Command::new("nginx").arg("-V").output().context("nginx is not on the PATH")?.stderr;
+    let built = String::from_utf8(built)?;
+    let option = |name| built.split_whitespace().find_map(|word| word.strip_prefix(name)).unwrap_or_default();
+    let module = Path::new(option("--prefix=")).join(option("--modules-path=")).join("ngx_stream_module.so");
+    Ok(if option("--with-stream=") == "dynamic" { format!("load_module {};", module.display()) } else { String::new() })
 }
 
 fn launch(args: &[String]) -> Result<Running> {

@@ -7,6 +7,8 @@ use std::os::fd::AsRawFd as _;
 use nix::sys::socket::{MsgFlags, recv};
 use rustls::ClientConnection;
 
+use crate::h2_frames::{END_HEADERS, END_STREAM, HEADERS, Received, write_frame, write_literal, write_preface};
+
 /// What content is made of.
 static FILLER: [u8; 256 << 10] = [b'x'; 256 << 10];
 
@@ -43,6 +45,15 @@ pub(crate) struct Wire {
     out: Vec<u8>,
     /// After those, so much filler.
     fill: usize,
+    h2: Option<Streams>,
+}
+
+/// The requests of an HTTP/2 client.
+#[derive(Default)]
+struct Streams {
+    opened: u32,
+    awaited: usize,
+    received: Received,
 }
 
 fn or_wait<T>(result: io::Result<T>, meanwhile: T) -> io::Result<T> {
@@ -62,6 +73,7 @@ impl Wire {
             is_drained: false,
             out: Vec::new(),
             fill: 0,
+            h2: None,
         })
     }
 
@@ -73,6 +85,40 @@ impl Wire {
         self.out.extend_from_slice(&FILLER[..joined]);
         self.fill += content - joined;
         self.flush()
+    }
+
+    /// Send so many HTTP/2 requests. Their responses are read as one answer, with the sum of their lengths.
+    pub(crate) fn send_streams(&mut self, count: usize, answer: usize) -> io::Result<()> {
+        if self.h2.is_none() {
+            write_preface(&mut self.out);
+        }
+        // RFC 7541, appendix A: 2 is `:method: GET`, 7 `:scheme: https`, 4 the name `:path` and 1 `:authority`.
+        let mut headers = vec![0x80 | 2, 0x80 | 7, 4];
+        write_literal(&format!("/{answer}"), &mut headers);
+        headers.push(1);
+        write_literal("r0.example", &mut headers);
+        let streams = self.h2.get_or_insert_default();
+        (streams.awaited, streams.received) = (count, Received::default());
+        for _ in 0..count {
+            write_frame(HEADERS, END_HEADERS | END_STREAM, streams.opened * 2 + 1, &headers, &mut self.out);
+            streams.opened += 1;
+        }
+        self.flush()
+    }
+
+    fn read_streams(&mut self, space: &mut [u8]) -> io::Result<Message> {
+        loop {
+            match or_wait(self.receive(space).map(Some), None)? {
+                None => return self.flush().map(|()| Message::Part),
+                Some(0) => return Ok(Message::End),
+                Some(n) => self.unused.extend_from_slice(&space[..n]),
+            }
+            let Streams { awaited, received, .. } = self.h2.as_mut().unwrap();
+            received.consume(&mut self.unused, &mut self.out)?;
+            if received.ended_streams == *awaited {
+                return Ok(Message::Answer(received.data_bytes));
+            }
+        }
     }
 
     /// Send what waits, as far as it is taken.
@@ -97,6 +143,9 @@ impl Wire {
 
     /// Read on. To be called until it says [`Message::Part`]. An answer that is no success is an error.
     pub(crate) fn read(&mut self, space: &mut [u8]) -> io::Result<Message> {
+        if self.h2.is_some() {
+            return self.read_streams(space);
+        }
         loop {
             if self.begun.is_none()
                 && let Some((message, head, content)) =

@@ -1,4 +1,4 @@
-//! Write downtime when the leader is killed, and when it is stopped gracefully.
+//! Write downtime when the leader is killed, frozen or stopped gracefully.
 
 use std::time::Duration;
 
@@ -47,14 +47,15 @@ impl Writer {
     }
 }
 
-/// Kill the leader: seconds until the next acknowledged write.
-pub(crate) fn kill_leader(cluster: &mut Cluster) -> Result<f64> {
+/// Kill or freeze the leader: seconds until the next acknowledged write. A frozen one closes no port, as when its host dies.
+pub(crate) fn lose_leader(cluster: &mut Cluster, signal: Signal) -> Result<f64> {
     let leader = cluster.leader()?;
     let mut writer = Writer::new(cluster, leader);
     writer.write()?;
     let start = os::clock::now();
-    cluster.signal(leader, Signal::SIGKILL)?;
+    cluster.signal(leader, signal)?;
     let took = writer.write()?.since(start);
+    cluster.signal(leader, Signal::SIGKILL)?;
     restart(cluster, leader)?;
     Ok(took.as_secs_f64())
 }

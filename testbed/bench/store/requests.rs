@@ -24,6 +24,12 @@ fn value(rng: &mut Rng) -> Vec<u8> {
     (0..VALUE_BYTES / 8).flat_map(|_| rng.next_u64().to_le_bytes()).collect()
 }
 
+fn write_key_field(nth: usize, out: &mut Vec<u8>) {
+    let key = key(nth);
+    out.extend([0x0a, u8::try_from(key.len()).expect("keys are short")]);
+    out.extend(key);
+}
+
 /// The body that reads one key, linearizably.
 pub(crate) fn range_body(nth: usize) -> String {
     format!(r#"{{"key":{}}}"#, quoted(&key(nth)))
@@ -62,14 +68,17 @@ impl Requests {
     /// etcd's `PutRequest` as a protocol buffer: field 1 is the key, field 2 the value.
     pub(crate) fn put_messages(keys: usize) -> Requests {
         Requests::new(keys, |nth, rng, out| {
-            let key = key(nth);
-            out.extend([0x0a, u8::try_from(key.len()).expect("keys are short")]);
-            out.extend(key);
+            write_key_field(nth, out);
             // A length of 256 as a varint: seven bits a byte, the lowest first.
             const { assert!(VALUE_BYTES == 2 << 7) };
             out.extend([0x12, 0x80, 0x02]);
             out.extend(value(rng));
         })
+    }
+
+    /// etcd's `RangeRequest` for one key. It is linearizable by default.
+    pub(crate) fn read_messages(keys: usize) -> Requests {
+        Requests::new(keys, |nth, _, out| write_key_field(nth, out))
     }
 
     pub(crate) fn write_any(&mut self, out: &mut Vec<u8>) {

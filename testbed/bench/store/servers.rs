@@ -93,6 +93,8 @@ impl Cluster {
         let mut command = Command::new("setpriv");
         // Nothing of ours runs when this process is killed.
         command.args(["--pdeathsig", "KILL"]);
+        // Trades etcd's memory for CPU time.
+        command.env("GOGC", "400");
         match self.who {
             Contestant::Ours => self.ours(member, &mut command),
             Contestant::Etcd => self.etcd(member, &mut command),

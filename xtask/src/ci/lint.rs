@@ -1,4 +1,4 @@
-//! Lints for the files that are not Rust: shellcheck, ruff, mypy and ESLint.
+//! Lints for the files that are not Rust: shellcheck, ruff, mypy, ESLint, and the checks of Go's, Java's and PHP's compilers.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -38,7 +38,11 @@ pub(super) fn run() -> Result<()> {
         let options = ["--strict", "--ignore-missing-imports", "--no-error-summary", "--cache-dir=target/mypy"];
         lint("mypy", &options, std::slice::from_ref(file))?;
     }
-    Ok(())
+    // The only programs in these languages that are not sample apps.
+    let peer = |name: &str| [format!("testbed/bench/router/differential/{name}")];
+    lint("go", &["vet"], &peer("peer.go"))?;
+    lint("javac", &["-Xlint:all", "-Werror", "-d", "target/javac"], &peer("Peer.java"))?;
+    lint("php", &["-l"], &peer("peer.php"))
 }
 
 /// The language of a file, by its extension or its first line.
@@ -71,7 +75,7 @@ fn lint(tool: &str, options: &[&str], files: &[String]) -> Result<()> {
     let installed = ["target/python/bin", "target/node/node_modules/.bin"].map(|dir| Path::new(dir).join(tool));
     let program = installed.into_iter().find(|path| path.exists()).unwrap_or_else(|| PathBuf::from(tool));
     let modules = std::env::current_dir()?.join("target/node/node_modules");
-    match Command::new(program).env("NODE_PATH", modules).args(options).arg("--").args(files).status() {
+    match Command::new(program).env("NODE_PATH", modules).args(options).args(files).status() {
         Ok(status) if status.success() => Ok(()),
         Ok(_) => bail!("{tool} found faults"),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && !super::is_ci() => {

@@ -1,7 +1,6 @@
 //! `vm encryption`: the test bed's scenario of that name, with whole clusters on a kernel that has WireGuard.
 
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -26,17 +25,7 @@ pub(super) fn run(place: &Path, kernel: &Path, parts: &[String]) -> Result<()> {
     let binary =
         std::env::var("SLIPWAY_BIN").or_else(|_| crate::ci::build_binary(&["--release", "--package", "slipway"]))?;
     let testbed = std::env::var_os("TESTBED_BIN").map_or_else(build_testbed, |path| Ok(path.into()))?;
-    let root = place.join("debian");
-    // Written last, so a root with it is complete.
-    if !root.join("sbin/modprobe").is_symlink() {
-        if root.exists() {
-            fs::remove_dir_all(&root)?;
-        }
-        do_it(Command::new("mmdebstrap").args(["--variant=minbase", "--include", PACKAGES, "bookworm"]).arg(&root))?;
-        do_it(Command::new("cp").arg("-r").arg(kernel.join("lib/modules")).arg(root.join("lib")))?;
-        fs::write(root.join("etc/resolv.conf"), "")?;
-        symlink("/bin/busybox", root.join("sbin/modprobe"))?;
-    }
+    let root = super::debian(&place.join("debian"), kernel, "bookworm", PACKAGES)?;
     copy_layers(&root)?;
     put(Path::new("testbed/vm/start"), &root.join("sbin/start"))?;
     for (program, name) in [(binary.into(), "slipway"), (testbed, "testbed")] {

@@ -1,0 +1,89 @@
+//! The router as users get it, in a one-host cluster with its access log on, alternating with a standalone router without a log.
+//!
+//! Both run in the host's network namespace, with the same number of workers on one core, and use the same backend.
+
+use std::fs::{self, File};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use api::discovery::{INSTANCES, Instance};
+use nix::sched::{CloneFlags, setns};
+use serde_json::json;
+use store_client::StoreClient;
+use testbed::cluster::{Cluster, HTTP_PORT, Options};
+use testbed::shell;
+
+use super::load::{Bench, Row, pin};
+use super::proxies::{Proxy, Who, cpu_micros};
+use crate::quantile;
+
+const TURN: Duration = Duration::from_secs(1);
+
+pub(super) fn run(rounds: usize) -> Result<()> {
+    let workers = std::thread::available_parallelism()?.get();
+    let mut cluster = Cluster::start(Options::default());
+    // On a thread of its own, because it leaves this network namespace.
+    let measured = std::thread::scope(|scope| scope.spawn(|| measure(&cluster, workers, rounds)).join().unwrap());
+    cluster.purge();
+    measured
+}
+
+fn measure(cluster: &Cluster, workers: usize, rounds: usize) -> Result<()> {
+    let _ = cluster.slipway(&["create", "bench"]).ok();
+    let _ = cluster.slipway(&["route", "add", "r0.example", "--app", "bench"]).ok();
+    let router = process("router")?;
+    let shim = parent(parent(router)?).ok().filter(|pid| has_role(*pid, "shim")).map_or_else(|| parent(router), Ok)?;
+    ensure!(has_role(shim, "shim"), "the router has no shim");
+    let log_path = [shim, process("host")?];
+    for pid in [router].iter().chain(&log_path) {
+        let _ = shell::sh("taskset", &["-apc", "0", &pid.to_string()]).ok();
+    }
+    setns(File::open(format!("/run/netns/{}", cluster.net.name))?, CloneFlags::CLONE_NEWNET)?;
+    pin(1)?;
+    let mut bench = Bench::new()?;
+    let instance = Instance::up("bench-web".parse()?, "bench-00000000".parse()?, format!("127.0.0.1:{}", bench.port()));
+    let store = StoreClient::new(&api::paths::store_socket(&cluster.path("run")));
+    INSTANCES.put(&store, &["bench-web", "bench-00000000"], &instance, None)?;
+    let alone = Proxy::start_with(Who::Slipway, bench.port(), |plan| plan["workers"] = json!(workers))?;
+    let member = Proxy::attach(router, ([127, 0, 0, 1], HTTP_PORT).into())?;
+    let (mut own, mut whole, mut rates, mut requests) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    for round in 0..rounds {
+        let mut turn = |proxy| -> Result<_> {
+            let used = || [cpu_micros(router), log_path.map(cpu_micros).iter().sum()];
+            let before = used();
+            let outcome = bench.run(&[Row::KEPT], proxy, TURN)?;
+            let after = used();
+            Ok((outcome, (after[1] - before[1]) / (after[0] - before[0])))
+        };
+        let first = (round % 2 == 0).then(|| turn(&alone)).transpose()?;
+        let (inside, log_share) = turn(&member)?;
+        let (outside, _) = first.map_or_else(|| turn(&alone), Ok)?;
+        own.push(inside.cpu_micros / outside.cpu_micros);
+        whole.push(inside.cpu_micros * (1.0 + log_share) / outside.cpu_micros);
+        rates.push(inside.rate / outside.rate);
+        requests += inside.requests;
+    }
+    let log = cluster.slipway(&["log", "--app", "bench", "--requests", "-n", "1"]).ok();
+    ensure!(log.contains("status=200"), "the requests were not logged: {log}");
+    println!("{requests} requests of 1 KiB in {rounds} rounds; medians of cluster / standalone:");
+    println!("  CPU time of the router                {:.2}", quantile(&own, 0.5));
+    println!("  with its shim and the host's daemon   {:.2}", quantile(&whole, 0.5));
+    println!("  requests per second                   {:.2}", quantile(&rates, 0.5));
+    Ok(())
+}
+
+fn has_role(pid: u32, role: &str) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|words| words.split('\0').nth(1) == Some(role))
+}
+
+fn parent(pid: u32) -> Result<u32> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    Ok(status.lines().find_map(|line| line.strip_prefix("PPid:")).context("no parent")?.trim().parse()?)
+}
+
+/// The process with this role among this program's descendants.
+fn process(role: &str) -> Result<u32> {
+    let pids = fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let is_ours = |pid| std::iter::successors(Some(pid), |pid| parent(*pid).ok()).any(|pid| pid == std::process::id());
+    pids.filter(|pid| has_role(*pid, role)).find(|pid| is_ours(*pid)).with_context(|| format!("no {role} runs"))
+}
