@@ -12,8 +12,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use api::discovery::{INSTANCES, InstanceState, LOADS, OBSERVERS, Observer, SERVICES, SHARES, WANTED};
-use api::objects::{ROUTES, SETTINGS};
-use api::router::TIMEOUTS_SETTING;
+use api::objects::ROUTES;
+use api::router::{TIMEOUTS, TIMEOUTS_ROW};
 use os::signal::Shutdown;
 use os::text::chain;
 use router_core::{Change, Instance, Progress};
@@ -68,7 +68,7 @@ const TABLES: [(&str, Follow); 6] = [
     ("formations", follow_wanted),
     ("shares", follow_shares),
     ("leaders", follow_leaders),
-    ("settings", follow_timeouts),
+    ("timeouts", follow_timeouts),
 ];
 
 /// Watches the store in the run directory, and starts accepting clients once all tables are loaded.
@@ -143,13 +143,11 @@ fn follow_leaders(follower: &Follower) {
 }
 
 fn follow_timeouts(follower: &Follower) {
-    let mut settings = BTreeMap::new();
-    let mut applied = None;
-    for event in SETTINGS.watch(&follower.store, &[], &follower.shutdown) {
-        event.apply(&mut settings);
-        let stored = settings.get(TIMEOUTS_SETTING).and_then(|row| serde_json::from_str(&row.value.value).ok());
-        if std::mem::replace(&mut applied, stored) != stored {
-            follower.engine.set_timeouts(stored.unwrap_or_default());
+    let mut rows = BTreeMap::new();
+    for event in TIMEOUTS.watch(&follower.store, &[], &follower.shutdown) {
+        event.apply(&mut rows);
+        if let Some(row) = rows.get(TIMEOUTS_ROW) {
+            follower.engine.set_timeouts(row.value);
         }
         follower.listed();
     }

@@ -23,6 +23,7 @@ const STORE: [(&str, Permissions); 3] = [
                 "discovery/wanted/",
                 "discovery/shares/",
                 "discovery/services/",
+                "discovery/timeouts/",
                 "datastores/",
             ],
             leases: 1,

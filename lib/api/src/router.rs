@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use rpc::endpoint::{Endpoint, Lines};
+use store_client::table::Table;
 use store_client::{StoreClient, StoreError};
 use types::RouteId;
 use types::route::ClientTimeouts;
 use types::traffic::{Access, Tally};
-
-use crate::objects::SETTINGS;
 
 /// The name of the service and of its socket directory.
 pub const SERVICE: &str = "router";
@@ -18,15 +17,17 @@ pub const TRAFFIC: Endpoint<(), BTreeMap<RouteId, Tally>> = Endpoint::get("/traf
 /// Stream one route's requests as they complete, regardless of its log settings. A slow reader misses some.
 pub const REQUESTS: Endpoint<(), Lines<Access>> = Endpoint::get("/routes/:id/requests");
 
-/// The cluster setting that holds the [`ClientTimeouts`] as JSON.
-pub const TIMEOUTS_SETTING: &str = "route-timeouts";
+/// The timeouts of client connections, in the row [`TIMEOUTS_ROW`]. Daemons of all versions let routers read this prefix.
+pub const TIMEOUTS: Table<ClientTimeouts> = Table::new("discovery/timeouts/");
+/// The only row of [`TIMEOUTS`].
+pub const TIMEOUTS_ROW: &str = "clients";
 
 /// The cluster's timeouts of client connections, if they were ever changed.
 ///
 /// # Errors
 /// When the store does not respond.
 pub fn stored_timeouts(store: &StoreClient) -> Result<Option<ClientTimeouts>, StoreError> {
-    Ok(SETTINGS.get(store, &[TIMEOUTS_SETTING])?.and_then(|row| serde_json::from_str(&row.value.value).ok()))
+    Ok(TIMEOUTS.get(store, &[TIMEOUTS_ROW])?.map(|row| row.value))
 }
 
 /// The text between the timestamp and the app id in an access log line.

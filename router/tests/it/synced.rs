@@ -5,13 +5,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use api::discovery::{INSTANCES, Instance, InstanceState, LOADS, OBSERVERS, SHARES, Share, WANTED};
-use api::objects::{ROUTES, SETTINGS, Setting};
+use api::objects::ROUTES;
+use api::router::{TIMEOUTS, TIMEOUTS_ROW};
 use http1::Method;
 use os::signal::Shutdown;
 use router::{AccessLog, Options, Settings};
 use rpc::Client as ApiClient;
 use rpc::endpoint::Endpoint;
 use store_client::StoreClient;
+use types::route::ClientTimeouts;
 use types::{JobId, ReleaseId, ServiceName};
 
 use crate::store::{Disk, Store};
@@ -77,8 +79,8 @@ fn keeps_shares(store: &StoreClient, web: &mut Client) {
 fn follows_timeouts(store: &StoreClient, addr: SocketAddr) {
     let mut idle = Client::new(addr);
     idle.get("/").unwrap();
-    let setting = Setting { value: r#"{"keepalive_timeout_ms":1000}"#.into() };
-    SETTINGS.put(store, &[api::router::TIMEOUTS_SETTING], &setting, None).unwrap();
+    let timeouts = ClientTimeouts { keepalive_timeout_ms: 1_000, ..ClientTimeouts::STANDARD };
+    TIMEOUTS.put(store, &[TIMEOUTS_ROW], &timeouts, None).unwrap();
     // The read times out before the default of one minute ends.
     assert_eq!(idle.stream().read(&mut [0]).unwrap(), 0);
 }

@@ -1,8 +1,7 @@
 //! The timeouts of client connections. Routers watch the setting.
 
 use api::controller::Restored;
-use api::objects::{SETTINGS, Setting};
-use api::router::{TIMEOUTS_SETTING, stored_timeouts};
+use api::router::{TIMEOUTS, TIMEOUTS_ROW, stored_timeouts};
 use rpc_server::serve::Call;
 use types::ApiError;
 use types::route::ClientTimeouts;
@@ -19,9 +18,8 @@ pub(crate) fn get(controller: &Controller) -> Result<ClientTimeouts, ApiError> {
 pub(crate) fn set(controller: &Controller, call: &Call, timeouts: ClientTimeouts) -> Result<ClientTimeouts, ApiError> {
     timeouts.check()?;
     controller.writer.commit(call, || {
-        let row = Setting { value: json(&timeouts) };
-        let change = Change::new().with(|txn| SETTINGS.put_in(txn, &[TIMEOUTS_SETTING], &row));
-        Ok((change.tell(None, "route_timeouts", TIMEOUTS_SETTING, json(&timeouts)), ()))
+        let change = Change::new().with(|txn| TIMEOUTS.put_in(txn, &[TIMEOUTS_ROW], &timeouts));
+        Ok((change.tell(None, "route_timeouts", TIMEOUTS_ROW, json(&timeouts)), ()))
     })?;
     Ok(timeouts)
 }

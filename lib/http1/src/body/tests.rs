@@ -87,5 +87,5 @@ fn chunk_framing_is_bounded() {
     let trailers = std::format!("0\r\n{}", "A: bbbbbbbbbbbbbbbbbbbbbbbbbbbb\r\n".repeat(1000));
     assert_eq!(read_all(BodyLength::Chunked, trailers.as_bytes()), Err(Error::TrailersTooLarge));
     let many = std::format!("0\r\n{}\r\n", "A: b\r\n".repeat(40));
-    assert_eq!(read_all(BodyLength::Chunked, many.as_bytes()), Err(Error::Trailer));
+    assert_eq!(read_all(BodyLength::Chunked, many.as_bytes()), Err(Error::TooManyTrailers));
 }
