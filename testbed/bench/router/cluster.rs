@@ -65,6 +65,10 @@ fn measure(cluster: &Cluster, workers: usize, rounds: usize) -> Result<()> {
     }
     let log = cluster.slipway(&["log", "--app", "bench", "--requests", "-n", "1"]).ok();
     ensure!(log.contains("status=200"), "the requests were not logged: {log}");
+    let admin = rpc::Client::service(&cluster.path("run"), "router");
+    let metrics =
+        std::io::read_to_string(admin.request(&http1::Method::Get, "/metrics", &[], rpc::client::Body::None)?)?;
+    ensure!(metrics.contains("log_lines_lost_total 0\n"), "the router dropped log lines");
     println!("{requests} requests of 1 KiB in {rounds} rounds; medians of cluster / standalone:");
     println!("  CPU time of the router                {:.2}", quantile(&own, 0.5));
     println!("  with its shim and the host's daemon   {:.2}", quantile(&whole, 0.5));

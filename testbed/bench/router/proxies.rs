@@ -83,7 +83,7 @@ impl Proxy {
                 (testbed::shell::binary().display().to_string(), "router --config @DIR/config", plan.to_string())
             }
             Who::Haproxy => ("haproxy".into(), "-db -f @DIR/config", include_str!("haproxy.cfg").into()),
-            Who::Nginx => ("nginx".into(), "-c @DIR/config -p @DIR", include_str!("nginx.conf").into()),
+            Who::Nginx => ("nginx".into(), "-e stderr -c @DIR/config -p @DIR", include_str!("nginx.conf").into()),
             Who::Splice => {
                 (std::env::current_exe()?.display().to_string(), "router splice @TCP @BACKEND", String::new())
             }
@@ -105,7 +105,7 @@ impl Proxy {
         let up = os::clock::wait_for(Duration::from_secs(10), || TcpStream::connect(proxy.addr(Protocol::Tcp)).ok());
         up.with_context(|| {
             format!(
-                "{} does not listen; this needs the packages haproxy, nginx-light and libnginx-mod-stream",
+                "{} does not listen; the peers are the packages haproxy, nginx-light and libnginx-mod-stream, or newer builds",
                 who.name()
             )
         })?;

@@ -24,7 +24,7 @@ async function serve(request, response) {
 
 function withHttp(method, url, body, framing) {
   return new Promise((resolve, reject) => {
-    const headers = { length: {}, chunked: { "Transfer-Encoding": "chunked" }, expect: { Expect: "100-continue" } }[framing];
+    const headers = { length: { "Content-Length": body.length }, chunked: { "Transfer-Encoding": "chunked" }, expect: { Expect: "100-continue" } }[framing];
     const request = http.request(url, { method, headers, signal: AbortSignal.timeout(10000) }, (response) =>
       buffer(response).then((content) => resolve(`${response.statusCode} ${content.length}`), reject),
     );
