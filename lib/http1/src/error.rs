@@ -33,6 +33,12 @@ pub enum Error {
     /// The status line is malformed.
     #[error("malformed status line")]
     StatusLine,
+    /// The status line exceeds its limit.
+    #[error("status line too long")]
+    StatusLineTooLong,
+    /// The trailer section has too many fields.
+    #[error("too many trailer fields")]
+    TooManyTrailers,
     /// A field name is not a token, whitespace precedes the colon, or the line is folded (obs-fold).
     #[error("malformed header name")]
     HeaderName,
@@ -118,7 +124,8 @@ impl Error {
     #[must_use]
     pub fn describe(self, limits: &Limits) -> String {
         let (limit, unit) = match self {
-            Error::RequestLineTooLong => (limits.first_line_bytes_max, "bytes"),
+            Error::TooManyTrailers => (limits.trailers_max, "fields"),
+            Error::RequestLineTooLong | Error::StatusLineTooLong => (limits.first_line_bytes_max, "bytes"),
             Error::HeaderLineTooLong => (limits.header_line_bytes_max, "bytes"),
             Error::TooManyHeaders => (limits.headers_max, "fields"),
             Error::HeadTooLarge => (limits.head_bytes_max, "bytes"),

@@ -278,7 +278,7 @@ impl HeadParser {
         let len = self.at - self.line;
         match (self.lines, kind) {
             (0, Kind::Request) if len > limits.first_line_bytes_max => Err(Error::RequestLineTooLong),
-            (0, Kind::Response) if len > limits.first_line_bytes_max => Err(Error::StatusLine),
+            (0, Kind::Response) if len > limits.first_line_bytes_max => Err(Error::StatusLineTooLong),
             _ if len > limits.header_line_bytes_max && self.lines > 0 => Err(Error::HeaderLineTooLong),
             _ => Ok(()),
         }

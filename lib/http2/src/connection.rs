@@ -215,7 +215,7 @@ impl Connection {
         self.refusals.pop_front()
     }
 
-    /// The reason why a stream was reset, if the peer's message was malformed.
+    /// The reason why a stream was reset, if the peer caused it.
     #[must_use]
     pub fn violation(&self, id: StreamId) -> Option<Violation> {
         self.streams.get(&id)?.violation

@@ -49,6 +49,9 @@ pub enum Violation {
     /// Its fields exceed [`FIELDS_BYTES_MAX`].
     #[error("header fields too large (the limit is {FIELDS_BYTES_MAX} bytes, counting 32 for each field)")]
     TooLarge,
+    /// The peer reset the stream with this code.
+    #[error("the peer reset the stream with error code {0}")]
+    Reset(u32),
 }
 
 /// A request that was refused before its stream opened, for a log line. Its texts are unchecked.

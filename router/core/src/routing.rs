@@ -269,13 +269,13 @@ impl RoutingState {
 
     /// Record a finished exchange in the counters of its route and its backend.
     ///
-    /// A request that was refused before it was routed gets the route that it names, so that its app's log has it.
+    /// A request that was refused before it was routed gets the route that it names, so that its app's log has it. It is not
+    /// counted for that route, or any stranger could raise the app's error rate.
     pub fn record(&mut self, now: Instant, record: &mut Record) {
-        if let Some(Found::Route(entry)) = record.unrouted_query().map(|query| self.find(query)) {
-            record.entry = Some(entry);
-        }
         if let Some(entry) = &record.entry {
             record.count(&mut entry.tally.borrow_mut());
+        } else if let Some(Found::Route(entry)) = record.unrouted_query().map(|query| self.find(query)) {
+            record.entry = Some(entry);
         }
         self.balance.record(now, record);
     }

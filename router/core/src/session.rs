@@ -391,8 +391,14 @@ impl Session {
         let is_ahead = side == Side::Down
             && self.phase == Phase::Exchange
             && self.exchange.as_ref().is_some_and(|exchange| exchange.request.is_read() || exchange.request_stopped);
+        // Nor are interim responses that no client receives, which would otherwise have no end.
+        let is_unheard = side == Side::Up
+            && self.phase == Phase::Exchange
+            && self.exchange.as_ref().is_some_and(|exchange| {
+                !exchange.has_final_head && (self.down.eof || exchange.version != http1::Version::Http11)
+            });
         // Nor is it progress that more piles up for a client that does not read.
-        if !is_ahead && self.down.is_flushed() {
+        if !is_ahead && !is_unheard && self.down.is_flushed() {
             self.activity = now;
         }
         // A head gets its space through `grow`, even when no large buffer is left.

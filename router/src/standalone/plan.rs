@@ -177,7 +177,9 @@ impl Plan {
 impl RouteConfig {
     fn route(&self) -> Result<Route, &'static str> {
         let RouteConfig { domain, path, port, service, leader, sticky, disable_keep_alives, policy } = self.clone();
-        let is_host = |name: &str| http1::HostAndPort::parse(name).is_ok_and(|authority| authority.port.is_none());
+        let is_host = |name: &str| {
+            http1::HostAndPort::parse(name).is_ok_and(|authority| authority.port.is_none() && !name.ends_with(':'))
+        };
         let kind = match (domain.as_deref(), path.as_deref(), port) {
             (None, None, Some(1..)) if !sticky => RouteKind::Tcp,
             (None, ..) | (.., Some(_)) => {

@@ -12,7 +12,7 @@ use mio::unix::SourceFd;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use router_core::limits::PREAMBLE_BYTES_MAX;
 use router_core::session::{Carrier, Proto};
-use router_core::{Ends, Event, Peer, Preamble, Side, preamble};
+use router_core::{Ends, Event, Peer, Preamble, Record, Side, preamble};
 use slab::Slab;
 use stdx::Instant;
 
@@ -145,8 +145,12 @@ impl Worker {
                 ends.into_iter().for_each(|ends| session.locate(ends));
                 Event::Begin
             }
-            Ok(_) | Err(_) => {
-                log::debug!(from:% = session.peer().ends.client; "load balancer connection has no PROXY header");
+            // A load balancer's health check connects and closes.
+            Ok(Preamble::Incomplete) | Err(_) => Event::Failed(Side::Down),
+            Ok(_) => {
+                let cause = "no valid PROXY header from an address in proxy_protocol_from".to_owned();
+                let mut record = Record::refused(&session.peer(), ("", ""), 400, cause, &mut self.rng);
+                self.record(&mut record);
                 Event::Failed(Side::Down)
             }
         };

@@ -57,7 +57,13 @@ impl Worker {
 
     pub(super) fn drive_h2(&mut self, key: usize) {
         for _ in 0..ROUNDS_MAX {
-            let Ok(has_moved) = self.move_frames(key) else { return self.close_h2(key) };
+            let has_moved = match self.move_frames(key) {
+                Ok(has_moved) => has_moved,
+                Err(error) => {
+                    self.note_h2_error(key, &error);
+                    return self.close_h2(key);
+                }
+            };
             let Some(multiplexed) = self.h2_clients.get_mut(key) else { return };
             match multiplexed.h2.step(self.now) {
                 Step::Wait(until) if !has_moved => {
@@ -119,13 +125,18 @@ impl Worker {
             && let Err(error) = h2.receive(self.now, &space[..n])
         {
             let peer = *peer;
-            let sessions = Vec::from_iter(self.h2_clients[key].sessions.values().copied());
-            let cause = io::Error::other(format!("HTTP/2: {error}"));
-            sessions.into_iter().for_each(|index| self.note_error(index, Side::Down, &cause));
+            self.note_h2_error(key, &io::Error::other(format!("HTTP/2: {error}")));
             self.refuse_h2(&peer, error);
         }
         scratch.recycle(&mut self.buffers);
         if read? == 0 { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(true) }
+    }
+
+    /// Keeps the cause of a connection's failure for each of its requests.
+    fn note_h2_error(&mut self, key: usize, error: &io::Error) {
+        let sessions =
+            Vec::from_iter(self.h2_clients.get(key).into_iter().flat_map(|client| client.sessions.values().copied()));
+        sessions.into_iter().for_each(|index| self.note_error(index, Side::Down, error));
     }
 
     /// Counts and logs a connection that ends for a protocol error.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::ordinary::{accept_request, router_with_listener};
 use crate::standalone::{Standalone, plan, reserve};
-use crate::toy::Toy;
+use crate::toy::{Toy, wait};
 
 /// Runs `provoke`, and returns the code and the cause of the next line in the log of the router's only route.
 fn logged(router: &Standalone, provoke: impl FnOnce()) -> String {
@@ -32,6 +32,11 @@ fn invalid_response_is_explained() {
         (long.as_str(), "17408 bytes"),
         ("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab", "Content-Length"),
         ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nxyz\r\n", "chunk"),
+        (&format!("HTTP/1.1 200 {}\r\n\r\n", "a".repeat(20_000)), "16384 bytes"),
+        (
+            &format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n{}\r\n", "A: b\r\n".repeat(33)),
+            "32 fields",
+        ),
         ("SSH-2.0-OpenSSH\r\n\r\n", "status line"),
         ("HTTP/1.1 101 Switching Protocols\r\nUpgrade: toy\r\n\r\n", "did not offer"),
     ] {
@@ -58,6 +63,7 @@ fn refused_request_is_explained_to_the_route_that_it_was_meant_for() {
         let request = format!("POST / HTTP/1.1\r\nHost: h\r\n{fields}\r\n");
         let line = logged(&router, || drop(router.client().send(request.as_bytes(), &Method::Post).unwrap()));
         assert_mentions(&line, &["bad_request: invalid request", cause]);
+        assert!(!router.metrics().contains("route_requests_total{"), "a stranger cannot raise an app's error rate");
     }
 }
 
@@ -105,4 +111,27 @@ fn timeouts_of_clients_are_reloaded() {
     let mut slow = TcpStream::connect(router.addrs[0]).unwrap();
     let line = logged(&router, || slow.write_all(b"GET / HTTP/1.1\r\nHost: h\r\n").unwrap());
     assert_mentions(&line, &["request_timeout", "after 1s (header_timeout)"]);
+}
+
+#[test]
+fn app_without_http2_behind_an_h2c_route_is_explained() {
+    let (_dir, router, server) = router_with_listener(json!({ "policy": { "h2c": true } }));
+    let (mut client, mut app) = (router.client(), None);
+    let line = logged(&router, || {
+        client.stream().write_all(b"POST / HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
+        app.insert(accept_request(&server)).write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
+    });
+    assert_mentions(&line, &["h2c=on"]);
+}
+
+#[test]
+fn interim_responses_that_no_client_receives_do_not_extend_the_timeout() {
+    let (_dir, router, server) = router_with_listener(json!({ "policy": { "response_timeout_ms": 200 } }));
+    let mut client = router.client();
+    let line = logged(&router, || {
+        client.stream().write_all(b"GET / HTTP/1.0\r\nHost: h\r\n\r\n").unwrap();
+        let mut app = accept_request(&server);
+        wait("the router hangs up", || app.write_all(b"HTTP/1.1 102 Processing\r\n\r\n").is_err());
+    });
+    assert_mentions(&line, &["response_timeout"]);
 }

@@ -202,9 +202,10 @@ impl Chunked {
 
 fn parse_trailers(text: &[u8], limits: &Limits) -> Result<Headers, Error> {
     let mut table = [httparse::EMPTY_HEADER; Limits::HEADERS_CEILING];
-    let Ok(httparse::Status::Complete((_, raw))) = httparse::parse_headers(text, &mut table[..limits.trailers_max])
-    else {
-        return Err(Error::Trailer);
+    let raw = match httparse::parse_headers(text, &mut table[..limits.trailers_max]) {
+        Ok(httparse::Status::Complete((_, raw))) => raw,
+        Err(httparse::Error::TooManyHeaders) => return Err(Error::TooManyTrailers),
+        _ => return Err(Error::Trailer),
     };
     let mut trailers = Headers::with_capacity(raw.len(), text.len());
     for field in raw {

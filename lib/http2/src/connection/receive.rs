@@ -167,6 +167,7 @@ impl Connection {
             Some(stream) => {
                 let is_free = !stream.is_reset && self.now.since(stream.begun) >= YOUNG;
                 stream.is_cancelled = code == Code::Cancel as u32;
+                stream.violation.get_or_insert(Violation::Reset(code));
                 self.break_off(id);
                 self.budget.spend(if is_free { 0 } else { RESET_COST })
             }
@@ -201,9 +202,12 @@ impl Connection {
                     && content.is_empty() =>
                 {
                     stream.inbound.has_ended = true;
-                    self.window.free(StreamId::CONNECTION, counted, &mut self.output);
-                    self.notify(id);
-                    return Ok(());
+                    if !stream.is_sent() {
+                        self.window.free(StreamId::CONNECTION, counted, &mut self.output);
+                        return Ok(());
+                    }
+                    // Version 7.88 notices the end of the stream only with the next frame.
+                    Code::NoError
                 }
                 true => {
                     stream.violation = Some(WRONG_LENGTH);
@@ -282,6 +286,10 @@ impl Connection {
         let is_full = self.streams.len() >= STREAMS_MAX
             && (self.streams.len() >= 2 * STREAMS_MAX
                 || self.streams.values().filter(|stream| !stream.is_reset).count() >= STREAMS_MAX);
+        if is_full && self.refusals.len() < REFUSALS_KEPT {
+            self.refusals.push_back(fields.refused(Violation::Rule("too many concurrent streams")));
+            return self.refuse(id, Code::RefusedStream);
+        }
         if is_full || self.phase == Phase::Closing {
             return self.refuse(id, Code::RefusedStream);
         }

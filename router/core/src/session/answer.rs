@@ -43,6 +43,8 @@ pub(super) enum Fault {
     Invalid(Error),
     /// The backend switched to a protocol that the client did not offer.
     Upgrade,
+    /// The backend answered a WebSocket request of an HTTP/2 client with a success instead of switching.
+    NoUpgrade,
     /// The backend did not answer in time.
     BackendTimeout,
     /// The router is out of capacity.
@@ -64,7 +66,7 @@ impl Fault {
             Fault::HeadTimeout | Fault::RequestTimeout => 408,
             Fault::NoRoute => 404,
             Fault::NoBackend | Fault::Starting | Fault::Crowded | Fault::Overloaded => 503,
-            Fault::Refused | Fault::Gone | Fault::Invalid(_) | Fault::Upgrade => 502,
+            Fault::Refused | Fault::Gone | Fault::Invalid(_) | Fault::Upgrade | Fault::NoUpgrade => 502,
             Fault::BackendTimeout => 504,
             Fault::TooLarge => 413,
             Fault::Guarded(Refusal::Rate) => 429,
@@ -84,7 +86,7 @@ impl Fault {
             Fault::Crowded => "app_starting_crowded",
             Fault::Refused => "backend_refused",
             Fault::Gone => "backend_closed",
-            Fault::Invalid(_) | Fault::Upgrade => "backend_invalid",
+            Fault::Invalid(_) | Fault::Upgrade | Fault::NoUpgrade => "backend_invalid",
             Fault::BackendTimeout => "backend_timeout",
             Fault::Overloaded => "overloaded",
             Fault::Maintenance => "maintenance",
@@ -108,7 +110,7 @@ impl Fault {
             Fault::Crowded => "the app is starting, and its queue of waiting requests is full".into(),
             Fault::Refused => "the app does not accept connections".into(),
             Fault::Gone => "the app closed the connection without a response".into(),
-            Fault::Invalid(_) | Fault::Upgrade => "the app's response is not valid HTTP".into(),
+            Fault::Invalid(_) | Fault::Upgrade | Fault::NoUpgrade => "the app's response is not valid HTTP".into(),
             Fault::BackendTimeout => "the app did not respond in time".into(),
             Fault::Overloaded => "the router has more connections than it has memory for".into(),
             Fault::Maintenance => "the app is down for maintenance".into(),
@@ -131,7 +133,7 @@ impl Fault {
             Fault::TooLarge => "send a smaller body",
             Fault::Crowded | Fault::Overloaded | Fault::Guarded(_) => "try again in a few seconds",
             Fault::Refused => "it must listen on 0.0.0.0 at the port in $PORT; see `slipway log`",
-            Fault::Invalid(_) | Fault::Upgrade => "see the cause in `slipway log --requests`",
+            Fault::Invalid(_) | Fault::Upgrade | Fault::NoUpgrade => "see the cause in `slipway log --requests`",
             Fault::Gone | Fault::BackendTimeout => "see `slipway log` for the app's output",
         }
     }

@@ -295,6 +295,10 @@ impl Session {
         if head.status == 101 {
             return self.begin_tunnel(now, head, effects);
         }
+        // On a stream, a success would mean that the tunnel is open (RFC 8441 5).
+        if self.peer.carrier == Carrier::Stream && exchange.wants.upgrade.is_some() && head.status < 300 {
+            return self.answer(now, Fault::NoUpgrade, effects);
+        }
         let body = match http1::tolerant_response_body(&mut head, &exchange.head.method) {
             Ok(body) => body,
             Err(error) => return self.answer(now, Fault::Invalid(error), effects),
@@ -371,6 +375,7 @@ impl Session {
     /// The backend's connection ended before the response did. After a client's FIN, that is how servers abandon a request.
     fn backend_closed(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.exchange.as_ref().is_some_and(|exchange| exchange.is_half_closed) {
+            self.explain("the client closed its connection, and then the app did");
             self.abort(now, 499, "client_closed", effects);
         } else {
             self.fail(now, Fault::Gone, effects);
