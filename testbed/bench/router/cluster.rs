@@ -32,8 +32,7 @@ fn measure(cluster: &Cluster, workers: usize, rounds: usize) -> Result<()> {
     let _ = cluster.slipway(&["create", "bench"]).ok();
     let _ = cluster.slipway(&["route", "add", "r0.example", "--app", "bench"]).ok();
     let router = process("router")?;
-    let shim = parent(parent(router)?).ok().filter(|pid| has_role(*pid, "shim")).map_or_else(|| parent(router), Ok)?;
-    ensure!(has_role(shim, "shim"), "the router has no shim");
+    let shim = ancestors(router).find(|pid| has_role(*pid, "shim")).context("the router has no shim")?;
     let log_path = [shim, process("host")?];
     for pid in [router].iter().chain(&log_path) {
         let _ = shell::sh("taskset", &["-apc", "0", &pid.to_string()]).ok();
@@ -85,9 +84,13 @@ fn parent(pid: u32) -> Result<u32> {
     Ok(status.lines().find_map(|line| line.strip_prefix("PPid:")).context("no parent")?.trim().parse()?)
 }
 
+fn ancestors(pid: u32) -> impl Iterator<Item = u32> {
+    std::iter::successors(parent(pid).ok(), |pid| parent(*pid).ok())
+}
+
 /// The process with this role among this program's descendants.
 fn process(role: &str) -> Result<u32> {
     let pids = fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let is_ours = |pid| std::iter::successors(Some(pid), |pid| parent(*pid).ok()).any(|pid| pid == std::process::id());
+    let is_ours = |pid| ancestors(pid).any(|pid| pid == std::process::id());
     pids.filter(|pid| has_role(*pid, role)).find(|pid| is_ours(*pid)).with_context(|| format!("no {role} runs"))
 }
