@@ -37,10 +37,11 @@ fn initdb(site: &Site, spec: &PostgresSpec, dir: &Path) -> Result<()> {
 pub(super) fn provision(site: &Site, spec: &PostgresSpec, dir: &Path) -> Result<()> {
     initdb(site, spec, dir)?;
     let mut server = sandbox(site, dir, "")?;
-    server.query(include_str!("sql/provision.sql"))?;
-    server.connect()?.query(&format!("create database {APP} owner {APP}"))?;
+    // On a slow or busy machine, these take longer than the watchdog allows a trivial query.
+    server.connect()?.query_without_timeout(site, include_str!("sql/provision.sql"))?;
+    server.connect()?.query_without_timeout(site, &format!("create database {APP} owner {APP}"))?;
     Session::admin(&server.socket(), APP, &[])?
-        .query("create schema extensions; grant usage on schema extensions to public")?;
+        .query_without_timeout(site, "create schema extensions; grant usage on schema extensions to public")?;
     server.stop()
 }
 
