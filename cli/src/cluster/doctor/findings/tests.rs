@@ -47,7 +47,11 @@ fn doctor_finds_nothing_where_all_is_well() {
 #[test]
 fn other_version_is_a_problem_only_on_a_host() {
     for (daemon, weight) in [(Some(true), Weight::Wrong), (None, Weight::Note)] {
-        let found = judge(&Seen { version: "2.0.0".to_owned(), daemon, ..well() });
+        let host = r#"{"id": "one", "ahead_ms": 0, "status": {
+            "host": {"id": "one", "state": "up", "capacity": {"memory_bytes": 1, "cpu_milli": 1, "jobs": 1}, "version": "2.0.0"},
+            "status": "healthy", "pid": 1, "jobs_up": 1, "jobs_not_up": 0, "disk_free_bytes": 1, "disk_bytes": 1}}"#;
+        let cluster = ClusterStatus { hosts: vec![serde_json::from_str(host).unwrap()], ..cluster(Some(Vec::new())) };
+        let found = judge(&Seen { cluster: Some(cluster), daemon, ..well() });
         assert_eq!((found[0].code, found[0].weight), (Fault::VersionsDiffer, weight));
     }
 }
