@@ -27,7 +27,7 @@ pub(crate) struct LogRetention {
 /// Parses an age, which needs a unit: 30 meant as days and read as seconds would delete all logs at once.
 fn age(text: &str) -> Result<u32> {
     if text.trim().parse::<f64>().is_ok() {
-        bail!("the age needs a unit, as in {}d", text.trim());
+        bail!(Fault::Validation.error(format!("the age needs a unit, as in {}d", text.trim())));
     }
     Ok(units::seconds(text)?)
 }
