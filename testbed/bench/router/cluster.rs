@@ -29,7 +29,7 @@ pub(super) fn run(rounds: usize) -> Result<()> {
 }
 
 fn measure(cluster: &Cluster, workers: usize, rounds: usize) -> Result<()> {
-    let _ = cluster.slipway(&["create", "bench"]).ok();
+    let _ = cluster.slipway(&["create", "bench", "--no-remote"]).ok();
     let _ = cluster.slipway(&["route", "add", "r0.example", "--app", "bench"]).ok();
     let router = process("router")?;
     let shim = ancestors(router).find(|pid| has_role(*pid, "shim")).context("the router has no shim")?;
