@@ -58,6 +58,8 @@ impl Received {
                 SETTINGS | PING if flags & END_STREAM == 0 => {
                     write_frame(kind, END_STREAM, 0, if kind == PING { content } else { &[] }, out);
                 }
+                // gRPC servers may reset a finished stream with NO_ERROR.
+                RESET if content == [0; 4] => {}
                 RESET | GO_AWAY => return Err(io::Error::other(format!("the server ended a stream: {content:02x?}"))),
                 _ => {}
             }
