@@ -108,7 +108,7 @@ impl Bench {
         Bench { dir, floor, runners }
     }
 
-    /// What `spec` writes, with what an engine adds: limits and a seccomp profile. The same file for all.
+    /// Writes the configuration that all runtimes share: the output of `spec`, with limits and a seccomp profile.
     fn configure(&self, shares_network: bool, args: &[&str]) {
         let bundle = self.dir.path().to_str().unwrap();
         let file = self.dir.path().join("config.json");
