@@ -192,6 +192,11 @@ impl Connection {
                     self.unread += kept;
                     stream.window.free(id, counted - kept, &mut self.output);
                     self.window.free(StreamId::CONNECTION, counted - kept, &mut self.output);
+                    if self.role == Role::Server && then == Then::End && stream.is_sent() && !stream.is_tunnel {
+                        // curl 7.88 notices that it has closed the stream only with the next frame.
+                        let code = (Code::NoError as u32).to_be_bytes();
+                        frame::encode(frame::RST_STREAM, 0, id, &code, &mut self.output);
+                    }
                     self.notify(id);
                     return self.budget.spend(u32::from(kept == 0 && then == Then::More));
                 }
@@ -206,7 +211,7 @@ impl Connection {
                         self.window.free(StreamId::CONNECTION, counted, &mut self.output);
                         return Ok(());
                     }
-                    // Version 7.88 notices the end of the stream only with the next frame.
+                    // curl 7.88 needs a next frame here too.
                     Code::NoError
                 }
                 true => {

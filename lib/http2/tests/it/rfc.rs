@@ -198,6 +198,16 @@ fn rfc9113_8_1_response_that_is_early_counts_and_one_that_is_cut_does_not() {
 }
 
 #[test]
+fn upload_that_ends_after_its_response_is_followed_by_a_frame() {
+    for head in [POST.to_owned(), format!("{POST}|content-length 9")] {
+        let mut peer = Peer::new();
+        peer.send(&begun(1, &head));
+        assert_eq!(peer.answer("HTTP/1.1 413 |content-length: 0||"), "413 end");
+        assert_eq!(peer.send(&frame(0, 1, 1, b"")), "reset ok", "{head}");
+    }
+}
+
+#[test]
 fn rfc8441_tunnel_carries_nothing_before_it_is_agreed_to() {
     for (answer, sent, read) in [("HTTP/1.1 101 ||x", "200, 1 bytes", "early"), ("HTTP/1.1 200 ||", "502", "")] {
         let mut peer = Peer::new();
