@@ -69,17 +69,31 @@ func main() {
 	if len(os.Args) > 1 {
 		log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Args[1], http.HandlerFunc(serve)))
 	}
-	transport := &http.Transport{
+	client := newClient()
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		done := make(chan string, 1)
+		go func(client *http.Client, words []string) {
+			result, err := request(client, words)
+			if err != nil {
+				result = err.Error()
+			}
+			done <- result
+		}(client, strings.Fields(lines.Text()))
+		select {
+		case result := <-done:
+			fmt.Println(result)
+		// The HTTP/2 client of Go 1.19 can deadlock, and its own timeout with it.
+		case <-time.After(10 * time.Second):
+			fmt.Println("timed out")
+			client = newClient()
+		}
+	}
+}
+
+func newClient() *http.Client {
+	return &http.Client{Transport: &http.Transport{
 		TLSClientConfig:       &tls.Config{InsecureSkipVerify: true},
 		ForceAttemptHTTP2:     true,
 		ExpectContinueTimeout: time.Second,
-	}
-	client := &http.Client{Transport: transport, Timeout: 10 * time.Second}
-	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		if result, err := request(client, strings.Fields(lines.Text())); err != nil {
-			fmt.Println(err)
-		} else {
-			fmt.Println(result)
-		}
-	}
+	}}
 }
