@@ -96,6 +96,8 @@ pub enum Found {
     Route(Rc<Entry>),
     /// The response to an ACME challenge.
     Challenge(String),
+    /// The path has a `..` segment, and the host of this route also has path routes.
+    DotSegment(Rc<Entry>),
     /// No route matches.
     Nothing,
 }
@@ -223,7 +225,11 @@ impl RoutingState {
             RouteQuery::Url { host, path } => {
                 match path.strip_prefix(CHALLENGES).and_then(|token| self.challenges.get(token)) {
                     Some(proof) => return Found::Challenge(proof.clone()),
-                    None => self.table.find(host, path),
+                    None => match self.table.find(host, path) {
+                        // The host's route would cover the path, if its meaning were certain.
+                        None => return self.table.find(host, "/").cloned().map_or(Found::Nothing, Found::DotSegment),
+                        found => found,
+                    },
                 }
             }
             RouteQuery::Port(port) => self.table.find_port(port),

@@ -68,6 +68,21 @@ fn refused_request_is_explained_to_the_route_that_it_was_meant_for() {
 }
 
 #[test]
+fn dot_segment_beside_a_path_route_is_explained_to_the_route_of_the_host() {
+    let toy = Toy::start("toy");
+    let mut plan = plan(Value::Null, &[toy.addr]);
+    let mut below = plan["routes"][0].clone();
+    below["path"] = json!("/api");
+    plan["routes"].as_array_mut().unwrap().push(below);
+    let (_dir, router) = Standalone::with(&plan);
+    let routes = router.get("/routes");
+    let root = routes.as_array().unwrap().iter().find(|route| route["path"] == "/").unwrap();
+    let mut lines = router.admin.lines(&REQUESTS, &[root["id"].as_str().unwrap()], &[], &()).unwrap();
+    assert_eq!(router.client().get("/a/../b").unwrap().0.status, 404);
+    assert_mentions(&lines.next().unwrap().unwrap().cause.unwrap(), &[".. segment"]);
+}
+
+#[test]
 fn backend_that_closes_or_refuses_is_explained() {
     let (_dir, router, server) = router_with_listener(Value::Null);
     let mut client = router.client();
@@ -84,7 +99,8 @@ fn backend_that_closes_or_refuses_is_explained() {
 
 #[test]
 fn timeouts_of_a_route_are_named() {
-    for (setting, response) in [("response_timeout", ""), ("stream_timeout", "HTTP/1.1 200 OK\r\n\r\ndata: 1\n\n")] {
+    let stream = "HTTP/1.1 200 OK\r\n\r\ndata: 1\n\n";
+    for (setting, response) in [("response_timeout", ""), ("stream_timeout", stream), ("idle_timeout", stream)] {
         let (_dir, router, server) = router_with_listener(json!({ "policy": { format!("{setting}_ms"): 50 } }));
         let (mut client, mut app) = (router.client(), None);
         let line = logged(&router, || {

@@ -29,6 +29,8 @@ pub(super) enum Fault {
     RequestTimeout,
     /// No route.
     NoRoute,
+    /// The path has a `..` segment, so its route is uncertain.
+    DotSegment,
     /// No backend, and none is wanted.
     NoBackend,
     /// No backend yet.
@@ -64,7 +66,7 @@ impl Fault {
             Fault::Method => 405,
             Fault::Misdirected => 421,
             Fault::HeadTimeout | Fault::RequestTimeout => 408,
-            Fault::NoRoute => 404,
+            Fault::NoRoute | Fault::DotSegment => 404,
             Fault::NoBackend | Fault::Starting | Fault::Crowded | Fault::Overloaded => 503,
             Fault::Refused | Fault::Gone | Fault::Invalid(_) | Fault::Upgrade | Fault::NoUpgrade => 502,
             Fault::BackendTimeout => 504,
@@ -80,7 +82,7 @@ impl Fault {
             Fault::Bad(_) | Fault::Misdirected => "bad_request",
             Fault::Method => "method_not_allowed",
             Fault::HeadTimeout | Fault::RequestTimeout => "request_timeout",
-            Fault::NoRoute => "no_such_app",
+            Fault::NoRoute | Fault::DotSegment => "no_such_app",
             Fault::NoBackend => "no_backend",
             Fault::Starting => "app_starting",
             Fault::Crowded => "app_starting_crowded",
@@ -103,6 +105,7 @@ impl Fault {
             Fault::Misdirected => "an https URL was requested without TLS".into(),
             Fault::Method => "CONNECT and TRACE are not supported".into(),
             Fault::HeadTimeout | Fault::RequestTimeout => "the request did not arrive in time".into(),
+            Fault::DotSegment => "the path has a .. segment, which matches no route on a host with path routes".into(),
             Fault::NoRoute if host.is_empty() => "the request names no host".into(),
             Fault::NoRoute => format!("no app has the route {host:?}"),
             Fault::NoBackend => "the app has no running web job".into(),
@@ -126,6 +129,7 @@ impl Fault {
             Fault::Bad(_) | Fault::Misdirected => "correct the request and send it again",
             Fault::Method => "use another method",
             Fault::HeadTimeout | Fault::RequestTimeout => "try again on a faster connection",
+            Fault::DotSegment => "resolve the segment in the client, as browsers do",
             Fault::NoRoute => "check the name, or add it with `slipway route add HOST` in the app's directory",
             Fault::NoBackend => "see `slipway ps`; start one with `slipway scale web=1`",
             Fault::Starting => "try again in a few seconds; if this persists, see `slipway ps` and `slipway log`",

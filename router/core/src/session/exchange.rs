@@ -414,7 +414,10 @@ impl Session {
             Some(exchange) if exchange.response.is_some() => {
                 let wait =
                     self.wait(|policy| policy.stream_timeout_ms.or(policy.idle_timeout_ms), settings.stream_wait);
-                (wait, "stream_timeout")
+                let is_inherited = exchange
+                    .policy()
+                    .is_some_and(|policy| policy.stream_timeout_ms.is_none() && policy.idle_timeout_ms.is_some());
+                (wait, if is_inherited { "idle_timeout" } else { "stream_timeout" })
             }
             Some(exchange) if is_sent(exchange) => {
                 (self.wait(|policy| policy.response_timeout_ms, settings.response_wait), "response_timeout")

@@ -64,6 +64,10 @@ impl Session {
             _ if exchange.entry.is_some() => return,
             Found::Route(entry) => entry,
             Found::Challenge(proof) => return self.reply(now, 200, ("Content-Type", "text/plain"), &proof, effects),
+            Found::DotSegment(entry) => {
+                record.entry = Some(entry);
+                return self.answer(now, Fault::DotSegment, effects);
+            }
             Found::Nothing => return self.answer(now, Fault::NoRoute, effects),
         };
         (exchange.entry, record.entry) = (Some(Rc::clone(&entry)), Some(Rc::clone(&entry)));
