@@ -12,10 +12,10 @@ use crate::support::term::{self, Format};
 
 #[derive(Debug, Args)]
 pub(super) struct Timeouts {
-    /// Timeout for a TLS handshake, and for the request line and headers; default: 15s
+    /// Timeout for a TLS handshake, and for the request line and headers, from 1s to 24h; default: 15s
     #[arg(long, value_name = "TIME", value_parser = units::millis)]
     header: Option<u64>,
-    /// Idle timeout of a connection between requests; default: 60s
+    /// Idle timeout of a connection between requests, from 1s to 24h; default: 60s
     #[arg(long, value_name = "TIME", value_parser = units::millis)]
     keepalive: Option<u64>,
 }
@@ -24,7 +24,9 @@ pub(super) fn run(context: &Context, args: &Timeouts) -> Result<()> {
     let is_change = args.header.or(args.keepalive).is_some();
     if is_change && context.app_if_named().is_some() {
         let error = Fault::Validation.error("these timeouts apply to all apps");
-        bail!(error.hint("leave out --app; `slipway route update` sets the timeouts of one route"));
+        bail!(
+            error.hint("leave out --app, and unset SLIPWAY_APP; `slipway route update` sets the timeouts of one route")
+        );
     }
     let controller = context.controller()?;
     let mut timeouts = controller.call(&endpoints::ROUTE_TIMEOUTS, &[], &())?;
