@@ -307,14 +307,22 @@ impl StoreClient {
     /// # Errors
     /// See [`StoreError`].
     pub fn list(&self, prefix: &str) -> Result<Listing, StoreError> {
+        self.list_between(prefix, &prefix_end(prefix))
+    }
+
+    /// Every record from the key `start` up to the key `end`, which is excluded, all as of one revision.
+    ///
+    /// # Errors
+    /// See [`StoreError`].
+    pub fn list_between(&self, start: &str, end: &[u8]) -> Result<Listing, StoreError> {
         for _ in 1..LIST_TRIES_MAX {
-            match self.list_once(prefix) {
+            match self.list_once(start, end) {
                 // History was compacted between two pages.
                 Err(StoreError::Refused { code: OUT_OF_RANGE, .. }) => {}
                 listed => return listed,
             }
         }
-        self.list_once(prefix)
+        self.list_once(start, end)
     }
 
     /// Up to a page of the records below `prefix` that changed after `revision`, and the number of all records there. `None` if
@@ -333,10 +341,10 @@ impl StoreClient {
         Ok((!reply.more).then_some((listing, unsigned(reply.count))))
     }
 
-    fn list_once(&self, prefix: &str) -> Result<Listing, StoreError> {
+    fn list_once(&self, start: &str, end: &[u8]) -> Result<Listing, StoreError> {
         let mut request = RangeRequest {
-            key: prefix.into(),
-            range_end: prefix_end(prefix).into(),
+            key: start.into(),
+            range_end: end.to_vec().into(),
             limit: Int(LIST_PAGE),
             revision: Int(self.revision),
             serializable: self.is_stale,
