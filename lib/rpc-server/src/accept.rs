@@ -98,7 +98,9 @@ impl Connections {
         }
     }
 
-    pub(crate) fn open(&self) -> usize {
+    /// The number of open connections.
+    #[must_use]
+    pub fn open(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
 

@@ -58,6 +58,12 @@ pub struct Call {
 }
 
 impl Call {
+    fn new(head: RequestHead, params: Vec<String>, exchange: &Exchange<'_>) -> Call {
+        let query = parse_query(head.target.query().unwrap_or(""));
+        let peer = exchange.socket().and_then(os::socket::Peer::of);
+        Call { params, peer, query, head, by: Principal::operator(""), refusal: OnceLock::new() }
+    }
+
     /// A copy with these path parameters, for calls that name their objects in the body.
     #[must_use]
     pub fn with_params(&self, params: &[&str]) -> Call {
@@ -136,6 +142,8 @@ struct Entry<S> {
 pub struct Service<S> {
     state: Arc<S>,
     entries: Vec<Entry<S>>,
+    /// Handles the requests that match no entry.
+    fallback: Option<Box<Respond<S>>>,
     /// The paths of the gRPC methods.
     rpcs: Vec<&'static str>,
     gate: Box<Gate<S>>,
@@ -155,7 +163,15 @@ impl<S: Send + Sync + 'static> Service<S> {
     #[must_use]
     pub fn new(state: Arc<S>) -> Service<S> {
         let gate = Box::new(|_: &S, _, _: &Call| Ok(Principal::operator("root")));
-        Service { state, entries: Vec::new(), rpcs: Vec::new(), gate, open_calls: None, is_replaceable: false }
+        Service {
+            state,
+            entries: Vec::new(),
+            fallback: None,
+            rpcs: Vec::new(),
+            gate,
+            open_calls: None,
+            is_replaceable: false,
+        }
     }
 
     /// Serve one more request on each connection after the shutdown, also on those that wait in the backlog. A client cannot
@@ -259,6 +275,16 @@ impl<S: Send + Sync + 'static> Service<S> {
         self
     }
 
+    /// Handle all requests that match no endpoint. They are not authorized.
+    #[must_use]
+    pub fn otherwise(
+        mut self,
+        respond: impl Fn(&S, &Call, &mut Exchange<'_>) -> Result<(), ApiError> + Send + Sync + 'static,
+    ) -> Service<S> {
+        self.fallback = Some(Box::new(respond));
+        self
+    }
+
     /// Route and handle one request.
     fn answer(&self, head: RequestHead, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
         let path = head.target.path().to_owned();
@@ -273,9 +299,7 @@ impl<S: Send + Sync + 'static> Service<S> {
                 other_method = true;
                 continue;
             }
-            let query = parse_query(head.target.query().unwrap_or(""));
-            let peer = exchange.socket().and_then(os::socket::Peer::of);
-            let mut call = Call { params, peer, query, head, by: Principal::operator(""), refusal: OnceLock::new() };
+            let mut call = Call::new(head, params, exchange);
             call.by = (self.gate)(&self.state, entry.needs, &call)?;
             let call = Arc::new(call);
             let registration = match (&self.open_calls, exchange.socket()) {
@@ -286,6 +310,9 @@ impl<S: Send + Sync + 'static> Service<S> {
                 ApiError::retryable(Code::Unavailable, format!("too many open connections: {error}"))
             })?;
             return (entry.respond)(&self.state, &call, exchange);
+        }
+        if let Some(respond) = &self.fallback {
+            return respond(&self.state, &Call::new(head, Vec::new(), exchange), exchange);
         }
         if other_method {
             return Err(ApiError::new(Code::MethodNotAllowed, format!("{} is not allowed on {path}", head.method)));
@@ -466,7 +493,9 @@ fn connection<S: Send + Sync + 'static>(
     Ok(())
 }
 
-fn match_path(pattern: &[&'static str], path: &[&str]) -> Option<Vec<String>> {
+/// The values of the `:name` segments of a pattern, if the segments of a path match it.
+#[must_use]
+pub fn match_path(pattern: &[&str], path: &[&str]) -> Option<Vec<String>> {
     if pattern.len() != path.len() {
         return None;
     }

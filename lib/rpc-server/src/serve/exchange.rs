@@ -33,6 +33,8 @@ pub struct Exchange<'a> {
     pub(super) grpc: Option<Dialect>,
     /// Whether the connection is closed after this response.
     pub(super) is_last: bool,
+    /// Further header fields of the response.
+    fields: Vec<(&'static str, String)>,
     reply: Reply,
 }
 
@@ -83,6 +85,7 @@ impl<'a> Exchange<'a> {
             demands_login: false,
             grpc,
             is_last: false,
+            fields: Vec::new(),
             reply: Reply::None,
         })
     }
@@ -139,9 +142,15 @@ impl<'a> Exchange<'a> {
         Ok(())
     }
 
+    /// Add a header field to the response, before it begins. Bytes that a field cannot have are left out.
+    pub fn add_header(&mut self, name: &'static str, value: &str) {
+        self.fields.push((name, value.replace(|c: char| c != ' ' && !c.is_ascii_graphic(), "").trim().to_owned()));
+    }
+
     /// An early response closes the connection, and must announce that so that the client does not reuse it.
     fn head(&self, status: u16, content_type: &str) -> ResponseHead {
         let mut head = head(status, content_type);
+        self.fields.iter().for_each(|(name, value)| header(&mut head.headers, name, value));
         if self.is_last || !self.body.is_done() {
             header(&mut head.headers, "Connection", "close");
         }
