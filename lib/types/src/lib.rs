@@ -23,6 +23,7 @@ pub mod encryption;
 pub mod error;
 pub mod fault;
 pub mod flynn;
+pub mod git_url;
 pub mod host;
 pub mod id;
 pub mod job;

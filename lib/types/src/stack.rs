@@ -225,6 +225,10 @@ pub struct BuildRequest {
     /// Whether to build nothing, and only fetch the submodules. The reply is followed by one tar with the source and them.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub only_submodules: bool,
+    /// A repository to fetch, as `URL[#NAME]`, instead of building. The reply has its commit as the pin `commit`, and is followed
+    /// by one tar with its files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only_fetch: Option<String>,
     /// The version that each buildpack URL resolved to when first used: a commit, or the SHA-256 of an archive.
     #[serde(default)]
     pub pins: Map,
