@@ -91,6 +91,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         | BackupObject::Network(_)
         | BackupObject::LogRetention(_)
         | BackupObject::RouteTimeouts(_)
+        | BackupObject::Oidc(_)
         | BackupObject::Sink(_)
         | BackupObject::Key(_)
         | BackupObject::Token(_) => false,

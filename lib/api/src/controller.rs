@@ -40,8 +40,10 @@ mod resources;
 mod routes;
 mod running;
 mod scheduled_backups;
+mod sessions;
 mod sinks;
 mod storage;
+mod summaries;
 mod trash;
 
 pub use backups::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup, ClusterRestore, Restored};
@@ -73,8 +75,13 @@ pub use scheduled_backups::{
     BackupDestination, BackupEntry, BackupOperation, BackupProblem, BackupResults, BackupSchedule, BackupWork,
     HostStep, NewBackupOperation, NewVolumeRestore, RestoreChoice, ScheduledBackups,
 };
+pub use sessions::{
+    CreatedSession, LinkSignIn, NewSession, OidcRule, OidcSettings, OidcSignIn, OidcStart, OidcStatus, Session,
+    SignInLink, SignInMethod, SignInOptions,
+};
 pub use sinks::{KnownSink, NewSink, SinkState};
 pub use storage::{NewAppVolume, NewVolumeMove, Storage, VolumeMove};
+pub use summaries::{AppState, AppSummaries, AppSummary, DeploymentSummary, HostSummary, Invitation};
 pub use trash::{NewUndelete, TrashPart, Undeleted};
 
 /// The name of the service and of its socket directory.
@@ -95,6 +102,9 @@ pub const BY: &str = "Slipway-By";
 endpoints! {
     /// List apps. The query `system` filters system apps: `only`, `none` or `all` (the default).
     APPS: get "/apps" ["system"], Needs::Some(Role::AppRead), () => Vec<App>;
+    /// List one page of apps with their state, URL and latest deployment. Queries: `search` (a part of the name), `app` (a whole
+    /// name), `offset`, `count` (default 25, at most 100), `system` for system apps instead, and `traffic`.
+    APP_SUMMARIES: get "/app-summaries" ["search" "app" "offset: integer" "count: integer" "system" "traffic"], Needs::Some(Role::AppRead), () => AppSummaries;
     /// Create an app and its default route. A name is generated if none is given.
     APP_CREATE: post "/apps", Needs::Some(Role::AppAdmin), NewApp => App;
     /// Get an app.
@@ -264,8 +274,8 @@ endpoints! {
 
     /// List an app's active and recently ended jobs. The query `ended=no` omits ended jobs.
     JOBS: get "/apps/:app/jobs" ["ended"], Needs::App(Role::AppRead), () => Vec<Job>;
-    /// List the active jobs of all apps.
-    ACTIVE_JOBS: get "/active-jobs", Needs::Some(Role::AppRead), () => Vec<Job>;
+    /// List the active jobs of all apps. The query `host` selects those of one host.
+    ACTIVE_JOBS: get "/active-jobs" ["host"], Needs::Some(Role::AppRead), () => Vec<Job>;
     /// Get a job by its id, its UUID, or a prefix of the UUID.
     JOB: get "/apps/:app/jobs/:job", Needs::App(Role::AppRead), () => Job;
     /// Write a job, for Flynn's clients. Only values that match the job's current state are accepted, because hosts
@@ -456,13 +466,16 @@ endpoints! {
 
     /// List an app's recent builds.
     BUILDS: get "/apps/:app/builds", Needs::App(Role::AppRead), () => Vec<Build>;
-    /// Build and deploy a commit in the app's repository, or the source of the current release.
-    /// Streams the output and ends with the result. A disconnect cancels the build, and the current release keeps running.
+    /// Build and deploy a commit in the app's repository, a git URL, or the source of the current release. Streams the output and
+    /// ends with the result. Without `detach`, a disconnect cancels the build, and the current release keeps running.
     BUILD_CREATE: post "/apps/:app/builds", Needs::App(Role::AppDeploy), NewBuild => Lines<BuildEvent>;
     /// Build and deploy the tar or tar.gz archive in the body. `subject` describes it in the list of builds.
     /// Streams the output and ends with the result. A disconnect cancels the build, and the current release keeps running.
     BUILD_UPLOAD: post "/apps/:app/builds/upload" ["subject" "no_cache" "update_buildpacks" "settings" "variables_bytes" "from" "arguments" "release"], Needs::App(Role::AppDeploy), Raw => Lines<BuildEvent>;
-    /// Get a finished build's output, with the values of config variables masked. `:build` is its ID or a prefix of it.
+    /// Cancel a running build. The current release keeps running.
+    BUILD_CANCEL: post "/apps/:app/builds/:build/cancel", Needs::App(Role::AppDeploy), () => ();
+    /// Get a build's output, with the values of config variables masked. `:build` is its ID or a prefix of it. The output of a
+    /// running build needs the role `app-deploy`.
     BUILD_LOG: get "/apps/:app/builds/:build/log", Needs::App(Role::AppRead), () => Raw;
     /// Record a build. For the git receiver.
     BUILD_SET: put "/apps/:app/builds/:build", Needs::Cluster, Build => Build;
@@ -558,6 +571,14 @@ endpoints! {
     STATUS: get "/.well-known/status", Needs::Some(Role::AppRead), () => Status;
     /// Get the cluster's status: its hosts, its store, and the process types that cannot run as desired.
     CLUSTER: get "/cluster", Needs::Cluster, () => ClusterStatus;
+    /// List the hosts with their capacity and its reserved part.
+    HOSTS: get "/hosts", Needs::Cluster, () => Vec<HostSummary>;
+    /// Start to move all jobs and volumes away from a host.
+    HOST_DRAIN: post "/hosts/:host/drain", Needs::Cluster, () => HostSummary;
+    /// Let a drained host take jobs again.
+    HOST_UNDRAIN: post "/hosts/:host/undrain", Needs::Cluster, () => HostSummary;
+    /// Create an invitation with which one host can join within an hour.
+    INVITATION_CREATE: post "/invitations", Needs::Cluster, () => Invitation;
     /// List the open conditions that the caller may see, most urgent first. They are at most about 10 s old.
     CONDITIONS: get "/conditions", Needs::Some(Role::AppRead), () => Vec<types::condition::Condition>;
     /// List the open conditions of an app, including those of its datastores, tasks, certificates and sinks.
@@ -579,6 +600,28 @@ endpoints! {
     TOKENS: get "/tokens", Needs::Some(Role::AppAdmin), () => Vec<Token>;
     /// Revoke a token by id or name.
     TOKEN_DELETE: delete "/tokens/:token", Needs::Some(Role::AppAdmin), () => Deleted;
+    /// Create a session with the caller's permissions. It ends after 12 hours, or with the caller's token.
+    SESSION_CREATE: post "/sessions", Needs::Some(Role::AppRead), NewSession => CreatedSession;
+    /// List the caller's sessions. An admin also gets those whose permissions it includes.
+    SESSIONS: get "/sessions", Needs::Some(Role::AppRead), () => Vec<Session>;
+    /// End a session. `:session` is its id, or `current`.
+    SESSION_DELETE: delete "/sessions/:session", Needs::Some(Role::AppRead), () => Deleted;
+    /// Create a link that signs one browser in to the dashboard within five minutes, with the caller's permissions.
+    SIGN_IN_LINK_CREATE: post "/sign-in-links", Needs::Some(Role::AppRead), () => SignInLink;
+    /// Get the ways to sign in.
+    SIGN_IN_OPTIONS: get "/sign-in", Needs::Nothing, () => SignInOptions;
+    /// Exchange the code of a link for a session. It works once.
+    SIGN_IN_LINK: post "/sign-in/link", Needs::Nothing, LinkSignIn => CreatedSession;
+    /// Get the URL at which a browser signs in to the OpenID provider.
+    SIGN_IN_OIDC_START: post "/sign-in/oidc/start", Needs::Nothing, OidcStart => String;
+    /// Exchange the OpenID provider's authorization code for a session.
+    SIGN_IN_OIDC: post "/sign-in/oidc", Needs::Nothing, OidcSignIn => CreatedSession;
+    /// Get the OpenID Connect settings, without the client secret.
+    OIDC: get "/oidc", Needs::Cluster, () => OidcStatus;
+    /// Replace the OpenID Connect settings, if the provider responds. The sessions of the earlier settings end.
+    OIDC_SET: put "/oidc", Needs::Cluster, OidcSettings => OidcStatus;
+    /// Turn OpenID Connect off. Its sessions end.
+    OIDC_DELETE: delete "/oidc", Needs::Cluster, () => OidcStatus;
     /// Get the caller's identity and permissions.
     WHOAMI: get "/whoami", Needs::Some(Role::AppRead), () => Whoami;
     /// List audit log entries, newest first. Queries: `app`, `by`, `count`, and `before` (an entry's id).

@@ -18,6 +18,9 @@ pub const RECENT_TRAFFIC: Endpoint<(), Vec<AppTraffic>> = Endpoint::get("/host/m
 pub const HOST_SAMPLE: Endpoint<(), HostSample> = Endpoint::get("/host/metrics");
 /// Host API: this host's part of a history. Steps that it did not record are omitted.
 pub const HOST_HISTORY: Endpoint<HistoryQuery, Vec<MetricsPoint>> = Endpoint::post("/host/metrics/history");
+/// Host API: several histories at once.
+pub const HOST_HISTORIES: Endpoint<Vec<HistoryQuery>, Vec<Vec<MetricsPoint>>> =
+    Endpoint::post("/host/metrics/histories");
 /// Router API: its counters. The call fails if a worker does not respond, so that a counter never appears to fall.
 pub const ROUTER_COUNTERS: Endpoint<(), RouterCounters> = Endpoint::get("/counters");
 

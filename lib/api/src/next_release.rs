@@ -1,12 +1,14 @@
 //! Computes an app's next release from its current one, new code and the settings that come with a deployment.
 //!
-//! The functions are pure, and edit a [`NewRelease`] that starts as a copy of the current release. An app that has never been deployed
+//! The functions edit a [`NewRelease`] that starts as a copy of the current release. An app that has never been deployed
 //! keeps its settings in a release without artifacts.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use types::app::{Artifact, ArtifactKind, Image, Port, ProcessSpec, ProcessVolume, Release, Stopping};
+use types::app::{
+    App, Artifact, ArtifactKind, DESCRIPTION_BYTES_MAX, Image, Port, ProcessSpec, ProcessVolume, Release, Stopping,
+};
 use types::job::{CheckKind, HealthCheck, Resources};
 use types::listening::ranked_ports;
 use types::process::{Overrides, normal_path, volume_name};
@@ -68,6 +70,34 @@ pub struct ProcessSettings {
     /// Whether the platform's init is the first process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub init: Option<bool>,
+}
+
+/// A description that the controller takes, however many variables it names.
+fn shortened(description: &str) -> String {
+    const MORE: &str = " ...";
+    if description.len() <= DESCRIPTION_BYTES_MAX {
+        return description.to_owned();
+    }
+    let start = &description[..description.floor_char_boundary(DESCRIPTION_BYTES_MAX - MORE.len())];
+    format!("{}{MORE}", start.rsplit_once(' ').map_or(start, |(words, _)| words))
+}
+
+/// A request for a release that equals `release`, to be edited and deployed. It fails if the app has moved on by then.
+#[must_use]
+pub fn copy(app: &App, release: Option<&Release>, description: &str) -> NewRelease {
+    NewRelease {
+        id: os::entropy::uuid(),
+        app_id: app.id.to_string(),
+        artifacts: release.map(|r| r.artifacts.iter().map(ToString::to_string).collect()).unwrap_or_default(),
+        env: release.map(|r| r.env.clone()).unwrap_or_default(),
+        files: release.map(|r| r.files.clone()),
+        meta: release.map(|r| r.meta.clone()).unwrap_or_default(),
+        processes: release.map(|r| r.processes.clone()).unwrap_or_default(),
+        description: shortened(description),
+        expects: Some(release.map(|r| r.id.to_string()).unwrap_or_default()),
+        deploy: true,
+        ..NewRelease::default()
+    }
 }
 
 /// The process type that receives an app's requests.

@@ -27,3 +27,9 @@ pub const TOKEN_HEADERS: [&str; 2] = ["Authorization", "Auth-Key"];
 
 /// The headers that identify a user without a token, on the controller's internal socket.
 pub const INTERNAL_HEADERS: [&str; 2] = [FOR_KEY, crate::controller::BY];
+
+/// Get the output of a running build so far, not masked.
+pub const OUTPUT: Endpoint<(), String> = Endpoint::get("/builds/:build/output");
+
+/// Cancel a running build.
+pub const CANCEL: Endpoint<(), ()> = Endpoint::post("/builds/:build/cancel");

@@ -130,6 +130,9 @@ pub struct JoinReply {
     /// The routers' HTTPS port.
     #[serde(default)]
     pub https_port: Option<u16>,
+    /// Whether the cluster runs no dashboard.
+    #[serde(default)]
+    pub no_dashboard: bool,
     /// The hosts of the cluster, each with the public half of its key.
     pub hosts: std::collections::BTreeMap<HostId, String>,
     /// The cluster's [keys](crate::keyring).

@@ -142,6 +142,8 @@ pub enum BackupObject {
     LogRetention(crate::logs::LogRetention),
     /// The routers' timeouts of client connections.
     RouteTimeouts(types::route::ClientTimeouts),
+    /// The OpenID Connect settings.
+    Oidc(Box<crate::dashboard::OidcRecord>),
     /// A log sink.
     Sink(Sink),
     /// An alert destination.

@@ -8,6 +8,8 @@ use types::app::Map;
 use types::stack::{BuildPhase, Layer, LayerName};
 use types::{ApiError, Digest, HostId, ReleaseId};
 
+use crate::keyring::Confidential;
+
 /// The record of one build.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -59,6 +61,12 @@ pub struct NewBuild {
     pub no_cache: bool,
     /// Fetch the latest version of each buildpack URL instead of the pinned one.
     pub update_buildpacks: bool,
+    /// A repository to fetch instead, as an `https`, `http` or `git` URL. `#NAME` selects a branch, tag or commit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub git_url: Option<Confidential>,
+    /// Continue if the client disconnects.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub detach: bool,
 }
 
 /// One line of a build's response stream.

@@ -1,0 +1,99 @@
+//! The names of the dashboard, and the tables of its sessions and sign-in settings.
+
+use serde::{Deserialize, Serialize};
+use store_client::table::Table;
+use types::access::Grant;
+
+use crate::controller::{OidcSettings, Session};
+
+/// The name of the system app, of its role and of its service. It is not `dashboard`, which a user's app may have.
+pub const APP: &str = "slipway-dashboard";
+
+/// The id of that app.
+pub const APP_ID: &str = "system-slipway-dashboard";
+
+/// Its host name below the cluster's domain. If another app has that name, it is [`APP`].
+pub const HOST: &str = "dashboard";
+
+/// The port of its jobs.
+pub const PORT: u16 = 8080;
+
+/// The path of sign-in links. The code follows as the fragment, which browsers do not send.
+pub const LINK_PATH: &str = "/sign-in/link";
+
+/// The path to which an OpenID provider returns the browser.
+pub const OIDC_PATH: &str = "/sign-in/oidc";
+
+/// Sessions and unused sign-in links, by id.
+pub const SESSIONS: Table<SessionRecord> = Table::new("objects/sessions/");
+
+/// The OpenID Connect settings: one row, [`crate::objects::LATEST`].
+pub const OIDC: Table<OidcRecord> = Table::new("objects/oidc/");
+
+/// The owner for which the client secret is sealed.
+pub const OIDC_OWNER: &str = "oidc";
+
+/// A session, or a sign-in link that has not been used.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionRecord {
+    /// The public part.
+    pub session: Session,
+    /// The digest of its secret.
+    pub proof: String,
+    /// Expiry, in Unix milliseconds.
+    pub expires_ms: u64,
+    /// The credential that it was created with, and ends with.
+    pub parent: SessionParent,
+    /// Whether it is a link, whose secret can only be exchanged for a session.
+    pub is_link: bool,
+}
+
+/// The credential behind a session. Sessions with equal parents belong to the same user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SessionParent {
+    /// Root on a host, by name.
+    Host(String),
+    /// A token, by id.
+    Token(types::KeyId),
+    /// A user of the OpenID provider.
+    Oidc {
+        /// The [`OidcRecord::id`] of the settings that admitted the user.
+        settings: String,
+        /// The provider's id of the user.
+        subject: String,
+    },
+}
+
+/// The stored OpenID Connect settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+pub struct OidcRecord {
+    /// New with each change, which thereby ends the sessions of the earlier settings.
+    pub id: String,
+    /// The settings as given. The client secret is sealed.
+    pub settings: OidcSettings,
+    /// The grant of each rule, with the ids of its apps.
+    pub grants: Vec<Grant>,
+}
+
+/// Whether a host name, with or without a port, always means the browser's own machine.
+#[must_use]
+pub fn is_localhost(host: &str) -> bool {
+    let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
+    matches!(name, "localhost" | "127.0.0.1" | "[::1]") || name.ends_with(".localhost")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn localhost_is_a_whole_label() {
+        for host in ["localhost", "localhost:3000", "dashboard.slipway.localhost:8080", "127.0.0.1:1", "[::1]"] {
+            assert!(is_localhost(host), "{host}");
+        }
+        for host in ["", "notlocalhost", "localhost.example.com", "127.0.0.1.example.com", "localhost:x@example.com"] {
+            assert!(!is_localhost(host), "{host}");
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The endpoints of the host API with which the daemon does for the controller what needs the CA, blob stores or a network.
+
+use rpc::endpoint::Endpoint;
+use serde::{Deserialize, Serialize};
+
+use crate::controller::Invitation;
+use crate::keyring::Confidential;
+
+/// Create an invitation for one host.
+pub const INVITE: Endpoint<(), Invitation> = Endpoint::post("/host/invitations");
+/// Start to drain a host of the cluster.
+pub const DRAIN: Endpoint<(), ()> = Endpoint::put("/host/draining/:host");
+/// Let a host take jobs again.
+pub const UNDRAIN: Endpoint<(), ()> = Endpoint::delete("/host/draining/:host");
+/// Send a request to the OpenID provider. The address must come from a `cluster-admin`, or from that provider.
+pub const FETCH: Endpoint<Fetch, Fetched> = Endpoint::post("/host/fetch");
+
+/// An HTTP request. Redirects are not followed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Fetch {
+    /// The URL.
+    pub url: String,
+    /// The `Authorization` header.
+    pub authorization: Option<Confidential>,
+    /// A URL-encoded form, which makes the request a POST.
+    pub form: Option<Confidential>,
+    /// Extra CA certificates to trust, in PEM.
+    pub ca: String,
+}
+
+/// The response to a [`Fetch`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Fetched {
+    /// The HTTP status.
+    pub status: u16,
+    /// The body, as text.
+    pub body: Confidential,
+}
