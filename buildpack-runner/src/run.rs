@@ -61,6 +61,8 @@ struct Done {
     built: Built,
     /// The entries of each layer that is not stored yet.
     layers: Vec<Vec<files::Entry>>,
+    /// The directory in each layer that has the entries.
+    top: &'static str,
     cache: Cache,
 }
 
@@ -68,7 +70,7 @@ impl Done {
     fn send(self, out: &mut dyn Write) -> std::io::Result<()> {
         let saves = self.built.cache_mark.is_some();
         line(out, &BuildReply::Built(self.built))?;
-        self.layers.iter().try_for_each(|entries| slug::write(APP_DIR.as_ref(), "app", entries, out))?;
+        self.layers.iter().try_for_each(|entries| slug::write(APP_DIR.as_ref(), self.top, entries, out))?;
         if saves { self.cache.save(out) } else { Ok(()) }
     }
 }
@@ -79,11 +81,18 @@ fn build(input: &mut dyn BufRead, output: &mut Output<'_>) -> Result<Done, Failu
     let request = source::request(input)?;
     let deadline = os::clock::now().after(Duration::from_secs(request.limits.seconds));
     let cache = Cache::open(CACHE_DIR.as_ref(), request.cache, input)?;
-    if request.only_submodules {
+    if request.only_submodules || request.only_fetch.is_some() {
         let around =
             Surroundings { workspace, request: &request, plan: Plan::default(), deadline, exports: Vec::new() };
-        let layers = vec![source::with_submodules(input, &around, output)?];
-        return Ok(Done { built: Built::default(), layers, cache });
+        let mut built = Built::default();
+        let (entries, top) = match &request.only_fetch {
+            Some(url) => {
+                built.pins.insert("commit".to_owned(), source::clone(url, &around)?);
+                (source::without_git(&around)?, ".")
+            }
+            None => (source::with_submodules(input, &around, output)?, "app"),
+        };
+        return Ok(Done { built, layers: vec![entries], top, cache });
     }
     // The last build may have been killed for its size.
     cache.trim_if_interrupted(request.limits, output)?;
@@ -135,7 +144,7 @@ fn build(input: &mut dyn BufRead, output: &mut Output<'_>) -> Result<Done, Failu
         cache_mark: cache::mark(cache_bytes, dependencies).filter(is_new),
     };
     let new = layers.into_iter().filter(|(layer, _)| !request.known_layers.contains(&layer.content));
-    Ok(Done { built, layers: new.map(|(_, entries)| entries).collect(), cache })
+    Ok(Done { built, layers: new.map(|(_, entries)| entries).collect(), top: "app", cache })
 }
 
 /// Have the source as buildpacks are to see it; gives the plan, the manifest and its bytes. Ends early on the wrong layers.

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{BufRead, Read};
 use std::path::{Component, Path};
 
+use types::git_url::GitUrl;
 use types::stack::BuildRequest;
 
 use crate::buildpack::Surroundings;
@@ -127,6 +128,21 @@ pub(crate) fn with_submodules(
     }
     output.release();
     submodules(around, output)?;
+    without_git(around)
+}
+
+/// Fetch a repository with its submodules as the source. Returns its commit.
+pub(crate) fn clone(url: &str, around: &Surroundings<'_>) -> Result<String, Failure> {
+    let url = GitUrl::parse(url).map_err(|error| Failure::new(FailureCode::BadRequest, error.message, ""))?;
+    fetch::clone(url.url, url.reference, around.workspace.top(), around).map_err(|why| {
+        let todo = "check the URL and the branch; for a private repository, use https://USER:TOKEN@HOST/PATH";
+        Failure::new(FailureCode::SourceIncomplete, format!("{url} cannot be fetched: {why}"), todo)
+    })
+}
+
+/// All entries of the source, except those of git itself.
+pub(crate) fn without_git(around: &Surroundings<'_>) -> Result<Vec<files::Entry>, Failure> {
+    let top = around.workspace.top();
     let mut entries = Vec::new();
     let walked = files::walk(top, &mut |entry| {
         let is_kept = !entry.path.ends_with(".git");
