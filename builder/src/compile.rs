@@ -51,6 +51,51 @@ impl PendingCache<'_> {
     }
 }
 
+impl Context<'_> {
+    fn artifact(&self, kind: ArtifactKind, layers: Vec<Digest>, size: u64, meta: Map) -> Result<ArtifactId, ApiError> {
+        let new = NewArtifact {
+            id: os::entropy::uuid(),
+            kind,
+            layers,
+            size,
+            meta,
+            image: None,
+            app: self.app.id.to_string(),
+        };
+        Ok(self.builder.controller.call(&endpoints::ARTIFACT_CREATE, &[], &new)?.id)
+    }
+
+    pub(crate) fn new_job(&self, layers: Vec<Digest>, stack: Stack) -> Result<NewJob, ApiError> {
+        let Context { builder, app, .. } = self;
+        let settings = builder.host.call_query(
+            &host_api::BUILD_SETTINGS,
+            &[],
+            &[("distribution", stack.distribution.as_str())],
+            &(),
+        )?;
+        let cache =
+            VolumeName::build_cache(&app.id).map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
+        Ok(NewJob {
+            args: JOB_ARGS.map(str::to_owned).into(),
+            env: settings.env,
+            process_type: "build".to_owned(),
+            artifacts: vec![self.artifact(ArtifactKind::Stack, layers, 0, Map::new())?.to_string()],
+            volumes: vec![VolumeMount { volume: cache, path: stack::CACHE_DIR.to_owned(), each_host: true }],
+            files: settings.files,
+            platform: PlatformAccess::Binary,
+            resources: Some(Resources {
+                memory_bytes: Some(layers::build_memory_bytes(
+                    builder.host.call(&host_api::STATUS, &[], &())?.host.capacity.memory_bytes,
+                )),
+                cpu_weight: Some(BUILD_CPU_WEIGHT),
+                scratch_bytes: Some(builder.options.limits.disk_bytes),
+                ..Resources::default()
+            }),
+            ..NewJob::default()
+        })
+    }
+}
+
 impl<'a> Pipeline<'a> {
     pub(crate) fn compile(
         &mut self,
@@ -83,7 +128,7 @@ impl<'a> Pipeline<'a> {
         let mut layers = self.first_layers(stack)?;
         for attempt in 0..ATTEMPTS_MAX {
             self.enter(if attempt == 0 { "Starting the build" } else { "Restarting on the app's layers" });
-            let mut job = AttachedJob::start(context, self.new_job(layers.clone(), stack)?, "build", output)?;
+            let mut job = AttachedJob::start(context, context.new_job(layers.clone(), stack)?, "build", output)?;
             self.feed(&job, BuildRequest { layers: self.state.layers.clone(), ..request.clone() })?;
             match api::build::read_reply(&mut job).map_err(failed("read the build's reply"))? {
                 BuildReply::Built(mut built) => {
@@ -139,49 +184,6 @@ impl<'a> Pipeline<'a> {
         }
         self.state.layers = vec![LayerName::Run.into()];
         self.stack_layers(&[LayerName::Run.into()], stack)
-    }
-
-    fn artifact(&self, kind: ArtifactKind, layers: Vec<Digest>, size: u64, meta: Map) -> Result<ArtifactId, ApiError> {
-        let new = NewArtifact {
-            id: os::entropy::uuid(),
-            kind,
-            layers,
-            size,
-            meta,
-            image: None,
-            app: self.context.app.id.to_string(),
-        };
-        Ok(self.context.builder.controller.call(&endpoints::ARTIFACT_CREATE, &[], &new)?.id)
-    }
-
-    pub(crate) fn new_job(&self, layers: Vec<Digest>, stack: Stack) -> Result<NewJob, ApiError> {
-        let Context { builder, app, .. } = self.context;
-        let settings = builder.host.call_query(
-            &host_api::BUILD_SETTINGS,
-            &[],
-            &[("distribution", stack.distribution.as_str())],
-            &(),
-        )?;
-        let cache =
-            VolumeName::build_cache(&app.id).map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
-        Ok(NewJob {
-            args: JOB_ARGS.map(str::to_owned).into(),
-            env: settings.env,
-            process_type: "build".to_owned(),
-            artifacts: vec![self.artifact(ArtifactKind::Stack, layers, 0, Map::new())?.to_string()],
-            volumes: vec![VolumeMount { volume: cache, path: stack::CACHE_DIR.to_owned(), each_host: true }],
-            files: settings.files,
-            platform: PlatformAccess::Binary,
-            resources: Some(Resources {
-                memory_bytes: Some(layers::build_memory_bytes(
-                    builder.host.call(&host_api::STATUS, &[], &())?.host.capacity.memory_bytes,
-                )),
-                cpu_weight: Some(BUILD_CPU_WEIGHT),
-                scratch_bytes: Some(builder.options.limits.disk_bytes),
-                ..Resources::default()
-            }),
-            ..NewJob::default()
-        })
     }
 
     /// Sends the request, the cache if the job's host lacks it, and the source, from another thread.
@@ -252,7 +254,7 @@ impl<'a> Pipeline<'a> {
             (META_DISTRIBUTION, stack.distribution.as_str().to_owned()),
             (META_CONTENTS, contents.join(",")),
         ];
-        self.artifact(
+        self.context.artifact(
             ArtifactKind::Slug,
             layers,
             built.slug_bytes,

@@ -15,6 +15,7 @@ use crate::error::failed;
 use crate::limits::CONTROLLER_TIMEOUT;
 use crate::lock::{BuildLock, BuildLocks};
 use crate::output::Output;
+use crate::running::RunningBuilds;
 use crate::spool;
 
 /// The pipeline's settings.
@@ -36,6 +37,8 @@ pub struct Builder {
     pub controller: Client,
     /// The blob store.
     pub blobs: BlobClient,
+    /// The builds in progress.
+    pub running: RunningBuilds,
     pub(crate) host: Client,
     pub(crate) options: Options,
     locks: BuildLocks,
@@ -52,6 +55,7 @@ impl Builder {
             host: Client::socket(&api::paths::host_socket(&options.run_dir)),
             options,
             locks: BuildLocks::default(),
+            running: RunningBuilds::default(),
         }
     }
 

@@ -8,7 +8,7 @@
 //! A caller creates one [`Builder`], and a [`Context`] for each client. It takes the app's [`BuildLock`], and passes a
 //! [`Source`] to [`run`]. Progress goes to an [`Output`]. The pipeline does not know how the source arrived or is stored.
 //!
-//! Invariants: an app has one build at a time; a build job's reply is untrusted; a build ends when its client disconnects,
+//! Invariants: an app has one build at a time; a build job's reply is untrusted; a build can be cancelled
 //! at any step, and leaves the current release running.
 //! Decisions are in `core`, with unit tests. The other modules perform the effects, and are tested in `testbed`.
 #![forbid(unsafe_code)]
@@ -22,6 +22,7 @@ mod context;
 mod core;
 mod deadline;
 pub mod error;
+mod fetch;
 mod image_build;
 mod job;
 mod limits;
@@ -32,16 +33,17 @@ mod pipeline;
 mod pull;
 mod release;
 mod run;
+mod running;
 mod source;
 pub mod spool;
 mod stack;
 mod stages;
 mod step;
-mod submodules;
 
 pub use context::{Builder, Context, Options};
 pub use core::changes::Changes;
 pub use core::release::{BINARY, BRANCH_KEY, source_of};
+pub use fetch::fetch_repository;
 pub use limits::CONTROLLER_TIMEOUT;
 pub use lock::BuildLock;
 pub use output::{Output, Sink};

@@ -1,7 +1,7 @@
 //! Build output in Heroku's format. Each write goes to the client at once, and is kept for the build log.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use types::ApiError;
@@ -26,33 +26,40 @@ pub trait Sink: Sync {
 /// The output of one build, shared by its threads.
 pub struct Output<'a> {
     sink: &'a dyn Sink,
-    /// The tail of the output. Its lock also orders the writes to the sink.
-    log: Mutex<VecDeque<u8>>,
+    /// Orders the writes to the sink and the log. A slow client holds it, and does not block the readers of the log.
+    order: Mutex<()>,
+    pub(crate) log: Log,
+}
+
+/// The tail of a build's output. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct Log(Arc<Mutex<VecDeque<u8>>>);
+
+impl Log {
+    fn tail(&self) -> MutexGuard<'_, VecDeque<u8>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The output so far, without control characters.
+    pub(crate) fn text(&self) -> String {
+        String::from_utf8_lossy(self.tail().make_contiguous())
+            .lines()
+            .map(|line| os::text::plain(line) + "\n")
+            .collect()
+    }
 }
 
 impl<'a> Output<'a> {
     /// Starts with an empty log.
     pub fn new(sink: &'a dyn Sink) -> Output<'a> {
-        Output { sink, log: Mutex::default() }
-    }
-
-    fn tail(&self) -> MutexGuard<'_, VecDeque<u8>> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        Output { sink, order: Mutex::default(), log: Log::default() }
     }
 
     /// Writes text without a prefix.
     pub(crate) fn text(&self, bytes: &[u8]) {
-        let mut log = self.tail();
+        let _order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
         self.sink.send(bytes);
-        append(&mut log, bytes);
-    }
-
-    /// The output so far, without control characters.
-    pub(crate) fn log(&self) -> String {
-        String::from_utf8_lossy(self.tail().make_contiguous())
-            .lines()
-            .map(|line| os::text::plain(line) + "\n")
-            .collect()
+        append(&mut self.log.tail(), bytes);
     }
 
     fn lines(&self, prefix: &str, text: &str) {
@@ -80,9 +87,9 @@ impl<'a> Output<'a> {
     /// Writes an error with its code and its hint.
     pub fn failure(&self, error: &ApiError) {
         let text = format!("\n{}{}\n", prefixed(WARNING, &error.told()), prefixed(DETAIL, error.advice()));
-        let mut log = self.tail();
+        let _order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
         self.sink.send_failure(text.as_bytes());
-        append(&mut log, text.as_bytes());
+        append(&mut self.log.tail(), text.as_bytes());
     }
 }
 

@@ -101,6 +101,7 @@ impl Pipeline<'_> {
             created_at: clock::wall().to_string(),
             ..Build::default()
         };
+        context.builder.running.add(&build.id, output.log.clone(), context.cancel.clone());
         let mut artifact = None;
         let outcome = match goal {
             Goal::Deploy(changes) => self.deploy(&mut build, changes).map(Some),
@@ -124,11 +125,12 @@ impl Pipeline<'_> {
             }
             Err(error) => output.failure(error),
         }
-        let log = context.store(&mut Cursor::new(self.secrets.mask(&output.log())));
+        let log = context.store(&mut Cursor::new(self.secrets.mask(&output.log.text())));
         let build = Build { phases, log: log.ok().map(|log| log.digest), ..build };
         if let Err(error) = self.record(&build) {
             log::warn!(app:% = context.app.name, error:% = error; "build not recorded");
         }
+        context.builder.running.remove(&build.id);
         BuildResult { build, error: outcome.err(), artifact }
     }
 

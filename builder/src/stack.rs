@@ -4,13 +4,16 @@ use std::sync::mpsc::SyncSender;
 
 use api::controller as endpoints;
 use api::host::{self as host_api, StackProgress};
+use api::phases::Phases;
 use os::clock;
 use types::app::{Artifact, Map, Release};
 use types::stack::{Deployed, Distribution, Layer, META_LAYERS, META_RUNTIMES, Runtime};
 use types::{ApiError, Code, Digest};
 
+use crate::context::Context;
 use crate::core::stack::{self, STACK_SETTING};
 use crate::limits::LAYER_IDLE_TIMEOUT;
+use crate::output::Output;
 use crate::pipeline::Pipeline;
 
 /// The stack that a build uses.
@@ -69,16 +72,30 @@ impl Pipeline<'_> {
 
     /// Returns the digests of these layers. The host creates the missing ones, and its progress is printed.
     pub(crate) fn stack_layers(&mut self, layers: &[Layer], stack: Stack) -> Result<Vec<Digest>, ApiError> {
-        layers.iter().map(|layer| self.stack_layer(layer, stack)).collect()
+        layers.iter().map(|layer| stack.layer(layer, self.context, self.output, &mut self.phases)).collect()
+    }
+}
+
+impl Stack {
+    /// The stack of the cluster's current generation.
+    pub(crate) fn current(context: &Context<'_>) -> Result<Stack, ApiError> {
+        let generation = context.builder.controller.call(&endpoints::STACK, &[], &())?.generation;
+        Ok(Stack { generation, distribution: Distribution::CURRENT })
     }
 
-    fn stack_layer(&mut self, layer: &Layer, stack: Stack) -> Result<Digest, ApiError> {
-        let Pipeline { context, output, .. } = *self;
+    /// Returns the digest of one layer, which the host creates if it is missing.
+    pub(crate) fn layer(
+        self,
+        layer: &Layer,
+        context: &Context<'_>,
+        output: &Output<'_>,
+        phases: &mut Phases,
+    ) -> Result<Digest, ApiError> {
         let host = context.builder.host.clone().timeout(Some(LAYER_IDLE_TIMEOUT));
         let name = layer.to_string();
         // The host may be silent for minutes. It finishes the layer for the next build even if this one is cancelled.
         let create = move |sender: &SyncSender<_>| {
-            let query = [("generation", &*stack.generation.to_string()), ("distribution", stack.distribution.as_str())];
+            let query = [("generation", &*self.generation.to_string()), ("distribution", self.distribution.as_str())];
             match host.lines(&host_api::STACK, &[&name], &query, &()) {
                 Ok(mut lines) => drop(lines.try_for_each(|line| sender.send(line).ok())),
                 Err(error) => drop(sender.send(Err(error))),
@@ -91,7 +108,7 @@ impl Pipeline<'_> {
             match progress? {
                 StackProgress::Step(step) => {
                     if let Some(started) = started.take() {
-                        self.phases.enter(started, &format!("Creating the stack layer {label}"));
+                        phases.enter(started, &format!("Creating the stack layer {label}"));
                         output.step(&format!("Creating the stack layer {label} (only the first time)"));
                     }
                     output.detail(&step);
