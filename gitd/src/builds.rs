@@ -1,4 +1,4 @@
-//! Builds that the controller's API starts: of an uploaded archive, or of a commit in the repository. Also pulls of images.
+//! Builds that the controller's API starts: of an uploaded archive, a git URL or a commit in the repository. Also pulls of images.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -13,6 +13,7 @@ use builder::{BRANCH_KEY, BuildLock, BuildOption, Changes, Goal, Input, Output, 
 use os::clock;
 use rpc_server::serve::{Call, Exchange};
 use types::app::Release;
+use types::git_url::GitUrl;
 use types::units::format_size;
 use types::{ApiError, AppName, Fault};
 
@@ -46,21 +47,30 @@ pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'
     let (archive, bytes) = receive(&receiver.options.spool(), receiver.options.repository_bytes, &mut body)?;
     drop(body);
     let goal = call.query("release").map_or(Goal::Deploy(Box::new(changes)), |release| Goal::Image(release.to_owned()));
-    events::stream(exchange, &session.context.cancel, &sink, queue, || {
+    events::stream(exchange, Some(&session.context.cancel), &sink, queue, || {
         let lock = lock.map_or_else(|| session.lock(output), Ok)?;
-        let (record, current) = session.repository()?;
-        let mut workspace = Workspace::open(session, record)?;
-        let (pack, id) = workspace.import(archive, &subject)?;
-        let tree = workspace.tree(&id)?;
-        let refs = refs::with_branch(&workspace.record.refs, None, &id);
-        if let Some(pack) = pack {
-            workspace.keep(pack, &[], &id)?;
-        }
+        let (commit, current) = import(session, archive, &subject)?;
         output.step(&format!("Received {}", format_size(bytes)));
-        workspace.git.disable_conversions()?;
-        Started { session, output, lock, options, goal, current, phases }
-            .run(Commit { workspace, id, tree, refs }, None)
+        Started { session, output, lock, options, goal, current, phases }.run(commit, None)
     })
+}
+
+/// Stores an archive as a commit of the app's repository. Returns it with the app's current release.
+fn import<'a>(
+    session: &'a Session<'a>,
+    archive: File,
+    subject: &str,
+) -> Result<(Commit<'a>, Option<Release>), ApiError> {
+    let (record, current) = session.repository()?;
+    let mut workspace = Workspace::open(session, record)?;
+    let (pack, id) = workspace.import(archive, subject)?;
+    let tree = workspace.tree(&id)?;
+    let refs = refs::with_branch(&workspace.record.refs, None, &id);
+    if let Some(pack) = pack {
+        workspace.keep(pack, &[], &id)?;
+    }
+    workspace.git.disable_conversions()?;
+    Ok((Commit { workspace, id, tree, refs }, current))
 }
 
 /// Serves [`api::receiver::BUILD`].
@@ -68,12 +78,20 @@ pub(crate) fn rebuild(receiver: &Receiver, call: &Call, exchange: &mut Exchange<
     let new: NewBuild = exchange.json_body()?;
     let session = &open(receiver, call)?;
     let mut options = options(new.no_cache, new.update_buildpacks);
-    options.insert(BuildOption::Rebuild);
     let (sink, queue) = events::channel();
     let output = &Output::new(&sink);
-    events::stream(exchange, &session.context.cancel, &sink, queue, || {
-        let phases = Phases::begin(session.began, "Reading the source");
+    let cancel = (!new.detach).then_some(&session.context.cancel);
+    events::stream(exchange, cancel, &sink, queue, || {
+        let mut phases = Phases::begin(session.began, "Reading the source");
         let lock = session.lock(output)?;
+        if let Some(url) = &new.git_url {
+            let (archive, fetched) = builder::fetch_repository(&session.context, output, &mut phases, &url.0)?;
+            let subject = format!("{fetched:.7} of {}", GitUrl::parse(&url.0)?);
+            let (commit, current) = import(session, archive, &os::text::printable(&subject, SUBJECT_CHARS_MAX))?;
+            return Started { session, output, lock, options, goal: Goal::default(), current, phases }
+                .run(commit, None);
+        }
+        options.insert(BuildOption::Rebuild);
         let (record, current) = session.repository()?;
         let workspace = Workspace::open(session, record)?;
         let running = current.as_ref().and_then(builder::source_of);
@@ -100,7 +118,7 @@ pub(crate) fn pull(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>
     let context = &open(receiver, call)?.context;
     let (sink, queue) = events::channel();
     let output = &Output::new(&sink);
-    events::stream(exchange, &context.cancel, &sink, queue, || {
+    events::stream(exchange, Some(&context.cancel), &sink, queue, || {
         takeover::wait(receiver, &context.cancel, output)?;
         builder::resolve_image(context, output, &name, new.policy)
     })

@@ -64,10 +64,10 @@ impl Sink for EventSink {
     fn send_failure(&self, _: &[u8]) {}
 }
 
-/// Runs `build` on another thread, and responds with its events.
+/// Runs `build` on another thread, and responds with its events. A disconnect requests `cancel`, if there is one.
 pub(crate) fn stream<T: Serialize>(
     exchange: &mut Exchange<'_>,
-    cancel: &Cancel,
+    cancel: Option<&Cancel>,
     sink: &EventSink,
     queue: Queue,
     build: impl FnOnce() -> Result<T, ApiError> + Send,
@@ -77,7 +77,7 @@ pub(crate) fn stream<T: Serialize>(
         os::thread::scoped(scope, "build", run).map_err(failed("start a thread"))?;
         let outcome = respond(exchange, &queue);
         // This has no effect on a build that has ended.
-        cancel.request();
+        cancel.inspect(|cancel| cancel.request());
         drop(queue);
         outcome
     })

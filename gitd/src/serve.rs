@@ -67,6 +67,8 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), ApiError> {
         .raw(&api::receiver::BUILD, builds::rebuild)
         .raw(&api::receiver::UPLOAD, builds::upload)
         .raw(&api::receiver::PULL, builds::pull)
+        .on(&api::receiver::OUTPUT, |receiver, call, ()| receiver.builder.running.output(call.param(0)))
+        .on(&api::receiver::CANCEL, |receiver, call, ()| receiver.builder.running.cancel(call.param(0)))
         .replaceable()
         .listen(&api::paths::service_socket(&options.run_dir, api::receiver::SERVICE, &options.job), shutdown)
         .map_err(listen)?;
