@@ -8,7 +8,7 @@
 //! 4. `keys` checks the result against the table of all keys, and reports those that are refused or have no effect.
 //! 5. `decode` converts the enabled services to the model, and checks their references.
 //!
-//! [`parse_yaml`] offers the second step for other files.
+//! A [`Converter`] turns a service into the controller's request. [`parse_yaml`] offers the second step for other files.
 //!
 //! Invariant: no key is skipped silently. It is in the model, in [`Project::notes`] or in [`Project::refusals`], or it is an error.
 //! Invariant: all files, aliases and variables of a project share one size limit.
@@ -17,6 +17,7 @@
 #![warn(missing_docs)]
 
 mod assemble;
+mod convert;
 mod decode;
 mod dotenv;
 mod error;
@@ -34,6 +35,7 @@ mod units;
 
 mod yaml;
 
+pub use convert::{Converter, Findings};
 pub use error::{Error, Finding, Location};
 pub use load::{Options, load};
 pub use model::*;

@@ -4,20 +4,16 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use compose::{FileReference, Mount, MountKind, Project};
+use compose::{Converter, FileReference, Mount, MountKind, Project};
 use types::compose::{ComposeFiles, ComposeService, ComposeVolume};
 use types::container::FILES_DIR;
 use types::units::format_size;
 
 use super::archive::{self, Archive, Choice, Entry};
-use super::request::Reader;
 
 /// The most that one service mounts. Each change uploads all of it again, and the layer is built in memory.
 const BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: usize = 20_000;
-
-/// The size of a tmpfs without one. Its contents count against the job's memory limit.
-const TMPFS_BYTES: u64 = 1 << 30;
 
 /// Files that only keep an empty directory in git.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
@@ -104,100 +100,88 @@ pub(super) fn secret(project: &Project, reference: &FileReference) -> io::Result
     })
 }
 
-impl Reader<'_> {
-    /// Add the mounts of the service to `spec`. Returns its layer, if it has local files.
-    pub(super) fn mounts(&mut self, spec: &mut ComposeService) -> Option<Vec<u8>> {
-        let mut layer = Layer::default();
-        for (index, mount) in self.service.volumes.iter().enumerate() {
-            self.mount(&format!("volumes[{index}]"), mount, spec, &mut layer);
+/// Add the mounts of the service to `spec`. Returns its layer, if it has local files.
+pub(super) fn add(reader: &mut Converter<'_>, spec: &mut ComposeService) -> Option<Vec<u8>> {
+    let mut layer = Layer::default();
+    for (index, mount) in reader.service.volumes.iter().enumerate() {
+        let key = format!("volumes[{index}]");
+        if let Some(source) = reader.mount(&key, mount, spec) {
+            bind(reader, &key, mount, source, spec, &mut layer);
         }
-        spec.tmpfs.extend(self.service.shm_size.filter(|bytes| *bytes > 0).map(|bytes| ("/dev/shm".to_owned(), bytes)));
-        for (index, config) in self.service.configs.iter().enumerate() {
-            let object = self.project.configs.get(&config.source).cloned().unwrap_or_default();
-            let mode = if config.mode.is_some_and(|mode| mode & 0o111 != 0) { 0o755 } else { 0o644 };
-            let added = match object.file {
-                Some(file) => layer.add_local(&config.target, &file),
-                None => {
-                    layer.add(&config.target, Entry::Text { text: object.content.unwrap_or_default(), mode });
-                    Ok(())
-                }
-            };
-            self.check(&format!("configs[{index}]"), added);
-            self.note_owner(&format!("configs[{index}]"), config);
-        }
-        for (index, reference) in self.service.secrets.iter().enumerate() {
-            let content = self.check(&format!("secrets[{index}]"), secret(self.project, reference));
-            spec.secrets.extend(content.map(|content| (reference.target.clone(), content)));
-            self.note_owner(&format!("secrets[{index}]"), reference);
-        }
-        if layer.paths.is_empty() {
-            return None;
-        }
-        let file = Entry::Text { text: String::new(), mode: 0o644 };
-        let is_directory =
-            |number| layer.archive.entries.get(&format!("{FILES_DIR}/{number}")) == Some(&Entry::Directory);
-        let mut inner =
-            Vec::from_iter(layer.paths.iter().enumerate().map(|(number, path)| (path.clone(), is_directory(number))));
-        inner.extend(
-            spec.volumes.iter().map(|volume| &volume.path).chain(spec.tmpfs.keys()).map(|path| (path.clone(), true)),
+    }
+    for (index, config) in reader.service.configs.iter().enumerate() {
+        let object = reader.project.configs.get(&config.source).cloned().unwrap_or_default();
+        let mode = if config.mode.is_some_and(|mode| mode & 0o111 != 0) { 0o755 } else { 0o644 };
+        let added = match object.file {
+            Some(file) => layer.add_local(&config.target, &file),
+            None => {
+                layer.add(&config.target, Entry::Text { text: object.content.unwrap_or_default(), mode });
+                Ok(())
+            }
+        };
+        reader.check(&format!("configs[{index}]"), added);
+        note_owner(reader, &format!("configs[{index}]"), config);
+    }
+    for (index, reference) in reader.service.secrets.iter().enumerate() {
+        let content = reader.check(&format!("secrets[{index}]"), secret(reader.project, reference));
+        spec.secrets.extend(content.map(|content| (reference.target.clone(), content)));
+        note_owner(reader, &format!("secrets[{index}]"), reference);
+    }
+    if layer.paths.is_empty() {
+        return None;
+    }
+    let file = Entry::Text { text: String::new(), mode: 0o644 };
+    let is_directory = |number| layer.archive.entries.get(&format!("{FILES_DIR}/{number}")) == Some(&Entry::Directory);
+    let mut inner =
+        Vec::from_iter(layer.paths.iter().enumerate().map(|(number, path)| (path.clone(), is_directory(number))));
+    inner.extend(
+        spec.volumes.iter().map(|volume| &volume.path).chain(spec.tmpfs.keys()).map(|path| (path.clone(), true)),
+    );
+    inner.extend(spec.secrets.keys().map(|path| (path.clone(), false)));
+    for (path, is_directory) in inner {
+        layer.add_mount_point(&path, if is_directory { &Entry::Directory } else { &file });
+    }
+    let mut content = Vec::new();
+    reader.check("volumes", layer.archive.write(&mut content))?;
+    spec.files =
+        Some(ComposeFiles { layer: archive::digest(&content), size: content.len() as u64, paths: layer.paths });
+    Some(content)
+}
+
+fn bind(
+    reader: &mut Converter<'_>,
+    key: &str,
+    mount: &Mount,
+    source: &Path,
+    spec: &mut ComposeService,
+    layer: &mut Layer,
+) {
+    if is_missing_or_empty(source) && is_written(reader.project, source) {
+        let source = Some(relative(reader, source));
+        spec.volumes.push(ComposeVolume { source, path: mount.target.clone(), read_only: mount.read_only });
+    } else if matches!(source.try_exists(), Ok(false)) {
+        let text = format!(
+            "{} does not exist, and is mounted read-only; create it, or correct the path",
+            relative(reader, source)
         );
-        inner.extend(spec.secrets.keys().map(|path| (path.clone(), false)));
-        for (path, is_directory) in inner {
-            layer.add_mount_point(&path, if is_directory { &Entry::Directory } else { &file });
-        }
-        let mut content = Vec::new();
-        self.check("volumes", layer.archive.write(&mut content))?;
-        spec.files =
-            Some(ComposeFiles { layer: archive::digest(&content), size: content.len() as u64, paths: layer.paths });
-        Some(content)
-    }
-
-    fn mount(&mut self, key: &str, mount: &Mount, spec: &mut ComposeService, layer: &mut Layer) {
-        let volume = |source| ComposeVolume { source, path: mount.target.clone(), read_only: mount.read_only };
-        match &mount.kind {
-            MountKind::Volume { source, nocopy } => {
-                spec.volumes.push(volume(source.clone()));
-                if *nocopy {
-                    self.note(key, "nocopy has no effect: a new volume starts with the image's files");
-                }
-            }
-            MountKind::Tmpfs { size, mode } => {
-                spec.tmpfs.insert(mount.target.clone(), size.filter(|bytes| *bytes > 0).unwrap_or(TMPFS_BYTES));
-                if mount.read_only || mode.is_some_and(|mode| mode != 0o1777) {
-                    self.note(key, "a tmpfs is always writable, with the mode 1777");
-                }
-            }
-            // A host path is already refused, and must not be read.
-            MountKind::Bind { .. } if !self.project.refusals.is_empty() => {}
-            MountKind::Bind { source } if is_missing_or_empty(source) && is_written(self.project, source) => {
-                spec.volumes.push(volume(Some(self.relative(source))));
-            }
-            MountKind::Bind { source } if matches!(source.try_exists(), Ok(false)) => {
-                let text = format!(
-                    "{} does not exist, and is mounted read-only; create it, or correct the path",
-                    self.relative(source)
-                );
-                self.check(key, Err::<(), _>(text));
-            }
-            MountKind::Bind { source } => {
-                let added = layer.add_local(&mount.target, source);
-                let hint = "use a named volume for data, or copy the files into the image";
-                self.check(key, added.map_err(|error| io::Error::other(format!("{error}; {hint}"))));
-                if !mount.read_only {
-                    self.note(key, "is mounted as a read-only copy; if the service writes there, use a named volume");
-                }
-            }
+        reader.check(key, Err::<(), _>(text));
+    } else {
+        let added = layer.add_local(&mount.target, source);
+        let hint = "use a named volume for data, or copy the files into the image";
+        reader.check(key, added.map_err(|error| io::Error::other(format!("{error}; {hint}"))));
+        if !mount.read_only {
+            reader.note(key, "is mounted as a read-only copy; if the service writes there, use a named volume");
         }
     }
+}
 
-    fn relative(&self, source: &Path) -> String {
-        let relative = source.strip_prefix(&self.project.directory).unwrap_or(source);
-        format!("./{}", relative.to_string_lossy().replace('\\', "/"))
-    }
+fn relative(reader: &Converter<'_>, source: &Path) -> String {
+    let relative = source.strip_prefix(&reader.project.directory).unwrap_or(source);
+    format!("./{}", relative.to_string_lossy().replace('\\', "/"))
+}
 
-    fn note_owner(&mut self, key: &str, reference: &FileReference) {
-        if reference.uid.or(reference.gid).is_some() || reference.mode.is_some_and(|mode| mode & 0o004 == 0) {
-            self.note(key, "uid, gid and mode have no effect: all users of the job can read the file");
-        }
+fn note_owner(reader: &mut Converter<'_>, key: &str, reference: &FileReference) {
+    if reference.uid.or(reference.gid).is_some() || reference.mode.is_some_and(|mode| mode & 0o004 == 0) {
+        reader.note(key, "uid, gid and mode have no effect: all users of the job can read the file");
     }
 }

@@ -2,19 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::time::Duration;
 
 use anyhow::Result;
-use compose::{Condition, Finding, Port, Project, Protocol, Restart, Service};
+use compose::{Converter, Findings, Project, Service};
 use image::Reference;
 use types::Digest;
-use types::app::{ImageHealthcheck, Map, Stopping};
-use types::compose::{ComposeBuild, ComposeDependency, ComposePort, ComposeProject, ComposeService};
-use types::job::Resources;
+use types::app::Map;
+use types::compose::{ComposeBuild, ComposeProject};
 
 use super::archive::Archive;
 use super::{Up, context, mounts, refusal};
-use crate::releases::images::signal;
 use crate::support::term;
 
 /// A project with everything that may have to be uploaded for it, by service.
@@ -27,45 +24,32 @@ pub(super) struct Request {
     pub(super) contexts: BTreeMap<String, Archive>,
 }
 
-/// Reads one service, and collects the findings of all.
-pub(super) struct Reader<'a> {
-    pub(super) project: &'a Project,
-    name: &'a str,
-    pub(super) service: &'a Service,
-    refusals: &'a mut Vec<Finding>,
-    notes: &'a mut Vec<Finding>,
-}
-
 impl Request {
     /// Prints the notes of the project. Fails with all of its refusals, if it has any.
     pub(super) fn new(project: &Project, flags: &Up) -> Result<Request> {
-        let mut refusals = project.refusals.clone();
-        let mut notes = project.notes.clone();
+        let mut findings = Findings::of(project);
         let mut request = Request::default();
         request.project.disabled = project.disabled_services.iter().cloned().collect();
         request.project.managed = flags.managed.iter().cloned().collect();
         request.project.remove_orphans = flags.remove_orphans;
         for (name, service) in &project.services {
-            let mut reader = Reader { project, name, service, refusals: &mut refusals, notes: &mut notes };
+            let mut reader = Converter { project, name, service, findings: &mut findings };
             let mut spec = reader.settings();
-            let layer = reader.mounts(&mut spec).zip(spec.files.as_ref());
+            let layer = mounts::add(&mut reader, &mut spec).zip(spec.files.as_ref());
             request.layers.extend(layer.map(|(content, files)| (name.clone(), (files.layer.clone(), content))));
-            if let Some((archive, build)) = reader.build(flags) {
+            if let Some((archive, build)) = build(&mut reader, flags) {
                 request.contexts.insert(name.clone(), archive);
                 spec.build = Some(build);
             }
             request.project.services.insert(name.clone(), spec);
         }
-        notes.sort();
-        notes.dedup_by(is_repeated);
+        let Findings { refusals, notes } = findings.sorted();
         for note in notes {
             term::note(&format!(
                 "note: {note}{}",
                 note.hint.as_ref().map(|hint| format!("\n      {hint}")).unwrap_or_default()
             ));
         }
-        refusals.sort();
-        refusals.dedup_by(is_repeated);
         if refusals.is_empty() { Ok(request) } else { Err(refusal(&refusals).into()) }
     }
 }
@@ -82,187 +66,23 @@ pub(super) fn builder<'a>(project: &'a Project, service: &'a Service) -> Option<
     })
 }
 
-/// A range of ports has one finding for each port.
-fn is_repeated(one: &mut Finding, other: &mut Finding) -> bool {
-    let service = |finding: &Finding| finding.key.split_once(".ports[").map(|(service, _)| service.to_owned());
-    one.location == other.location
-        && one.message == other.message
-        && service(one).is_some()
-        && service(one) == service(other)
-}
-
-fn millis(time: Option<Duration>) -> Option<u64> {
-    time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
-}
-
-impl Reader<'_> {
-    fn finding(&self, key: &str, message: &str) -> Finding {
-        self.project.finding(&format!("services.{}.{key}", self.name), message)
-    }
-
-    pub(super) fn note(&mut self, key: &str, message: &str) {
-        self.notes.push(self.finding(key, message));
-    }
-
-    /// Record an error as a refusal of `key`.
-    pub(super) fn check<T>(&mut self, key: &str, outcome: Result<T, impl ToString>) -> Option<T> {
-        outcome.map_err(|error| self.refusals.push(self.finding(key, &error.to_string()))).ok()
-    }
-
-    fn settings(&mut self) -> ComposeService {
-        let service = self.service;
-        if let Some(image) = service.image.as_deref().filter(|_| service.build.is_none()) {
-            self.check("image", Reference::parse(image));
-        }
-        self.note_differences();
-        let stop_signal = service
-            .stop_signal
-            .as_deref()
-            .and_then(|name| self.check("stop_signal", signal(name).ok_or("it is not a signal")));
-        let dependency = |dependency: &compose::Dependency| ComposeDependency {
-            completes: dependency.condition == Condition::CompletedSuccessfully,
-            optional: !dependency.required,
-            restart: dependency.restart,
-        };
-        let check = service.healthcheck.clone().unwrap_or_default();
-        let grace_ms = millis(service.stop_grace_period);
-        ComposeService {
-            image: service.image.clone().unwrap_or_default(),
-            entrypoint: service.entrypoint.clone(),
-            command: service.command.clone(),
-            environment: service
-                .environment
-                .iter()
-                .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
-                .collect(),
-            ports: self.ports(),
-            expose: service
-                .expose
-                .iter()
-                .filter(|port| port.protocol == Protocol::Tcp)
-                .map(|port| port.target)
-                .collect(),
-            depends_on: service.depends_on.iter().map(|(name, one)| (name.clone(), dependency(one))).collect(),
-            networks: service.networks.iter().map(|(name, network)| (name.clone(), network.aliases.clone())).collect(),
-            links: service.links.iter().map(|link| (link.alias.clone(), link.service.clone())).collect(),
-            container_name: service.container_name.clone(),
-            hostname: service.hostname.clone(),
-            healthcheck: ImageHealthcheck {
-                test: check.test.unwrap_or_default(),
-                interval_ms: millis(check.interval).unwrap_or(0),
-                timeout_ms: millis(check.timeout).unwrap_or(0),
-                start_period_ms: millis(check.start_period).unwrap_or(0),
-                start_interval_ms: millis(check.start_interval).unwrap_or(0),
-                retries: check.retries.unwrap_or(0),
-            },
-            replicas: service.scale,
-            resources: self.resources(),
-            never_restarts: service.restart == Some(Restart::No),
-            user: service.user.clone().filter(|user| !user.is_empty()),
-            working_dir: service.working_dir.clone().filter(|directory| !directory.is_empty()),
-            init: service.init.unwrap_or(false),
-            // SIGKILL cannot be a stop signal, but a grace period of 0 has its effect.
-            stopping: match stop_signal {
-                Some(9) => Stopping { grace_ms: Some(0), ..Stopping::default() },
-                signal => Stopping { signal, grace_ms, drain_ms: None },
-            },
-            ..ComposeService::default()
-        }
-    }
-
-    fn note_differences(&mut self) {
-        let service = self.service;
-        for name in service.ulimits.keys().filter(|name| *name != "nofile") {
-            self.note(&format!("ulimits.{name}"), "has no effect: only nofile can be set");
-        }
-        if service.ulimits.get("nofile").is_some_and(|limit| limit.hard < 0 || limit.soft != limit.hard) {
-            self.note("ulimits.nofile", "the hard limit is also the soft one, and -1 is the platform's default");
-        }
-        if service.platform.is_some() {
-            self.note("platform", "has no effect: the image for the cluster's platform is used");
-        }
-        let is_needed = self.project.services.values().any(|other| other.depends_on.contains_key(self.name));
-        let serves = !service.ports.is_empty() || !service.expose.is_empty() || service.healthcheck.is_some();
-        let may_be_task = !is_needed && !serves && !service.depends_on.is_empty();
-        if may_be_task && matches!(service.restart, None | Some(Restart::OnFailure)) {
-            self.note(
-                "restart",
-                "is restarted when it exits; if it is a task that must run only once, set restart to \"no\"",
-            );
-        } else if service.restart == Some(Restart::OnFailure) {
-            self.note("restart", "a service that has come up is restarted after an exit with status 0 too");
-        }
-    }
-
-    /// A UDP port beside the same TCP port is usually an option, such as HTTP/3. One on its own is the purpose of the service.
-    fn ports(&mut self) -> Vec<ComposePort> {
-        let all = &self.service.ports;
-        let is_private = |port: &Port| port.host_ip.is_some_and(|address| address.is_loopback());
-        for (index, port) in all.iter().enumerate() {
-            let key = format!("ports[{index}]");
-            let has_twin = all.iter().any(|other| other.protocol == Protocol::Tcp && other.target == port.target);
-            match port.protocol {
-                _ if is_private(port) => {}
-                Protocol::Tcp if port.host_ip.is_some_and(|address| !address.is_unspecified()) => {
-                    let text = "a route cannot be limited to one address; remove the address to publish the port on all, or use 127.0.0.1 for no route";
-                    self.check(&key, Err::<(), _>(text));
-                }
-                Protocol::Tcp => {}
-                _ if has_twin => self.note(&key, "only the TCP port is published"),
-                _ => drop(self.check(
-                    &key,
-                    Err::<(), _>(
-                        "only TCP ports can be published; the other services reach this port without the entry",
-                    ),
-                )),
-            }
-        }
-        let convert = |port: &Port| ComposePort {
-            target: port.target,
-            published: port.published_port(),
-            is_private: is_private(port),
-            app_protocol: port.app_protocol.clone(),
-        };
-        all.iter().filter(|port| port.protocol == Protocol::Tcp).map(convert).collect()
-    }
-
-    /// A limit of 0 or -1 is no limit for Docker, and the default here.
-    fn resources(&self) -> Resources {
-        let service = self.service;
-        let cpu = service.cpus.and_then(|cores| Duration::try_from_secs_f64(cores).ok());
-        let cpu_milli =
-            cpu.map(|share| u32::try_from(share.as_micros().saturating_add(500) / 1_000).unwrap_or(u32::MAX));
-        Resources {
-            memory_bytes: service.mem_limit.filter(|bytes| *bytes > 0),
-            cpu_milli: cpu_milli.filter(|milli| *milli > 0),
-            pids: service.pids_limit.and_then(|count| u32::try_from(count).ok()).filter(|count| *count > 0),
-            open_files: service
-                .ulimits
-                .get("nofile")
-                .and_then(|limit| u64::try_from(limit.hard).ok())
-                .filter(|count| *count > 0),
-            ..Resources::default()
-        }
-    }
-
-    fn build(&mut self, flags: &Up) -> Option<(Archive, ComposeBuild)> {
-        let project = self.project;
-        let builder = builder(project, self.service)?;
-        let build = builder.build.as_ref().filter(|_| project.refusals.is_empty())?;
-        let read = || -> io::Result<_> {
-            let (archive, settings) = context::read(build)?;
-            let secrets =
-                build.secrets.iter().map(|secret| Ok((secret.target.clone(), mounts::secret(self.project, secret)?)));
-            let secrets = secrets.collect::<io::Result<Map>>()?;
-            // As with Docker, a changed secret builds nothing again.
-            let digest = archive.digest(&serde_json::to_vec(&settings)?)?.to_string();
-            let force =
-                flags.build || [self.service, builder].iter().any(|one| one.pull_policy.as_deref() == Some("build"));
-            Ok((archive, ComposeBuild { digest, force, settings, secrets }))
-        };
-        let outcome = read();
-        self.check("build", outcome)
-    }
+fn build(reader: &mut Converter<'_>, flags: &Up) -> Option<(Archive, ComposeBuild)> {
+    let project = reader.project;
+    let builder = builder(project, reader.service)?;
+    let build = builder.build.as_ref().filter(|_| project.refusals.is_empty())?;
+    let read = || -> io::Result<_> {
+        let (archive, settings) = context::read(build)?;
+        let secrets =
+            build.secrets.iter().map(|secret| Ok((secret.target.clone(), mounts::secret(reader.project, secret)?)));
+        let secrets = secrets.collect::<io::Result<Map>>()?;
+        // As with Docker, a changed secret builds nothing again.
+        let digest = archive.digest(&serde_json::to_vec(&settings)?)?.to_string();
+        let force =
+            flags.build || [reader.service, builder].iter().any(|one| one.pull_policy.as_deref() == Some("build"));
+        Ok((archive, ComposeBuild { digest, force, settings, secrets }))
+    };
+    let outcome = read();
+    reader.check("build", outcome)
 }
 
 #[cfg(test)]

@@ -1,0 +1,251 @@
+//! Converts a service to the form that the controller takes. Local files and builds are left to the caller.
+
+use std::path::Path;
+use std::time::Duration;
+
+use image::{Reference, signal};
+use types::app::{ImageHealthcheck, Stopping};
+use types::compose::{ComposeDependency, ComposePort, ComposeService, ComposeVolume};
+use types::job::Resources;
+
+use crate::error::Finding;
+use crate::model::{Condition, Mount, MountKind, Port, Project, Protocol, Restart, Service};
+
+/// The size of a tmpfs without one. Its contents count against the job's memory limit.
+const TMPFS_BYTES: u64 = 1 << 30;
+
+/// The findings of a project and of the conversion of its services.
+#[derive(Debug)]
+pub struct Findings {
+    /// The keys that cannot be honoured.
+    pub refusals: Vec<Finding>,
+    /// The keys that have no effect, or another one than with Docker.
+    pub notes: Vec<Finding>,
+}
+
+impl Findings {
+    /// Starts with those of loading the project.
+    #[must_use]
+    pub fn of(project: &Project) -> Findings {
+        Findings { refusals: project.refusals.clone(), notes: project.notes.clone() }
+    }
+
+    /// In the order of the files, and without repetitions.
+    #[must_use]
+    pub fn sorted(mut self) -> Findings {
+        for list in [&mut self.refusals, &mut self.notes] {
+            list.sort();
+            list.dedup_by(is_repeated);
+        }
+        self
+    }
+}
+
+/// Converts one service, and adds to the findings of all.
+#[derive(Debug)]
+pub struct Converter<'a> {
+    /// The project.
+    pub project: &'a Project,
+    /// The name of the service.
+    pub name: &'a str,
+    /// The service.
+    pub service: &'a Service,
+    /// The findings so far.
+    pub findings: &'a mut Findings,
+}
+
+/// A range of ports has one finding for each port.
+fn is_repeated(one: &mut Finding, other: &mut Finding) -> bool {
+    let service = |finding: &Finding| finding.key.split_once(".ports[").map(|(service, _)| service.to_owned());
+    one.location == other.location
+        && one.message == other.message
+        && service(one).is_some()
+        && service(one) == service(other)
+}
+
+fn millis(time: Option<Duration>) -> Option<u64> {
+    time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+}
+
+impl Converter<'_> {
+    fn finding(&self, key: &str, message: &str) -> Finding {
+        self.project.finding(&format!("services.{}.{key}", self.name), message)
+    }
+
+    /// Record a note about `key`.
+    pub fn note(&mut self, key: &str, message: &str) {
+        self.findings.notes.push(self.finding(key, message));
+    }
+
+    /// Record an error as a refusal of `key`.
+    pub fn check<T>(&mut self, key: &str, outcome: Result<T, impl ToString>) -> Option<T> {
+        outcome.map_err(|error| self.findings.refusals.push(self.finding(key, &error.to_string()))).ok()
+    }
+
+    /// The settings of the service, without its mounts and its build.
+    pub fn settings(&mut self) -> ComposeService {
+        let service = self.service;
+        if let Some(image) = service.image.as_deref().filter(|_| service.build.is_none()) {
+            self.check("image", Reference::parse(image));
+        }
+        self.note_differences();
+        let stop_signal = service
+            .stop_signal
+            .as_deref()
+            .and_then(|name| self.check("stop_signal", signal(name).ok_or("it is not a signal")));
+        let dependency = |dependency: &crate::Dependency| ComposeDependency {
+            completes: dependency.condition == Condition::CompletedSuccessfully,
+            optional: !dependency.required,
+            restart: dependency.restart,
+        };
+        let check = service.healthcheck.clone().unwrap_or_default();
+        let grace_ms = millis(service.stop_grace_period);
+        ComposeService {
+            image: service.image.clone().unwrap_or_default(),
+            entrypoint: service.entrypoint.clone(),
+            command: service.command.clone(),
+            environment: service
+                .environment
+                .iter()
+                .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
+                .collect(),
+            ports: self.ports(),
+            expose: service
+                .expose
+                .iter()
+                .filter(|port| port.protocol == Protocol::Tcp)
+                .map(|port| port.target)
+                .collect(),
+            depends_on: service.depends_on.iter().map(|(name, one)| (name.clone(), dependency(one))).collect(),
+            networks: service.networks.iter().map(|(name, network)| (name.clone(), network.aliases.clone())).collect(),
+            links: service.links.iter().map(|link| (link.alias.clone(), link.service.clone())).collect(),
+            container_name: service.container_name.clone(),
+            hostname: service.hostname.clone(),
+            healthcheck: ImageHealthcheck {
+                test: check.test.unwrap_or_default(),
+                interval_ms: millis(check.interval).unwrap_or(0),
+                timeout_ms: millis(check.timeout).unwrap_or(0),
+                start_period_ms: millis(check.start_period).unwrap_or(0),
+                start_interval_ms: millis(check.start_interval).unwrap_or(0),
+                retries: check.retries.unwrap_or(0),
+            },
+            replicas: service.scale,
+            resources: self.resources(),
+            never_restarts: service.restart == Some(Restart::No),
+            user: service.user.clone().filter(|user| !user.is_empty()),
+            working_dir: service.working_dir.clone().filter(|directory| !directory.is_empty()),
+            init: service.init.unwrap_or(false),
+            // SIGKILL cannot be a stop signal, but a grace period of 0 has its effect.
+            stopping: match stop_signal {
+                Some(9) => Stopping { grace_ms: Some(0), ..Stopping::default() },
+                signal => Stopping { signal, grace_ms, drain_ms: None },
+            },
+            tmpfs: service
+                .shm_size
+                .filter(|bytes| *bytes > 0)
+                .map(|bytes| ("/dev/shm".to_owned(), bytes))
+                .into_iter()
+                .collect(),
+            ..ComposeService::default()
+        }
+    }
+
+    fn note_differences(&mut self) {
+        let service = self.service;
+        for name in service.ulimits.keys().filter(|name| *name != "nofile") {
+            self.note(&format!("ulimits.{name}"), "has no effect: only nofile can be set");
+        }
+        if service.ulimits.get("nofile").is_some_and(|limit| limit.hard < 0 || limit.soft != limit.hard) {
+            self.note("ulimits.nofile", "the hard limit is also the soft one, and -1 is the platform's default");
+        }
+        if service.platform.is_some() {
+            self.note("platform", "has no effect: the image for the cluster's platform is used");
+        }
+        let is_needed = self.project.services.values().any(|other| other.depends_on.contains_key(self.name));
+        let serves = !service.ports.is_empty() || !service.expose.is_empty() || service.healthcheck.is_some();
+        let may_be_task = !is_needed && !serves && !service.depends_on.is_empty();
+        if may_be_task && matches!(service.restart, None | Some(Restart::OnFailure)) {
+            self.note(
+                "restart",
+                "is restarted when it exits; if it is a task that must run only once, set restart to \"no\"",
+            );
+        } else if service.restart == Some(Restart::OnFailure) {
+            self.note("restart", "a service that has come up is restarted after an exit with status 0 too");
+        }
+    }
+
+    /// A UDP port beside the same TCP port is usually an option, such as HTTP/3. One on its own is the purpose of the service.
+    fn ports(&mut self) -> Vec<ComposePort> {
+        let all = &self.service.ports;
+        let is_private = |port: &Port| port.host_ip.is_some_and(|address| address.is_loopback());
+        for (index, port) in all.iter().enumerate() {
+            let key = format!("ports[{index}]");
+            let has_twin = all.iter().any(|other| other.protocol == Protocol::Tcp && other.target == port.target);
+            match port.protocol {
+                _ if is_private(port) => {}
+                Protocol::Tcp if port.host_ip.is_some_and(|address| !address.is_unspecified()) => {
+                    let text = "a route cannot be limited to one address; remove the address to publish the port on all, or use 127.0.0.1 for no route";
+                    self.check(&key, Err::<(), _>(text));
+                }
+                Protocol::Tcp => {}
+                _ if has_twin => self.note(&key, "only the TCP port is published"),
+                _ => drop(self.check(
+                    &key,
+                    Err::<(), _>(
+                        "only TCP ports can be published; the other services reach this port without the entry",
+                    ),
+                )),
+            }
+        }
+        let convert = |port: &Port| ComposePort {
+            target: port.target,
+            published: port.published_port(),
+            is_private: is_private(port),
+            app_protocol: port.app_protocol.clone(),
+        };
+        all.iter().filter(|port| port.protocol == Protocol::Tcp).map(convert).collect()
+    }
+
+    /// A limit of 0 or -1 is no limit for Docker, and the default here.
+    fn resources(&self) -> Resources {
+        let service = self.service;
+        let cpu = service.cpus.and_then(|cores| Duration::try_from_secs_f64(cores).ok());
+        let cpu_milli =
+            cpu.map(|share| u32::try_from(share.as_micros().saturating_add(500) / 1_000).unwrap_or(u32::MAX));
+        Resources {
+            memory_bytes: service.mem_limit.filter(|bytes| *bytes > 0),
+            cpu_milli: cpu_milli.filter(|milli| *milli > 0),
+            pids: service.pids_limit.and_then(|count| u32::try_from(count).ok()).filter(|count| *count > 0),
+            open_files: service
+                .ulimits
+                .get("nofile")
+                .and_then(|limit| u64::try_from(limit.hard).ok())
+                .filter(|count| *count > 0),
+            ..Resources::default()
+        }
+    }
+
+    /// Adds a volume or a tmpfs to `spec`. For a bind mount, it returns the source instead.
+    pub fn mount<'m>(&mut self, key: &str, mount: &'m Mount, spec: &mut ComposeService) -> Option<&'m Path> {
+        match &mount.kind {
+            MountKind::Volume { source, nocopy } => {
+                let path = mount.target.clone();
+                spec.volumes.push(ComposeVolume { source: source.clone(), path, read_only: mount.read_only });
+                if *nocopy {
+                    self.note(key, "nocopy has no effect: a new volume starts with the image's files");
+                }
+            }
+            MountKind::Tmpfs { size, mode } => {
+                // `shm_size` takes precedence.
+                let bytes = size.filter(|bytes| *bytes > 0).unwrap_or(TMPFS_BYTES);
+                spec.tmpfs.entry(mount.target.clone()).or_insert(bytes);
+                if mount.read_only || mode.is_some_and(|mode| mode != 0o1777) {
+                    self.note(key, "a tmpfs is always writable, with the mode 1777");
+                }
+            }
+            // A host path is already refused, and must not be read.
+            MountKind::Bind { source } => return self.project.refusals.is_empty().then_some(source),
+        }
+        None
+    }
+}
