@@ -84,7 +84,9 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     let bootstrapping = bootstrap::Activity::default();
     let upgrading =
         crate::upgrade::serve(config, version, bootstrapping.clone(), &shutdown).context("serve upgrades")?;
-    let listening = agent.serve_with(|service| metrics.serve(service)).context("serve the host's API")?;
+    let listening = agent
+        .serve_with(|service| crate::operator::serve(metrics.serve(service), config, &store))
+        .context("serve the host's API")?;
     links::follow(config, &network, &view, &projects, &store, &shutdown).context("link jobs to services")?;
     if config.port.is_some() {
         ssh_relay::relay(config, &view, &shutdown).context("relay pushes to other hosts")?;

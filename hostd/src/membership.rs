@@ -2,7 +2,10 @@
 //! is removed.
 
 pub(crate) mod admission;
+pub mod copies;
+pub mod drain;
 pub(crate) mod gateway;
+pub mod invitations;
 pub mod members;
 pub mod recovery;
 pub mod removal;

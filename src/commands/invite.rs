@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use api::trust::{AUTHORITY, AUTHORITY_ID, OUTSIDE, TOKENS, TokenRecord};
+use api::trust::{AUTHORITY_ID, OUTSIDE, TOKENS};
 use clap::{Args, Subcommand};
 use cli::Context;
 use cli::support::term::{self, Format};
@@ -15,9 +15,6 @@ use trust::Token;
 use types::{ApiError, Fault};
 
 use crate::host_config::HostConfig as _;
-
-/// Timeout for the first start with a cluster port to create the CA.
-const AUTHORITY_WAIT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
 pub(crate) struct Invite {
@@ -83,19 +80,8 @@ pub(crate) fn invite(context: &Context, args: Invite) -> Result<()> {
     }
 }
 
-/// Stores a new invitation. Returns it as `TOKEN@ADDRESS`, with its expiry in Unix milliseconds.
-pub(crate) fn add(config: &Config, store: &StoreClient, minutes: u64) -> Result<(String, u64)> {
-    let port = config.port.unwrap_or(PORT);
-    let authority = os::clock::wait_for(AUTHORITY_WAIT, || AUTHORITY.get(store, &[AUTHORITY_ID]).transpose());
-    let authority = authority.context("the cluster has no CA yet: its first host is still starting")??;
-    let token = Token::new(&trust::digest_of(&trust::der_of(&authority.value.certificate)?));
-    let expires_ms = os::clock::wall().unix_millis() + minutes * 60_000;
-    TOKENS.put(store, &[&token.name()], &TokenRecord { proof: token.proof(), expires_ms }, None)?;
-    Ok((format!("{token}@{}", SocketAddr::new(config.reached_at()?, port)), expires_ms))
-}
-
 fn create(context: &Context, config: &Config, store: &StoreClient, minutes: u64) -> Result<()> {
-    let (invitation, expires_ms) = add(config, store, minutes)?;
+    let (invitation, expires_ms) = hostd::invitations::add(config, store, minutes)?;
     if context.format == Format::Json {
         return term::json(&serde_json::json!({ "token": invitation, "expires_ms": expires_ms }));
     }

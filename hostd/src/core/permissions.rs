@@ -84,6 +84,7 @@ pub(crate) fn visible_sockets(role: &AppName) -> SocketView {
         "controller" => SocketView { services: &["blobs", "gitd", "router"], offers: &[OUTSIDE], hosts: true },
         "gitd" => SocketView { services: &["controller", OUTSIDE, "blobs"], offers: &[], hosts: true },
         "blobs" => SocketView { services: &[], offers: &[], hosts: true },
+        api::dashboard::APP => SocketView { services: &[OUTSIDE], offers: &[], hosts: false },
         _ => SocketView::default(),
     }
 }

@@ -75,6 +75,7 @@ impl State {
                     trusted_proxies: self.config.trusted_proxies.clone(),
                     proxy_protocol_from: self.config.proxy_protocol_from.clone(),
                     https_port: self.config.https_port,
+                    no_dashboard: self.config.no_dashboard,
                     hosts: self.hosts()?,
                     ring: keys,
                     encryption,

@@ -12,12 +12,12 @@ use api::blobs::{self, BlobClient};
 use api::host::{STACK_FILES, STACK_LAYER};
 use api::objects::ARTIFACTS;
 use api::paths;
-use cli::support::term;
-use hostd::config::Config;
 use rpc::client::Body;
 use rpc::{CallError, Client};
 use store_client::StoreClient;
 use types::{ApiError, Digest, Fault, HostId};
+
+use crate::config::Config;
 
 /// The copies of a blob that must exist without the leaving host, so that the blob survives one more loss.
 const COPIES_WANTED: usize = 2;
@@ -88,7 +88,13 @@ pub(super) fn spread_blobs(config: &Config, host: &HostId, others: &[HostId]) ->
 }
 
 /// Have one of `others` fetch each stack layer that a release needs and that only `host` has.
-pub(super) fn spread_stack(config: &Config, store: &StoreClient, host: &HostId, others: &[HostId]) -> Result<()> {
+pub fn spread_stack(
+    config: &Config,
+    store: &StoreClient,
+    host: &HostId,
+    others: &[HostId],
+    report: impl Fn(&str),
+) -> Result<()> {
     let client = |host: &HostId| Client::socket(&paths::host_socket_of(&config.run_dir, host));
     // The response is dropped unread.
     let has = |host: &HostId, digest: &Digest| {
@@ -97,7 +103,7 @@ pub(super) fn spread_stack(config: &Config, store: &StoreClient, host: &HostId, 
     let artifacts = ARTIFACTS.list(store, &[])?.0.into_iter().filter(|row| row.value.image.is_none());
     let layers: BTreeSet<Digest> = artifacts.flat_map(|row| row.value.layers).collect();
     for digest in layers.iter().filter(|digest| has(host, digest) && !others.iter().any(|other| has(other, digest))) {
-        term::note(&format!("copying the stack layer {}, which only {host} has", digest.short()));
+        report(&format!("copying the stack layer {}, which only {host} has", digest.short()));
         let mut result = Err(Fault::NoOtherHost.error("no other host takes jobs"));
         for other in others {
             result = result.or_else(|_| {

@@ -1,6 +1,6 @@
 //! `host list|drain|undrain|tags|remove`: the hosts of the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -9,17 +9,18 @@ use api::trust::{self, RESTING, SUBNETS};
 use cli::Context;
 use cli::support::term::{self, Format};
 use hostd::config::Config;
+use hostd::drain::{self, known, others_open};
 use rpc::Client;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn, maintenance};
+use types::Fault;
 use types::host::{Capacity, Host, HostState};
-use types::{Fault, HostId};
 
-mod copies;
 mod departure;
 mod holdings;
 
 pub(super) use departure::{claims, is_movable};
+pub(super) use hostd::drain::change;
 
 /// Quarantine of a removed host's subnet: longer than any client caches an address in it.
 const QUARANTINE: Duration = Duration::from_secs(600);
@@ -27,20 +28,8 @@ const QUARANTINE: Duration = Duration::from_secs(600);
 /// Time for which a removal waits for a new member of the store to vote. One that has caught up does so within three seconds.
 const PROMOTION_WAIT: Duration = Duration::from_secs(10);
 
-/// Attempts at changing a record that others change concurrently.
-const TRIES_MAX: u32 = 8;
-
 pub(super) fn store(config: &Config) -> StoreClient {
     StoreClient::new(&api::paths::store_socket(&config.run_dir)).retry_timeout(Duration::from_secs(3))
-}
-
-fn known(store: &StoreClient, host: &str) -> Result<Row<Host>> {
-    if let Some(row) = HOSTS.get(store, &[host])? {
-        return Ok(row);
-    }
-    let (rows, _) = HOSTS.list(store, &[])?;
-    let names: Vec<&str> = rows.iter().map(|row| row.id.as_str()).collect();
-    Err(Fault::HostNotFound.error(format!("there is no host {host}; the cluster has {}", names.join(", "))).into())
 }
 
 pub(super) fn list(context: &Context, config: &Config) -> Result<()> {
@@ -96,67 +85,29 @@ pub(super) fn list(context: &Context, config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Changes a host's record with compare-and-swap.
-pub(super) fn change(store: &StoreClient, host: &str, act: impl Fn(&mut Host)) -> Result<Host> {
-    for _ in 0..TRIES_MAX {
-        let row = known(store, host)?;
-        let mut value = row.value;
-        act(&mut value);
-        let txn = Txn::new().if_unchanged(&HOSTS.key(&[host]), row.revision);
-        if store.txn(HOSTS.put_in(txn, &[host], &value), Repeat::Harmless)?.succeeded {
-            return Ok(value);
-        }
-    }
-    bail!(Fault::Conflict.error(format!("the record of {host} keeps changing")).hint("try again"))
-}
-
-/// An operator's choice outlasts a restart of the host.
-fn set_state(record: &mut Host, state: HostState) {
-    record.state = state;
-    record.restarting = false;
-}
-
-/// The hosts other than `host` that are present and take jobs.
-fn others_open(store: &StoreClient, host: &str) -> Result<Vec<HostId>> {
-    let present: BTreeSet<String> = PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.id).collect();
-    let is_open = |row: &Row<Host>| row.id != host && row.value.state == HostState::Up && present.contains(&row.id);
-    Ok(HOSTS.list(store, &[])?.0.into_iter().filter(is_open).map(|row| row.value.id).collect())
-}
-
 /// Whether a host other than `host` is present and takes jobs.
 pub(super) fn has_other_open(store: &StoreClient, host: &str) -> Result<bool> {
     Ok(!others_open(store, host)?.is_empty())
 }
 
 pub(super) fn undrain(config: &Config, host: &str) -> Result<()> {
-    let _ = change(&store(config), host, |record| set_state(record, HostState::Up))?;
+    drain::stop(&store(config), host)?;
     term::out(&format!("{host} takes jobs again"));
     Ok(())
 }
 
 pub(super) fn drain(config: &Config, host: &str, wait: bool) -> Result<()> {
     let store = store(config);
-    let id = known(&store, host)?.value.id;
-    // An absent host takes over nothing, and with all others drained not even the schedulers would run.
-    let others = others_open(&store, host)?;
-    if others.is_empty() {
-        let text = format!("there is no other host that could take the jobs of {host}");
-        return Err(Fault::NoOtherHost.error(text).into());
-    }
     let start = os::clock::now();
     let is_here = PRESENCE.get(&store, &[host])?.is_some();
-    if is_here {
-        // First, since the drain stops the host's blob store.
-        copies::spread_blobs(config, &id, &others)?;
-    }
-    let _ = change(&store, host, |record| set_state(record, HostState::Draining))?;
+    let (id, others) = drain::start(config, &store, host)?;
     if !wait {
         term::out(&format!("{host} is draining"));
         return Ok(());
     }
     departure::follow(&store, host)?;
     if is_here {
-        copies::spread_stack(config, &store, &id, &others)?;
+        hostd::copies::spread_stack(config, &store, &id, &others, term::note)?;
     }
     term::note(&format!("its router runs until the host stops, and forwards requests for {host} to the other hosts"));
     term::out(&format!("{host} is empty after {}", term::duration(os::clock::now().since(start))));
@@ -235,7 +186,7 @@ pub(super) fn remove(config: &Config, host: &str, force: bool) -> Result<()> {
     }
     if let Some(record) = record.filter(|_| is_here && !force) {
         await_voters(config, host)?;
-        copies::spread_stack(config, &store, &record.id, &others_open(&store, host)?)?;
+        hostd::copies::spread_stack(config, &store, &record.id, &others_open(&store, host)?, term::note)?;
     }
     // First, since it may be refused: without this member the store might have no quorum.
     if config.store.is_none() {

@@ -1,0 +1,25 @@
+//! Creates the one-time tokens with which hosts join.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use api::trust::{AUTHORITY, AUTHORITY_ID, TOKENS, TokenRecord};
+use store_client::StoreClient;
+use trust::Token;
+
+use crate::config::{Config, PORT};
+
+/// Timeout for the first start with a cluster port to create the CA.
+const AUTHORITY_WAIT: Duration = Duration::from_secs(20);
+
+/// Stores a new invitation. Returns it as `TOKEN@ADDRESS`, with its expiry in Unix milliseconds.
+pub fn add(config: &Config, store: &StoreClient, minutes: u64) -> Result<(String, u64)> {
+    let port = config.port.unwrap_or(PORT);
+    let authority = os::clock::wait_for(AUTHORITY_WAIT, || AUTHORITY.get(store, &[AUTHORITY_ID]).transpose());
+    let authority = authority.context("the cluster has no CA yet: its first host is still starting")??;
+    let token = Token::new(&trust::digest_of(&trust::der_of(&authority.value.certificate)?));
+    let expires_ms = os::clock::wall().unix_millis() + minutes * 60_000;
+    TOKENS.put(store, &[&token.name()], &TokenRecord { proof: token.proof(), expires_ms }, None)?;
+    Ok((format!("{token}@{}", SocketAddr::new(config.reached_at()?, port)), expires_ms))
+}
