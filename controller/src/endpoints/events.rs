@@ -106,12 +106,14 @@ pub(crate) fn get(controller: &Controller, call: &Call, exchange: &mut Exchange<
 fn list(controller: &Controller, call: &Call) -> Result<Vec<Event>, ApiError> {
     let filter = Filter::of(controller, call);
     let (before, since) = (call.number("before_id")?, call.number("since_id")?);
-    let count = call.number("count")?.map_or(usize::MAX, |count| usize::try_from(count).unwrap_or(usize::MAX));
-    let (rows, _) = EVENTS.list(&controller.store, &[])?;
-    let events = rows.into_iter().rev().map(|row| Event::from(row.value)).filter(|event| {
-        filter.matches(event) && before.is_none_or(|id| event.id < id) && since.is_none_or(|id| event.id > id)
-    });
-    Ok(events.take(count).collect())
+    let count = call.number("count")?.unwrap_or(u64::MAX);
+    let matches = |event: &types::app::Event| {
+        before.is_none_or(|id| event.id < id)
+            && since.is_none_or(|id| event.id > id)
+            && filter.matches(&event.clone().into())
+    };
+    let events = change::newest(&controller.store, &EVENTS, change::last_event(&controller.store)?, count, matches)?;
+    Ok(events.into_iter().map(Event::from).collect())
 }
 
 /// `GET /events/:event`

@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use api::controller::AuditEntry;
 use api::objects::{AUDIT, EVENTS, SETTINGS, Setting};
 use rpc_server::serve::Call;
+use store_client::table::Table;
 use store_client::{Repeat, StoreClient, Txn};
 use types::access::Principal;
 use types::app::Event;
@@ -132,6 +133,39 @@ pub(crate) fn event_key(number: u64) -> String {
 /// The number of the latest event of all.
 pub(crate) fn last_event(store: &StoreClient) -> Result<u64, ApiError> {
     Ok(SETTINGS.get(store, &[COUNTER])?.map_or(0, |row| Counter::read(&row.value).events))
+}
+
+/// The number of the latest entry of the audit log, or 0 if that is unknown.
+pub(crate) fn last_entry(store: &StoreClient) -> Result<u64, ApiError> {
+    Ok(SETTINGS.get(store, &[COUNTER])?.and_then(|row| Counter::read(&row.value).entries).unwrap_or(0))
+}
+
+/// The newest `count` matching rows of a table that is keyed by [`event_key`]. `last` is about the highest number. The table is
+/// read backwards in growing parts, so a short list does not cost a read of all rows.
+pub(crate) fn newest<T: serde::Serialize + serde::de::DeserializeOwned>(
+    store: &StoreClient,
+    table: &Table<T>,
+    last: u64,
+    count: u64,
+    mut matches: impl FnMut(&T) -> bool,
+) -> Result<Vec<T>, ApiError> {
+    let mut found = Vec::new();
+    let mut span = count.max(32);
+    let mut start = last.saturating_sub(span);
+    let mut end = u64::MAX;
+    while end > 0 && (found.len() as u64) < count {
+        let [from, until] = [start, end].map(|number| table.key(&[&event_key(number)]));
+        for record in store.list_between(&from, until.as_bytes())?.records.iter().rev() {
+            let row = table.decode(record)?.value;
+            if (found.len() as u64) < count && matches(&row) {
+                found.push(row);
+            }
+        }
+        span = span.saturating_mul(4);
+        end = start;
+        start = start.saturating_sub(span);
+    }
+    Ok(found)
 }
 
 /// JSON for an event.

@@ -10,6 +10,7 @@ use types::app::App;
 use types::{ApiError, AppId};
 
 use crate::limits::AUDIT_COUNT;
+use crate::records::change;
 use crate::records::state::Controller;
 
 /// `GET /audit`
@@ -32,10 +33,10 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<AuditEntr
         let who = call.query("by").is_none_or(|text| entry.by.contains(text));
         app && who && before.is_none_or(|before| entry.id < before) && visible(entry)
     };
-    let entries = AUDIT.list(&controller.store, &[])?.0.into_iter().rev().map(|row| row.value).filter(matches);
-    let named = entries.map(|entry| {
+    let entries = change::newest(&controller.store, &AUDIT, change::last_entry(&controller.store)?, count, matches)?;
+    let named = entries.into_iter().map(|entry| {
         let app_name = entry.app.as_ref().and_then(|id| apps.get(id)).map(|app| app.name.clone());
         AuditEntry { app_name: app_name.or(entry.app_name), ..entry }
     });
-    Ok(named.take(usize::try_from(count).unwrap_or(usize::MAX)).collect())
+    Ok(named.collect())
 }
