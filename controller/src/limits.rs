@@ -256,3 +256,21 @@ pub(crate) const IMPORT_WARNING_BYTES_MAX: usize = 300;
 /// The interval at which a running import rewrites its record, and the time without that after which it is rolled back.
 pub(crate) const IMPORT_HEARTBEAT: Duration = Duration::from_secs(1);
 pub(crate) const IMPORT_SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// The lifetime of a session of the dashboard: one shift on call.
+pub(crate) const SESSION_LASTS_MS: u64 = 12 * 3_600_000;
+
+/// The lifetime of a sign-in link: enough to copy it to a browser on another machine.
+pub(crate) const LINK_LASTS_MS: u64 = 5 * 60_000;
+
+/// The sessions of one user, and as many links. A further one replaces the oldest.
+pub(crate) const SESSIONS_PER_USER_MAX: usize = 20;
+
+/// The sessions and links of a cluster. Each sign-in reads all of them.
+pub(crate) const SESSIONS_MAX: usize = 2_000;
+
+/// The rules of OpenID Connect.
+pub(crate) const OIDC_RULES_MAX: usize = 200;
+
+/// The requests to the OpenID provider at one time. Unauthenticated clients can cause them.
+pub(crate) const OIDC_REQUESTS_MAX: usize = 16;

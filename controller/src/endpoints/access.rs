@@ -1,23 +1,26 @@
 //! Authentication and authorization.
 //!
 //! The controller has two sockets. Callers on the internal one are a host's root or a system app, which may act for the holder of an
-//! SSH key. Callers on the external one come from a network and authenticate with a token.
+//! SSH key. Callers on the external one come from a network and authenticate with a token or a session.
 
 pub(crate) mod audit;
 pub(crate) mod keys;
+pub(crate) mod oidc;
+pub(crate) mod sessions;
 pub(crate) mod tokens;
 
 use api::controller::{BY, FOR_KEY, METRICS};
+use api::dashboard::SessionParent;
 use api::objects::{TOKENS, TokenRecord, USED};
-use data_encoding::{BASE64, HEXLOWER};
+use data_encoding::BASE64;
 use os::clock::WallTime;
 use rpc::endpoint::Needs;
 use rpc_server::serve::Call;
-use sha2::{Digest as _, Sha256};
 use types::access::{Grant, Principal, Role};
 use types::{ApiError, Code, Fault, KeyId};
 
 use crate::limits::USED_EVERY;
+use crate::records::sessions::proof;
 use crate::records::state::Controller;
 use crate::records::{self, permissions};
 
@@ -35,10 +38,6 @@ pub(crate) fn new_secret(id: &KeyId) -> (String, String) {
     let secret = os::entropy::secret();
     assert_eq!(secret.len(), SECRET_DIGITS, "a secret has all of its randomness");
     (format!("{MARK}{id}_{secret}"), proof(&secret))
-}
-
-fn proof(secret: &str) -> String {
-    HEXLOWER.encode(&Sha256::digest(secret.as_bytes()))
 }
 
 /// Identify a caller on the internal socket.
@@ -66,17 +65,45 @@ pub(crate) fn outside(controller: &Controller, needs: Needs, call: &Call) -> Res
             ends_ms: 0,
         });
     }
-    // Flynn's gRPC clients have a header of their own.
-    let key = || call.header("auth-key").map(str::to_owned);
-    let secret = call.header("authorization").and_then(password).or_else(key).ok_or_else(|| {
+    let secret = secret_of(call).ok_or_else(|| {
         Fault::TokenMissing.error("a token is required").hint(
             "create one with `slipway token create NAME` on a host, and send it as the password or as a bearer token",
         )
     })?;
+    if secret.starts_with(records::sessions::MARK) {
+        let (record, user) = records::sessions::authenticate(&controller.store, &secret)?;
+        if let SessionParent::Token(id) = &record.parent {
+            note_use(controller, id);
+        }
+        return admit(controller, user, needs, call);
+    }
     let TokenRecord { token, expires_ms, .. } = known(controller, &secret)?;
     note_use(controller, &token.id);
     let principal = Principal { name: format!("token {}", token.name), grant: token.grant, ends_ms: expires_ms };
     admit(controller, principal, needs, call)
+}
+
+/// The secret of a token or a session that a request has.
+fn secret_of(call: &Call) -> Option<String> {
+    // Flynn's gRPC clients have a header of their own.
+    call.header("authorization").and_then(password).or_else(|| call.header("auth-key").map(str::to_owned))
+}
+
+/// The credential of a call that has been admitted.
+enum Credential {
+    Token(KeyId),
+    Session(KeyId),
+    /// The caller is on the internal socket.
+    None,
+}
+
+impl Credential {
+    fn of(call: &Call) -> Credential {
+        let secret = secret_of(call).unwrap_or_default();
+        let id = |mark| KeyId::parse(secret.strip_prefix(mark)?.split_once('_')?.0).ok();
+        let session = id(records::sessions::MARK).map(Credential::Session);
+        session.or_else(|| id(MARK).map(Credential::Token)).unwrap_or(Credential::None)
+    }
 }
 
 /// The secret in an `Authorization` header: a basic password with any user name, or a bearer token.

@@ -10,6 +10,7 @@ use os::signal::Shutdown;
 use rpc::Client;
 use stdx::Instant;
 use store_client::StoreClient;
+use store_client::cache::TableCache;
 use store_client::table::Row;
 use types::app::{App, Artifact, Deployment, Formation, Release};
 use types::{ApiError, JobId, KeyId};
@@ -42,7 +43,11 @@ pub(crate) struct Controller {
     /// When a refusal was last kept.
     pub(crate) refused_at: Mutex<Option<Instant>>,
     /// All routes, for the quota of an app: reading them from the store would slow each new route down.
-    pub(crate) routes: Mutex<store_client::cache::TableCache<types::route::Route>>,
+    pub(crate) routes: Mutex<TableCache<types::route::Route>>,
+    /// All apps and formations, for summaries. Empty until the first one is requested.
+    pub(crate) summary_tables: Mutex<(TableCache<App>, TableCache<Formation>)>,
+    /// The requests to the OpenID provider that are in progress.
+    pub(crate) oidc_requests: std::sync::atomic::AtomicUsize,
 }
 
 impl Controller {

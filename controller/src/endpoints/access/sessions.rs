@@ -1,0 +1,183 @@
+//! Creates, lists and ends the sessions of the dashboard, and its single-use sign-in links.
+
+use api::controller::{CURRENT, CreatedSession, Deleted, LinkSignIn, NewSession, Session, SignInLink, SignInMethod};
+use api::dashboard::{APP, LINK_PATH, SESSIONS, SessionParent, SessionRecord};
+use api::keyring::Confidential;
+use os::clock::WallTime;
+use rpc_server::serve::Call;
+use types::access::{Principal, Role};
+use types::{ApiError, Code, KeyId};
+
+use super::Credential;
+use crate::limits::{LINK_LASTS_MS, SESSION_LASTS_MS, SESSIONS_MAX, SESSIONS_PER_USER_MAX};
+use crate::records::change::{self, By, Caller, Change, json};
+use crate::records::state::Controller;
+use crate::records::{dashboard, sessions};
+
+/// The ended sessions that are removed with each new one.
+const PRUNED_MAX: usize = 20;
+
+/// A user who is about to get a session or a link.
+pub(super) struct Applicant<'a> {
+    pub(super) user: Principal,
+    pub(super) parent: SessionParent,
+    pub(super) method: SignInMethod,
+    pub(super) client: &'a str,
+}
+
+impl Applicant<'_> {
+    /// A new record that lasts this long, and its secret. It does not outlast the user's token.
+    fn record(&self, lasts_ms: u64) -> (SessionRecord, Confidential) {
+        let id = KeyId::parse(&os::entropy::secret()[..12]).expect("hexadecimal digits are an id");
+        let secret = format!("{}{id}_{}", sessions::MARK, os::entropy::secret());
+        let now = os::clock::wall();
+        let limit_ms = Some(self.user.ends_ms).filter(|end| *end > 0).unwrap_or(u64::MAX);
+        let expires_ms = limit_ms.min(now.unix_millis() + lasts_ms);
+        let session = Session {
+            id,
+            name: self.user.name.clone(),
+            grant: self.user.grant.clone(),
+            method: self.method,
+            client: os::text::printable(self.client, 200),
+            created_at: now.to_string(),
+            expires_at: WallTime::from_unix_millis(expires_ms).to_string(),
+            is_current: false,
+        };
+        let proof = sessions::proof(&secret);
+        (
+            SessionRecord { session, proof, expires_ms, parent: self.parent.clone(), is_link: false },
+            Confidential(secret),
+        )
+    }
+
+    /// Store a session, together with the change of `first`. The audit log has it under the user's name.
+    pub(super) fn sign_in(
+        &self,
+        controller: &Controller,
+        call: &Call,
+        first: impl Fn() -> Result<Change, ApiError>,
+    ) -> Result<CreatedSession, ApiError> {
+        let (record, secret) = self.record(SESSION_LASTS_MS);
+        let caller = Caller { principal: self.user.clone(), request: change::request(call) };
+        controller.writer.commit(By::Caller(&caller), || Ok((add(controller, first()?, &record)?, ())))?;
+        Ok(CreatedSession { session: record.session, secret })
+    }
+}
+
+/// Add a record, and remove expired ones and the user's oldest.
+fn add(controller: &Controller, change: Change, record: &SessionRecord) -> Result<Change, ApiError> {
+    let now_ms = os::clock::wall().unix_millis();
+    let mut rows = SESSIONS.list(&controller.store, &[])?.0;
+    rows.sort_by_key(|row| std::cmp::Reverse(row.created));
+    let (live, expired): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.value.expires_ms > now_ms);
+    let own = live.iter().filter(|row| row.value.parent == record.parent && row.value.is_link == record.is_link);
+    // Root on a host can always sign in, and end the others.
+    if live.len() >= SESSIONS_MAX && !matches!(record.parent, SessionParent::Host(_)) {
+        let error = ApiError::new(Code::OverLimit, format!("there are {SESSIONS_MAX} sessions already"));
+        return Err(error.hint("`slipway dashboard sessions` lists them, and `slipway dashboard revoke ID` ends one"));
+    }
+    let removed = own.skip(SESSIONS_PER_USER_MAX - 1).chain(&expired).take(PRUNED_MAX);
+    let id = record.session.id.as_str();
+    let change = change.with(|txn| {
+        let txn = removed.fold(txn, |txn, row| txn.delete(&SESSIONS.key(&[&row.id])));
+        SESSIONS.put_in(txn, &[id], record)
+    });
+    Ok(change.tell(None, if record.is_link { "sign_in_link" } else { "session" }, id, json(&record.session)))
+}
+
+/// The caller as the parent of a new session. A session gets no other, with which it could last for ever.
+fn applicant<'a>(call: &Call, method: SignInMethod, client: &'a str) -> Result<Applicant<'a>, ApiError> {
+    let parent = match Credential::of(call) {
+        Credential::Session(_) => {
+            return Err(ApiError::new(Code::Forbidden, "a session cannot create another").hint("use a token"));
+        }
+        Credential::Token(id) => SessionParent::Token(id),
+        Credential::None => SessionParent::Host(call.by().name.clone()),
+    };
+    Ok(Applicant { user: call.by().clone(), parent, method, client })
+}
+
+/// `POST /sessions`
+pub(crate) fn create(controller: &Controller, call: &Call, new: &NewSession) -> Result<CreatedSession, ApiError> {
+    applicant(call, SignInMethod::Token, &new.client)?.sign_in(controller, call, || Ok(Change::new()))
+}
+
+/// `POST /sign-in-links`
+pub(crate) fn create_link(controller: &Controller, call: &Call) -> Result<SignInLink, ApiError> {
+    let (record, code) = applicant(call, SignInMethod::Link, "")?.record(LINK_LASTS_MS);
+    let address = dashboard::addresses(controller)?.into_iter().next().ok_or_else(|| {
+        ApiError::new(Code::NotFound, "the dashboard has no route")
+            .hint(format!("`slipway route add DOMAIN --service {APP} --app {APP}` adds one"))
+    })?;
+    let app = dashboard::app(&controller.store)?.id;
+    let is_up = controller.view.up_counts(&controller.store, [&app].into_iter())?.iter().any(|up| !up.is_empty());
+    let warning = match (is_up, address.lacks_certificate) {
+        (false, _) => Some(format!("the dashboard is not running: `slipway ps --app {APP}` shows why")),
+        (true, true) => Some(format!(
+            "{} has no certificate, so the link works only behind a proxy with HTTPS; `slipway acme on` gets one",
+            address.domain
+        )),
+        (true, false) => None,
+    };
+    let record = SessionRecord { is_link: true, ..record };
+    controller.writer.commit(call, || Ok((add(controller, Change::new(), &record)?, ())))?;
+    let url = Confidential(format!("{}{LINK_PATH}#{}", address.origin, code.0));
+    Ok(SignInLink { url, expires_at: record.session.expires_at, warning })
+}
+
+/// `POST /sign-in/link`
+pub(crate) fn redeem(controller: &Controller, call: &Call, request: &LinkSignIn) -> Result<CreatedSession, ApiError> {
+    let store = &controller.store;
+    let spent = || {
+        ApiError::new(Code::Unauthorized, "the link was already used, or has expired")
+            .hint("`slipway dashboard` creates a new one")
+    };
+    let find = || sessions::find(store, &request.code.0)?.filter(|record| record.is_link).ok_or_else(spent);
+    let link = find()?;
+    let user = sessions::user(store, &link)?.ok_or_else(spent)?;
+    let applicant = Applicant { user, parent: link.parent, method: SignInMethod::Link, client: &request.client };
+    // Changes are totally ordered, so the second of two requests no longer finds the link.
+    applicant.sign_in(controller, call, || {
+        let key = SESSIONS.key(&[find()?.session.id.as_str()]);
+        Ok(Change::new().with(|txn| txn.delete(&key)))
+    })
+}
+
+/// `GET /sessions`
+pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Session>, ApiError> {
+    let mut rows = SESSIONS.list(&controller.store, &[])?.0;
+    rows.sort_by_key(|row| std::cmp::Reverse(row.created));
+    let (current, own) = match Credential::of(call) {
+        Credential::Session(id) => {
+            let parent = rows.iter().find(|row| row.id == id.as_str()).map(|row| row.value.parent.clone());
+            (Some(id), parent)
+        }
+        Credential::Token(id) => (None, Some(SessionParent::Token(id))),
+        Credential::None => (None, None),
+    };
+    let grant = &call.by().grant;
+    let mut visible = Vec::new();
+    for record in rows.into_iter().map(|row| row.value).filter(|record| !record.is_link) {
+        let is_administered = grant.role >= Role::AppAdmin && grant.includes(&record.session.grant);
+        if (is_administered || own.as_ref() == Some(&record.parent))
+            && sessions::user(&controller.store, &record)?.is_some()
+        {
+            visible.push(Session { is_current: current.as_ref() == Some(&record.session.id), ..record.session });
+        }
+    }
+    Ok(visible)
+}
+
+/// `DELETE /sessions/:session`
+pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
+    let name = call.param(0);
+    let is_meant = |session: &Session| session.id.as_str() == name || (name == CURRENT && session.is_current);
+    let missing = || ApiError::not_found("session", name).hint("`slipway dashboard sessions` lists them");
+    let session = list(controller, call)?.into_iter().find(is_meant).ok_or_else(missing)?;
+    let id = session.id.as_str();
+    controller.writer.commit(call, || {
+        let change = Change::new().with(|txn| txn.delete(&SESSIONS.key(&[id])));
+        Ok((change.tell(None, "session_deletion", id, json(&session)), ()))
+    })?;
+    Ok(Deleted { id: id.to_owned(), ..Deleted::default() })
+}
