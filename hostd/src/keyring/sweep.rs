@@ -102,6 +102,9 @@ pub(super) fn sweep(store: &StoreClient, ring: &Keyring, seals: &str, mode: Mode
         let owner = record.owner();
         record.passwords().for_each(|text| sweep.text(&owner, text));
     })?;
+    sweep.rows(&api::dashboard::OIDC, |sweep, record| {
+        sweep.text(api::dashboard::OIDC_OWNER, &mut record.settings.client_secret.0);
+    })?;
     sweep.rows(&CERTIFICATES, |sweep, certificate| sweep.text(ROUTERS, &mut certificate.key.0))?;
     sweep.rows(&SETTINGS, |sweep, settings| {
         settings.binding.iter_mut().for_each(|binding| sweep.text(OWNER, &mut binding.key.0))

@@ -191,6 +191,12 @@ impl Walk<'_> {
         }
         oldest_first(self.store, &SSH_KEYS)?.into_iter().try_for_each(|key| self.add(&BackupObject::Key(key)))?;
         oldest_first(self.store, &TOKENS)?.into_iter().try_for_each(|token| self.add(&BackupObject::Token(token)))?;
+        if let Some(row) = api::dashboard::OIDC.get(self.store, &[LATEST])? {
+            self.add(&BackupObject::Oidc(Box::new(crate::endpoints::access::oidc::opened(
+                self.controller,
+                row.value,
+            )?)))?;
+        }
         apps.iter().try_for_each(|app| self.work(app))?;
         Ok(layers)
     }

@@ -33,7 +33,7 @@ use types::{ApiError, AppId, Code, Fault, TaskName};
 
 use super::{network, sinks};
 use crate::endpoints;
-use crate::endpoints::access::{keys, tokens};
+use crate::endpoints::access::{keys, oidc, tokens};
 use crate::endpoints::apps::{self, links};
 use crate::endpoints::images::{artifacts, registries};
 use crate::endpoints::jobs::tasks;
@@ -134,6 +134,7 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
         BackupObject::Repository { app, repository } => target.repository(app, repository),
         BackupObject::Registries(record) => target.registries(record),
         BackupObject::RouteTimeouts(timeouts) => super::route_timeouts::restore(controller, call, *timeouts),
+        BackupObject::Oidc(record) => oidc::restore(controller, call, record),
         BackupObject::LogRetention(retention) => super::log_retention::restore(controller, call, *retention),
         BackupObject::Sink(sink) => target.sink(sink),
         BackupObject::AlertDestination(record) => super::alerts::restore(controller, call, record),
@@ -201,6 +202,9 @@ impl Target<'_> {
         app.autoscale.values().try_for_each(validate::autoscale)?;
         app.wake.values().try_for_each(|wake| validate::idle("wake", wake.idle_s))?;
         let app = App { release: None, ..app.clone() };
+        if app.name.as_str() == api::dashboard::HOST {
+            self.take_from_dashboard(&format!("{}.{}", app.name, self.controller.domain()?))?;
+        }
         self.if_absent(&APPS, &[id], || {
             records::trash::check_absent(store, id)?;
             if DELETING.get(store, &[id])?.is_some() {
@@ -281,7 +285,16 @@ impl Target<'_> {
         self.if_absent(&APP_NETWORKS, &[app.as_str()], || whole(network::put_of_app(&self.owner(app)?, &access)))
     }
 
+    /// An app that is older than the dashboard keeps its address.
+    fn take_from_dashboard(&self, name: &str) -> Result<(), ApiError> {
+        self.controller
+            .writer
+            .commit(self.call, || Ok((records::dashboard::vacate(self.controller, name)?, ())))
+            .map(drop)
+    }
+
     fn route(&self, route: &Route) -> Result<Restored, ApiError> {
+        self.take_from_dashboard(&route.domain)?;
         self.if_absent(&ROUTES, &[route.id.as_str()], || {
             let app = routes::owner(self.controller, route);
             let app = app.filter(|app| !app.is_system() && routes::parent_of(app) == route.parent_ref);
