@@ -60,11 +60,14 @@ impl Metrics {
 
     /// Add the endpoints of metrics to the host API.
     pub(crate) fn serve(&self, service: Service<Agent>) -> Service<Agent> {
-        let [recent, current, past] = [self.clone(), self.clone(), self.clone()];
+        let [recent, current, past, pasts] = [(); 4].map(|()| self.clone());
         service
             .on(&endpoints::RECENT_TRAFFIC, move |_, _, ()| Ok(lock(&recent.0.totals).recent(os::clock::now())))
             .on(&endpoints::HOST_SAMPLE, move |_, _, ()| Ok(current.current()))
             .on(&endpoints::HOST_HISTORY, move |_, _, query| past.history(&query))
+            .on(&endpoints::HOST_HISTORIES, move |_, _, queries| {
+                queries.iter().map(|query| pasts.history(query)).collect()
+            })
     }
 
     /// Write the current minute to disk, before the daemon exits.

@@ -3,6 +3,7 @@
 pub(crate) mod garbage;
 pub(crate) mod links;
 pub(crate) mod rename;
+pub(crate) mod summaries;
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,7 @@
 pub(crate) mod alerts;
 pub(crate) mod backup;
 pub(crate) mod host_timeouts;
+pub(crate) mod hosts;
 pub(crate) mod keyring;
 pub(crate) mod log_retention;
 pub(crate) mod network;

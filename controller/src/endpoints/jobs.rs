@@ -41,6 +41,11 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Job>, Api
 pub(crate) fn active(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let apps = permissions::visible_apps(controller, call.by())?;
     let may_see = |app: &AppId| apps.as_ref().is_none_or(|apps| apps.contains(app));
+    if let Some(host) = call.query("host") {
+        let mut jobs = controller.view.on_host(&controller.store, host)?;
+        jobs.retain(|job| may_see(&job.app));
+        return exchange.json(200, &jobs);
+    }
     let jobs = controller.view.active(&controller.store, may_see)?;
     exchange.whole(200, "application/json", jobs.as_bytes());
     Ok(())

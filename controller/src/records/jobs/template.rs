@@ -264,8 +264,9 @@ fn base(
         isolation: if system { Isolation::Platform } else { Isolation::Tenant },
         network: match (host_network, system) {
             (true, _) => NetworkMode::Host,
-            (false, true) => NetworkMode::Loopback,
-            (false, false) => NetworkMode::Bridge,
+            // A role needs a network only if the routers connect to it.
+            (false, true) if spec.is_none_or(|spec| spec.ports.is_empty()) => NetworkMode::Loopback,
+            (false, _) => NetworkMode::Bridge,
         },
         platform: match (system, slug) {
             (true, _) => PlatformAccess::Sockets,

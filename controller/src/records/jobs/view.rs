@@ -14,8 +14,8 @@ use os::signal::Shutdown;
 use serde::de::DeserializeOwned;
 use store_client::table::Table;
 use store_client::{Change, Record, StoreClient, Txn, WatchEvent};
-use types::job::JobStatus;
-use types::{ApiError, AppId, Code, Fault, HostId, JobId};
+use types::job::{JobState, JobStatus};
+use types::{ApiError, AppId, Code, Fault, HostId, JobId, ProcessType};
 
 use super::convert::{Placed, from_oneoff};
 use crate::records::change;
@@ -140,6 +140,35 @@ impl View {
             hosts.insert(host.clone());
         }
         Ok(places)
+    }
+
+    /// The number of jobs that are up on a reachable host, for each of these apps and by process type.
+    pub(crate) fn up_counts<'a>(
+        &self,
+        store: &StoreClient,
+        apps: impl Iterator<Item = &'a AppId>,
+    ) -> Result<Vec<BTreeMap<ProcessType, u32>>, ApiError> {
+        let state = self.current(store)?;
+        let count = |app| {
+            let mut counts = BTreeMap::new();
+            for key in state.of_app.get(app).into_iter().flatten() {
+                let is_up = state.status.get(key).is_some_and(|status| status.state == JobState::Up);
+                let Some(job) = state.placed.get(key).map(|made| &made.row.job).filter(|_| is_up) else { continue };
+                if job.host_id.as_ref().is_some_and(|host| state.present.contains(host.as_str())) {
+                    *counts.entry(job.process_type.clone()).or_default() += 1;
+                }
+            }
+            counts
+        };
+        Ok(apps.map(count).collect())
+    }
+
+    /// The jobs of a host that are not down.
+    pub(crate) fn on_host(&self, store: &StoreClient, host: &str) -> Result<Vec<Job>, ApiError> {
+        let state = self.current(store)?;
+        let prefix = format!("{host}/");
+        let keys = state.placed.range(prefix.clone()..).map(|(key, _)| key).take_while(|key| key.starts_with(&prefix));
+        Ok(keys.filter_map(|key| state.job(key)).map(|(_, job)| job).filter(|job| job.state != "down").collect())
     }
 
     /// All jobs.

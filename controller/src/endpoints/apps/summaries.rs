@@ -1,0 +1,165 @@
+//! One page of apps with their state. Only the apps of the page cost reads of their own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use api::cell::PRESENCE;
+use api::controller::{AppState, AppSummaries, AppSummary, DeploymentSummary};
+use api::metrics::{HOST_HISTORIES, HistoryQuery};
+use api::objects::{ACTIVE_DEPLOYMENTS, APP_DEPLOYMENTS, APPS, DEPLOYMENTS, FORMATIONS, RELEASES, ROUTES};
+use api::overview::ask_all;
+use rpc_server::serve::Call;
+use types::access::Role;
+use types::app::App;
+use types::route::{Route, RouteKind};
+use types::{ApiError, AppId, ProcessType};
+
+use crate::endpoints::routes::certificates;
+use crate::records::routes;
+use crate::records::state::Controller;
+
+const COUNT_DEFAULT: u64 = 25;
+const COUNT_MAX: u64 = 100;
+
+/// The steps of the traffic of an app: one hour.
+const STEP_S: u64 = 120;
+const STEPS: u32 = 30;
+
+/// The traffic of a host that takes longer is left out. The states of the apps matter more.
+const TRAFFIC_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// `GET /app-summaries`
+pub(crate) fn list(controller: &Controller, call: &Call) -> Result<AppSummaries, ApiError> {
+    let count = call.number("count")?.unwrap_or(COUNT_DEFAULT);
+    if count > COUNT_MAX {
+        return Err(ApiError::invalid("count", &format!("must be at most {COUNT_MAX}")));
+    }
+    let [offset, count] = [call.number("offset")?.unwrap_or(0), count].map(|n| n.try_into().unwrap_or(usize::MAX));
+    let mut all = matching(controller, call)?;
+    let total = all.len();
+    all.sort_by(|a, b| (a.0.state.min(AppState::Up), &a.0.name).cmp(&(b.0.state.min(AppState::Up), &b.0.name)));
+    let page = all.into_iter().skip(offset).take(count);
+    let mut apps =
+        page.map(|(summary, release)| complete(controller, summary, release)).collect::<Result<Vec<_>, _>>()?;
+    add_urls(controller, &mut apps)?;
+    if call.flag("traffic") {
+        add_traffic(controller, &mut apps)?;
+    }
+    Ok(AppSummaries { total, apps })
+}
+
+/// The apps that the request selects, each with its state and the id of its release.
+fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Option<types::ReleaseId>)>, ApiError> {
+    let store = &controller.store;
+    let search = call.query("search").unwrap_or("").trim().to_lowercase();
+    let is_selected = |app: &&App| match call.query("app") {
+        Some(name) => app.name.as_str() == name,
+        None => {
+            app.is_system() == call.flag("system") && app.datastore().is_none() && app.name.as_str().contains(&search)
+        }
+    };
+    let deploying = BTreeSet::from_iter(ACTIVE_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id));
+    let mut tables = controller.summary_tables.lock().unwrap_or_else(PoisonError::into_inner);
+    let (apps, formations) = &mut *tables;
+    let apps = apps.read(&APPS, store)?.values().filter(is_selected);
+    let apps = Vec::from_iter(apps.filter(|app| call.by().grant.allows(Role::AppRead, app)));
+    let formations = formations.read(&FORMATIONS, store)?;
+    let up = controller.view.up_counts(store, apps.iter().map(|app| &app.id))?;
+    let summarize = |(app, up): (&App, BTreeMap<ProcessType, u32>)| {
+        let formation = app.release.as_ref().and_then(|release| formations.get(&format!("{}/{release}", app.id)));
+        let counts = || formation.iter().flat_map(|formation| &formation.processes);
+        let desired = counts().map(|(_, count)| count).sum();
+        let up = counts().map(|(kind, count)| up.get(kind).map_or(0, |up| *up.min(count))).sum();
+        let state = match (up, desired) {
+            _ if deploying.contains(app.id.as_str()) => AppState::Deploying,
+            (_, 0) if app.wake.is_empty() => AppState::Stopped,
+            (_, 0) => AppState::Sleeping,
+            (0, _) => AppState::Down,
+            _ if up < desired => AppState::Degraded,
+            _ => AppState::Up,
+        };
+        let summary = AppSummary {
+            id: app.id.clone(),
+            name: app.name.clone(),
+            state,
+            up,
+            desired,
+            url: None,
+            version: None,
+            deployment: None,
+            traffic: Vec::new(),
+        };
+        (summary, app.release.clone())
+    };
+    Ok(apps.into_iter().zip(up).map(summarize).collect())
+}
+
+/// Adds the current release and the latest deployment.
+fn complete(
+    controller: &Controller,
+    mut summary: AppSummary,
+    release: Option<types::ReleaseId>,
+) -> Result<AppSummary, ApiError> {
+    let store = &controller.store;
+    let release = release.map(|id| RELEASES.get(store, &[id.as_str()])).transpose()?.flatten().map(|row| row.value);
+    if summary.state == AppState::Stopped && release.as_ref().is_none_or(|release| release.artifacts.is_empty()) {
+        summary.state = AppState::New;
+    }
+    summary.version = release.map(|release| release.version);
+    let latest = APP_DEPLOYMENTS.list(store, &[summary.id.as_str()])?.0.into_iter().max_by_key(|row| row.created);
+    if let Some(id) = latest.as_ref().and_then(|row| row.id.rsplit('/').next()) {
+        summary.deployment = DEPLOYMENTS.get(store, &[id])?.map(|row| DeploymentSummary {
+            status: row.value.status,
+            created_by: row.value.created_by,
+            created_at: row.value.created_at,
+        });
+    }
+    Ok(summary)
+}
+
+fn add_urls(controller: &Controller, apps: &mut [AppSummary]) -> Result<(), ApiError> {
+    let parents = BTreeSet::from_iter(apps.iter().map(|app| format!("{}{}", routes::PARENT, app.id)));
+    let is_page = |route: &&Route| route.kind == RouteKind::Http && !route.domain.starts_with('*');
+    let mut cache = controller.routes.lock().unwrap_or_else(PoisonError::into_inner);
+    let all = cache.read(&ROUTES, &controller.store)?.values().filter(is_page);
+    let mut found = Vec::from_iter(all.filter(|route| parents.contains(&route.parent_ref)).cloned());
+    drop(cache);
+    // A custom domain is the address that people know.
+    let default = format!(".{}", controller.domain()?);
+    let rank =
+        |route: &Route| (route.domain.ends_with(".localhost"), route.domain.ends_with(&default), route.to_string());
+    found.sort_by_cached_key(rank);
+    for app in apps {
+        if let Some(route) = found.iter().find(|route| route.app().as_ref() == Some(&app.id)) {
+            let route = certificates::show(&controller.store, route.clone())?;
+            app.url = Some(route.url(controller.http_port, controller.https_port));
+        }
+    }
+    Ok(())
+}
+
+fn add_traffic(controller: &Controller, apps: &mut [AppSummary]) -> Result<(), ApiError> {
+    let steps = u64::from(STEPS);
+    let from_s = (os::clock::wall().unix_millis() / 1_000 / STEP_S + 1 - steps) * STEP_S;
+    let query = |app: &AppId| HistoryQuery { app: Some(app.clone()), from_s, step_s: STEP_S, steps };
+    let queries = Vec::from_iter(apps.iter().map(|app| query(&app.id)));
+    for app in &mut *apps {
+        app.traffic = vec![(0, 0); STEPS as usize];
+    }
+    let hosts = PRESENCE.list(&controller.store, &[])?.0.into_iter().map(|row| row.value.host);
+    let responses =
+        ask_all(&controller.run_dir, hosts, TRAFFIC_TIMEOUT, |host| host.call(&HOST_HISTORIES, &[], &queries));
+    for histories in responses.into_iter().filter_map(|(_, response)| response.ok()) {
+        for (app, points) in apps.iter_mut().zip(histories) {
+            for point in points {
+                let step = usize::try_from((point.time_ms / 1_000).saturating_sub(from_s) / STEP_S).ok();
+                if let Some((requests, errors)) = step.and_then(|step| app.traffic.get_mut(step)) {
+                    *requests += point.requests;
+                    *errors += point.errors;
+                }
+            }
+        }
+    }
+    Ok(())
+}
