@@ -11,14 +11,17 @@ use api::controller::{Build, BuildStatus, Repository};
 use api::keyring::Confidential;
 use api::objects::{APPS, BUILDS, GARBAGE, HOST_KEYS, LATEST, REPOSITORIES};
 use api::receiver;
+use rpc::Client;
 use rpc_server::serve::{Call, Exchange};
 use store_client::{Repeat, StoreClient, Txn};
 use types::access::Role;
+use types::app::App;
 use types::secret::HIDDEN;
 use types::{ApiError, AppId, Code, Digest};
 
 use crate::limits::BUILDS_MAX;
 use crate::operations::garbage::blob_store;
+use crate::records::audit;
 use crate::records::change::{By, Change, json};
 use crate::records::ids::new_id;
 use crate::records::secrets;
@@ -50,17 +53,44 @@ pub(crate) fn set(controller: &Controller, call: &Call, new: Build) -> Result<Bu
     Ok(build)
 }
 
+/// The build that the path names.
+fn find(controller: &Controller, call: &Call) -> Result<Build, ApiError> {
+    let build = list(controller, call)?.into_iter().find(|build| build.id.starts_with(call.param(1)));
+    build.ok_or_else(|| ApiError::not_found("build", call.param(1)).hint("`slipway builds` lists them"))
+}
+
+/// `POST /apps/:app/builds/:build/cancel`
+pub(crate) fn cancel(controller: &Controller, call: &Call) -> Result<(), ApiError> {
+    let build = find(controller, call)?;
+    if build.status != BuildStatus::Running {
+        return Err(ApiError::new(Code::Conflict, format!("build {:.8} has ended", build.id)));
+    }
+    Client::service(&controller.run_dir, receiver::SERVICE).call(&receiver::CANCEL, &[&build.id], &())?;
+    let app = controller.app(call.param(0))?.value.id;
+    audit::note(controller, call, Some(&app), format!("cancellation of build {}", build.id));
+    Ok(())
+}
+
+/// The output of a running build. A secret that is half written cannot be masked, so it is only for those who may read them.
+fn output_so_far(controller: &Controller, call: &Call, app: &App, build: &Build) -> Result<String, ApiError> {
+    if build.status != BuildStatus::Running || !call.by().grant.allows(Role::AppDeploy, app) {
+        return Err(ApiError::not_found("log of build", call.param(1))
+            .hint("it is kept when the build ends; until then, it needs the role app-deploy"));
+    }
+    let text = Client::service(&controller.run_dir, receiver::SERVICE).call(&receiver::OUTPUT, &[&build.id], &())?;
+    let Some(release) = &app.release else { return Ok(text) };
+    Ok(secrets::masked(controller, release.as_str(), vec![text]).concat())
+}
+
 pub(crate) fn log(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
-    let asked = call.param(1);
-    let build = list(controller, call)?.into_iter().find(|build| build.id.starts_with(asked));
-    let build = build.ok_or_else(|| ApiError::not_found("build", asked).hint("`slipway builds` lists them"))?;
-    let digest = build.log.ok_or_else(|| {
-        ApiError::not_found("log of build", asked)
-            .hint("it is kept when the build ends; `slipway log -f` shows a running build")
-    })?;
-    let mut text = Vec::new();
-    BlobClient::service(&controller.run_dir).copy(&digest, &mut text)?;
+    let build = find(controller, call)?;
     let app = controller.app(call.param(0))?.value;
+    let Some(digest) = &build.log else {
+        exchange.whole(200, "text/plain; charset=utf-8", output_so_far(controller, call, &app, &build)?.as_bytes());
+        return Ok(());
+    };
+    let mut text = Vec::new();
+    BlobClient::service(&controller.run_dir).copy(digest, &mut text)?;
     if let Some(release) = app.release.as_ref().filter(|_| !call.by().grant.allows(Role::AppDeploy, &app)) {
         // Logs are masked before they are stored, but earlier versions left out the variables of process types.
         let masked = secrets::masked(controller, release.as_str(), vec![String::from_utf8_lossy(&text).into_owned()]);

@@ -8,6 +8,7 @@ use rpc::client::{Body, Response, with_query};
 use rpc::{CallError, Client};
 use rpc_server::serve::{Call, Exchange};
 use types::app::App;
+use types::git_url::GitUrl;
 use types::{ApiError, Code};
 
 use crate::records::audit;
@@ -20,9 +21,16 @@ const DISCARDED_BYTES_MAX: u64 = 1 << 30;
 pub(crate) fn from_commit(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let new: NewBuild = exchange.json_body()?;
     let app = controller.app(call.param(0))?.value;
+    let source = match (&new.git_url, &new.commit) {
+        (Some(_), Some(_)) => {
+            return Err(ApiError::invalid("commit", "must be absent with git_url, which takes #COMMIT"));
+        }
+        (Some(url), None) => os::text::printable(&GitUrl::parse(&url.0)?.to_string(), 200),
+        (None, Some(name)) => os::text::printable(name, 200),
+        (None, None) => "the current source".to_owned(),
+    };
     let json = serde_json::to_vec(&new).expect("a request is plain JSON");
     let response = forward(controller, call, &receiver::BUILD.fill(&[app.name.as_str()]), Body::Bytes(&json))?;
-    let source = new.commit.map_or_else(|| "the current source".to_owned(), |name| os::text::printable(&name, 200));
     relay(controller, call, &app, &source, response, exchange)
 }
 
