@@ -83,6 +83,8 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
         used: Mutex::default(),
         refused_at: Mutex::default(),
         routes: Mutex::default(),
+        summary_tables: Mutex::default(),
+        oidc_requests: 0.into(),
         job: options.job,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         shutdown: shutdown.clone(),

@@ -1,7 +1,7 @@
 //! Routes: one owner per domain and path, or per port.
 
 pub(crate) mod acme;
-mod certificates;
+pub(crate) mod certificates;
 pub(crate) mod domain;
 pub(crate) mod maintenance;
 mod names;

@@ -9,9 +9,9 @@ use rpc_server::serve::{Call, Exchange};
 use types::app::Release;
 use types::{ApiError, Code};
 
-use crate::endpoints::access::{audit, keys, tokens};
-use crate::endpoints::apps::{self, garbage, links};
-use crate::endpoints::cluster::{alerts, backup, network, restore, scheduled_backups, sinks, status};
+use crate::endpoints::access::{audit, keys, oidc, sessions, tokens};
+use crate::endpoints::apps::{self, garbage, links, summaries};
+use crate::endpoints::cluster::{alerts, backup, hosts, network, restore, scheduled_backups, sinks, status};
 use crate::endpoints::formations::{self, autoscale, expanded};
 use crate::endpoints::images::{self, artifacts, download, pull, registries, upload};
 use crate::endpoints::jobs::{self, attach, logs, placement, tasks, usage};
@@ -65,10 +65,26 @@ pub(crate) fn service(controller: Arc<Controller>, listener: Listener) -> Servic
         .on(&endpoints::OPENAPI, |_, _, ()| {
             Ok(rpc::openapi::document("Slipway controller", env!("CARGO_PKG_VERSION"), endpoints::TABLE))
         });
-    let service = with_compose(with_alerts(service));
+    let service = with_compose(with_alerts(with_sessions(service)));
+    let service = hosts::with_endpoints(service).on(&endpoints::APP_SUMMARIES, |c, call, ()| summaries::list(c, call));
     let service = super::metrics::with_endpoints(service);
     let service = grpc::with_methods(with_network(with_builds(with_registries(service))));
     with_flynns(with_storage(with_resources(with_releases(with_objects(service, listener), listener))), listener)
+}
+
+fn with_sessions(service: Service<Controller>) -> Service<Controller> {
+    service
+        .on(&endpoints::SESSION_CREATE, |c, call, body| sessions::create(c, call, &body))
+        .on(&endpoints::SESSIONS, |c, call, ()| sessions::list(c, call))
+        .on(&endpoints::SESSION_DELETE, |c, call, ()| sessions::delete(c, call))
+        .on(&endpoints::SIGN_IN_LINK_CREATE, |c, call, ()| sessions::create_link(c, call))
+        .on(&endpoints::SIGN_IN_LINK, |c, call, body| sessions::redeem(c, call, &body))
+        .on(&endpoints::SIGN_IN_OPTIONS, |c, _, ()| oidc::options(c))
+        .on(&endpoints::SIGN_IN_OIDC_START, |c, _, body| oidc::start(c, &body))
+        .on(&endpoints::SIGN_IN_OIDC, |c, call, body| oidc::finish(c, call, &body))
+        .on(&endpoints::OIDC, |c, _, ()| oidc::status(c))
+        .on(&endpoints::OIDC_SET, oidc::set)
+        .on(&endpoints::OIDC_DELETE, |c, call, ()| oidc::delete(c, call))
 }
 
 fn with_alerts(service: Service<Controller>) -> Service<Controller> {
@@ -121,6 +137,7 @@ fn with_builds(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::BUILD_SET, builds::set)
         .raw(&endpoints::BUILD_CREATE, builds::start::from_commit)
         .raw(&endpoints::BUILD_UPLOAD, builds::start::from_upload)
+        .on(&endpoints::BUILD_CANCEL, |c, call, ()| builds::cancel(c, call))
         .raw(&endpoints::BUILD_LOG, builds::log)
         .on(&endpoints::REPOSITORY, |c, call, ()| builds::repository(c, call))
         .on(&endpoints::REPOSITORY_SET, builds::set_repository)

@@ -79,7 +79,8 @@ pub(crate) fn hide(store: &StoreClient, change: Change, app: &App) -> Result<(Ch
             .delete_prefix(&QUEUED_DEPLOYMENTS.key(&[id, ""]))
             .delete(&QUEUED_SCALES.key(&[id]))
     });
-    let event = flynn::app_deleted(&deleted, &routes, &releases, &resources);
+    let mut event = flynn::app_deleted(&deleted, &routes, &releases, &resources);
+    event["app_name"] = app.name.as_str().into();
     Ok((change.tell(Some(&app.id), "app_deletion", id, json(&event)), deleted, app))
 }
 

@@ -19,7 +19,7 @@ use crate::records::change::{By, Change, Writer, json, now_text};
 use crate::records::formations::{self, Counts};
 use crate::records::jobs::template;
 use crate::records::routes::{self, acme};
-use crate::records::{deployments, flynn, lookup, releases};
+use crate::records::{dashboard, deployments, flynn, lookup, releases};
 
 /// The bootstrap's specification of a system app.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,6 +83,14 @@ pub fn install_system_route(store: &StoreClient, service: &ServiceName, domain: 
         Ok((routes::put(Change::new(), &app, &route), ()))
     });
     installed.map(drop)
+}
+
+/// Give the dashboard a route below `domain`, unless it has one. An app that has its usual name keeps it.
+///
+/// # Errors
+/// When the dashboard is not installed, or the store write fails.
+pub fn install_dashboard_route(store: &StoreClient, domain: &str) -> Result<(), ApiError> {
+    Writer::new(store.clone()).commit(By::Platform, || Ok((dashboard::first_route(store, domain)?, ()))).map(drop)
 }
 
 /// The app that runs deployments: the others wait for it.

@@ -221,6 +221,8 @@ fn what_belongs_to_another_app_is_not_there() {
     let sink = crate::logs::add_sink(&world.client, "theirs", "syslog://127.0.0.1").unwrap().sink.id;
     let alerts =
         world.client.call(&endpoints::ALERT_DESTINATION_CREATE, &[], &crate::alerts::webhook("theirs")).unwrap();
+    let theirs = outside(world.dir.path(), &token(&world, "theirs", Role::AppRead, &["theirs"]));
+    let session = theirs.call(&endpoints::SESSION_CREATE, &[], &endpoints::NewSession::default()).unwrap().session.id;
     let fill = |part: &'static str| match part {
         ":destination" => Some(alerts.id.as_str()),
         ":sink" => Some(sink.as_str()),
@@ -231,6 +233,7 @@ fn what_belongs_to_another_app_is_not_there() {
         ":resource" | ":operation" => Some(resource),
         ":entry" => Some(entry.as_str()),
         ":key" => Some(key.id.as_str()),
+        ":session" => Some(session.as_str()),
         ":provider" => Some("pg"),
         ":app" => Some("theirs"),
         // Content by digest, stacks, tokens by name, and an address that only says where to push.

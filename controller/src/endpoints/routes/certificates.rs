@@ -36,7 +36,7 @@ fn with(record: Option<CertificateRecord>, route: Route) -> Route {
 }
 
 /// A route with the public part of its certificate.
-pub(super) fn show(store: &StoreClient, route: Route) -> Result<Route, ApiError> {
+pub(crate) fn show(store: &StoreClient, route: Route) -> Result<Route, ApiError> {
     Ok(with(kept(store, &route)?, route))
 }
 

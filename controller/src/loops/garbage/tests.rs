@@ -57,6 +57,8 @@ impl Fixture {
             used: std::sync::Mutex::default(),
             refused_at: std::sync::Mutex::default(),
             routes: std::sync::Mutex::default(),
+            summary_tables: std::sync::Mutex::default(),
+            oidc_requests: 0.into(),
             job: "h1-00000000-c".parse().unwrap(),
             version: String::new(),
             shutdown: shutdown.clone(),
