@@ -40,6 +40,7 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("buildpack-runner", 5),
     ("pg-appliance", 5),
     ("cli", 5),
+    ("dashboard", 5),
     ("backup", 6),
     ("hostd", 6),
     ("slipway", 7),
@@ -61,6 +62,7 @@ pub(crate) const WITHIN: &[(&str, &str)] = &[
     ("rpc-server", "store-client"),
     ("rpc-server", "api"),
     ("outbound", "rpc"),
+    ("compose", "image"),
     ("dockerfile", "image"),
     ("builder", "image"),
     ("builder", "dockerfile"),
@@ -90,6 +92,7 @@ pub(crate) const CLIENT_MAY: &[&str] =
 pub(crate) const CONTROLLER_LAYERS: &[&[&str]] = &[&["records"], &["operations"], &["endpoints", "loops"]];
 
 /// The source directories in which an import cycle may span at most [`CYCLE_FILES_MAX`] files.
-pub(crate) const ACYCLIC: &[&str] = &["cli/src/", "hostd/src/", "controller/src/", "builder/src/", "gitd/src/"];
+pub(crate) const ACYCLIC: &[&str] =
+    &["cli/src/", "hostd/src/", "controller/src/", "builder/src/", "gitd/src/", "dashboard/src/"];
 
 pub(crate) const CYCLE_FILES_MAX: usize = 5;

@@ -236,6 +236,7 @@ fn check_folders(faults: &mut Vec<String>) {
         "buildpack-runner",
         "dockerfile",
         "compose",
+        "dashboard",
         "pg-appliance",
         "testbed",
         "vagrant",

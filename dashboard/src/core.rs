@@ -1,0 +1,7 @@
+//! Decisions and formats without I/O.
+
+pub(crate) mod form;
+pub(crate) mod format;
+pub(crate) mod graph;
+pub(crate) mod security;
+pub(crate) mod throttle;
