@@ -1,0 +1,109 @@
+//! Streams an app's log in batches of rendered lines. A batch has a limit, so no app can write faster than a browser draws.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use api::controller::{self as endpoints, LogMessage};
+use os::clock::WallTime;
+use rpc::client::{LineReader, Polled};
+use serde_json::json;
+use types::{ApiError, Code};
+
+use crate::limits::{LOG_LINE_CHARS_MAX, LOG_LINES_FIRST, LOG_LINES_PER_BATCH};
+use crate::live::{Stream, TICK};
+use crate::render::{error_data, render};
+use crate::request::Request;
+
+const BATCH_TIME: Duration = Duration::from_millis(100);
+
+/// A period before now, such as `2h`, or a time, as `slipway log` takes them.
+fn time(field: &str, text: &str) -> Result<String, ApiError> {
+    let is_period = text.ends_with(['s', 'm', 'h', 'd']);
+    let time = match types::units::millis(text).ok().filter(|_| is_period) {
+        Some(millis) => WallTime::from_unix_millis(os::clock::wall().unix_millis().saturating_sub(millis)),
+        None => api::moment::parse(text).map_err(|error| ApiError::invalid(field, &error.to_string()))?.time,
+    };
+    Ok(time.to_string())
+}
+
+fn open(request: &Request<'_>) -> Result<LineReader<LogMessage>, ApiError> {
+    let given = |name| Some(request.query(name)).filter(|text| !text.is_empty());
+    let mut query = vec![("lines", LOG_LINES_FIRST.to_string())];
+    query.extend(given("grep").map(|pattern| ("grep", format!("(?i){pattern}"))));
+    query.extend(given("type").map(|kind| ("process_type", kind.to_owned())));
+    query.extend(given("job").map(|job| ("job_id", job.to_owned())));
+    query.extend(given("requests").map(|_| ("requests", "1".to_owned())));
+    query.extend(given("until").is_none().then(|| ("follow", "true".to_owned())));
+    for name in ["since", "until"] {
+        query.extend(given(name).map(|text| time(name, text)).transpose()?.map(|time| (name, time)));
+    }
+    let query = Vec::from_iter(query.iter().map(|(name, value)| (*name, value.as_str())));
+    Ok(request.api.lines(&endpoints::LOG, &[request.param(0)], &query, &())?)
+}
+
+/// The newest lines of a short time.
+#[derive(Default)]
+struct Batch {
+    lines: VecDeque<LogMessage>,
+    skipped: usize,
+    is_last: bool,
+}
+
+impl Batch {
+    fn read(log: &mut LineReader<LogMessage>, lines_max: usize) -> Result<Batch, ApiError> {
+        let mut batch = Batch::default();
+        let mut end = os::clock::now().after(TICK);
+        while let Some(left) = Some(end.since(os::clock::now())).filter(|left| !left.is_zero() && !batch.is_last) {
+            match log.next_within(left)? {
+                Polled::Item(line) => {
+                    end = end.min(os::clock::now().after(BATCH_TIME));
+                    batch.lines.push_back(line);
+                    if batch.lines.len() > lines_max {
+                        batch.skipped += batch.lines.pop_front().iter().count();
+                    }
+                }
+                Polled::Quiet => {}
+                Polled::End => batch.is_last = true,
+            }
+        }
+        Ok(batch)
+    }
+
+    fn render(mut self) -> Result<String, ApiError> {
+        for line in &mut self.lines {
+            line.msg = os::text::plain(&line.msg);
+            if let Some((end, _)) = line.msg.char_indices().nth(LOG_LINE_CHARS_MAX) {
+                line.msg.replace_range(end.., " [cut]");
+            }
+        }
+        render("log-lines", &json!({ "lines": self.lines, "skipped": self.skipped }))
+    }
+}
+
+/// Sends `clear`, then `lines` for each batch, and `end` if the log is not followed.
+pub(crate) fn follow(request: &Request<'_>, stream: &mut Stream<'_, '_>) -> Result<(), ApiError> {
+    let mut log = match open(request) {
+        Err(error) if error.code == Code::Validation => {
+            stream.send("end", &render("error", &json!({ "error": error_data(&error) }))?.into());
+            return Ok(());
+        }
+        opened => opened?,
+    };
+    let mut is_open = stream.send("clear", &serde_json::Value::Null);
+    let mut count = 0;
+    while is_open {
+        // The lines of the past are few, and none of them is skipped.
+        let lines_max = LOG_LINES_PER_BATCH + LOG_LINES_FIRST.saturating_sub(count);
+        let batch = Batch::read(&mut log, lines_max)?;
+        let is_last = batch.is_last;
+        count += batch.lines.len();
+        is_open = if batch.lines.is_empty() { stream.ping() } else { stream.send("lines", &batch.render()?.into()) };
+        if is_last && request.query("until").is_empty() {
+            return Err(ApiError::retryable(Code::Unavailable, "the controller closed the connection"));
+        } else if is_last {
+            stream.send("end", &"".into());
+            break;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,161 @@
+//! Signs a browser in with a link, a token or OpenID Connect. Each ends with a session of the API, whose secret is the cookie.
+
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+
+use api::controller::{self as endpoints, CreatedSession, LinkSignIn, NewSession, OidcSignIn, OidcStart};
+use api::dashboard::{LINK_PATH, OIDC_PATH};
+use api::keyring::Confidential;
+use os::clock::WallTime;
+use rpc::Client;
+use rpc::endpoint::{percent_decode, percent_encode};
+use rpc_server::serve::{Call, Exchange};
+use serde_json::json;
+use types::{ApiError, Code};
+
+use crate::core::form::Form;
+use crate::core::format;
+use crate::core::security::{self, OIDC_COOKIE, SESSION_COOKIE, SIGN_IN_COOKIE, derive, local_path, set_cookie};
+use crate::core::throttle::Throttle;
+use crate::render::{error_data, render};
+use crate::reply::{self, HTML, Outcome};
+use crate::request::cookie;
+
+/// The time for which a sign-in form can stay open, and the time at the OpenID provider, in seconds.
+const FORM_AGE_S: u64 = 86_400;
+const PROVIDER_AGE_S: u64 = 900;
+
+/// A request that may be a part of signing in.
+pub(crate) struct SignIn<'a> {
+    pub(crate) api: &'a Client,
+    pub(crate) throttle: &'a Mutex<Throttle>,
+    pub(crate) call: &'a Call,
+    /// The dashboard's own origin.
+    pub(crate) origin: &'a str,
+}
+
+impl SignIn<'_> {
+    pub(crate) fn has_path(&self) -> bool {
+        self.call.path().split('/').nth(1) == Some("sign-in")
+    }
+
+    /// The client's address. The router drops this header unless it comes from a trusted proxy.
+    fn address(&self) -> Option<IpAddr> {
+        self.call.header("x-forwarded-for")?.split(',').next()?.trim().parse().ok()
+    }
+
+    /// The browser, for the list of sessions.
+    fn client(&self) -> String {
+        let address = self.address().map(|address| format!(", {address}")).unwrap_or_default();
+        format::browser(self.call.header("user-agent").unwrap_or("unknown")) + &address
+    }
+
+    /// Makes an attempt, unless too many of this client's have failed.
+    fn throttled<T>(&self, attempt: impl FnOnce() -> Result<T, ApiError>) -> Result<T, ApiError> {
+        let client = self.address().map(|address| os::socket::client_prefix(address).to_string()).unwrap_or_default();
+        let throttle = || self.throttle.lock().unwrap_or_else(PoisonError::into_inner);
+        throttle().begin(os::clock::now(), &client).map_err(|wait| {
+            ApiError::new(Code::RateLimited, "too many sign-ins from your address have failed")
+                .hint(format!("try again in {} s", wait.as_secs() + 1))
+        })?;
+        attempt()
+            .inspect(|_| throttle().succeed(&client))
+            .inspect_err(|error| log::warn!(client, error:% = error; "sign-in failed"))
+    }
+
+    pub(crate) fn get(&self, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
+        let mut error = None;
+        if self.call.path() == OIDC_PATH {
+            exchange.add_header("Set-Cookie", &set_cookie(OIDC_COOKIE, "", 0));
+            match self.finish_oidc(exchange) {
+                Ok(next) => {
+                    reply::redirect(exchange, &next);
+                    return Ok(());
+                }
+                Err(cause) => error = Some(cause),
+            }
+        }
+        // An app could otherwise send its visitors to a link of its owner's, and they would work in that session.
+        let is_from_app = self.call.header("sec-fetch-site") == Some("same-site");
+        let is_link = self.call.path() == LINK_PATH;
+        if is_link && is_from_app {
+            let refusal = ApiError::new(Code::Forbidden, "a sign-in link cannot be opened from the page of an app");
+            error = Some(refusal.hint("run `slipway dashboard` for a link of your own"));
+        }
+        let nonce = cookie(self.call, SIGN_IN_COOKIE).map_or_else(os::entropy::secret, str::to_owned);
+        exchange.add_header("Set-Cookie", &set_cookie(SIGN_IN_COOKIE, &nonce, FORM_AGE_S));
+        let issuer = self.api.call(&endpoints::SIGN_IN_OPTIONS, &[], &()).ok().and_then(|options| options.oidc_issuer);
+        let data = json!({
+            "csrf": security::csrf_token(&nonce),
+            "next": local_path(self.call.query("next").unwrap_or("/")),
+            "is_link": is_link && !is_from_app,
+            "provider": issuer.as_ref().and_then(|issuer| issuer.split('/').nth(2)),
+            "error": error.as_ref().map(error_data),
+        });
+        let status = error.map_or(200, |error| error.code.status());
+        reply::send(self.call, exchange, status, HTML, &render("sign-in", &data)?);
+        Ok(())
+    }
+
+    pub(crate) fn post(&self, form: &Form, exchange: &mut Exchange<'_>) -> Result<Outcome, ApiError> {
+        let next = local_path(form.raw("next"));
+        let client = self.client();
+        let session = match self.call.path() {
+            OIDC_PATH => return self.start_oidc(next, exchange),
+            LINK_PATH => self.throttled(|| {
+                let request = LinkSignIn { code: Confidential(form.text("code").to_owned()), client };
+                Ok(self.api.call(&endpoints::SIGN_IN_LINK, &[], &request)?)
+            }),
+            _ => self.throttled(|| {
+                let token = form.required("token")?;
+                if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+                    return Err(ApiError::invalid("token", "is not the secret of a token, which starts with slipway_"));
+                }
+                let api = self.api.clone().header("Authorization", format!("Bearer {token}"));
+                Ok(api.call(&endpoints::SESSION_CREATE, &[], &NewSession { client })?)
+            }),
+        }?;
+        keep_session(exchange, &session);
+        Ok(Outcome::Go(format!("Signed in as {}", session.session.name), next.to_owned()))
+    }
+
+    fn start_oidc(&self, next: &str, exchange: &mut Exchange<'_>) -> Result<Outcome, ApiError> {
+        let verifier = os::entropy::secret();
+        let request = OidcStart {
+            redirect_uri: format!("{}{OIDC_PATH}", self.origin),
+            state: derive("state ", &verifier),
+            challenge: derive("", &verifier),
+        };
+        let url = self.throttled(|| Ok(self.api.call(&endpoints::SIGN_IN_OIDC_START, &[], &request)?))?;
+        let value = format!("{verifier}:{}", percent_encode(next));
+        exchange.add_header("Set-Cookie", &set_cookie(OIDC_COOKIE, &value, PROVIDER_AGE_S));
+        Ok(Outcome::Go(String::new(), url))
+    }
+
+    /// Returns the page to go to.
+    fn finish_oidc(&self, exchange: &mut Exchange<'_>) -> Result<String, ApiError> {
+        let refusal = |message: String| ApiError::new(Code::Forbidden, message).hint("sign in again");
+        let begun = cookie(self.call, OIDC_COOKIE).and_then(|value| value.split_once(':'));
+        let begun = begun.filter(|(verifier, _)| self.call.query("state") == Some(&derive("state ", verifier)));
+        let (verifier, next) =
+            begun.ok_or_else(|| refusal("this sign-in did not start in this browser, or took too long".into()))?;
+        let Some(code) = self.call.query("code") else {
+            let reason = self.call.query("error_description").or(self.call.query("error")).unwrap_or("no reason given");
+            return Err(refusal(format!("the provider refused the sign-in: {}", os::text::printable(reason, 200))));
+        };
+        let request = OidcSignIn {
+            redirect_uri: format!("{}{OIDC_PATH}", self.origin),
+            code: Confidential(code.to_owned()),
+            verifier: Confidential(verifier.to_owned()),
+            client: self.client(),
+        };
+        keep_session(exchange, &self.throttled(|| Ok(self.api.call(&endpoints::SIGN_IN_OIDC, &[], &request)?))?);
+        Ok(local_path(&percent_decode(next).unwrap_or_default()).to_owned())
+    }
+}
+
+fn keep_session(exchange: &mut Exchange<'_>, created: &CreatedSession) {
+    let left = WallTime::parse(&created.session.expires_at).map(|end| end.since(os::clock::wall()));
+    exchange
+        .add_header("Set-Cookie", &set_cookie(SESSION_COOKIE, &created.secret.0, left.unwrap_or_default().as_secs()));
+}
