@@ -1,0 +1,76 @@
+//! The table of pages.
+
+mod app;
+mod cluster;
+pub(crate) mod data;
+mod overview;
+mod releases;
+
+use api::controller as endpoints;
+use serde_json::{Value, json};
+use types::ApiError;
+use types::access::Role::{self, AppAdmin, AppDeploy, AppRead, ClusterAdmin};
+
+use crate::request::Request;
+
+/// Loads the data of a template, as an object.
+type Load = fn(&Request<'_>) -> Result<Value, ApiError>;
+
+pub(crate) struct Page {
+    pub(crate) path: &'static str,
+    pub(crate) template: &'static str,
+    role: Role,
+    load: Load,
+}
+
+const fn page(path: &'static str, template: &'static str, role: Role, load: Load) -> Page {
+    Page { path, template, role, load }
+}
+
+pub(crate) const TABLE: &[Page] = &[
+    page("/", "overview", AppRead, overview::load),
+    page("/new", "new", AppAdmin, overview::new_app),
+    page("/apps/:app", "app-overview", AppRead, app::overview),
+    page("/apps/:app/jobs/:job", "job", AppRead, app::job),
+    page("/apps/:app/logs", "logs", AppRead, |request| Ok(json!({ "release": app::release(request)? }))),
+    page("/apps/:app/releases", "releases", AppRead, releases::list),
+    page("/apps/:app/releases/:release", "release", AppRead, releases::one),
+    page("/apps/:app/builds", "builds", AppRead, |request| list("builds", request.of_app(&endpoints::BUILDS))),
+    page("/apps/:app/builds/:build", "build", AppRead, releases::build),
+    page("/apps/:app/deployments", "deployments", AppRead, releases::deployments),
+    page("/apps/:app/config", "config", AppRead, app::config),
+    page("/apps/:app/domains", "domains", AppRead, app::domains),
+    page("/apps/:app/databases", "databases", AppRead, data::list),
+    page("/apps/:app/databases/:resource", "database", AppRead, data::one),
+    page("/apps/:app/tasks", "tasks", AppRead, |request| list("tasks", request.of_app(&endpoints::TASKS))),
+    page("/apps/:app/volumes", "volumes", AppRead, data::volumes),
+    page("/apps/:app/run", "run", AppDeploy, |_| Ok(json!({}))),
+    page("/apps/:app/settings", "settings", AppRead, |request| list("routes", request.of_app(&endpoints::ROUTES))),
+    page("/hosts", "hosts", ClusterAdmin, |request| list("hosts", request.get(&endpoints::HOSTS, &[], &[]))),
+    page("/hosts/:host", "host", ClusterAdmin, cluster::host),
+    page("/backups", "backups", ClusterAdmin, |request| list("backups", request.get(&endpoints::BACKUPS, &[], &[]))),
+    page("/alerts", "alerts", AppAdmin, cluster::alerts),
+    page("/access", "access", AppAdmin, cluster::access),
+    page("/audit", "audit", AppAdmin, cluster::audit),
+    page("/sessions", "sessions", AppRead, |request| list("sessions", request.get(&endpoints::SESSIONS, &[], &[]))),
+];
+
+/// The data of a page that shows one response.
+fn list(name: &str, response: Result<Value, ApiError>) -> Result<Value, ApiError> {
+    Ok(json!({ name: response? }))
+}
+
+impl Page {
+    pub(crate) fn render(&self, request: &Request<'_>) -> Result<String, ApiError> {
+        // First, so that an app of somebody else is "not found" whatever the role.
+        let app = request.app().map(|_| request.of_app(&endpoints::APP)).transpose()?;
+        request.need_role(self.role)?;
+        let mut data = (self.load)(request)?;
+        if let Some(app) = app {
+            let query = [("app", app["name"].as_str().unwrap_or_default())];
+            data["summary"] = request.get(&endpoints::APP_SUMMARIES, &[], &query)?["apps"][0].clone();
+            data["app"] = app;
+        }
+        request.render(self.template, data)
+    }
+}

@@ -1,0 +1,52 @@
+//! The pages of hosts, alerts, access and the audit log.
+
+use std::collections::BTreeMap;
+
+use api::controller as endpoints;
+use serde_json::{Value, json};
+use types::ApiError;
+use types::access::Role;
+
+use super::app::{graphs, history_query, items, job_rows};
+use crate::limits::PAGE_ROWS;
+use crate::request::{Request, optional};
+
+pub(super) fn host(request: &Request<'_>) -> Result<Value, ApiError> {
+    let name = request.param(0);
+    let hosts = items(request.get(&endpoints::HOSTS, &[], &[])?);
+    let host = hosts.iter().find(|host| host["id"] == name).ok_or_else(|| ApiError::not_found("host", name))?;
+    let history = request.reused("history", || {
+        let query = [&history_query(request)[..], &[("host", name)]].concat();
+        Ok(graphs(&request.api.call_query(&endpoints::CLUSTER_METRICS, &[], &query, &())?))
+    });
+    let jobs = items(request.get(&endpoints::ACTIVE_JOBS, &[], &[("host", name)])?);
+    Ok(json!({ "host": host, "is_only": hosts.len() == 1, "history": history, "jobs": job_rows(jobs.into_iter()) }))
+}
+
+pub(super) fn alerts(request: &Request<'_>) -> Result<Value, ApiError> {
+    Ok(json!({
+        "conditions": request.get(&endpoints::CONDITIONS, &[], &[])?,
+        "destinations": request.get(&endpoints::ALERT_DESTINATIONS, &[], &[])?,
+    }))
+}
+
+pub(super) fn access(request: &Request<'_>) -> Result<Value, ApiError> {
+    let tokens = items(request.get(&endpoints::TOKENS, &[], &[])?);
+    let keys = items(request.get(&endpoints::KEYS, &[], &[])?);
+    let mut names = BTreeMap::new();
+    let ids = tokens.iter().chain(&keys).filter_map(|holder| holder["apps"].as_array()).flatten();
+    for id in ids.filter_map(Value::as_str) {
+        if !names.contains_key(id) {
+            names.insert(id, optional(request.get(&endpoints::APP, &[id], &[]))?.map(|app| app["name"].clone()));
+        }
+    }
+    let oidc = request.has_role(Role::ClusterAdmin).then(|| request.get(&endpoints::OIDC, &[], &[]));
+    Ok(json!({ "names": names, "tokens": tokens, "keys": keys, "oidc": oidc.transpose()? }))
+}
+
+pub(super) fn audit(request: &Request<'_>) -> Result<Value, ApiError> {
+    let count = (2 * PAGE_ROWS).to_string();
+    let filters = ["app", "by", "before"].map(|name| (name, request.query(name)));
+    let query = Vec::from_iter(filters.into_iter().filter(|(_, value)| !value.is_empty()).chain([("count", &*count)]));
+    Ok(json!({ "entries": request.get(&endpoints::AUDIT, &[], &query)?, "page_rows": 2 * PAGE_ROWS }))
+}
