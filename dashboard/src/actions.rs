@@ -1,0 +1,74 @@
+//! The table of actions: the targets of all forms.
+
+mod app;
+mod cluster;
+mod compose;
+mod config;
+mod create;
+mod data;
+mod run;
+
+use types::ApiError;
+use types::access::Role::{self, AppAdmin, AppDeploy, AppRead, ClusterAdmin};
+
+use crate::core::form::Form;
+use crate::reply::{Outcome, Progress};
+use crate::request::Request;
+
+type Run = fn(&Request<'_>, &Form, &mut Progress<'_, '_>) -> Result<Outcome, ApiError>;
+
+pub(crate) struct Action {
+    pub(crate) path: &'static str,
+    /// The role that the API requires. Checking it first keeps an action of several calls from stopping halfway.
+    pub(crate) role: Role,
+    pub(crate) run: Run,
+}
+
+const fn action(path: &'static str, role: Role, run: Run) -> Action {
+    Action { path, role, run }
+}
+
+pub(crate) const TABLE: &[Action] = &[
+    action("/new/git", AppAdmin, create::from_git),
+    action("/new/image", AppAdmin, create::from_image),
+    action("/new/empty", AppAdmin, |request, form, _| create::empty(request, form)),
+    action("/new/compose", AppAdmin, compose::up),
+    action("/apps/:app/deploy/git", AppDeploy, create::deploy_git),
+    action("/apps/:app/deploy/image", AppDeploy, create::deploy_image),
+    action("/apps/:app/rebuild", AppDeploy, |request, _, progress| create::rebuild(request, progress)),
+    action("/apps/:app/builds/:build/cancel", AppDeploy, |request, _, _| app::cancel_build(request)),
+    action("/apps/:app/scale/:type", AppDeploy, |request, form, _| app::scale(request, form)),
+    action("/apps/:app/restart", AppDeploy, |request, _, _| app::restart(request)),
+    action("/apps/:app/jobs/:job/stop", AppDeploy, |request, _, _| app::stop_job(request)),
+    action("/apps/:app/releases/:release/rollback", AppDeploy, |request, _, _| app::roll_back(request)),
+    action("/apps/:app/deployments/:deployment/:verb", AppDeploy, |request, _, _| app::steer(request)),
+    action("/apps/:app/config/preview", AppDeploy, |request, form, _| config::preview(request, form)),
+    action("/apps/:app/config/apply", AppDeploy, |request, form, _| config::apply(request, form)),
+    action("/apps/:app/config/reveal", AppDeploy, |request, form, _| config::reveal(request, form)),
+    action("/apps/:app/config/unset", AppDeploy, |request, form, _| config::unset(request, form)),
+    action("/apps/:app/domains/add", AppAdmin, |request, form, _| app::add_domain(request, form)),
+    action("/apps/:app/domains/:type/:route/remove", AppAdmin, |request, form, _| app::remove_domain(request, form)),
+    action("/apps/:app/databases/add", AppAdmin, data::add),
+    action("/apps/:app/databases/:resource/remove", AppAdmin, |request, form, _| data::remove(request, form)),
+    action("/apps/:app/databases/:resource/restore", AppAdmin, data::restore),
+    action("/apps/:app/databases/:resource/backup", AppDeploy, |request, _, progress| data::back_up(request, progress)),
+    action("/apps/:app/databases/:resource/report/:report", AppAdmin, |request, _, _| data::report(request)),
+    action("/apps/:app/volumes/:volume/snapshot", AppDeploy, |request, _, progress| data::snapshot(request, progress)),
+    action("/apps/:app/volumes/:volume/delete", AppAdmin, |request, form, _| data::delete_volume(request, form)),
+    action("/apps/:app/tasks/:task/run", AppDeploy, |request, _, _| app::run_task(request)),
+    action("/apps/:app/run", AppDeploy, run::run),
+    action("/apps/:app/maintenance/:state", AppAdmin, |request, _, _| app::maintenance(request)),
+    action("/apps/:app/delete", AppAdmin, |request, form, _| app::delete(request, form)),
+    action("/hosts/invite", ClusterAdmin, |request, _, _| cluster::invite(request)),
+    action("/hosts/:host/drain", ClusterAdmin, cluster::drain),
+    action("/hosts/:host/undrain", ClusterAdmin, |request, _, _| cluster::undrain(request)),
+    action("/backups/:work", ClusterAdmin, |request, _, _| cluster::start_backup(request)),
+    action("/alerts/add", AppAdmin, |request, form, _| cluster::add_alert(request, form)),
+    action("/alerts/:destination/test", AppAdmin, |request, _, _| cluster::test_alert(request)),
+    action("/alerts/:destination/remove", AppAdmin, |request, form, _| cluster::remove_alert(request, form)),
+    action("/access/tokens/add", AppAdmin, |request, form, _| cluster::add_token(request, form)),
+    action("/access/tokens/:token/remove", AppAdmin, |request, form, _| cluster::remove_token(request, form)),
+    action("/access/keys/add", AppAdmin, |request, form, _| cluster::add_key(request, form)),
+    action("/access/keys/:key/remove", AppAdmin, |request, form, _| cluster::remove_key(request, form)),
+    action("/sessions/:session/revoke", AppRead, |request, _, progress| cluster::revoke_session(request, progress)),
+];

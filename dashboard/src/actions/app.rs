@@ -1,0 +1,100 @@
+//! The actions on an app that are one call of the API.
+
+use api::controller::{
+    self as endpoints, AbortDeployment, CURRENT, HowToDeploy, MaintenanceMode, NewDeployment, NewRoute, NewScale,
+};
+use types::{ApiError, Code, ProcessType};
+
+use super::config;
+use crate::core::form::Form;
+use crate::reply::Outcome;
+use crate::request::Request;
+
+/// The parameters of an endpoint for one of the app's objects.
+fn object<'a>(request: &'a Request<'_>) -> [&'a str; 2] {
+    [request.param(0), request.param(1)]
+}
+
+pub(super) fn scale(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let kind = ProcessType::parse(request.param(1)).map_err(|error| ApiError::invalid("the type", error.rule))?;
+    let count = form.number("count")?.ok_or_else(|| ApiError::invalid("count", "is required"))?;
+    let new = NewScale { new_processes: [(kind.clone(), count)].into(), ..NewScale::default() };
+    request.api.call(&endpoints::SCALE, &[request.param(0), CURRENT], &new)?;
+    Ok(Outcome::Done(format!("Scaling {kind} to {count}")))
+}
+
+pub(super) fn restart(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    let mut new = config::next_release(request, request.param(0), "restart")?;
+    new.meta.insert("restarted-at".to_owned(), os::clock::wall().to_string());
+    config::deploy(request, &new)
+}
+
+pub(super) fn stop_job(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    request.api.call(&endpoints::JOB_STOP, &object(request), &())?;
+    Ok(Outcome::Done("Stopping the job".to_owned()))
+}
+
+pub(super) fn cancel_build(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    request.api.call(&endpoints::BUILD_CANCEL, &object(request), &())?;
+    Ok(Outcome::Done("Cancelling the build".to_owned()))
+}
+
+pub(super) fn roll_back(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    let [app, name] = object(request);
+    let releases = request.api.call(&endpoints::APP_RELEASES, &[app], &())?;
+    let release = releases.iter().find(|release| format!("v{}", release.version) == name);
+    let id = release.ok_or_else(|| ApiError::not_found("release", name))?.id.to_string();
+    let new = NewDeployment { id, deployment: os::entropy::uuid(), how: HowToDeploy::default() };
+    request.api.call(&endpoints::DEPLOY, &[app], &new)?;
+    Ok(Outcome::Go(format!("Deploying {name}"), format!("/apps/{app}/deployments")))
+}
+
+/// Pauses, resumes or aborts a deployment.
+pub(super) fn steer(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    request.api.call(&endpoints::APP, &[request.param(0)], &())?;
+    let (endpoint, message) = match request.param(2) {
+        "pause" => (endpoints::DEPLOYMENT_PAUSE, "The deployment pauses after its current step"),
+        "resume" => (endpoints::DEPLOYMENT_RESUME, "Resuming the deployment"),
+        "abort" => (endpoints::DEPLOYMENT_ABORT, "Aborting the deployment"),
+        _ => return Err(ApiError::new(Code::NotFound, "there is no such action")),
+    };
+    request.api.call(&endpoint, &[request.param(1)], &AbortDeployment { by: request.user.name.clone() })?;
+    Ok(Outcome::Done(message.to_owned()))
+}
+
+pub(super) fn add_domain(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let name = form.required("domain")?;
+    let name = name.split_once("://").map_or(name, |(_, rest)| rest);
+    let (domain, path) = name.split_at(name.find('/').unwrap_or(name.len()));
+    let new = NewRoute { domain: domain.to_owned(), path: path.to_owned(), ..NewRoute::default() };
+    let route = request.api.call(&endpoints::ROUTE_CREATE, &[request.param(0)], &new)?;
+    Ok(Outcome::Done(format!("Added {}", route.to_string().trim_end_matches('/'))))
+}
+
+pub(super) fn remove_domain(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let params = [0, 1, 2].map(|index| request.param(index));
+    let name = request.api.call(&endpoints::ROUTE, &params, &())?.to_string();
+    let name = name.trim_end_matches('/');
+    form.confirm(name)?;
+    request.api.call(&endpoints::ROUTE_DELETE, &params, &())?;
+    Ok(Outcome::Done(format!("Removed {name}")))
+}
+
+pub(super) fn run_task(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    let task = request.api.call(&endpoints::TASK_RUN, &object(request), &())?;
+    Ok(Outcome::Done(format!("Requested a run of {}", task.name)))
+}
+
+pub(super) fn maintenance(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    let enabled =
+        types::units::switch(request.param(1)).map_err(|_| ApiError::invalid("the state", "must be on or off"))?;
+    request.api.call(&endpoints::MAINTENANCE_SET, &[request.param(0)], &MaintenanceMode { enabled })?;
+    Ok(Outcome::Done(format!("Maintenance mode is {}", if enabled { "on" } else { "off" })))
+}
+
+pub(super) fn delete(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let app = request.api.call(&endpoints::APP, &[request.param(0)], &())?;
+    form.confirm(app.name.as_str())?;
+    request.api.call(&endpoints::APP_DELETE, &[app.id.as_str()], &())?;
+    Ok(Outcome::Go(format!("Deleted {}", app.name), "/".to_owned()))
+}

@@ -1,0 +1,100 @@
+//! Changes config variables: a preview first, and then the release.
+
+use api::controller::{self as endpoints, NewPlan, NewRelease};
+use api::next_release;
+use serde_json::json;
+use types::app::Map;
+use types::{ApiError, Code, ProcessType};
+
+use crate::core::form::Form;
+use crate::reply::Outcome;
+use crate::request::{Request, optional};
+
+/// A copy of the release that the app has after its pending deployments.
+pub(super) fn next_release(request: &Request<'_>, app: &str, description: &str) -> Result<NewRelease, ApiError> {
+    let app = request.api.call(&endpoints::APP, &[app], &())?;
+    let coming = request.api.call_query(&endpoints::APP_RELEASE, &[app.id.as_str()], &[("coming", "true")], &());
+    Ok(next_release::copy(&app, optional(coming)?.as_ref(), description))
+}
+
+pub(super) fn deploy(request: &Request<'_>, new: &NewRelease) -> Result<Outcome, ApiError> {
+    let release = request.api.call(&endpoints::RELEASE_CREATE, &[], new)?;
+    let verb = if release.artifacts.is_empty() { "Saved" } else { "Deploying" };
+    Ok(Outcome::Done(format!("{verb} v{}: {}", release.version, release.description)))
+}
+
+/// The variables of a pasted `.env` file.
+pub(super) fn pasted(form: &Form) -> Result<Map, ApiError> {
+    let file = types::text::decode(form.raw("env").as_bytes()).and_then(|text| types::dotenv::parse(&text));
+    let invalid = |error: types::text::LineError| {
+        ApiError::new(Code::Validation, format!("line {} of the variables: {}", error.line, error.cause))
+            .hint("write one NAME=VALUE on each line, and quote a value that has several lines")
+    };
+    Ok(file.map_err(invalid)?.variables)
+}
+
+/// The release with the variables of a form, which has a name and a value, or a pasted file.
+fn edited(request: &Request<'_>, form: &Form) -> Result<NewRelease, ApiError> {
+    let mut variables = pasted(form)?;
+    if variables.is_empty() {
+        variables.insert(form.required("name")?.to_owned(), form.raw("value").to_owned());
+    }
+    let names = Vec::from_iter(variables.keys().map(String::as_str)).join(", ");
+    let mut new = next_release(request, request.param(0), &format!("set {names}"))?;
+    new.env.extend(variables);
+    Ok(new)
+}
+
+pub(super) fn preview(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let new = edited(request, form)?;
+    let base = new.expects.clone();
+    let plan = request.api.call(
+        &endpoints::PLAN,
+        &[request.param(0)],
+        &NewPlan { release: Some(new), ..NewPlan::default() },
+    )?;
+    let fields = json!({ "name": form.raw("name"), "value": form.raw("value"), "env": form.raw("env"), "base": base });
+    Ok(Outcome::Show("config-preview", json!({ "name": request.param(0), "plan": plan, "fields": fields })))
+}
+
+pub(super) fn apply(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let new = edited(request, form)?;
+    if new.expects.as_deref() != Some(form.raw("base")) {
+        let error =
+            ApiError::new(Code::Conflict, "the app got another release after the preview, so nothing was changed");
+        return Err(error.hint("preview the change again"));
+    }
+    deploy(request, &new)
+}
+
+/// The variables of the app, or of the process type in the field `type`.
+fn scope<'a>(new: &'a mut NewRelease, form: &Form) -> Result<&'a mut Map, ApiError> {
+    match form.text("type") {
+        "" => Ok(&mut new.env),
+        name => {
+            let kind = ProcessType::parse(name).map_err(|error| ApiError::invalid("type", error.rule))?;
+            Ok(&mut next_release::process(new, &kind)?.env)
+        }
+    }
+}
+
+pub(super) fn reveal(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let app = request.api.call(&endpoints::APP, &[request.param(0)], &())?;
+    let name = form.required("name")?;
+    let current = request.api.call(&endpoints::APP_RELEASE, &[app.id.as_str()], &())?;
+    let value = scope(&mut next_release::copy(&app, Some(&current), ""), form)?.remove(name);
+    let value = value.ok_or_else(|| ApiError::not_found("variable", name))?;
+    Ok(Outcome::Show("secret", json!({ "secret": value })))
+}
+
+pub(super) fn unset(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let name = form.text("name");
+    let mut new = next_release(request, request.param(0), &format!("unset {name}"))?;
+    form.confirm(name)?;
+    scope(&mut new, form)?.remove(name).ok_or_else(|| ApiError::not_found("variable", name))?;
+    let is_left = new.env.contains_key(name) || new.processes.values().any(|process| process.env.contains_key(name));
+    if let Some(files) = new.files.as_mut().filter(|_| !is_left) {
+        files.remove(name);
+    }
+    deploy(request, &new)
+}
