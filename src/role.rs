@@ -31,6 +31,9 @@ pub(crate) enum Command {
     /// Run the git receiver, or one of its hooks for sshd
     #[command(hide = true)]
     Gitd(Gitd),
+    /// Run the web dashboard
+    #[command(hide = true, name = api::dashboard::APP)]
+    DashboardServer(JobArgs),
     /// Run a datastore member
     #[command(hide = true)]
     Member(member::Member),
@@ -219,6 +222,10 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
             let socket = api::paths::service_socket(&args.run_dir, api::blobs::SERVICE, &args.job);
             let copies = args.job.host().map(|host| blobs::Copies::new(&args.run_dir, host));
             blobs::run(blobs::Options { dir: args.volume, socket, copies }, &shutdown).context("blobs")?;
+        }
+        Command::DashboardServer(args) => {
+            let shutdown = begin(&args)?;
+            dashboard::run(&args.run_dir, &shutdown).context("dashboard")?;
         }
         Command::Gitd(args) => return gitd(args),
         Command::Member(args) => return member::run(args),

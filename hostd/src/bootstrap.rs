@@ -22,8 +22,9 @@ use types::stack::{Distribution, LayerName};
 use types::{AppName, Digest, Fault, ProcessType};
 
 use crate::config::Config;
-pub use crate::core::system_apps::SYSTEM_APPS;
+pub use crate::core::system_apps::{SYSTEM_APPS, all_roles};
 
+mod dashboard;
 mod plan;
 
 use plan::{Observed, Step};
@@ -67,10 +68,13 @@ pub(crate) fn run(config: &Config, agent: &Agent, activity: &Activity, shutdown:
     let mut observed = Observed::default();
     while !shutdown.asked() {
         let Some(step) = plan::next(&observed) else {
+            let mut is_settled = dashboard::install(config, &store);
             log::info!("bootstrap complete");
             activity.end();
             let is_updated = || stack_generation(&store).is_ok_and(|now| now != observed.generation);
-            while !shutdown.wait_for(STACK_POLL) && !is_updated() {}
+            while !shutdown.wait_for(STACK_POLL) && !is_updated() {
+                is_settled = is_settled || dashboard::install(config, &store);
+            }
             observed.git_layers.clear();
             observed.formations.remove(receiver::SERVICE);
             continue;
@@ -152,7 +156,7 @@ fn make_layers(config: &Config, generation: u64, layers: &[LayerName]) -> Result
 
 /// The desired state of a system app in this version.
 fn desired(config: &Config, name: &'static str, git_layers: &[Digest]) -> Result<SystemApp> {
-    let kind = ProcessType::parse(if name == "controller" { "web" } else { "app" })?;
+    let kind = ProcessType::parse(if ["controller", api::dashboard::APP].contains(&name) { "web" } else { "app" })?;
     let mut process = ProcessSpec {
         args: vec![JOB_BINARY.to_owned(), name.to_owned()],
         resources: Resources {
@@ -201,6 +205,11 @@ fn desired(config: &Config, name: &'static str, git_layers: &[Digest]) -> Result
             process.stopping.drain_ms = Some(RECEIVER_GRACE_MS);
             process.stopping.grace_ms = Some(RECEIVER_GRACE_MS);
         }
+        api::dashboard::APP => {
+            process.ports.push(port(api::dashboard::PORT));
+            process.resources.memory_bytes = process.resources.memory_bytes.min(Some(DASHBOARD_MEMORY_BYTES));
+            process.stopping.drain_ms = Some(DASHBOARD_DRAIN_MS);
+        }
         _ => {}
     }
     Ok(SystemApp {
@@ -239,7 +248,7 @@ fn in_front(config: &Config) -> impl Iterator<Item = (String, String)> {
     lists.into_iter().filter(|(_, ranges)| !ranges.is_empty()).map(|(name, ranges)| (name.to_owned(), ranges.join(",")))
 }
 
-/// A role's memory limit, so that a leak ends the role and not the host. Placement reserves it; all roles together get at most a
+/// A role's memory limit, so that a leak ends the role and not the host. Placement reserves it; the required roles get at most a
 /// quarter of the host's memory. It is rounded, so that a kernel upgrade causes no new release.
 fn memory_bytes(name: &str, host_bytes: u64) -> u64 {
     const STEP: u64 = 16 << 20;
@@ -267,6 +276,12 @@ const BLOBS_GRACE_MS: u64 = 605_000;
 
 /// The same for a git receiver and its pushes, over SSH and through the routers.
 const RECEIVER_GRACE_MS: u64 = 3_600_000;
+
+/// The dashboard holds one page per request, and no state.
+const DASHBOARD_MEMORY_BYTES: u64 = 128 << 20;
+
+/// Its event streams never end, and browsers open them again by themselves.
+const DASHBOARD_DRAIN_MS: u64 = 2_000;
 
 #[cfg(test)]
 mod tests {

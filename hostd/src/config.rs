@@ -68,6 +68,9 @@ pub struct Raw {
     /// An external store to use instead of a local member, e.g. `etcd+http://10.0.0.1:2379,10.0.0.2:2379`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store: Option<String>,
+    /// Whether this host does not install the dashboard.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_dashboard: bool,
 }
 
 /// The validated configuration. [`Raw`] describes the fields.
@@ -88,6 +91,7 @@ pub struct Config {
     pub address: Option<IpAddr>,
     pub port: Option<u16>,
     pub store: Option<String>,
+    pub no_dashboard: bool,
     /// The file that it was read from, which is passed on to other commands on this host.
     pub file: PathBuf,
 }
@@ -148,6 +152,7 @@ impl Raw {
             http_port: raw.http_port.unwrap_or_default(),
             https_port: raw.https_port.filter(|port| *port != 0),
             ssh_port: raw.ssh_port.unwrap_or_default(),
+            no_dashboard: raw.no_dashboard,
             trusted_proxies: raw.trusted_proxies,
             proxy_protocol_from: raw.proxy_protocol_from,
             subnet: Subnet::parse(&raw.subnet.unwrap_or_default())?,

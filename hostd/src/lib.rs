@@ -23,6 +23,7 @@ mod log_retention;
 mod membership;
 mod metrics;
 mod network;
+mod operator;
 mod permissions;
 pub mod restart;
 mod sinks;
@@ -34,4 +35,4 @@ pub mod upgrade;
 
 pub use self::core::admission::EXTERNAL_STORE;
 pub use daemon::{LOG_FILE, log_file, run};
-pub use membership::{members, recovery, removal};
+pub use membership::{copies, drain, invitations, members, recovery, removal};

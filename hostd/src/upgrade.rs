@@ -17,7 +17,7 @@ use rpc_server::serve::Listening;
 use types::host::Host;
 use types::{ApiError, Digest, Fault, ReleaseId};
 
-use crate::bootstrap::{self, SYSTEM_APPS};
+use crate::bootstrap;
 use crate::config::Config;
 use crate::permissions::{self, Socket};
 
@@ -134,7 +134,7 @@ impl Upgrader {
             let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
             let command = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
             let is_role = |app: &&str| command == format!("{}\0{app}\0", bootstrap::JOB_BINARY).as_bytes();
-            let Some(app) = SYSTEM_APPS.into_iter().find(is_role) else { continue };
+            let Some(app) = bootstrap::all_roles().find(is_role) else { continue };
             let claim = Peer::claim(&self.config.data_dir, pid).filter(|claim| claim.spec.app_name.as_str() == app);
             // An error means that the process has ended.
             if let Some(claim) = claim

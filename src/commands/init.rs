@@ -43,6 +43,9 @@ pub(crate) struct Init {
     /// Continue even if the machine fails a preflight check
     #[arg(long)]
     skip_checks: bool,
+    /// Do not install the web dashboard
+    #[arg(long)]
+    no_dashboard: bool,
     /// Host id [default: the machine's host name]
     #[arg(long, value_name = "ID")]
     host: Option<String>,
@@ -179,6 +182,7 @@ fn merge(args: &Init, existing: Raw, current_domain: Option<&str>) -> Result<Raw
         address: args.address.or(existing.address),
         port: args.port.or(existing.port),
         store: choose("store", args.store.clone(), existing.store, fresh)?,
+        no_dashboard: args.no_dashboard || existing.no_dashboard,
     })
 }
 

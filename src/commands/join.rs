@@ -102,7 +102,7 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
     let reply = request_join(&address, &token, &request)?;
     let raw = Raw { cluster: Some(reply.cluster), domain: Some(reply.domain), subnet: Some(reply.subnet), ..raw };
     let raw = Raw { trusted_proxies: reply.trusted_proxies, https_port: reply.https_port, ..raw };
-    let raw = Raw { proxy_protocol_from: reply.proxy_protocol_from, ..raw };
+    let raw = Raw { proxy_protocol_from: reply.proxy_protocol_from, no_dashboard: reply.no_dashboard, ..raw };
     let joined = raw.clone().check(&file)?;
     datadir::claim(&joined)?;
     hostd::tls::ca::write(&joined, &key.pem(), &reply.authority, &reply.certificate)?;

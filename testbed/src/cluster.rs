@@ -59,6 +59,8 @@ pub struct Options {
     pub joins: Option<String>,
     /// It has no layers of the stack yet, as a new machine.
     pub is_bare: bool,
+    /// Install the dashboard, as a new cluster does by default. Most tests leave it out, to start faster.
+    pub has_dashboard: bool,
     /// It has no configuration: neither `init` nor `join` has run.
     pub is_blank: bool,
     /// The binary of an earlier release, which it runs until [`Cluster::upgrade`].
@@ -154,6 +156,9 @@ impl Cluster {
         }
         if !cluster.options.may_encrypt && cluster.options.earlier_release.is_none() {
             args.extend(["--encryption", "off"]);
+        }
+        if !cluster.options.has_dashboard && cluster.options.earlier_release.is_none() {
+            args.push("--no-dashboard");
         }
         let url = Etcd::url(cluster.dir.path());
         if cluster.options.on_etcd || std::env::var("TESTBED_STORE").is_ok_and(|store| store == "etcd") {

@@ -83,7 +83,7 @@ impl Restore {
             for _ in 0..missing {
                 term::note(&format!(
                     "  slipway join {} --start{flags}",
-                    invite::add(&config, &store, INVITATION_MINUTES)?.0
+                    hostd::invitations::add(&config, &store, INVITATION_MINUTES)?.0
                 ));
             }
         }

@@ -91,7 +91,11 @@ impl Cluster {
     fn system_apps(&self) -> Result<BTreeMap<&'static str, SystemApp>, CallError> {
         let controller = self.controller();
         let mut apps = BTreeMap::new();
-        for name in SYSTEM_APPS {
+        let has_dashboard = match controller.call(&endpoints::APP, &[api::dashboard::APP], &()) {
+            Err(error) if error.is_not_found() => false,
+            app => app?.is_system(),
+        };
+        for name in SYSTEM_APPS.into_iter().chain(has_dashboard.then_some(api::dashboard::APP)) {
             // In this order: the release changes when a deployment ends.
             let latest = controller.call(&endpoints::DEPLOYMENTS, &[name], &())?.into_iter().next();
             let release = controller.call(&endpoints::APP_RELEASE, &[name], &())?.id;

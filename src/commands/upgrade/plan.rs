@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use api::upgrade::{HostChange, HostState, Install, Upgrade};
-use hostd::bootstrap::SYSTEM_APPS;
+use hostd::bootstrap::all_roles;
 use types::{HostId, ReleaseId};
 
 /// The limit of steps that have timeouts of their own. A git receiver may take an hour to finish its pushes.
@@ -240,7 +240,7 @@ pub(super) fn outdated(seen: &Seen) -> Vec<&'static str> {
         let mut releases = seen.hosts.iter().filter_map(|(_, state)| state.as_ref()?.outdated.get(*name));
         seen.apps.get(name).is_some_and(|app| releases.any(|releases| releases.contains(&app.release)))
     };
-    SYSTEM_APPS.into_iter().filter(is_outdated).collect()
+    all_roles().filter(is_outdated).collect()
 }
 
 /// The step after a wait of this length; `None` while it may go on.

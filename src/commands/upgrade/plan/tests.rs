@@ -4,6 +4,8 @@ use api::upgrade::{Build, HostChange, Installation};
 use stdx::Rng;
 use types::Digest;
 
+use hostd::bootstrap::SYSTEM_APPS;
+
 use super::*;
 
 /// One tick is a second.
