@@ -1,5 +1,6 @@
 //! Commands for tokens and SSH keys.
 
+pub(crate) mod dashboard;
 mod grant;
 pub(crate) mod key;
 pub(crate) mod login;

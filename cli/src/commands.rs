@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::builder::TypedValueParser;
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 
-use crate::access::{key, login, token};
+use crate::access::{dashboard, key, login, token};
 use crate::apps::{app, compose, env, export, import, meta, open, rename, secrets};
 use crate::cluster::{alert, backup, backups, clusters, doctor, sink, status};
 use crate::data::{datastore, resource, trash, volume};
@@ -178,6 +178,8 @@ enum Command {
     Backups(backups::Backups),
     /// Restore a backup into a new cluster
     Restore(backup::Restore),
+    /// Open the web dashboard with a single-use link, and manage its sessions
+    Dashboard(dashboard::Dashboard),
     /// Manage API tokens for people and programs
     Token(token::Tokens),
     /// Log in to a cluster with a token, which is read from standard input
@@ -339,6 +341,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Mysql(args) => return datastore::mysql(context, args),
         Command::Provider(args) => resource::provider(context, args),
         Command::Key(args) => key::key(context, args),
+        Command::Dashboard(args) => dashboard::dashboard(context, args),
         Command::Token(args) => token::token(context, args),
         Command::Login(args) => login::login(context, args),
         Command::Logout => login::logout(context),

@@ -25,16 +25,17 @@ pub(crate) fn open(context: &Context) -> Result<()> {
         let error = Fault::RouteNotFound.error(format!("{} has no route that could be opened", app.name));
         return Err(error.hint("`slipway route add DOMAIN` adds one").into());
     };
-    let url = route_url(&front, route);
-    term::out(&url);
-    if let Some(browser) = browser() {
-        // It is none of ours, and outlives this command.
-        let started = Command::new(&browser).arg(&url).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        if let Err(error) = started {
-            term::note(&format!("{browser} cannot be started: {error}"));
-        }
-    }
+    show(&route_url(&front, route));
     Ok(())
+}
+
+/// Prints a URL, and opens it if there is a browser. Returns whether one was started.
+pub(crate) fn show(url: &str) -> bool {
+    term::out(url);
+    let Some(browser) = browser() else { return false };
+    // It is none of ours, and outlives this command.
+    let started = Command::new(&browser).arg(url).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    started.inspect_err(|error| term::note(&format!("{browser} cannot be started: {error}"))).is_ok()
 }
 
 /// The program that opens URLs: `BROWSER`, or else the desktop's opener.

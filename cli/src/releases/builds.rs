@@ -23,8 +23,13 @@ pub(crate) struct Builds {
 enum Verb {
     /// List builds, newest first
     List,
-    /// Print a finished build's output
+    /// Print a build's output
     Log {
+        /// The build ID or a prefix of it. Default: the latest build
+        build: Option<String>,
+    },
+    /// Cancel a running build; the current release keeps running
+    Cancel {
         /// The build ID or a prefix of it. Default: the latest build
         build: Option<String>,
     },
@@ -49,10 +54,15 @@ pub(crate) struct CacheFlags {
 }
 
 pub(crate) fn rebuild(context: &Context, args: Rebuild) -> Result<()> {
+    let CacheFlags { no_cache, update_buildpacks } = args.cache;
+    start(context, &NewBuild { commit: args.commit, no_cache, update_buildpacks, ..NewBuild::default() })
+}
+
+/// Starts a build of source that the cluster has or fetches, and follows it.
+pub(crate) fn start(context: &Context, new: &NewBuild) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    let CacheFlags { no_cache, update_buildpacks } = args.cache;
-    let new = serde_json::to_vec(&NewBuild { commit: args.commit, no_cache, update_buildpacks })?;
+    let new = serde_json::to_vec(new)?;
     let create = &endpoints::BUILD_CREATE;
     let headers = [("Content-Type", "application/json")];
     follow(context, controller.request(&create.method, &create.fill(&[app.id.as_str()]), &headers, Body::Bytes(&new))?)
@@ -91,6 +101,10 @@ pub(crate) fn builds(context: &Context, args: Builds) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let builds = controller.call(&endpoints::BUILDS, &[app.id.as_str()], &())?;
+    let latest = builds.first().map(|build| build.id.clone());
+    let or_latest = |id: Option<String>| {
+        id.or(latest).ok_or_else(|| Fault::NothingToRun.error(format!("{} has no builds yet", app.name)))
+    };
     match args.verb.unwrap_or(Verb::List) {
         Verb::List if context.format == Format::Json => term::json(&builds)?,
         Verb::List if builds.is_empty() => term::note("no builds yet; next: git push slipway main"),
@@ -98,9 +112,13 @@ pub(crate) fn builds(context: &Context, args: Builds) -> Result<()> {
             &["BUILD", "STATUS", "COMMIT", "RELEASE", "AGE", "TOOK", "BY", "DESCRIPTION"],
             &Vec::from_iter(builds.into_iter().map(row)),
         ),
+        Verb::Cancel { build } => {
+            let id = or_latest(build)?;
+            controller.call(&endpoints::BUILD_CANCEL, &[app.id.as_str(), &id], &())?;
+            term::out(&format!("Requested the cancellation of build {id:.8}"));
+        }
         Verb::Log { build } => {
-            let id = build.or_else(|| Some(builds.first()?.id.clone()));
-            let id = id.ok_or_else(|| Fault::NothingToRun.error(format!("{} has no builds yet", app.name)))?;
+            let id = or_latest(build)?;
             let log = &endpoints::BUILD_LOG;
             let text = std::io::read_to_string(controller.request(
                 &log.method,

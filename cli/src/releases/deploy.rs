@@ -34,7 +34,7 @@ const SETTINGS: &str = "settings for the next deployment";
 
 #[derive(Debug, Args)]
 pub(crate) struct Deploy {
-    /// An image such as nginx:1.27, or the path of a directory or a tar archive with source code or an image: ., ./DIR, ../app.tar.gz, /PATH
+    /// An image such as nginx:1.27, a git URL that the cluster fetches (URL#BRANCH), or the path of a directory or a tar archive with source code or an image: ., ./DIR, ../app.tar.gz, /PATH
     #[arg(value_name = "IMAGE|PATH", value_parser = Target::parse)]
     image: Target,
     /// Start from the settings and variables of this release, such as one that failed: v5
@@ -64,6 +64,22 @@ pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
             args.source_flags.reject("a directory or an archive")?;
             let (settings, variables) = args.settings.read()?;
             deploy_image(context, image, None, args, &settings, &variables)
+        }
+        Target::Git(url) => {
+            args.image_flags.reject("an image")?;
+            let given = &args.source_flags.given;
+            let is_known = |flag: &String| flag == "--no-cache" || flag == "--update-buildpacks";
+            if args.from.is_some() || args.settings.read()? != Default::default() || !given.iter().all(is_known) {
+                let error = crate::support::failure::invalid("a git URL takes only --no-cache and --update-buildpacks");
+                return Err(error.hint("change the settings first, as with `slipway env set NAME=VALUE`").into());
+            }
+            let new = api::controller::NewBuild {
+                git_url: Some(url.clone()),
+                no_cache: given.iter().any(|flag| flag == "--no-cache"),
+                update_buildpacks: given.iter().any(|flag| flag == "--update-buildpacks"),
+                ..Default::default()
+            };
+            super::builds::start(context, &new)
         }
         Target::Path(path) if target::is_compose_file(path) && !path.is_dir() => {
             let mut given = args.image_flags.given.iter().chain(&args.source_flags.given);

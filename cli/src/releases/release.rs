@@ -7,7 +7,7 @@ use api::controller::{self as endpoints, NewDeployment, NewPlan, NewRelease};
 use api::next_release;
 use clap::{Args, Subcommand};
 use rpc::{CallError, Client};
-use types::app::{App, ArtifactKind, DESCRIPTION_BYTES_MAX, Map, ProcessSpec, Release};
+use types::app::{App, ArtifactKind, Map, ProcessSpec, Release};
 use types::retention::rollback_target;
 use types::{ApiError, Code, Fault, ProcessType};
 
@@ -224,7 +224,7 @@ pub(crate) fn change(
         let coming = context.coming(controller, app)?;
         // Looked at last: a deployment that ends in between is no longer in the way.
         let app = controller.call(&endpoints::APP, &[app.id.as_str()], &())?;
-        let before = NewRelease { how: options.how(), ..like(&app, coming.as_ref(), description) };
+        let before = NewRelease { how: options.how(), ..next_release::copy(&app, coming.as_ref(), description) };
         let mut after = before.clone();
         edit(&mut after)?;
         let is_busy = coming.map(|release| release.id) != app.release;
@@ -250,32 +250,6 @@ pub(crate) fn change(
 /// One process type of a new release.
 pub(crate) fn process<'a>(new: &'a mut NewRelease, kind: &ProcessType) -> Result<&'a mut ProcessSpec, ApiError> {
     next_release::process(new, kind)
-}
-
-/// A description that the controller takes, however many variables it names.
-fn shortened(description: &str) -> String {
-    const MORE: &str = " ...";
-    if description.len() <= DESCRIPTION_BYTES_MAX {
-        return description.to_owned();
-    }
-    let start = &description[..description.floor_char_boundary(DESCRIPTION_BYTES_MAX - MORE.len())];
-    format!("{}{MORE}", start.rsplit_once(' ').map_or(start, |(words, _)| words))
-}
-
-fn like(app: &App, release: Option<&Release>, description: &str) -> NewRelease {
-    NewRelease {
-        id: os::entropy::uuid(),
-        app_id: app.id.to_string(),
-        artifacts: release.map(|r| r.artifacts.iter().map(ToString::to_string).collect()).unwrap_or_default(),
-        env: release.map(|r| r.env.clone()).unwrap_or_default(),
-        files: release.map(|r| r.files.clone()),
-        meta: release.map(|r| r.meta.clone()).unwrap_or_default(),
-        processes: release.map(|r| r.processes.clone()).unwrap_or_default(),
-        description: shortened(description),
-        expects: Some(release.map(|r| r.id.to_string()).unwrap_or_default()),
-        deploy: true,
-        ..NewRelease::default()
-    }
 }
 
 /// Follow the deployment that was made with a release.

@@ -1,7 +1,8 @@
-//! Distinguishes an image from a path, and rejects the flags that belong to the other kind.
+//! Distinguishes an image from a path and a git URL, and rejects the flags that belong to the other kind.
 
 use std::path::PathBuf;
 
+use api::keyring::Confidential;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use image::Reference;
@@ -13,11 +14,17 @@ use crate::support::failure::invalid;
 pub(super) enum Target {
     Image(Reference),
     Path(PathBuf),
+    Git(Confidential),
 }
 
 impl Target {
     /// Decides by spelling alone, so that a local file never shadows an image.
     pub(super) fn parse(text: &str) -> Result<Target, String> {
+        // `https://REGISTRY/IMAGE:TAG` is a mistake for which the image's parser has advice.
+        let is_tagged = text.rsplit('/').next().is_some_and(|last| last.contains(':'));
+        if !is_tagged && types::git_url::GitUrl::parse(text).is_ok() {
+            return Ok(Target::Git(Confidential(text.to_owned())));
+        }
         let first = text.split(['/', '\\']).next().unwrap_or_default();
         let is_drive = matches!(text.as_bytes(), [letter, b':', b'/' | b'\\', ..] if letter.is_ascii_alphabetic());
         if !text.is_empty() && matches!(first, "" | "." | "..") || is_compose_file(text.as_ref()) && !text.contains(':')
