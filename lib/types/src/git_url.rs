@@ -35,6 +35,12 @@ impl<'a> GitUrl<'a> {
         if rest.starts_with(['/', '-']) || rest.is_empty() {
             return invalid("has no host");
         }
+        // Otherwise the shown URL could have a part of the password, or name another host than the one that is fetched.
+        let authority = rest.split(['/', '?']).next().unwrap_or_default();
+        if rest[authority.len()..].contains('@') || reference.contains('@') {
+            let error = ApiError::invalid("git_url", "has an @ after its host");
+            return Err(error.hint("percent-encode it, and any /, ? or # in a password: %40, %2F, %3F, %23"));
+        }
         if reference.starts_with(['-', '+']) || reference.contains(':') {
             return invalid("must end with #BRANCH, #TAG or #COMMIT, if it has a #");
         }
@@ -66,9 +72,16 @@ mod tests {
 
     #[test]
     fn url_is_shown_without_credentials() {
-        let url = GitUrl::parse("https://ann:p@ss/word@example.com/a/b.git?token=x#release/1").unwrap();
+        let url = GitUrl::parse("https://ann:p@ss%2Fword@example.com/a/b.git?token=x#release/1").unwrap();
         assert_eq!(url.to_string(), "https://example.com/a/b.git#release/1");
         assert_eq!(GitUrl::parse("git://example.com/b#").unwrap().reference, None);
+    }
+
+    #[test]
+    fn url_that_would_be_shown_wrongly_is_refused() {
+        for text in ["https://ann:pa#ss@a/r", "https://ann:pa/ss@a/r", "https://ann:p?s@a/r", "https://a/x@b/r"] {
+            assert!(GitUrl::parse(text).unwrap_err().message.contains("has an @"), "{text}");
+        }
     }
 
     #[test]
