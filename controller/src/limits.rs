@@ -266,6 +266,9 @@ pub(crate) const LINK_LASTS_MS: u64 = 5 * 60_000;
 /// The sessions of one user, and as many links. A further one replaces the oldest.
 pub(crate) const SESSIONS_PER_USER_MAX: usize = 20;
 
+/// The sign-ins and links of one user in a minute.
+pub(crate) const SIGN_INS_PER_MINUTE_MAX: u32 = 10;
+
 /// The sessions and links of a cluster. Each sign-in reads all of them.
 pub(crate) const SESSIONS_MAX: usize = 2_000;
 

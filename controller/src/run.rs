@@ -84,6 +84,8 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
         refused_at: Mutex::default(),
         routes: Mutex::default(),
         summary_tables: Mutex::default(),
+        sign_ins: Mutex::default(),
+        oidc_provider: Mutex::default(),
         oidc_requests: 0.into(),
         job: options.job,
         version: env!("CARGO_PKG_VERSION").to_owned(),

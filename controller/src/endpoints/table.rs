@@ -279,6 +279,7 @@ fn with_objects(service: Service<Controller>, listener: Listener) -> Service<Con
         .on(&endpoints::LINKS_SET, |c, call, body| links::set(c, call, &body))
         .on(&endpoints::RELEASE_DELETE, |c, call, ()| releases::delete(c, call))
         .on(&endpoints::VARIABLES, |c, call, ()| history::variables(c, call))
+        .on(&endpoints::VARIABLE, |c, call, ()| history::variable(c, call))
         .on(&endpoints::CHANGES, |c, call, ()| history::changes(c, call))
         .on(&endpoints::PLAN, |c, call, body| plans::plan(c, call, &body))
         .on(&endpoints::RING, |c, _, ()| Ok(c.ring.call(&keyring::STATUS, &[], &())?))

@@ -1,7 +1,7 @@
 //! The routes of the dashboard's system app.
 
 use api::certificates::CERTIFICATES;
-use api::dashboard::{APP, APP_ID, HOST, is_localhost};
+use api::dashboard::{APP, APP_ID, HOST, SESSIONS, is_localhost};
 use api::objects::{APP_NAMES, APPS, ROUTES};
 use store_client::StoreClient;
 use types::app::App;
@@ -60,7 +60,14 @@ pub(crate) fn vacate(controller: &Controller, name: &str) -> Result<Change, ApiE
         return Ok(Change::new());
     };
     let app = app(store)?;
-    add_route(store, routes::remove(Change::new(), &app, &route), &app, free_name(store, domain, &[APP])?)
+    // Browsers would send their cookies to the app.
+    let change = Change::new().with(|txn| txn.delete_prefix(&SESSIONS.key(&[""])));
+    add_route(store, routes::remove(change, &app, &route), &app, free_name(store, domain, &[APP])?)
+}
+
+/// Whether an app listens on another port of the dashboard's host name. Cookies do not distinguish ports.
+pub(crate) fn has_tcp_routes(store: &StoreClient) -> Result<bool, ApiError> {
+    Ok(ROUTES.list(store, &[])?.0.iter().any(|row| row.value.domain.is_empty()))
 }
 
 /// An address of the dashboard.

@@ -46,6 +46,10 @@ pub(crate) struct Controller {
     pub(crate) routes: Mutex<TableCache<types::route::Route>>,
     /// All apps and formations, for summaries. Empty until the first one is requested.
     pub(crate) summary_tables: Mutex<(TableCache<App>, TableCache<Formation>)>,
+    /// The sign-ins and links by minute and user.
+    pub(crate) sign_ins: Mutex<std::collections::BTreeMap<(u64, String), u32>>,
+    /// The id of the OpenID settings, and the provider's discovery document with the time at which it was fetched.
+    pub(crate) oidc_provider: Mutex<Option<(String, Instant, serde_json::Value)>>,
     /// The requests to the OpenID provider that are in progress.
     pub(crate) oidc_requests: std::sync::atomic::AtomicUsize,
 }

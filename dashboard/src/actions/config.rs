@@ -79,11 +79,8 @@ fn scope<'a>(new: &'a mut NewRelease, form: &Form) -> Result<&'a mut Map, ApiErr
 }
 
 pub(super) fn reveal(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
-    let app = request.api.call(&endpoints::APP, &[request.param(0)], &())?;
-    let name = form.required("name")?;
-    let current = request.api.call(&endpoints::APP_RELEASE, &[app.id.as_str()], &())?;
-    let value = scope(&mut next_release::copy(&app, Some(&current), ""), form)?.remove(name);
-    let value = value.ok_or_else(|| ApiError::not_found("variable", name))?;
+    let params = [request.param(0), form.required("name")?];
+    let value = request.api.call_query(&endpoints::VARIABLE, &params, &[("type", form.text("type"))], &())?;
     Ok(Outcome::Show("secret", json!({ "secret": value })))
 }
 

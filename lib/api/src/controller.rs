@@ -200,6 +200,8 @@ endpoints! {
 
     /// List the config variables of an app's current release and when each was set, without their values.
     VARIABLES: get "/apps/:app/variables", Needs::App(Role::AppRead), () => Vec<Variable>;
+    /// Get the value of one config variable, and note that in the audit log. The query `type` selects a process type's own.
+    VARIABLE: get "/apps/:app/variables/:variable" ["type"], Needs::App(Role::AppDeploy), () => String;
     /// Compare two releases of an app: the queries `from` and `to` (default: the current release). The query `values`
     /// includes the values of config variables, if the caller may read them.
     CHANGES: get "/apps/:app/changes", Needs::App(Role::AppRead), () => Changes;

@@ -5,7 +5,9 @@
 
 mod claims;
 
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use api::controller::{
     CreatedSession, OidcSettings, OidcSignIn, OidcStart, OidcStatus, Restored, SignInMethod, SignInOptions,
@@ -32,6 +34,9 @@ use crate::limits::{OIDC_REQUESTS_MAX, OIDC_RULES_MAX};
 use crate::records::change::{Change, json};
 use crate::records::state::Controller;
 use crate::records::{audit, dashboard, secrets};
+
+/// The time for which a discovery document is used. Anybody can start a sign-in, and must not cause a request each time.
+const DISCOVERY_REUSE: Duration = Duration::from_secs(60);
 
 /// The discovery document.
 #[derive(Deserialize)]
@@ -89,10 +94,21 @@ fn fetch<T: DeserializeOwned>(controller: &Controller, settings: &OidcSettings, 
         .map_err(|_| provider_error(format!("{url} did not respond as an OpenID provider")))
 }
 
-fn discover(controller: &Controller, settings: &OidcSettings) -> Result<Provider, ApiError> {
-    let issuer = settings.issuer.trim_end_matches('/');
-    let request = Fetch { url: format!("{issuer}/.well-known/openid-configuration"), ..Fetch::default() };
-    let provider: Provider = fetch(controller, settings, request)?;
+fn discover(controller: &Controller, record: &OidcRecord) -> Result<Provider, ApiError> {
+    let issuer = record.settings.issuer.trim_end_matches('/');
+    let url = format!("{issuer}/.well-known/openid-configuration");
+    let cache = || controller.oidc_provider.lock().unwrap_or_else(PoisonError::into_inner);
+    let cached =
+        cache().clone().filter(|(id, time, _)| *id == record.id && os::clock::now().since(*time) < DISCOVERY_REUSE);
+    let entry = match cached {
+        Some(entry) => entry,
+        None => {
+            let document = fetch(controller, &record.settings, Fetch { url: url.clone(), ..Fetch::default() })?;
+            cache().insert((record.id.clone(), os::clock::now(), document)).clone()
+        }
+    };
+    let provider: Provider = serde_json::from_value(entry.2)
+        .map_err(|_| provider_error(format!("{url} did not respond as an OpenID provider")))?;
     if provider.issuer.trim_end_matches('/') != issuer {
         let other = os::text::printable(&provider.issuer, 200);
         return Err(provider_error(format!("the provider's issuer is {other}, and not {issuer}")));
@@ -132,8 +148,9 @@ pub(crate) fn options(controller: &Controller) -> Result<SignInOptions, ApiError
 
 /// `POST /sign-in/oidc/start`
 pub(crate) fn start(controller: &Controller, request: &OidcStart) -> Result<String, ApiError> {
-    let settings = for_sign_in(controller, &request.redirect_uri)?.settings;
-    let provider = discover(controller, &settings)?;
+    let record = for_sign_in(controller, &request.redirect_uri)?;
+    let provider = discover(controller, &record)?;
+    let settings = record.settings;
     let scope = match (settings.scopes.is_empty(), provider.scopes_supported.iter().any(|scope| scope == "groups")) {
         (false, _) => settings.scopes.join(" "),
         (true, true) => "openid email profile groups".to_owned(),
@@ -186,7 +203,7 @@ fn redeem(
 pub(crate) fn finish(controller: &Controller, call: &Call, request: &OidcSignIn) -> Result<CreatedSession, ApiError> {
     let record = opened(controller, for_sign_in(controller, &request.redirect_uri)?)?;
     let settings = &record.settings;
-    let provider = discover(controller, settings)?;
+    let provider = discover(controller, &record)?;
     let tokens = redeem(controller, settings, &provider, request)?;
     let nonce = BASE64URL_NOPAD.encode(&Sha256::digest(request.verifier.0.as_bytes()));
     let now_s = os::clock::wall().unix_millis() / 1_000;
@@ -254,8 +271,9 @@ pub(crate) fn set(controller: &Controller, call: &Call, settings: OidcSettings) 
     }
     let grants = settings.rules.iter().map(|rule| tokens::grant(controller, call, rule.role, &rule.apps));
     let grants = grants.collect::<Result<_, _>>()?;
-    discover(controller, &settings)?;
-    store(controller, call, OidcRecord { id: os::entropy::uuid(), settings, grants })?;
+    let record = OidcRecord { id: os::entropy::uuid(), settings, grants };
+    discover(controller, &record)?;
+    store(controller, call, record)?;
     status(controller)
 }
 

@@ -1,15 +1,18 @@
 //! Creates, lists and ends the sessions of the dashboard, and its single-use sign-in links.
 
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+
 use api::controller::{CURRENT, CreatedSession, Deleted, LinkSignIn, NewSession, Session, SignInLink, SignInMethod};
 use api::dashboard::{APP, LINK_PATH, SESSIONS, SessionParent, SessionRecord};
 use api::keyring::Confidential;
 use os::clock::WallTime;
 use rpc_server::serve::Call;
-use types::access::{Principal, Role};
+use types::access::{Grant, Principal, Role};
 use types::{ApiError, Code, KeyId};
 
 use super::Credential;
-use crate::limits::{LINK_LASTS_MS, SESSION_LASTS_MS, SESSIONS_MAX, SESSIONS_PER_USER_MAX};
+use crate::limits::{LINK_LASTS_MS, SESSION_LASTS_MS, SESSIONS_MAX, SESSIONS_PER_USER_MAX, SIGN_INS_PER_MINUTE_MAX};
 use crate::records::change::{self, By, Caller, Change, json};
 use crate::records::state::Controller;
 use crate::records::{dashboard, sessions};
@@ -26,6 +29,20 @@ pub(super) struct Applicant<'a> {
 }
 
 impl Applicant<'_> {
+    /// Count a sign-in or a link. Even the role app-read can have them, and each displaces an entry of the audit log.
+    fn admit(&self, controller: &Controller) -> Result<(), ApiError> {
+        let minute = os::clock::wall().unix_millis() / 60_000;
+        let mut counts = controller.sign_ins.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.retain(|(other, _), _| *other == minute);
+        let count = counts.entry((minute, self.user.name.clone())).or_default();
+        *count += 1;
+        if *count > SIGN_INS_PER_MINUTE_MAX && !matches!(self.parent, SessionParent::Host(_)) {
+            let error = ApiError::retryable(Code::RateLimited, format!("{} has signed in too often", self.user.name));
+            return Err(error.hint("try again in a minute"));
+        }
+        Ok(())
+    }
+
     /// A new record that lasts this long, and its secret. It does not outlast the user's token.
     fn record(&self, lasts_ms: u64) -> (SessionRecord, Confidential) {
         let id = KeyId::parse(&os::entropy::secret()[..12]).expect("hexadecimal digits are an id");
@@ -57,6 +74,7 @@ impl Applicant<'_> {
         call: &Call,
         first: impl Fn() -> Result<Change, ApiError>,
     ) -> Result<CreatedSession, ApiError> {
+        self.admit(controller)?;
         let (record, secret) = self.record(SESSION_LASTS_MS);
         let caller = Caller { principal: self.user.clone(), request: change::request(call) };
         controller.writer.commit(By::Caller(&caller), || Ok((add(controller, first()?, &record)?, ())))?;
@@ -71,15 +89,19 @@ fn add(controller: &Controller, change: Change, record: &SessionRecord) -> Resul
     rows.sort_by_key(|row| std::cmp::Reverse(row.created));
     let (live, expired): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.value.expires_ms > now_ms);
     let own = live.iter().filter(|row| row.value.parent == record.parent && row.value.is_link == record.is_link);
-    // Root on a host can always sign in, and end the others.
-    if live.len() >= SESSIONS_MAX && !matches!(record.parent, SessionParent::Host(_)) {
+    // Nobody can keep others out by filling the table, or displace users with more permissions.
+    let rank = |grant: &Grant| (grant.apps.is_empty(), grant.role);
+    let displaced = live.iter().min_by_key(|row| (rank(&row.value.session.grant), row.created));
+    let displaced = displaced.filter(|_| live.len() >= SESSIONS_MAX);
+    if displaced.is_some_and(|row| rank(&row.value.session.grant) > rank(&record.session.grant)) {
         let error = ApiError::new(Code::OverLimit, format!("there are {SESSIONS_MAX} sessions already"));
         return Err(error.hint("`slipway dashboard sessions` lists them, and `slipway dashboard revoke ID` ends one"));
     }
-    let removed = own.skip(SESSIONS_PER_USER_MAX - 1).chain(&expired).take(PRUNED_MAX);
+    let removed = own.skip(SESSIONS_PER_USER_MAX - 1).chain(displaced).chain(&expired).take(PRUNED_MAX);
+    let removed = BTreeSet::from_iter(removed.map(|row| &row.id)).into_iter();
     let id = record.session.id.as_str();
     let change = change.with(|txn| {
-        let txn = removed.fold(txn, |txn, row| txn.delete(&SESSIONS.key(&[&row.id])));
+        let txn = removed.fold(txn, |txn, id| txn.delete(&SESSIONS.key(&[id])));
         SESSIONS.put_in(txn, &[id], record)
     });
     Ok(change.tell(None, if record.is_link { "sign_in_link" } else { "session" }, id, json(&record.session)))
@@ -104,7 +126,9 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewSession) -> 
 
 /// `POST /sign-in-links`
 pub(crate) fn create_link(controller: &Controller, call: &Call) -> Result<SignInLink, ApiError> {
-    let (record, code) = applicant(call, SignInMethod::Link, "")?.record(LINK_LASTS_MS);
+    let applicant = applicant(call, SignInMethod::Link, "")?;
+    applicant.admit(controller)?;
+    let (record, code) = applicant.record(LINK_LASTS_MS);
     let address = dashboard::addresses(controller)?.into_iter().next().ok_or_else(|| {
         ApiError::new(Code::NotFound, "the dashboard has no route")
             .hint(format!("`slipway route add DOMAIN --service {APP} --app {APP}` adds one"))
@@ -117,6 +141,10 @@ pub(crate) fn create_link(controller: &Controller, call: &Call) -> Result<SignIn
             "{} has no certificate, so the link works only behind a proxy with HTTPS; `slipway acme on` gets one",
             address.domain
         )),
+        (true, false) if address.origin.starts_with("http:") && dashboard::has_tcp_routes(&controller.store)? => Some(
+            "a browser on a host also sends its session to the TCP routes of apps: use `ssh -L`, or a domain with HTTPS"
+                .to_owned(),
+        ),
         (true, false) => None,
     };
     let record = SessionRecord { is_link: true, ..record };

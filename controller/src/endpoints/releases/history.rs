@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use api::controller::{Changes, Difference, Variable};
+use api::objects::RELEASES;
 use rpc_server::serve::Call;
 use serde_json::Value;
 use types::app::{App, Map, Release};
 use types::secret::HIDDEN;
 use types::{ApiError, ProcessType};
 
-use crate::records::releases;
 use crate::records::secrets::{self, Visibility, visibility};
 use crate::records::state::Controller;
+use crate::records::{audit, releases};
 
 /// The fields that differ in every release.
 const OF_ITS_OWN: [&str; 6] = ["id", "app_id", "version", "description", "created_at", "created_by"];
@@ -125,6 +126,21 @@ pub(crate) fn variables(controller: &Controller, call: &Call) -> Result<Vec<Vari
         env.map(|(name, text)| variable(place, name, text)).collect::<Vec<_>>()
     };
     Ok(places.flat_map(of_place).collect())
+}
+
+/// `GET /apps/:app/variables/:variable`
+pub(crate) fn variable(controller: &Controller, call: &Call) -> Result<String, ApiError> {
+    let app: App = controller.app(call.param(0))?.value;
+    let name = call.param(1);
+    let missing = || ApiError::not_found("variable", name);
+    let kind = call.query("type").filter(|kind| !kind.is_empty()).map(ProcessType::parse).transpose();
+    let kind = kind.map_err(|error| ApiError::invalid("type", error.rule))?;
+    let current = app.release.as_ref().ok_or_else(missing)?;
+    let release = RELEASES.get(&controller.store, &[current.as_str()])?.ok_or_else(missing)?.value;
+    let release = secrets::open(controller, release)?;
+    let value = environment(&release, kind.as_ref()).and_then(|env| env.get(name)).ok_or_else(missing)?;
+    audit::note(controller, call, Some(&app.id), format!("read of the variable {name}"));
+    Ok(value.clone())
 }
 
 #[cfg(test)]

@@ -58,6 +58,8 @@ impl Fixture {
             refused_at: std::sync::Mutex::default(),
             routes: std::sync::Mutex::default(),
             summary_tables: std::sync::Mutex::default(),
+            sign_ins: std::sync::Mutex::default(),
+            oidc_provider: std::sync::Mutex::default(),
             oidc_requests: 0.into(),
             job: "h1-00000000-c".parse().unwrap(),
             version: String::new(),
