@@ -36,6 +36,7 @@ mod rollouts;
 mod routes;
 mod scaling;
 mod secrets;
+mod sessions;
 mod settings;
 mod sleeps;
 mod system;

@@ -8,7 +8,7 @@ use types::job::{Isolation, Lifecycle, NetworkMode, PlatformAccess};
 
 use crate::world::{World, refusal};
 
-fn router(args: &[&str]) -> SystemApp {
+pub(crate) fn router(args: &[&str]) -> SystemApp {
     let spec = ProcessSpec {
         args: args.iter().map(ToString::to_string).collect(),
         host_network: true,
