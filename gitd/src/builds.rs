@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::controller::{BuildResult, NewBuild, NewPull};
 use api::phases::Phases;
@@ -47,12 +48,18 @@ pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'
     let (archive, bytes) = receive(&receiver.options.spool(), receiver.options.repository_bytes, &mut body)?;
     drop(body);
     let goal = call.query("release").map_or(Goal::Deploy(Box::new(changes)), |release| Goal::Image(release.to_owned()));
-    events::stream(exchange, Some(&session.context.cancel), &sink, queue, || {
-        let lock = lock.map_or_else(|| session.lock(output), Ok)?;
-        let (commit, current) = import(session, archive, &subject)?;
-        output.step(&format!("Received {}", format_size(bytes)));
-        Started { session, output, lock, options, goal, current, phases }.run(commit, None)
-    })
+    events::stream(
+        exchange,
+        || session.context.cancel.request(),
+        &sink,
+        queue,
+        || {
+            let lock = lock.map_or_else(|| session.lock(output), Ok)?;
+            let (commit, current) = import(session, archive, &subject)?;
+            output.step(&format!("Received {}", format_size(bytes)));
+            Started { session, output, lock, options, goal, current, phases }.run(commit, None)
+        },
+    )
 }
 
 /// Stores an archive as a commit of the app's repository. Returns it with the app's current release.
@@ -80,7 +87,14 @@ pub(crate) fn rebuild(receiver: &Receiver, call: &Call, exchange: &mut Exchange<
     let mut options = options(new.no_cache, new.update_buildpacks);
     let (sink, queue) = events::channel();
     let output = &Output::new(&sink);
-    let cancel = (!new.detach).then_some(&session.context.cancel);
+    // Until a build is listed, nobody but its client could cancel it.
+    let is_detached = &AtomicBool::new(false);
+    let detach = || is_detached.store(new.detach, Ordering::Relaxed);
+    let cancel = || {
+        if !is_detached.load(Ordering::Relaxed) {
+            session.context.cancel.request();
+        }
+    };
     events::stream(exchange, cancel, &sink, queue, || {
         let mut phases = Phases::begin(session.began, "Reading the source");
         let lock = session.lock(output)?;
@@ -88,6 +102,7 @@ pub(crate) fn rebuild(receiver: &Receiver, call: &Call, exchange: &mut Exchange<
             let (archive, fetched) = builder::fetch_repository(&session.context, output, &mut phases, &url.0)?;
             let subject = format!("{fetched:.7} of {}", GitUrl::parse(&url.0)?);
             let (commit, current) = import(session, archive, &os::text::printable(&subject, SUBJECT_CHARS_MAX))?;
+            detach();
             return Started { session, output, lock, options, goal: Goal::default(), current, phases }
                 .run(commit, None);
         }
@@ -106,6 +121,7 @@ pub(crate) fn rebuild(receiver: &Receiver, call: &Call, exchange: &mut Exchange<
         let tree = workspace.tree(&id)?;
         let refs = refs::with_branch(&workspace.record.refs, branch.as_deref(), &id);
         let commit = Commit { workspace, id, tree, refs };
+        detach();
         Started { session, output, lock, options, goal: Goal::default(), current, phases }
             .run(commit, branch.as_deref())
     })
@@ -118,10 +134,16 @@ pub(crate) fn pull(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>
     let context = &open(receiver, call)?.context;
     let (sink, queue) = events::channel();
     let output = &Output::new(&sink);
-    events::stream(exchange, Some(&context.cancel), &sink, queue, || {
-        takeover::wait(receiver, &context.cancel, output)?;
-        builder::resolve_image(context, output, &name, new.policy)
-    })
+    events::stream(
+        exchange,
+        || context.cancel.request(),
+        &sink,
+        queue,
+        || {
+            takeover::wait(receiver, &context.cancel, output)?;
+            builder::resolve_image(context, output, &name, new.policy)
+        },
+    )
 }
 
 /// Authorizes the user whose credentials the controller forwarded. Only the controller and root can reach this socket.

@@ -6,7 +6,6 @@ use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::time::Duration;
 
 use builder::Sink;
-use builder::cancel::Cancel;
 use builder::error::failed;
 use rpc_server::serve::Exchange;
 use serde::Serialize;
@@ -64,10 +63,10 @@ impl Sink for EventSink {
     fn send_failure(&self, _: &[u8]) {}
 }
 
-/// Runs `build` on another thread, and responds with its events. A disconnect requests `cancel`, if there is one.
+/// Runs `build` on another thread, and responds with its events. A disconnect calls `cancel`.
 pub(crate) fn stream<T: Serialize>(
     exchange: &mut Exchange<'_>,
-    cancel: Option<&Cancel>,
+    cancel: impl FnOnce(),
     sink: &EventSink,
     queue: Queue,
     build: impl FnOnce() -> Result<T, ApiError> + Send,
@@ -77,7 +76,7 @@ pub(crate) fn stream<T: Serialize>(
         os::thread::scoped(scope, "build", run).map_err(failed("start a thread"))?;
         let outcome = respond(exchange, &queue);
         // This has no effect on a build that has ended.
-        cancel.inspect(|cancel| cancel.request());
+        cancel();
         drop(queue);
         outcome
     })

@@ -94,7 +94,8 @@ fn build(
     let earlier = latest()?.map(|build| build.id);
     for event in request.api.lines(&endpoints::BUILD_CREATE, &[app], &[], &NewBuild { detach: true, ..new })? {
         match event? {
-            BuildEvent::Output(text) => _ = progress.write(&text),
+            BuildEvent::Output(text) if progress.write(&text) => {}
+            BuildEvent::Output(_) => break,
             BuildEvent::Result(result) => return Ok(page(&result.build.id)),
         }
         let is_new = |id: &String| Some(id) != earlier.as_ref();
