@@ -40,7 +40,7 @@ pub(crate) const TABLE: &[Action] = &[
     action("/apps/:app/scale/:type", AppDeploy, |request, form, _| app::scale(request, form)),
     action("/apps/:app/restart", AppDeploy, |request, _, _| app::restart(request)),
     action("/apps/:app/jobs/:job/stop", AppDeploy, |request, _, _| app::stop_job(request)),
-    action("/apps/:app/releases/:release/rollback", AppDeploy, |request, _, _| app::roll_back(request)),
+    action("/apps/:app/releases/:release/rollback", AppDeploy, |request, form, _| app::roll_back(request, form)),
     action("/apps/:app/deployments/:deployment/:verb", AppDeploy, |request, _, _| app::steer(request)),
     action("/apps/:app/config/preview", AppDeploy, |request, form, _| config::preview(request, form)),
     action("/apps/:app/config/apply", AppDeploy, |request, form, _| config::apply(request, form)),

@@ -16,6 +16,7 @@ const TEMPLATES: &[(&str, &str)] = &templates!(
     "layout" "parts" "message" "sign-in" "overview" "new" "app" "app-overview" "job" "logs" "log-lines" "releases"
     "release" "builds" "build" "deployments" "config" "config-preview" "domains" "databases" "database" "tasks" "volumes"
     "run" "settings" "hosts" "host" "backups" "alerts" "access" "sessions" "audit" "error" "rows" "secret"
+    "rollback-warning"
 );
 
 /// Templates are compiled at their first use.

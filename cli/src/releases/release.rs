@@ -266,15 +266,6 @@ fn made(context: &Context, controller: &Client, app: &App, release: &Release, op
 /// Warn if a change of variables removes the URL of a resource.
 fn mind(controller: &Client, app: &App, from: &Map, to: &Map) {
     // Only a warning depends on it.
-    for one in controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &()).unwrap_or_default() {
-        let lost =
-            one.env.iter().filter(|(name, value)| from.get(*name) == Some(value) && to.get(*name) != Some(value));
-        let names = Vec::from_iter(lost.map(|(name, _)| name.as_str())).join(", ");
-        if !names.is_empty() {
-            term::note(&format!(
-                "that release has no working {names}: run `slipway resource attach {:.8}`",
-                one.id.as_str()
-            ));
-        }
-    }
+    let resources = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &()).unwrap_or_default();
+    api::next_release::lost_resources(&resources, from, to).for_each(|warning| term::note(&warning));
 }

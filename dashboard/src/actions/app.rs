@@ -3,6 +3,8 @@
 use api::controller::{
     self as endpoints, AbortDeployment, CURRENT, HowToDeploy, MaintenanceMode, NewDeployment, NewRoute, NewScale,
 };
+use api::next_release;
+use serde_json::json;
 use types::{ApiError, Code, ProcessType};
 
 use super::config;
@@ -39,11 +41,18 @@ pub(super) fn cancel_build(request: &Request<'_>) -> Result<Outcome, ApiError> {
     Ok(Outcome::Done("Cancelling the build".to_owned()))
 }
 
-pub(super) fn roll_back(request: &Request<'_>) -> Result<Outcome, ApiError> {
+pub(super) fn roll_back(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
     let [app, name] = object(request);
     let releases = request.api.call(&endpoints::APP_RELEASES, &[app], &())?;
     let release = releases.iter().find(|release| format!("v{}", release.version) == name);
     let id = release.ok_or_else(|| ApiError::not_found("release", name))?.id.to_string();
+    let target = request.api.call(&endpoints::RELEASE, &[&id], &())?;
+    let current = config::next_release(request, app, "")?;
+    let resources = request.api.call(&endpoints::RESOURCES, &[app], &())?;
+    let warnings = Vec::from_iter(next_release::lost_resources(&resources, &current.env, &target.env));
+    if !warnings.is_empty() && form.text("anyway").is_empty() {
+        return Ok(Outcome::Show("rollback-warning", json!({ "warnings": warnings })));
+    }
     let new = NewDeployment { id, deployment: os::entropy::uuid(), how: HowToDeploy::default() };
     request.api.call(&endpoints::DEPLOY, &[app], &new)?;
     Ok(Outcome::Go(format!("Deploying {name}"), format!("/apps/{app}/deployments")))

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use types::app::{
-    App, Artifact, ArtifactKind, DESCRIPTION_BYTES_MAX, Image, Port, ProcessSpec, ProcessVolume, Release, Stopping,
+    App, Artifact, ArtifactKind, DESCRIPTION_BYTES_MAX, Image, Map, Port, ProcessSpec, ProcessVolume, Release, Stopping,
 };
 use types::job::{CheckKind, HealthCheck, Resources};
 use types::listening::ranked_ports;
 use types::process::{Overrides, normal_path, volume_name};
+use types::provider::Resource;
 use types::{ApiError, Fault, ProcessType};
 
 use crate::controller::NewRelease;
@@ -98,6 +99,18 @@ pub fn copy(app: &App, release: Option<&Release>, description: &str) -> NewRelea
         deploy: true,
         ..NewRelease::default()
     }
+}
+
+/// A warning for each resource whose variables work in `from`, and not in `to`.
+pub fn lost_resources<'a>(resources: &'a [Resource], from: &'a Map, to: &'a Map) -> impl Iterator<Item = String> + 'a {
+    resources.iter().filter_map(|one| {
+        let lost =
+            one.env.iter().filter(|(name, value)| from.get(*name) == Some(value) && to.get(*name) != Some(value));
+        let names = Vec::from_iter(lost.map(|(name, _)| name.as_str())).join(", ");
+        let id = one.id.as_str();
+        (!names.is_empty())
+            .then(|| format!("that release has no working {names}: run `slipway resource attach {id:.8}`"))
+    })
 }
 
 /// The process type that receives an app's requests.
