@@ -83,7 +83,9 @@ impl Batch {
 /// Sends `clear`, then `lines` for each batch, and `end` if the log is not followed.
 pub(crate) fn follow(request: &Request<'_>, stream: &mut Stream<'_, '_>) -> Result<(), ApiError> {
     let mut log = match open(request) {
-        Err(error) if error.code == Code::Validation => {
+        Err(error) if matches!(error.code, Code::Validation | Code::NotFound) => {
+            // A process type or a job that is gone spoils only the log. Without the app, the page is loaded again.
+            request.of_app(&endpoints::APP)?;
             stream.send("end", &render("error", &json!({ "error": error_data(&error) }))?.into());
             return Ok(());
         }

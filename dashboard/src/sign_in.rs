@@ -76,11 +76,11 @@ impl SignIn<'_> {
             }
         }
         // An app could otherwise send its visitors to a link of its owner's, and they would work in that session.
-        let is_from_app = self.call.header("sec-fetch-site") == Some("same-site");
+        let is_from_app = matches!(self.call.header("sec-fetch-site"), Some("same-site" | "cross-site"));
         let is_link = self.call.path() == LINK_PATH;
         if is_link && is_from_app {
-            let refusal = ApiError::new(Code::Forbidden, "a sign-in link cannot be opened from the page of an app");
-            error = Some(refusal.hint("run `slipway dashboard` for a link of your own"));
+            let refusal = ApiError::new(Code::Forbidden, "a sign-in link cannot be opened from another page");
+            error = Some(refusal.hint("run `slipway dashboard`, and paste its link into the address bar"));
         }
         let nonce = cookie(self.call, SIGN_IN_COOKIE).map_or_else(os::entropy::secret, str::to_owned);
         exchange.add_header("Set-Cookie", &set_cookie(SIGN_IN_COOKIE, &nonce, FORM_AGE_S));

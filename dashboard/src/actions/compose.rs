@@ -11,7 +11,7 @@ use types::{ApiError, Code};
 use super::create::{interrupted, pull};
 use crate::core::form::Form;
 use crate::reply::{Outcome, Progress};
-use crate::request::Request;
+use crate::request::{Request, optional};
 
 const DIRECTORY: &str = "/project";
 
@@ -73,6 +73,10 @@ pub(super) fn up(request: &Request<'_>, form: &Form, progress: &mut Progress<'_,
     let project = load(form.required("name")?, form.required("file")?, form.raw("env"))?;
     let (mut body, notes) = convert(&project)?;
     let name = project.name.as_str();
+    if optional(request.api.call(&endpoints::COMPOSE, &[name], &()))?.is_some_and(|services| !services.is_empty()) {
+        let error = ApiError::new(Code::Conflict, format!("the project {name} exists already"));
+        return Err(error.hint("choose another name, or update it with `slipway compose up`"));
+    }
     let plan = request.api.call(&endpoints::COMPOSE_PLAN, &[name], &body)?;
     notes.iter().chain(plan.services.iter().flat_map(|change| &change.notes)).for_each(|note| progress.line(note));
     let api = request.api.clone().timeout(None);
