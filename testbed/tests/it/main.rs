@@ -11,6 +11,7 @@ mod clients;
 mod comforts;
 mod compose;
 mod conditions;
+mod dashboard;
 mod datastores;
 mod deployments;
 mod disk_full;

@@ -1,0 +1,84 @@
+//! The dashboard in Debian's Chromium. The steps are in `testbed/browser/`, and each script builds on the ones before it.
+
+use serde_json::json;
+use testbed::cluster::{Cluster, Held, Options};
+use testbed::{browser, gitea, images, shell};
+
+/// An app whose build waits until the gate's file is served.
+const DOCKERFILE: &str = r#"FROM base:1
+RUN echo waiting for the gate; for try in $(seq 600); do wget -q -O /gate http://ADDRESS:8000/gate 2>/dev/null && break; sleep 0.2; done
+CMD echo "started with $GREETING"; exec httpd -f -p "$PORT" -h /www
+"#;
+
+/// Commits the app, and serves it with git, the gate with HTTP, and images with a registry.
+const SERVERS: &str = r#"cd "$1" && git init -q --initial-branch=main blog && git -C blog add . &&
+git -C blog -c user.name=a -c user.email=a@localhost commit -qm 'Serve the first page' &&
+git -C blog checkout -qb uncached && sed -i 's/RUN/RUN true;/' blog/Dockerfile &&
+git -C blog -c user.name=a -c user.email=a@localhost commit -qam 'Wait again' && git -C blog checkout -q main || exit
+echo "{version: 0.1, storage: {filesystem: {rootdirectory: $PWD/registry}}, http: {addr: ':5000'}}" > registry.yml
+busybox httpd -f -p 8000 &
+git daemon --export-all --base-path=. &
+exec docker-registry serve registry.yml"#;
+
+/// Another machine with the sources of apps.
+struct Sources {
+    _servers: Held,
+    machine: Cluster,
+}
+
+impl Sources {
+    fn start(cluster: &Cluster) -> Sources {
+        let machine = Cluster::make(Options { is_blank: true, ..Options::default() });
+        let address = machine.net.address().to_string();
+        let home = machine.path("home");
+        std::fs::create_dir(home.join("blog")).unwrap();
+        std::fs::write(home.join("blog/Dockerfile"), DOCKERFILE.replace("ADDRESS", &address)).unwrap();
+        let servers = machine.hold(&["sh", "-c", SERVERS, "sh", home.to_str().unwrap()]);
+
+        let layout = cluster.path("base");
+        let config = json!({ "Cmd": images::WEB, "ExposedPorts": { "8080/tcp": {} } });
+        images::write_layout(&layout, &[images::busybox()], &config);
+        let _ = cluster.slipway(&["image", "import", layout.to_str().unwrap(), "--name", "base:1", "--shared"]).ok();
+        let registry = format!("{address}:5000");
+        let _ = cluster.slipway(&["registry", "trust", &registry, "--plain-http", "--all-apps"]).ok();
+        let (from, to) = (format!("oci:{}", layout.display()), format!("docker://{registry}/web:1"));
+        testkit::wait_until("the registry", crate::ANSWER, || {
+            (machine.inside("skopeo", &["copy", "--dest-tls-verify=false", &from, &to]).code == 0).then_some(())
+        });
+        Sources { _servers: servers, machine }
+    }
+}
+
+fn browse(cluster: &Cluster, sources: &Sources, script: &str) {
+    let address = sources.machine.net.address();
+    let mut node = browser::script(cluster, script);
+    node.env("GIT_URL", format!("git://{address}/blog"))
+        .env("GATE_FILE", sources.machine.path("home/gate"))
+        .env("IMAGE", format!("{address}:5000/web:1"))
+        .env("GITEA_URL", gitea::URL)
+        .env("GITEA_PASSWORD", gitea::PASSWORD);
+    let output = shell::run(&mut node);
+    testbed::say(&format!("{script}: {:.0?}: {}", output.took, output.stdout.lines().last().unwrap_or("")));
+    let _ = output.ok();
+}
+
+#[test]
+fn dashboard_works_in_a_browser() {
+    if !testkit::root::granted("dashboard_works_in_a_browser") {
+        return;
+    }
+    let cluster = Cluster::start(Options { has_dashboard: true, is_open: true, ..Options::default() });
+    testbed::scenario::pg::prepare(std::slice::from_ref(&cluster));
+    let sources = Sources::start(&cluster);
+    for script in ["journey.js", "fixture.js", "pages.js", "roles.js"] {
+        browse(&cluster, &sources, script);
+    }
+
+    let _ = cluster.slipway(&["domain", "set", "apps.test"]).ok();
+    let [chain, key] = cluster.certificate(&["dashboard.apps.test", "shop-web.apps.test"]);
+    for (host, app) in [("dashboard.apps.test", "slipway-dashboard"), ("shop-web.apps.test", "shop-web")] {
+        let _ = cluster.slipway(&["route", "update", host, "-c", &chain, "-k", &key, "--app", app]).ok();
+    }
+    let _gitea = gitea::start(&cluster);
+    browse(&cluster, &sources, "sessions.js");
+}
