@@ -1,0 +1,48 @@
+// Adds to the journey's cluster what every page needs: failures, long names, and markup in every field that a user controls.
+const { execFileSync } = require("node:child_process");
+const { mkdtempSync, readFileSync, writeFileSync } = require("node:fs");
+const { MARKUP, act, assert, json, newToken, post, run, settled, signIn, slipway, until } = require("./harness");
+
+const LONG_NAME = "customer-invoice-exports-eu-west-staging";
+
+run(async (browser) => {
+  const page = await signIn(browser, { userAgent: MARKUP });
+  const image = process.env.IMAGE;
+
+  await act(page, "/new/image", { name: LONG_NAME, image, env: "A=1" });
+  const file = `services:\n  web:\n    image: ${image}\n    ports: [8080]\n    volumes: [files:/files]\nvolumes:\n  files:\n`;
+  await act(page, "/new/compose", { name: "shop", file });
+  assert.match((await post(page, "/new/compose", { name: "shop", file })).error, /exists already/);
+  const refused = await post(page, "/new/compose", { name: "local", file: "services:\n  web:\n    build: .\n" });
+  assert.match(refused.error, /needs files from the project/);
+  // The form can be sent again after a failure, because no app is left of it.
+  assert((await post(page, "/new/image", { name: "missing", image: `${image}-missing` })).error);
+  assert(!slipway("apps").includes("missing"));
+
+  const source = mkdtempSync(`${process.env.HOME}/source-`);
+  const git = (...args) => execFileSync("git", ["-c", "user.name=a", "-c", "user.email=a@localhost", ...args], { cwd: source, stdio: "pipe" });
+  writeFileSync(`${source}/Dockerfile`, `FROM base:1\nRUN printf '\\033[31m%s\\n' '<img src=x id=injected>' && false\n`);
+  git("init", "--initial-branch=main");
+  git("add", ".");
+  git("commit", "--message", MARKUP);
+  execFileSync(process.env.SLIPWAY_BIN, ["remote", "blog"], { cwd: source, stdio: "pipe" });
+  assert.throws(() => git("push", "--force", "slipway", "main"), /injected/);
+
+  slipway(["meta", "set", `note=${MARKUP}`, "--app", "blog"]);
+  slipway(["env", "set", `NOTE=${MARKUP}`, `${"A_VERY_LONG_VARIABLE_NAME_".repeat(4)}X=1`, "--app", "blog"]);
+  slipway(["run", "--app", "blog", "--detached", "--", "printf", "\\033]0;title\\007\\033[2J%s\\n", MARKUP]);
+  slipway(["task", "set", "cleanup", "--at", "0 3 1 1 *", "--now", "--app", "blog", "--", "sh", "-c", 'echo "$0"; false', MARKUP]);
+  slipway(`route add ${LONG_NAME}.customers.example.test --app blog`);
+  slipway(["alert", "add", "webhook", "https://hooks.example.test/in", "--app", "meanwhile"]);
+  execFileSync("ssh-keygen", ["-q", "-t", "ed25519", "-N", "", "-C", MARKUP, "-f", `${source}/key`]);
+  await act(page, "/access/keys/add", { key: readFileSync(`${source}/key.pub`, "utf8"), role: "app-deploy", apps: "blog" });
+  newToken("continuous-integration-of-the-billing-team", "app-deploy", LONG_NAME);
+  assert.throws(() => slipway(["deploy", image, "--app", LONG_NAME, "--", "sh", "-c", 'echo "$0"; exit 3', MARKUP]));
+
+  const url = json("route --app blog").map((route) => route.domain).find((domain) => domain.endsWith(".localhost"));
+  for (let count = 0; count < 30; count++) {
+    execFileSync("curl", ["--silent", "--globoff", "--noproxy", "*", `http://${url}/${count ? "" : "<img/src=x/id=injected>"}`]);
+  }
+  await Promise.all(["blog", "shop-web", LONG_NAME].map(settled));
+  await until("the failure of the task", () => json("status").conditions.some((one) => one.code === "task_failing"));
+});

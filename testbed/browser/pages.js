@@ -1,0 +1,140 @@
+// Visits every page and opens every kind of dialog: accessibility in both themes, a phone's width, users' text, and the CLI commands.
+// With SCREENSHOTS set to a directory, it also saves pictures.
+const { spawnSync } = require("node:child_process");
+const { source: axe } = require("axe-core");
+const { MARKUP, assert, declared, matches, newPage, run, signIn } = require("./harness");
+
+const WIDE = { width: 1280, height: 860 };
+const PHONE = { width: 375, height: 740 };
+
+/** Pages that no link of blog or of the cluster leads to, or that differ by their query. */
+const MORE = [
+  "/apps/meanwhile",
+  "/apps/shop-web/volumes",
+  "/apps/customer-invoice-exports-eu-west-staging",
+  "/apps/slipway-dashboard",
+  "/apps/blog/logs?requests=1",
+  "/apps/blog/logs?type=gone",
+  "/new?from=compose",
+  "/?system=1",
+  `/?search=${encodeURIComponent(MARKUP)}`,
+  `/apps/blog/logs?grep=${encodeURIComponent(`(${MARKUP}`)}`,
+  `/audit?by=${encodeURIComponent(MARKUP)}`,
+];
+
+/** The pages that must show the fixture's markup as text. */
+const SHOWN = [
+  ["/apps/blog/logs", MARKUP],
+  ["/apps/blog/logs?requests=1", "<img/src=x/id=injected>"],
+  [`/apps/blog/logs?job=${encodeURIComponent(MARKUP)}`, "not found"],
+  ["/apps/blog/builds", MARKUP],
+  ["/apps/blog/settings", MARKUP],
+  ["/apps/blog/tasks", "<img src=x id=injected"],
+  ["/apps/customer-invoice-exports-eu-west-staging", MARKUP],
+  ["/access", MARKUP],
+  ["/sessions", "<img src=x"],
+];
+
+const faults = [];
+
+async function screenshot(page, name, isWhole) {
+  const path = `${process.env.SCREENSHOTS}/${name.replace(/[^\w-]+/g, "_").slice(0, 90)}.png`;
+  if (process.env.SCREENSHOTS) await page.screenshot({ path, fullPage: isWhole });
+}
+
+/** Checks the page as it is now, or only its open dialog. */
+async function inspect(page, name, part) {
+  await page.evaluate(`window.axe || (() => { ${axe} })()`);
+  for (const [colorScheme, size] of [["light", WIDE], ["dark", PHONE]]) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize(size);
+    const { violations } = await page.evaluate((part) => window.axe.run(part ?? document, { resultTypes: ["violations"] }), part);
+    for (const { id, impact, nodes } of violations.filter((one) => ["serious", "critical"].includes(one.impact))) {
+      faults.push(`${name}, ${colorScheme}: ${impact} ${id}: ${nodes[0].html.slice(0, 200)}`);
+    }
+    const excess = await page.evaluate((part) => {
+      const element = document.querySelector(part ?? "html");
+      return element.scrollWidth - element.clientWidth;
+    }, part);
+    if (excess > 0) faults.push(`${name} scrolls sideways by ${excess} px at ${size.width} px`);
+    await screenshot(page, `${colorScheme}${name}`, !part);
+  }
+  if (await page.locator("#injected").count()) faults.push(`${name} has a user's markup`);
+  const text = await page.innerText("body");
+  if (text.includes("\x1b") || /\b(undefined|None|NaN)\b/.test(text)) faults.push(`${name} has an escape or a missing value`);
+}
+
+/** Checks that a shell can read a command, and that the CLI knows its words and flags. */
+function checkCommand(command) {
+  const examples = { TIME: "2026-01-01T00:00:00Z", URL: "https://example.test/a.git", DOMAIN: "example.test" };
+  for (const one of command.split(" && ").filter((one) => one.startsWith("slipway "))) {
+    const line = one.split(" -- ")[0].replace(/(?<= )[A-Z]+(?= |$)/g, (word) => examples[word] ?? "a");
+    // Arguments are parsed in order, so a wrong one fails before the help is printed.
+    const { status, stderr } = spawnSync("sh", ["-c", `slipway() { "$SLIPWAY_BIN" "$@" --help; }; ${line}`], { encoding: "utf8" });
+    if (status !== 0 || stderr) faults.push(`${one}: ${stderr}`);
+  }
+}
+
+run(async (browser) => {
+  const page = await signIn(browser);
+  const patterns = declared("pages.rs");
+  const left = new Set(patterns);
+  const queue = ["/", ...MORE];
+  const dialogs = new Set();
+  const commands = new Set();
+  left.delete("/");
+  for (const path of queue) {
+    const status = (await page.goto(path)).status();
+    if (status !== 200) faults.push(`${path}: status ${status}: ${await page.innerText("main")}`);
+    if (/\/databases\/./.test(path) && status === 200) await page.locator("#backups table, #backups .notice").waitFor();
+    if (path.endsWith("/logs")) await page.locator("#log p").first().waitFor();
+    await inspect(page, path);
+    for (const button of await page.locator("main [aria-haspopup], .account").all()) {
+      const id = await button.getAttribute("popovertarget");
+      const action = await page.locator(`[id="${id}"] form`).getAttribute("action");
+      const kind = `${declared("actions.rs").find((pattern) => matches(pattern, action))} ${await button.textContent()}`;
+      if (dialogs.has(kind)) continue;
+      dialogs.add(kind);
+      await button.click();
+      await page.locator(":popover-open :focus").waitFor();
+      await inspect(page, `${path}#${id}`, ":popover-open");
+      (await page.locator(":popover-open .command code").allTextContents()).forEach((command) => commands.add(command));
+      await page.keyboard.press("Escape");
+    }
+    (await page.locator(".command code:visible").allTextContents()).forEach((command) => commands.add(command));
+    for (const link of await page.locator("a[href^='/']").evaluateAll((links) => links.map((link) => link.getAttribute("href")))) {
+      const pattern = [...left].find((pattern) => matches(pattern, link));
+      if (!pattern || /^\/apps\/(?!blog\b)/.test(link) || link.includes("?")) continue;
+      left.delete(pattern);
+      queue.push(link);
+    }
+  }
+  assert.deepEqual([...left], [], "no link leads to these pages");
+  commands.forEach(checkCommand);
+
+  for (const [path, text] of SHOWN) {
+    await page.goto(path);
+    await page.locator("main").getByText(text).first().waitFor();
+    assert.equal(await page.locator("#injected").count(), 0, path);
+  }
+  await page.goto("/apps/blog/config");
+  await page.locator("#variable-NOTE- [aria-haspopup]").first().click();
+  await page.getByRole("button", { name: "Show the value" }).click();
+  assert.equal(await page.innerText(":popover-open .result code"), MARKUP);
+  await page.goto("/apps/blog/run");
+  await page.getByLabel("Command").fill('echo "$NOTE"');
+  await page.keyboard.press("Enter");
+  await page.locator(".result").getByText(MARKUP).waitFor();
+  await inspect(page, "/apps/blog/run#output");
+  assert.deepEqual(page.errors, []);
+
+  assert.equal((await page.goto(`/apps/${encodeURIComponent(MARKUP)}`)).status(), 404);
+  await inspect(page, "/not-found");
+  const stranger = await newPage(browser, { baseURL: page.origin });
+  for (const path of ["/sign-in", "/sign-in/link"]) {
+    await stranger.goto(path);
+    await inspect(stranger, path);
+  }
+  assert.deepEqual(faults, []);
+  console.log(`${queue.length + 4} pages, ${dialogs.size} dialogs, ${commands.size} commands`);
+});
