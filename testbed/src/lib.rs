@@ -18,12 +18,14 @@
 #![deny(unsafe_code)]
 
 pub mod app;
+pub mod browser;
 pub mod cluster;
 mod delay;
 mod disk;
 pub mod dns;
 pub mod etcd;
 mod gateway;
+pub mod gitea;
 pub mod hosts;
 pub mod http;
 pub mod images;

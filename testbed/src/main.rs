@@ -52,6 +52,8 @@ cargo xtask testbed VERB
   density [N]                 memory overhead of each of N idle jobs (200)
   crowd [APPS]                APPS apps (1000) with 5 releases and 10 jobs each, on simulated hosts: listing time, and event
                               latency on 100 streams
+  dashboard [APPS]            the same crowd in Chromium: time and weight of each page, time until a change shows, a flood of
+                              log lines, and memory
   errors [PART]               provoke some 95 failures (PART: apps, machine or hosts): each must report its code and a next step
                               within 10 s
   image-transfer [MB]         bytes that a laptop exchanges to deploy an image of MB megabytes (500) after one 1 MB layer changed
@@ -152,6 +154,7 @@ fn run() -> Result<()> {
         Some("problems") => return inject_problems(&args[1..]),
         Some("image-transfer") => return image_transfer(number(1, 500)),
         Some("crowd") => crowded(number(1, 1_000)),
+        Some("dashboard") => testbed::scenario::dashboard::run(number(1, 1_000) as usize),
         Some("store") => return store(&args),
         Some("soak") => return soaked(&args),
         Some("losses") => lose(number(1, 50)),

@@ -2,6 +2,7 @@
 
 pub mod backup_faults;
 pub mod crowd;
+pub mod dashboard;
 pub mod density;
 pub mod deploys;
 pub mod disasters;

@@ -99,32 +99,54 @@ impl fmt::Display for Report {
     }
 }
 
+/// The apps of a filled cluster. Its simulated hosts stop when this is dropped.
+#[derive(Debug)]
+pub struct Crowd {
+    names: Vec<String>,
+    made_in: [Duration; 2],
+    shutdown: Shutdown,
+}
+
+impl Drop for Crowd {
+    fn drop(&mut self) {
+        self.shutdown.ask();
+    }
+}
+
+/// Fill a cluster, and wait until all jobs are up.
+///
+/// # Panics
+/// If something is refused or does not come.
+#[must_use]
+pub fn gather(cluster: &Cluster, size: Size) -> Crowd {
+    let store = StoreClient::new(&cluster.path("run/store.sock"));
+    let controller = cluster.controller();
+    let shutdown = Shutdown::new();
+    let jobs = size.apps * size.jobs as usize;
+    pretend(&store, jobs.div_ceil(JOBS_PER_HOST) + 1, &shutdown);
+    let start = os::clock::now();
+    let names = fill(&controller, size);
+    let filled_in = os::clock::now().since(start);
+    let up = || {
+        let there = controller.call(&endpoints::ACTIVE_JOBS, &[], &()).ok()?;
+        (there.iter().filter(|job| job.state == "up").count() >= jobs).then_some(())
+    };
+    wait_until("all jobs are up", PLACED_MAX, up);
+    Crowd { names, made_in: [filled_in, os::clock::now().since(start) - filled_in], shutdown }
+}
+
 /// Fill a cluster, and ask its controller.
 ///
 /// # Panics
 /// If something is refused or does not come.
 #[must_use]
 pub fn run(cluster: &Cluster, size: Size) -> Report {
-    let store = StoreClient::new(&cluster.path("run/store.sock"));
-    let controller = Client::service(&cluster.path("run"), endpoints::SERVICE);
-    let shutdown = Shutdown::new();
-    let jobs = size.apps * size.jobs as usize;
-    pretend(&store, jobs.div_ceil(JOBS_PER_HOST) + 1, &shutdown);
-    let mut report = Report::default();
-    let start = os::clock::now();
-    let names = fill(&controller, size);
-    report.made_in[0] = os::clock::now().since(start);
-    let up = || {
-        let there = controller.call(&endpoints::ACTIVE_JOBS, &[], &()).ok()?;
-        (there.iter().filter(|job| job.state == "up").count() >= jobs).then_some(())
-    };
-    wait_until("all jobs are up", PLACED_MAX, up);
-    report.made_in[1] = os::clock::now().since(start) - report.made_in[0];
-    ask(&controller, &names, &mut report);
-    let times = tell(&cluster.path("run"), &names, size.streams);
+    let crowd = gather(cluster, size);
+    let mut report = Report { made_in: crowd.made_in, ..Report::default() };
+    ask(&cluster.controller(), &crowd.names, &mut report);
+    let times = tell(&cluster.path("run"), &crowd.names, size.streams);
     report.times.insert("event to every stream", times);
     report.controller_kib = memory(cluster);
-    shutdown.ask();
     report
 }
 
