@@ -205,6 +205,7 @@ fn http2_is_for_grpc_alone_and_keeps_no_controller_from_ending() {
     let client = outside(world.dir.path(), &secret);
     let is_let_in = || (status(post(&client, "Status", &[WEB], &framed(b""))) == 0).then_some(());
     wait_until("the stream that was reset frees its place", LIMIT, is_let_in);
-    world.stop(0);
+    let stopping = os::thread::spawn("stop", move || world.stop(0)).unwrap();
     peer.expect(streams[0], "grpc-status: 14");
+    wait_until("the controller ends while the client stays", LIMIT, || stopping.is_finished().then_some(()));
 }

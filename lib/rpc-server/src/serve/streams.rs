@@ -61,6 +61,7 @@ pub(super) fn serve<S: Send + Sync + 'static>(
 }
 
 fn answer<S: Send + Sync + 'static>(service: &Service<S>, socket: UnixStream) {
+    let Ok(input) = socket.try_clone() else { return };
     let mut wire = Wire::new(socket);
     let Ok(Some(Ok(head))) = wire.request() else { return };
     let mut wire = Some(wire);
@@ -69,6 +70,8 @@ fn answer<S: Send + Sync + 'static>(service: &Service<S>, socket: UnixStream) {
         Some(_) => service.answer_or_fail(head, &mut exchange),
         None => exchange.whole(505, "text/plain", b""),
     }
+    // The connection discards the rest of the request, and no thread has to wait for it.
+    let _ = input.shutdown(std::net::Shutdown::Read);
     exchange.finish();
 }
 
