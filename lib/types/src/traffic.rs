@@ -32,12 +32,12 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Record one request, with its received and sent bytes.
-    pub fn count(&mut self, status: u16, took: Duration, (bytes_in, bytes_out): (u64, u64)) {
+    /// Record one request, with its received and sent bytes. One that is meant to stay open has no duration.
+    pub fn count(&mut self, status: u16, took: Option<Duration>, (bytes_in, bytes_out): (u64, u64)) {
         *self.statuses.entry(status).or_default() += 1;
         self.bytes_in += bytes_in;
         self.bytes_out += bytes_out;
-        if status != 101 {
+        if let Some(took) = took {
             let micros = took.as_secs() * 1_000_000 + u64::from(took.subsec_micros());
             self.durations[BUCKETS_US.partition_point(|bound| *bound < micros)] += 1;
             self.total_us += micros;

@@ -10,6 +10,7 @@ fn record(path: &str, status: u16) -> Record {
         path: path.into(),
         host: String::new(),
         status,
+        is_event_stream: false,
         service: Duration::from_micros(1_034),
         connect: None,
         bytes_out: 7,

@@ -9,6 +9,20 @@ use crate::standalone::{Standalone, plan, reserve, write};
 use crate::toy::{Client, Toy, wait};
 
 #[test]
+fn event_stream_is_counted_without_a_latency() {
+    let toy = Toy::start("toy");
+    let (_dir, router) = Standalone::with(&plan(Value::Null, &[toy.addr]));
+    for kind in ["text/event-stream; charset=utf-8", "text/plain"] {
+        let response =
+            format!("HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\nConnection: close\r\nContent-Length: 1\r\n\r\na");
+        router.client().post("/say", response.as_bytes()).unwrap();
+    }
+    let tally = || router.admin.call(&TRAFFIC, &[], &()).unwrap().into_values().next().unwrap_or_default();
+    wait("both requests", || tally().statuses.get(&200) == Some(&2));
+    assert_eq!(tally().durations.iter().sum::<u64>(), 1);
+}
+
+#[test]
 fn requests_are_counted_and_shown_by_route() {
     let toy = Toy::start("toy");
     let routes = json!([{ "domain": "toy.example", "service": "toy" }, { "domain": "toy.example", "path": "/echo", "service": "toy" }]);

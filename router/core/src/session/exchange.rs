@@ -322,6 +322,8 @@ impl Session {
         self.keeps = sending.keeps;
         if let Some(record) = &mut self.record {
             record.status = head.status;
+            record.is_event_stream =
+                head.headers.get_str("content-type").is_some_and(|kind| kind.starts_with("text/event-stream"));
         }
         exchange.has_final_head = true;
         exchange.unsent_from = Some(self.down.position());

@@ -24,6 +24,8 @@ pub struct Record {
     pub host: String,
     /// The status sent; 499 if the client disconnected first.
     pub status: u16,
+    /// Whether the response is a stream of server-sent events.
+    pub is_event_stream: bool,
     /// From the end of the request's head to the end of the exchange.
     pub service: Duration,
     /// The time taken to get a backend connection; `None` if there was none.
@@ -55,6 +57,7 @@ impl Record {
             path: path.unwrap_or("-").into(),
             host: host.unwrap_or("").into(),
             status: 0,
+            is_event_stream: false,
             service: Duration::ZERO,
             connect: None,
             bytes_out: 0,
@@ -96,7 +99,8 @@ impl Record {
 
     /// Add it to a tally.
     pub fn count(&self, tally: &mut Tally) {
-        tally.count(self.status, self.service, (self.bytes_in, self.bytes_out));
+        let stays_open = self.status == 101 || self.is_event_stream;
+        tally.count(self.status, (!stays_open).then_some(self.service), (self.bytes_in, self.bytes_out));
     }
 
     /// A 500 is a fault of the app's code, which no other backend would mend.
