@@ -39,10 +39,20 @@ run(async (browser) => {
   newToken("continuous-integration-of-the-billing-team", "app-deploy", LONG_NAME);
   assert.throws(() => slipway(["deploy", image, "--app", LONG_NAME, "--", "sh", "-c", 'echo "$0"; exit 3', MARKUP]));
 
+  await act(page, "/apps/shop-web/volumes/" + json("volume --app shop-web")[0].name.split("/").pop() + "/snapshot");
+  slipway(`backups setup ${mkdtempSync(`${process.env.HOME}/backups-`)} --drill-every 0`);
+  slipway("scale web=1 --wake --app shop-web");
+  await act(page, "/new/image", { name: "waiting", image });
+  await settled("waiting");
+  slipway("place web disk=ssd --no-wait --app waiting");
+
   const url = json("route --app blog").map((route) => route.domain).find((domain) => domain.endsWith(".localhost"));
   for (let count = 0; count < 30; count++) {
     execFileSync("curl", ["--silent", "--globoff", "--noproxy", "*", `http://${url}/${count ? "" : "<img/src=x/id=injected>"}`]);
   }
   await Promise.all(["blog", "shop-web", LONG_NAME].map(settled));
+  await act(page, "/backups/drill");
+  await page.goto("/backups");
+  await page.locator("li", { hasText: "Last drill" }).getByText("Complete", { exact: true }).waitFor();
   await until("the failure of the task", () => json("status").conditions.some((one) => one.code === "task_failing"));
 });

@@ -10,6 +10,9 @@ const PHONE = { width: 375, height: 740 };
 /** Pages that no link of blog or of the cluster leads to, or that differ by their query. */
 const MORE = [
   "/apps/meanwhile",
+  "/apps/waiting",
+  "/apps/waiting/jobs/web",
+  "/apps/shop-web",
   "/apps/shop-web/volumes",
   "/apps/customer-invoice-exports-eu-west-staging",
   "/apps/slipway-dashboard",
@@ -22,7 +25,7 @@ const MORE = [
   `/audit?by=${encodeURIComponent(MARKUP)}`,
 ];
 
-/** The pages that must show the fixture's markup as text. */
+/** Text of the fixture that pages must show as it is. */
 const SHOWN = [
   ["/apps/blog/logs", MARKUP],
   ["/apps/blog/logs?requests=1", "<img/src=x/id=injected>"],
@@ -31,6 +34,7 @@ const SHOWN = [
   ["/apps/blog/settings", MARKUP],
   ["/apps/blog/tasks", "<img src=x id=injected"],
   ["/apps/customer-invoice-exports-eu-west-staging", MARKUP],
+  ["/apps/waiting/jobs/web", "disk=ssd"],
   ["/access", MARKUP],
   ["/sessions", "<img src=x"],
 ];

@@ -70,7 +70,7 @@ function actions(root, database) {
     ["/hosts/invite", CLUSTER],
     ["/hosts/host1/drain", CLUSTER, { confirm: "host1" }, /only host|no other host/],
     ["/hosts/host1/undrain", CLUSTER],
-    ["/backups/create", CLUSTER, {}, /backups setup/],
+    ["/backups/create", CLUSTER],
     ["/alerts/add", ADMIN, { kind: "slack", url: "https://role.example.test/in", app: "blog" }],
     async () => [(await target("/alerts", "li:has-text('role.example.test')")).replace(/remove$/, "test"), ADMIN],
     async () => {

@@ -137,6 +137,8 @@ async function openIdConnect(browser) {
   assert.equal(operator.url(), `${DASHBOARD}/sessions`);
   await act(operator, "/new/empty", { name: "by-operator" });
   assert.match(json("audit --app by-operator").at(-1).by, /operator@example\.test/);
+  await operator.goto("/access");
+  await operator.getByText("group:company:ops").waitFor();
   const reader = await enter("reader");
   assert.equal((await reader.goto("/apps/shop-web")).status(), 200);
   assert.equal((await post(reader, "/apps/shop-web/restart")).status, 403);
