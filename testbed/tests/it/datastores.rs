@@ -335,6 +335,7 @@ fn cluster_postgres_stays_when_frozen_leaves_a_drained_host_and_gives_up_a_dead_
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_postgres_loses_nothing_when_its_members_fail_and_change() {
     let mut hosts = Hosts::start(3);
     pg::prepare(&hosts.hosts);

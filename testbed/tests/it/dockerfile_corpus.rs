@@ -6,6 +6,7 @@ use testbed::scenario::hostile;
 use testbed::shell;
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_dockerfiles_build_as_with_buildah_and_stay_confined() {
     let Some(buildah) = testkit::program("buildah") else { return };
     let mut cluster = Cluster::start(Options::default());

@@ -8,6 +8,7 @@ use crate::ANSWER;
 
 /// `TESTBED_STORE=etcd cargo test --package testbed` runs all the others on one, too.
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_on_etcd_deploys_and_survives_the_loss_of_a_member() {
     let mut cluster = Cluster::start(Options { on_etcd: true, ..Options::default() });
     let app = App::from_files(&cluster, "hello", &[("index.html", "hello\n")]);

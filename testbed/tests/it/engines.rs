@@ -228,6 +228,7 @@ fn mysql_dumps_go_in_and_out(mysql: Server<'_>) {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_mysql_is_a_whole_datastore() {
     let mut host = start("mysql");
     let mysql = Server { host: &host, command: "mysql", name: "MYSQL" };
