@@ -39,11 +39,13 @@ run(async (browser) => {
   newToken("continuous-integration-of-the-billing-team", "app-deploy", LONG_NAME);
   assert.throws(() => slipway(["deploy", image, "--app", LONG_NAME, "--", "sh", "-c", 'echo "$0"; exit 3', MARKUP]));
 
-  await act(page, "/apps/shop-web/volumes/" + json("volume --app shop-web")[0].name.split("/").pop() + "/snapshot");
+  await page.goto("/apps/shop-web/volumes");
+  await act(page, await page.locator("form[action$='/snapshot']").getAttribute("action"));
   slipway(`backups setup ${mkdtempSync(`${process.env.HOME}/backups-`)} --drill-every 0`);
   slipway("scale web=1 --wake --app shop-web");
   await act(page, "/new/image", { name: "waiting", image });
   await settled("waiting");
+  slipway("deployments set timeout=1h --app waiting");
   slipway("place web disk=ssd --no-wait --app waiting");
 
   const url = json("route --app blog").map((route) => route.domain).find((domain) => domain.endsWith(".localhost"));

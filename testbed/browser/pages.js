@@ -34,7 +34,7 @@ const SHOWN = [
   ["/apps/blog/settings", MARKUP],
   ["/apps/blog/tasks", "<img src=x id=injected"],
   ["/apps/customer-invoice-exports-eu-west-staging", MARKUP],
-  ["/apps/waiting/jobs/web", "disk=ssd"],
+  ["/apps/waiting/jobs/web", "without the required tags"],
   ["/access", MARKUP],
   ["/sessions", "<img src=x"],
 ];
