@@ -16,8 +16,8 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// A binary in which no test has finished for this long is killed. The slowest tests create stack layers, which takes minutes.
-const PROGRESS_TIMEOUT: Duration = Duration::from_mins(15);
+/// A binary in which no test has finished for this long is killed. The slowest tests create stack layers or drive a browser.
+const PROGRESS_TIMEOUT: Duration = Duration::from_mins(25);
 
 /// Binaries that run side by side in the first phase: many of their tests wait for timers and sockets.
 const BINARIES_AT_ONCE: usize = 2;
