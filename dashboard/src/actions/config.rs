@@ -23,21 +23,28 @@ pub(super) fn deploy(request: &Request<'_>, new: &NewRelease) -> Result<Outcome,
     Ok(Outcome::Done(format!("{verb} v{}: {}", release.version, release.description)))
 }
 
-/// The variables of a pasted `.env` file.
-pub(super) fn pasted(form: &Form) -> Result<Map, ApiError> {
+/// The variables of a pasted `.env` file, and a note about one that is left out.
+pub(super) fn pasted(form: &Form) -> Result<(Map, Option<&'static str>), ApiError> {
     let file = types::text::decode(form.raw("env").as_bytes()).and_then(|text| types::dotenv::parse(&text));
     let invalid = |error: types::text::LineError| {
         ApiError::new(Code::Validation, format!("line {} of the variables: {}", error.line, error.cause))
             .hint("write one NAME=VALUE on each line, and quote a value that has several lines")
     };
-    Ok(file.map_err(invalid)?.variables)
+    let mut variables = file.map_err(invalid)?.variables;
+    if let Some((name, _)) = variables.iter().find(|(_, value)| *value == types::secret::HIDDEN) {
+        return Err(ApiError::invalid(name, "has a mask instead of its value"));
+    }
+    let note = variables.remove("PORT").map(|_| "PORT is left out, because the platform sets it.");
+    Ok((variables, note))
 }
 
 /// The release with the variables of a form, which has a name and a value, or a pasted file.
 fn edited(request: &Request<'_>, form: &Form) -> Result<NewRelease, ApiError> {
-    let mut variables = pasted(form)?;
-    if variables.is_empty() {
+    let mut variables = pasted(form)?.0;
+    if form.raw("env").is_empty() {
         variables.insert(form.required("name")?.to_owned(), form.raw("value").to_owned());
+    } else if variables.is_empty() {
+        return Err(ApiError::invalid("the file", "has no variables to set"));
     }
     let names = Vec::from_iter(variables.keys().map(String::as_str)).join(", ");
     let mut new = next_release(request, request.param(0), &format!("set {names}"))?;
@@ -54,7 +61,10 @@ pub(super) fn preview(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
         &NewPlan { release: Some(new), ..NewPlan::default() },
     )?;
     let fields = json!({ "name": form.raw("name"), "value": form.raw("value"), "env": form.raw("env"), "base": base });
-    Ok(Outcome::Show("config-preview", json!({ "name": request.param(0), "plan": plan, "fields": fields })))
+    Ok(Outcome::Show(
+        "config-preview",
+        json!({ "name": request.param(0), "plan": plan, "fields": fields, "left_out": pasted(form)?.1 }),
+    ))
 }
 
 pub(super) fn apply(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {

@@ -29,9 +29,13 @@ fn create_with(
     form: &Form,
     start: impl FnOnce(&str) -> Result<Outcome, ApiError>,
 ) -> Result<Outcome, ApiError> {
-    let variables = config::pasted(form)?;
+    let (variables, note) = config::pasted(form)?;
     let app = create(request, form)?;
-    set_variables(request, &app, variables).and_then(|()| start(&app)).map_err(|error| {
+    let noted = |outcome| match (outcome, note) {
+        (Outcome::Go(message, page), Some(note)) => Outcome::Go(format!("{message}. {note}"), page),
+        (outcome, _) => outcome,
+    };
+    set_variables(request, &app, variables).and_then(|()| start(&app)).map(noted).map_err(|error| {
         // After a lost connection, the build or the deployment may be running.
         let is_deleted = !error.retryable
             && request.api.call(&endpoints::BUILDS, &[&app], &()).is_ok_and(|builds| builds.is_empty())
