@@ -38,6 +38,7 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.add_filter("unix_ms", |time: Value| wall_time(&time).unix_millis());
     environment.add_filter("duration", format::duration);
     environment.add_filter("size", types::units::format_size);
+    environment.add_filter("limit", types::units::format_binary_size);
     environment.add_filter("cut", |text: &str, chars: usize| text.chars().take(chars).collect::<String>());
     environment.add_filter("url", rpc::endpoint::percent_encode);
     environment.add_filter("shell", format::shell_word);
@@ -65,7 +66,9 @@ pub(crate) fn render(name: &str, data: &serde_json::Value) -> Result<String, Api
 
 /// An error as the templates take it: with the cause, the code and the next step that the CLI prints.
 pub(crate) fn error_data(error: &ApiError) -> serde_json::Value {
-    serde_json::json!({ "message": error.told(), "advice": error.advice() })
+    // The general advice for invalid input is about the CLI's syntax.
+    let advice = Some(error.advice()).filter(|advice| !advice.contains("help COMMAND"));
+    serde_json::json!({ "message": error.told(), "advice": advice })
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use std::time::Duration;
 use http1::Method;
 use os::signal::Shutdown;
 use rpc::Client;
-use rpc::endpoint::percent_encode;
 use rpc_server::Service;
 use rpc_server::accept::{Connections, Limit};
 use rpc_server::serve::{Call, Exchange, match_path};
@@ -135,8 +134,10 @@ impl Dashboard {
             Ok(request) => request,
             Err(error) if error.code == Code::Unauthorized => {
                 let target = rpc::client::with_query(call.path().to_owned(), &Vec::from_iter(call.queries()));
-                let next = if target == "/" { String::new() } else { format!("?next={}", percent_encode(&target)) };
-                reply::redirect(exchange, &format!("/sign-in{next}"));
+                let next = (target != "/").then_some(("next", target.as_str()));
+                let ended = cookie(call, SESSION_COOKIE).map(|_| ("ended", "1"));
+                let query = Vec::from_iter(next.into_iter().chain(ended));
+                reply::redirect(exchange, &rpc::client::with_query("/sign-in".to_owned(), &query));
                 return Ok(());
             }
             Err(error) => return send_error(call, exchange, &error, None),

@@ -88,6 +88,7 @@ impl SignIn<'_> {
         let data = json!({
             "csrf": security::csrf_token(&nonce),
             "next": local_path(self.call.query("next").unwrap_or("/")),
+            "has_ended": self.call.query("ended").is_some(),
             "is_link": is_link && !is_from_app,
             "provider": issuer.as_ref().and_then(|issuer| issuer.split('/').nth(2)),
             "error": error.as_ref().map(error_data),

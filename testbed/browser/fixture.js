@@ -9,7 +9,11 @@ run(async (browser) => {
   const page = await signIn(browser, { userAgent: MARKUP });
   const image = process.env.IMAGE;
 
-  await act(page, "/new/image", { name: LONG_NAME, image, env: "A=1" });
+  await act(page, "/new/image", { name: LONG_NAME, image, env: "A=1\nPORT=80" });
+  const preview = (env) => post(page, "/apps/blog/config/preview", { env });
+  assert.match((await preview("PORT=80\nA=1")).html, /PORT is left out/);
+  assert.match((await preview("# a comment")).error, /no variables/);
+  assert.match((await post(page, "/apps/blog/run", { command: "exit 3" })).html, /status 3/);
   const file = `services:\n  web:\n    image: ${image}\n    ports: [8080]\n    volumes: [files:/files]\nvolumes:\n  files:\n`;
   await act(page, "/new/compose", { name: "shop", file });
   assert.match((await post(page, "/new/compose", { name: "shop", file })).error, /exists already/);

@@ -84,7 +84,7 @@ async function sessionsEnd(browser) {
   for (const end of [(session) => slipway(`dashboard revoke ${session.id}`), () => slipway("token remove leaving")]) {
     const page = await signIn(browser, { token });
     end(json("dashboard sessions").find((session) => session.name.includes("leaving")));
-    await page.waitForURL(/\/sign-in/);
+    await page.getByText("Your session has expired or was revoked").waitFor();
   }
 }
 

@@ -49,8 +49,8 @@ pub(super) fn run(request: &Request<'_>, form: &Form, progress: &mut Progress<'_
         match status {
             Some(0) => return Ok(Outcome::Done("The command ended with status 0".to_owned())),
             Some(code) => {
-                let error = ApiError::new(Code::StartFailed, format!("the command ended with status {code}"));
-                return Err(error.hint("its output may have the cause"));
+                let error = serde_json::json!({ "message": format!("The command ended with status {code}") });
+                return Ok(Outcome::Show("error", serde_json::json!({ "error": error })));
             }
             None if !is_watched => return Err(interrupted()),
             None => {}

@@ -17,7 +17,7 @@ pub(crate) fn duration(millis: u64) -> String {
         ..1_000 => format!("{millis} ms"),
         1_000..60_000 => format!("{} s", thousandths(millis)),
         60_000..3_600_000 => format!("{} min {} s", millis / 60_000, millis / 1_000 % 60),
-        _ if millis / 60_000 % 60 == 0 => format!("{} h", millis / 3_600_000),
+        _ if (millis / 60_000).is_multiple_of(60) => format!("{} h", millis / 3_600_000),
         _ => format!("{} h {} min", millis / 3_600_000, millis / 60_000 % 60),
     }
 }
