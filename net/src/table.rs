@@ -57,8 +57,12 @@ impl Table {
                 verified.generation = verified.generation.wrapping_add(1);
                 Ok(())
             }
-            // The table was changed this very moment.
-            _ => self.replace(),
+            (Ok(()), None) => self.replace(),
+            (Err(_), _) => {
+                self.replace()?;
+                self.log_collision();
+                Ok(())
+            }
         }
     }
 
@@ -79,16 +83,18 @@ impl Table {
                 return Ok(());
             }
         };
+        self.verified = None;
         self.replace()?;
         log::warn!(table = name.as_str(), found = found; "restored the nftables table");
         Ok(())
     }
 
     fn replace(&mut self) -> Result<(), NetError> {
-        self.verified = None;
+        let mut seen = self.verified.take().map(|verified| verified.generation);
         let ops = firewall::replace(&self.policy, &self.links);
         for _ in 0..REPLACE_TRIES {
-            let generation = self.reader.generation()?.wrapping_add(1);
+            let before = seen.take().map_or_else(|| self.reader.generation(), Ok)?;
+            let generation = before.wrapping_add(1);
             nft::apply(&self.policy.table, &ops)?;
             if let Some(fingerprint) = self.reader.fingerprint(&self.policy.table)?
                 && self.reader.generation()? == generation
@@ -96,7 +102,13 @@ impl Table {
                 self.verified = Some(Verified { generation, fingerprint });
                 break;
             }
+            self.log_collision();
         }
         Ok(())
+    }
+
+    /// Another transaction came between a check and our own. Ours has overwritten any damage that it did.
+    fn log_collision(&self) {
+        log::info!(table = self.policy.table.as_str(); "the ruleset changed during an update of the nftables table");
     }
 }

@@ -149,7 +149,8 @@ impl Drop for Undo<'_> {
 fn cluster_jobs_work_after_a_flushed_ruleset() {
     let site = site();
     site.change("nft flush ruleset", &format!("nft list table inet {}", site.instance()));
-    site.wait_for_log("restored the nftables table");
+    // The daemon has restored it, or was writing it at that moment.
+    site.wait_for_log("the nftables table");
     sh(site.host(), "nft flush ruleset");
     let _ = site.host().slipway(&["--app", "probe", "restart"]).ok();
     site.assert_jobs_work();
