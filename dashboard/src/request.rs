@@ -20,6 +20,9 @@ use crate::render::render;
 /// The age up to which a live page reuses data that is slow to get.
 const SLOW_DATA_REUSE: Duration = Duration::from_secs(10);
 
+/// The wait for the first response to a request. Without a quorum none comes, and the router would give up first.
+pub(crate) const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(8);
+
 pub(crate) struct Request<'a> {
     pub(crate) call: &'a Call,
     /// The values of the path's parameters.
@@ -38,6 +41,18 @@ pub(crate) fn cookie<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
     security::cookie(call.header("cookie")?, name)
 }
 
+fn explain_outage(error: ApiError) -> ApiError {
+    if error.fault() == Fault::StoreNoQuorum {
+        return ApiError { message: "the store has no quorum: most of its hosts are unreachable".to_owned(), ..error };
+    } else if error.code != Code::Unavailable {
+        return error;
+    }
+    let message = format!("the controller is unreachable, or the store has no quorum ({})", error.message);
+    ApiError::retryable(Code::Unavailable, message).hint(
+        "running apps are not affected; `slipway status` on a host names the cause. This page tries again by itself",
+    )
+}
+
 impl<'a> Request<'a> {
     /// Fails with `unauthorized` unless the browser has a valid session.
     pub(crate) fn new(api: &Client, call: &'a Call, params: Vec<String>) -> Result<Request<'a>, ApiError> {
@@ -45,7 +60,8 @@ impl<'a> Request<'a> {
             || ApiError::new(Code::Unauthorized, "you are not signed in").hint("sign in: `slipway dashboard`");
         let secret = cookie(call, security::SESSION_COOKIE).ok_or_else(missing)?;
         let api = api.clone().header("Authorization", format!("Bearer {secret}"));
-        let user = api.call(&endpoints::WHOAMI, &[], &())?;
+        let user = api.clone().timeout(Some(FIRST_CALL_TIMEOUT)).call(&endpoints::WHOAMI, &[], &());
+        let user = user.map_err(|error| explain_outage(error.into()))?;
         let csrf_token = security::csrf_token(secret);
         Ok(Request { call, params, api, user, csrf_token, is_live: false, slow_data: RefCell::default() })
     }

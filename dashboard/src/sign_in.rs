@@ -19,7 +19,7 @@ use crate::core::security::{self, OIDC_COOKIE, SESSION_COOKIE, SIGN_IN_COOKIE, d
 use crate::core::throttle::Throttle;
 use crate::render::{error_data, render};
 use crate::reply::{self, HTML, Outcome};
-use crate::request::cookie;
+use crate::request::{FIRST_CALL_TIMEOUT, cookie};
 
 /// The time for which a sign-in form can stay open, and the time at the OpenID provider, in seconds.
 const FORM_AGE_S: u64 = 86_400;
@@ -84,7 +84,8 @@ impl SignIn<'_> {
         }
         let nonce = cookie(self.call, SIGN_IN_COOKIE).map_or_else(os::entropy::secret, str::to_owned);
         exchange.add_header("Set-Cookie", &set_cookie(SIGN_IN_COOKIE, &nonce, FORM_AGE_S));
-        let issuer = self.api.call(&endpoints::SIGN_IN_OPTIONS, &[], &()).ok().and_then(|options| options.oidc_issuer);
+        let options = self.api.clone().timeout(Some(FIRST_CALL_TIMEOUT)).call(&endpoints::SIGN_IN_OPTIONS, &[], &());
+        let issuer = options.ok().and_then(|options| options.oidc_issuer);
         let data = json!({
             "csrf": security::csrf_token(&nonce),
             "next": local_path(self.call.query("next").unwrap_or("/")),

@@ -19,7 +19,12 @@ pub(super) fn interrupted() -> ApiError {
 
 fn create(request: &Request<'_>, form: &Form) -> Result<String, ApiError> {
     let new = NewApp { name: Some(form.required("name")?.to_owned()), ..NewApp::default() };
-    Ok(request.api.call(&endpoints::APP_CREATE, &[], &new)?.name.to_string())
+    match request.api.call(&endpoints::APP_CREATE, &[], &new).map_err(ApiError::from) {
+        Ok(app) => Ok(app.name.to_string()),
+        // The form cannot omit the name, as the usual hint suggests.
+        Err(error) if error.code == Code::ObjectExists => Err(error.hint("choose another name")),
+        Err(error) => Err(error),
+    }
 }
 
 /// Creates an app with the form's variables, and starts its first deployment. If that cannot start, the app is deleted, so that the

@@ -20,7 +20,15 @@ pub(super) fn host(request: &Request<'_>) -> Result<Value, ApiError> {
         Ok(graphs(&request.api.call_query(&endpoints::CLUSTER_METRICS, &[], &query, &())?))
     });
     let jobs = items(request.get(&endpoints::ACTIVE_JOBS, &[], &[("host", name)])?);
-    Ok(json!({ "host": host, "is_only": hosts.len() == 1, "history": history, "jobs": job_rows(jobs.into_iter()) }))
+    // Its router runs until the host stops.
+    let is_drained = host["state"] == "draining" && jobs.iter().all(|job| job["app_name"] == "router");
+    Ok(json!({
+        "host": host,
+        "is_only": hosts.len() == 1,
+        "is_drained": is_drained,
+        "history": history,
+        "jobs": job_rows(jobs.into_iter()),
+    }))
 }
 
 pub(super) fn alerts(request: &Request<'_>) -> Result<Value, ApiError> {
