@@ -44,11 +44,12 @@ struct Journey<'a> {
 /// At the first thing that is not as a user expects it, after printing the server's logs.
 pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<'a>) {
     type Step<'a> = (&'static str, fn(&mut Journey<'a>));
-    let steps: [Step<'a>; 17] = [
+    let steps: [Step<'a>; 18] = [
         ("install the package", Journey::install),
         ("init and start", Journey::start),
         ("push from the laptop", Journey::push),
         ("add Postgres and push again", Journey::add_postgres),
+        ("use the dashboard from the laptop", Journey::use_dashboard),
         ("hit a memory limit", Journey::hit_memory_limit),
         ("systemctl restart", Journey::restart),
         ("hang the daemon", Journey::hang),
@@ -201,6 +202,40 @@ impl Journey<'_> {
         // On a small host the build must fit beside the database.
         let _ = self.developer("echo two > version; git add version; git commit -qm second; git push slipway main");
         assert!(self.wait_for("/notes").starts_with("first"));
+    }
+
+    /// With a certificate of its own, a link of the laptop's token, and no script.
+    fn use_dashboard(&mut self) {
+        let name = "dashboard.example.test";
+        let _ = self.root(&format!("slipway route add {name} --app slipway-dashboard"));
+        let _ = self
+            .laptop
+            .sh(&format!(
+                "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \
+            -addext subjectAltName=DNS:{name} -keyout key.pem -out chain.pem"
+            ))
+            .ok();
+        let [chain, key] =
+            ["chain.pem", "key.pem"].map(|file| std::fs::read_to_string(self.laptop.path(file)).unwrap());
+        let _ = self.root(&format!(
+            "cd $(mktemp -d); echo '{chain}' >chain; echo '{key}' >key
+            slipway route update {name} -c chain -k key --app slipway-dashboard; rm -r $PWD"
+        ));
+        let curl = format!("curl -fsS --max-time 60 --cacert chain.pem --resolve {name}:443:{SERVER_V4} -b jar -c jar");
+        let csrf = testkit::wait_until("the sign-in page", TIMEOUT, || {
+            let page = self.laptop.sh(&format!("{curl} https://{name}/sign-in")).stdout;
+            Some(page.split_once(r#"name="csrf" value=""#)?.1.split_once('"')?.0.to_owned())
+        });
+        let link: Value = serde_json::from_str(&self.developer("slipway dashboard --json")).unwrap();
+        let code = link["url"].as_str().unwrap().split_once('#').unwrap().1;
+        let sign_in =
+            format!("{curl} -H 'Origin: https://{name}' -d 'csrf={csrf}&code={code}' https://{name}/sign-in/link");
+        let pages = self
+            .laptop
+            .sh(&format!("{sign_in}; {curl} https://{name}/apps/notes https://{name}/apps/notes/databases"))
+            .ok();
+        assert!(pages.contains("1 of 1 up") && pages.contains("Available"), "{pages}");
+        assert!(!self.laptop.sh(&format!("{curl} https://{name}/hosts")).stderr.is_empty(), "the role sees the hosts");
     }
 
     fn hit_memory_limit(&mut self) {

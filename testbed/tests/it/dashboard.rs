@@ -1,8 +1,12 @@
 //! The dashboard in Debian's Chromium. The steps are in `testbed/browser/`, and each script builds on the ones before it.
 
+use std::path::Path;
+use std::time::Duration;
+
 use serde_json::json;
 use testbed::cluster::{Cluster, Held, Options};
-use testbed::{browser, gitea, images, shell};
+use testbed::scenario::deploys::release_app;
+use testbed::{Hosts, browser, gitea, images, shell};
 
 /// An app whose build waits until the gate's file is served.
 const DOCKERFILE: &str = r#"FROM base:1
@@ -81,4 +85,35 @@ fn dashboard_works_in_a_browser() {
     }
     let _gitea = gitea::start(&cluster);
     browse(&cluster, &sources, "sessions.js");
+}
+
+#[test]
+fn dashboard_drains_a_host_and_outlives_the_quorum() {
+    if !testkit::root::granted("dashboard_drains_a_host_and_outlives_the_quorum") {
+        return;
+    }
+    let mut hosts = Hosts::start_with(&vec![Options { has_dashboard: true, ..Options::default() }; 3]);
+    let app = release_app(&hosts.hosts[0], "shop");
+    let _ = app.slipway_here(&["scale", "web=3"]).ok();
+    // The browser is on the host that keeps its power, which needs a job of the dashboard.
+    let jobs = hosts.hosts[0].json(&["ps", "--app", "slipway-dashboard"]);
+    let staying = hosts.place(jobs[0]["host_id"].as_str().unwrap());
+    let others = [(staying + 1) % 3, (staying + 2) % 3];
+    let power = hosts.hosts[staying].path("power").display().to_string();
+    let mut node = browser::script(&hosts.hosts[staying], "hosts.js");
+    let drained = others.into_iter().find(|host| *host != 0).unwrap();
+    node.env("HOST", &hosts.hosts[drained].net.name).env("POWER_FILE", &power);
+    std::thread::scope(|scope| {
+        let script = scope.spawn(|| shell::run(&mut node));
+        for state in ["off", "on"] {
+            let is_requested = || Path::new(&format!("{power}-{state}")).exists() || script.is_finished();
+            testkit::wait_until("the script", Duration::from_mins(10), || is_requested().then_some(()));
+            match state {
+                "off" => others.into_iter().for_each(|host| hosts.power_off(host)),
+                _ => hosts.heal(),
+            }
+            std::fs::write(format!("{power}-{state}-done"), "").unwrap();
+        }
+        let _ = script.join().unwrap().ok();
+    });
 }
