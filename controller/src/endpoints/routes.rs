@@ -43,6 +43,8 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Route>, A
 }
 
 fn service_of(app: &App, field: &str, text: &str) -> Result<ServiceName, ApiError> {
+    // The dashboard's service has no suffix.
+    let text = if text.is_empty() && app.id.as_str() == api::dashboard::APP_ID { api::dashboard::APP } else { text };
     if text.is_empty() {
         return service_name(app, "web").ok_or_else(|| ApiError::invalid(field, "is required"));
     }
