@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::app::App;
 use crate::id::{AppId, KeyId};
+use crate::preview::PreviewPhase;
 
 /// A set of permissions. Each role includes the permissions of the roles before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -95,8 +96,12 @@ impl Grant {
         if self.role == Role::ClusterAdmin {
             return true;
         }
-        let among = self.apps.is_empty() || self.apps.contains(&app.id);
-        needed <= self.role && among && !app.is_system() && app.datastore().is_none()
+        let preview = app.preview.as_ref();
+        let has_parent = preview.is_some_and(|preview| self.apps.contains(&preview.parent));
+        let among = self.apps.is_empty() || self.apps.contains(&app.id) || has_parent;
+        // Forked data may not be scrubbed yet.
+        let is_open = needed == Role::AppRead || preview.is_none_or(|preview| preview.phase == PreviewPhase::Ready);
+        needed <= self.role && is_open && among && !app.is_system() && app.datastore().is_none()
     }
 
     /// Whether this grant includes every permission of `other`.
@@ -163,6 +168,8 @@ mod tests {
             id: AppId::parse(id).unwrap(),
             name: crate::AppName::parse(id).unwrap(),
             meta: meta.into_iter().collect(),
+            previews: None,
+            preview: None,
             strategy: crate::app::Strategy::default(),
             release: None,
             deploy_timeout: 120,

@@ -1,5 +1,6 @@
 //! The controller's objects. Field names are Flynn's where Flynn has the field.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,6 +12,7 @@ use crate::access::Grant;
 use crate::flynn;
 use crate::id::{AppId, AppName, ArtifactId, DeploymentId, Digest, KeyId, ProcessType, ReleaseId, ServiceName};
 use crate::job::{HealthCheck, Resources};
+use crate::preview::{META_TEMPORARY, Preview, PreviewSettings};
 use crate::process::Overrides;
 use crate::retention::{Replaced, Retention};
 use crate::rollout::{Progress, Rollout};
@@ -61,6 +63,12 @@ pub struct App {
     /// The start of the app's service names, if it is not the app's name. A renamed app keeps its services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_prefix: Option<AppName>,
+    /// The settings of its previews. Absent while previews are off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previews: Option<Box<PreviewSettings>>,
+    /// Present if the app is a preview of another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Box<Preview>>,
     /// Creation time (RFC 3339).
     #[serde(default)]
     pub created_at: Option<String>,
@@ -90,6 +98,24 @@ impl App {
     #[must_use]
     pub fn datastore(&self) -> Option<crate::datastore::Kind> {
         crate::datastore::Kind::parse(self.meta.get(crate::datastore::META_DATASTORE)?)
+    }
+
+    /// Whether it is a preview or a preview's datastore. Those have the lowest priority, and no backups.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        self.preview.is_some() || (self.datastore().is_some() && self.meta.contains_key(META_TEMPORARY))
+    }
+
+    /// Whether it is a sleeping preview.
+    #[must_use]
+    pub fn is_sleeping_preview(&self) -> bool {
+        self.preview.as_ref().is_some_and(|preview| preview.sleep.is_some())
+    }
+
+    /// The app whose build cache, images and registry logins this preview uses.
+    #[must_use]
+    pub fn trusting_parent(&self) -> Option<&AppId> {
+        self.preview.as_ref().filter(|preview| !preview.is_untrusted).map(|preview| &preview.parent)
     }
 
     /// All tags that hosts must have to run a process type of a release.

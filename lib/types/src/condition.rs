@@ -56,9 +56,12 @@ pub struct Subject {
     /// The name of that app.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app_name: Option<AppName>,
-    /// The other apps that use a shared datastore. The condition belongs to them too.
+    /// The other apps that use a shared datastore, or the parent of a preview with alerts. The condition belongs to them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_apps: Vec<AppId>,
+    /// Whether the app is a preview whose alerts go only to its own destinations.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_muted: bool,
 }
 
 impl Subject {

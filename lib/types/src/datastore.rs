@@ -122,6 +122,12 @@ pub struct Datastore {
     /// cluster, which the controller copies here. Default: until the primary's lease expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_timeout_s: Option<u32>,
+    /// Whether it belongs to a preview. It then has no archive.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub temporary: bool,
+    /// Whether its members are stopped, because its preview sleeps.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub asleep: bool,
 }
 
 impl Datastore {
@@ -149,6 +155,8 @@ impl Datastore {
             origin: None,
             postgres: PostgresSpec::default(),
             host_timeout_s: None,
+            temporary: false,
+            asleep: false,
         }
     }
 

@@ -608,3 +608,6 @@ pub struct JobStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limits: Vec<AtLimit>,
 }
+
+/// The process type of the jobs that contact an app's connected repository.
+pub const FORGE_TYPE: &str = "repo-sync";

@@ -31,6 +31,7 @@ pub mod limit;
 pub mod listening;
 pub mod manifest;
 pub mod network;
+pub mod preview;
 pub mod process;
 pub mod procfile;
 pub mod provider;

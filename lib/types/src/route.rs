@@ -81,6 +81,12 @@ pub struct Route {
     /// The domain's certificate. Present only in responses, because certificates are stored separately from routes.
     #[serde(default, skip_serializing_if = "is_usual")]
     pub certificate: Option<Certificate>,
+    /// The domain of another route whose certificate is presented while this one has none. Only previews have it.
+    #[serde(default, skip_serializing_if = "is_usual")]
+    pub certificate_of: Option<String>,
+    /// Whether no automatic certificate is ordered for it. Only previews have it.
+    #[serde(default, skip_serializing_if = "is_usual")]
+    pub skips_acme: bool,
     /// Limits, timeouts, headers and error pages.
     #[serde(default, skip_serializing_if = "is_usual")]
     pub policy: Policy,
@@ -109,6 +115,8 @@ impl Route {
             disable_keep_alives: false,
             drain_backends: true,
             certificate: None,
+            certificate_of: None,
+            skips_acme: false,
             policy: Policy::default(),
             created_at: None,
             updated_at: None,
@@ -136,8 +144,8 @@ impl Route {
     /// The URL of an HTTP route, given the routers' ports: HTTPS if it has a certificate or redirects.
     #[must_use]
     pub fn url(&self, http_port: u16, https_port: Option<u16>) -> String {
-        let (scheme, port, default) = match https_port.filter(|_| self.certificate.is_some() || self.policy.https_only)
-        {
+        let has_certificate = self.certificate.is_some() || self.certificate_of.is_some();
+        let (scheme, port, default) = match https_port.filter(|_| has_certificate || self.policy.https_only) {
             Some(port) => ("https", port, 443),
             None => ("http", http_port, 80),
         };
@@ -268,6 +276,10 @@ pub struct Policy {
     /// Whether the route is in maintenance mode, in which every request gets a 503.
     #[serde(skip_serializing_if = "is_usual")]
     pub maintenance: bool,
+    /// The hexadecimal SHA-256 of a password that every request must have, by basic authentication with any user name. The digest is
+    /// unsalted, so the password must be long and random. The app does not get the `Authorization` header.
+    #[serde(skip_serializing_if = "is_usual")]
+    pub password_sha256: Option<String>,
     /// Custom HTML error pages, by error code (`maintenance`) or status (`503`).
     #[serde(skip_serializing_if = "is_usual")]
     pub pages: Map,
@@ -318,6 +330,7 @@ impl Policy {
             ("response_headers", !self.response_headers.is_empty()),
             ("compress", self.compress),
             ("pages", !self.pages.is_empty()),
+            ("password_sha256", self.password_sha256.is_some()),
         ];
         if let Some((field, _)) = of_http.iter().find(|(_, is_set)| *is_set && kind == RouteKind::Tcp) {
             return invalid(field, "applies only to HTTP routes");
@@ -327,6 +340,9 @@ impl Policy {
         }
         if self.target_port.is_some() && kind != RouteKind::Tcp {
             return invalid("target_port", "applies only to TCP routes");
+        }
+        if let Some(error) = self.password_sha256.as_deref().and_then(|digest| crate::Digest::parse(digest).err()) {
+            return invalid("password_sha256", &format!("is not a digest: {}", error.rule));
         }
         if self.burst.is_some() && self.rate.is_none() {
             return invalid("burst", "needs a rate");

@@ -72,7 +72,8 @@ pub fn mask(text: &str, env: &Map) -> String {
 }
 
 /// The password of `scheme://user:password@host`.
-fn password(value: &str) -> Option<&str> {
+#[must_use]
+pub fn password(value: &str) -> Option<&str> {
     let (_, rest) = value.split_once("://")?;
     let (user, _) = rest.split(['/', '?', '#']).next()?.rsplit_once('@')?;
     user.split_once(':').map(|(_, password)| password)

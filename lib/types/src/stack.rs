@@ -229,6 +229,9 @@ pub struct BuildRequest {
     /// by one tar with its files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only_fetch: Option<String>,
+    /// Whether `environments.review` of `app.json` applies.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_preview: bool,
     /// The version that each buildpack URL resolved to when first used: a commit, or the SHA-256 of an archive.
     #[serde(default)]
     pub pins: Map,

@@ -740,6 +740,10 @@ faults! {
         Maintenance = "maintenance", Unavailable,
             "HTTP 503. The route's policy sets `maintenance`.",
             ["try again later; the app's owner can end maintenance mode with `slipway maintenance off`"];
+        /// The route requires a password.
+        PasswordRequired = "password_required", Unauthorized,
+            "HTTP 401. The route's policy sets `password_sha256`, as previews with a password do.",
+            ["send the password by basic authentication, with any user name"];
         /// The client exceeded the route's rate limit.
         RouteRate = "route_rate", RateLimited,
             "HTTP 429. The route's policy sets a `rate` per client address.",
