@@ -70,7 +70,20 @@ pub enum CertificateError {
     Period(WallTime, WallTime),
 }
 
+fn has_name(names: &[String], domain: &str) -> bool {
+    let wildcard = domain.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+    names.iter().any(|name| name == domain || Some(name) == wildcard.as_ref())
+}
+
 impl CertificateRecord {
+    /// Whether it is valid for a host name at that time.
+    #[must_use]
+    pub fn covers(&self, host: &str, now: WallTime) -> bool {
+        let own = CertificateDer::from_pem_slice(self.chain.as_bytes()).ok();
+        let names = own.and_then(|own| tls::dns_names(&own).ok()).unwrap_or_default();
+        now.unix_millis() < self.expires_ms && has_name(&names, host)
+    }
+
     /// Check a chain and its key for a domain. The caller seals the key of the result.
     ///
     /// # Errors
@@ -84,8 +97,7 @@ impl CertificateRecord {
             skipped @ TlsError::Skipped { .. } => CertificateError::Chain(skipped),
             _ => CertificateError::Form,
         })?;
-        let wildcard = domain.split_once('.').map(|(_, parent)| format!("*.{parent}"));
-        if domain != ANY_HOST && !names.iter().any(|name| name == domain || Some(name) == wildcard.as_ref()) {
+        if domain != ANY_HOST && !has_name(&names, domain) {
             let names = os::text::printable(&names.join(", "), 200);
             return Err(CertificateError::Names { domain: domain.to_owned(), names });
         }

@@ -29,12 +29,14 @@ mod backups;
 mod bodies;
 mod builds;
 mod changes;
+mod connections;
 mod datastores;
 mod events;
 mod flynns;
 mod host_timeouts;
 mod images;
 mod imports;
+mod previews;
 mod resource_operations;
 mod resources;
 mod routes;
@@ -58,6 +60,10 @@ pub use builds::{
     NewStep, Repository, Stack,
 };
 pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
+pub use connections::{
+    Approval, Connection, ConnectionChange, ConnectionRecord, ConnectionSettings, ConnectionState, FORGE_JOB_ARGS,
+    ForgeKind, Head, HeadStatus,
+};
 pub use datastores::{DatastoreChange, DatastoreLogin, DatastoreStatus, NewDatastore, Rows, Tool};
 pub use events::Event;
 pub use flynns::{Collected, DomainMigration, ExpandedFormation, TlsCertificate, WrittenJob, WrittenVolume};
@@ -67,6 +73,10 @@ pub use images::{
     RegistryMirror, RegistryRecord, RegistrySettings,
 };
 pub use imports::{ImportPart, ImportRecord, ImportState, ImportWarning, Imported, NewImport};
+pub use previews::{
+    CommitRange, CommitSummary, NewPreview, NewPromotion, PreviewBranch, PreviewSettingsChange, PreviewSummary,
+    Previews, Promotion,
+};
 pub use resource_operations::{NewResourceOperation, OperationRecord};
 pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
 pub use routes::{MaintenanceMode, NewCertificate, NewRoute};
@@ -95,6 +105,9 @@ pub const CURRENT: &str = "current";
 
 /// The header with which a system component acts on behalf of an SSH key. Its value is the key's id.
 pub const FOR_KEY: &str = "Slipway-For-Key";
+
+/// The header with which the git receiver deploys a connected repository. It limits the request to `app-deploy` for the app of that id.
+pub const FOR_APP: &str = "Slipway-For-App";
 
 /// The header with which root supplies a name for the audit log.
 pub const BY: &str = "Slipway-By";
@@ -595,6 +608,38 @@ endpoints! {
     CLUSTER_METRICS: get "/cluster/metrics" ["host" "range: integer" "step: integer" "until: integer"], Needs::Cluster, () => MetricsHistory;
     /// Check that the controller responds.
     PING: get "/ping", Needs::Nothing, () => ();
+
+    /// List an app's previews, with their settings.
+    PREVIEWS: get "/apps/:app/previews", Needs::App(Role::AppRead), () => Previews;
+    /// Turn previews on, or change their settings. The limits, the password, `cron` and `alerts` also apply to existing previews.
+    PREVIEW_SETTINGS_SET: put "/apps/:app/preview-settings", Needs::App(Role::AppAdmin), PreviewSettingsChange => Previews;
+    /// Turn previews off, and end all of them.
+    PREVIEW_SETTINGS_DELETE: delete "/apps/:app/preview-settings", Needs::App(Role::AppAdmin), () => Previews;
+    /// Get the preview of a branch, which is created if it is missing or has failed, and restart its time limit. It can be deployed
+    /// as any app once its phase is `ready`.
+    PREVIEW_CREATE: post "/apps/:app/previews", Needs::App(Role::AppDeploy), NewPreview => App;
+    /// End a preview, and delete its data. `:preview` is the name or id of its app.
+    PREVIEW_DELETE: delete "/apps/:app/previews/:preview", Needs::App(Role::AppDeploy), () => Deleted;
+    /// List the git objects of the previews of pushed branches.
+    PREVIEW_BRANCHES: get "/apps/:app/preview-branches", Needs::Cluster, () => Vec<PreviewBranch>;
+    /// Compare the app with the one in the query `from`, before a promotion.
+    PROMOTION: get "/apps/:app/promotion" ["from"], Needs::App(Role::AppDeploy), () => Promotion;
+    /// Deploy the artifacts of another app's release, with this app's config. Nothing is built.
+    PROMOTE: post "/apps/:app/promotion", Needs::App(Role::AppDeploy), NewPromotion => Release;
+    /// Get the app's connection to a git repository.
+    CONNECTION: get "/apps/:app/connection", Needs::App(Role::AppRead), () => Connection;
+    /// Connect the app to a git repository, or change the connection.
+    CONNECTION_SET: put "/apps/:app/connection", Needs::App(Role::AppAdmin), ConnectionChange => Connection;
+    /// Disconnect the app. The previews of pull requests end.
+    CONNECTION_DELETE: delete "/apps/:app/connection", Needs::App(Role::AppAdmin), () => Deleted;
+    /// Poll the repository now, and return when that is done; builds continue. The query `retry` builds failed, skipped and ended commits again.
+    CONNECTION_SYNC: post "/apps/:app/connection/sync" ["retry"], Needs::App(Role::AppDeploy), () => Connection;
+    /// Let one commit of a pull request from a fork have a preview.
+    CONNECTION_APPROVE: post "/apps/:app/connection/approvals", Needs::App(Role::AppDeploy), Approval => Connection;
+    /// Store the progress of a connection. Only the git receiver may.
+    CONNECTION_STATE_SET: put "/apps/:app/connection/state", Needs::Cluster, ConnectionState => ();
+    /// List all connections with their secrets, or that of the app id in the query `app`. Only the git receiver may.
+    CONNECTION_RECORDS: get "/connections" ["app"], Needs::Cluster, () => Vec<ConnectionRecord>;
 
     /// Create an API token. Its secret is returned only in this response.
     TOKEN_CREATE: post "/tokens", Needs::Some(Role::AppAdmin), NewToken => MadeToken;

@@ -57,6 +57,11 @@ pub const BUILD_SETTINGS: Endpoint<(), BuildSettings> = Endpoint::get("/host/bui
 pub const VOLUMES: Endpoint<(), Vec<Volume>> = Endpoint::get("/host/volumes");
 /// Create a volume, empty or from a snapshot. Streams progress, then the volume.
 pub const VOLUME_CREATE: Endpoint<NewVolume, Lines<VolumeProgress>> = Endpoint::put("/host/volumes/:volume");
+/// Fill a volume that is recorded as blank on this host with a point-in-time copy of the volume in the body. Streams progress, then
+/// the volume. It does nothing if the volume has a directory.
+pub const VOLUME_FORK: Endpoint<VolumeName, Lines<VolumeProgress>> = Endpoint::post("/host/volumes/:volume/fork");
+/// Get whether copies of volumes share their blocks with the original.
+pub const REFLINKS: Endpoint<(), bool> = Endpoint::get("/host/reflinks");
 /// Give a volume that no job uses the name in the body, which must be free. Its snapshots keep the old name.
 pub const VOLUME_RENAME: Endpoint<VolumeName, ()> = Endpoint::post("/host/volumes/:volume/rename");
 /// Remove a volume that no job uses.

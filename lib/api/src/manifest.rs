@@ -20,11 +20,30 @@ pub enum ManifestError {
     Invalid(String),
 }
 
+/// The kind of app for which the file is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Environment {
+    /// Any app but a preview.
+    Base,
+    /// A preview. Each field of `environments.review` replaces the one at the top.
+    Review,
+    /// A preview with forked data, which the `postdeploy` script at the top must not seed again.
+    ForkedReview,
+}
+
 /// Parse the file.
 ///
 /// # Errors
 /// Names the line or the field.
 pub fn parse(bytes: &[u8]) -> Result<Manifest, ManifestError> {
+    parse_for(Environment::Base, bytes)
+}
+
+/// Parse the file for a kind of app.
+///
+/// # Errors
+/// Names the line or the field.
+pub fn parse_for(environment: Environment, bytes: &[u8]) -> Result<Manifest, ManifestError> {
     let unreadable = |why: String| {
         let lossy = String::from_utf8_lossy(bytes).replace('\0', "").to_ascii_lowercase();
         let is_ours = lossy.split(|c: char| !c.is_ascii_alphanumeric()).any(|word| FIELDS.contains(&word));
@@ -35,7 +54,35 @@ pub fn parse(bytes: &[u8]) -> Result<Manifest, ManifestError> {
     if !value.is_object() {
         return Err(ManifestError::Unrelated("it is not a JSON object".to_owned()));
     }
-    normalize(&mut value).and_then(|()| settings_json::typed(value)).map_err(ManifestError::Invalid)
+    let normalized = normalize(&mut value).and_then(|()| apply_review(environment, &mut value));
+    normalized.and_then(|()| settings_json::typed(value)).map_err(ManifestError::Invalid)
+}
+
+fn apply_review(environment: Environment, manifest: &mut Value) -> Result<(), String> {
+    if environment == Environment::Base {
+        return Ok(());
+    }
+    // The counts at the top are those of production.
+    for process in
+        manifest.get_mut("formation").and_then(Value::as_object_mut).into_iter().flat_map(|all| all.values_mut())
+    {
+        process
+            .get_mut("quantity")
+            .into_iter()
+            .for_each(|count| *count = count.as_u64().map(|count| count.min(1)).into());
+    }
+    if environment == Environment::ForkedReview {
+        manifest.get_mut("scripts").and_then(Value::as_object_mut).and_then(|scripts| scripts.remove("postdeploy"));
+    }
+    manifest.get_mut("environments").into_iter().for_each(lowercase_fields);
+    let mut review = manifest.pointer_mut("/environments/review").map(Value::take).unwrap_or_default();
+    normalize(&mut review).map_err(|why| format!("environments.review.{why}"))?;
+    match review {
+        Value::Null => {}
+        Value::Object(fields) => fields.into_iter().for_each(|(name, value)| manifest[name] = value),
+        _ => return Err("environments.review: it must be an object".to_owned()),
+    }
+    Ok(())
 }
 
 /// Normalize the alternative forms that Heroku and Dokku accept to the one that [`Manifest`] has.
@@ -135,6 +182,21 @@ fn convert<T: Into<Value>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn review_environment_replaces_fields_only_in_previews() {
+        let text = br#"{"env": {"A": "top"}, "formation": {"web": {"quantity": 9}}, "scripts": {"postdeploy": "seed"},
+            "environments": {"test": 1, "review": {"env": {"A": "review"}}}}"#;
+        let has = |environment| {
+            ["review", "Some(9)", "seed"]
+                .map(|word| format!("{:?}", parse_for(environment, text).unwrap()).contains(word))
+        };
+        assert_eq!(has(Environment::Base), [false, true, true]);
+        assert_eq!(has(Environment::Review), [true, false, true]);
+        assert_eq!(has(Environment::ForkedReview), [true, false, false]);
+        let invalid = br#"{"environments": {"review": []}}"#;
+        assert!(parse(invalid).is_ok() && parse_for(Environment::Review, invalid).is_err());
+    }
 
     #[test]
     fn every_usual_form_gives_the_same_manifest() {

@@ -20,6 +20,12 @@ use crate::controller::NewRelease;
 /// The metadata key for the name and the digest of the image that a release runs.
 pub const META_IMAGE: &str = "image";
 
+/// The metadata key for the commit that a release was built from.
+pub const META_COMMIT: &str = "git.commit";
+
+/// The metadata key for the process types whose health checks came from `app.json`.
+pub const META_DECLARED_CHECKS: &str = "app-json.healthchecks";
+
 /// The process type whose command runs once per release, and which has no jobs of its own.
 const COMMAND_TYPE: &str = "release";
 
@@ -176,6 +182,40 @@ pub fn carry_over(processes: &mut Processes, current: &Release, before: Option<A
     if was_removed && processes.len() > 1 && processes.get(&web()).is_some_and(|spec| spec.args.is_empty()) {
         processes.remove(&web());
     }
+}
+
+/// Makes `new` run the artifacts of another app's release, which are of the kind `after`. The process types, their commands and the
+/// health checks of `app.json` come with the code. All other settings stay. `before` is the kind of artifact that the app runs.
+pub fn promote(new: &mut NewRelease, before: Option<ArtifactKind>, source: &Release, after: ArtifactKind) {
+    let is_same_kind = before.is_none_or(|before| before == after);
+    let declared = [&new.meta, &source.meta].map(|meta| meta.get(META_DECLARED_CHECKS).cloned().unwrap_or_default());
+    let mut own = std::mem::take(&mut new.processes);
+    for (kind, theirs) in &source.processes {
+        let ports = Vec::from_iter(theirs.ports.iter().map(|port| Port { host_port: None, ..port.clone() }));
+        let mut spec = own.remove(kind).unwrap_or_else(|| ProcessSpec {
+            volumes: theirs.volumes.clone(),
+            check: theirs.check.clone(),
+            ..ProcessSpec::default()
+        });
+        if spec.overrides.is_empty() || !is_same_kind {
+            spec.args.clone_from(&theirs.args);
+            spec.overrides.clone_from(&theirs.overrides);
+        }
+        if spec.ports.is_empty() || !is_same_kind {
+            spec.ports = ports;
+            spec.init = spec.init.filter(|_| is_same_kind).or(theirs.init);
+            spec.image_check = spec.image_check.filter(|_| is_same_kind).or(theirs.image_check);
+        } else if declared.iter().flat_map(|kinds| kinds.split(',')).any(|name| name == kind.as_str()) {
+            spec.ports[0].check = ports.into_iter().next().and_then(|port| port.check);
+        }
+        new.processes.insert(kind.clone(), spec);
+    }
+    // A user added these, not the code.
+    let is_added =
+        |spec: &ProcessSpec| !spec.overrides.is_empty() || (spec.args.is_empty() && after == ArtifactKind::Image);
+    new.processes.extend(own.into_iter().filter(|(_, spec)| is_same_kind && is_added(spec)));
+    new.artifacts = source.artifacts.iter().map(ToString::to_string).collect();
+    new.meta.clone_from(&source.meta);
 }
 
 /// Adds `web` to an app that has no process type.

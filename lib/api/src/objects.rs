@@ -64,6 +64,10 @@ pub const HOST_KEYS: Table<Confidential> = Table::new("objects/host-keys/");
 /// Git repositories, by app id.
 pub const REPOSITORIES: Table<Repository> = Table::new("objects/repositories/");
 
+/// Connections to git repositories, by app id. The row of a deleted app stays until its purge.
+pub const CONNECTIONS: Table<crate::controller::ConnectionRecord> = Table::new("objects/connections/");
+/// The progress of connections, by app id.
+pub const CONNECTION_STATES: Table<crate::controller::ConnectionState> = Table::new("objects/connection-states/");
 /// Builds, by app id and build id.
 pub const BUILDS: Table<Build> = Table::new("objects/builds/");
 
@@ -155,6 +159,9 @@ pub fn stack_generation(store: &StoreClient) -> Result<u64, StoreError> {
 
 /// The setting that exists once a controller that can decrypt values has run. Nothing may be encrypted before then.
 pub const SEALS_SETTING: &str = "seals";
+
+/// The setting with the times, in Unix milliseconds, at which previews got automatic certificates in the last week.
+pub const PREVIEW_CERTIFICATES_SETTING: &str = "preview-certificates";
 
 /// The retention setting: a `ClusterRetention` as JSON.
 pub const KEEP_SETTING: &str = "keep";

@@ -2,7 +2,7 @@
 
 use rpc::endpoint::{Endpoint, Lines, Raw};
 
-use crate::controller::{BuildEvent, FOR_KEY, NewBuild, NewPull, PullEvent};
+use crate::controller::{BuildEvent, CommitRange, FOR_KEY, NewBuild, NewPull, PullEvent};
 
 /// The service's name in the run directory.
 pub const SERVICE: &str = "gitd";
@@ -33,3 +33,13 @@ pub const OUTPUT: Endpoint<(), String> = Endpoint::get("/builds/:build/output");
 
 /// Cancel a running build.
 pub const CANCEL: Endpoint<(), ()> = Endpoint::post("/builds/:build/cancel");
+
+/// Compare the commits in the queries `old` and `new` in an app's repository. Null if it lacks one of them.
+pub const COMMITS: Endpoint<(), Option<CommitRange>> = Endpoint::get("/apps/:app/commits");
+
+/// Read the connection of the app with this id again, and poll its repository. With the query `wait`, it returns after the poll. See
+/// [`CONNECTION_SYNC`](crate::controller::CONNECTION_SYNC) for `retry`.
+pub const SYNC: Endpoint<(), ()> = Endpoint::post("/apps/:app/sync");
+
+/// A forge's webhook for the app with this id, at [`HOST`].
+pub const WEBHOOK: Endpoint<Raw, Raw> = Endpoint::post("/.hooks/:app");

@@ -146,10 +146,18 @@ pub fn certified(certificate: &[u8], key: &[u8]) -> Result<(Arc<CertifiedKey>, V
     let chain = chain(&crate::pem::normalize(certificate))?;
     let key = PrivateKeyDer::from_pem_slice(crate::pem::normalize(key).as_bytes()).map_err(TlsError::Pem)?;
     let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(TlsError::Unfit)?;
-    let end = webpki::EndEntityCert::try_from(certified.end_entity_cert().map_err(TlsError::Unfit)?);
-    let names = end.map_err(|_| TlsError::Unfit(rustls::CertificateError::BadEncoding.into()))?;
-    let names = names.valid_dns_names().map(str::to_ascii_lowercase).collect();
+    let names = dns_names(certified.end_entity_cert().map_err(TlsError::Unfit)?)?;
     Ok((Arc::new(certified), names))
+}
+
+/// The DNS names of a certificate, in lower case.
+///
+/// # Errors
+/// If it cannot be parsed.
+pub fn dns_names(certificate: &CertificateDer<'_>) -> Result<Vec<String>, TlsError> {
+    let end = webpki::EndEntityCert::try_from(certificate);
+    let end = end.map_err(|_| TlsError::Unfit(rustls::CertificateError::BadEncoding.into()))?;
+    Ok(end.valid_dns_names().map(str::to_ascii_lowercase).collect())
 }
 
 /// Parse an ACME challenge certificate and its key, without checking that they match: verifiers reject such a certificate.

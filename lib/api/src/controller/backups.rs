@@ -144,6 +144,8 @@ pub enum BackupObject {
     RouteTimeouts(types::route::ClientTimeouts),
     /// The OpenID Connect settings.
     Oidc(Box<crate::dashboard::OidcRecord>),
+    /// An app's connection to a git repository, with its progress.
+    Connection(Box<super::ConnectionRecord>, Box<super::ConnectionState>),
     /// A log sink.
     Sink(Sink),
     /// An alert destination.

@@ -131,3 +131,23 @@ fn applying_any_settings_twice_changes_nothing() {
         new = once;
     }
 }
+
+#[test]
+fn promotion_takes_the_code_and_keeps_the_settings() {
+    let source: Release = from(
+        json!({ "id": "r1", "app_id": "staging", "version": 1, "artifacts": ["new"], "meta": { "git.commit": "b" },
+        "env": { "STAGE": "staging" },
+        "processes": { "web": { "args": ["new"], "env": { "SECRET": "a" } }, "clock": { "args": ["tick"], "env": { "SECRET": "a" } } } }),
+    );
+    let mut new = NewRelease {
+        env: from(json!({ "STAGE": "live" })),
+        processes: from(json!({ "web": { "args": ["old"], "env": { "OWN": "1" } }, "gone": { "args": ["old"] } })),
+        ..NewRelease::default()
+    };
+    promote(&mut new, Some(ArtifactKind::Slug), &source, ArtifactKind::Slug);
+    assert_eq!((&new.artifacts[..], &new.meta, &new.env["STAGE"][..]), (&["new".to_owned()][..], &source.meta, "live"));
+    assert_eq!(
+        new.processes,
+        from(json!({ "web": { "args": ["new"], "env": { "OWN": "1" } }, "clock": { "args": ["tick"] } }))
+    );
+}

@@ -1,0 +1,209 @@
+//! Bodies and records for the connection of an app to a git repository.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use types::{AppId, AppName};
+
+use crate::keyring::Confidential;
+
+/// The command of a job that contacts a connected repository.
+pub const FORGE_JOB_ARGS: [&str; 2] = ["/usr/local/bin/slipway", "repo-job"];
+
+/// The kind of server that has a repository.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ForgeKind {
+    /// Any git server, without an API.
+    #[default]
+    Git,
+    /// GitHub, or GitHub Enterprise.
+    Github,
+    /// GitLab.
+    Gitlab,
+    /// Gitea or Forgejo.
+    #[serde(alias = "forgejo")]
+    Gitea,
+}
+
+/// The public settings of a connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ConnectionSettings {
+    /// The repository's URL, without a password.
+    pub url: String,
+    /// The branch that deploys. If empty, the repository's default branch.
+    pub branch: String,
+    /// The kind of server.
+    pub forge: ForgeKind,
+    /// The base URL of the forge's API; empty for a plain git server.
+    pub api_url: String,
+    /// Glob patterns. If there are any, a commit is deployed only if it changes a matching file. `!` excludes.
+    pub paths: Vec<String>,
+    /// Whether a commit is deployed only after its checks have passed.
+    pub wait_for_checks: bool,
+    /// Seconds between two polls. A webhook triggers one at once.
+    pub poll_s: u32,
+    /// Extra CA certificates to trust, in PEM.
+    pub ca: String,
+}
+
+/// A request to connect an app, or to change its connection. Absent fields keep their values.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ConnectionChange {
+    /// An `https`, `http`, `git` or `ssh` URL, or `USER@HOST:PATH`. A password in it becomes the token.
+    pub url: Option<Confidential>,
+    /// The branch that deploys; empty for the repository's default branch.
+    pub branch: Option<String>,
+    /// The kind of server. Default: by the URL's host name.
+    pub forge: Option<ForgeKind>,
+    /// The base URL of the forge's API. Default: by the URL.
+    pub api_url: Option<String>,
+    /// An access token of the forge; empty for none. A change of either URL or of the CA removes the stored one.
+    pub token: Option<Confidential>,
+    /// The path filters.
+    pub paths: Option<Vec<String>>,
+    /// Whether to wait for checks. It needs a token.
+    pub wait_for_checks: Option<bool>,
+    /// Seconds between two polls. Default: 600 for a forge, and 60 for a plain git server.
+    pub poll_s: Option<u32>,
+    /// Extra CA certificates to trust, in PEM.
+    pub ca: Option<String>,
+    /// The server's SSH host keys, as in `known_hosts`. If empty, the key of the next contact is trusted from then on.
+    pub known_hosts: Option<String>,
+    /// Whether to replace the deploy key and the webhook's secret.
+    pub rotate: bool,
+}
+
+/// An app's connection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Connection {
+    /// The settings.
+    pub settings: ConnectionSettings,
+    /// Whether a token is stored. Statuses, checks and pull requests need one.
+    pub has_token: bool,
+    /// The public deploy key, if the URL is one for SSH.
+    pub deploy_key: Option<String>,
+    /// The URL for the forge's webhook.
+    pub webhook_url: String,
+    /// The webhook's secret. It is returned only to admins of the app.
+    pub webhook_secret: Option<Confidential>,
+    /// The progress.
+    pub state: ConnectionState,
+}
+
+/// A connection with its secrets, which are sealed in the store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionRecord {
+    /// The app's id.
+    pub app: AppId,
+    /// An id that changes with the URL and the host keys. The state of another id is void.
+    pub id: String,
+    /// The settings.
+    pub settings: ConnectionSettings,
+    /// The forge's access token.
+    pub token: Option<Confidential>,
+    /// The private deploy key, in OpenSSH's format.
+    pub private_key: Confidential,
+    /// The public deploy key.
+    pub public_key: String,
+    /// The webhook's secret.
+    pub webhook_secret: Confidential,
+    /// The SSH host keys that the user gave.
+    pub known_hosts: String,
+    /// The approved commit of each pull request from a fork.
+    pub approved: BTreeMap<u64, String>,
+}
+
+impl ConnectionRecord {
+    /// The owner for which its secrets are sealed. It is not the app, whose users can have values opened for their jobs.
+    #[must_use]
+    pub fn owner(&self) -> String {
+        format!("connection-{}", self.app)
+    }
+
+    /// Its secrets.
+    pub fn secrets(&mut self) -> impl Iterator<Item = &mut String> {
+        self.token.iter_mut().chain([&mut self.private_key, &mut self.webhook_secret]).map(|secret| &mut secret.0)
+    }
+}
+
+/// The progress of a connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ConnectionState {
+    /// The id of the connection.
+    pub connection: String,
+    /// The latest commit of the branch that deploys.
+    pub branch: Option<Head>,
+    /// The latest commit of each open pull request.
+    pub pull_requests: BTreeMap<u64, Head>,
+    /// The reason why the last poll failed.
+    pub error: Option<String>,
+    /// The reason why the last status or comment was not posted.
+    pub report_error: Option<String>,
+    /// The SSH host keys that are trusted since the first contact.
+    pub known_hosts: String,
+}
+
+/// The latest commit of a branch or a pull request, and its fate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Head {
+    /// The name of the branch.
+    pub branch: String,
+    /// The commit ID.
+    pub commit: String,
+    /// Whether the pull request is from a fork.
+    pub is_fork: bool,
+    /// The status.
+    pub status: HeadStatus,
+    /// The reason for that status.
+    pub message: String,
+    /// The app that it is deployed to, once that is known.
+    pub app: Option<AppName>,
+    /// The URL of that app.
+    pub url: Option<String>,
+    /// The number of its builds that were interrupted.
+    pub interruptions: u32,
+    /// The status that the forge was last given for this commit.
+    pub reported: Option<HeadStatus>,
+    /// The id of the comment on the pull request.
+    pub comment: Option<u64>,
+}
+
+/// The status of a branch's or a pull request's latest commit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum HeadStatus {
+    /// It waits for its turn, for a free preview, or for another attempt.
+    #[default]
+    Queued,
+    /// It is from a fork, and waits for an approval.
+    Unapproved,
+    /// Its checks have not passed.
+    Waiting,
+    /// It is being built or deployed.
+    Building,
+    /// It was deployed.
+    Deployed,
+    /// Its build or its deployment failed.
+    Failed,
+    /// It changes no file that the path filters match.
+    Skipped,
+    /// Its preview has expired or was removed. The next commit gets a new one.
+    Ended,
+    /// Its pull request was closed.
+    Closed,
+}
+
+/// The approval of a pull request from a fork.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Approval {
+    /// The number of the pull request.
+    pub pull_request: u64,
+    /// The whole ID of the commit that was reviewed. No other is deployed.
+    pub commit: String,
+}
