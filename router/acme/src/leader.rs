@@ -87,7 +87,10 @@ impl Leader<'_> {
         let settings = SETTINGS.get(store, &[OWN])?.ok_or(Error::Interrupted)?;
         let account = ACCOUNTS.get(store, &[&percent_encode(&settings.value.directory)])?;
         let account = account.map(|row| row.value).unwrap_or_default();
-        let routes: Vec<Route> = by_id(ROUTES.list(store, &[])?.0).into_values().filter(Route::owns_domain).collect();
+        let routes: Vec<Route> = by_id(ROUTES.list(store, &[])?.0)
+            .into_values()
+            .filter(|route| route.owns_domain() && !route.skips_acme)
+            .collect();
         let certificates = by_id(CERTIFICATES.list(store, &[])?.0);
         let stored = by_id(RENEWALS.list(store, &[])?.0);
         let seen = Snapshot {

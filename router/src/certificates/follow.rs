@@ -43,11 +43,14 @@ enum StoreEvent {
     Challenges(TableEvent<Challenge>),
 }
 
+/// A route's domain, its owner, and the domain whose certificate it borrows.
+type Claim = (String, String, Option<String>);
+
 /// Local copy of the tables. `None` marks a table that has not been listed yet.
 #[derive(Default)]
 struct Known {
-    /// Domain and owner, by the id of the route.
-    domains: Option<BTreeMap<String, (String, String)>>,
+    /// By the id of the route.
+    domains: Option<BTreeMap<String, Claim>>,
     /// Certificates whose keys are still to be opened, by domain.
     sealed: Option<BTreeMap<String, CertificateRecord>>,
     /// By domain. One stays until its successor is open.
@@ -134,8 +137,9 @@ impl Known {
 
     fn apply_routes(&mut self, event: TableEvent<Route>) {
         let domains = self.domains.get_or_insert_default();
-        let entry =
-            |row: Row<Route>| row.value.owns_domain().then_some((row.id, (row.value.domain, row.value.parent_ref)));
+        let entry = |Row { id, value: route, .. }: Row<Route>| {
+            route.owns_domain().then_some((id, (route.domain, route.parent_ref, route.certificate_of)))
+        };
         match event {
             TableEvent::Reset { rows, .. } => *domains = rows.into_values().filter_map(entry).collect(),
             TableEvent::Changes { changes, .. } => changes.into_iter().for_each(|change| match change {
@@ -184,13 +188,15 @@ impl Known {
         }
     }
 
-    /// Each domain has its own certificate, or that of the wildcard above it if the same app has both routes.
+    /// Each domain has its own certificate, or that of the wildcard above it if the same app has both routes. A preview may
+    /// have that of another route.
     fn certificates(&self) -> Certificates {
-        let owners: BTreeMap<&String, &String> =
-            self.domains.iter().flatten().map(|(_, (domain, owner))| (domain, owner)).collect();
-        let shown = owners.iter().map(|(domain, owner)| {
-            let above = || self.open.get(&wildcard(domain).filter(|above| owners.get(above) == Some(owner))?);
-            ((*domain).clone(), self.open.get(*domain).or_else(above).cloned())
+        let routes = || self.domains.iter().flatten().map(|(_, route)| route);
+        let owners: BTreeMap<&String, &String> = routes().map(|(domain, owner, _)| (domain, owner)).collect();
+        let shown = routes().map(|(domain, owner, lender)| {
+            let above = || self.open.get(&wildcard(domain).filter(|above| owners.get(above) == Some(&owner))?);
+            let borrowed = || self.open.get(lender.as_ref()?);
+            (domain.clone(), self.open.get(domain).or_else(above).or_else(borrowed).cloned())
         });
         Certificates {
             by_name: shown.collect(),
@@ -208,7 +214,7 @@ mod tests {
     fn certificate_is_shown_for_no_host_of_another_app() {
         let routes = [("*.x.org", "a"), ("own.x.org", "a"), ("other.x.org", "b"), ("exact.x.org", "b")];
         let known = Known {
-            domains: Some(routes.map(|(domain, owner)| (domain.into(), (domain.into(), owner.into()))).into()),
+            domains: Some(routes.map(|(domain, owner)| (domain.into(), (domain.into(), owner.into(), None))).into()),
             open: ["*.x.org", "exact.x.org", "gone.org"].map(|domain| (domain.into(), fallback().unwrap())).into(),
             ..Known::default()
         };

@@ -22,7 +22,7 @@ enum Unit {
 }
 
 /// Each key with its field and value syntax. A key that ends with a dot is followed by a name.
-const KEYS: [(&str, &str, Unit); 24] = [
+const KEYS: [(&str, &str, Unit); 25] = [
     ("https_only", "https_only", Unit::Switch),
     ("hsts", "hsts_s", Unit::Seconds),
     ("h2c", "h2c", Unit::Switch),
@@ -44,6 +44,7 @@ const KEYS: [(&str, &str, Unit); 24] = [
     ("response_headers.", "response_headers", Unit::Text),
     ("compress", "compress", Unit::Switch),
     ("maintenance", "maintenance", Unit::Switch),
+    ("password_sha256", "password_sha256", Unit::Text),
     ("pages.", "pages", Unit::Text),
     ("log", "log_percent", Unit::Percent),
     ("log_json", "log_json", Unit::Switch),

@@ -53,6 +53,8 @@ pub(super) enum Fault {
     Overloaded,
     /// The route is in maintenance mode.
     Maintenance,
+    /// The request lacks the route's password.
+    Password,
     /// More content than the route allows.
     TooLarge,
     /// A limit of the route.
@@ -63,6 +65,7 @@ impl Fault {
     pub(super) fn status(self) -> u16 {
         match self {
             Fault::Bad(error) => error.status(),
+            Fault::Password => 401,
             Fault::Method => 405,
             Fault::Misdirected => 421,
             Fault::HeadTimeout | Fault::RequestTimeout => 408,
@@ -92,6 +95,7 @@ impl Fault {
             Fault::BackendTimeout => "backend_timeout",
             Fault::Overloaded => "overloaded",
             Fault::Maintenance => "maintenance",
+            Fault::Password => "password_required",
             Fault::TooLarge => "content_too_large",
             Fault::Guarded(Refusal::Rate) => "route_rate",
             Fault::Guarded(Refusal::Busy) => "route_busy",
@@ -117,6 +121,7 @@ impl Fault {
             Fault::BackendTimeout => "the app did not respond in time".into(),
             Fault::Overloaded => "the router has more connections than it has memory for".into(),
             Fault::Maintenance => "the app is down for maintenance".into(),
+            Fault::Password => "the app requires a password".into(),
             Fault::TooLarge => "the request body exceeds the app's size limit".into(),
             Fault::Guarded(Refusal::Rate) => "too many requests have come from your address".into(),
             Fault::Guarded(Refusal::Busy) => "the app has reached its limit of concurrent requests".into(),
@@ -134,6 +139,7 @@ impl Fault {
             Fault::NoBackend => "see `slipway ps`; start one with `slipway scale web=1`",
             Fault::Starting => "try again in a few seconds; if this persists, see `slipway ps` and `slipway log`",
             Fault::Maintenance => "try again later",
+            Fault::Password => "send it by basic authentication, with any user name",
             Fault::TooLarge => "send a smaller body",
             Fault::Crowded | Fault::Overloaded | Fault::Guarded(_) => "try again in a few seconds",
             Fault::Refused => "it must listen on 0.0.0.0 at the port in $PORT; see `slipway log`",
@@ -190,6 +196,7 @@ impl Session {
         let (kind, content) = page(fault, &record, accept.unwrap_or(""));
         let mut head = ResponseHead::new(fault.status());
         let more = match head.status {
+            401 => Some(("WWW-Authenticate", r#"Basic realm="Any user name", charset="UTF-8""#)),
             405 => Some(("Allow", METHODS)),
             429 => Some(("Retry-After", "1")),
             503 => Some(("Retry-After", "5")),

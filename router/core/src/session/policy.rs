@@ -6,7 +6,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use data_encoding::{BASE64, HEXLOWER};
 use http1::{Headers, Method};
+use sha2::{Digest as _, Sha256};
 use stdx::Instant;
 use types::app::Map;
 use types::route::Policy;
@@ -19,6 +21,18 @@ use crate::{BackendQuery, Entry, Found, RouteQuery};
 
 /// The cookie of sticky routes, up to its value.
 const COOKIE: &str = "slipway_backend=";
+
+/// Whether a request has the password that its route requires. The header is removed, so that the app cannot learn the password.
+fn take_password(policy: &Policy, headers: &mut Headers) -> bool {
+    let Some(required) = &policy.password_sha256 else { return true };
+    let given = headers.get_str("authorization").and_then(|value| value.split_once(' '));
+    let given = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"));
+    let login = given.and_then(|(_, login)| BASE64.decode(login.trim().as_bytes()).ok()).unwrap_or_default();
+    let password = login.splitn(2, |byte| *byte == b':').nth(1);
+    headers.remove("authorization");
+    // Digests are compared, so timing reveals nothing useful.
+    password.is_some_and(|password| HEXLOWER.encode(&Sha256::digest(password)) == *required)
+}
 
 /// The protocol used towards a backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,6 +104,7 @@ impl Session {
             return self.reply(now, 200, ("Allow", super::answer::METHODS), "", effects);
         }
         let entered = match policy.maintenance {
+            _ if !take_password(policy, &mut exchange.head.headers) => Err(Fault::Password),
             true => Err(Fault::Maintenance),
             false if exchange.is_too_large() => Err(Fault::TooLarge),
             false => entry.guard.enter(now, record.client).map_err(Fault::Guarded),
