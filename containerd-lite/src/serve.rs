@@ -62,6 +62,8 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .on(&endpoints::BUILD_SETTINGS, |agent, call, ()| build_settings(agent, call))
         .on(&endpoints::VOLUMES, |agent, call, ()| volumes::list(agent, call))
         .lines(&endpoints::VOLUME_CREATE, volumes::create)
+        .lines(&endpoints::VOLUME_FORK, volumes::fork)
+        .on(&endpoints::REFLINKS, |agent, _, ()| volumes::has_reflinks(agent))
         .on(&endpoints::VOLUME_RENAME, |agent, call, to| rename::volume(agent, call, &to))
         .on(&endpoints::VOLUME_DELETE, |agent, call, ()| volumes::delete(agent, call))
         .on(&endpoints::SNAPSHOTS, |agent, _, ()| volumes::snapshots(agent))

@@ -15,6 +15,7 @@ use types::{ApiError, Code, VolumeName};
 use crate::disk;
 
 pub mod copy;
+mod fork;
 pub(crate) mod homes;
 pub(crate) mod maintenance;
 mod moves;

@@ -219,6 +219,34 @@ pub(super) fn create(
     out.send(&VolumeProgress::Volume(Volume { name, app: None, jobs: Vec::new(), bytes: None, host }))
 }
 
+pub(super) fn fork(
+    agent: &Agent,
+    call: &Call,
+    source: VolumeName,
+    out: &mut LineWriter<'_, '_, VolumeProgress>,
+) -> Result<(), ApiError> {
+    let name = volume_name(call)?;
+    let options = &agent.shared.options;
+    // Without its record, nothing would ever remove the copy.
+    let is_wanted = || match VOLUMES.get(&options.store, &[name.as_str()])? {
+        Some(row) if row.value.host == options.host && !row.value.unwanted => Ok(()),
+        _ => Err(ApiError::not_found("volume", name.as_str())),
+    };
+    is_wanted()?;
+    let mut progress = Progress { out, next: os::clock::now().after(PROGRESS_INTERVAL) };
+    let hold = || hold(agent, &source);
+    let frozen =
+        agent.shared.tools.volumes.fork(&name, &source, &hold, &is_wanted, &mut |copied| progress.tell(copied))?;
+    homes::update(&options.store, &options.host, &name, homes::set_present)?;
+    log::info!(volume:% = name, source:% = source, frozen_ms = frozen.as_millis(); "volume forked");
+    let host = Some(options.host.clone());
+    out.send(&VolumeProgress::Volume(Volume { name, app: None, jobs: Vec::new(), bytes: None, host }))
+}
+
+pub(super) fn has_reflinks(agent: &Agent) -> Result<bool, ApiError> {
+    agent.shared.tools.volumes.has_reflinks().map_err(|error| internal(&error))
+}
+
 /// Record the volume's host in the cell, so that its jobs are placed here and it is deleted with its app. Returns
 /// the record if there was one.
 fn claim_home(agent: &Agent, name: &VolumeName) -> Result<Option<VolumeHome>, ApiError> {

@@ -33,7 +33,7 @@ use crate::tree::{self, TreeError};
 pub(super) const SNAPSHOTS: &str = ".snapshots";
 
 /// Name prefix of an unfinished copy; invalid for volumes and snapshots.
-const UNFINISHED: &str = ".copy-";
+pub(super) const UNFINISHED: &str = ".copy-";
 
 /// Failure to create a snapshot, or a volume from one.
 #[derive(Debug, thiserror::Error)]
@@ -349,7 +349,7 @@ impl Volumes {
 }
 
 /// Do the work on the new directory `new`, and remove it if that fails.
-fn finish<T>(new: &Path, work: impl FnOnce() -> Result<T, SnapshotError>) -> Result<T, SnapshotError> {
+pub(super) fn finish<T>(new: &Path, work: impl FnOnce() -> Result<T, SnapshotError>) -> Result<T, SnapshotError> {
     disk::remove_tree(new).map_err(kernel("remove", new))?;
     let done = work();
     if done.is_err() {
