@@ -53,6 +53,9 @@ pub fn run_tool<A: Appliance>(options: Options, tool: Tool) -> Result<Rows> {
         Tool::Backups => Ok(listed(&restorable(&archive.lineage()?, &view))),
         Tool::Histories => Ok(histories(&archive.lineage()?, &view)),
         Tool::Probe => archive.probe().map(|()| Rows::default()),
+        Tool::Backup if view.wanted.temporary && view.wanted.kind.engine().has_log => {
+            Err(Error::Unsupported("be backed up in a preview"))
+        }
         Tool::Backup => {
             let own = view.serving().filter(|primary| primary.report.id.seat == site.options.seat);
             let epoch = own
@@ -130,6 +133,9 @@ fn history_option(archive: &Archive, view: &View) -> String {
 
 /// Summary rows for the available backups and any backup problems.
 fn state_of(site: &Site, view: &View, archive: &Archive) -> Vec<(&'static str, String)> {
+    if view.wanted.temporary {
+        return vec![("backups", "none, because it belongs to a preview".to_owned())];
+    }
     let lineage = match archive.lineage() {
         Ok(lineage) => lineage,
         Err(error) => return vec![(WARNING, format!("backups fail: {}", os::text::chain(&error)))],

@@ -19,7 +19,8 @@ use crate::tools;
 /// The generation and the epoch in which this member is the primary, and the latest mark.
 fn duty(latest: &Latest) -> Option<(u64, u64, u64)> {
     let report = latest.report.as_ref().filter(|report| matches!(report.status, Status::Holding | Status::Serving))?;
-    Some((report.generation, report.position?.epoch, latest.view.as_ref()?.wanted.mark_ms))
+    let wanted = &latest.view.as_ref().filter(|view| !view.wanted.temporary)?.wanted;
+    Some((report.generation, report.position?.epoch, wanted.mark_ms))
 }
 
 /// The archiving of one duty.

@@ -30,8 +30,9 @@ pub(super) fn slots(view: &View, own: u8) -> String {
         format!(", ('m{seat}', '{}')", position.map_or(Lsn::ZERO, |at| at.lsn))
     };
     let others: String = view.wanted.seats.keys().filter(|seat| **seat != own).map(slot).collect();
+    let archives = if view.wanted.temporary { "false" } else { "not pg_is_in_recovery()" };
     let wanted = format!(
-        "(select * from (values ('archive', '0/0'){others}) slot (name, lsn) where name <> 'archive' or not pg_is_in_recovery()) wanted"
+        "(select * from (values ('archive', '0/0'){others}) slot (name, lsn) where name <> 'archive' or {archives}) wanted"
     );
     include_str!("sql/slots.sql").replace(":wanted", &wanted)
 }
