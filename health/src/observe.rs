@@ -126,6 +126,7 @@ fn apps(
         let state = AppState {
             name: row.value.name,
             release: row.value.release,
+            preview: row.value.preview,
             running: BTreeMap::new(),
             is_deploying: deploying.contains(&row.id),
             users: resource.map(|resource| resource.value.apps).unwrap_or_default(),

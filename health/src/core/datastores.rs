@@ -80,7 +80,7 @@ fn is_read_only(view: &View) -> bool {
 }
 
 fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Found> {
-    let wanted = &view.wanted;
+    let wanted = Some(&view.wanted).filter(|wanted| !wanted.asleep)?;
     // Without a user, it is still being provisioned, or is in the trash.
     let users = objects.apps.get(&wanted.app)?.users.iter().filter_map(|id| objects.apps.get(id));
     let users = Vec::from_iter(users.map(|user| user.name.as_str()));

@@ -110,8 +110,11 @@ impl Objects {
         let users = app.and_then(|id| self.apps.get(id)).map_or(&[][..], |app| &app.users);
         let user = users.first().or(app);
         let app_name = user.and_then(|id| self.apps.get(id)).map(|app| app.name.clone());
-        let other_apps = users.iter().skip(1).cloned().collect();
-        Subject { kind: kind.to_owned(), name, app: user.cloned(), app_name, other_apps }
+        let preview = user.and_then(|id| self.apps.get(id)?.preview.as_ref());
+        let parent = preview.filter(|preview| preview.settings.alerts).map(|preview| &preview.parent);
+        let other_apps = users.iter().skip(1).chain(parent).cloned().collect();
+        let is_muted = preview.is_some() && parent.is_none();
+        Subject { kind: kind.to_owned(), name, app: user.cloned(), app_name, other_apps, is_muted }
     }
 }
 
@@ -128,6 +131,8 @@ pub struct AppState {
     pub is_deploying: bool,
     /// For a datastore, the apps that use it.
     pub users: Vec<AppId>,
+    /// Present if it is a preview.
+    pub preview: Option<Box<types::preview::Preview>>,
 }
 
 /// A process type that should have jobs.

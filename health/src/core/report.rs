@@ -137,7 +137,14 @@ pub(crate) fn cluster_subject() -> Subject {
 
 /// A subject that belongs to no app.
 pub(crate) fn unowned(kind: &str, name: &str) -> Subject {
-    Subject { kind: kind.to_owned(), name: name.to_owned(), app: None, app_name: None, other_apps: Vec::new() }
+    Subject {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        app: None,
+        app_name: None,
+        other_apps: Vec::new(),
+        is_muted: false,
+    }
 }
 
 /// Evidence can quote the output of jobs and remote servers.

@@ -90,6 +90,7 @@ fn healthy() -> Observation {
     let app = |name, user: Option<AppId>| AppState {
         name: id(name),
         release: Some(id(RELEASE)),
+        preview: None,
         running: [(id("web"), Process { count: 1, is_omni: false, is_routed: true })].into(),
         is_deploying: false,
         users: Vec::from_iter(user),

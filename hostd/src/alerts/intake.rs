@@ -45,7 +45,10 @@ pub(super) fn deployment(records: &mut Records, guard: Guard<'_>, event: &Deploy
     let mut cursor = records.cursor.clone();
     if let Some(stage) = message::advance(&mut cursor, event) {
         let app = &event.deployment.app;
-        let is_target = |entry: &Entry| entry.created < event.revision && wants_deployment(&entry.record, app, stage);
+        let preview = APPS.get(&records.store, &[app.as_str()])?.and_then(|row| row.value.preview);
+        let is_target = |entry: &Entry| {
+            entry.created < event.revision && wants_deployment(&entry.record, app, preview.as_deref(), stage)
+        };
         if records.entries.values().any(is_target) {
             let names = names(records, event)?;
             let now_ms = os::clock::wall().unix_millis();

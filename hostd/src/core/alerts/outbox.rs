@@ -15,6 +15,7 @@ use api::health::{Change, Tracked, Transition};
 use stdx::Rng;
 use types::AppId;
 use types::condition::Condition;
+use types::preview::Preview;
 
 use super::message::{self, DEPLOYMENT_PREFIX};
 
@@ -90,12 +91,19 @@ pub(crate) struct Outbox {
     pub(crate) queue: BTreeMap<u64, Alert>,
 }
 
-fn covers(destination: &DestinationRecord, app: &AppId) -> bool {
-    destination.app.as_ref().is_none_or(|own| own == app)
+fn covers(destination: &DestinationRecord, app: &AppId, preview: Option<&Preview>) -> bool {
+    let has_alerts = preview.is_none_or(|preview| preview.settings.alerts);
+    match &destination.app {
+        Some(own) => own == app || (has_alerts && preview.is_some_and(|preview| preview.parent == *own)),
+        None => has_alerts,
+    }
 }
 
 fn covers_subject(destination: &DestinationRecord, condition: &Condition) -> bool {
-    destination.app.is_none() || condition.subject.apps().any(|app| covers(destination, app))
+    match &destination.app {
+        Some(own) => condition.subject.apps().any(|app| app == own),
+        None => !condition.subject.is_muted,
+    }
 }
 
 fn wants(destination: &DestinationRecord, condition: &Condition) -> bool {
@@ -103,8 +111,13 @@ fn wants(destination: &DestinationRecord, condition: &Condition) -> bool {
         && destination.settings.threshold().is_some_and(|threshold| condition.severity >= threshold)
 }
 
-pub(crate) fn wants_deployment(destination: &DestinationRecord, app: &AppId, stage: DeploymentStage) -> bool {
-    covers(destination, app) && destination.settings.deployments.contains(&stage)
+pub(crate) fn wants_deployment(
+    destination: &DestinationRecord,
+    app: &AppId,
+    preview: Option<&Preview>,
+    stage: DeploymentStage,
+) -> bool {
+    covers(destination, app, preview) && destination.settings.deployments.contains(&stage)
 }
 
 fn capacity(destination: &DestinationRecord) -> usize {

@@ -17,8 +17,14 @@ fn cluster(conditions: Option<Vec<Condition>>) -> ClusterStatus {
 }
 
 fn condition(code: Fault, severity: Severity) -> Condition {
-    let subject =
-        Subject { kind: "host".to_owned(), name: "one".to_owned(), app: None, app_name: None, other_apps: Vec::new() };
+    let subject = Subject {
+        kind: "host".to_owned(),
+        name: "one".to_owned(),
+        app: None,
+        app_name: None,
+        other_apps: Vec::new(),
+        is_muted: false,
+    };
     let next = "`slipway status`".to_owned();
     Condition { id: "id".to_owned(), code, subject, severity, since_ms: 7, evidence: "seen".to_owned(), next }
 }
