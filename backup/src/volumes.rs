@@ -31,10 +31,10 @@ impl std::fmt::Display for Volume {
     }
 }
 
-/// All volumes except caches, those in the trash, and those of the platform and of datastores, which have backups of their own.
+/// All volumes except caches, those in the trash or of previews, and those of the platform and of datastores, which have backups of their own.
 pub(crate) fn covered(store: &StoreClient) -> Result<Vec<Volume>> {
     let mut apps = APPS.list(store, &[])?.0;
-    apps.retain(|row| !row.value.is_system() && row.value.datastore().is_none());
+    apps.retain(|row| !row.value.is_system() && !row.value.is_temporary() && row.value.datastore().is_none());
     let mut rows = VOLUMES.list(store, &[])?.0;
     rows.retain(|row| !row.value.is_disposable(&row.id) && !row.value.blank);
     let volumes = rows.into_iter().filter_map(|row| {

@@ -32,7 +32,7 @@ pub(super) fn save(
     for view in api::datastore::views(&options.store)? {
         let id = [view.wanted.app.as_str()];
         let saved_ms = SAVED_DATASTORES.get(&options.store, &id)?.map_or(0, |row| row.value.saved_ms);
-        if saved_ms >= since_ms || APPS.get(&options.store, &id)?.is_none() {
+        if saved_ms >= since_ms || view.wanted.temporary || APPS.get(&options.store, &id)?.is_none() {
             continue;
         }
         let begun_ms = now_ms();

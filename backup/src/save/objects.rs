@@ -40,6 +40,7 @@ pub(crate) fn fingerprint(store: &StoreClient) -> Result<String> {
         objects::TOKENS.prefix(),
         objects::SINKS.prefix(),
         objects::REGISTRIES.prefix(),
+        objects::CONNECTIONS.prefix(),
         objects::SETTINGS.prefix(),
         objects::NETWORK.prefix(),
         objects::APP_NETWORKS.prefix(),
