@@ -43,6 +43,9 @@ pub(crate) enum Command {
     /// Fetch an image for the git receiver, whose requests arrive on standard input
     #[command(hide = true)]
     Puller,
+    /// Contact a connected repository for the git receiver, whose request arrives on standard input
+    #[command(hide = true)]
+    RepoJob,
     /// Perform the step of a Dockerfile on standard input
     #[command(hide = true)]
     BuildStep,
@@ -231,6 +234,7 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
         Command::Member(args) => return member::run(args),
         Command::Builder => return Ok(build()),
         Command::Puller => gitd::serve_pull()?,
+        Command::RepoJob => forge::job::run(&mut std::io::stdin().lock(), &mut std::io::stdout().lock())?,
         Command::BuildStep => {
             let has_succeeded = dockerfile::step::main(&mut std::io::stdin().lock(), &mut std::io::stdout())?;
             return Ok(if has_succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE });

@@ -24,6 +24,7 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("compose", 4),
     ("dockerfile", 4),
     ("health", 4),
+    ("forge", 4),
     ("runtime", 4),
     ("image", 4),
     ("net", 4),

@@ -1,0 +1,193 @@
+//! The differences between the APIs of GitHub, GitLab and Gitea: paths, bodies, and the meaning of their fields.
+
+use api::controller::{ForgeKind, HeadStatus};
+use rpc::endpoint::percent_encode;
+use serde_json::{Value, json};
+
+use super::messages::{BRANCH, Checks, Report, Target, is_branch, is_commit};
+
+/// The start of the names of our own statuses, which are not checks.
+const CONTEXT: &str = "slipway/";
+
+/// The pause after a rate limit that names none.
+const DEFAULT_PAUSE_S: u64 = 60;
+
+/// A pull request, as the API describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PullRequest {
+    pub(crate) number: Target,
+    pub(crate) is_open: bool,
+    pub(crate) is_fork: bool,
+    pub(crate) branch: String,
+    pub(crate) base: Option<String>,
+    pub(crate) commit: Option<String>,
+    /// The time of its last update, in Unix seconds.
+    pub(crate) updated_s: Option<u64>,
+}
+
+/// A request with a body. Its path is below the repository's.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Change {
+    pub(crate) method: &'static str,
+    pub(crate) path: String,
+    pub(crate) body: Value,
+}
+
+/// One forge's API.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Dialect(pub(crate) ForgeKind);
+
+impl Dialect {
+    fn is_gitlab(self) -> bool {
+        self.0 == ForgeKind::Gitlab
+    }
+
+    pub(crate) fn repository(self, project: &str) -> String {
+        if self.is_gitlab() { format!("/projects/{}", percent_encode(project)) } else { format!("/repos/{project}") }
+    }
+
+    /// The open pull requests, most recently updated first.
+    pub(crate) fn pull_requests(self) -> &'static str {
+        match self.0 {
+            ForgeKind::Gitlab => "/merge_requests?state=opened&order_by=updated_at&sort=desc&per_page=100",
+            ForgeKind::Gitea => "/pulls?state=open&sort=recentupdate&limit=50",
+            ForgeKind::Github | ForgeKind::Git => "/pulls?state=open&sort=updated&direction=desc&per_page=100",
+        }
+    }
+
+    pub(crate) fn pull_request(self, number: Target) -> String {
+        format!("/{}/{number}", if self.is_gitlab() { "merge_requests" } else { "pulls" })
+    }
+
+    /// The ref that has the commit of a pull request. The forge updates the ref for a fork some time after a push.
+    pub(crate) fn reference(self, pull: &PullRequest) -> String {
+        match pull.is_fork {
+            true => format!("refs/{}/{}/head", if self.is_gitlab() { "merge-requests" } else { "pull" }, pull.number),
+            false => format!("refs/heads/{}", pull.branch),
+        }
+    }
+
+    /// Reads a pull request. It counts as one from a fork unless it is clearly not.
+    pub(crate) fn parse_pull_request(self, value: &Value) -> Option<PullRequest> {
+        let [number, branch, base, commit, from, to] = match self.is_gitlab() {
+            true => ["/iid", "/source_branch", "/target_branch", "/sha", "/source_project_id", "/target_project_id"],
+            false => ["/number", "/head/ref", "/base/ref", "/head/sha", "/head/repo/id", "/base/repo/id"],
+        }
+        .map(|path| value.pointer(path).unwrap_or(&Value::Null));
+        let number = number.as_u64().filter(|number| *number != BRANCH)?;
+        // With Gitea's AGit flow, a reader of the repository opens a pull request without a fork. It has no branch.
+        let branch = branch.as_str().filter(|name| is_branch(name) && !name.starts_with("refs/"));
+        Some(PullRequest {
+            number,
+            is_open: !matches!(value["state"].as_str()?, "closed" | "merged"),
+            is_fork: branch.is_none() || from.as_u64().is_none_or(|from| to.as_u64() != Some(from)),
+            branch: branch.map_or_else(|| format!("pull/{number}"), str::to_owned),
+            base: base.as_str().filter(|name| is_branch(name)).map(str::to_owned),
+            commit: commit.as_str().filter(|id| is_commit(id)).map(str::to_owned),
+            updated_s: value["updated_at"].as_str().and_then(parse_time),
+        })
+    }
+
+    /// The lists of a commit's latest checks, each with the JSON pointer to its array.
+    pub(crate) fn checks(self, commit: &str) -> Vec<(String, &'static str)> {
+        match self.0 {
+            ForgeKind::Gitlab => vec![(format!("/repository/commits/{commit}/statuses?per_page=100"), "")],
+            ForgeKind::Gitea => vec![(format!("/commits/{commit}/status?limit=50"), "/statuses")],
+            ForgeKind::Github | ForgeKind::Git => vec![
+                (format!("/commits/{commit}/status?per_page=100"), "/statuses"),
+                (format!("/commits/{commit}/check-runs?per_page=100"), "/check_runs"),
+            ],
+        }
+    }
+
+    /// The status of a commit, unless the report is only for the comment.
+    pub(crate) fn status(self, app: &str, report: &Report) -> Option<Change> {
+        let (state, gitlab, description) = match report.status {
+            HeadStatus::Unapproved => ("pending", "pending", "A maintainer must approve this commit for a preview"),
+            HeadStatus::Building => ("pending", "running", "Building and deploying"),
+            HeadStatus::Deployed => ("success", "success", "Deployed"),
+            HeadStatus::Skipped => ("success", "success", "Not deployed: no path filter matches"),
+            HeadStatus::Failed => ("failure", "failed", "The build or the deployment failed"),
+            HeadStatus::Closed if !report.has_comment => {
+                ("error", "canceled", "Cancelled: the pull request was closed")
+            }
+            HeadStatus::Queued | HeadStatus::Waiting | HeadStatus::Ended | HeadStatus::Closed => return None,
+        };
+        let name = format!("{CONTEXT}{app}{}", if report.target == BRANCH { "" } else { "/preview" });
+        let mut body = match self.is_gitlab() {
+            true => json!({ "state": gitlab, "name": name, "description": description }),
+            false => json!({ "state": state, "context": name, "description": description }),
+        };
+        if let Some(url) = report.url.as_ref().filter(|_| report.status == HeadStatus::Deployed) {
+            body["target_url"] = url.as_str().into();
+        }
+        Some(Change { method: "POST", path: format!("/statuses/{}", report.commit), body })
+    }
+
+    /// The request that edits this comment of a pull request, or adds one. It quotes nothing that the author wrote.
+    pub(crate) fn comment(self, app: &str, report: &Report, id: Option<u64>) -> Change {
+        let commit = format!("{:.7}", report.commit);
+        let news = match report.status {
+            HeadStatus::Deployed => format!("runs {commit}"),
+            HeadStatus::Failed => format!("could not be deployed with {commit}. `slipway repo --app {app}` shows why"),
+            HeadStatus::Skipped => format!("is unchanged, because no path filter matches {commit}"),
+            HeadStatus::Unapproved => format!("waits for a maintainer to approve {commit}"),
+            HeadStatus::Queued | HeadStatus::Waiting | HeadStatus::Building => format!("is being updated to {commit}"),
+            HeadStatus::Ended => "has ended. The next commit gets a new one".to_owned(),
+            HeadStatus::Closed => "has ended".to_owned(),
+        };
+        let url = report.url.as_ref().map(|url| format!("\n\n<{url}>")).unwrap_or_default();
+        let (method, path) = match (self.is_gitlab(), id) {
+            (true, None) => ("POST", format!("/merge_requests/{}/notes", report.target)),
+            (true, Some(id)) => ("PUT", format!("/merge_requests/{}/notes/{id}", report.target)),
+            (false, None) => ("POST", format!("/issues/{}/comments", report.target)),
+            (false, Some(id)) => ("PATCH", format!("/issues/comments/{id}")),
+        };
+        Change { method, path, body: json!({ "body": format!("The preview of **{app}** {news}.{url}") }) }
+    }
+}
+
+/// Gitea's times have the offset of its server.
+fn parse_time(text: &str) -> Option<u64> {
+    text.parse::<jiff::Timestamp>().ok()?.as_second().try_into().ok()
+}
+
+/// Combines the checks in the lists of [`Dialect::checks`]. An unknown state is pending.
+pub(crate) fn combine(checks: &[Value]) -> Checks {
+    let one = |check: &Value| {
+        let text = |names: &[&str]| names.iter().find_map(|name| check[name].as_str()).unwrap_or_default();
+        let name = text(&["context", "name"]);
+        let shown = os::text::printable(name, 80);
+        match text(&["conclusion", "state", "status"]) {
+            _ if name.starts_with(CONTEXT) => Checks::Absent,
+            "success" | "neutral" | "skipped" => Checks::Passed,
+            // GitLab's optional jobs.
+            "failed" | "canceled" | "manual" if check["allow_failure"] == true => Checks::Passed,
+            "failure" | "failed" | "error" | "warning" | "canceled" | "cancelled" | "timed_out" | "action_required"
+            | "stale" | "startup_failure" => Checks::Failed(shown),
+            _ => Checks::Pending(shown),
+        }
+    };
+    checks.iter().map(one).max().unwrap_or(Checks::Absent)
+}
+
+/// The seconds to wait, if a response is a rate limit. GitHub also uses the status 403 for one.
+pub(crate) fn rate_limit<'a>(
+    status: u16,
+    header: impl Fn(&str) -> Option<&'a str>,
+    message: &str,
+    now_s: u64,
+) -> Option<u64> {
+    let number = |name: &str| header(name)?.trim().parse::<u64>().ok();
+    let reset = |prefix: &str| {
+        let time = number(&format!("{prefix}-reset")).filter(|_| number(&format!("{prefix}-remaining")) == Some(0))?;
+        Some(time.saturating_sub(now_s))
+    };
+    let stated = number("retry-after").or_else(|| reset("x-ratelimit")).or_else(|| reset("ratelimit"));
+    let is_limit =
+        status == 429 || (status == 403 && (stated.is_some() || message.to_ascii_lowercase().contains("rate limit")));
+    is_limit.then(|| stated.unwrap_or(DEFAULT_PAUSE_S).max(1))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,84 @@
+use super::*;
+
+#[test]
+fn pull_request_is_from_a_fork_unless_it_is_clearly_not() {
+    let own = json!({ "number": 7, "state": "open", "updated_at": "1970-01-01T01:00:01+01:00",
+        "head": { "ref": "fix", "repo": { "id": 1 } }, "base": { "ref": "main", "repo": { "id": 1 } } });
+    let dialect = Dialect(ForgeKind::Gitea);
+    let pull = dialect.parse_pull_request(&own).unwrap();
+    assert_eq!((dialect.reference(&pull).as_str(), pull.updated_s), ("refs/heads/fix", Some(1)));
+    for (path, value) in [
+        ("/head/repo/id", json!(2)),
+        ("/head/repo", Value::Null),
+        ("/head/ref", json!("refs/pull/7/head")),
+        ("/head/ref", json!("a:b")),
+    ] {
+        let mut other = own.clone();
+        *other.pointer_mut(path).unwrap() = value;
+        let pull = dialect.parse_pull_request(&other).unwrap();
+        assert_eq!((pull.is_fork, dialect.reference(&pull).as_str()), (true, "refs/pull/7/head"), "{path}");
+    }
+}
+
+#[test]
+fn worst_check_decides_and_our_own_do_not_count() {
+    let ours = json!({ "context": "slipway/app", "state": "failure" });
+    let passed = json!({ "name": "lint", "status": "completed", "conclusion": "neutral" });
+    let optional = json!({ "name": "deploy", "status": "manual", "allow_failure": true });
+    let running = json!({ "name": "tests", "status": "in_progress", "conclusion": null });
+    let failed = json!({ "context": "audit", "status": "error" });
+    let all = [ours, passed, optional, running, failed];
+    let expected = [
+        Checks::Absent,
+        Checks::Passed,
+        Checks::Passed,
+        Checks::Pending("tests".into()),
+        Checks::Failed("audit".into()),
+    ];
+    assert_eq!([1, 2, 3, 4, 5].map(|count| combine(&all[..count])), expected);
+}
+
+#[test]
+fn rate_limits_are_told_from_refusals() {
+    let wait = |status, headers: &[(&'static str, &'static str)], message| {
+        rate_limit(status, |name| Some(headers.iter().find(|(one, _)| *one == name)?.1), message, 1_000)
+    };
+    let reset = |remaining| [("x-ratelimit-remaining", remaining), ("x-ratelimit-reset", "1090")];
+    assert_eq!(wait(403, &reset("0"), ""), Some(90));
+    assert_eq!(wait(403, &reset("12"), "Resource not accessible"), None);
+    assert_eq!(wait(403, &reset("12"), "You have exceeded a secondary rate limit"), Some(60));
+    assert_eq!(wait(429, &[("retry-after", "7")], ""), Some(7));
+    assert_eq!(wait(429, &[("ratelimit-remaining", "0"), ("ratelimit-reset", "1")], ""), Some(1));
+    assert_eq!(wait(500, &[("retry-after", "7")], ""), None);
+}
+
+#[test]
+fn fuzz_response_gives_only_valid_refs() {
+    let values = [
+        json!(0),
+        json!(7),
+        json!(-1),
+        json!("--upload-pack=x"),
+        json!("a b"),
+        json!("open"),
+        json!([]),
+        json!({}),
+        Value::Null,
+    ];
+    testkit::sweep("fuzz_response_gives_only_valid_refs", |seed| {
+        let mut rng = stdx::Rng::new(seed);
+        let fields =
+            "iid state source_branch target_branch sha source_project_id target_project_id updated_at".split(' ');
+        let mut value = Value::from_iter(fields.map(|name| (name, values[rng.index(values.len())].clone())));
+        if rng.chance(3, 4) {
+            (value["iid"], value["state"]) = (json!(7), json!("opened"));
+        }
+        let dialect = Dialect(ForgeKind::Gitlab);
+        if let Some(pull) = dialect.parse_pull_request(&value) {
+            assert!(
+                pull.number != BRANCH && dialect.reference(&pull).strip_prefix("refs/").is_some_and(is_branch),
+                "{value}"
+            );
+        }
+    });
+}

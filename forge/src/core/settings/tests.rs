@@ -1,0 +1,76 @@
+use api::controller::{ConnectionSettings, Head};
+use serde_json::{Value, json};
+
+use super::*;
+
+fn change(old: &ConnectionRecord, fields: Value) -> Result<ConnectionRecord, ApiError> {
+    apply(old, &serde_json::from_value(fields).unwrap())
+}
+
+/// A connection to GitHub with a token.
+pub(crate) fn connected() -> ConnectionRecord {
+    let secret = || Confidential(String::new());
+    let blank = ConnectionRecord {
+        app: "a1".parse().unwrap(),
+        id: String::new(),
+        settings: ConnectionSettings::default(),
+        token: None,
+        private_key: secret(),
+        public_key: String::new(),
+        webhook_secret: secret(),
+        known_hosts: String::new(),
+        approved: BTreeMap::new(),
+    };
+    change(&blank, json!({ "url": "https://me:secret@github.com/team/app" })).unwrap()
+}
+
+#[test]
+fn token_does_not_follow_to_another_server() {
+    let old = connected();
+    assert_eq!((old.settings.poll_s, old.token.as_ref().unwrap().0.as_str()), (600, "secret"));
+    assert_eq!(change(&old, json!({ "branch": "live", "url": old.settings.url })).unwrap().token, old.token);
+    let ca = "-----BEGIN CERTIFICATE-----";
+    for fields in [
+        json!({ "url": "https://example.com/team/app" }),
+        json!({ "api_url": "https://example.com" }),
+        json!({ "ca": ca }),
+    ] {
+        assert_eq!(change(&old, fields).unwrap().token, None);
+    }
+    let plain = change(&old, json!({ "url": "git://example.com/app" })).unwrap().settings;
+    assert_eq!((plain.forge, plain.api_url.as_str(), plain.poll_s), (ForgeKind::Git, "", 60));
+}
+
+#[test]
+fn invalid_setting_is_named() {
+    for (fields, name) in [
+        (json!({ "branch": "a..b" }), "branch"),
+        (json!({ "poll_s": 1 }), "poll_s"),
+        (json!({ "token": "a\nHost: b" }), "token"),
+        (json!({ "paths": ["../other"] }), "paths"),
+        (json!({ "paths": ["!"] }), "paths"),
+        (json!({ "api_url": "https://me:secret@example.com" }), "api_url"),
+        (json!({ "wait_for_checks": true, "token": "" }), "wait_for_checks"),
+        (json!({ "wait_for_checks": true, "forge": "git", "token": "a" }), "wait_for_checks"),
+        (json!({ "url": "https://github.com/team" }), "url"),
+        (json!({ "known_hosts": "SHA256:abc" }), "known_hosts"),
+        (json!({ "ca": "text" }), "ca"),
+    ] {
+        assert!(change(&connected(), fields).unwrap_err().message.starts_with(name), "{name}");
+    }
+}
+
+#[test]
+fn approval_is_for_one_whole_commit_of_a_fork() {
+    let head = |is_fork, status| Head { commit: "a".repeat(40), is_fork, status, ..Head::default() };
+    let pull_requests = [
+        (1, head(true, HeadStatus::Unapproved)),
+        (2, head(false, HeadStatus::Queued)),
+        (3, head(true, HeadStatus::Closed)),
+    ];
+    let state = ConnectionState { pull_requests: pull_requests.into(), ..ConnectionState::default() };
+    let try_it =
+        |pull_request, commit| approve(&[(3, "c".to_owned())].into(), &state, &Approval { pull_request, commit }).ok();
+    assert_eq!(try_it(1, "a".repeat(40)), Some([(1, "a".repeat(40))].into()));
+    assert_eq!([try_it(1, "a".repeat(7)), try_it(2, "a".repeat(40)), try_it(3, "a".repeat(40))], [None, None, None]);
+}

@@ -1,0 +1,408 @@
+//! Decides what is built, ended and reported for one connection.
+//!
+//! The caller polls serially, and stores [`Tracker::state`] before it performs the actions of [`Tracker::plan`]. So after a crash
+//! the stored state never claims that a commit runs while another one does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::controller::{ConnectionRecord, ConnectionState, Head, HeadStatus};
+use stdx::Instant;
+use types::AppName;
+
+use super::messages::{BRANCH, Checks, Failure, Poll, Report, Reported, Snapshot, Target, Tip};
+
+/// Concurrent builds of pull requests. The branch does not wait for them.
+const BUILDS_MAX: usize = 2;
+
+/// Interrupted builds of one commit before it counts as failed.
+const INTERRUPTIONS_MAX: u32 = 5;
+
+/// Closed pull requests that are remembered, so that a reopened one keeps its comment.
+const CLOSED_MAX: usize = 50;
+
+/// Reports of one job.
+const REPORTS_MAX: usize = 10;
+
+/// The poll interval while checks are awaited, and the time after a new commit for which it applies.
+const CHECKS_INTERVAL: Duration = Duration::from_secs(30);
+const CHECKS_PATIENCE: Duration = Duration::from_hours(2);
+
+/// The longest pause that a forge can demand.
+const PAUSE_MAX: Duration = Duration::from_hours(1);
+
+/// The state of the app, read after the last call of [`Tracker::finish`].
+#[derive(Clone, Debug)]
+pub struct Facts<'a> {
+    /// The connection.
+    pub record: &'a ConnectionRecord,
+    /// The maximum number and the lifetime in seconds of previews, if pull requests get them.
+    pub limits: Option<(usize, u32)>,
+    /// The pull requests that have a preview.
+    pub previews: BTreeSet<Target>,
+    /// The number of previews of pushed branches.
+    pub other_previews: usize,
+}
+
+/// Something that the caller does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Build and deploy a commit, and then call [`Tracker::finish`]. The path filters apply unless it is forced.
+    Build {
+        /// The target.
+        target: Target,
+        /// The commit.
+        tip: Tip,
+        /// Whether a user asked for it.
+        is_forced: bool,
+    },
+    /// Cancel the target's build.
+    Cancel(Target),
+    /// End the preview of a pull request. It is repeated while the preview exists.
+    End(Target),
+}
+
+/// The result of a build.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// The commit runs.
+    Deployed,
+    /// No path filter matches a changed file.
+    Skipped,
+    /// Another attempt would fail too.
+    Failed(String),
+    /// Another attempt may succeed.
+    Interrupted(String),
+}
+
+#[derive(Clone, Debug)]
+struct Running {
+    tip: Tip,
+    is_cancelled: bool,
+}
+
+/// The progress of one connection.
+#[derive(Clone, Debug, Default)]
+pub struct Tracker {
+    heads: BTreeMap<Target, Head>,
+    /// The stored state, without its heads.
+    rest: ConnectionState,
+    /// The latest poll. Nothing is built that is not in it.
+    snapshot: Snapshot,
+    running: BTreeMap<Target, Running>,
+    forced: BTreeSet<Target>,
+    /// The earliest times for new attempts of interrupted builds.
+    retries: BTreeMap<Target, Instant>,
+    /// The results of commits that were replaced while the forge showed them as pending.
+    late_reports: Vec<Report>,
+    polled_at: Option<Instant>,
+    changed_at: Instant,
+    /// Polls in a row that failed or were unsettled.
+    bad_polls: u32,
+    /// The end of a rate limit.
+    api_at: Instant,
+    /// Failed report jobs in a row, and the time for the next.
+    bad_reports: u32,
+    report_at: Instant,
+}
+
+fn backoff(failures: u32) -> Duration {
+    Duration::from_secs(1 << failures.min(12))
+}
+
+fn is_undecided(head: &Head) -> bool {
+    matches!(head.status, HeadStatus::Queued | HeadStatus::Unapproved | HeadStatus::Waiting)
+}
+
+fn set(head: &mut Head, status: HeadStatus, message: &str) {
+    (head.status, head.message) = (status, message.to_owned());
+}
+
+impl Tracker {
+    /// Continues from a stored state. Its builds were interrupted.
+    #[must_use]
+    pub fn new(mut state: ConnectionState) -> Tracker {
+        let mut heads = std::mem::take(&mut state.pull_requests);
+        heads.extend(state.branch.take().map(|head| (BRANCH, head)));
+        for head in heads.values_mut().filter(|head| head.status == HeadStatus::Building) {
+            interrupt(head, "the git receiver was restarted");
+        }
+        Tracker { heads, rest: state, ..Tracker::default() }
+    }
+
+    /// The state to store.
+    #[must_use]
+    pub fn state(&self) -> ConnectionState {
+        let mut pull_requests = self.heads.clone();
+        ConnectionState { branch: pull_requests.remove(&BRANCH), pull_requests, ..self.rest.clone() }
+    }
+
+    /// The request for the next poll.
+    #[must_use]
+    pub fn poll(&self, now: Instant, facts: &Facts<'_>) -> Poll {
+        let has_api = now >= self.api_at;
+        let open = self.heads.iter().filter(|(target, head)| **target != BRANCH && head.status != HeadStatus::Closed);
+        let is_settled = |target, head: &Head| {
+            head.status != HeadStatus::Closed && (!is_undecided(head) || !is_approved(facts.record, target, head))
+        };
+        let settled = self.heads.iter().filter(|(target, head)| is_settled(**target, head));
+        Poll {
+            pull_request_age_s: facts.limits.filter(|_| has_api).map(|(_, lifetime_s)| lifetime_s),
+            known: open.map(|(target, _)| *target).chain(facts.previews.iter().copied()).collect(),
+            reads_checks: has_api && facts.record.settings.wait_for_checks,
+            settled: settled.map(|(target, head)| (*target, head.commit.clone())).collect(),
+        }
+    }
+
+    /// Takes the result of a poll.
+    pub fn observe(&mut self, now: Instant, mut snapshot: Snapshot) {
+        // During a rate limit the poll asks only git, and the limit's message stays.
+        if snapshot.failure.is_some() || now >= self.api_at {
+            self.rest.error = snapshot.failure.as_ref().map(|failure| failure.message.clone());
+        }
+        self.pause(now, snapshot.failure.as_ref());
+        self.bad_polls = if snapshot.failure.is_some() || snapshot.is_unsettled { self.bad_polls + 1 } else { 0 };
+        self.polled_at = Some(now);
+        if self.rest.known_hosts.is_empty() {
+            self.rest.known_hosts = std::mem::take(&mut snapshot.known_hosts);
+        }
+        for (target, tip) in &snapshot.open {
+            let old = self.heads.get(target);
+            if old.is_none_or(|old| old.status == HeadStatus::Closed || !is_at(old, tip)) {
+                self.replace(*target, tip);
+                self.changed_at = now;
+            }
+        }
+        for target in snapshot.closed.iter().filter(|target| **target != BRANCH) {
+            self.heads.get_mut(target).into_iter().for_each(|head| set(head, HeadStatus::Closed, ""));
+        }
+        self.snapshot = snapshot;
+    }
+
+    fn pause(&mut self, now: Instant, failure: Option<&Failure>) {
+        if let Some(seconds) = failure.and_then(|failure| failure.retry_after_s) {
+            self.api_at = now.after(Duration::from_secs(seconds).min(PAUSE_MAX));
+        }
+    }
+
+    fn replace(&mut self, target: Target, tip: &Tip) {
+        let old = self.heads.remove(&target).unwrap_or_default();
+        if old.reported == Some(HeadStatus::Building) && matches!(old.status, HeadStatus::Deployed | HeadStatus::Failed)
+        {
+            self.report_late(target, &old);
+        }
+        self.retries.remove(&target);
+        self.forced.remove(&target);
+        let Tip { branch, commit, is_fork, .. } = tip.clone();
+        let Head { app, url, comment, .. } = old;
+        self.heads.insert(target, Head { branch, commit, is_fork, app, url, comment, ..Head::default() });
+    }
+
+    fn report_late(&mut self, target: Target, head: &Head) {
+        self.late_reports.retain(|report| report.commit != head.commit || report.target != target);
+        self.late_reports.insert(0, Report { has_comment: false, ..report(target, head) });
+        self.late_reports.truncate(REPORTS_MAX);
+    }
+
+    /// Queues the commits that failed, were skipped, or lost their preview.
+    pub fn retry(&mut self) {
+        for (target, head) in &mut self.heads {
+            if matches!(head.status, HeadStatus::Failed | HeadStatus::Skipped | HeadStatus::Ended) {
+                set(head, HeadStatus::Queued, "");
+                head.interruptions = 0;
+                self.forced.insert(*target);
+            }
+        }
+    }
+
+    /// Takes the result of a build, with the name and the URL of the app that it was for, if that exists.
+    pub fn finish(&mut self, now: Instant, target: Target, ending: &Ending, app: Option<(AppName, Option<String>)>) {
+        let Some(running) = self.running.remove(&target) else { return };
+        let Some(head) = self.heads.get_mut(&target) else { return };
+        if let Some((name, url)) = app {
+            (head.app, head.url) = (Some(name), url);
+        }
+        let is_current = head.status == HeadStatus::Building;
+        let mut replaced = Head { commit: running.tip.commit, ..head.clone() };
+        let subject = if is_current { &mut *head } else { &mut replaced };
+        match ending {
+            Ending::Deployed => set(subject, HeadStatus::Deployed, ""),
+            Ending::Skipped => set(subject, HeadStatus::Skipped, "it changes no file that the path filters match"),
+            Ending::Failed(why) | Ending::Interrupted(why) if !is_current => set(subject, HeadStatus::Failed, why),
+            Ending::Failed(why) => set(subject, HeadStatus::Failed, why),
+            Ending::Interrupted(why) => {
+                interrupt(subject, why);
+                self.retries.insert(target, now.after(backoff(subject.interruptions)));
+                // The commit may be gone after a force push, so the next attempt follows a poll.
+                self.snapshot.open.remove(&target);
+            }
+        }
+        if !is_current && replaced.commit != head.commit {
+            replaced.status = if running.is_cancelled { HeadStatus::Closed } else { replaced.status };
+            self.report_late(target, &replaced);
+        }
+    }
+
+    /// The next actions.
+    pub fn plan(&mut self, now: Instant, facts: &Facts<'_>) -> Vec<Action> {
+        let mut actions = self.close(facts);
+        let mut taken = &facts.previews | &self.running.keys().copied().filter(|target| *target != BRANCH).collect();
+        // The branch, and then the newest pull requests.
+        let order =
+            Vec::from_iter([BRANCH].into_iter().chain(self.heads.keys().rev().copied().filter(|one| *one != BRANCH)));
+        for target in order {
+            let Some((head, tip)) = self.heads.get_mut(&target).zip(self.snapshot.open.get(&target)) else { continue };
+            if !is_undecided(head) || self.retries.get(&target).is_some_and(|time| now < *time) {
+                continue;
+            }
+            let max = facts.limits.map_or(0, |(max, _)| max);
+            let builds = self.running.keys().filter(|target| **target != BRANCH).count();
+            if !is_approved(facts.record, target, head) {
+                set(head, HeadStatus::Unapproved, "it is from a fork, and needs an approval");
+            } else if let Some(reason) = unpassed(tip.checks.as_ref()).filter(|_| facts.record.settings.wait_for_checks)
+            {
+                if tip.checks.is_some() || head.status != HeadStatus::Waiting {
+                    set(head, HeadStatus::Waiting, &reason);
+                }
+            } else if target != BRANCH && !taken.contains(&target) && taken.len() + facts.other_previews >= max {
+                set(head, HeadStatus::Queued, &format!("the app has its maximum of {max} previews"));
+            } else if self.running.contains_key(&target) || (target != BRANCH && builds >= BUILDS_MAX) {
+                set(head, HeadStatus::Queued, "another build is running");
+            } else {
+                set(head, HeadStatus::Building, "");
+                taken.extend(Some(target).filter(|target| *target != BRANCH));
+                self.retries.remove(&target);
+                self.running.insert(target, Running { tip: tip.clone(), is_cancelled: false });
+                actions.push(Action::Build { target, tip: tip.clone(), is_forced: self.forced.contains(&target) });
+            }
+        }
+        actions
+    }
+
+    /// Ends the previews of closed pull requests, and notes those that ended by other means.
+    fn close(&mut self, facts: &Facts<'_>) -> Vec<Action> {
+        let mut actions = Vec::new();
+        for (target, head) in self.heads.iter_mut().filter(|(target, _)| **target != BRANCH) {
+            if facts.limits.is_none() {
+                set(head, HeadStatus::Closed, "");
+            }
+            if let Some(running) = self.running.get_mut(target) {
+                if head.status == HeadStatus::Closed && !std::mem::replace(&mut running.is_cancelled, true) {
+                    actions.push(Action::Cancel(*target));
+                }
+            } else if !facts.previews.contains(target) && head.app.take().is_some() {
+                head.url = None;
+                if head.status != HeadStatus::Closed && !is_undecided(head) {
+                    set(head, HeadStatus::Ended, "its preview has expired or was removed");
+                }
+            }
+        }
+        let is_closed = |target: &Target| match self.heads.get(target) {
+            Some(head) => head.status == HeadStatus::Closed,
+            None => facts.limits.is_none() || self.snapshot.closed.contains(target),
+        };
+        let due = facts.previews.iter().filter(|target| is_closed(target) && !self.running.contains_key(target));
+        actions.extend(due.copied().map(Action::End));
+        let over = self.heads.keys().rev().filter(|target| is_closed(target)).skip(CLOSED_MAX);
+        let over = BTreeSet::from_iter(
+            over.copied().filter(|target| !self.running.contains_key(target) && !facts.previews.contains(target)),
+        );
+        self.heads.retain(|target, _| !over.contains(target));
+        actions
+    }
+
+    fn pending_reports(&self) -> impl Iterator<Item = Report> {
+        let is_due = |head: &Head| match head.status {
+            HeadStatus::Queued | HeadStatus::Waiting => false,
+            HeadStatus::Ended | HeadStatus::Closed
+                if head.comment.is_none() && head.reported != Some(HeadStatus::Building) =>
+            {
+                false
+            }
+            // The comment says that the preview is gone only once it is.
+            HeadStatus::Closed if head.app.is_some() => false,
+            status => head.reported != Some(status),
+        };
+        let due = self.heads.iter().filter(move |(_, head)| is_due(head));
+        self.late_reports.iter().cloned().chain(due.map(|(target, head)| report(*target, head)))
+    }
+
+    /// The reports to post now.
+    #[must_use]
+    pub fn reports(&self, now: Instant) -> Vec<Report> {
+        self.pending_reports().take(if now >= self.report_at.max(self.api_at) { REPORTS_MAX } else { 0 }).collect()
+    }
+
+    /// Takes the result of reports.
+    pub fn reported(&mut self, now: Instant, result: &Reported) {
+        for done in &result.done {
+            self.late_reports.retain(|late| (late.target, &late.commit) != (done.target, &done.commit));
+            if let Some(head) = self.heads.get_mut(&done.target).filter(|head| head.commit == done.commit) {
+                (head.reported, head.comment) = (Some(done.status), done.comment.or(head.comment));
+            }
+        }
+        self.rest.report_error = result.failure.as_ref().map(|failure| failure.message.clone());
+        self.pause(now, result.failure.as_ref());
+        self.bad_reports = if result.failure.is_some() { self.bad_reports + 1 } else { 0 };
+        self.report_at = if result.failure.is_some() { now.after(backoff(self.bad_reports.min(9))) } else { now };
+    }
+
+    /// The time for the next poll, unless a webhook or a user causes one earlier.
+    #[must_use]
+    pub fn next_poll(&self, record: &ConnectionRecord) -> Instant {
+        let Some(last) = self.polled_at else { return Instant::START };
+        let awaits_checks = self.heads.values().any(|head| head.status == HeadStatus::Waiting);
+        let sooner = [
+            (self.bad_polls > 0).then(|| last.after(backoff(self.bad_polls))),
+            (awaits_checks && last.since(self.changed_at) < CHECKS_PATIENCE).then(|| last.after(CHECKS_INTERVAL)),
+            Some(self.api_at),
+        ];
+        let times = sooner.into_iter().flatten().chain(self.retries.values().copied()).filter(|time| *time > last);
+        times.fold(last.after(Duration::from_secs(record.settings.poll_s.into())), Instant::min)
+    }
+
+    /// The time for the next reports, if any are pending.
+    #[must_use]
+    pub fn next_report(&self) -> Option<Instant> {
+        self.pending_reports().next().map(|_| self.report_at.max(self.api_at))
+    }
+}
+
+fn is_at(head: &Head, tip: &Tip) -> bool {
+    head.commit == tip.commit && head.is_fork == tip.is_fork
+}
+
+fn is_approved(record: &ConnectionRecord, target: Target, head: &Head) -> bool {
+    !head.is_fork || record.approved.get(&target) == Some(&head.commit)
+}
+
+fn interrupt(head: &mut Head, why: &str) {
+    head.interruptions += 1;
+    match head.interruptions < INTERRUPTIONS_MAX {
+        true => set(head, HeadStatus::Queued, &format!("it will be tried again: {why}")),
+        false => set(head, HeadStatus::Failed, &format!("it was tried {INTERRUPTIONS_MAX} times: {why}")),
+    }
+}
+
+/// The reason why checks hold a commit back.
+fn unpassed(checks: Option<&Checks>) -> Option<String> {
+    match checks {
+        Some(Checks::Passed) => None,
+        Some(Checks::Pending(name)) => Some(format!("the check {name} has not ended")),
+        Some(Checks::Failed(name)) => Some(format!("the check {name} has failed")),
+        Some(Checks::Absent) => Some("no check has been reported for it".to_owned()),
+        None => Some("its checks have not been read yet".to_owned()),
+    }
+}
+
+fn report(target: Target, head: &Head) -> Report {
+    let Head { commit, status, url, comment, .. } = head.clone();
+    let has_comment =
+        target != BRANCH && (comment.is_some() || matches!(status, HeadStatus::Deployed | HeadStatus::Failed));
+    Report { target, commit, status, url, has_comment, comment }
+}
+
+#[cfg(test)]
+mod simulation;
+#[cfg(test)]
+mod tests;

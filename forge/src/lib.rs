@@ -1,0 +1,31 @@
+//! Deploys from a connected git repository: on GitHub, GitLab, Gitea or Forgejo, or on any git server.
+//!
+//! ```text
+//! webhook (signature only) ─┐
+//! timer ────────────────────┴─ git receiver ─ job: poll ─ Tracker ─┬─ job: fetch ─ build
+//!                                                                  ├─ end a preview
+//!                                                                  └─ job: report
+//! ```
+//! Entry points: [`configure`] for the controller, [`Tracker`] and [`Verifier`] for the git receiver, and [`job::run`] for the job.
+//!
+//! Invariants:
+//! - A webhook's payload is never parsed. It only causes a poll, so the order of deliveries does not matter.
+//! - The commit of a branch comes from git, because a forge's API may lag behind a push.
+//! - Only [`job`] contacts the repository, with the app's network policy.
+//!
+//! `core` has table tests, fuzz tests and a seeded simulation. The job is tested against mocks in `tests/it`, and against Gitea in
+//! `testbed`.
+
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod core;
+pub mod job;
+mod secrets;
+
+pub use crate::core::messages;
+pub use crate::core::remote::Remote;
+pub use crate::core::settings::{approve, check};
+pub use crate::core::tracker::{Action, Ending, Facts, Tracker};
+pub use crate::core::webhook::{BODY_BYTES_MAX, Verifier};
+pub use secrets::configure;
