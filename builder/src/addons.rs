@@ -61,7 +61,8 @@ impl Pipeline<'_> {
         let resource = match own.find(|resource| status(resource).is_ok_and(|status| status.view.wanted.kind == kind)) {
             Some(resource) => resource,
             None => {
-                let (settings, unavailable) = addons::settings(addon, kind);
+                let (mut settings, unavailable) = addons::settings(addon, kind);
+                settings.plan = app.preview.as_ref().map(|_| "single".to_owned());
                 if let Some(version) = unavailable {
                     let version = os::text::printable(&version, 20);
                     self.output

@@ -104,7 +104,7 @@ impl<'a> Pipeline<'a> {
         generation: u64,
     ) -> Result<(Product, Option<PendingCache<'a>>), ApiError> {
         let Pipeline { context, output, .. } = *self;
-        let current = self.current_slug()?;
+        let current = self.current_slug()?.map_or_else(|| self.parent_slug(), |slug| Ok(Some(slug)))?;
         self.state.steps.clear();
         let stack = Stack { generation, distribution: self.distribution(current.as_ref(), env)? };
         let reusable = current.as_ref().filter(|_| !self.options.contains(&BuildOption::NoCache));
@@ -123,6 +123,7 @@ impl<'a> Pipeline<'a> {
             known_layers: known.iter().map(|(content, _)| content.clone()).collect(),
             deployed: self.deployed(current.as_ref())?,
             limits: context.builder.options.limits,
+            is_preview: context.app.preview.is_some(),
             ..BuildRequest::default()
         };
         let mut layers = self.first_layers(stack)?;

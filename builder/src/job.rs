@@ -155,7 +155,7 @@ impl<'a> AttachedJob<'a> {
             let reason = format!(
                 "the {name} was interrupted: its host became unreachable, its source could not be read, or it timed out"
             );
-            ApiError::new(Code::BuildFailed, reason).hint("deploy again")
+            ApiError::retryable(Code::BuildFailed, reason).hint("deploy again")
         })?;
         match &frame {
             Frame::Error(reason) if reason.contains("disk_full") => return Err(disk_full(name)),

@@ -3,6 +3,7 @@
 //! Scaling and tasks use the user's permissions. A failure is a warning, and does not undo the deployment.
 
 use api::controller::{self as endpoints, NewJob, NewScale};
+use api::manifest::Environment;
 use types::ApiError;
 use types::app::{Map, Release};
 use types::manifest::{Cron, META_IMPORTED, Manifest, Script};
@@ -18,6 +19,16 @@ const DECLARED: &str = "app-json-";
 const IMPORTED: &str = "imported-";
 
 impl Pipeline<'_> {
+    /// The manifest for this app; `None` if it is invalid.
+    pub(crate) fn parse_manifest(&self, bytes: &[u8]) -> Option<Manifest> {
+        let environment = match &self.context.app.preview {
+            None => Environment::Base,
+            Some(preview) if preview.settings.source.is_some() => Environment::ForkedReview,
+            Some(_) => Environment::Review,
+        };
+        api::manifest::parse_for(environment, bytes).ok()
+    }
+
     /// The config variables that a new app gets in addition to `env`.
     pub(crate) fn default_env(&self, manifest: Option<&Manifest>, env: &Map) -> Map {
         let Some(manifest) = manifest.filter(|_| self.is_new()) else { return Map::new() };
@@ -44,12 +55,20 @@ impl Pipeline<'_> {
             report("the imported tasks were not created", self.schedule(IMPORTED, &imported.cron, release));
         }
         let Some(Manifest { cron, scripts, .. }) = manifest else { return };
+        let preview = context.app.preview.as_ref().map(|preview| &preview.settings);
+        let has_cron = preview.is_none_or(|settings| settings.cron);
+        if !has_cron && !cron.is_empty() {
+            output.detail("the cron entries of app.json do not run in a preview without `slipway previews on --cron`");
+        }
+        let cron = if has_cron { cron.as_slice() } else { &[] };
         report("the cron entries of app.json were not applied", self.schedule(DECLARED, cron, release));
         if is_image && scripts.dokku.predeploy.is_some() {
             output.warn("the predeploy script of app.json was not run: use a RUN instruction or a release command");
         }
-        let once = scripts.postdeploy.as_ref().filter(|_| self.is_new());
-        let once = once.map(|(Script::Line(command) | Script::Described { command })| command);
+        let declared =
+            scripts.postdeploy.as_ref().map(|(Script::Line(command) | Script::Described { command })| command);
+        let seed = preview.map(|settings| &settings.seed).filter(|seed| !seed.is_empty());
+        let once = seed.or(declared).filter(|_| self.is_new());
         for line in once.into_iter().chain(&scripts.dokku.postdeploy) {
             self.enter("postdeploy");
             output.step("Running postdeploy");

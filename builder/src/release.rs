@@ -122,7 +122,9 @@ impl Pipeline<'_> {
                 Status::ScaledToZero(kind) => vec![format!("not running: slipway scale {kind}=1 --app {}", app.name)],
                 Status::Background => Vec::new(),
             };
-        lines.extend((!self.is_first()).then(|| "undo: slipway rollback".to_owned()));
+        // In the app's directory, the plain command would roll back a preview's parent.
+        let flag = app.preview.as_ref().map(|_| format!(" --app {}", app.name)).unwrap_or_default();
+        lines.extend((!self.is_first()).then(|| format!("undo: slipway rollback{flag}")));
         lines
     }
 }

@@ -82,7 +82,9 @@ pub fn run<'a>(
 pub fn stop_orphaned_jobs(builder: &Builder) -> Result<(), ApiError> {
     let controller = &builder.controller;
     for job in controller.call(&endpoints::ACTIVE_JOBS, &[], &())?.iter().filter(|job| {
-        [JOB_ARGS, dockerfile::request::JOB_ARGS, endpoints::PULL_JOB_ARGS].iter().any(|args| job.args == args)
+        [JOB_ARGS, dockerfile::request::JOB_ARGS, endpoints::PULL_JOB_ARGS, endpoints::FORGE_JOB_ARGS]
+            .iter()
+            .any(|args| job.args == args)
     }) {
         log::info!(app:% = job.app_name, job:% = job.id; "orphaned build job stopped");
         let _ = controller.call_query(&endpoints::JOB_STOP, &[job.app.as_str(), job.id.as_str()], &[("now", "1")], &());
@@ -166,13 +168,12 @@ impl Pipeline<'_> {
         let from = changes.from.as_deref().map(|id| self.release_of_app(id)).transpose()?;
         let base = &Base::new(self.current.as_ref(), from, &changes.variables);
         let env = &mut base.env(self.current.as_ref());
-        output.step(&format!(
-            "Build {:.8} of {:.7}; Ctrl-C cancels it, and the current release keeps running",
-            build.id, build.commit
-        ));
+        let cancel = if changes.is_detached { "" } else { "Ctrl-C cancels it, and " };
+        output
+            .step(&format!("Build {:.8} of {:.7}; {cancel}the current release keeps running", build.id, build.commit));
         // The build job reports an invalid directory or manifest.
         let manifest = self.source.file(&(types::stack::app_dir(env).unwrap_or_default() + manifest::FILE))?;
-        let manifest = manifest.map_or_else(|| Some(Manifest::default()), |bytes| api::manifest::parse(&bytes).ok());
+        let manifest = manifest.map_or_else(|| Some(Manifest::default()), |bytes| self.parse_manifest(&bytes));
         let generation = context.builder.controller.call(&endpoints::STACK, &[], &())?.generation;
         let addons = manifest.as_ref().filter(|_| self.is_new()).map_or(&[][..], |manifest| &manifest.addons);
         let mut defaults =

@@ -28,6 +28,16 @@ impl Pipeline<'_> {
         self.artifact_of(self.current.as_ref())
     }
 
+    /// The artifact that a preview's parent runs. The first build of the preview reuses its layers and its runtime versions.
+    pub(crate) fn parent_slug(&self) -> Result<Option<Artifact>, ApiError> {
+        let Some(parent) = self.context.app.trusting_parent() else { return Ok(None) };
+        let controller = &self.context.builder.controller;
+        match controller.call_query(&endpoints::APP_RELEASE, &[parent.as_str()], &[("values", "no")], &()) {
+            Err(error) if error.is_not_found() => Ok(None),
+            release => self.artifact_of(Some(&release?)),
+        }
+    }
+
     pub(crate) fn artifact_of(&self, release: Option<&Release>) -> Result<Option<Artifact>, ApiError> {
         let id = release.and_then(|release| release.artifacts.first());
         Ok(id.map(|id| self.context.builder.controller.call(&endpoints::ARTIFACT, &[id.as_str()], &())).transpose()?)

@@ -6,7 +6,7 @@ use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use api::manifest::ManifestError;
+use api::manifest::{Environment, ManifestError};
 use types::manifest::{self, Manifest};
 use types::text;
 
@@ -97,7 +97,7 @@ pub(crate) fn read_up_to(build: &Path, name: &str, bytes_max: u64) -> Result<Opt
 }
 
 /// The app's `app.json`, or the defaults.
-pub(crate) fn manifest(build: &Path, output: &mut Output<'_>) -> Result<Manifest, Failure> {
+pub(crate) fn manifest(build: &Path, environment: Environment, output: &mut Output<'_>) -> Result<Manifest, Failure> {
     // The receiver reads the commit, in which a link has no contents.
     if build.join(manifest::FILE).is_symlink() {
         output.warn("app.json is not used: it is a link");
@@ -106,7 +106,7 @@ pub(crate) fn manifest(build: &Path, output: &mut Output<'_>) -> Result<Manifest
     let Some(path) = locate(build, manifest::FILE.as_ref()) else { return Ok(Manifest::default()) };
     // The receiver reads no more either.
     let bytes = start_of(&path, TEXT_BYTES_MAX)?;
-    let error = match api::manifest::parse(&bytes) {
+    let error = match api::manifest::parse_for(environment, &bytes) {
         Ok(manifest) => return Ok(manifest),
         Err(error) => error,
     };

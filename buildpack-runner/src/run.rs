@@ -6,6 +6,7 @@ use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::time::Duration;
 
+use api::manifest::Environment;
 use nix::unistd::{Gid, Uid, geteuid, setgid, setgroups, setuid};
 use types::manifest::Manifest;
 use types::stack::{APP_DIR, APP_UID, BuildReply, BuildRequest, Built, CACHE_DIR, LayerName};
@@ -161,7 +162,8 @@ fn unpack(
     let build = &workspace.build();
     let names =
         Vec::from_iter(source.names.iter().filter_map(|name| name.strip_prefix(&workspace.dir)).map(str::to_owned));
-    let manifest = app_files::manifest(build, output)?;
+    let environment = if request.is_preview { Environment::Review } else { Environment::Base };
+    let manifest = app_files::manifest(build, environment, output)?;
     let plan = planning::plan(workspace, &source.names, request, None, &manifest);
     // A misspelled Procfile explains a missing start command.
     app_files::check_names(&names, plan.as_ref().ok(), output)?;

@@ -19,6 +19,8 @@ pub struct Changes {
     pub from: Option<String>,
     /// The arguments of `slipway deploy` that select the same files, if they are not just `.`.
     pub arguments: Option<String>,
+    /// Whether the build has no client that could interrupt it.
+    pub is_detached: bool,
 }
 
 impl Changes {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use api::controller::{Build, NewRelease};
-use api::next_release::{Processes, carry_over};
+use api::next_release::{META_COMMIT, META_DECLARED_CHECKS, Processes, carry_over};
 use types::app::{ArtifactKind, Image, Map, Port, ProcessSpec, Release};
 use types::manifest::Check;
 use types::{ApiError, AppName, ArtifactId, Code, Fault, ProcessType, ServiceName};
@@ -18,12 +18,6 @@ pub const BINARY: &str = "/usr/local/bin/slipway";
 
 /// The metadata key for a release's branch, and for the branch that deploys an app.
 pub const BRANCH_KEY: &str = "git.branch";
-
-/// The metadata key for the commit that a release was built from.
-const COMMIT_KEY: &str = "git.commit";
-
-/// The metadata key for the process types whose health checks came from `app.json`.
-const DECLARED_CHECKS_KEY: &str = "app-json.healthchecks";
 
 /// The config variable with the time that a new job has to pass its health check.
 pub(crate) const START_TIMEOUT: &str = "SLIPWAY_START_TIMEOUT";
@@ -84,7 +78,7 @@ pub(crate) struct ReleaseSpec<'a> {
 /// The commit that a release was built from, and its branch. An upload has no branch.
 #[must_use]
 pub fn source_of(release: &Release) -> Option<(&str, Option<&str>)> {
-    Some((release.meta.get(COMMIT_KEY)?, release.meta.get(BRANCH_KEY).map(String::as_str)))
+    Some((release.meta.get(META_COMMIT)?, release.meta.get(BRANCH_KEY).map(String::as_str)))
 }
 
 /// Parses the start timeout in an app's config variables.
@@ -117,7 +111,7 @@ impl ReleaseSpec<'_> {
         env.extend(self.base.env(current));
         let meta = [
             ("git", "true"),
-            (COMMIT_KEY, &build.commit),
+            (META_COMMIT, &build.commit),
             ("git.subject", &build.subject),
             ("pushed.by", &build.created_by),
         ];
@@ -125,7 +119,7 @@ impl ReleaseSpec<'_> {
         meta.extend(branch.map(|branch| (BRANCH_KEY.to_owned(), branch.to_owned())));
         let is_declared = |kind: &&str| self.checks.is_some_and(|checks| checks.contains_key(*kind));
         let declared = Vec::from_iter(processes.keys().map(ProcessType::as_str).filter(is_declared)).join(",");
-        meta.extend((!declared.is_empty()).then(|| (DECLARED_CHECKS_KEY.to_owned(), declared)));
+        meta.extend((!declared.is_empty()).then(|| (META_DECLARED_CHECKS.to_owned(), declared)));
         let mut new = NewRelease {
             artifacts: self.product.artifacts.iter().map(ToString::to_string).collect(),
             env,
@@ -146,7 +140,7 @@ impl ReleaseSpec<'_> {
         current: Option<&Release>,
         before: Option<ArtifactKind>,
     ) -> Result<Processes, ApiError> {
-        let declared_before = current.and_then(|release| release.meta.get(DECLARED_CHECKS_KEY));
+        let declared_before = current.and_then(|release| release.meta.get(META_DECLARED_CHECKS));
         let after = self.product.kind();
         let mut processes = BTreeMap::new();
         for (kind, args) in &self.product.commands {
