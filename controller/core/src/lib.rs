@@ -32,6 +32,7 @@ pub mod datastore;
 pub mod deployment;
 pub mod limits;
 pub mod names;
+pub mod preview;
 pub mod resource_operation;
 pub mod retention;
 pub mod sleep;

@@ -114,7 +114,10 @@ impl Ended {
         let Some(records) = self.apps.get(app) else { return Vec::new() };
         let over = (records.len() + more).saturating_sub(ENDED_PER_APP_MAX as usize);
         // A task may end a thousand jobs; how often a service crashed must not be forgotten for that.
-        let is_part = |record: &Record| record.process_type.as_str().starts_with("task-");
+        // So may the polling of a repository.
+        let is_part = |record: &Record| {
+            record.process_type.as_str().starts_with("task-") || record.process_type.as_str() == types::job::FORGE_TYPE
+        };
         let (parts, others): (Vec<_>, Vec<_>) = records.iter().partition(|(_, record)| is_part(record));
         parts.into_iter().chain(others).take(over).map(|((_, job), _)| job.clone()).collect()
     }

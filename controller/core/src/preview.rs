@@ -1,0 +1,194 @@
+//! Decisions about previews: their names, their settings, the config that they inherit, and their end.
+
+use alloc::borrow::ToOwned;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use types::app::{App, Map, Port, ProcessSpec, Release};
+use types::preview::{Preview, PreviewSettings};
+use types::stack::{APP_DIR_SETTING, BUILD_CONTEXT, BUILD_TARGET, BUILDER, DOCKERFILE, NO_PROCFILE};
+use types::{AppName, ProcessType};
+
+use crate::validate::{self, Invalid};
+
+/// The most that an app's `max` can be. Each preview takes about 30 rows of the store.
+pub const PREVIEWS_MAX: u32 = 100;
+
+/// The longest time limit: a year.
+const LIFETIME_S_MAX: u32 = 366 * 24 * 3_600;
+
+/// Inherited variables, and the length of a command. Each preview has a copy of the settings.
+const INHERITED_MAX: usize = 200;
+const COMMAND_BYTES_MAX: usize = 2_000;
+
+/// The length of a branch's name, as for any ref that is pushed.
+const BRANCH_BYTES_MAX: usize = 200;
+
+/// The automatic certificates that previews get in a week. Let's Encrypt allows 50 new names, which all apps share.
+pub const CERTIFICATES_PER_WEEK_MAX: usize = 20;
+const WEEK_MS: u64 = 7 * 24 * 3_600 * 1_000;
+
+/// The variables that choose how the source is built and started. Every preview gets them. Those that hold a command or a URL may
+/// have a secret, and must be marked.
+const BUILD_SETTINGS: [&str; 12] = [
+    APP_DIR_SETTING,
+    BUILDER,
+    DOCKERFILE,
+    BUILD_CONTEXT,
+    BUILD_TARGET,
+    NO_PROCFILE,
+    "SLIPWAY_LOCALES",
+    "SLIPWAY_NO_WEB",
+    "SLIPWAY_PACKAGES",
+    "SLIPWAY_SIGTERM",
+    "SLIPWAY_STACK",
+    "SLIPWAY_START_TIMEOUT",
+];
+
+/// A name for a preview: the parent's name, the branch in lower case, and a hash that keeps branches apart. Each `attempt` gives
+/// another hash.
+#[must_use]
+pub fn name(parent: &App, branch: &str, pull_request: Option<u64>, attempt: u32) -> AppName {
+    let label = pull_request.map_or_else(|| branch.to_ascii_lowercase(), |number| format!("pr-{number}"));
+    let text = format!("{:.20}-{label}", parent.name.as_str());
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let start = format!("{:.34}", Vec::from_iter(words).join("-"));
+    let key = pull_request.map_or_else(|| format!("branch {branch}"), |number| format!("pull request {number}"));
+    let hash = stdx::Rng::new(stdx::hash(format!("{} {key} {attempt}", parent.id).bytes())).below(1 << 20);
+    AppName::parse(&format!("{}-{hash:05x}", start.trim_end_matches('-')))
+        .expect("the parent's name starts with a letter")
+}
+
+/// Validates the name of a branch.
+///
+/// # Errors
+/// If it is empty, too long, or has a control character.
+pub fn check_branch(branch: &str) -> Result<(), Invalid> {
+    match (1..=BRANCH_BYTES_MAX).contains(&branch.len()) && !branch.contains(char::is_control) {
+        true => Ok(()),
+        false => Err(Invalid::new("branch", format!("must be one line of 1 to {BRANCH_BYTES_MAX} bytes"))),
+    }
+}
+
+/// Validates an app's settings.
+///
+/// # Errors
+/// Names the first invalid field.
+pub fn check(settings: &PreviewSettings) -> Result<(), Invalid> {
+    validate::idle("idle_s", settings.idle_s)?;
+    if !(1..=PREVIEWS_MAX).contains(&settings.max) {
+        return Err(Invalid::new("max", format!("must be from 1 to {PREVIEWS_MAX}")));
+    }
+    if !(1..=LIFETIME_S_MAX).contains(&settings.lifetime_s) {
+        return Err(Invalid::new("lifetime_s", "must be from one second to a year"));
+    }
+    if settings.inherit.len() > INHERITED_MAX {
+        return Err(Invalid::new("inherit", format!("may name at most {INHERITED_MAX} variables")));
+    }
+    validate::env("inherit", &settings.inherit.iter().map(|name| (name.clone(), String::new())).collect())?;
+    for (field, command) in [("scrub", &settings.scrub), ("seed", &settings.seed)] {
+        if command.len() > COMMAND_BYTES_MAX || command.contains('\0') {
+            return Err(Invalid::new(field, format!("must be text of at most {COMMAND_BYTES_MAX} bytes")));
+        }
+    }
+    if !settings.scrub.is_empty() && settings.source.is_none() {
+        return Err(Invalid::new("scrub", "needs forked data"));
+    }
+    Ok(())
+}
+
+/// The settings of a new preview. Code from a fork of the repository gets no variables and no data.
+#[must_use]
+pub fn settings_of(parent: &PreviewSettings, is_untrusted: bool) -> PreviewSettings {
+    match is_untrusted {
+        true => PreviewSettings { inherit: [].into(), source: None, scrub: String::new(), ..parent.clone() },
+        false => parent.clone(),
+    }
+}
+
+/// The settings of an existing preview after those of its parent have changed.
+#[must_use]
+pub fn follow(own: &PreviewSettings, parent: &PreviewSettings) -> PreviewSettings {
+    let PreviewSettings { inherit, source, scrub, domain, .. } = own.clone();
+    PreviewSettings { inherit, source, scrub, domain, ..parent.clone() }
+}
+
+/// The variables that a preview inherits from `parent`, with a note for each marked one that it does not get. `resources` has the
+/// variables of the parent's resources, which would lead to its data.
+#[must_use]
+pub fn inherited(settings: &PreviewSettings, parent: &Map, resources: &Map) -> (Map, Vec<String>) {
+    let is_wanted = |name: &String| settings.inherit.contains(name) || BUILD_SETTINGS.contains(&name.as_str());
+    let passwords = Vec::from_iter(resources.values().filter_map(|value| types::secret::password(value)));
+    let mut env = Map::new();
+    let mut notes = Vec::new();
+    for (name, value) in parent.iter().filter(|(name, _)| is_wanted(name)) {
+        if resources.contains_key(name)
+            || passwords.iter().any(|password| !password.is_empty() && value.contains(password))
+        {
+            notes.push(format!("{name} is not inherited, because it leads to a resource of the parent"));
+        } else {
+            env.insert(name.clone(), value.clone());
+        }
+    }
+    let unset = settings.inherit.iter().filter(|name| !parent.contains_key(*name));
+    notes.extend(unset.map(|name| format!("{name} is not inherited, because the parent does not have it")));
+    (env, notes)
+}
+
+/// The variables for a preview's copy of a resource: the copy's own, and every variable of `app` that repeats a URL of the original.
+#[must_use]
+pub fn with_aliases(app: &Map, original: &Map, copy: &Map) -> Map {
+    let alias = |(name, value): (&String, &String)| {
+        let (url, _) = original.iter().find(|(name, url)| name.ends_with("_URL") && *url == value)?;
+        Some((name.clone(), copy.get(url)?.clone()))
+    };
+    app.iter().filter_map(alias).chain(copy.clone()).collect()
+}
+
+/// The process types of a new preview: those of its parent, with one job of each that runs, and without variables or host ports.
+#[must_use]
+pub fn processes(
+    parent: &App,
+    release: &Release,
+    counts: &BTreeMap<ProcessType, u32>,
+) -> BTreeMap<ProcessType, ProcessSpec> {
+    let copy = |(kind, spec): (&ProcessType, &ProcessSpec)| {
+        let runs = counts.get(kind).is_some_and(|count| *count > 0) || parent.wake.contains_key(kind);
+        let spec = ProcessSpec {
+            initial_count: runs.then_some(1),
+            env: Map::new(),
+            ports: spec.ports.iter().map(|port| Port { host_port: None, ..port.clone() }).collect(),
+            service: None,
+            omni: false,
+            container: None,
+            ..spec.clone()
+        };
+        (kind.clone(), spec)
+    };
+    release.processes.iter().map(copy).collect()
+}
+
+/// The reason why a preview must end now, if there is one. `is_connected` is whether its parent has a connected repository.
+#[must_use]
+pub fn reason_to_end(preview: &Preview, parent: Option<&App>, is_connected: bool, now_ms: u64) -> Option<&'static str> {
+    match parent {
+        None => Some("its parent was deleted"),
+        Some(parent) if parent.previews.is_none() => Some("previews were turned off"),
+        Some(_) if preview.pull_request.is_some() && !is_connected => Some("the repository was disconnected"),
+        Some(_) => (now_ms >= preview.expires_ms()).then_some("its time limit has passed"),
+    }
+}
+
+/// Takes one of the week's automatic certificates. `ledger` has the times of those taken; the result is its next text.
+#[must_use]
+pub fn take_certificate(ledger: &str, now_ms: u64) -> Option<String> {
+    let is_recent = |time: &&str| time.parse::<u64>().is_ok_and(|time| now_ms.saturating_sub(time) < WEEK_MS);
+    let mut times = Vec::from_iter(ledger.split(' ').filter(is_recent).map(ToOwned::to_owned));
+    times.push(format!("{now_ms}"));
+    (times.len() <= CERTIFICATES_PER_WEEK_MAX).then(|| times.join(" "))
+}
+
+#[cfg(test)]
+mod tests;

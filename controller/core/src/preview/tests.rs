@@ -1,0 +1,53 @@
+use alloc::collections::BTreeSet;
+use alloc::string::ToString;
+
+use super::*;
+
+fn app(name: &str) -> App {
+    let fields =
+        serde_json::json!({ "id": "a1", "name": name, "meta": {}, "strategy": "all-at-once", "deploy_timeout": 120 });
+    serde_json::from_value(fields).unwrap()
+}
+
+fn map(pairs: &[(&str, &str)]) -> Map {
+    pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
+}
+
+#[test]
+fn fuzz_any_branch_gets_a_valid_name() {
+    let pieces = ["a", "Z", "-", "/", "_", "é", "日本", ".", "xn--", "0", "feature-with-a-long-name"];
+    testkit::sweep("fuzz_any_branch_gets_a_valid_name", |seed| {
+        let mut rng = stdx::Rng::new(seed);
+        let parent = app(["b", "blog", "a-name-that-ends-at-twenty-and-goes-on"][rng.index(3)]);
+        let branch: String = (0..=rng.below(8)).map(|_| pieces[rng.index(pieces.len())]).collect();
+        let names = BTreeSet::from_iter((0..4).map(|attempt| name(&parent, &branch, None, attempt)));
+        assert!(names.len() > 1 && names.iter().all(|name| !name.as_str().contains("--")), "{names:?}");
+    });
+}
+
+#[test]
+fn only_marked_variables_are_inherited_and_none_of_a_resource() {
+    let resources = map(&[("DATABASE_URL", "postgres://app:hunter2@db/app")]);
+    let mut parent =
+        map(&[("SECRET", "a"), ("MARKED", "b"), ("SLIPWAY_STACK", "c"), ("DSN", "host=db password=hunter2")]);
+    parent.extend(resources.clone());
+    let inherit = ["MARKED", "DSN", "DATABASE_URL", "UNSET"].map(String::from).into();
+    let settings = PreviewSettings { inherit, ..PreviewSettings::default() };
+    let (env, notes) = inherited(&settings, &parent, &resources);
+    assert_eq!((env, notes.len()), (map(&[("MARKED", "b"), ("SLIPWAY_STACK", "c")]), 3));
+    assert_eq!(inherited(&settings_of(&settings, true), &parent, &resources).0, map(&[("SLIPWAY_STACK", "c")]));
+}
+
+#[test]
+fn alias_of_a_database_leads_to_the_copy() {
+    let (original, copy) = (map(&[("DATABASE_URL", "old"), ("PGPORT", "5432")]), map(&[("DATABASE_URL", "new")]));
+    let app = map(&[("DB", "old"), ("OTHER_PORT", "5432")]);
+    assert_eq!(with_aliases(&app, &original, &copy), map(&[("DATABASE_URL", "new"), ("DB", "new")]));
+}
+
+#[test]
+fn certificates_are_limited_within_any_week() {
+    let full = (0..20).try_fold(String::new(), |ledger, time| take_certificate(&ledger, time)).unwrap();
+    assert_eq!(take_certificate(&full, WEEK_MS - 1), None);
+    assert_eq!(take_certificate(&take_certificate(&full, WEEK_MS).unwrap(), WEEK_MS), None);
+}
