@@ -7,6 +7,7 @@ pub(crate) mod datastores;
 pub(crate) mod deployer;
 pub(crate) mod garbage;
 pub(crate) mod imports;
+pub(crate) mod previews;
 pub(crate) mod resource_operations;
 pub(crate) mod resources;
 pub(crate) mod sleep;

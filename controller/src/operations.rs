@@ -11,6 +11,7 @@ pub(crate) mod garbage;
 pub(crate) mod images;
 pub(crate) mod imports;
 pub(crate) mod log_tail;
+pub(crate) mod previews;
 pub(crate) mod releases;
 pub(crate) mod resources;
 pub(crate) mod shared_volumes;

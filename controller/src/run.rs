@@ -107,6 +107,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
     sleep::run(&controller).map_err(RunError::Thread)?;
     crate::loops::imports::run(&controller).map_err(RunError::Thread)?;
     crate::loops::resource_operations::run(&controller).map_err(RunError::Thread)?;
+    crate::loops::previews::run(&controller).map_err(RunError::Thread)?;
     crate::loops::volume_moves::run(&controller).map_err(RunError::Thread)?;
     // Providers may be slow, and nothing else waits for them.
     let collector = Arc::clone(&controller);

@@ -9,7 +9,7 @@ pub(crate) mod oidc;
 pub(crate) mod sessions;
 pub(crate) mod tokens;
 
-use api::controller::{BY, FOR_KEY, METRICS};
+use api::controller::{BY, FOR_APP, FOR_KEY, METRICS};
 use api::dashboard::SessionParent;
 use api::objects::{TOKENS, TokenRecord, USED};
 use data_encoding::BASE64;
@@ -42,6 +42,11 @@ pub(crate) fn new_secret(id: &KeyId) -> (String, String) {
 
 /// Identify a caller on the internal socket.
 pub(crate) fn inside(controller: &Controller, needs: Needs, call: &Call) -> Result<Principal, ApiError> {
+    if let Some(app) = call.header(FOR_APP) {
+        let app = app.parse().map_err(|_| ApiError::invalid(FOR_APP, "is not the id of an app"))?;
+        let grant = Grant { role: Role::AppDeploy, apps: [app].into() };
+        return admit(controller, Principal { name: "repository".to_owned(), grant, ends_ms: 0 }, needs, call);
+    }
     let Some(id) = call.header(FOR_KEY) else {
         let said = call.header(BY).map(|name| name.chars().filter(|c| !c.is_control()).take(NAME_CHARS_MAX).collect());
         let name: String = said.unwrap_or_default();

@@ -226,6 +226,9 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
     if api::objects::RESOURCES.get(&controller.store, &[app.id.as_str()])?.is_some() {
         datastores::refuse(&app, "resource remove")?;
     }
+    if app.preview.is_some() {
+        return operations::previews::end(controller, call.into(), &app, "it was deleted");
+    }
     if !call.flag("purge") {
         return operations::trash::delete::unshared_app(controller, call.into(), &app);
     }

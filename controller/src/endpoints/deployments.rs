@@ -43,6 +43,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewDeployment) 
     if new.id.is_empty() {
         return Err(ApiError::invalid("id", "is required: the release to deploy"));
     }
+    crate::operations::previews::sleep::need_awake(controller, &controller.app(call.param(0))?.value)?;
     let id = DeploymentId::parse(&new_id(&new.deployment)?).expect("a UUID is an id");
     let (deployment, _) = controller.writer.commit(call, || {
         let app = controller.app(call.param(0))?.value;

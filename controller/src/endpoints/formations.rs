@@ -14,6 +14,7 @@ use types::rollout::WhenBusy;
 use crate::endpoints::releases::none_yet;
 use crate::operations::deployments::queue;
 use crate::operations::formations;
+use crate::operations::previews::sleep::need_awake;
 use crate::records::change::{Change, json, now_text};
 use crate::records::formations::Counts;
 use crate::records::lookup::deployment_under_way;
@@ -41,6 +42,7 @@ pub(crate) fn one(controller: &Controller, call: &Call, exchange: &mut Exchange<
 
 /// `PUT formations`: all counts.
 pub(crate) fn set(controller: &Controller, call: &Call, new: &NewFormation) -> Result<Formation, ApiError> {
+    need_awake(controller, &controller.app(call.param(0))?.value)?;
     formations::change(controller, call.into(), call.param(0), call.param(1), None, |old| {
         // All of them are said anew.
         let none = old.keys().map(|kind| (kind.clone(), 0));
@@ -55,6 +57,7 @@ pub(crate) fn set(controller: &Controller, call: &Call, new: &NewFormation) -> R
 
 /// `PUT scale`: the counts that are named.
 pub(crate) fn scale(controller: &Controller, call: &Call, new: &NewScale) -> Result<ScaleRequest, ApiError> {
+    need_awake(controller, &controller.app(call.param(0))?.value)?;
     match new.when_busy {
         WhenBusy::Refuse => {}
         WhenBusy::Queue => {

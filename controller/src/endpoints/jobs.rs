@@ -20,11 +20,13 @@ use types::access::Role;
 use types::app::{App, Artifact, Map, Release};
 use types::cell::{OneOff, OneOffState};
 use types::host::StopOrder;
-use types::job::{JobSpec, PlatformAccess, Stdio};
+use types::job::{FORGE_TYPE, JobSpec, PlatformAccess, Stdio};
+use types::preview::PreviewPhase;
 use types::{ApiError, AppId, ArtifactId, Code, Fault, ProcessType};
 
 use crate::limits::{COMMIT_TRIES_MAX, PLACEMENT_WAIT, PLACEMENT_WAIT_MAX, WAITING_MAX};
 use crate::operations::images;
+use crate::operations::previews::sleep::need_awake;
 use crate::records::ids::{id_taken, new_id};
 use crate::records::jobs::{self, convert, template, view};
 use crate::records::lookup::find_app_by_id;
@@ -111,6 +113,11 @@ pub(crate) fn request(controller: &Controller, call: &Call, new: &NewJob, stdio:
     let is_on_release = new.step.is_none() && (new.artifacts.is_empty() || new.release_env == Some(true));
     if new.args.is_empty() && is_on_release {
         return Err(nothing());
+    }
+    // A build needs no data, and runs while the datastores start.
+    let is_build = !is_on_release && call.by().name == "root";
+    if !is_build || app.preview.as_ref().is_some_and(|preview| preview.phase != PreviewPhase::Ready) {
+        need_awake(controller, &app)?;
     }
     validate::args("args", &new.args)?;
     validate::env("env", &new.env)?;
@@ -259,8 +266,11 @@ pub(crate) fn ask(controller: &Controller, call: &Call, request: &OneOff) -> Res
     if known.is_some_and(|row| row.value.spec.app != request.spec.app) {
         return Err(id_taken("job", uuid));
     }
-    log::info!(app:% = request.spec.app_name, job:% = request.id; "one-off job requested");
-    audit::note(controller, call, Some(&request.spec.app), format!("job {uuid}"));
+    // Polling would fill the audit log.
+    if request.spec.process_type.as_str() != FORGE_TYPE || call.by().name != "root" {
+        log::info!(app:% = request.spec.app_name, job:% = request.id; "one-off job requested");
+        audit::note(controller, call, Some(&request.spec.app), format!("job {uuid}"));
+    }
     Ok(convert::from_oneoff(request))
 }
 

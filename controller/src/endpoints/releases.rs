@@ -3,6 +3,7 @@
 pub(crate) mod builds;
 pub(crate) mod history;
 pub(crate) mod plans;
+pub(crate) mod promotion;
 pub(crate) mod stack;
 
 use std::collections::BTreeMap;
@@ -141,6 +142,11 @@ fn create_from(controller: &Controller, call: &Call, new: &NewRelease, origin: O
     }
     let id = ReleaseId::parse(&new_id(&new.id)?).expect("a UUID is an id");
     let deployment = DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id");
+    let app = controller.app(&new.app_id)?.value;
+    if app.preview.is_some() {
+        permissions::check(call.by(), Role::AppDeploy, &app, &new.app_id)?;
+        operations::previews::sleep::need_awake(controller, &app)?;
+    }
     let ((app, release), _) = controller.writer.commit(call, || {
         if let Some(row) = RELEASES.get(&controller.store, &[id.as_str()])? {
             // A retry after a lost response.

@@ -242,6 +242,10 @@ pub(crate) fn attach(controller: &Controller, call: &Call) -> Result<Resource, A
         operations::resources::check_all(controller, call.by(), &resource)?;
         let mut change = Change::new();
         for app in apps(controller, call, &[call.param(2).to_owned()])? {
+            // It would be deleted with the preview.
+            if app.preview.is_some() && !resource.apps.contains(&app.id) {
+                return Err(resources::datastores::not_for_previews());
+            }
             change = resources::join(controller, change, &provider, &mut resource, &app)?;
         }
         Ok((resources::put(change, &resource, "resource"), resource))

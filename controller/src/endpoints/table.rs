@@ -15,7 +15,7 @@ use crate::endpoints::cluster::{alerts, backup, hosts, network, restore, schedul
 use crate::endpoints::formations::{self, autoscale, expanded};
 use crate::endpoints::images::{self, artifacts, download, pull, registries, upload};
 use crate::endpoints::jobs::{self, attach, logs, placement, tasks, usage};
-use crate::endpoints::releases::{self, builds, history, plans, stack};
+use crate::endpoints::releases::{self, builds, history, plans, promotion, stack};
 use crate::endpoints::resources::{self, datastores, operation};
 use crate::endpoints::routes::{self, acme, domain, maintenance, traffic};
 use crate::endpoints::trash;
@@ -68,6 +68,9 @@ pub(crate) fn service(controller: Arc<Controller>, listener: Listener) -> Servic
     let service = with_compose(with_alerts(with_sessions(service)));
     let service = hosts::with_endpoints(service).on(&endpoints::APP_SUMMARIES, |c, call, ()| summaries::list(c, call));
     let service = super::metrics::with_endpoints(service);
+    let service = super::connections::with_endpoints(super::previews::with_endpoints(service))
+        .on(&endpoints::PROMOTION, |c, call, ()| promotion::plan(c, call))
+        .on(&endpoints::PROMOTE, |c, call, body| promotion::promote(c, call, &body));
     let service = grpc::with_methods(with_network(with_builds(with_registries(service))));
     with_flynns(with_storage(with_resources(with_releases(with_objects(service, listener), listener))), listener)
 }

@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::cell::PRESENCE;
+use api::cell::{HOSTS, PRESENCE};
 use controller_core::datastore::REPLACE_AFTER;
 use stdx::Instant;
+use types::datastore::View;
+use types::host::HostState;
 use types::{ApiError, HostId};
 
 use crate::operations::datastores::slots;
@@ -38,8 +40,16 @@ fn look(controller: &Controller, away: &mut BTreeMap<HostId, Instant>) -> Result
     *away = absent.map(|host| (host.clone(), away.get(host).copied().unwrap_or(now))).collect();
     let lost =
         away.iter().filter(|(_, since)| now.since(**since) >= REPLACE_AFTER).map(|(host, _)| host.clone()).collect();
+    let draining = HOSTS.list(&controller.store, &[])?.0.into_iter().filter(|row| row.value.state != HostState::Up);
+    let draining = Vec::from_iter(draining.map(|row| row.value.id));
+    // Sleeping previews must cost nothing.
+    let needs_care = |view: &&View| {
+        let is_left =
+            view.wanted.seats.values().any(|seat| draining.contains(&seat.host) || away.contains_key(&seat.host));
+        !view.wanted.asleep || !view.members.is_empty() || is_left
+    };
     // One that fails does not keep the others waiting.
-    Vec::from_iter(views.iter().map(|view| slots::tend(controller, view.wanted.app.as_str(), &lost)))
+    Vec::from_iter(views.iter().filter(needs_care).map(|view| slots::tend(controller, view.wanted.app.as_str(), &lost)))
         .into_iter()
         .collect()
 }

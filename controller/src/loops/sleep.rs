@@ -2,6 +2,8 @@
 //!
 //! Every controller runs it; concurrent identical changes are applied once.
 
+mod previews;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -41,6 +43,7 @@ struct Sleeper {
     apps: BTreeMap<String, Row<App>>,
     loads: BTreeMap<String, Row<Load>>,
     rests: BTreeMap<(AppId, ProcessType), Rest>,
+    previews: previews::Previews,
     scalers: Scalers,
     scale_at: Instant,
 }
@@ -56,6 +59,7 @@ pub(crate) fn run(controller: &Arc<Controller>) -> std::io::Result<()> {
         apps: BTreeMap::new(),
         loads: BTreeMap::new(),
         rests: BTreeMap::new(),
+        previews: previews::Previews::default(),
         scalers: Scalers::default(),
         scale_at: Instant::START,
     };
@@ -92,7 +96,8 @@ impl Sleeper {
         match message {
             Message::Apps(event) => {
                 event.apply(&mut self.apps);
-                self.apps.retain(|_, row| !row.value.wake.is_empty() || !row.value.autoscale.is_empty());
+                let is_watched = |app: &App| !app.wake.is_empty() || !app.autoscale.is_empty() || app.preview.is_some();
+                self.apps.retain(|_, row| is_watched(&row.value));
             }
             Message::Loads(event) => drop(event.apply(&mut self.loads)),
         }
@@ -119,9 +124,10 @@ impl Sleeper {
 
     /// Whether nothing is left to be tried again.
     fn look_at_all(&mut self, now: Instant) -> bool {
-        let apps: Vec<App> = self.apps.values().map(|row| row.value.clone()).collect();
+        let all = self.apps.values().map(|row| &row.value);
+        let mut all_done = self.previews.check(now, &self.controller, all.clone(), &self.loads);
+        let apps: Vec<App> = all.filter(|app| !app.wake.is_empty() && !app.is_sleeping_preview()).cloned().collect();
         self.rests.retain(|(id, kind), _| apps.iter().any(|app| app.id == *id && app.wake.contains_key(kind)));
-        let mut all_done = true;
         for app in &apps {
             if let Err(error) = self.look_at(now, app) {
                 all_done = false;

@@ -95,6 +95,8 @@ pub(crate) fn erase(controller: &Controller, change: Change, app: &App) -> Resul
             .delete(&cell::HOST_TIMEOUTS.key(&[id]))
             .delete(&REPOSITORIES.key(&[id]))
             .delete(&api::objects::REGISTRIES.key(&[id]))
+            .delete(&api::objects::CONNECTIONS.key(&[id]))
+            .delete(&api::objects::CONNECTION_STATES.key(&[id]))
             .delete_prefix(&BUILDS.key(&[id, ""]))
     });
     let change = change.with(|txn| api::alerts::delete_of_app(txn, &app.id));

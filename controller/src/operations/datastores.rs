@@ -3,6 +3,7 @@
 //! The controller writes the desired state and provides slots. The members elect the primary, so they fail over without the controller.
 
 mod fork;
+pub(crate) mod preview;
 pub(crate) mod release;
 pub(crate) mod slots;
 pub(crate) mod tool;
@@ -60,9 +61,12 @@ pub(crate) fn url(wanted: &Datastore, (service, port): &(ServiceName, u16), user
 
 /// The connection variables for apps.
 fn made(controller: &Controller, wanted: &Datastore) -> Result<Made, ApiError> {
-    let secret = secret(controller, wanted)?;
+    Ok(Made { id: wanted.app.to_string(), env: variables(wanted, &secret(controller, wanted)?) })
+}
+
+fn variables(wanted: &Datastore, secret: &str) -> Map {
     let number = wanted.logins.last().copied().unwrap_or(1);
-    let (user, password) = datastore::login(&secret, number);
+    let (user, password) = datastore::login(secret, number);
     let engine = wanted.kind.engine();
     let prefix = wanted.alias.as_deref().unwrap_or(engine.variable_prefix);
     let services = wanted.services();
@@ -70,7 +74,7 @@ fn made(controller: &Controller, wanted: &Datastore) -> Result<Made, ApiError> {
         |(service, end)| (format!("{prefix}_{end}"), url(wanted, service, &user, &password) + engine.url_path);
     let mut env: Map = services.iter().zip(["URL", "POOL_URL"]).map(variable).collect();
     if let Some(pool) = services.get(1).filter(|_| wanted.kind == Kind::Postgres) {
-        let (user, password) = datastore::reader(&secret, number);
+        let (user, password) = datastore::reader(secret, number);
         let base = url(wanted, pool, &user, &password);
         env.insert(format!("{prefix}_READ_URL"), format!("{base}/{}", PostgresSpec::READ_DATABASE));
     }
@@ -84,7 +88,7 @@ fn made(controller: &Controller, wanted: &Datastore) -> Result<Made, ApiError> {
         ];
         env.extend(parts.map(|(name, value)| (name.to_owned(), value)));
     }
-    Ok(Made { id: wanted.app.to_string(), env })
+    env
 }
 
 /// A checked request for a datastore.
@@ -147,19 +151,31 @@ pub(crate) fn make(
     if let Some(view) = datastore::view(store, id.as_str())? {
         return made(controller, &view.wanted);
     }
-    let Draft { new, app, wanted, env, memory, parent } =
-        draft(controller, &caller.principal, (provider, kind), id, config)?;
+    let draft = draft(controller, &caller.principal, (provider, kind), id, config)?;
+    made(controller, &create(controller, By::Caller(caller), draft, &|change| Ok(change))?)
+}
+
+/// Store a new datastore. `extend` adds to the same transaction.
+fn create(
+    controller: &Controller,
+    by: By<'_>,
+    draft: Draft,
+    extend: &dyn Fn(Change) -> Result<Change, ApiError>,
+) -> Result<Datastore, ApiError> {
+    let store = &controller.store;
+    let Draft { new, app, wanted, env, memory, parent } = draft;
+    let id = &wanted.app;
     fork::back_up_source(controller, &wanted)?;
     let members = wanted.members;
     let artifacts = match parent {
         // The version that can read its backups.
         Some(parent) => controller.artifacts(&parent)?,
-        None => release::programs(controller, kind, &new)?,
+        None => release::programs(controller, wanted.kind, &new)?,
     };
     let mut first = release::first(&app, env, memory, &artifacts);
     secrets::seal(controller, &app, &mut first, None)?;
     let app = App { release: Some(first.id.clone()), ..app };
-    controller.writer.commit(By::Caller(caller), || {
+    controller.writer.commit(by, || {
         let is_taken = APPS.get(store, &[id.as_str()])?.or(DELETING.get(store, &[id.as_str()])?).is_some();
         if is_taken || APP_NAMES.get(store, &[app.name.as_str()])?.or(APP_NAMES.get(store, &[id.as_str()])?).is_some() {
             return Err(id_taken("resource", id.as_str()));
@@ -181,9 +197,9 @@ pub(crate) fn make(
                 .error(format!("the hosts have no capacity for {members} members of {} MB", memory >> 20));
             return Err(error.hint("choose a smaller plan, as `--plan single`, or add a host"));
         }
-        Ok((change, ()))
+        Ok((extend(change)?, ()))
     })?;
-    made(controller, &wanted)
+    Ok(wanted)
 }
 
 fn new_app(kind: Kind, id: &ResourceId) -> App {
@@ -219,6 +235,9 @@ fn origin(
             let resource = resources::find_of(controller, by, provider, id)?.value;
             resources::check_all(controller, by, &resource)?;
             let parent = datastores::view(controller, resource.id.as_str())?;
+            if parent.wanted.temporary {
+                return Err(no_archive(&parent));
+            }
             wanted.origin = Some(Origin { history: new.fork_history.unwrap_or(parent.history()), chosen: true });
             let mut release = secrets::open(controller, datastores::running(controller, &parent.wanted.app)?.1)?;
             at = if at.is_some() { at } else { fork::present(&parent)? };
@@ -235,6 +254,14 @@ fn origin(
     );
     controller_core::validate::env("config", env)?;
     Ok(release)
+}
+
+/// The error for a request that needs the backups of a preview's datastore.
+pub(crate) fn no_archive(view: &View) -> ApiError {
+    let command = view.wanted.kind.engine().command;
+    Fault::Conflict
+        .error(format!("{} belongs to a preview, and has no backups", view.wanted.name))
+        .hint(format!("`slipway {command} dump` copies its data"))
 }
 
 /// Give a new datastore its services and its first seats; how many seats there was room for.

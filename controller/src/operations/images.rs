@@ -191,10 +191,11 @@ pub(crate) fn all(controller: &Controller, needs: &Needs) -> Result<Vec<KeptImag
 pub(crate) fn of_app(controller: &Controller, grant: &Grant, app: &App) -> Result<AppImages, ApiError> {
     let needs = Needs::read(controller)?;
     let mut found = AppImages::default();
+    let is_own = |owner: &App| owner.id == app.id || Some(&owner.id) == app.trusting_parent();
     for artifact in all(controller, &needs)?.into_iter().map(|kept| scoped(kept.artifact)) {
         let is_usable = grant.role == Role::ClusterAdmin || needs.lets(grant, &artifact);
         let list = match scope_of(&artifact) {
-            _ if needs.owners_of(&artifact).any(|owner| owner.id == app.id) => &mut found.images,
+            _ if needs.owners_of(&artifact).any(is_own) => &mut found.images,
             ImageScope::Operator | ImageScope::Shared if is_usable => &mut found.images,
             ImageScope::OperatorForApps if is_usable => &mut found.others,
             _ => continue,

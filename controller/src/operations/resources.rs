@@ -9,6 +9,7 @@ use types::ApiError;
 use types::access::{Principal, Role};
 use types::provider::{Provider, Resource};
 
+use crate::operations::previews;
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{permissions, resources, secrets};
@@ -73,6 +74,11 @@ pub(crate) fn allowed(controller: &Controller, call: &Call, role: Role) -> Resul
     let resource = find(controller, call)?.1.value;
     if role > call.by().grant.role || role == Role::AppAdmin {
         check_all(controller, call.by(), &resource)?;
+    }
+    if let (true, [user]) = (role > Role::AppRead, resource.apps.as_slice())
+        && let Some(app) = find_app_by_id(&controller.store, user)?
+    {
+        previews::sleep::need_awake(controller, &app.value)?;
     }
     Ok(resource)
 }

@@ -32,6 +32,8 @@ pub(crate) fn blank(id: AppId, name: AppName) -> App {
         keep: Retention::default(),
         replaced_volumes: BTreeMap::new(),
         service_prefix: None,
+        previews: None,
+        preview: None,
         created_at: now.clone(),
         updated_at: now,
     }

@@ -54,7 +54,8 @@ pub(crate) fn put_spec(
     let wants = spec.processes.values().filter(|want| want.count > 0);
     let services = wants.filter_map(|want| want.template.spec.service.as_ref().map(|service| service.name.clone()));
     // What sleeps is to have instances as soon as somebody asks: routers let requests for it wait.
-    let asleep = app.wake.keys().filter_map(|kind| service_of(app, release, kind));
+    let is_asleep = |kind: &&ProcessType| app.is_sleeping_preview() || app.wake.contains_key(*kind);
+    let asleep = release.processes.keys().filter(is_asleep).filter_map(|kind| service_of(app, release, kind));
     let wanted = services.chain(asleep).collect();
     Ok(change.with(|txn| WANTED.put_in(cell::FORMATIONS.put_in(txn, &id, spec), &id, &wanted)))
 }
@@ -67,7 +68,7 @@ pub(crate) fn carry_over(
     old: Option<&str>,
     release: &Release,
 ) -> Result<Change, ApiError> {
-    if app.wake.is_empty() {
+    if app.wake.is_empty() && !app.is_sleeping_preview() {
         return Ok(change);
     }
     let change = change.with(|txn| old.into_iter().fold(txn, |txn, old| remove(txn, app, old)));

@@ -144,6 +144,7 @@ pub(crate) fn join(
         let error = Fault::NameTaken.error(format!("another resource of app {} has the variable {name}", app.name));
         return Err(error.hint("give the new one other names with --as NAME, or detach the old one first"));
     }
+    let change = datastores::follow_owner(controller, change, resource, app)?;
     resource.apps.push(app.id.clone());
     let Some(owner) = owner(store, provider, resource)?.filter(|owner| *owner != app.id) else { return Ok(change) };
     let links = LINKS.get(store, &[app.id.as_str()])?.map(|row| row.value).unwrap_or_default();

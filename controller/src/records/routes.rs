@@ -83,7 +83,7 @@ pub(crate) fn new_route(app: &App, service: ServiceName, domain: &str) -> Route 
 /// A new route with the same settings for another domain.
 pub(crate) fn twin(route: &Route, domain: String) -> Route {
     let now = Some(now_text());
-    Route { id: new_id(), domain, created_at: now.clone(), updated_at: now, ..route.clone() }
+    Route { id: new_id(), domain, certificate_of: None, created_at: now.clone(), updated_at: now, ..route.clone() }
 }
 
 /// Write a route as a part of a change.

@@ -6,7 +6,7 @@ use api::cell::LINKS;
 use rpc_server::serve::Call;
 use types::access::Role;
 use types::app::App;
-use types::{ApiError, AppId, AppName};
+use types::{ApiError, AppId, AppName, Code};
 
 use crate::limits::LINKS_MAX;
 use crate::records::change::{Change, json};
@@ -49,6 +49,15 @@ pub(crate) fn set(controller: &Controller, call: &Call, requested: &[AppName]) -
             let target = controller.app(name.as_str())?.value;
             if !before.contains(&target.id) {
                 permissions::check(call.by(), Role::AppAdmin, &target, name.as_str())?;
+                if app
+                    .preview
+                    .as_ref()
+                    .is_some_and(|preview| preview.parent == target.id || target.datastore().is_some())
+                {
+                    let error =
+                        ApiError::new(Code::Forbidden, "a preview cannot be linked to its parent or to a datastore");
+                    return Err(error.hint("link it to a staging app instead"));
+                }
             }
             linked.insert(target.id);
         }

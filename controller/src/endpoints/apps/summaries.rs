@@ -56,7 +56,12 @@ fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Opt
     let is_selected = |app: &&App| match call.query("app") {
         Some(name) => app.name.as_str() == name,
         None => {
-            app.is_system() == call.flag("system") && app.datastore().is_none() && app.name.as_str().contains(&search)
+            // Previews are listed with their parent, unless they are searched for.
+            let is_listed = app.preview.is_none() || !search.is_empty();
+            is_listed
+                && app.is_system() == call.flag("system")
+                && app.datastore().is_none()
+                && app.name.as_str().contains(&search)
         }
     };
     let deploying = BTreeSet::from_iter(ACTIVE_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id));
@@ -73,7 +78,7 @@ fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Opt
         let up = counts().map(|(kind, count)| up.get(kind).map_or(0, |up| *up.min(count))).sum();
         let state = match (up, desired) {
             _ if deploying.contains(app.id.as_str()) => AppState::Deploying,
-            (_, 0) if app.wake.is_empty() => AppState::Stopped,
+            (_, 0) if app.wake.is_empty() && !app.is_sleeping_preview() => AppState::Stopped,
             (_, 0) => AppState::Sleeping,
             (0, _) => AppState::Down,
             _ if up < desired => AppState::Degraded,

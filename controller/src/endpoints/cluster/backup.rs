@@ -1,6 +1,7 @@
 //! Backups: streams the cluster's objects at one store revision, followed by their layers.
 //!
-//! Encrypted values are decrypted, since the keyring is lost with the cluster. System apps are excluded: each cluster has its own.
+//! Encrypted values are decrypted, since the keyring is lost with the cluster. System apps are excluded, since each cluster has its own, and so
+//! are previews.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
@@ -22,6 +23,7 @@ use sha2::Sha512;
 use store_client::StoreClient;
 use store_client::table::Table;
 use types::app::{App, ArtifactKind, Release};
+use types::provider::Resource;
 use types::{ApiError, AppId, Code, Digest};
 
 use crate::endpoints::images::registries;
@@ -29,7 +31,7 @@ use crate::endpoints::jobs::tasks;
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::cluster::retention;
 use crate::records::state::Controller;
-use crate::records::{routes, secrets};
+use crate::records::{connections, routes, secrets};
 
 /// Bytes that are sent at once.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -116,7 +118,7 @@ pub(crate) fn objects(
     let (apps, revision) = APPS.list(&controller.store, &[])?;
     let store = controller.store.clone().at(revision);
     Walk { controller, store: &store, out: &mut |object| out.send(object) }.objects()?;
-    for app in apps.into_iter().map(|row| row.value.id) {
+    for app in apps.into_iter().filter(|row| !row.value.is_temporary()).map(|row| row.value.id) {
         if let Some(row) = REPOSITORIES.get(&store, &[app.as_str()])? {
             let repository = Box::new(Repository { cache: None, steps: Vec::new(), built: None, ..row.value });
             out.send(&BackupObject::Repository { app, repository })?;
@@ -130,6 +132,12 @@ fn oldest_first<T: Serialize + DeserializeOwned>(store: &StoreClient, table: &Ta
     let mut rows = table.list(store, &[])?.0;
     rows.sort_by_key(|row| row.created);
     Ok(rows.into_iter().map(|row| row.value).collect())
+}
+
+/// Whether a resource belongs to a preview, or is a datastore that did.
+fn is_of_preview(store: &StoreClient, resource: &Resource) -> Result<bool, ApiError> {
+    let id = resource.apps.first().map_or(resource.id.as_str(), AppId::as_str);
+    Ok(APPS.get(store, &[id])?.is_some_and(|row| row.value.is_temporary()))
 }
 
 /// One at a time: together the releases of even one app can take hundreds of megabytes.
@@ -172,6 +180,7 @@ impl Walk<'_> {
             self.add(&BackupObject::Network(row.value))?;
         }
         let mut apps = oldest_first(self.store, &APPS)?;
+        apps.retain(|app| !app.is_temporary());
         let existing = apps.iter().map(|app| app.id.clone()).collect();
         apps.retain(|app| !app.is_system());
         apps.iter().try_for_each(|app| self.add(&BackupObject::App(Box::new(app.clone()))))?;
@@ -198,6 +207,15 @@ impl Walk<'_> {
             )?)))?;
         }
         apps.iter().try_for_each(|app| self.work(app))?;
+        for record in oldest_first(self.store, &api::objects::CONNECTIONS)? {
+            if existing.contains(&record.app) {
+                let state = connections::state(self.store, &record)?;
+                self.add(&BackupObject::Connection(
+                    connections::opened(self.controller, record)?.into(),
+                    state.into(),
+                ))?;
+            }
+        }
         Ok(layers)
     }
 
@@ -265,11 +283,19 @@ impl Walk<'_> {
             self.add(&BackupObject::Provider(provider))?;
         }
         for mut resource in oldest_first(self.store, &RESOURCES)?.into_iter().filter(|one| !one.unwanted) {
+            if is_of_preview(self.store, &resource)? {
+                continue;
+            }
             resource.apps.retain(|app| existing.contains(app));
             resource.linked.retain(|app| existing.contains(app));
             self.add(&BackupObject::Resource(secrets::open_resource(self.controller, resource)?))?;
         }
         for sink in oldest_first(self.store, &SINKS)? {
+            if let Some(app) = &sink.app
+                && APPS.get(self.store, &[app.as_str()])?.is_some_and(|row| row.value.is_temporary())
+            {
+                continue;
+            }
             self.add(&BackupObject::Sink(secrets::open_sink(self.controller, sink)?))?;
         }
         Ok(())

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use api::cell::{LINKS, TASKS};
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::controller::{
-    BackupFormation, BackupHead, BackupObject, ClusterRestore, DomainMigration, NewArtifact, NewTask, RegistryRecord,
-    Repository, Restored,
+    BackupFormation, BackupHead, BackupObject, ClusterRestore, ConnectionRecord, ConnectionState, DomainMigration,
+    NewArtifact, NewTask, RegistryRecord, Repository, Restored,
 };
 use api::objects::{
     APP_NAMES, APP_NETWORKS, APPS, ARTIFACTS, DELETING, DEPLOYMENTS, FORMATIONS, KEEP_SETTING, LATEST, NETWORK,
@@ -134,6 +134,7 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
         BackupObject::Repository { app, repository } => target.repository(app, repository),
         BackupObject::Registries(record) => target.registries(record),
         BackupObject::RouteTimeouts(timeouts) => super::route_timeouts::restore(controller, call, *timeouts),
+        BackupObject::Connection(record, state) => target.connection(record, state),
         BackupObject::Oidc(record) => oidc::restore(controller, call, record),
         BackupObject::LogRetention(retention) => super::log_retention::restore(controller, call, *retention),
         BackupObject::Sink(sink) => target.sink(sink),
@@ -201,7 +202,8 @@ impl Target<'_> {
         retention::check(&ClusterRetention { apps: app.keep, ..ClusterRetention::default() })?;
         app.autoscale.values().try_for_each(validate::autoscale)?;
         app.wake.values().try_for_each(|wake| validate::idle("wake", wake.idle_s))?;
-        let app = App { release: None, ..app.clone() };
+        app.previews.as_deref().map(controller_core::preview::check).transpose()?;
+        let app = App { release: None, preview: None, ..app.clone() };
         if app.name.as_str() == api::dashboard::HOST {
             self.take_from_dashboard(&format!("{}.{}", app.name, self.controller.domain()?))?;
         }
@@ -374,6 +376,16 @@ impl Target<'_> {
         self.if_absent(&REGISTRIES, &[RegistryRecord::id_of(record.app.as_ref())], || {
             record.app.as_ref().map(|app| self.owner(app)).transpose()?;
             whole(registries::restored(self.controller, record)?)
+        })
+    }
+
+    fn connection(&self, record: &ConnectionRecord, state: &ConnectionState) -> Result<Restored, ApiError> {
+        let id = [record.app.as_str()];
+        self.if_absent(&api::objects::CONNECTIONS, &id, || {
+            self.owner(&record.app)?;
+            forge::check(record)?;
+            let change = records::connections::put(self.controller, record.clone())?;
+            whole(change.with(|txn| api::objects::CONNECTION_STATES.put_in(txn, &id, state)))
         })
     }
 

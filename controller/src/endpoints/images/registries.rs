@@ -80,7 +80,14 @@ fn view(records: &[RegistryRecord], role: Role) -> Registries {
 /// The records that apply to a request: its app's, then the cluster's.
 fn applying(controller: &Controller, call: &Call) -> Result<Vec<RegistryRecord>, ApiError> {
     let app = app_of(controller, call)?;
-    app.iter().map(Some).chain([None]).map(|app| read(controller, app)).collect()
+    let mut own = app.as_ref().map(|app| read(controller, Some(app))).transpose()?;
+    // A preview without settings of its own has its parent's.
+    if let Some(id) = app.filter(|_| own.as_ref().is_some_and(|own| own.registries.is_empty()))
+        && let Some(parent) = controller.app(id.as_str())?.value.trusting_parent()
+    {
+        own = Some(read(controller, Some(parent))?);
+    }
+    Ok(own.into_iter().chain([read(controller, None)?]).collect())
 }
 
 /// `GET /registries` and `GET /apps/:app/registries`

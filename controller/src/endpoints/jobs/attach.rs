@@ -53,6 +53,12 @@ pub(crate) fn exec(controller: &Controller, call: &Call, exchange: &mut Exchange
             "no command can run in a pull job, which holds a registry's password",
         ));
     }
+    if job.args == api::controller::FORGE_JOB_ARGS {
+        return Err(ApiError::new(
+            Code::Forbidden,
+            "no command can run in a job that holds a repository's credentials",
+        ));
+    }
     let host = records::jobs::place(&job)?;
     let client = hosts::client(controller, host);
     let begun = client.upgrade(&api::host::EXEC, &[job.id.as_str()], &[], PROTOCOL, &wish);

@@ -51,6 +51,9 @@ pub(crate) fn change(
     let found = find(controller, call, Role::AppAdmin)?;
     let id = found.wanted.app.as_str();
     check_members(&found, asked)?;
+    if found.wanted.temporary && matches!(asked, DatastoreChange::Restore(_) | DatastoreChange::Upgrade) {
+        return Err(operations::datastores::no_archive(&found));
+    }
     if let DatastoreChange::Set(settings) = asked
         && let Some(url) = settings.get("backup_url").filter(|url| !url.is_empty())
     {

@@ -38,6 +38,7 @@ pub(crate) fn start(
     new: &NewResourceOperation,
 ) -> Result<ResourceOperation, ApiError> {
     check_fields(new)?;
+    operations::previews::sleep::need_awake(controller, &controller.app(call.param(0))?.value)?;
     let id = new_id(&new.id)?;
     let caller = Caller::of(call);
     let (operation, _) = controller.writer.commit(call, || {

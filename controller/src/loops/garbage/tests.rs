@@ -198,6 +198,8 @@ fn blog() -> types::app::App {
         id: "a1".parse().unwrap(),
         name: "blog".parse().unwrap(),
         meta: Map::new(),
+        previews: None,
+        preview: None,
         strategy: types::app::Strategy::default(),
         release: None,
         deploy_timeout: 1,

@@ -21,11 +21,23 @@ pub(super) fn present(source: &View) -> Result<Option<u64>, ApiError> {
 pub(super) fn back_up_source(controller: &Controller, fork: &Datastore) -> Result<(), ApiError> {
     let needs_backup = !fork.kind.engine().has_log && fork.source == Source::Fork(None);
     let Some(parent) = fork.parent.as_ref().filter(|_| needs_backup) else { return Ok(()) };
-    let source = datastores::view(controller, parent.as_str())?;
-    let member = source.serving().ok_or_else(|| not_running(&source))?;
-    tool::run(controller, &source, member, Tool::Backup, Map::new())?.map(drop).map_err(|why| {
+    back_up(controller, &datastores::view(controller, parent.as_str())?)
+}
+
+/// Take the first backup of a source whose log would have nothing to be replayed on.
+pub(super) fn ensure_backup(controller: &Controller, source: &View) -> Result<(), ApiError> {
+    let Some(member) = source.serving().filter(|_| source.wanted.kind.engine().has_log) else { return Ok(()) };
+    match tool::run(controller, source, member, Tool::Backups, Map::new())? {
+        Ok(backups) if backups.rows.is_empty() => back_up(controller, source),
+        _ => Ok(()),
+    }
+}
+
+fn back_up(controller: &Controller, source: &View) -> Result<(), ApiError> {
+    let member = source.serving().ok_or_else(|| not_running(source))?;
+    tool::run(controller, source, member, Tool::Backup, Map::new())?.map(drop).map_err(|why| {
         let error = Fault::DatastoreFailed.error(format!("{} could not be backed up: {why}", source.wanted.name));
-        error.hint(from_backup(&source))
+        error.hint(from_backup(source))
     })
 }
 

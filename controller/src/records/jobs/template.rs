@@ -33,6 +33,9 @@ const PRIORITY_SERVICE: u8 = 50;
 /// One-off jobs yield to services when capacity is short.
 const PRIORITY_BATCH: u8 = 80;
 
+/// Previews, their datastores and their builds yield to everything else.
+const PRIORITY_PREVIEW: u8 = 90;
+
 /// Whether an app is a part of the platform.
 #[must_use]
 pub(crate) fn is_system(app: &App) -> bool {
@@ -187,7 +190,7 @@ pub(crate) fn on_artifacts(app: &App, artifacts: &[Artifact], new: &NewJob, proc
         files: new.files.clone(),
         step: None,
         container: None,
-        priority: PRIORITY_BATCH,
+        priority: if app.is_temporary() { PRIORITY_PREVIEW } else { PRIORITY_BATCH },
         meta: Map::new(),
     };
     image_run::adapt_to_one_off(&mut job, image);
@@ -195,8 +198,10 @@ pub(crate) fn on_artifacts(app: &App, artifacts: &[Artifact], new: &NewJob, proc
 }
 
 /// The smaller the number, the more it matters.
-fn priority(chosen: Priority) -> u8 {
+fn priority(app: &App, chosen: Priority) -> u8 {
     match chosen {
+        _ if is_system(app) => PRIORITY_SYSTEM,
+        _ if app.is_temporary() => PRIORITY_PREVIEW,
         Priority::High => PRIORITY_SERVICE - 20,
         Priority::Normal => PRIORITY_SERVICE,
         Priority::Low => PRIORITY_SERVICE + 20,
@@ -288,7 +293,7 @@ fn base(
         files,
         step: None,
         container: None,
-        priority: if system { PRIORITY_SYSTEM } else { priority(spec.map(|spec| spec.priority).unwrap_or_default()) },
+        priority: priority(app, spec.map(|spec| spec.priority).unwrap_or_default()),
         meta: Map::new(),
     };
     super::container::apply(job, release, image, spec)
@@ -312,6 +317,11 @@ fn environment(
         ("SLIPWAY_PROCESS_TYPE", process_type.to_string()),
     ];
     env.extend(platform.map(|(name, value)| (name.to_owned(), value)));
+    if let Some(preview) = &app.preview {
+        env.insert("SLIPWAY_PREVIEW_HOST".to_owned(), preview.host.clone());
+        env.insert("SLIPWAY_PREVIEW_BRANCH".to_owned(), preview.branch.clone());
+        env.extend(preview.pull_request.map(|number| ("SLIPWAY_PREVIEW_PULL_REQUEST".to_owned(), number.to_string())));
+    }
     env
 }
 
@@ -330,7 +340,7 @@ fn add_heroku_variables(env: &mut Map, release: &Release, process_type: &Process
 }
 
 /// Volumes stay with the app and process type, so that the next release's jobs find the previous jobs' data.
-fn volumes(app: &App, process_type: &ProcessType, spec: &ProcessSpec) -> Vec<VolumeMount> {
+pub(crate) fn volumes(app: &App, process_type: &ProcessType, spec: &ProcessSpec) -> Vec<VolumeMount> {
     // Those without a name are counted by themselves: one that is taken away must not give its place to another.
     let mut own = 0;
     let mut name = |volume: &ProcessVolume| {

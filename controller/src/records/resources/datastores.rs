@@ -5,9 +5,11 @@ use api::objects::{GARBAGE, PROVIDERS};
 use store_client::{Repeat, StoreClient, Txn};
 use types::app::{App, Release};
 use types::datastore::{Datastore, Kind, Member, View};
-use types::provider::Provider;
+use types::preview::META_TEMPORARY;
+use types::provider::{Provider, Resource};
 use types::{ApiError, AppId, ArtifactId, Fault};
 
+use crate::records::apps;
 use crate::records::change::{By, Change, Writer, now_text};
 use crate::records::ids::uuid_of;
 use crate::records::lookup::find_app_by_id;
@@ -77,6 +79,35 @@ pub(crate) fn running(controller: &Controller, id: &AppId) -> Result<(App, Relea
 
 pub(crate) fn want(change: Change, wanted: &Datastore) -> Change {
     change.with(|txn| WANTED.put_in(txn, &[wanted.app.as_str(), WANTED_ID], wanted))
+}
+
+/// Keep previews and other apps from sharing a resource, and make the datastore of a preview temporary.
+pub(crate) fn follow_owner(
+    controller: &Controller,
+    change: Change,
+    resource: &Resource,
+    app: &App,
+) -> Result<Change, ApiError> {
+    let store = &controller.store;
+    let view = datastore::view(store, resource.id.as_str())?;
+    let mut is_temporary = view.as_ref().is_some_and(|view| view.wanted.temporary);
+    for user in &resource.apps {
+        is_temporary |= find_app_by_id(store, user)?.is_some_and(|row| row.value.preview.is_some());
+    }
+    let is_shared = !resource.apps.is_empty();
+    if (is_temporary && app.preview.is_none()) || (is_shared && app.preview.is_some()) {
+        return Err(not_for_previews());
+    }
+    let Some(view) = view.filter(|_| app.preview.is_some() && !is_temporary) else { return Ok(change) };
+    let mut own = running(controller, &view.wanted.app)?.0;
+    own.meta.insert(META_TEMPORARY.to_owned(), "true".to_owned());
+    Ok(want(change.with(|txn| apps::put(txn, &own)), &Datastore { temporary: true, ..view.wanted }))
+}
+
+pub(crate) fn not_for_previews() -> ApiError {
+    Fault::Conflict
+        .error("a preview cannot share a resource with another app")
+        .hint("`slipway resource add` gives an app one of its own")
 }
 
 /// Remove the rows of one that is being deleted, and its backups unless they are in a bucket.

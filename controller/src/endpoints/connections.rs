@@ -1,0 +1,139 @@
+//! Endpoints for an app's connection to a git repository. The git receiver polls it, and deploys.
+
+use api::controller::{
+    self as endpoints, Approval, Connection, ConnectionChange, ConnectionRecord, ConnectionState, Deleted,
+};
+use api::objects::{APPS, CONNECTION_STATES, CONNECTIONS};
+use api::receiver;
+use rpc_server::Service;
+use rpc_server::serve::Call;
+use types::access::Role;
+use types::app::App;
+use types::{ApiError, Code};
+
+use crate::endpoints::routes::certificates;
+use crate::records::change::{By, Change, json};
+use crate::records::state::Controller;
+use crate::records::{audit, connections, routes};
+
+pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {
+    service
+        .on(&endpoints::CONNECTION, |c, call, ()| show(c, call))
+        .on(&endpoints::CONNECTION_SET, |c, call, body| set(c, call, &body))
+        .on(&endpoints::CONNECTION_DELETE, |c, call, ()| delete(c, call))
+        .on(&endpoints::CONNECTION_SYNC, |c, call, ()| sync(c, call))
+        .on(&endpoints::CONNECTION_APPROVE, |c, call, body| approve(c, call, &body))
+        .on(&endpoints::CONNECTION_STATE_SET, |c, call, body| set_state(c, call, &body))
+        .on(&endpoints::CONNECTION_RECORDS, |c, call, ()| records(c, call))
+}
+
+/// The app that the path names, with its sealed connection.
+fn find(controller: &Controller, call: &Call) -> Result<(App, ConnectionRecord), ApiError> {
+    let app = controller.app(call.param(0))?.value;
+    let row = CONNECTIONS.get(&controller.store, &[app.id.as_str()])?.ok_or_else(|| {
+        let error = ApiError::new(Code::NotFound, format!("app {} is not connected to a repository", app.name));
+        error.hint("`slipway repo connect URL` connects it")
+    })?;
+    Ok((app, row.value))
+}
+
+fn show(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
+    let (app, record) = find(controller, call)?;
+    let is_admin = call.by().grant.allows(Role::AppAdmin, &app);
+    let opened = is_admin.then(|| connections::opened(controller, record.clone())).transpose()?;
+    let host = format!("{}.{}", receiver::HOST, controller.domain()?);
+    let route = routes::of_domain(&controller.store, &host)?.into_iter().next();
+    let route = route.map(|route| certificates::show(&controller.store, route)).transpose()?;
+    let origin =
+        route.map_or_else(|| format!("http://{host}"), |route| route.url(controller.http_port, controller.https_port));
+    Ok(Connection {
+        has_token: record.token.is_some(),
+        deploy_key: forge::Remote::parse(&record.settings.url)?.is_ssh().then(|| record.public_key.clone()),
+        webhook_url: origin + &receiver::WEBHOOK.fill(&[app.id.as_str()]),
+        webhook_secret: opened.map(|record| record.webhook_secret),
+        state: connections::state(&controller.store, &record)?,
+        settings: record.settings,
+    })
+}
+
+fn set(controller: &Controller, call: &Call, change: &ConnectionChange) -> Result<Connection, ApiError> {
+    let (app, _) = controller.writer.commit(call, || {
+        let app = controller.app(call.param(0))?.value;
+        super::previews::check_ordinary(&app, "be connected to a repository")?;
+        let old = CONNECTIONS.get(&controller.store, &[app.id.as_str()])?;
+        let old = old.map(|row| connections::opened(controller, row.value)).transpose()?;
+        Ok((connections::put(controller, forge::configure(&app, old, change)?)?, app))
+    })?;
+    connections::announce(controller, &app);
+    show(controller, call)
+}
+
+fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
+    let (app, _) = controller.writer.commit(call, || {
+        let (app, record) = find(controller, call)?;
+        let id = [app.id.as_str()];
+        let change = Change::new().with(|txn| txn.delete(&CONNECTIONS.key(&id)).delete(&CONNECTION_STATES.key(&id)));
+        Ok((change.tell(Some(&app.id), "connection_deletion", id[0], json(&record.settings)), app))
+    })?;
+    connections::announce(controller, &app);
+    Ok(Deleted { id: app.id.to_string(), ..Deleted::default() })
+}
+
+fn sync(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
+    let (app, _) = find(controller, call)?;
+    audit::note(controller, call, Some(&app.id), "poll of the repository".to_owned());
+    let query = [("wait", "1"), ("retry", "1")];
+    connections::notify(controller, &app, &query[..=usize::from(call.flag("retry"))])?;
+    show(controller, call)
+}
+
+fn approve(controller: &Controller, call: &Call, approval: &Approval) -> Result<Connection, ApiError> {
+    let (app, _) = controller.writer.commit(call, || {
+        let (app, record) = find(controller, call)?;
+        let state = connections::state(&controller.store, &record)?;
+        let mut record = connections::opened(controller, record)?;
+        record.approved = forge::approve(&record.approved, &state, approval)?;
+        let subject = format!("#{} {}", approval.pull_request, approval.commit);
+        Ok((connections::put(controller, record)?.tell(Some(&app.id), "approval", &subject, json(approval)), app))
+    })?;
+    connections::announce(controller, &app);
+    show(controller, call)
+}
+
+fn need_receiver(call: &Call) -> Result<(), ApiError> {
+    match call.by().name.as_str() {
+        "root" => Ok(()),
+        _ => Err(ApiError::new(Code::Forbidden, "this request is only for the git receiver")),
+    }
+}
+
+fn set_state(controller: &Controller, call: &Call, state: &ConnectionState) -> Result<(), ApiError> {
+    need_receiver(call)?;
+    let stored = controller.writer.commit(By::Platform, || {
+        let (app, record) = find(controller, call)?;
+        if record.id != state.connection {
+            return Err(ApiError::new(Code::PreconditionFailed, "the connection has changed"));
+        }
+        let id = app.id.as_str();
+        let change = Change::new().with(|txn| CONNECTION_STATES.put_in(txn, &[id], state));
+        Ok((change.tell(Some(&app.id), "connection_state", id, json(&state.branch)), ()))
+    });
+    stored.map(drop)
+}
+
+fn records(controller: &Controller, call: &Call) -> Result<Vec<ConnectionRecord>, ApiError> {
+    need_receiver(call)?;
+    let store = &controller.store;
+    let rows = match call.query("app") {
+        Some(app) => CONNECTIONS.get(store, &[app])?.into_iter().collect(),
+        None => CONNECTIONS.list(store, &[])?.0,
+    };
+    let mut records = Vec::new();
+    for row in rows {
+        // An app in the trash keeps its connection.
+        if APPS.get(store, &[&row.id])?.is_some() {
+            records.push(connections::opened(controller, row.value)?);
+        }
+    }
+    Ok(records)
+}

@@ -1,0 +1,207 @@
+//! Endpoints for the previews of an app, and for their settings.
+
+use api::controller::{self as endpoints, Deleted, PreviewBranch, PreviewSettingsChange, PreviewSummary, Previews};
+use api::keyring::Confidential;
+use api::next_release::META_COMMIT;
+use api::objects::{CONNECTIONS, RELEASES, REPOSITORIES};
+use controller_core::{preview as core, validate};
+use os::clock::WallTime;
+use rpc_server::Service;
+use rpc_server::serve::Call;
+use types::access::Role;
+use types::app::{App, Release};
+use types::preview::{Preview, PreviewPhase, PreviewSettings};
+use types::{ApiError, Fault};
+
+use crate::endpoints::apps::change_app;
+use crate::endpoints::routes::certificates;
+use crate::operations::previews::{self as operations, route};
+use crate::records::change::Change;
+use crate::records::lookup::find_app_by_id;
+use crate::records::state::Controller;
+use crate::records::{connections, permissions, previews, routes, sessions};
+
+/// The hexadecimal digits of a generated password. Its digest is unsalted and readable, so it has 96 bits.
+const PASSWORD_DIGITS: usize = 24;
+
+pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {
+    service
+        .on(&endpoints::PREVIEWS, |c, call, ()| list(c, call))
+        .on(&endpoints::PREVIEW_SETTINGS_SET, |c, call, body| set(c, call, &body))
+        .on(&endpoints::PREVIEW_SETTINGS_DELETE, |c, call, ()| turn_off(c, call))
+        .on(&endpoints::PREVIEW_CREATE, |c, call, body| {
+            operations::open(c, call.into(), &c.app(call.param(0))?.value.id, &body)
+        })
+        .on(&endpoints::PREVIEW_DELETE, |c, call, ()| end(c, call))
+        .on(&endpoints::PREVIEW_BRANCHES, |c, call, ()| branches(c, call))
+}
+
+fn release(controller: &Controller, app: &App) -> Result<Option<Release>, ApiError> {
+    let row = app.release.as_ref().map(|id| RELEASES.get(&controller.store, &[id.as_str()])).transpose()?;
+    Ok(row.flatten().map(|row| row.value).filter(|release| !release.artifacts.is_empty()))
+}
+
+fn list(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
+    let store = &controller.store;
+    let parent = controller.app(call.param(0))?.value;
+    let source = parent.previews.as_ref().and_then(|settings| settings.source.as_ref());
+    let source = source.map(|id| find_app_by_id(store, id)).transpose()?.flatten().map(|row| row.value);
+    let summarize = |(app, preview): (App, Preview)| {
+        let release = release(controller, &app)?;
+        let state = match preview.phase {
+            PreviewPhase::Preparing => "preparing",
+            PreviewPhase::Failed => "failed",
+            PreviewPhase::Ready if release.is_none() => "new",
+            PreviewPhase::Ready if preview.sleep.is_some() => "sleeping",
+            PreviewPhase::Ready => "awake",
+        };
+        let route =
+            routes::of_domain(store, &preview.host)?.into_iter().find(|route| route.app().as_ref() == Some(&app.id));
+        let route = route.map(|route| certificates::show(store, route)).transpose()?;
+        Ok(PreviewSummary {
+            id: app.id,
+            name: app.name,
+            state: state.to_owned(),
+            url: route.map(|route| route.url(controller.http_port, controller.https_port)),
+            commit: release.and_then(|mut release| release.meta.remove(META_COMMIT)),
+            expires_at: WallTime::from_unix_millis(preview.expires_ms()).to_string(),
+            preview,
+        })
+    };
+    Ok(Previews {
+        previews: previews::of_app(store, &parent.id)?.into_iter().map(summarize).collect::<Result<_, ApiError>>()?,
+        settings: parent.previews.map(|settings| *settings),
+        source_name: source.filter(|app| call.by().grant.allows(Role::AppRead, app)).map(|app| app.name),
+        password: None,
+    })
+}
+
+fn set(controller: &Controller, call: &Call, change: &PreviewSettingsChange) -> Result<Previews, ApiError> {
+    let password = change.password.filter(|is_on| *is_on).map(|_| os::entropy::secret()[..PASSWORD_DIGITS].to_owned());
+    let parent = change_app(controller, call, |parent| {
+        check_ordinary(parent, "have previews")?;
+        let old = parent.previews.as_deref().cloned().unwrap_or_default();
+        let change = change.clone();
+        let domain = change.domain.map(|domain| if domain.is_empty() { Ok(domain) } else { validate::domain(&domain) });
+        let mut new = PreviewSettings {
+            inherit: change.inherit.unwrap_or(old.inherit),
+            source: old.source.clone(),
+            scrub: change.scrub.unwrap_or_else(|| old.scrub.clone()),
+            seed: change.seed.unwrap_or(old.seed),
+            max: change.max.unwrap_or(old.max),
+            idle_s: change.idle_s.unwrap_or(old.idle_s),
+            lifetime_s: change.lifetime_s.unwrap_or(old.lifetime_s),
+            domain: domain.transpose()?.unwrap_or(old.domain),
+            password_sha256: change.password.map_or(old.password_sha256, |_| password.as_deref().map(sessions::proof)),
+            cron: change.cron.unwrap_or(old.cron),
+            alerts: change.alerts.unwrap_or(old.alerts),
+        };
+        let named = change.source.clone().or_else(|| old.source.filter(|_| new.scrub != old.scrub).map(String::from));
+        match named.as_deref() {
+            None => {}
+            Some("") => {
+                new.source = None;
+                if new.scrub == old.scrub {
+                    new.scrub.clear();
+                }
+            }
+            Some(name) => {
+                // Everybody who can deploy the parent gets this app's data, as the scrub command leaves it.
+                let source = controller.app(name)?.value;
+                permissions::check(call.by(), Role::AppAdmin, &source, name)?;
+                check_ordinary(&source, "be forked for previews")?;
+                new.source = Some(source.id);
+            }
+        }
+        core::check(&new)?;
+        route::zone(controller, parent, &new)?;
+        parent.previews = Some(Box::new(new));
+        Ok(())
+    })?;
+    for (app, _) in previews::of_app(&controller.store, &parent.id)? {
+        controller.writer.commit(call, || Ok((follow(controller, &parent, &app)?, ())))?;
+    }
+    announce(controller, &parent)?;
+    Ok(Previews { password: password.map(Confidential), ..list(controller, call)? })
+}
+
+/// The change that applies the parent's current settings to an existing preview.
+fn follow(controller: &Controller, parent: &App, app: &App) -> Result<Change, ApiError> {
+    let parent = controller.app(parent.id.as_str())?.value;
+    let (Some(settings), Ok((app, preview))) = (&parent.previews, previews::get(&controller.store, &app.id)) else {
+        return Ok(Change::new());
+    };
+    let settings = core::follow(&preview.settings, settings);
+    if settings == preview.settings {
+        return Ok(Change::new());
+    }
+    let mut change = Change::new();
+    if settings.password_sha256 != preview.settings.password_sha256 {
+        for route in routes::of_app(&controller.store, &app)?.into_iter().filter(|route| route.domain == preview.host) {
+            change = routes::put(change, &app, &route::with_password(route, &settings));
+        }
+    }
+    Ok(previews::put(change, &previews::with(app, Preview { settings, ..preview })))
+}
+
+/// Refuse an app that is a preview, a Compose service or a part of the platform.
+pub(super) fn check_ordinary(app: &App, action: &str) -> Result<(), ApiError> {
+    let kind = match app {
+        _ if app.preview.is_some() => "a preview",
+        _ if app.is_system() || app.datastore().is_some() => "a part of the platform",
+        _ if app.meta.contains_key(types::compose::META_PROJECT) => "a service of a Compose project",
+        _ => return Ok(()),
+    };
+    Err(Fault::Validation.error(format!("app {} is {kind}, and cannot {action}", app.name)).hint("choose another app"))
+}
+
+fn turn_off(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
+    let parent = change_app(controller, call, |parent| {
+        parent.previews = None;
+        Ok(())
+    })?;
+    for (app, _) in previews::of_app(&controller.store, &parent.id)? {
+        // The leader may be ending it too.
+        match operations::end(controller, call.into(), &app, "previews were turned off") {
+            Err(error) if error.code != types::Code::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    announce(controller, &parent)?;
+    list(controller, call)
+}
+
+/// Pull requests get and lose their previews without waiting for the next poll.
+fn announce(controller: &Controller, parent: &App) -> Result<(), ApiError> {
+    if CONNECTIONS.get(&controller.store, &[parent.id.as_str()])?.is_some() {
+        connections::announce(controller, parent);
+    }
+    Ok(())
+}
+
+fn end(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
+    let parent = controller.app(call.param(0))?.value;
+    let name = call.param(1);
+    let mut all = previews::of_app(&controller.store, &parent.id)?.into_iter().map(|(app, _)| app);
+    let app = all.find(|app| app.name.as_str() == name || app.id.as_str() == name);
+    let app = app.ok_or_else(|| ApiError::not_found("preview", name).hint("`slipway previews` lists them"))?;
+    let deleted = operations::end(controller, call.into(), &app, "a user or the forge requested it")?;
+    if call.header(endpoints::FOR_APP).is_none() {
+        announce(controller, &parent)?;
+    }
+    Ok(deleted)
+}
+
+fn branches(controller: &Controller, call: &Call) -> Result<Vec<PreviewBranch>, ApiError> {
+    let parent = controller.app(call.param(0))?.value;
+    let mut branches = Vec::new();
+    for (app, preview) in previews::of_app(&controller.store, &parent.id)? {
+        let release = release(controller, &app)?.filter(|_| preview.pull_request.is_none());
+        let Some(commit) = release.and_then(|mut release| release.meta.remove(META_COMMIT)) else { continue };
+        let repository = REPOSITORIES.get(&controller.store, &[app.id.as_str()])?.map(|row| row.value);
+        if let Some(own) = repository.filter(|own| own.tips.contains(&commit)) {
+            branches.push(PreviewBranch { branch: preview.branch, commit, packs: own.packs, shallow: own.shallow });
+        }
+    }
+    Ok(branches)
+}

@@ -1,0 +1,123 @@
+//! Promotion: a release of one app with the artifacts of another's, and its own config.
+
+use api::controller::{CURRENT, NewPromotion, NewRelease, Promotion};
+use api::next_release::{self, META_COMMIT, META_IMAGE};
+use api::receiver;
+use rpc::Client;
+use rpc_server::serve::Call;
+use types::access::Role;
+use types::app::{App, Release};
+use types::{ApiError, Fault};
+
+use crate::operations::deployments::queue;
+use crate::records::ids::new_id;
+use crate::records::state::Controller;
+use crate::records::{permissions, releases};
+
+/// The names in a warning.
+const NAMES_SHOWN_MAX: usize = 20;
+
+/// The two sides of a promotion.
+struct Sides {
+    target: App,
+    /// The release that the target has after its pending deployments.
+    base: Option<Release>,
+    source: App,
+    release: Release,
+}
+
+impl Sides {
+    fn read(controller: &Controller, call: &Call, from: &str, release: &str) -> Result<Sides, ApiError> {
+        if from.is_empty() {
+            return Err(ApiError::invalid("from", "is required: the app whose release is promoted"));
+        }
+        let target = controller.app(call.param(0))?.value;
+        let source = controller.app(from)?.value;
+        permissions::check(call.by(), Role::AppRead, &source, from)?;
+        if source.id == target.id {
+            return Err(
+                ApiError::invalid("from", "must be another app").hint("`slipway rollback` deploys an earlier release")
+            );
+        }
+        for app in [&source, &target].into_iter().filter(|app| app.preview.is_none()) {
+            crate::endpoints::previews::check_ordinary(app, "take part in a promotion")?;
+        }
+        let nothing = || Fault::NothingToRun.error(format!("app {} has no code to promote", source.name));
+        if release.is_empty() && source.release.is_none() {
+            return Err(nothing());
+        }
+        let release = controller.release_of(&source, if release.is_empty() { CURRENT } else { release })?.value;
+        if release.artifacts.is_empty() {
+            return Err(nothing());
+        }
+        let base = queue::of(controller, &target)?.coming().or(target.release.as_ref()).cloned();
+        let base = base.map(|id| controller.release(id.as_str())).transpose()?;
+        // Hidden values keep the stored ones, so no secret is opened.
+        let base = base.map(|row| releases::without_secrets(&row.value));
+        Ok(Sides { target, base, source, release })
+    }
+
+    fn next(&self, controller: &Controller) -> Result<NewRelease, ApiError> {
+        let kind = |release: &Release| Ok::<_, ApiError>(controller.artifacts(release)?.first().map(|one| one.kind));
+        let before = self.base.as_ref().map(kind).transpose()?.flatten();
+        let after = kind(&self.release)?.expect("the release has artifacts");
+        let description = format!("promote {} v{} ({})", self.source.name, self.release.version, code(&self.release));
+        let mut new = next_release::copy(&self.target, self.base.as_ref(), &description);
+        next_release::promote(&mut new, before, &self.release, after);
+        Ok(new)
+    }
+}
+
+/// The short commit or the image of a release.
+fn code(release: &Release) -> String {
+    let commit = release.meta.get(META_COMMIT).map(|commit| format!("{commit:.7}"));
+    let image = || Some(release.meta.get(META_IMAGE)?.split('@').next()?.to_owned());
+    commit.or_else(image).unwrap_or_else(|| "unnamed code".to_owned())
+}
+
+/// `GET /apps/:app/promotion`
+pub(crate) fn plan(controller: &Controller, call: &Call) -> Result<Promotion, ApiError> {
+    let sides = Sides::read(controller, call, call.query("from").unwrap_or(""), "")?;
+    let new = sides.next(controller)?;
+    let Sides { target, base, source, release } = sides;
+    let deployed = base.as_ref().filter(|base| !base.artifacts.is_empty());
+    let mut warnings = Vec::new();
+    let mut warn = |names: Vec<&str>, text: &str| {
+        let more = if names.len() > NAMES_SHOWN_MAX { ", ..." } else { "" };
+        let shown = names[..names.len().min(NAMES_SHOWN_MAX)].join(", ");
+        warnings.extend((!names.is_empty()).then(|| format!("{text}: {shown}{more}")));
+    };
+    let unset = release.env.keys().filter(|name| !new.env.contains_key(*name));
+    warn(unset.map(String::as_str).collect(), &format!("{} has variables that {} lacks", source.name, target.name));
+    if let Some(deployed) = deployed {
+        let added =
+            new.processes.keys().filter(|kind| !deployed.processes.contains_key(*kind) && kind.as_str() != "release");
+        warn(added.map(|kind| kind.as_str()).collect(), "new process types, without jobs until they are scaled");
+        let removed = deployed.processes.keys().filter(|kind| !new.processes.contains_key(*kind));
+        warn(removed.map(|kind| kind.as_str()).collect(), "process types that are removed");
+    }
+    let mut commits = None;
+    if let Some((old, new)) = deployed.and_then(|base| base.meta.get(META_COMMIT)).zip(release.meta.get(META_COMMIT)) {
+        let client = Client::service(&controller.run_dir, receiver::SERVICE);
+        match client.call_query(&receiver::COMMITS, &[source.name.as_str()], &[("old", old), ("new", new)], &()) {
+            Ok(range) => commits = range,
+            Err(error) => warnings.push(format!("the commits cannot be listed: {}", ApiError::from(error).message)),
+        }
+    }
+    Ok(Promotion {
+        from: source.name,
+        version: release.version,
+        code: code(&release),
+        replaces: deployed.map(code),
+        is_current: deployed.is_some_and(|base| base.artifacts == release.artifacts),
+        release: release.id,
+        commits,
+        warnings,
+    })
+}
+
+/// `POST /apps/:app/promotion`
+pub(crate) fn promote(controller: &Controller, call: &Call, asked: &NewPromotion) -> Result<Release, ApiError> {
+    let new = Sides::read(controller, call, &asked.from, &asked.release)?.next(controller)?;
+    super::create(controller, call, &NewRelease { id: new_id(&asked.id)?, how: asked.how.clone(), ..new })
+}

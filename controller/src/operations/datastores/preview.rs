@@ -1,0 +1,152 @@
+//! The datastores of previews: empty, or forked from those of another app.
+//!
+//! Where the source's host has reflinks, a fork is a copy of its primary's volume. Elsewhere that copy would have to freeze a busy
+//! primary for too long, so the fork is restored from the source's backups.
+
+use api::cell::VOLUMES;
+use api::host::REFLINKS;
+use serde_json::json;
+use types::access::Principal;
+use types::app::{App, Map};
+use types::datastore::{Datastore, MemberSlot, PostgresSpec, Source, View};
+use types::preview::META_TEMPORARY;
+use types::provider::{Provider, Resource};
+use types::{ApiError, AppId, Fault, HostId, ResourceId, VolumeName};
+
+use super::release::process_type;
+use super::{Draft, create, draft, made, slots, variables};
+use crate::records::change::{By, Change, now_text};
+use crate::records::cluster::hosts;
+use crate::records::ids::uuid_of;
+use crate::records::resources::datastores::{self, SECRET};
+use crate::records::state::Controller;
+use crate::records::{previews, resources, secrets};
+
+/// The slot of a preview's only member.
+const SLOT: u8 = 1;
+
+/// The initial data of a preview's datastore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Content {
+    Empty,
+    Fork,
+}
+
+/// A volume that must be copied before its datastore wakes.
+pub(crate) struct PendingCopy {
+    pub(crate) host: HostId,
+    pub(crate) from: VolumeName,
+    pub(crate) to: VolumeName,
+}
+
+/// Give a preview its counterpart of the datastore `model`, unless it has one. Returns its variables.
+pub(crate) fn provide(
+    controller: &Controller,
+    app: &App,
+    (provider, model): (&Provider, &Resource),
+    content: Content,
+) -> Result<(Map, Option<PendingCopy>), ApiError> {
+    let id = ResourceId::parse(&uuid_of(&format!("{}/{}", app.id, model.id))).expect("a UUID is an id");
+    let source = datastores::view(controller, model.id.as_str())?;
+    if api::datastore::view(&controller.store, id.as_str())?.is_none() {
+        let draft = plan(controller, provider, &source, &id, content)?;
+        let mut resource = Resource {
+            id: id.clone(),
+            provider: provider.id.clone(),
+            external_id: id.to_string(),
+            env: variables(&draft.wanted, &draft.env[SECRET]),
+            apps: Vec::new(),
+            linked: Vec::new(),
+            unwanted: false,
+            created_at: Some(now_text()),
+        };
+        secrets::seal_resource(controller, &mut resource)?;
+        // In one transaction, so that the end of the preview finds it or prevents it.
+        create(controller, By::Platform, draft, &|change| {
+            let app = previews::get(&controller.store, &app.id)?.0;
+            let mut resource = resource.clone();
+            let change = resources::join(controller, change, provider, &mut resource, &app)?;
+            Ok(resources::put(change, &resource, "resource"))
+        })?;
+    }
+    let wanted = datastores::view(controller, id.as_str())?.wanted;
+    Ok((made(controller, &wanted)?.env, pending_copy(controller, &wanted, &source)?))
+}
+
+fn plan(
+    controller: &Controller,
+    provider: &Provider,
+    source: &View,
+    id: &ResourceId,
+    content: Content,
+) -> Result<Draft, ApiError> {
+    let model = &source.wanted;
+    let mut primary_host = None;
+    if content == Content::Fork {
+        let (host, _) = primary(source)?;
+        // A host of an earlier version does not know the request.
+        let has_reflinks = hosts::client(controller, &host).call(&REFLINKS, &[], &()).unwrap_or(false);
+        primary_host = has_reflinks.then_some(host);
+    }
+    let restores = content == Content::Fork && primary_host.is_none();
+    if restores {
+        super::fork::ensure_backup(controller, source)?;
+    }
+    let config = json!({ "plan": "single", "alias": model.alias, "fork": restores.then_some(&model.app) });
+    let mut draft = draft(controller, &Principal::operator("previews"), (provider, model.kind), id, &config)?;
+    draft.app.meta.insert(META_TEMPORARY.to_owned(), "true".to_owned());
+    let wanted = &mut draft.wanted;
+    wanted.temporary = true;
+    if !restores {
+        draft.parent = Some(datastores::running(controller, &model.app)?.1);
+        wanted.postgres = PostgresSpec { logins: [].into(), ..model.postgres.clone() };
+        wanted.extensions.clone_from(&model.extensions);
+        wanted.settings.clone_from(&model.settings);
+        // They may need a larger plan.
+        wanted.settings.retain(|name, _| name != "max_connections" && name != "shared_buffers");
+        controller_core::datastore::postgres::size(wanted, draft.memory)?;
+    }
+    if let Some(host) = primary_host {
+        wanted.seats.insert(SLOT, MemberSlot { host, leaving: false });
+        wanted.source = Source::Copy;
+        wanted.asleep = true;
+    }
+    Ok(draft)
+}
+
+/// The host and the volume of a datastore's primary.
+fn primary(source: &View) -> Result<(HostId, VolumeName), ApiError> {
+    let slot = datastores::serving(source).map_err(|error| ApiError { retryable: true, ..error })?.report.id.seat;
+    Ok((source.wanted.seats[&slot].host.clone(), volume(&source.wanted.app, slot)))
+}
+
+fn volume(datastore: &AppId, slot: u8) -> VolumeName {
+    VolumeName::of_process(datastore, &process_type(slot), 0).expect("an id and a slot are a name")
+}
+
+fn pending_copy(controller: &Controller, wanted: &Datastore, source: &View) -> Result<Option<PendingCopy>, ApiError> {
+    let to = volume(&wanted.app, SLOT);
+    let home = VOLUMES.get(&controller.store, &[to.as_str()])?.map(|row| row.value);
+    let Some(home) = home.filter(|home| home.blank && wanted.source == Source::Copy) else { return Ok(None) };
+    let (host, from) = primary(source)?;
+    if host != home.host {
+        return Err(
+            Fault::DatastoreNotReady.error(format!("{} changed its primary during the fork", source.wanted.name))
+        );
+    }
+    Ok(Some(PendingCopy { host, from, to }))
+}
+
+/// Add to a change that a datastore's members stop, or start again.
+pub(crate) fn set_asleep(
+    controller: &Controller,
+    change: Change,
+    mut view: View,
+    asleep: bool,
+) -> Result<Change, ApiError> {
+    view.wanted.asleep = asleep;
+    let (app, release) = datastores::running(controller, &view.wanted.app)?;
+    let runs = (&release, &controller.artifacts(&release)?[..]);
+    let change = slots::provide(controller, change, &app, runs, &mut view, &[].into())?;
+    Ok(datastores::want(change, &view.wanted))
+}

@@ -1,0 +1,124 @@
+//! Creates and ends previews. A preview is an app whose record has the field `preview`; it has no other record.
+
+pub(crate) mod prepare;
+pub(crate) mod route;
+pub(crate) mod sleep;
+
+use api::controller::{Deleted, NewPreview, Repository};
+use api::objects::{CONNECTIONS, REPOSITORIES};
+use controller_core::preview as core;
+use types::app::App;
+use types::preview::{Preview, PreviewPhase, PreviewSettings};
+use types::{ApiError, AppId, AppName, Fault};
+
+use crate::operations::{apps as app_operations, trash};
+use crate::records::apps::{self, names, services};
+use crate::records::change::{By, Change};
+use crate::records::jobs::template::service_name;
+use crate::records::previews;
+use crate::records::state::Controller;
+
+/// The hashes that are tried for a name. Another app has one of them only by intent.
+const NAME_ATTEMPTS_MAX: u32 = 16;
+
+/// The settings of an app whose previews are on.
+pub(crate) fn settings(parent: &App) -> Result<&PreviewSettings, ApiError> {
+    parent.previews.as_deref().ok_or_else(|| {
+        let error = Fault::Conflict.error(format!("previews of app {} are off", parent.name));
+        error.hint("`slipway previews on` turns them on")
+    })
+}
+
+/// The preview of a branch or a pull request. It is created if it is missing, and replaces one that has failed.
+pub(crate) fn open(controller: &Controller, by: By<'_>, parent: &AppId, new: &NewPreview) -> Result<App, ApiError> {
+    core::check_branch(&new.branch)?;
+    let is_same = |preview: &Preview| {
+        preview.pull_request == new.pull_request && (new.pull_request.is_some() || preview.branch == new.branch)
+    };
+    let is_void = |preview: &Preview| preview.phase == PreviewPhase::Failed || preview.is_untrusted != new.is_untrusted;
+    for (app, _) in previews::of_app(&controller.store, parent)?.iter().filter(|(_, one)| is_same(one) && is_void(one))
+    {
+        end(controller, by, app, "it is replaced")?;
+    }
+    let (app, _) = controller.writer.commit(by, || {
+        let parent = controller.app(parent.as_str())?.value;
+        let settings = settings(&parent)?;
+        if new.pull_request.is_some() && CONNECTIONS.get(&controller.store, &[parent.id.as_str()])?.is_none() {
+            return Err(ApiError::invalid("pull_request", "needs a connected repository"));
+        }
+        let all = previews::of_app(&controller.store, &parent.id)?;
+        let now_ms = os::clock::wall().unix_millis();
+        if let Some((app, preview)) = all.iter().find(|(_, preview)| is_same(preview)).cloned() {
+            let app = previews::with(app, Preview { pushed_ms: now_ms, ..preview });
+            return Ok((previews::put(Change::new(), &app), app));
+        }
+        if all.len() >= settings.max as usize {
+            let error =
+                Fault::OverLimit.error(format!("app {} has {} previews, which is its limit", parent.name, all.len()));
+            return Err(error
+                .hint("end one with `slipway previews end BRANCH`, or allow more with `slipway previews on --max N`"));
+        }
+        create(controller, &parent, new, now_ms)
+    })?;
+    Ok(app)
+}
+
+fn create(controller: &Controller, parent: &App, new: &NewPreview, now_ms: u64) -> Result<(Change, App), ApiError> {
+    let settings = core::settings_of(settings(parent)?, new.is_untrusted);
+    let zone = route::zone(controller, parent, &settings)?;
+    let name = free_name(controller, parent, new, &zone)?;
+    let mut preview = Preview {
+        parent: parent.id.clone(),
+        branch: new.branch.clone(),
+        pull_request: new.pull_request,
+        is_untrusted: new.is_untrusted,
+        host: format!("{name}.{zone}"),
+        settings,
+        phase: PreviewPhase::Preparing,
+        notes: Vec::new(),
+        pushed_ms: now_ms,
+        used_ms: now_ms,
+        sleep: None,
+    };
+    let id = AppId::parse(&os::entropy::uuid()).expect("a UUID is an id");
+    let app = App { deploy_timeout: parent.deploy_timeout, tags: parent.tags.clone(), ..apps::blank(id, name) };
+    let change = route::add(controller, Change::new(), parent, &app, &mut preview)?;
+    let app = previews::with(app, preview);
+    let change = services::claim(&controller.store, apps::add_to(change, &app), &app, service_name(&app, "web"))?;
+    let repository = repository(controller, parent, new)?;
+    log::info!(app:% = app.name, parent:% = parent.name; "preview created");
+    Ok((change.with(|txn| REPOSITORIES.put_in(txn, &[app.id.as_str()], &repository)), app))
+}
+
+fn free_name(controller: &Controller, parent: &App, new: &NewPreview, zone: &str) -> Result<AppName, ApiError> {
+    let store = &controller.store;
+    for attempt in 0..NAME_ATTEMPTS_MAX {
+        let name = core::name(parent, &new.branch, new.pull_request, attempt);
+        match names::check_free(controller, &name, None) {
+            Err(error) if error.fault() == Fault::NameTaken => continue,
+            checked => checked?,
+        }
+        let has_service = api::objects::SERVICES.get(store, &[&format!("{name}-web")])?.is_some();
+        if !has_service && crate::records::routes::of_domain(store, &format!("{name}.{zone}"))?.is_empty() {
+            return Ok(name);
+        }
+    }
+    Err(Fault::NameTaken.error("other apps have every name that this preview could get").hint("rename the branch"))
+}
+
+/// A new preview's repository. It shares the parent's packs, and its caches unless the code is untrusted.
+fn repository(controller: &Controller, parent: &App, new: &NewPreview) -> Result<Repository, ApiError> {
+    let parents = REPOSITORIES.get(&controller.store, &[parent.id.as_str()])?.map(|row| row.value).unwrap_or_default();
+    let mut own = Repository { version: 0, refs: [].into(), built: None, ..parents };
+    own.cache.iter_mut().for_each(|cache| cache.hosts.clear());
+    Ok(if new.is_untrusted { Repository { cache: None, steps: Vec::new(), pins: [].into(), ..own } } else { own })
+}
+
+/// Delete a preview with its data. Nothing goes to the trash.
+pub(crate) fn end(controller: &Controller, by: By<'_>, app: &App, reason: &str) -> Result<Deleted, ApiError> {
+    // First, so that a crash in between leaves a preview that is ended again.
+    trash::purge::belongings(controller, by, &app.id)?;
+    let deleted = app_operations::remove(controller, by, app)?;
+    log::info!(app:% = app.name, reason; "preview ended");
+    Ok(deleted)
+}

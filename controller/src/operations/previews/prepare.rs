@@ -1,0 +1,252 @@
+//! Prepares a new preview: its datastores, its volumes, its config, and the scrubbing of forked data.
+//!
+//! Every step can be repeated, so another controller can continue. No job of the preview's own code can start before the last one.
+
+use std::time::Duration;
+
+use api::cell::{ONEOFFS, VOLUMES};
+use api::controller::{CURRENT, Job};
+use api::host::{VOLUME_FORK, VolumeProgress};
+use api::objects::{APPS, PROVIDERS};
+use controller_core::{preview as core, validate};
+use store_client::{Repeat, Txn};
+use types::app::{App, ArtifactKind, Map, Release};
+use types::cell::{OneOff, OneOffState, VolumeHome};
+use types::preview::{Preview, PreviewPhase};
+use types::provider::Resource;
+use types::{ApiError, AppId, Code, Fault, ProcessType, ReleaseId};
+
+use super::sleep;
+use crate::limits::{COPY_QUIET_MAX, PLACEMENT_WAIT};
+use crate::operations::datastores::preview::{self as datastores, Content, PendingCopy};
+use crate::records::change::{By, Change, now_text};
+use crate::records::cluster::hosts;
+use crate::records::ids::uuid_of;
+use crate::records::jobs::{self, template, view};
+use crate::records::state::Controller;
+use crate::records::{previews, releases, resources, secrets};
+
+/// The time for which one attempt waits for the scrub command.
+const SCRUB_WAIT: Duration = Duration::from_secs(10);
+
+/// An app with its current release, whose values are opened.
+struct Model {
+    app: App,
+    release: Option<Release>,
+    resources: Vec<Resource>,
+}
+
+impl Model {
+    fn read(controller: &Controller, id: &AppId) -> Result<Model, ApiError> {
+        let app = controller.app(id.as_str())?.value;
+        let release = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
+        let release = release.map(|row| secrets::open(controller, row.value)).transpose()?;
+        let own = resources::rows(&controller.store)?.into_iter().rev().filter(|row| row.value.apps.contains(id));
+        let resources = own.map(|row| secrets::open_resource(controller, row.value)).collect::<Result<_, _>>()?;
+        Ok(Model { app, release, resources })
+    }
+
+    fn env(&self) -> Map {
+        self.release.as_ref().map(|release| release.env.clone()).unwrap_or_default()
+    }
+}
+
+/// Prepare a preview, and mark it as ready. After a retryable error, it must be called again.
+pub(crate) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
+    let (app, preview) = previews::get(&controller.store, id)?;
+    if preview.phase != PreviewPhase::Preparing {
+        return Ok(());
+    }
+    let source = preview.settings.source.as_ref().map(|source| Model::read(controller, source)).transpose();
+    let source = source.map_err(|error| match error.code {
+        Code::NotFound => Fault::NotFound.error("the app whose data is forked no longer exists"),
+        _ => error,
+    })?;
+    if app.release.is_none() {
+        configure(controller, &app, &preview, source.as_ref())?;
+    }
+    sleep::start_datastores(controller, id)?;
+    if let Some(source) = source.filter(|_| !preview.settings.scrub.is_empty()) {
+        sleep::wait_for_datastores(controller, id)?;
+        scrub(controller, &previews::get(&controller.store, id)?.0, &source, &preview.settings.scrub)?;
+    }
+    finish(controller, id, PreviewPhase::Ready, None)
+}
+
+/// End the preparation, unless another controller has.
+pub(crate) fn finish(
+    controller: &Controller,
+    id: &AppId,
+    phase: PreviewPhase,
+    note: Option<&str>,
+) -> Result<(), ApiError> {
+    let finished = controller.writer.commit(By::Platform, || {
+        let (app, mut preview) = previews::get(&controller.store, id)?;
+        let mut change = Change::new();
+        if preview.phase != PreviewPhase::Preparing {
+            return Ok((change, ()));
+        }
+        // Nothing may use them.
+        for view in previews::datastores(&controller.store, id)?.into_iter().filter(|_| phase == PreviewPhase::Failed) {
+            change = datastores::set_asleep(controller, change, view, true)?;
+        }
+        preview.phase = phase;
+        preview.used_ms = os::clock::wall().unix_millis();
+        preview.notes.extend(note.map(str::to_owned));
+        Ok((previews::put(change, &previews::with(app, preview)), ()))
+    });
+    finished.map(drop)
+}
+
+/// Create the preview's data, and then its first release, which has its config and no code.
+fn configure(controller: &Controller, app: &App, preview: &Preview, source: Option<&Model>) -> Result<(), ApiError> {
+    let parent = Model::read(controller, &preview.parent)?;
+    let of_resources = parent.resources.iter().flat_map(|resource| resource.env.clone()).collect();
+    let (mut env, mut notes) = core::inherited(&preview.settings, &parent.env(), &of_resources);
+    let (model, content) = source.map_or((&parent, Content::Empty), |source| (source, Content::Fork));
+    for resource in &model.resources {
+        let provider = PROVIDERS.get(&controller.store, &[resource.provider.as_str()])?.map(|row| row.value);
+        let Some(provider) = provider.filter(|provider| provider.built_in().is_some()) else {
+            notes.push(format!("resource {:.8} has no copy, because its provider is external", resource.id.as_str()));
+            continue;
+        };
+        let (own, pending) = datastores::provide(controller, app, (&provider, resource), content)?;
+        pending.iter().try_for_each(|pending| copy(controller, pending))?;
+        env.extend(core::with_aliases(&model.env(), &resource.env, &own));
+    }
+    let mut release = first_release(controller, app, &parent, env)?;
+    if let Some(source) = source {
+        fork_volumes(controller, app, &release, source)?;
+    }
+    validate::release(&release)?;
+    secrets::seal(controller, app, &mut release, None)?;
+    let stored = controller.writer.commit(By::Platform, || {
+        let (app, mut preview) = previews::get(&controller.store, &app.id)?;
+        if app.release.is_some() {
+            return Ok((Change::new(), ()));
+        }
+        preview.notes.extend(notes.clone());
+        let app = App { release: Some(release.id.clone()), ..previews::with(app, preview) };
+        Ok((previews::put(releases::add(Change::new(), &release), &app), ()))
+    });
+    stored.map(drop)
+}
+
+fn first_release(controller: &Controller, app: &App, parent: &Model, env: Map) -> Result<Release, ApiError> {
+    let mut release = Release {
+        id: ReleaseId::parse(&uuid_of(&format!("{}/first", app.id))).expect("a UUID is an id"),
+        app_id: app.id.clone(),
+        artifacts: Vec::new(),
+        env,
+        files: Map::new(),
+        meta: Map::new(),
+        processes: [].into(),
+        version: 1,
+        description: format!("settings of {}", parent.app.name),
+        created_by: String::new(),
+        created_at: Some(now_text()),
+    };
+    if let Some(model) = &parent.release {
+        let counts = controller.formation(&parent.app, model)?.map(|row| row.value.processes).unwrap_or_default();
+        release.processes = core::processes(&parent.app, model, &counts);
+        release.files = model.files.clone().into_iter().filter(|(name, _)| release.env.contains_key(name)).collect();
+    }
+    Ok(release)
+}
+
+/// Fill each volume of the release with the one that the source mounts at the same place.
+fn fork_volumes(controller: &Controller, app: &App, release: &Release, source: &Model) -> Result<(), ApiError> {
+    let store = &controller.store;
+    for (kind, spec) in &release.processes {
+        let theirs = source.release.as_ref().and_then(|release| release.processes.get(kind));
+        let theirs = theirs.map(|spec| template::volumes(&source.app, kind, spec)).unwrap_or_default();
+        for mount in template::volumes(app, kind, spec).into_iter().filter(|mount| !mount.each_host) {
+            let Some(from) = theirs.iter().find(|other| other.path == mount.path) else { continue };
+            let Some(home) = VOLUMES.get(store, &[from.volume.as_str()])?.filter(|row| !row.value.blank) else {
+                continue;
+            };
+            let to = [mount.volume.as_str()];
+            let blank = VolumeHome { blank: true, ..VolumeHome::on(home.value.host) };
+            // The record comes first, so that the end of the preview removes the copy.
+            let txn = Txn::new().if_present(&APPS.key(&[app.id.as_str()])).if_absent(&VOLUMES.key(&to));
+            store.txn(VOLUMES.put_in(txn, &to, &blank), Repeat::Harmless)?;
+            if let Some(own) = VOLUMES.get(store, &to)?.filter(|row| row.value.blank) {
+                copy(controller, &PendingCopy { host: own.value.host, from: from.volume.clone(), to: mount.volume })?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn copy(controller: &Controller, PendingCopy { host, from, to }: &PendingCopy) -> Result<(), ApiError> {
+    let client = hosts::client(controller, host).timeout(Some(COPY_QUIET_MAX));
+    let told = |error| hosts::told(host, error);
+    for progress in client.lines(&VOLUME_FORK, &[to.as_str()], &[], from).map_err(told)? {
+        if let VolumeProgress::Volume(_) = progress.map_err(told)? {
+            return Ok(());
+        }
+    }
+    Err(ApiError::retryable(Code::Unavailable, format!("host {host} disconnected during the fork of a volume")))
+}
+
+/// Run the scrub command on the source's code, with the preview's variables and volumes.
+fn scrub(controller: &Controller, app: &App, source: &Model, command: &str) -> Result<(), ApiError> {
+    let uuid = uuid_of(&format!("{}/scrub", app.id));
+    let find = || Ok::<_, ApiError>(jobs::of_app(controller, app, true)?.into_iter().find(|job| job.uuid == uuid));
+    if find()?.is_none() {
+        let request = scrub_request(controller, app, source, command, &uuid)?;
+        let txn = Txn::new().if_absent(&ONEOFFS.key(&[&uuid])).if_present(&APPS.key(&[app.id.as_str()]));
+        controller.store.txn(view::marked(ONEOFFS.put_in(txn, &[&uuid], &request)), Repeat::Harmless)?;
+    }
+    match os::clock::wait_for(SCRUB_WAIT, || find().ok()?.filter(|job| job.state == "down")) {
+        Some(Job { exit_status: Some(0), .. }) => Ok(()),
+        Some(job) => {
+            let reason = job.reason.unwrap_or_else(|| "it ended".to_owned());
+            let log = format!("`slipway log --app {}` has its output", app.name);
+            Err(ApiError::new(Code::DeployFailed, format!("the scrub command failed: {reason}; {log}")))
+        }
+        None => Err(ApiError::retryable(Code::Timeout, "the scrub command has not ended")),
+    }
+}
+
+fn scrub_request(
+    controller: &Controller,
+    app: &App,
+    source: &Model,
+    command: &str,
+    uuid: &str,
+) -> Result<OneOff, ApiError> {
+    let code = source.release.as_ref().filter(|release| !release.artifacts.is_empty()).ok_or_else(|| {
+        Fault::NothingToRun
+            .error(format!("app {} has no release in which the scrub command could run", source.app.name))
+    })?;
+    let artifacts = controller.artifacts(code)?;
+    let release = Release { artifacts: code.artifacts.clone(), ..controller.release_of(app, CURRENT)?.value };
+    // A slug's launcher runs one argument in a shell.
+    let shell: &[&str] = if artifacts[0].kind == ArtifactKind::Slug { &[] } else { &["/bin/sh", "-c"] };
+    let args = Vec::from_iter(shell.iter().chain([&command]).map(ToString::to_string));
+    let web = api::next_release::web();
+    let like = Some(&web).filter(|web| release.processes.contains_key(*web));
+    let mut spec = template::once(app, &release, &artifacts, like, &args);
+    spec.process_type = ProcessType::parse("scrub").expect("a literal that obeys the rule");
+    for mount in release.processes.iter().flat_map(|(kind, spec)| template::volumes(app, kind, spec)) {
+        match spec.volumes.iter().find(|other| other.path == mount.path) {
+            None => spec.volumes.push(mount),
+            Some(other) if other.volume == mount.volume || mount.each_host => {}
+            Some(_) => {
+                let text = format!("two volumes are mounted at {}, so the scrub command cannot have both", mount.path);
+                return Err(Fault::Conflict.error(text));
+            }
+        }
+    }
+    Ok(OneOff {
+        id: OneOff::request_id(uuid),
+        spec,
+        tags: [].into(),
+        wait_ms: u64::try_from(PLACEMENT_WAIT.as_millis()).unwrap_or(u64::MAX),
+        stop: None,
+        state: OneOffState::Pending,
+        created_ms: os::clock::wall().unix_millis(),
+        part: None,
+    })
+}

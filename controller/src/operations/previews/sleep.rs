@@ -1,0 +1,164 @@
+//! Puts previews to sleep and wakes them. Their jobs stop before their datastores, and start after them.
+
+use std::time::Duration;
+
+use api::cell::{CLAIMS, ONEOFFS, TASKS};
+use api::objects::ACTIVE_DEPLOYMENTS;
+use types::app::App;
+use types::datastore::{Status, View};
+use types::preview::{Preview, PreviewPhase, PreviewSleep};
+use types::{ApiError, AppId, Code, Fault};
+
+use crate::operations::datastores::preview::set_asleep;
+use crate::records::change::{By, Change};
+use crate::records::formations::{self, Counts};
+use crate::records::state::Controller;
+use crate::records::{apps, jobs, previews};
+
+/// The time for which a request waits for a preview's datastores. It is below the timeouts of routers and API clients.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Uses that are closer together are recorded once.
+const USE_RESOLUTION_MS: u64 = 1_000;
+
+/// Wake the app if it is a preview, because a request is about to run its code or to use its data.
+pub(crate) fn need_awake(controller: &Controller, app: &App) -> Result<(), ApiError> {
+    match app.preview.as_ref().map(|preview| preview.phase) {
+        None => Ok(()),
+        Some(PreviewPhase::Ready) => wake(controller, &app.id),
+        Some(PreviewPhase::Preparing) => {
+            let error =
+                ApiError::retryable(Code::Conflict, format!("the data of preview {} is being prepared", app.name));
+            Err(error.hint("`slipway previews` shows its state"))
+        }
+        Some(PreviewPhase::Failed) => {
+            let error =
+                ApiError::new(Code::Forbidden, format!("the data of preview {} could not be prepared", app.name));
+            Err(error.hint("`slipway previews` shows the cause; the next push replaces the preview"))
+        }
+    }
+}
+
+/// Start a preview's datastores, wait until they serve, and start its jobs.
+pub(crate) fn wake(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
+    start_datastores(controller, id)?;
+    wait_for_datastores(controller, id)?;
+    if previews::get(&controller.store, id)?.1.sleep.is_none() {
+        return Ok(());
+    }
+    let started = controller.writer.commit(By::Platform, || {
+        let (app, mut preview) = previews::get(&controller.store, id)?;
+        let Some(sleep) = preview.sleep.take() else { return Ok((Change::new(), ())) };
+        if sleep.includes_datastores {
+            return Err(ApiError::retryable(Code::Conflict, format!("preview {} fell asleep again", app.name)));
+        }
+        preview.used_ms = os::clock::wall().unix_millis();
+        log::info!(app:% = app.name; "preview woken");
+        Ok((with_counts(controller, &previews::with(app, preview), sleep.counts)?, ()))
+    });
+    started.map(drop)
+}
+
+/// Record a use of the preview, and start its datastores if they sleep.
+pub(super) fn start_datastores(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
+    let started = controller.writer.commit(By::Platform, || {
+        let (app, mut preview) = previews::get(&controller.store, id)?;
+        let now_ms = os::clock::wall().unix_millis();
+        let mut change = Change::new();
+        for view in previews::datastores(&controller.store, id)?.into_iter().filter(|view| view.wanted.asleep) {
+            change = set_asleep(controller, change, view, false)?;
+        }
+        if change.txn.is_empty() && preview.sleep.is_none() && now_ms < preview.used_ms + USE_RESOLUTION_MS {
+            return Ok((change, ()));
+        }
+        preview.used_ms = now_ms;
+        preview.sleep.iter_mut().for_each(|sleep| sleep.includes_datastores = false);
+        Ok((change.with(|txn| apps::put(txn, &previews::with(app, preview))), ()))
+    });
+    started.map(drop)
+}
+
+pub(super) fn wait_for_datastores(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
+    let deadline = os::clock::now().after(WAKE_TIMEOUT);
+    for View { wanted, .. } in previews::datastores(&controller.store, id)? {
+        let mut last = None;
+        let is_up = || {
+            let view = last.insert(api::datastore::view(&controller.store, wanted.app.as_str()).ok()??);
+            if view.members.values().any(|member| member.report.status == Status::Broken) {
+                return Some(false);
+            }
+            // A member that was told to stop may still look healthy.
+            let member = view.serving().filter(|member| !member.report.leaving)?;
+            let host = &view.wanted.seats.get(&member.report.id.seat)?.host;
+            CLAIMS
+                .get(&controller.store, &[host.as_str(), member.job.as_str()])
+                .ok()?
+                .and_then(|claim| claim.value.stop.is_none().then_some(true))
+        };
+        let has_started = os::clock::wait_for(deadline.since(os::clock::now()), is_up);
+        if has_started != Some(true) {
+            let cause = last.into_iter().flat_map(|view| view.members.into_values()).find_map(|one| one.report.trouble);
+            let cause = cause.map_or_else(String::new, |cause| format!(": {}", os::text::printable(&cause, 500)));
+            let error = match has_started {
+                None => {
+                    ApiError::retryable(Code::Conflict, format!("datastore {} has not started yet{cause}", wanted.name))
+                }
+                Some(_) => Fault::DatastoreFailed.error(format!("datastore {} has failed{cause}", wanted.name)),
+            };
+            return Err(error.hint(format!("`slipway {} info` shows its state", wanted.kind.engine().command)));
+        }
+    }
+    Ok(())
+}
+
+/// Take the next step towards sleep of a preview that has had no request for its idle time, unless it is in use otherwise.
+pub(crate) fn fall_asleep(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
+    let store = &controller.store;
+    let stepped = controller.writer.commit(By::Platform, || {
+        let (app, mut preview) = previews::get(store, id)?;
+        let mut change = Change::new();
+        if is_in_use(controller, &app, &preview)? {
+            return Ok((change, ()));
+        }
+        let Some(sleep) = &mut preview.sleep else {
+            let release = controller.release_of(&app, api::controller::CURRENT)?.value;
+            let counts = controller.formation(&app, &release)?.map(|row| row.value.processes).unwrap_or_default();
+            preview.sleep = Some(PreviewSleep { counts, includes_datastores: false });
+            log::info!(app:% = app.name; "preview sleeps");
+            return Ok((with_counts(controller, &previews::with(app, preview), Counts::new())?, ()));
+        };
+        let views = previews::datastores(store, id)?;
+        // A task may start at any time, and a restore would start over.
+        let is_needed = !TASKS.list(store, &[id.as_str()])?.0.is_empty()
+            || !jobs::of_app(controller, &app, false)?.is_empty()
+            || views.iter().any(|view| view.state.as_ref().is_none_or(|state| state.source.is_some()));
+        if is_needed || std::mem::replace(&mut sleep.includes_datastores, true) {
+            return Ok((change, ()));
+        }
+        for view in views {
+            change = set_asleep(controller, change, view, true)?;
+        }
+        Ok((previews::put(change, &previews::with(app, preview)), ()))
+    });
+    stepped.map(drop)
+}
+
+fn is_in_use(controller: &Controller, app: &App, preview: &Preview) -> Result<bool, ApiError> {
+    let store = &controller.store;
+    let idle_ms = u64::from(preview.settings.idle_s) * 1_000;
+    Ok(preview.phase != PreviewPhase::Ready
+        || os::clock::wall().unix_millis() < preview.used_ms.max(preview.pushed_ms) + idle_ms
+        || ACTIVE_DEPLOYMENTS.get(store, &[app.id.as_str()])?.is_some()
+        || ONEOFFS.list(store, &[])?.0.iter().any(|row| row.value.spec.app == app.id))
+}
+
+/// The change that stores the app, and gives its current release these counts.
+fn with_counts(controller: &Controller, app: &App, mut counts: Counts) -> Result<Change, ApiError> {
+    let change = previews::put(Change::new(), app);
+    let release = controller.release_of(app, api::controller::CURRENT)?.value;
+    if release.artifacts.is_empty() || ACTIVE_DEPLOYMENTS.get(&controller.store, &[app.id.as_str()])?.is_some() {
+        return Ok(change);
+    }
+    counts.retain(|kind, _| release.processes.contains_key(kind));
+    formations::put(&controller.store, change, app, &release, &controller.artifacts(&release)?, &counts)
+}

@@ -1,0 +1,46 @@
+//! Lookups of previews, and changes of their state.
+
+use api::cell::LINKS;
+use api::objects::APPS;
+use store_client::StoreClient;
+use types::app::App;
+use types::datastore::View;
+use types::preview::Preview;
+use types::{ApiError, AppId};
+
+use crate::records::apps;
+use crate::records::change::{Change, json};
+use crate::records::lookup::{find_app_by_id, no_such_app};
+
+/// The previews of an app, by branch and pull request.
+pub(crate) fn of_app(store: &StoreClient, parent: &AppId) -> Result<Vec<(App, Preview)>, ApiError> {
+    let with_preview = |app: App| Some((*app.preview.clone().filter(|preview| preview.parent == *parent)?, app));
+    let mut found = Vec::from_iter(APPS.list(store, &[])?.0.into_iter().filter_map(|row| with_preview(row.value)));
+    found.sort_by_key(|(preview, _)| (preview.pull_request, preview.branch.clone()));
+    Ok(found.into_iter().map(|(preview, app)| (app, preview)).collect())
+}
+
+/// The preview with this id.
+pub(crate) fn get(store: &StoreClient, id: &AppId) -> Result<(App, Preview), ApiError> {
+    let app = find_app_by_id(store, id)?.map(|row| row.value);
+    app.and_then(|app| Some((*app.preview.clone()?, app)))
+        .map(|(preview, app)| (app, preview))
+        .ok_or_else(|| no_such_app(id.as_str()))
+}
+
+/// The app with a new state of its preview.
+pub(crate) fn with(app: App, preview: Preview) -> App {
+    App { preview: Some(Box::new(preview)), ..app }
+}
+
+/// Add a preview's record and an event to a change.
+pub(crate) fn put(change: Change, app: &App) -> Change {
+    change.with(|txn| apps::put(txn, app)).tell(Some(&app.id), "app", app.id.as_str(), json(app))
+}
+
+/// The datastores of a preview.
+pub(crate) fn datastores(store: &StoreClient, app: &AppId) -> Result<Vec<View>, ApiError> {
+    let links = LINKS.get(store, &[app.as_str()])?.map(|row| row.value).unwrap_or_default();
+    let views = links.iter().filter_map(|id| api::datastore::view(store, id.as_str()).transpose());
+    Ok(views.collect::<Result<Vec<_>, _>>()?.into_iter().filter(|view| view.wanted.temporary).collect())
+}
