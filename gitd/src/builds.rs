@@ -6,11 +6,11 @@ use std::io::{self, Read, Seek};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use api::controller::{BuildResult, NewBuild, NewPull};
+use api::controller::{NewBuild, NewPull};
 use api::phases::Phases;
 use api::receiver::{INTERNAL_HEADERS, TOKEN_HEADERS};
 use builder::error::{disk_full, failed};
-use builder::{BRANCH_KEY, BuildLock, BuildOption, Changes, Goal, Input, Output, spool};
+use builder::{BuildOption, Changes, Goal, Output, spool};
 use os::clock;
 use rpc_server::serve::{Call, Exchange};
 use types::app::Release;
@@ -25,7 +25,7 @@ use crate::limits::{SUBJECT_CHARS_MAX, TRANSFER_TIMEOUT, VARIABLES_BYTES_MAX};
 use crate::receiver::Receiver;
 use crate::repository::Workspace;
 use crate::session::Session;
-use crate::source::Commit;
+use crate::source::{Commit, Started};
 use crate::{events, gate, takeover};
 
 /// Serves [`api::receiver::UPLOAD`].
@@ -98,13 +98,13 @@ pub(crate) fn rebuild(receiver: &Receiver, call: &Call, exchange: &mut Exchange<
     events::stream(exchange, cancel, &sink, queue, || {
         let mut phases = Phases::begin(session.began, "Reading the source");
         let lock = session.lock(output)?;
+        let goal = Goal::Deploy(Box::new(Changes { is_detached: new.detach, ..Changes::default() }));
         if let Some(url) = &new.git_url {
             let (archive, fetched) = builder::fetch_repository(&session.context, output, &mut phases, &url.0)?;
             let subject = format!("{fetched:.7} of {}", GitUrl::parse(&url.0)?);
             let (commit, current) = import(session, archive, &os::text::printable(&subject, SUBJECT_CHARS_MAX))?;
             detach();
-            return Started { session, output, lock, options, goal: Goal::default(), current, phases }
-                .run(commit, None);
+            return Started { session, output, lock, options, goal, current, phases }.run(commit, None);
         }
         options.insert(BuildOption::Rebuild);
         let (record, current) = session.repository()?;
@@ -115,15 +115,13 @@ pub(crate) fn rebuild(receiver: &Receiver, call: &Call, exchange: &mut Exchange<
             workspace.git.disable_conversions()?;
             None
         } else {
-            let configured = session.context.app.meta.get(BRANCH_KEY).map(String::as_str);
-            Some(configured.or(running.and_then(|(_, branch)| branch)).unwrap_or("main").to_owned())
+            Some(session.chosen_branch().or(running.and_then(|(_, branch)| branch)).unwrap_or("main").to_owned())
         };
         let tree = workspace.tree(&id)?;
         let refs = refs::with_branch(&workspace.record.refs, branch.as_deref(), &id);
         let commit = Commit { workspace, id, tree, refs };
         detach();
-        Started { session, output, lock, options, goal: Goal::default(), current, phases }
-            .run(commit, branch.as_deref())
+        Started { session, output, lock, options, goal, current, phases }.run(commit, branch.as_deref())
     })
 }
 
@@ -219,28 +217,6 @@ fn find_commit(workspace: &Workspace<'_>, name: Option<&str>, running: Option<&s
             "`slipway builds` lists recent commits; upload others with `git push slipway main` or `slipway deploy .`",
         )
     })
-}
-
-/// A request that holds its app's build lock.
-struct Started<'a> {
-    session: &'a Session<'a>,
-    output: &'a Output<'a>,
-    lock: BuildLock<'a>,
-    options: BTreeSet<BuildOption>,
-    goal: Goal,
-    current: Option<Release>,
-    phases: Phases,
-}
-
-impl Started<'_> {
-    fn run(self, mut commit: Commit<'_>, branch: Option<&str>) -> Result<BuildResult, ApiError> {
-        let Started { session, output, lock, options, goal, current, phases } = self;
-        // The branch can follow only a remembered commit, and a merge of packs keeps only those.
-        refs::remember(&mut commit.workspace.record, &commit.id);
-        let input =
-            Input { lock, revision: commit.revision(branch)?, state: commit.state(), options, goal, current, phases };
-        Ok(builder::run(&session.context, output, &mut commit, input))
-    }
 }
 
 #[cfg(test)]

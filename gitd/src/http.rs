@@ -11,6 +11,7 @@ use rpc_server::Service;
 use rpc_server::serve::{Call, Exchange};
 use types::{ApiError, AppName, Code};
 
+use crate::connections;
 use crate::core::command::{Command, CommandError, Verb};
 use crate::core::pktline::{self, FLUSH};
 use crate::core::receive::Version;
@@ -25,6 +26,7 @@ const LFS: Endpoint<Raw, Raw> = Endpoint::post("/:repository/info/lfs/objects/ba
 
 pub(crate) fn service(receiver: &Arc<Receiver>) -> Service<Receiver> {
     Service::new(Arc::clone(receiver))
+        .raw(&api::receiver::WEBHOOK, connections::webhook)
         .raw(&REFS, |receiver, call, exchange| {
             serve(receiver, call, call.query("service").unwrap_or(""), Part::Advertisement, exchange)
         })

@@ -6,6 +6,7 @@
 //! controller ── builds ─────────────┘         ├─ upload ── git fast-import ─┴─ pack to the blob store ─┐
 //!                                             └─ rebuild ──────────────────────────────────────────────┴─ builder ── refs
 //! ```
+//! A push of another branch goes to a preview, which is an app with a repository of its own. `connections` deploys from a forge.
 //! OpenSSH handles the cryptography and git the packs, each as an unprivileged user that cannot open the platform's sockets.
 //! A repository is a record in the controller and packs in the blob store. The volume is a cache, so the receiver can run on any host.
 //!
@@ -18,14 +19,18 @@
 
 mod builds;
 mod cleanup;
+mod connections;
 pub mod core;
 mod events;
 mod gate;
 mod git;
+mod history;
 mod http;
 mod limits;
+mod mailbox;
 mod options;
 mod port;
+mod previews;
 mod protocol;
 mod receive;
 mod receiver;

@@ -33,6 +33,9 @@ pub(crate) const SSH_CONNECTIONS: Quota = Quota { all: 128, each: 32, each_minut
 /// Sessions, by app. Each runs git.
 pub(crate) const SESSIONS: Quota = Quota { all: 96, each: 32, each_minute: 2_000 };
 
+/// Polls of connected repositories, by app. Each is a job.
+pub(crate) const POLLS: Quota = Quota { all: 8, each: 1, each_minute: 600 };
+
 /// Size of `app.json`, and of git's output for a query.
 pub(crate) const TEXT_BYTES_MAX: u64 = 256 << 10;
 

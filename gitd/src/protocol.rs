@@ -7,12 +7,12 @@ use builder::error::failed;
 use types::ApiError;
 
 use crate::core::command::Verb;
-use crate::core::pktline;
 use crate::core::receive::{Version, advertise};
+use crate::core::{pktline, refs};
 use crate::git::share;
 use crate::repository::Workspace;
 use crate::session::Session;
-use crate::{limits, receive};
+use crate::{limits, previews, receive};
 
 /// The part of the protocol that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,9 +34,9 @@ pub(crate) fn serve(session: &Session<'_>, version: Version, part: Part, mut str
         Verb::UploadPack => upload(session, version, part, stream),
         Verb::ReceivePack => {
             if part != Part::Request {
-                stream
-                    .write_all(&advertise(&session.repository()?.0, version))
-                    .map_err(failed("advertise the refs"))?;
+                let mut record = session.repository()?.0;
+                refs::add_branches(&mut record, &previews::branches(session)?);
+                stream.write_all(&advertise(&record, version)).map_err(failed("advertise the refs"))?;
             }
             if part == Part::Advertisement { Ok(()) } else { receive::serve(session, stream) }
         }
@@ -50,7 +50,7 @@ pub(crate) fn serve(session: &Session<'_>, version: Version, part: Part, mut str
 }
 
 fn upload(session: &Session<'_>, version: Version, part: Part, stream: &UnixStream) -> Result<(), ApiError> {
-    let git = Workspace::open(session, session.repository()?.0)?.git;
+    let git = Workspace::with_branches(session, session.repository()?.0, &previews::branches(session)?)?.git;
     let mut command =
         git.command(&["upload-pack", "--strict", &format!("--timeout={}", limits::CLIENT_IDLE_TIMEOUT.as_secs())]);
     command.args((part != Part::Whole).then_some("--stateless-rpc"));

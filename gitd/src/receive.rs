@@ -1,25 +1,28 @@
 //! The protocol of a push: request, pack and report. The `builder` crate builds the commit.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use api::controller::Repository;
+use api::controller::{BuildResult, NewPreview, Repository};
 use api::phases::Phases;
 use builder::error::failed;
-use builder::{BRANCH_KEY, Input, Output};
+use builder::{BuildOption, Goal, Output};
 use os::clock;
 use types::{ApiError, Fault};
 
 use crate::core::receive::{PushOption, Request};
-use crate::core::refs;
+use crate::core::refs::{self, Update};
 use crate::git::share;
 use crate::limits::REPOSITORY_BYTES_MAX;
+use crate::previews;
 use crate::repository::{self, Workspace};
 use crate::session::Session;
 use crate::sideband::Sideband;
-use crate::source::Commit;
+use crate::source::{Commit, Started};
 
 /// The keep-alive interval. Over HTTP, a failed keep-alive is also how a disconnect is detected.
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
@@ -43,8 +46,7 @@ pub(crate) fn serve(session: &Session<'_>, mut stream: &UnixStream) -> Result<()
             }
         };
         os::thread::scoped(scope, "keep-alive", keep_alive).map_err(failed("start a thread"))?;
-        let (mut commit, input) = take(session, &request, stream, output).inspect_err(|error| output.failure(error))?;
-        Ok(builder::run(&session.context, output, &mut commit, input).error.map_or(Ok(()), Err))
+        deploy(session, &request, stream, output).inspect_err(|error| output.failure(error))
     });
     let is_refused = outcome.is_err();
     let outcome = outcome.flatten().map_err(|error| {
@@ -60,20 +62,56 @@ pub(crate) fn serve(session: &Session<'_>, mut stream: &UnixStream) -> Result<()
     Ok(())
 }
 
-/// Takes the app's build lock, and stores the pack in its repository.
-fn take<'a>(
-    session: &'a Session<'a>,
+/// An error is a refusal, and has not been shown yet. The inner one is that of the build.
+fn deploy(
+    session: &Session<'_>,
     request: &Request,
     stream: &UnixStream,
     output: &Output<'_>,
-) -> Result<(Commit<'a>, Input<'a>), ApiError> {
+) -> Result<Result<(), ApiError>, ApiError> {
     let mut phases = Phases::begin(session.began, "Connecting");
     phases.enter(clock::now(), "Receiving");
-    let update = refs::choose(&request.updates, session.context.app.meta.get(BRANCH_KEY).map(String::as_str))?;
-    let options = request.options()?;
+    let mut others = refs::for_previews(&request.updates, session.chosen_branch());
+    others.retain(|_| session.context.app.previews.is_some());
+    let result = match others[..] {
+        [] => deploy_app(session, request, stream, output, phases)?,
+        [update] if update.new != refs::NONE => deploy_preview(session, (request, update), stream, output, phases)?,
+        _ => return others.iter().try_for_each(|update| previews::end(session, update.short(), output)).map(Ok),
+    };
+    Ok(result.error.map_or(Ok(()), Err))
+}
+
+fn build_options(request: &Request) -> Result<BTreeSet<BuildOption>, ApiError> {
+    let options = request.options()?.into_iter().filter_map(|option| match option {
+        PushOption::Build(option) => Some(option),
+        PushOption::Reset => None,
+    });
+    Ok(options.collect())
+}
+
+fn read_pack(
+    workspace: &mut Workspace<'_>,
+    request: &Request,
+    stream: &UnixStream,
+    output: &Output<'_>,
+) -> Result<PathBuf, ApiError> {
+    let pack = workspace.receive(request, share(stream)?)?;
+    output.step(&format!("Received {}", types::units::format_size(repository::size(&pack))));
+    Ok(pack)
+}
+
+fn deploy_app(
+    session: &Session<'_>,
+    request: &Request,
+    stream: &UnixStream,
+    output: &Output<'_>,
+    phases: Phases,
+) -> Result<BuildResult, ApiError> {
+    let update = refs::choose(&request.updates, session.chosen_branch())?;
+    let options = build_options(request)?;
     let lock = session.lock(output)?;
     let (record, current) = session.repository()?;
-    if options.contains(&PushOption::Reset) {
+    if request.options()?.contains(&PushOption::Reset) {
         Workspace::open(session, Repository { version: record.version, pins: record.pins, ..Repository::default() })?
             .save()?;
         return Err(Fault::Conflict
@@ -81,25 +119,51 @@ fn take<'a>(
             .hint("push again, without -o reset"));
     }
     let refs = refs::apply(&record.refs, &request.updates)?;
-    let mut workspace = Workspace::open(session, record)?;
-    let pack = workspace.receive(request, share(stream)?)?;
-    output.step(&format!("Received {}", types::units::format_size(repository::size(&pack))));
-    let tree = workspace.tree(&update.new)?;
-    workspace.keep(pack, &request.updates, &update.new)?;
-    let options = options.into_iter().filter_map(|option| match option {
-        PushOption::Build(option) => Some(option),
-        PushOption::Reset => None,
-    });
-    let commit = Commit { workspace, id: update.new.clone(), tree, refs };
-    let revision = commit.revision(Some(update.short()))?;
-    let input = Input {
-        lock,
-        revision,
-        state: commit.state(),
-        options: options.collect(),
-        goal: builder::Goal::default(),
-        current,
-        phases,
+    let branches = previews::branches(session)?;
+    let mut workspace = Workspace::open(session, record.clone())?;
+    let pack = if branches.is_empty() {
+        read_pack(&mut workspace, request, stream, output)?
+    } else {
+        // The client leaves out the objects of previews, as after the merge of a branch.
+        let mut all = Workspace::with_branches(session, record, &branches)?;
+        read_pack(&mut all, request, stream, output)?;
+        workspace.receive_from(&all, &request.updates)?
     };
-    Ok((commit, input))
+    let commit = Commit::keep(workspace, pack, (&request.updates, &update.new), refs)?;
+    Started { session, output, lock, options, goal: Goal::default(), current, phases }.run(commit, Some(update.short()))
+}
+
+fn deploy_preview(
+    parent: &Session<'_>,
+    (request, update): (&Request, &Update),
+    stream: &UnixStream,
+    output: &Output<'_>,
+    mut phases: Phases,
+) -> Result<BuildResult, ApiError> {
+    let branch = update.short();
+    if request.options()?.contains(&PushOption::Reset) {
+        let error = Fault::Validation.error("-o reset is only for the branch that deploys the app");
+        return Err(error.hint(format!("`git push slipway --delete {branch}` ends the preview")));
+    }
+    let mut all = Workspace::with_branches(parent, parent.repository()?.0, &previews::branches(parent)?)?;
+    refs::check_nesting(&all.record.refs, update)?;
+    read_pack(&mut all, request, stream, output)?;
+    if request.updates.len() > 1 {
+        output.detail("the tags of this push are not stored, because a preview has none");
+    }
+    let new = NewPreview { branch: branch.to_owned(), ..NewPreview::default() };
+    let app = previews::open(parent, &new, output, &mut phases)?;
+    let session = &parent.switch_to(app.name, parent.context.user_controller.clone())?;
+    let lock = session.lock(output)?;
+    let (record, current) = session.repository()?;
+    let running =
+        current.as_ref().and_then(builder::source_of).filter(|(commit, _)| record.tips.iter().any(|tip| tip == commit));
+    let updates = std::slice::from_ref(update);
+    let refs = refs::apply(&running.and_then(|(commit, _)| refs::head(branch, commit)).into_iter().collect(), updates)?;
+    let mut workspace = Workspace::open(session, record)?;
+    let pack = workspace.receive_from(&all, updates)?;
+    drop(all);
+    let commit = Commit::keep(workspace, pack, (updates, &update.new), refs)?;
+    Started { session, output, lock, options: build_options(request)?, goal: Goal::default(), current, phases }
+        .run(commit, Some(branch))
 }

@@ -11,6 +11,7 @@ use stdx::Instant;
 use crate::core::takeover::BuildAccess;
 use crate::gate::Gate;
 use crate::limits;
+use crate::mailbox::Mailboxes;
 use crate::options::Options;
 
 /// The receiver's in-memory state. Durable state is in the controller and the blob store.
@@ -20,6 +21,9 @@ pub(crate) struct Receiver {
     /// The controller's socket for requests with a token.
     pub(crate) outside: Client,
     pub(crate) sessions: Gate,
+    /// The jobs that poll connected repositories, or report to them.
+    pub(crate) polls: Gate,
+    pub(crate) mailboxes: Mailboxes,
     /// The start time of each SSH connection, by ID, until its first session.
     pub(crate) connections: Mutex<BTreeMap<String, Instant>>,
     /// Whether this receiver may build yet.
@@ -39,6 +43,8 @@ impl Receiver {
                 .patience(builder::CONTROLLER_TIMEOUT)
                 .repeating(),
             sessions: Gate::new(limits::SESSIONS),
+            polls: Gate::new(limits::POLLS),
+            mailboxes: Mailboxes::default(),
             connections: Mutex::default(),
             turn: Mutex::new(BuildAccess::Waiting),
             options,

@@ -12,7 +12,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use api::controller::{self as endpoints, Content, Repository};
+use api::controller::{self as endpoints, Content, PreviewBranch, Repository};
 use builder::error::{disk_full, failed};
 use builder::spool;
 use types::{ApiError, Code, Digest, Fault};
@@ -62,10 +62,28 @@ impl<'a> Workspace<'a> {
         let Workspace { git, record, .. } = &workspace;
         let head = record.refs.keys().find(|name| name.starts_with(HEADS));
         git.write("HEAD", &format!("ref: {}\n", head.map_or("refs/heads/main", String::as_str)))?;
-        git.write("packed-refs", &record.refs.iter().map(|(name, id)| format!("{id} {name}\n")).collect::<String>())?;
-        workspace.cut_at(&record.shallow)?;
-        record.packs.iter().try_for_each(|pack| workspace.fetch(pack))?;
-        Ok(workspace)
+        workspace.load(&record.packs).and(Ok(workspace))
+    }
+
+    /// Opens a repository together with the branches of its previews. The result must not be saved.
+    pub(crate) fn with_branches(
+        session: &'a Session<'a>,
+        record: Repository,
+        branches: &[PreviewBranch],
+    ) -> Result<Workspace<'a>, ApiError> {
+        let mut workspace = Workspace::open(session, record)?;
+        let known = workspace.record.packs.len();
+        refs::add_branches(&mut workspace.record, branches);
+        workspace.load(&workspace.record.packs[known..]).and(Ok(workspace))
+    }
+
+    fn load(&self, packs: &[Content]) -> Result<(), ApiError> {
+        self.git.write(
+            "packed-refs",
+            &self.record.refs.iter().map(|(name, id)| format!("{id} {name}\n")).collect::<String>(),
+        )?;
+        self.cut_at(&self.record.shallow)?;
+        packs.iter().try_for_each(|pack| self.fetch(pack))
     }
 
     fn cut_at(&self, shallow: &BTreeSet<String>) -> Result<(), ApiError> {
@@ -139,6 +157,18 @@ false => error,
         }
         self.cut_at(&self.record.shallow)?;
         self.written(&answer)
+    }
+
+    /// As [`Workspace::receive`], with a pack of the objects in `other` that these updates need and this repository lacks.
+    pub(crate) fn receive_from(&mut self, other: &Workspace<'_>, updates: &[Update]) -> Result<PathBuf, ApiError> {
+        // Below our shallow commits, objects that a tip leads to are missing here.
+        let shallow = &other.record.shallow | &self.record.shallow;
+        other.cut_at(&shallow)?;
+        let present = other.kinds(&self.record.tips)?.into_keys().map(|id| format!("^{id}"));
+        let wanted = updates.iter().map(|update| update.new.clone()).filter(|id| id != NONE);
+        let args = ["pack-objects", "--quiet", "--revs", "--delta-base-offset", "objects/pack/pack"];
+        let pack = other.written(&other.git.run_with_lines(&args, &Vec::from_iter(wanted.chain(present)))?)?;
+        self.receive(&Request::new(updates.to_vec(), shallow), take_over(&pack).map_err(failed("copy a pack"))?)
     }
 
     /// Converts an uploaded archive to a commit. Returns the verified pack with the new objects, and the commit's ID.

@@ -22,7 +22,7 @@ use crate::options::{Options, SESSION_SOCKET, SHELL_UID};
 use crate::protocol::{self, Part};
 use crate::receiver::Receiver;
 use crate::session::Session;
-use crate::{builds, cleanup, limits, port, sshd, takeover};
+use crate::{builds, cleanup, connections, history, limits, port, sshd, takeover};
 
 /// Looks up an SSH key by fingerprint, for `authorized-keys`.
 pub(crate) const KEY: Endpoint<String, SshKey> = Endpoint::post("/key");
@@ -48,6 +48,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), ApiError> {
     let (host_key, public_key) = sshd::prepare(&receiver)?;
     cleanup::start(options, shutdown)?;
     takeover::start(&receiver, host_key)?;
+    connections::start(&receiver, shutdown)?;
     // An SSH client that connected before the shutdown opens its session after it.
     let finished = Shutdown::new();
     let listen = |error: rpc_server::serve::ListenError| ApiError::new(Code::Internal, os::text::chain(&error));
@@ -61,12 +62,15 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), ApiError> {
     let private = std::fs::set_permissions(SESSION_SOCKET, std::fs::Permissions::from_mode(0o600));
     private.and_then(|()| chown(SESSION_SOCKET, Some(SHELL_UID), None)).map_err(failed("open the session socket"))?;
     let status: Endpoint<(), serde_json::Value> = Endpoint::get("/.well-known/status");
+    let shared = Arc::clone(&receiver);
     let own = Service::new(Arc::clone(&receiver))
         .on(&status, |_, _, ()| Ok(serde_json::json!({ "data": { "status": "healthy" } })))
         .on(&api::receiver::HOST_KEY, move |_, _, ()| Ok(public_key.clone()))
         .raw(&api::receiver::BUILD, builds::rebuild)
         .raw(&api::receiver::UPLOAD, builds::upload)
         .raw(&api::receiver::PULL, builds::pull)
+        .on(&api::receiver::COMMITS, |receiver, call, ()| history::compare(receiver, call))
+        .on(&api::receiver::SYNC, move |_, call, ()| connections::sync(&shared, call))
         .on(&api::receiver::OUTPUT, |receiver, call, ()| receiver.builder.running.output(call.param(0)))
         .on(&api::receiver::CANCEL, |receiver, call, ()| receiver.builder.running.cancel(call.param(0)))
         .replaceable()
@@ -75,6 +79,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), ApiError> {
     let ended = port::serve(&receiver, shutdown);
     shutdown.ask();
     own.finish_within(limits::FINISH_TIMEOUT);
+    let _ = clock::wait_for(limits::FINISH_TIMEOUT, || receiver.mailboxes.is_empty().then_some(()));
     finished.ask();
     sessions.finish();
     ended

@@ -7,7 +7,7 @@ use rpc::Client;
 use stdx::Instant;
 use types::access::Role;
 use types::app::Release;
-use types::{ApiError, Code};
+use types::{ApiError, AppName, Code};
 
 use crate::core::command::{Command, Verb};
 use crate::core::refs;
@@ -58,6 +58,18 @@ impl<'a> Session<'a> {
             cancel: Cancel::default(),
         };
         Ok(Session { receiver, context, began, verb: *verb, _ticket: ticket })
+    }
+
+    /// A session of the same client for another app.
+    pub(crate) fn switch_to(&self, app: AppName, controller: Client) -> Result<Session<'a>, ApiError> {
+        let mut other = Session::open(self.receiver, controller, &Command { verb: self.verb, app }, self.began)?;
+        other.context.cancel = self.context.cancel.clone();
+        Ok(other)
+    }
+
+    /// The branch that deploys the app, if one was chosen.
+    pub(crate) fn chosen_branch(&self) -> Option<&str> {
+        self.context.app.meta.get(builder::BRANCH_KEY).map(String::as_str)
     }
 
     /// Takes the app's build lock, after the previous receiver has exited.

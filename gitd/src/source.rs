@@ -1,14 +1,19 @@
 //! A commit of an app's repository as the source of a build.
 
+use std::collections::BTreeSet;
 use std::io::Read;
+use std::path::PathBuf;
 
-use api::controller::Repository;
-use builder::{BuildState, Outcome, Revision, Source};
+use api::controller::{BuildResult, Repository};
+use api::phases::Phases;
+use builder::{BuildLock, BuildOption, BuildState, Goal, Input, Outcome, Output, Revision, Source};
 use types::ApiError;
-use types::app::Map;
+use types::app::{Map, Release};
 
+use crate::core::refs::{self, Update};
 use crate::core::source::Tree;
 use crate::repository::Workspace;
+use crate::session::Session;
 
 pub(crate) struct Commit<'a> {
     pub(crate) workspace: Workspace<'a>,
@@ -18,7 +23,19 @@ pub(crate) struct Commit<'a> {
     pub(crate) refs: Map,
 }
 
-impl Commit<'_> {
+impl<'a> Commit<'a> {
+    /// Checks the commit that a received pack is for, and stores the pack.
+    pub(crate) fn keep(
+        mut workspace: Workspace<'a>,
+        pack: PathBuf,
+        (updates, id): (&[Update], &str),
+        refs: Map,
+    ) -> Result<Commit<'a>, ApiError> {
+        let tree = workspace.tree(id)?;
+        workspace.keep(pack, updates, id)?;
+        Ok(Commit { workspace, id: id.to_owned(), tree, refs })
+    }
+
     pub(crate) fn revision(&self, branch: Option<&str>) -> Result<Revision, ApiError> {
         let line = self.workspace.git.head(&["log", "-1", "--format=%T %s", &self.id])?;
         let (tree, subject) = line.split_once(' ').unwrap_or_default();
@@ -64,5 +81,27 @@ impl Source for Commit<'_> {
             Outcome::NotDeployed => {}
         }
         self.workspace.save()
+    }
+}
+
+/// A request that holds its app's build lock.
+pub(crate) struct Started<'a> {
+    pub(crate) session: &'a Session<'a>,
+    pub(crate) output: &'a Output<'a>,
+    pub(crate) lock: BuildLock<'a>,
+    pub(crate) options: BTreeSet<BuildOption>,
+    pub(crate) goal: Goal,
+    pub(crate) current: Option<Release>,
+    pub(crate) phases: Phases,
+}
+
+impl Started<'_> {
+    pub(crate) fn run(self, mut commit: Commit<'_>, branch: Option<&str>) -> Result<BuildResult, ApiError> {
+        let Started { session, output, lock, options, goal, current, phases } = self;
+        // The branch can follow only a remembered commit, and a merge of packs keeps only those.
+        refs::remember(&mut commit.workspace.record, &commit.id);
+        let input =
+            Input { lock, revision: commit.revision(branch)?, state: commit.state(), options, goal, current, phases };
+        Ok(builder::run(&session.context, output, &mut commit, input))
     }
 }

@@ -72,6 +72,12 @@ pub enum PushOption {
 }
 
 impl Request {
+    /// The request that accompanies a pack from another source than a client.
+    #[must_use]
+    pub fn new(updates: Vec<Update>, shallow: BTreeSet<String>) -> Request {
+        Request { updates, shallow, ..Request::default() }
+    }
+
     /// Reads a request, and leaves the pack unread.
     ///
     /// # Errors

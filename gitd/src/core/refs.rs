@@ -1,6 +1,6 @@
 //! Selects the update of a push that is deployed. A repository's refs are its tags, and one branch at the running commit.
 
-use api::controller::Repository;
+use api::controller::{PreviewBranch, Repository};
 use types::app::Map;
 use types::{ApiError, Fault};
 
@@ -91,7 +91,7 @@ pub fn choose<'a>(updates: &'a [Update], chosen: Option<&str>) -> Result<&'a Upd
             format!("{name} is not a branch, and only {main} deploys"),
             &format!("git push slipway '{name}^{{}}:{HEADS}{main}'"),
         ))
-    } else if name != main && (chosen.is_some() || name != "master") {
+    } else if !deploys(name, chosen) {
         Err(refusal(
             format!("the branch {name} does not deploy; {main} does"),
             &format!("git push slipway {name}:{main}"),
@@ -102,6 +102,27 @@ pub fn choose<'a>(updates: &'a [Update], chosen: Option<&str>) -> Result<&'a Upd
     } else {
         Ok(update)
     }
+}
+
+/// The updates of a push that is for previews: one branch other than the app's own, or the deletion of several. Empty for any other.
+#[must_use]
+pub fn for_previews<'a>(updates: &'a [Update], chosen: Option<&str>) -> Vec<&'a Update> {
+    let branches: Vec<&Update> = updates.iter().filter(|update| !update.name.starts_with(TAGS)).collect();
+    let is_other = |update: &&Update| update.name.starts_with(HEADS) && !deploys(update.short(), chosen);
+    let is_whole = branches.len() == 1 || branches.iter().all(|update| update.new == NONE);
+    if is_whole && branches.iter().all(is_other) { branches } else { Vec::new() }
+}
+
+/// Whether a branch deploys the app itself.
+#[must_use]
+pub fn deploys(branch: &str, chosen: Option<&str>) -> bool {
+    chosen.map_or(matches!(branch, "main" | "master"), |chosen| chosen == branch)
+}
+
+/// The ref of a branch, if its name is valid.
+#[must_use]
+pub fn head(branch: &str, commit: &str) -> Option<(String, String)> {
+    Some((format!("{HEADS}{branch}"), commit.to_owned())).filter(|(name, _)| is_name(name))
 }
 
 /// Checks the type of the object that is pushed to a ref. `kind` is its git type, or `None` if it is missing.
@@ -145,6 +166,20 @@ pub fn apply(refs: &Map, updates: &[Update]) -> Result<Map, ApiError> {
     }
 }
 
+/// Checks that a branch can exist beside these refs. git stores a ref as a file, so none can be below another.
+///
+/// # Errors
+/// Names the other branch.
+pub fn check_nesting(refs: &Map, update: &Update) -> Result<(), ApiError> {
+    let is_below = |one: &str, other: &str| one.strip_prefix(other).is_some_and(|rest| rest.starts_with('/'));
+    let Some(other) = refs.keys().find(|name| is_below(name, &update.name) || is_below(&update.name, name)) else {
+        return Ok(());
+    };
+    let other = other.strip_prefix(HEADS).unwrap_or(other);
+    let error = Fault::Conflict.error(format!("git cannot have the branches {} and {other} together", update.short()));
+    Err(error.hint(format!("rename the branch, or end the other's preview with `git push slipway --delete {other}`")))
+}
+
 /// Points the branch at the running commit, given with its branch. This repairs it after a rollback or a crash.
 /// A running upload leaves no branch, so that the next push of any commit deploys. It is kept as the newest tip instead.
 pub fn follow(repository: &mut Repository, running: Option<(&str, Option<&str>)>) {
@@ -158,8 +193,17 @@ pub fn follow(repository: &mut Repository, running: Option<(&str, Option<&str>)>
     }
 }
 
-fn head(branch: &str, commit: &str) -> Option<(String, String)> {
-    Some((format!("{HEADS}{branch}"), commit.to_owned())).filter(|(name, _)| is_name(name))
+/// Adds the branches of previews to a repository, as clients see it. Their packs follow its own.
+pub fn add_branches(repository: &mut Repository, branches: &[PreviewBranch]) {
+    for branch in branches {
+        repository.refs.extend(head(&branch.branch, &branch.commit));
+        repository.shallow.extend(branch.shallow.iter().cloned());
+        for pack in &branch.packs {
+            if !repository.packs.contains(pack) {
+                repository.packs.push(pack.clone());
+            }
+        }
+    }
 }
 
 /// The refs once a commit is deployed without a push: the tags, and the branch if the commit has one.

@@ -88,3 +88,22 @@ fn only_refs_and_hexadecimal_names_are_resolved() {
     let resolved = ["v1", "main", "0AbC", "abc", "main~1", "--all", "abcd\nabcd"].map(|name| resolve(&refs, name));
     assert_eq!(resolved, [Some(id('a')), Some(id('b')), Some("0abc".to_owned()), None, None, None, None]);
 }
+
+#[test]
+fn previews_get_one_other_branch_or_several_deletions() {
+    let count = |pushed: &[(char, &str)]| {
+        for_previews(&Vec::from_iter(pushed.iter().map(|(new, name)| update(*new, &format!("refs/{name}")))), None)
+            .len()
+    };
+    assert_eq!(count(&[('a', "heads/fix"), ('b', "tags/v1")]), 1);
+    assert_eq!(count(&[('0', "heads/fix"), ('0', "heads/other")]), 2);
+    for others in [
+        &[('a', "heads/master")][..],
+        &[('a', "heads/fix"), ('b', "heads/other")],
+        &[('0', "heads/fix"), ('0', "heads/main")],
+        &[('a', "notes/x")],
+        &[('a', "tags/v1")],
+    ] {
+        assert_eq!(count(others), 0, "{others:?}");
+    }
+}

@@ -1,0 +1,113 @@
+//! Deploys from connected repositories: one worker for each connection, and the endpoints that wake it.
+
+mod build;
+mod job;
+mod worker;
+
+use std::io::Read;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::controller::{self as endpoints, ConnectionRecord};
+use builder::error::failed;
+use forge::Verifier;
+use os::clock;
+use os::signal::Shutdown;
+use rpc_server::serve::{Call, Exchange};
+use types::{ApiError, Fault};
+
+use crate::gate::lock;
+use crate::mailbox::Mailbox;
+use crate::receiver::Receiver;
+
+/// The interval at which connections are listed, in case the controller could not announce one, and the one after a failure.
+const LIST_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time for which a request waits for a poll. It is below the timeout of clients.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// The time for the body of a webhook. Forges give up after 10 s.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Starts the workers, now and whenever a connection is added. They end after the shutdown, once their builds have.
+pub(crate) fn start(receiver: &Arc<Receiver>, shutdown: &Shutdown) -> Result<(), ApiError> {
+    let (receiver, shutdown) = (Arc::clone(receiver), shutdown.clone());
+    let supervise = move || {
+        loop {
+            let records =
+                receiver.builder.controller.call(&endpoints::CONNECTION_RECORDS, &[], &()).map_err(ApiError::from);
+            let started =
+                records.and_then(|records| records.iter().try_for_each(|record| follow(&receiver, record).map(drop)));
+            // A controller of an older release lacks the endpoint, during an upgrade.
+            let is_quiet = started.as_ref().err().is_none_or(|error| error.fault() == Fault::NoSuchEndpoint);
+            if let Some(error) = started.err().filter(|_| !is_quiet) {
+                log::warn!(error:% = error; "connections not listed; retrying");
+            }
+            if shutdown.wait_for(if is_quiet { LIST_INTERVAL } else { RETRY_INTERVAL }) {
+                return receiver.mailboxes.stop();
+            }
+        }
+    };
+    os::thread::spawn("connections", supervise).map(drop).map_err(failed("start a thread"))
+}
+
+/// The mailbox of a connection's worker, which is started if it is missing.
+fn follow(receiver: &Arc<Receiver>, record: &ConnectionRecord) -> Result<Arc<Mailbox>, ApiError> {
+    receiver.mailboxes.open(record, |mailbox| {
+        let (receiver, app) = (Arc::clone(receiver), record.app.clone());
+        os::thread::spawn("connection", move || worker::run(&receiver, &app, &mailbox))
+            .map(drop)
+            .map_err(failed("start a thread"))
+    })
+}
+
+/// Serves [`api::receiver::SYNC`].
+pub(crate) fn sync(receiver: &Arc<Receiver>, call: &Call) -> Result<(), ApiError> {
+    let Some(record) = worker::read(receiver, call.param(0))? else {
+        receiver.mailboxes.get(call.param(0)).iter().for_each(|mailbox| _ = mailbox.ask(false));
+        return Ok(());
+    };
+    let mailbox = follow(receiver, &record)?;
+    let request = mailbox.ask(call.flag("retry"));
+    if call.flag("wait")
+        && clock::wait_for(SYNC_TIMEOUT, || (lock(&mailbox.mail).answered >= request).then_some(())).is_none()
+    {
+        return Err(Fault::Timeout
+            .error("the poll of the repository has not ended yet")
+            .hint("`slipway repo` will show its result"));
+    }
+    Ok(())
+}
+
+/// Serves [`api::receiver::WEBHOOK`]. A refusal costs no request to the controller.
+pub(crate) fn webhook(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
+    match accept(receiver, call, exchange) {
+        // The API has the status 400 for this error.
+        Err(error) if error.fault() == Fault::TooLarge => exchange.json(413, &error),
+        accepted => accepted,
+    }
+}
+
+fn accept(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
+    let mailbox = receiver.mailboxes.get(call.param(0));
+    let mailbox = mailbox.ok_or_else(|| {
+        ApiError::not_found("connection of app", &os::text::printable(call.param(0), 40))
+            .hint("`slipway repo` shows the webhook's URL")
+    })?;
+    let mut verifier = Verifier::new(&lock(&mailbox.mail).secret, |name| call.header(name))?;
+    let deadline = clock::now().after(BODY_TIMEOUT);
+    let (mut body, mut piece) = (exchange.body(), vec![0; 32 << 10]);
+    loop {
+        match body.read(&mut piece).map_err(|error| Fault::Syntax.error(format!("read the delivery: {error}")))? {
+            0 => break,
+            _ if clock::now() >= deadline => return Err(Fault::Timeout.error("the delivery was sent too slowly")),
+            count => verifier.update(&piece[..count])?,
+        }
+    }
+    drop(body);
+    verifier.finish()?;
+    mailbox.ask(false);
+    exchange.whole(202, "text/plain; charset=utf-8", b"The repository will be polled.\n");
+    Ok(())
+}

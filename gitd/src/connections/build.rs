@@ -1,0 +1,155 @@
+//! Fetches a commit of a connected repository, and deploys it to the app or to a preview.
+
+use api::controller::{self as endpoints, NewPreview, Repository};
+use api::phases::Phases;
+use builder::cancel::Cancel;
+use builder::{Changes, Goal, Output};
+use forge::Ending;
+use forge::messages::{BRANCH, Fetch, Since, Target, Tip};
+use os::clock;
+use rpc::Client;
+use types::app::App;
+use types::route::RouteKind;
+use types::{ApiError, AppId, Code, Fault};
+
+use super::job::{Jobs, Pack, Unwatched};
+use crate::core::command::{Command, Verb};
+use crate::core::receive::Request;
+use crate::core::refs::{self, HEADS, NONE, Update};
+use crate::mailbox::Finished;
+use crate::previews;
+use crate::receiver::Receiver;
+use crate::repository::Workspace;
+use crate::session::Session;
+use crate::source::{Commit, Started};
+
+/// The length of the reason for a failure, in the connection's state.
+const REASON_CHARS_MAX: usize = 500;
+
+/// A build of one commit.
+pub(super) struct Build {
+    pub(super) parent: App,
+    pub(super) target: Target,
+    pub(super) tip: Tip,
+    pub(super) is_forced: bool,
+    pub(super) cancel: Cancel,
+}
+
+/// The controller, with the permission to deploy one app and its previews.
+pub(super) fn controller_for(receiver: &Receiver, app: &AppId) -> Client {
+    receiver.builder.controller.clone().header(endpoints::FOR_APP, app.to_string())
+}
+
+impl Build {
+    pub(super) fn run(&self, jobs: Jobs<'_>) -> Finished {
+        let ending = self.attempt(jobs).unwrap_or_else(|error| ending(&error, &error.message));
+        let app = self.app(jobs.receiver).ok().flatten();
+        log::info!(app:% = self.parent.name, commit = self.tip.commit, ending:? = ending; "build of a connected repository ended");
+        (self.target, ending, app.map(|app| (app.name.clone(), url(jobs.receiver, &app))))
+    }
+
+    /// The app that the commit is for, if it exists.
+    fn app(&self, receiver: &Receiver) -> Result<Option<App>, ApiError> {
+        let controller = &receiver.builder.controller;
+        let mut id = Some(self.parent.id.clone());
+        if self.target != BRANCH {
+            let all = controller.call(&endpoints::PREVIEWS, &[self.parent.id.as_str()], &())?.previews;
+            id = all.into_iter().find(|one| one.preview.pull_request == Some(self.target)).map(|one| one.id);
+        }
+        Ok(id.map(|id| controller.call(&endpoints::APP, &[id.as_str()], &())).transpose()?)
+    }
+
+    /// The older side for the path filters. There is none while a deployment may still change what runs.
+    fn since(&self, receiver: &Receiver) -> Result<Option<Since>, ApiError> {
+        let controller = &receiver.builder.controller;
+        let Some(app) = self.app(receiver)? else { return Ok(self.tip.base.clone().map(Since::Branch)) };
+        let is_busy =
+            controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?.iter().any(|one| !one.status.is_final());
+        let is_void = app.preview.as_ref().is_some_and(|preview| preview.is_untrusted != self.tip.is_fork);
+        if is_busy || is_void || app.release.is_none() {
+            return Ok(None);
+        }
+        let release = controller.call(&endpoints::APP_RELEASE, &[app.id.as_str()], &())?;
+        let commit = builder::source_of(&release).map(|(commit, _)| commit).filter(|commit| refs::is_id(commit));
+        Ok(commit.map(|commit| Since::Commit(commit.to_owned())))
+    }
+
+    fn attempt(&self, jobs: Jobs<'_>) -> Result<Ending, ApiError> {
+        let receiver = jobs.receiver;
+        let since = if self.is_forced { None } else { self.since(receiver)? };
+        if matches!(&since, Some(Since::Commit(running)) if *running == self.tip.commit) {
+            return Ok(Ending::Deployed);
+        }
+        let command = Command { verb: Verb::ReceivePack, app: self.parent.name.clone() };
+        let mut parent = Session::open(receiver, controller_for(receiver, &self.parent.id), &command, clock::now())?;
+        parent.context.cancel = self.cancel.clone();
+        let output = &Output::new(&Unwatched);
+        let mut phases = Phases::begin(parent.began, "Fetching");
+        output.step(&format!("Fetching {} from {}", self.tip.reference, jobs.record.settings.url));
+        let Some(pack) = jobs.fetch(&parent.context, output, Fetch { tip: self.tip.clone(), since })? else {
+            return Ok(Ending::Skipped);
+        };
+        if self.target == BRANCH {
+            return self.deploy(&parent, pack, output, phases);
+        }
+        let new = NewPreview {
+            branch: self.tip.branch.clone(),
+            pull_request: Some(self.target),
+            is_untrusted: self.tip.is_fork,
+        };
+        // A pushed branch may have taken the last free preview.
+        let app = previews::open(&parent, &new, output, &mut phases)
+            .map_err(|error| ApiError { retryable: error.retryable || error.fault() == Fault::OverLimit, ..error })?;
+        // The code of a fork must not use its parent's registry logins or images.
+        let principal = if self.tip.is_fork { &app.id } else { &self.parent.id };
+        self.deploy(&parent.switch_to(app.name.clone(), controller_for(receiver, principal))?, pack, output, phases)
+    }
+
+    fn deploy(
+        &self,
+        session: &Session<'_>,
+        (file, shallow): Pack,
+        output: &Output<'_>,
+        phases: Phases,
+    ) -> Result<Ending, ApiError> {
+        let id = &self.tip.commit;
+        let updates = [Update { old: NONE.to_owned(), new: id.clone(), name: format!("{HEADS}fetched") }];
+        let mut fetched = Workspace::open(session, Repository::default())?;
+        fetched.receive(&Request::new(updates.to_vec(), shallow), file)?;
+        let lock = session.lock(output)?;
+        let (record, current) = session.repository()?;
+        // A later push to the app finds the commit under the name that deploys.
+        let own = Some(self.tip.branch.as_str())
+            .filter(|name| self.target != BRANCH || refs::deploys(name, session.chosen_branch()));
+        let branch = own.or(session.chosen_branch()).unwrap_or("main");
+        let refs = refs::with_branch(&record.refs, Some(branch), id);
+        let mut workspace = Workspace::open(session, record)?;
+        let pack = workspace.receive_from(&fetched, &updates)?;
+        drop(fetched);
+        let commit = Commit::keep(workspace, pack, (&[], id), refs)?;
+        let goal = Goal::Deploy(Box::new(Changes { is_detached: true, ..Changes::default() }));
+        let result =
+            Started { session, output, lock, options: [].into(), goal, current, phases }.run(commit, Some(branch))?;
+        let Some(error) = result.error else { return Ok(Ending::Deployed) };
+        let log =
+            format!("`slipway builds log {:.8} --app {}` has its output", result.build.id, session.context.app.name);
+        // The record's text has no secrets.
+        Ok(ending(&error, &format!("{}; {log}", result.build.error.unwrap_or_default())))
+    }
+}
+
+fn ending(error: &ApiError, reason: &str) -> Ending {
+    let reason = os::text::printable(reason, REASON_CHARS_MAX);
+    match error.retryable || matches!(error.code, Code::Unavailable | Code::StoreUnavailable) {
+        true => Ending::Interrupted(reason),
+        false => Ending::Failed(reason),
+    }
+}
+
+fn url(receiver: &Receiver, app: &App) -> Option<String> {
+    let controller = &receiver.builder.controller;
+    let https_port = controller.call(&endpoints::STATUS, &[], &()).ok()?.data.https_port;
+    let routes = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &()).ok()?;
+    let route = routes.iter().find(|route| route.kind == RouteKind::Http && !route.domain.contains('*'))?;
+    Some(route.url(receiver.options.http_port, https_port))
+}

@@ -1,0 +1,236 @@
+//! Follows one connected repository: polls it, stores the progress, and does what [`Tracker`] decides.
+
+use std::collections::BTreeMap;
+use std::thread::Scope;
+use std::time::Duration;
+
+use api::controller::{self as endpoints, ConnectionRecord, ConnectionState, ForgeKind, Previews};
+use builder::cancel::Cancel;
+use builder::{Context, ForgeJobs};
+use forge::messages::{BRANCH, Reported, Snapshot, Target, Work};
+use forge::{Action, Ending, Facts, Tracker};
+use os::clock;
+use stdx::Instant;
+use types::{ApiError, AppId};
+
+use super::build::{Build, controller_for};
+use super::job::Jobs;
+use crate::core::takeover::BuildAccess;
+use crate::gate::lock;
+use crate::mailbox::Mailbox;
+use crate::previews;
+use crate::receiver::Receiver;
+
+/// The shortest time between the starts of two polls, however many webhooks arrive.
+const POLL_GAP: Duration = Duration::from_secs(1);
+
+/// The pause after a failed request to the controller.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The connection of the app with this id.
+pub(super) fn read(receiver: &Receiver, app: &str) -> Result<Option<ConnectionRecord>, ApiError> {
+    Ok(receiver.builder.controller.call_query(&endpoints::CONNECTION_RECORDS, &[], &[("app", app)], &())?.pop())
+}
+
+/// Runs until the app is disconnected or the receiver stops.
+pub(super) fn run(receiver: &Receiver, app: &AppId, mailbox: &Mailbox) {
+    let specs = &ForgeJobs::default();
+    loop {
+        let (asked, is_stopping) = mailbox.post(|mail| (mail.asked, mail.is_stopping));
+        let has_turn = *lock(&receiver.turn) == BuildAccess::Granted;
+        let connection = (has_turn && !is_stopping)
+            .then(|| receiver.builder.controller.call(&endpoints::CONNECTION, &[app.as_str()], &()));
+        let is_gone = connection.as_ref().is_some_and(|found| found.as_ref().is_err_and(|error| error.is_not_found()));
+        if (is_stopping || is_gone) && receiver.mailboxes.close(app.as_str(), asked) {
+            return;
+        }
+        let Some(Ok(connection)) = connection else {
+            mailbox.wait(clock::now().after(RETRY_INTERVAL), |mail| mail.is_stopping);
+            continue;
+        };
+        let (tracker, stored) = (Tracker::new(connection.state.clone()), connection.state);
+        let mut worker =
+            Worker { receiver, app, mailbox, specs, tracker, stored, builds: BTreeMap::new(), poll_at: Instant::START };
+        // The scope waits for the builds, so none overtakes a build of the next connection.
+        std::thread::scope(|scope| worker.follow(scope));
+        worker.collect();
+        // If this fails, the builds count as interrupted.
+        let _ = worker.store(&worker.tracker.state());
+    }
+}
+
+struct Worker<'a> {
+    receiver: &'a Receiver,
+    app: &'a AppId,
+    mailbox: &'a Mailbox,
+    specs: &'a ForgeJobs,
+    tracker: Tracker,
+    stored: ConnectionState,
+    builds: BTreeMap<Target, Cancel>,
+    /// The earliest time for the next poll.
+    poll_at: Instant,
+}
+
+impl<'a> Worker<'a> {
+    /// Returns when the connection is replaced or removed, or the receiver stops.
+    fn follow<'scope>(&mut self, scope: &'scope Scope<'scope, 'a>) {
+        while !lock(&self.mailbox.mail).is_stopping {
+            match self.round(scope) {
+                Ok(Some(next)) => {
+                    self.mailbox
+                        .wait(next, |mail| mail.is_stopping || mail.asked > mail.answered || !mail.finished.is_empty());
+                }
+                Ok(None) => {
+                    return self
+                        .builds
+                        .iter()
+                        .filter(|(target, _)| **target != BRANCH)
+                        .for_each(|(_, cancel)| cancel.request());
+                }
+                Err(error) => {
+                    log::warn!(app:% = self.app, error:% = error; "connection not followed; retrying");
+                    self.mailbox.wait(clock::now().after(RETRY_INTERVAL), |mail| mail.is_stopping);
+                }
+            }
+        }
+    }
+
+    fn collect(&mut self) {
+        for (target, ending, app) in self.mailbox.post(|mail| std::mem::take(&mut mail.finished)) {
+            self.builds.remove(&target);
+            self.tracker.finish(clock::now(), target, &ending, app);
+        }
+    }
+
+    fn store(&mut self, state: &ConnectionState) -> Result<(), ApiError> {
+        if *state != self.stored {
+            // After a failure, the stored state is unknown.
+            self.stored.error = Some(String::new());
+            self.receiver.builder.controller.call(&endpoints::CONNECTION_STATE_SET, &[self.app.as_str()], state)?;
+            self.stored.clone_from(state);
+        }
+        Ok(())
+    }
+
+    /// Returns the time for the next round, or `None` if the connection is no longer this one.
+    fn round<'scope>(&mut self, scope: &'scope Scope<'scope, 'a>) -> Result<Option<Instant>, ApiError> {
+        let (receiver, id) = (self.receiver, self.app.as_str());
+        if self.mailbox.post(|mail| mail.asked > mail.answered) {
+            clock::pause(self.poll_at.since(clock::now()));
+        }
+        let (asked, is_asked, wants_retry) =
+            self.mailbox.post(|mail| (mail.asked, mail.asked > mail.answered, std::mem::take(&mut mail.wants_retry)));
+        self.collect();
+        if wants_retry {
+            self.tracker.retry();
+        }
+        let Some(mut record) = read(receiver, id)?.filter(|record| record.id == self.stored.connection) else {
+            return Ok(None);
+        };
+        let app = receiver.builder.controller.call(&endpoints::APP, &[id], &())?;
+        let previews = receiver.builder.controller.call(&endpoints::PREVIEWS, &[id], &())?;
+        let user_controller = controller_for(receiver, self.app);
+        let context = Context {
+            builder: &receiver.builder,
+            app,
+            user: String::new(),
+            user_controller,
+            cancel: Cancel::default(),
+        };
+        self.add_learned_keys(&mut record);
+        if is_asked || clock::now() >= self.tracker.next_poll(&record) {
+            self.poll_at = clock::now().after(POLL_GAP);
+            let work = Work::Poll(self.tracker.poll(clock::now(), &facts(&record, &previews)));
+            let failed = |error: ApiError| Snapshot { failure: Some(error.message.into()), ..Snapshot::default() };
+            let snapshot = self.jobs(&record).ask(&context, work).unwrap_or_else(failed);
+            self.tracker.observe(clock::now(), snapshot);
+            self.add_learned_keys(&mut record);
+        }
+        let mut planned = self.tracker.clone();
+        let actions = planned.plan(clock::now(), &facts(&record, &previews));
+        self.store(&planned.state())?;
+        self.tracker = planned;
+        let has_ended = actions.iter().any(|action| matches!(action, Action::End(_)));
+        let performed = Vec::from_iter(
+            actions.into_iter().map(|action| self.perform(scope, action, (&context, &record, &previews))),
+        );
+        self.mailbox.post(|mail| mail.answered = asked);
+        performed.into_iter().collect::<Result<(), _>>()?;
+        let next_report = self.report(&context, &record)?;
+        let times = next_report.into_iter().chain(has_ended.then_some(Instant::START));
+        Ok(Some(times.fold(self.tracker.next_poll(&record), Instant::min)))
+    }
+
+    fn add_learned_keys(&self, record: &mut ConnectionRecord) {
+        if record.known_hosts.trim().is_empty() {
+            record.known_hosts = self.tracker.state().known_hosts;
+        }
+    }
+
+    fn jobs<'r>(&self, record: &'r ConnectionRecord) -> Jobs<'r>
+    where
+        'a: 'r,
+    {
+        Jobs { receiver: self.receiver, specs: self.specs, record }
+    }
+
+    fn perform<'scope>(
+        &mut self,
+        scope: &'scope Scope<'scope, 'a>,
+        action: Action,
+        (context, record, previews): (&Context<'_>, &ConnectionRecord, &Previews),
+    ) -> Result<(), ApiError> {
+        match action {
+            Action::Cancel(target) => self.builds.get(&target).into_iter().for_each(Cancel::request),
+            Action::End(target) => {
+                for one in previews.previews.iter().filter(|one| one.preview.pull_request == Some(target)) {
+                    previews::delete(&context.user_controller, self.app.as_str(), one.id.as_str())?;
+                }
+            }
+            Action::Build { target, tip, is_forced } => {
+                let build = Build { parent: context.app.clone(), target, tip, is_forced, cancel: Cancel::default() };
+                self.builds.insert(target, build.cancel.clone());
+                let (Worker { receiver, mailbox, specs, .. }, record) = (&*self, record.clone());
+                let (receiver, mailbox, specs) = (*receiver, *mailbox, *specs);
+                let run = move || {
+                    let finished = build.run(Jobs { receiver, specs, record: &record });
+                    mailbox.post(|mail| mail.finished.push(finished));
+                };
+                if let Err(error) = os::thread::scoped(scope, "build", run) {
+                    mailbox.post(|mail| mail.finished.push((target, Ending::Interrupted(error.to_string()), None)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Posts pending reports, and returns the time for the next ones.
+    fn report(&mut self, context: &Context<'_>, record: &ConnectionRecord) -> Result<Option<Instant>, ApiError> {
+        if !has_api(record) {
+            return Ok(None);
+        }
+        let reports = self.tracker.reports(clock::now());
+        if !reports.is_empty() {
+            let failed = |error: ApiError| Reported { done: Vec::new(), failure: Some(error.message.into()) };
+            let result = self.jobs(record).ask(context, Work::Report(reports)).unwrap_or_else(failed);
+            self.tracker.reported(clock::now(), &result);
+            self.store(&self.tracker.state())?;
+        }
+        Ok(self.tracker.next_report())
+    }
+}
+
+fn has_api(record: &ConnectionRecord) -> bool {
+    record.settings.forge != ForgeKind::Git && record.token.is_some()
+}
+
+fn facts<'a>(record: &'a ConnectionRecord, previews: &Previews) -> Facts<'a> {
+    let numbers = || previews.previews.iter().map(|one| one.preview.pull_request);
+    let settings = previews.settings.as_ref().filter(|_| has_api(record));
+    Facts {
+        record,
+        limits: settings.map(|settings| (settings.max as usize, settings.lifetime_s)),
+        previews: numbers().flatten().collect(),
+        other_previews: numbers().filter(Option::is_none).count(),
+    }
+}
