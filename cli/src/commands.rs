@@ -15,7 +15,7 @@ use crate::data::{datastore, resource, trash, volume};
 use crate::help::usage::{self, Parsed};
 use crate::help::{complete, docs, explain, groups, man, tree};
 use crate::jobs::{autoscale, cp, exec, limit, log, metrics, place, port, process, ps, run, task, top, why};
-use crate::releases::{builds, deploy, deployments, images, release, stack};
+use crate::releases::{builds, deploy, deployments, images, previews, promote, release, repo, stack};
 use crate::routes::{acme, domain, link, maintenance, network, route};
 use crate::support::context::Context;
 use crate::support::failure::{self, Exit};
@@ -124,6 +124,12 @@ enum Command {
     Compose(compose::Compose),
     /// Build and deploy the current source again, or an earlier commit
     Rebuild(builds::Rebuild),
+    /// Give each branch and pull request a temporary copy of the app, with its own data
+    Previews(previews::Previews),
+    /// Deploy from a repository on GitHub, GitLab, Gitea or any git server
+    Repo(repo::Repo),
+    /// Deploy the code of one app to another, without a build
+    Promote(promote::Promote),
     /// Pull, import, list and remove container images
     Image(images::Images),
     /// Store the logins, CAs and mirror with which the cluster pulls images
@@ -317,6 +323,9 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Place(args) => place::place(context, &args),
         Command::Builds(args) => builds::builds(context, args),
         Command::Rebuild(args) => builds::rebuild(context, args),
+        Command::Previews(args) => previews::previews(context, args),
+        Command::Repo(args) => repo::repo(context, args),
+        Command::Promote(args) => promote::promote(context, &args),
         Command::Stack(args) => stack::stack(context, &args),
         Command::Compose(args) => compose::compose(context, args),
         Command::Deploy(args) => deploy::deploy(context, &args),

@@ -6,5 +6,8 @@ pub(crate) mod deployments;
 pub(crate) mod history;
 pub(crate) mod images;
 pub(crate) mod patch;
+pub(crate) mod previews;
+pub(crate) mod promote;
 pub(crate) mod release;
+pub(crate) mod repo;
 pub(crate) mod stack;

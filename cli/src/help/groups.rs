@@ -10,7 +10,10 @@ const WIDTH: usize = 100;
 /// Each group with its commands, the most used first.
 const GROUPS: [(&str, &str); 9] = [
     ("Apps", "create apps info open env secrets rename delete undelete trash remote meta export import"),
-    ("Releases", "deploy compose rebuild releases rollback restart deployments builds plan image registry stack build"),
+    (
+        "Releases",
+        "deploy compose repo previews promote rebuild releases rollback restart deployments builds plan image registry stack build",
+    ),
     ("Jobs", "ps log scale run exec top metrics task why autoscale process limit port place kill cp"),
     ("Routes", "route acme domain maintenance link network"),
     ("Data", "resource pg redis mysql volume provider"),

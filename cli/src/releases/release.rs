@@ -253,7 +253,13 @@ pub(crate) fn process<'a>(new: &'a mut NewRelease, kind: &ProcessType) -> Result
 }
 
 /// Follow the deployment that was made with a release.
-fn made(context: &Context, controller: &Client, app: &App, release: &Release, options: &DeployOptions) -> Result<()> {
+pub(super) fn made(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    release: &Release,
+    options: &DeployOptions,
+) -> Result<()> {
     let start = os::clock::now();
     let deployments = controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?;
     let deployment = deployments

@@ -1,0 +1,241 @@
+//! `previews`: temporary copies of an app, for branches and pull requests.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use api::controller::{self as endpoints, PreviewSettingsChange, PreviewSummary};
+use clap::{Args, Subcommand};
+use rpc::Client;
+use types::app::App;
+use types::preview::PreviewSettings;
+use types::{Fault, units};
+
+use crate::data::resource::explain_old_controller;
+use crate::routes::route::on_or_off;
+use crate::support::context::Context;
+use crate::support::input::confirm;
+use crate::support::term::{self, Format};
+
+#[derive(Debug, Args)]
+pub(crate) struct Previews {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List the previews and their settings
+    List,
+    /// Turn previews on, or change their settings
+    On(Box<Settings>),
+    /// Turn previews off, and end all of them
+    Off {
+        /// Skip the confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// End a preview, and delete its data
+    End {
+        /// Its branch, the number of its pull request, or the name of its app
+        preview: String,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Settings {
+    /// Config variables that previews inherit; '' for none, which is the default
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    inherit: Option<Vec<String>>,
+    /// Start with a copy of the databases and volumes of this app, or of another
+    #[arg(long, value_name = "APP", num_args = 0..=1, default_missing_value = "", conflicts_with = "empty")]
+    fork: Option<String>,
+    /// Start with empty databases and volumes, which is the default
+    #[arg(long)]
+    empty: bool,
+    /// Shell command that cleans forked data; it runs in the source's code, before any of the preview's
+    #[arg(long, value_name = "COMMAND")]
+    scrub: Option<String>,
+    /// Shell command that runs in a preview after its first deployment
+    #[arg(long, value_name = "COMMAND")]
+    seed: Option<String>,
+    /// Maximum number of previews; default: 10
+    #[arg(long, value_name = "N")]
+    max: Option<u32>,
+    /// Time without a request before a preview sleeps; default: 15m
+    #[arg(long, value_name = "TIME", value_parser = units::seconds)]
+    idle: Option<u32>,
+    /// Time after its last push at which a preview ends; default: 7d
+    #[arg(long, value_name = "TIME", value_parser = units::seconds)]
+    lifetime: Option<u32>,
+    /// Serve previews below this domain, for which the app has a wildcard route; '' for the cluster's
+    #[arg(long)]
+    domain: Option<String>,
+    /// Require a password, which is generated and shown once; =off removes it
+    #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = units::switch)]
+    password: Option<bool>,
+    /// Run the cron entries of app.json in previews
+    #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = units::switch)]
+    cron: Option<bool>,
+    /// Send alerts about previews
+    #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = units::switch)]
+    alerts: Option<bool>,
+}
+
+pub(crate) fn previews(context: &Context, args: Previews) -> Result<()> {
+    let controller = context.controller()?;
+    let app = context.app(&controller)?;
+    let id = [app.id.as_str()];
+    let all =
+        controller.call(&endpoints::PREVIEWS, &id, &()).map_err(|error| explain_old_controller(error, "previews"))?;
+    let all = match args.verb.unwrap_or(Verb::List) {
+        Verb::List => all,
+        Verb::On(settings) => {
+            let all = controller.call(&endpoints::PREVIEW_SETTINGS_SET, &id, &change(&app, *settings))?;
+            warn(context, &controller, &app, &all)?;
+            all
+        }
+        Verb::Off { yes } => {
+            if !yes && !all.previews.is_empty() {
+                confirm(&format!("ending {} previews, with their data", all.previews.len()), app.name.as_str())?;
+            }
+            controller.timeout(None).call(&endpoints::PREVIEW_SETTINGS_DELETE, &id, &())?
+        }
+        Verb::End { preview } => {
+            let one = find(&all.previews, &preview)?;
+            let deleted = controller.call(&endpoints::PREVIEW_DELETE, &[id[0], one.id.as_str()], &())?;
+            term::note(&format!("ended the preview {}, and deleted its data", one.name));
+            return if context.format == Format::Json { term::json(&deleted) } else { Ok(()) };
+        }
+    };
+    if context.format == Format::Json {
+        return term::json(&all);
+    }
+    show(&app, &all);
+    Ok(())
+}
+
+fn change(app: &App, settings: Settings) -> PreviewSettingsChange {
+    let Settings { inherit, fork, empty, scrub, seed, max, idle, lifetime, domain, password, cron, alerts } = settings;
+    let source = fork.map(|name| if name.is_empty() { app.name.to_string() } else { name }).or(empty.then(String::new));
+    let inherit = inherit.map(|names| names.into_iter().filter(|name| !name.is_empty()).collect());
+    PreviewSettingsChange {
+        inherit,
+        source,
+        scrub,
+        seed,
+        max,
+        idle_s: idle,
+        lifetime_s: lifetime,
+        domain,
+        password,
+        cron,
+        alerts,
+    }
+}
+
+fn warn(context: &Context, controller: &Client, app: &App, all: &endpoints::Previews) -> Result<()> {
+    let Some(settings) = &all.settings else { return Ok(()) };
+    let env = context.release(controller, app)?.map(|release| release.env).unwrap_or_default();
+    for name in settings.inherit.iter().filter(|name| !env.contains_key(*name)) {
+        term::note(&format!("warning: {} has no variable {name} yet", app.name));
+    }
+    if settings.source.is_some() && settings.scrub.is_empty() {
+        term::note(&format!(
+            "warning: everybody who can deploy {} can read the forked data; --scrub cleans it first",
+            app.name
+        ));
+    }
+    if settings.source.is_some() && settings.password_sha256.is_none() {
+        term::note("warning: previews with forked data are public; --password protects them");
+    }
+    if !all.previews.is_empty() {
+        term::note("existing previews keep their variables, data and host names");
+    }
+    Ok(())
+}
+
+fn find<'a>(all: &'a [PreviewSummary], name: &str) -> Result<&'a PreviewSummary> {
+    let number = name.trim_start_matches('#').parse().ok();
+    let is_meant = |one: &&PreviewSummary| {
+        one.name.as_str() == name
+            || one.preview.branch == name
+            || (number.is_some() && one.preview.pull_request == number)
+    };
+    match Vec::from_iter(all.iter().filter(is_meant))[..] {
+        [one] => Ok(one),
+        [] => {
+            bail!(Fault::NotFound.error(format!("there is no preview of {name}")).hint("`slipway previews` lists them"))
+        }
+        ref several => {
+            let names = Vec::from_iter(several.iter().map(|one| one.name.as_str())).join(", ");
+            bail!(
+                Fault::Conflict.error(format!("{name} matches several previews")).hint(format!("name one of {names}"))
+            )
+        }
+    }
+}
+
+fn seconds(seconds: u32) -> String {
+    term::duration(Duration::from_secs(seconds.into()))
+}
+
+fn show_settings(settings: &PreviewSettings, all: &endpoints::Previews) {
+    let data = match (&settings.source, &all.source_name) {
+        (None, _) => "empty".to_owned(),
+        (Some(_), Some(name)) => format!("forked from {name}"),
+        (Some(_), None) => "forked from an app that you cannot see, or that was deleted".to_owned(),
+    };
+    let inherited = Vec::from_iter(settings.inherit.iter().map(String::as_str)).join(", ");
+    let password = match &all.password {
+        Some(password) => format!("{}  (with any user name; it is not shown again)", password.0),
+        None => on_or_off(settings.password_sha256.is_some()),
+    };
+    let limits = format!(
+        "{} previews; sleep after {}; end {} after the last push",
+        settings.max,
+        seconds(settings.idle_s),
+        seconds(settings.lifetime_s)
+    );
+    let lines = [
+        ("Data", data),
+        ("Scrub", settings.scrub.clone()),
+        ("Seed", settings.seed.clone()),
+        ("Inherits", if inherited.is_empty() { "no variables".to_owned() } else { inherited }),
+        ("Limits", limits),
+        ("Domain", settings.domain.clone()),
+        ("Password", password),
+        ("Cron", on_or_off(settings.cron)),
+        ("Alerts", on_or_off(settings.alerts)),
+    ];
+    lines
+        .iter()
+        .filter(|(_, value)| !value.is_empty())
+        .for_each(|(name, value)| term::out(&format!("{name:<9} {value}")));
+}
+
+fn show(app: &App, all: &endpoints::Previews) {
+    let Some(settings) = &all.settings else {
+        return term::note(&format!("previews of {} are off; `slipway previews on` turns them on", app.name));
+    };
+    show_settings(settings, all);
+    if all.previews.is_empty() {
+        return term::note("no previews yet; `git push slipway BRANCH` creates one");
+    }
+    let now_ms = os::clock::wall().unix_millis();
+    let row = |one: &PreviewSummary| {
+        let number = one.preview.pull_request.map(|number| format!("#{number} ")).unwrap_or_default();
+        vec![
+            number + &one.preview.branch,
+            one.name.to_string(),
+            one.state.clone(),
+            format!("{:.7}", one.commit.as_deref().unwrap_or("-")),
+            term::duration(Duration::from_millis(one.preview.expires_ms().saturating_sub(now_ms))),
+            one.url.clone().unwrap_or_default(),
+        ]
+    };
+    term::out("");
+    term::table(&["BRANCH", "APP", "STATE", "COMMIT", "ENDS IN", "URL"], &Vec::from_iter(all.previews.iter().map(row)));
+    for one in &all.previews {
+        one.preview.notes.iter().for_each(|note| term::note(&format!("{}: {note}", one.name)));
+    }
+}

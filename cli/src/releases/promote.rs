@@ -1,0 +1,93 @@
+//! `promote`: deploys the code of one app to another, with the config of that other.
+
+use anyhow::Result;
+use api::controller::{self as endpoints, CommitSummary, NewPromotion, Promotion};
+use clap::Args;
+use types::app::App;
+
+use super::deployments::{DeployOptions, RolloutOptions};
+use super::release::made;
+use crate::data::resource::explain_old_controller;
+use crate::support::context::{Context, no_app};
+use crate::support::input::confirm;
+use crate::support::term::{self, Format};
+
+#[derive(Debug, Args)]
+pub(crate) struct Promote {
+    /// App whose current release has the code
+    #[arg(long, value_name = "APP")]
+    from: String,
+    /// App to deploy to; default: the selected app
+    #[arg(long, value_name = "APP")]
+    to: Option<String>,
+    /// Skip the confirmation
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    options: DeployOptions,
+    #[command(flatten)]
+    rollout: RolloutOptions,
+}
+
+pub(crate) fn promote(context: &Context, args: &Promote) -> Result<()> {
+    let controller = context.controller()?;
+    let name = args.to.clone().map_or_else(|| context.app_name(), Ok)?;
+    let find = |name: &str| {
+        let found = controller.call(&endpoints::APP, &[name], &());
+        found.map_err(|error| if error.is_not_found() { no_app(&controller, name) } else { error.into() })
+    };
+    let (source, target) = (find(&args.from)?, find(&name)?);
+    let id = [target.id.as_str()];
+    let plan = controller.call_query(&endpoints::PROMOTION, &id, &[("from", source.name.as_str())], &());
+    let plan = plan.map_err(|error| explain_old_controller(error, "promote"))?;
+    if context.format == Format::Json && (args.options.dry_run || plan.is_current) {
+        return term::json(&plan);
+    }
+    if plan.is_current {
+        term::note(&format!(
+            "nothing to change: {} has the code of {} v{} already",
+            target.name, plan.from, plan.version
+        ));
+        return Ok(());
+    }
+    describe(&target, &plan)
+        .iter()
+        .for_each(|line| if context.format == Format::Json { term::note(line) } else { term::out(line) });
+    plan.warnings.iter().for_each(|warning| term::note(&format!("warning: {warning}")));
+    if args.options.dry_run {
+        return Ok(());
+    }
+    if !args.yes {
+        confirm(&format!("promoting {} to {}", plan.from, target.name), target.name.as_str())?;
+    }
+    let options = args.options.with(&args.rollout);
+    // The release that was shown, even if the source has had another deployment since.
+    let new = NewPromotion {
+        id: os::entropy::uuid(),
+        from: source.id.to_string(),
+        release: plan.release.to_string(),
+        how: options.how(),
+    };
+    let release = controller.clone().repeating().call(&endpoints::PROMOTE, &id, &new)?;
+    made(context, &controller, &target, &release, &options)
+}
+
+fn describe(target: &App, plan: &Promotion) -> Vec<String> {
+    let replaces = plan.replaces.as_ref().map_or_else(|| "its first code".to_owned(), |old| format!("replaces {old}"));
+    let mut lines = vec![format!("{} v{} ({}) -> {} ({replaces})", plan.from, plan.version, plan.code, target.name)];
+    let line =
+        |sign: char| move |one: &CommitSummary| format!("  {sign} {:.7} {} ({})", one.id, one.subject, one.author);
+    match &plan.commits {
+        Some(range) => {
+            lines.extend(range.added.iter().map(line('+')).chain(range.removed.iter().map(line('-'))));
+            lines.extend(range.is_partial.then(|| "  and possibly more".to_owned()));
+            let is_same = range.added.is_empty() && range.removed.is_empty();
+            lines.extend(is_same.then(|| "  another build of the same commit".to_owned()));
+        }
+        None if plan.replaces.is_some() => {
+            lines.push(format!("  no commits to list: the repository of {} does not have both", plan.from))
+        }
+        None => {}
+    }
+    lines
+}

@@ -1,0 +1,260 @@
+//! `repo`: the connection of an app to a git repository, from which it is deployed.
+
+use std::io::IsTerminal as _;
+use std::path::PathBuf;
+
+use anyhow::{Result, bail};
+use api::controller::{self as endpoints, Approval, Connection, ConnectionChange, ForgeKind, Head};
+use api::keyring::Confidential;
+use clap::{Args, Subcommand};
+use rpc::Client;
+use types::app::App;
+use types::{Fault, units};
+
+use crate::data::resource::explain_old_controller;
+use crate::support::context::Context;
+use crate::support::input;
+use crate::support::term::{self, Format};
+
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct Repo {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    /// Also show the webhook's secret
+    #[arg(long)]
+    secret: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Connect the app to a repository, and deploy its latest commit
+    Connect {
+        /// The URL that `git clone` takes
+        url: String,
+        #[command(flatten)]
+        settings: Box<Settings>,
+    },
+    /// Change the connection's settings
+    Set(Box<Settings>),
+    /// Poll the repository now
+    Sync {
+        /// Also build the commits that failed, were skipped or lost their preview
+        #[arg(long)]
+        retry: bool,
+    },
+    /// Let one commit of a pull request from a fork have a preview, without variables or forked data
+    Approve {
+        /// Number of the pull request
+        number: u64,
+        /// The whole ID of the commit that you reviewed; default: its latest, after asking
+        commit: Option<String>,
+    },
+    /// Stop deploying from the repository, and end the previews of its pull requests
+    Disconnect,
+}
+
+#[derive(Debug, Args)]
+struct Settings {
+    /// Branch that deploys the app; '' for the repository's default branch
+    #[arg(long, value_name = "NAME")]
+    branch: Option<String>,
+    /// Kind of server: github, gitlab, gitea, forgejo or git; default: by the host name
+    #[arg(long, value_name = "KIND", value_parser = forge)]
+    forge: Option<ForgeKind>,
+    /// Read an access token from standard input; statuses, checks and pull requests need one
+    #[arg(long, conflicts_with = "no_token")]
+    token: bool,
+    /// Remove the stored token
+    #[arg(long)]
+    no_token: bool,
+    /// Deploy only commits that change a matching file: web/**,!**/*.md; '' for all commits
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    paths: Option<Vec<String>>,
+    /// Deploy a commit only after its checks have passed; =off undoes it
+    #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = units::switch)]
+    wait_for_checks: Option<bool>,
+    /// Time between polls; default: 1m, or 10m for a forge, which has webhooks
+    #[arg(long, value_name = "TIME", value_parser = units::seconds)]
+    poll: Option<u32>,
+    /// Base URL of the forge's API; default: by the repository's URL
+    #[arg(long, value_name = "URL")]
+    api_url: Option<String>,
+    /// Also trust the CA certificates in this file
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// The server's SSH host keys, as ssh-keyscan prints them; default: trust the first contact
+    #[arg(long, value_name = "FILE")]
+    known_hosts: Option<PathBuf>,
+    /// Replace the deploy key and the webhook's secret
+    #[arg(long)]
+    rotate: bool,
+}
+
+fn forge(name: &str) -> Result<ForgeKind, String> {
+    serde_json::from_value(name.to_ascii_lowercase().into())
+        .map_err(|_| "use github, gitlab, gitea, forgejo or git".to_owned())
+}
+
+fn word(value: impl serde::Serialize) -> String {
+    serde_json::json!(value).as_str().unwrap_or_default().to_owned()
+}
+
+pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
+    let controller = context.controller()?;
+    let app = context.app(&controller)?;
+    let id = [app.id.as_str()];
+    let get =
+        || controller.call(&endpoints::CONNECTION, &id, &()).map_err(|error| explain_old_controller(error, "repo"));
+    let mut shows_secret = args.secret;
+    let polls = matches!(args.verb, Some(Verb::Sync { .. }));
+    let mut connection = match args.verb {
+        None => get()?,
+        Some(Verb::Connect { url, settings }) => {
+            shows_secret = true;
+            set(&controller, &app, &change(Some(url), *settings)?)?
+        }
+        Some(Verb::Set(settings)) => {
+            shows_secret = settings.rotate;
+            set(&controller, &app, &change(None, *settings)?)?
+        }
+        Some(Verb::Sync { retry }) => {
+            controller.call_query(&endpoints::CONNECTION_SYNC, &id, &[("retry", "1")][..usize::from(retry)], &())?
+        }
+        Some(Verb::Approve { number, commit }) => {
+            let commit = commit.map_or_else(|| ask_for_commit(&get()?, number), Ok)?;
+            let approved =
+                controller.call(&endpoints::CONNECTION_APPROVE, &id, &Approval { pull_request: number, commit })?;
+            poll(&controller, &app, approved)
+        }
+        Some(Verb::Disconnect) => {
+            let deleted = controller.call(&endpoints::CONNECTION_DELETE, &id, &())?;
+            term::note(&format!(
+                "{} is disconnected; remove its webhook and its deploy key from the repository",
+                app.name
+            ));
+            return if context.format == Format::Json { term::json(&deleted) } else { Ok(()) };
+        }
+    };
+    if shows_secret && connection.webhook_secret.is_none() {
+        bail!(Fault::RoleTooSmall.error("the webhook's secret is shown only to admins of the app"));
+    }
+    connection.webhook_secret.take_if(|_| !shows_secret);
+    match context.format {
+        Format::Json => term::json(&connection)?,
+        Format::Table => show(&app, &connection),
+    }
+    match connection.state.error {
+        Some(error) if polls => bail!(
+            Fault::Unavailable.error(format!("the poll failed: {error}")).hint("correct the cause, and poll again")
+        ),
+        Some(error) => term::note(&format!("warning: the last poll failed: {error}")),
+        None => {}
+    }
+    Ok(())
+}
+
+fn change(url: Option<String>, settings: Settings) -> Result<ConnectionChange> {
+    let file = |path: Option<PathBuf>| path.map(|path| input::text(&path)).transpose();
+    let token = settings.token.then(|| input::asked("the token")).transpose()?;
+    if token.as_ref().is_some_and(|token| token.trim().is_empty()) {
+        bail!(Fault::Validation.error("the token is empty").hint("--token reads it from standard input"));
+    }
+    Ok(ConnectionChange {
+        url: url.map(Confidential),
+        branch: settings.branch,
+        forge: settings.forge,
+        api_url: settings.api_url,
+        token: token.or(settings.no_token.then(String::new)).map(Confidential),
+        paths: settings.paths.map(|paths| paths.into_iter().filter(|path| !path.is_empty()).collect()),
+        wait_for_checks: settings.wait_for_checks,
+        poll_s: settings.poll,
+        ca: file(settings.ca)?,
+        known_hosts: file(settings.known_hosts)?,
+        rotate: settings.rotate,
+    })
+}
+
+fn set(controller: &Client, app: &App, change: &ConnectionChange) -> Result<Connection> {
+    let id = [app.id.as_str()];
+    let had_token = controller.call(&endpoints::CONNECTION, &id, &()).is_ok_and(|old| old.has_token);
+    let new = controller
+        .call(&endpoints::CONNECTION_SET, &id, change)
+        .map_err(|error| explain_old_controller(error, "repo"))?;
+    let settings = &new.settings;
+    if had_token && !new.has_token && change.token.is_none() {
+        term::note(
+            "warning: the token was removed, because a URL or the CA changed; `slipway repo set --token` stores one",
+        );
+    }
+    if new.has_token && [&settings.url, &settings.api_url].iter().any(|url| url.starts_with("http://")) {
+        term::note("warning: the token is sent without encryption, because a URL starts with http://");
+    }
+    if new.has_token && settings.forge == ForgeKind::Git {
+        term::note(
+            "statuses and pull requests need the kind of server: `slipway repo set --forge gitea --token`, or github or gitlab",
+        );
+    }
+    Ok(poll(controller, app, new))
+}
+
+/// The connection after a poll. The change stands even if the poll cannot be awaited.
+fn poll(controller: &Client, app: &App, changed: Connection) -> Connection {
+    controller.call(&endpoints::CONNECTION_SYNC, &[app.id.as_str()], &()).unwrap_or_else(|error| {
+        term::note(&format!("warning: {}", types::ApiError::from(error).message));
+        changed
+    })
+}
+
+fn ask_for_commit(connection: &Connection, number: u64) -> Result<String> {
+    // The controller explains why this one needs no approval.
+    let Some(head) = connection.state.pull_requests.get(&number).filter(|head| head.is_fork) else {
+        return Ok(String::new());
+    };
+    if !std::io::stdin().is_terminal() {
+        let error = Fault::Validation.error("without a terminal, an approval must name the commit");
+        bail!(error.hint(format!("review {0}, and then run `slipway repo approve {number} {0}`", head.commit)));
+    }
+    input::confirm(&format!("letting commit {} of #{number} run on this cluster", head.commit), &number.to_string())?;
+    Ok(head.commit.clone())
+}
+
+fn show(app: &App, connection: &Connection) {
+    let Connection { settings, state, .. } = connection;
+    let token = if connection.has_token { "with a token" } else { "without a token" };
+    let poll = term::duration(std::time::Duration::from_secs(settings.poll_s.into()));
+    let lines = [
+        ("Repository", format!("{}  ({}, {token})", settings.url, word(settings.forge))),
+        ("API", settings.api_url.clone()),
+        ("Branch", if settings.branch.is_empty() { "the default branch".to_owned() } else { settings.branch.clone() }),
+        ("Paths", settings.paths.join(", ")),
+        ("Checks", if settings.wait_for_checks { "must pass".to_owned() } else { String::new() }),
+        ("Poll", format!("every {poll}, and after each webhook")),
+        ("Webhook", connection.webhook_url.clone()),
+        ("Secret", connection.webhook_secret.clone().map(|secret| secret.0).unwrap_or_default()),
+        ("Deploy key", connection.deploy_key.clone().unwrap_or_default()),
+    ];
+    lines
+        .iter()
+        .filter(|(_, value)| !value.is_empty())
+        .for_each(|(name, value)| term::out(&format!("{name:<11} {value}")));
+    let row = |number: String, head: &Head| {
+        let detail =
+            Some(head.message.clone()).filter(|text| !text.is_empty()).or(head.url.clone()).unwrap_or_default();
+        vec![number + &head.branch, format!("{:.7}", head.commit), word(head.status), detail]
+    };
+    let open = state.pull_requests.iter().rev().filter(|(_, head)| head.status != endpoints::HeadStatus::Closed);
+    let rows = state.branch.iter().map(|head| row(String::new(), head));
+    let rows = Vec::from_iter(rows.chain(open.map(|(number, head)| row(format!("#{number} "), head))));
+    if !rows.is_empty() {
+        term::out("");
+    }
+    term::table(&["BRANCH", "COMMIT", "STATUS", ""], &rows);
+    if connection.has_token && settings.forge != ForgeKind::Git && app.previews.is_none() {
+        term::note("`slipway previews on` gives each pull request a preview");
+    }
+    state
+        .report_error
+        .iter()
+        .for_each(|error| term::note(&format!("warning: the last status or comment was not posted: {error}")));
+}
