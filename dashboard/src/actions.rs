@@ -6,6 +6,8 @@ mod compose;
 mod config;
 mod create;
 mod data;
+mod previews;
+mod repository;
 mod run;
 
 use types::ApiError;
@@ -42,6 +44,16 @@ pub(crate) const TABLE: &[Action] = &[
     action("/apps/:app/jobs/:job/stop", AppDeploy, |request, _, _| app::stop_job(request)),
     action("/apps/:app/releases/:release/rollback", AppDeploy, |request, form, _| app::roll_back(request, form)),
     action("/apps/:app/deployments/:deployment/:verb", AppDeploy, |request, _, _| app::steer(request)),
+    action("/apps/:app/promote/compare", AppDeploy, |request, form, _| app::compare(request, form)),
+    action("/apps/:app/promote/apply", AppDeploy, |request, form, _| app::promote(request, form)),
+    action("/apps/:app/previews/on", AppAdmin, |request, form, _| previews::turn_on(request, form)),
+    action("/apps/:app/previews/off", AppAdmin, |request, form, _| previews::turn_off(request, form)),
+    action("/apps/:app/previews/:preview/end", AppDeploy, |request, form, _| previews::end(request, form)),
+    action("/apps/:app/repository/connect", AppAdmin, |request, form, _| repository::connect(request, form)),
+    action("/apps/:app/repository/secret", AppAdmin, |request, _, _| repository::reveal(request)),
+    action("/apps/:app/repository/sync", AppDeploy, |request, form, _| repository::sync(request, form)),
+    action("/apps/:app/repository/approve", AppDeploy, |request, form, _| repository::approve(request, form)),
+    action("/apps/:app/repository/disconnect", AppAdmin, |request, form, _| repository::disconnect(request, form)),
     action("/apps/:app/config/preview", AppDeploy, |request, form, _| config::preview(request, form)),
     action("/apps/:app/config/apply", AppDeploy, |request, form, _| config::apply(request, form)),
     action("/apps/:app/config/reveal", AppDeploy, |request, form, _| config::reveal(request, form)),

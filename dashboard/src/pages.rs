@@ -38,6 +38,8 @@ pub(crate) const TABLE: &[Page] = &[
     page("/apps/:app/builds", "builds", AppRead, |request| list("builds", request.of_app(&endpoints::BUILDS))),
     page("/apps/:app/builds/:build", "build", AppRead, releases::build),
     page("/apps/:app/deployments", "deployments", AppRead, releases::deployments),
+    page("/apps/:app/previews", "previews", AppRead, |request| request.of_app(&endpoints::PREVIEWS)),
+    page("/apps/:app/repository", "repository", AppRead, releases::repository),
     page("/apps/:app/config", "config", AppRead, app::config),
     page("/apps/:app/domains", "domains", AppRead, app::domains),
     page("/apps/:app/databases", "databases", AppRead, data::list),

@@ -16,7 +16,7 @@ const TEMPLATES: &[(&str, &str)] = &templates!(
     "layout" "parts" "message" "sign-in" "overview" "new" "app" "app-overview" "job" "logs" "log-lines" "releases"
     "release" "builds" "build" "deployments" "config" "config-preview" "domains" "databases" "database" "tasks" "volumes"
     "run" "settings" "hosts" "host" "backups" "alerts" "access" "sessions" "audit" "error" "rows" "secret"
-    "rollback-warning"
+    "rollback-warning" "previews" "repository" "promotion"
 );
 
 /// Templates are compiled at their first use.
@@ -37,6 +37,7 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.add_filter("utc", |time: Value| format!("{:.19}Z", wall_time(&time).to_string()));
     environment.add_filter("unix_ms", |time: Value| wall_time(&time).unix_millis());
     environment.add_filter("duration", format::duration);
+    environment.add_filter("seconds", format::exact_seconds);
     environment.add_filter("size", types::units::format_size);
     environment.add_filter("limit", types::units::format_binary_size);
     environment.add_filter("cut", |text: &str, chars: usize| text.chars().take(chars).collect::<String>());

@@ -32,6 +32,10 @@ run(async (browser) => {
   execFileSync(process.env.SLIPWAY_BIN, ["remote", "blog"], { cwd: source, stdio: "pipe" });
   assert.throws(() => git("push", "--force", "slipway", "main"), /injected/);
 
+  slipway(["previews", "on", "--seed", MARKUP, "--app", "blog"]);
+  assert.throws(() => git("push", "slipway", "main:refs/heads/<img/src=x/id=injected>"), /injected/);
+  slipway(["repo", "connect", process.env.GIT_URL, "--branch", "<img/src=x/id=injected>", "--poll", "1d", "--app", "blog"]);
+
   slipway(["meta", "set", `note=${MARKUP}`, "--app", "blog"]);
   slipway(["env", "set", `NOTE=${MARKUP}`, `${"A_VERY_LONG_VARIABLE_NAME_".repeat(4)}X=1`, "--app", "blog"]);
   slipway(["run", "--app", "blog", "--detached", "--", "printf", "\\033]0;title\\007\\033[2J%s\\n", MARKUP]);

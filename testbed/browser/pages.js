@@ -32,6 +32,8 @@ const SHOWN = [
   [`/apps/blog/logs?job=${encodeURIComponent(MARKUP)}`, "not found"],
   ["/apps/blog/builds", MARKUP],
   ["/apps/blog/settings", MARKUP],
+  ["/apps/blog/previews", "<img/src=x/id=injected>"],
+  ["/apps/blog/repository", "has no branch <img/src=x/id=injected>"],
   ["/apps/blog/tasks", "<img src=x id=injected"],
   ["/apps/customer-invoice-exports-eu-west-staging", MARKUP],
   ["/apps/waiting/jobs/web", "without the required tags"],

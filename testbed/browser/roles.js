@@ -66,6 +66,30 @@ function actions(root, database) {
     [`${BLOG}/deploy/git`, DEPLOY, { url }],
     () => [`${BLOG}/builds/${first("builds --app blog").id}/cancel`, DEPLOY, {}, /ended|not running/],
     [`${BLOG}/rebuild`, DEPLOY],
+    [`${BLOG}/previews/on`, ADMIN, { max: "3", idle: "5m", password: "on" }],
+    () => {
+      const { name } = json("previews --app blog").previews[0];
+      return [`${BLOG}/previews/${name}/end`, DEPLOY, { confirm: name }];
+    },
+    [`${BLOG}/previews/off`, ADMIN, { confirm: "blog" }],
+    [`${BLOG}/repository/connect`, ADMIN, { url, branch: "missing" }],
+    [`${BLOG}/repository/secret`, ADMIN],
+    [`${BLOG}/repository/sync`, DEPLOY],
+    [`${BLOG}/repository/approve`, DEPLOY, { number: "1", commit: "0".repeat(40) }, /not found/],
+    [`${BLOG}/repository/disconnect`, ADMIN, { confirm: "blog" }],
+    // These tokens cannot read another app, so root makes the promotion.
+    () => {
+      slipway("create source");
+      slipway(`deploy ${image} --app source`);
+      return [`${BLOG}/promote/compare`, DEPLOY, { from: "source" }, /not found/];
+    },
+    async () => {
+      const { html } = await act(root, `${BLOG}/promote/compare`, { from: "source" });
+      const fields = { from: "source", release: html.match(/name="release" value="([^"]*)"/)[1] };
+      await act(root, `${BLOG}/promote/apply`, fields);
+      await settled("blog");
+      return [`${BLOG}/promote/apply`, DEPLOY, fields, /not found/];
+    },
     [`${BLOG}/deploy/image`, DEPLOY, { image }],
     ["/hosts/invite", CLUSTER],
     ["/hosts/host1/drain", CLUSTER, { confirm: "host1" }, /only host|no other host/],
@@ -174,7 +198,7 @@ run(async (browser) => {
 
     const { error } = await post(owners[need], path, fields);
     assert(!error || allowedError?.test(error), `${path} as ${ROLES[need]}: ${error}`);
-    if (!error && !path.endsWith("/preview")) assert(changes([owners[need]]) > before[1], `${path} is not in the audit log`);
+    if (!error && !/\/(preview|secret)$/.test(path)) assert(changes([owners[need]]) > before[1], `${path} is not in the audit log`);
     for (const page of owners.slice(need + 1)) {
       // The work is done, so it may conflict or find no object.
       const { status, error } = await post(page, path, fields);

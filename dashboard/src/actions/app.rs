@@ -1,7 +1,8 @@
 //! The actions on an app that are one call of the API.
 
 use api::controller::{
-    self as endpoints, AbortDeployment, CURRENT, HowToDeploy, MaintenanceMode, NewDeployment, NewRoute, NewScale,
+    self as endpoints, AbortDeployment, CURRENT, HowToDeploy, MaintenanceMode, NewDeployment, NewPromotion, NewRoute,
+    NewScale,
 };
 use api::next_release;
 use serde_json::json;
@@ -56,6 +57,24 @@ pub(super) fn roll_back(request: &Request<'_>, form: &Form) -> Result<Outcome, A
     let new = NewDeployment { id, deployment: os::entropy::uuid(), how: HowToDeploy::default() };
     request.api.call(&endpoints::DEPLOY, &[app], &new)?;
     Ok(Outcome::Go(format!("Deploying {name}"), format!("/apps/{app}/deployments")))
+}
+
+/// Shows what a promotion would change, with the form that applies it.
+pub(super) fn compare(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let app = request.api.call(&endpoints::APP, &[request.param(0)], &())?.name;
+    let plan = request.get(&endpoints::PROMOTION, &[app.as_str()], &[("from", form.required("from")?)])?;
+    Ok(Outcome::Show("promotion", json!({ "plan": plan, "target": app })))
+}
+
+pub(super) fn promote(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let app = request.api.call(&endpoints::APP, &[request.param(0)], &())?.name;
+    let new = NewPromotion {
+        from: form.required("from")?.to_owned(),
+        release: form.required("release")?.to_owned(),
+        ..NewPromotion::default()
+    };
+    let release = request.api.call(&endpoints::PROMOTE, &[app.as_str()], &new)?;
+    Ok(Outcome::Go(format!("Deploying v{}", release.version), format!("/apps/{app}/deployments")))
 }
 
 /// Pauses, resumes or aborts a deployment.

@@ -38,6 +38,19 @@ impl Form {
         text.map(str::parse).transpose().map_err(|_| ApiError::invalid(name, "must be a whole number"))
     }
 
+    /// A duration such as `15m`, in seconds.
+    pub(crate) fn seconds(&self, name: &str) -> Result<Option<u32>, ApiError> {
+        let text = Some(self.text(name)).filter(|text| !text.is_empty());
+        text.map(types::units::seconds)
+            .transpose()
+            .map_err(|error| ApiError::invalid(name, &format!("cannot be read: {error}")))
+    }
+
+    /// A choice of `on` or `off`.
+    pub(crate) fn switch(&self, name: &str) -> Option<bool> {
+        types::units::switch(self.text(name)).ok()
+    }
+
     /// The words of a field, separated by commas or spaces.
     pub(crate) fn list(&self, name: &str) -> Vec<String> {
         self.raw(name).split([',', ' ']).filter(|word| !word.is_empty()).map(str::to_owned).collect()

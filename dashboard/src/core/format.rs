@@ -37,6 +37,15 @@ pub(crate) fn shell_word(text: &str) -> String {
     if is_plain && !text.is_empty() { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
+/// Seconds as a field takes them, in the largest unit that loses nothing.
+pub(crate) fn exact_seconds(seconds: u64) -> String {
+    let unit = [(86_400, "d"), (3_600, "h"), (60, "m")]
+        .into_iter()
+        .find(|(size, _)| seconds > 0 && seconds.is_multiple_of(*size));
+    let (size, name) = unit.unwrap_or((1, "s"));
+    format!("{}{name}", seconds / size)
+}
+
 /// A form's command before anything is typed. The template has `{field}` for a field, and `[[...]]` around a part that is left out
 /// while its field is empty. The script fills in the same template.
 pub(crate) fn blank_command(template: &str) -> String {

@@ -69,3 +69,12 @@ fn log(request: &Request<'_>) -> Result<Value, ApiError> {
     let start = text.ceil_char_boundary(text.len().saturating_sub(BUILD_LOG_BYTES_MAX));
     Ok(json!({ "text": text[start..], "is_cut": start > 0 }))
 }
+
+/// The connection without its secret, and its open pull requests with the newest first.
+pub(super) fn repository(request: &Request<'_>) -> Result<Value, ApiError> {
+    let mut connection = optional(request.api.call(&endpoints::CONNECTION, &[request.param(0)], &()))?;
+    connection.iter_mut().for_each(|connection| connection.webhook_secret = None);
+    let heads = connection.iter().flat_map(|connection| connection.state.pull_requests.iter().rev());
+    let open = Vec::from_iter(heads.filter(|(_, head)| head.status != endpoints::HeadStatus::Closed));
+    Ok(json!({ "pull_requests": open, "connection": connection }))
+}
