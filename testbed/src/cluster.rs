@@ -47,6 +47,8 @@ pub struct Options {
     /// Size of a file system of its own for its data; none shares this machine's. From [`EXT4_BYTES_MIN`], a power cut drops its
     /// unsynced writes.
     pub disk_bytes: Option<u64>,
+    /// Whether that file system is XFS, which has reflinks.
+    pub has_reflinks: bool,
     /// The cached stack layers that it starts with; by default those that most tests need.
     pub layers: Option<&'static [&'static str]>,
     /// Its store is a cluster of etcd. `TESTBED_STORE=etcd` in the environment says so for all.
@@ -122,7 +124,8 @@ impl Cluster {
         let janitor = janitor(&net, dir.path(), &instance);
         std::fs::create_dir_all(dir.path().join("home/.ssh")).unwrap();
         std::fs::create_dir_all(dir.path().join("data")).unwrap();
-        let disk = options.disk_bytes.map(|bytes| Device::new(&dir.path().join("data"), bytes));
+        let mount = if options.has_reflinks { Device::xfs } else { Device::new };
+        let disk = options.disk_bytes.map(|bytes| mount(&dir.path().join("data"), bytes));
         let (first, daemon, etcd) = (None, None, None);
         let mut cluster = Cluster { net, dir, instance, options, first, disk, daemon, janitor, etcd, purged: false };
         cluster.power_on();

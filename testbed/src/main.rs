@@ -11,7 +11,7 @@ use testbed::cluster::Options;
 use testbed::scenario::dockerfiles::{self, Selection};
 use testbed::scenario::{
     crowd, density, deploys, errors, examples, hostile, idle, kills, large, losses, machine, matrix, move_faults,
-    overlay, power, propagation, rollbacks, rollouts, rollovers, samples, scan, soak, starts, store,
+    overlay, power, previews, propagation, rollbacks, rollouts, rollovers, samples, scan, soak, starts, store,
 };
 use testbed::store::members::Maker;
 use testbed::{Cluster, Hosts, persistent, say};
@@ -37,6 +37,13 @@ cargo xtask testbed VERB
                               all of that (100, 50, 100, 20, 0, 0) on 3 hosts under RATE requests a second (500), web sockets (100)
                               and slow uploads: none may fail or be cut
   wakes [N] [HOSTS]           the time to the response of a sleeping static site, N times (100) on HOSTS hosts (1), by step
+  preview-forks [MB] [N] [--ext4]
+                              N times (5), the time from a push to a preview that answers from a forked database of MB megabytes
+                              (1024) on XFS (needs xfsprogs), and the parent's latency meanwhile
+  preview-sleep [N]           the memory that N sleeping previews (50) add, and the time to wake each
+  preview-sequences [N] [--seed S]
+                              N random sequences (200) of pushes, closes, reopens and stale webhooks with Gitea, while the controller
+                              and the git receiver are killed: the right commits must run, and nothing may be left
   rollbacks [N]               N times (20) back and forth between two releases on 3 hosts: how soon all traffic has moved, with
                               the time of each step
   rollovers [N] [--seed S]    N deployments (50) of all strategies on 3 hosts, in each of which the acting controller, the scheduler
@@ -166,6 +173,11 @@ fn run() -> Result<()> {
         Some("released") if args.len() == 3 => testbed::scenario::released::write(args[1].as_ref(), args[2].as_ref()),
         Some("upgrades") => return upgrades(&args),
         Some("wakes") => testbed::scenario::wakes::run(number(1, 100), number(2, 1).try_into()?),
+        Some("preview-forks") => {
+            previews::forks(number(1, 1_024), number(2, 5), args.iter().all(|arg| arg != "--ext4"))
+        }
+        Some("preview-sleep") => previews::sleepers(number(1, 50)),
+        Some("preview-sequences") => previews::sequences::run(number(1, 200), seed(&args)?),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),
         Some("unfit" | "stalls") => return host_faults(&args, number(1, 20)),

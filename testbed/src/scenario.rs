@@ -24,6 +24,7 @@ pub mod moves;
 pub mod overlay;
 pub mod pg;
 pub mod power;
+pub mod previews;
 pub mod problems;
 pub mod propagation;
 pub mod released;

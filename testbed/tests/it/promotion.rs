@@ -1,0 +1,62 @@
+//! Promotion of one app's code to another.
+
+use api::blobs::BlobClient;
+use api::controller::{self as endpoints, NewPromotion};
+use testbed::App;
+use testbed::cluster::HTTP_PORT;
+use testbed::load::Load;
+
+use crate::{ANSWER, single_host};
+
+#[test]
+fn cluster_promotion_builds_nothing_and_drops_no_request() {
+    let cluster = single_host();
+    let staging = App::from_files(
+        &cluster,
+        "staging",
+        &[("index.html", "one"), ("Procfile", "release: echo migrating $STAGE\n")],
+    );
+    let _ = staging.slipway_here(&["env", "set", "STAGE=staging", "DEBUG=1"]).ok();
+    staging.deploy(&[]);
+    let _ = cluster.slipway(&["create", "live", "--no-remote"]).ok();
+    let _ = cluster.slipway(&["env", "set", "STAGE=live", "--app", "live"]).ok();
+    let promote =
+        |flags: &[&str]| cluster.slipway(&[&["promote", "--from", "staging", "--to", "live"], flags].concat());
+    let _ = promote(&["--yes"]).ok();
+    let _ = cluster.wait_answer("live", ANSWER);
+    staging.change(&[("index.html", "two")]);
+    staging.deploy(&[]);
+    let commit = staging.git(&["rev-parse", "--short=7", "HEAD"]).ok();
+
+    let asked = promote(&[]);
+    assert!(asked.stdout.contains(&format!("+ {} change (testbed)", commit.trim())), "{asked}");
+    assert!(asked.stderr.contains("lacks: DEBUG") && asked.failed().contains("requires --yes"));
+    assert_eq!(cluster.get("live").unwrap().body, "one");
+
+    let blobs = || BlobClient::service(&cluster.path("run")).list(None).unwrap().blobs.len();
+    let before = blobs();
+    let load = Load::start(&cluster.net, HTTP_PORT, "live.slipway.localhost", 8, 200);
+    testkit::wait_until("requests", ANSWER, || (load.sent() > 20).then_some(()));
+    let promoted = promote(&["--yes"]);
+    assert!(promoted.code == 0 && promoted.stderr.contains("migrating live"), "{promoted}");
+    assert_eq!(cluster.get("live").unwrap().body, "two");
+    let artifacts = |app| cluster.controller().call(&endpoints::APP_RELEASE, &[app], &()).unwrap().artifacts;
+    assert_eq!(artifacts("live"), artifacts("staging"));
+    assert!(promote(&[]).stderr.contains("nothing to change"));
+    let _ = cluster.slipway(&["rollback", "--app", "live"]).ok();
+    assert_eq!(cluster.get("live").unwrap().body, "one");
+    let seen = load.stop();
+    testbed::say(&format!("promotion and rollback: {seen:?}"));
+    assert_eq!((seen.failed(), blobs()), (0, before));
+    assert_eq!(cluster.json(&["builds", "list", "--app", "live"]), serde_json::json!([]));
+
+    // A role needs both apps.
+    let outside = rpc::Client::service(&cluster.path("run"), endpoints::OUTSIDE);
+    let new = NewPromotion { from: "staging".to_owned(), ..NewPromotion::default() };
+    let try_as = |role, app| {
+        let client = outside.clone().header("Authorization", format!("Bearer {}", cluster.token(role, app)));
+        client.call(&endpoints::PROMOTE, &["live"], &new).is_ok()
+    };
+    assert!(!try_as("app-admin", Some("live")) && !try_as("app-admin", Some("staging")) && !try_as("app-read", None));
+    assert!(try_as("app-deploy", None));
+}
