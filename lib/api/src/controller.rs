@@ -636,9 +636,9 @@ endpoints! {
     CONNECTION_SYNC: post "/apps/:app/connection/sync" ["retry"], Needs::App(Role::AppDeploy), () => Connection;
     /// Let one commit of a pull request from a fork have a preview.
     CONNECTION_APPROVE: post "/apps/:app/connection/approvals", Needs::App(Role::AppDeploy), Approval => Connection;
-    /// Store the progress of a connection. Only the git receiver may.
+    /// Store the progress of a connection, for the git receiver.
     CONNECTION_STATE_SET: put "/apps/:app/connection/state", Needs::Cluster, ConnectionState => ();
-    /// List all connections with their secrets, or that of the app id in the query `app`. Only the git receiver may.
+    /// List all connections with their secrets, or that of the app id in the query `app`, for the git receiver.
     CONNECTION_RECORDS: get "/connections" ["app"], Needs::Cluster, () => Vec<ConnectionRecord>;
 
     /// Create an API token. Its secret is returned only in this response.

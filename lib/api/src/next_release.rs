@@ -192,12 +192,14 @@ pub fn promote(new: &mut NewRelease, before: Option<ArtifactKind>, source: &Rele
     let mut own = std::mem::take(&mut new.processes);
     for (kind, theirs) in &source.processes {
         let ports = Vec::from_iter(theirs.ports.iter().map(|port| Port { host_port: None, ..port.clone() }));
+        let is_set_by_hand =
+            own.get(kind).is_some_and(|spec| !spec.overrides.is_empty() || !theirs.overrides.is_empty());
         let mut spec = own.remove(kind).unwrap_or_else(|| ProcessSpec {
             volumes: theirs.volumes.clone(),
             check: theirs.check.clone(),
             ..ProcessSpec::default()
         });
-        if spec.overrides.is_empty() || !is_same_kind {
+        if !is_set_by_hand || !is_same_kind || (before.is_none() && spec.overrides.is_empty()) {
             spec.args.clone_from(&theirs.args);
             spec.overrides.clone_from(&theirs.overrides);
         }

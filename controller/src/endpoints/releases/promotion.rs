@@ -6,8 +6,8 @@ use api::receiver;
 use rpc::Client;
 use rpc_server::serve::Call;
 use types::access::Role;
-use types::app::{App, Release};
-use types::{ApiError, Fault};
+use types::app::{App, ProcessSpec, Release};
+use types::{ApiError, Fault, ProcessType};
 
 use crate::operations::deployments::queue;
 use crate::records::ids::new_id;
@@ -89,6 +89,11 @@ pub(crate) fn plan(controller: &Controller, call: &Call) -> Result<Promotion, Ap
     };
     let unset = release.env.keys().filter(|name| !new.env.contains_key(*name));
     warn(unset.map(String::as_str).collect(), &format!("{} has variables that {} lacks", source.name, target.name));
+    let differs = |(kind, spec): &(&ProcessType, &ProcessSpec)| {
+        !spec.overrides.is_empty() && new.processes[*kind].overrides != spec.overrides
+    };
+    let by_hand = release.processes.iter().filter(differs).map(|(kind, _)| kind.as_str());
+    warn(by_hand.collect(), &format!("commands that were set by hand in {} are not promoted", source.name));
     if let Some(deployed) = deployed {
         let added =
             new.processes.keys().filter(|kind| !deployed.processes.contains_key(*kind) && kind.as_str() != "release");

@@ -99,7 +99,7 @@ pub struct Connection {
 pub struct ConnectionRecord {
     /// The app's id.
     pub app: AppId,
-    /// An id that changes with the URL and the host keys. The state of another id is void.
+    /// An id that changes with the URL, and when the host keys are forgotten. The state of another id is void.
     pub id: String,
     /// The settings.
     pub settings: ConnectionSettings,
@@ -191,7 +191,7 @@ pub enum HeadStatus {
     Deployed,
     /// Its build or its deployment failed.
     Failed,
-    /// It changes no file that the path filters match.
+    /// It changes no file that the path filters match, or a user has deployed a later commit.
     Skipped,
     /// Its preview has expired or was removed. The next commit gets a new one.
     Ended,

@@ -151,3 +151,14 @@ fn promotion_takes_the_code_and_keeps_the_settings() {
         from(json!({ "web": { "args": ["new"], "env": { "OWN": "1" } }, "clock": { "args": ["tick"] } }))
     );
 }
+
+#[test]
+fn promotion_leaves_commands_that_were_set_by_hand() {
+    let processes = json!({ "web": { "overrides": { "command": ["--staging"] } } });
+    let source: Release =
+        from(json!({ "id": "r1", "app_id": "staging", "version": 1, "artifacts": ["new"], "processes": processes }));
+    let before = NewRelease { processes: from(json!({ "web": { "args": ["own"] } })), ..NewRelease::default() };
+    let mut new = before.clone();
+    promote(&mut new, Some(ArtifactKind::Slug), &source, ArtifactKind::Slug);
+    assert_eq!(new.processes, before.processes);
+}
