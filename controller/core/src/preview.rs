@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use types::app::{App, Map, Port, ProcessSpec, Release};
 use types::preview::{Preview, PreviewSettings};
+use types::process::Overrides;
 use types::stack::{APP_DIR_SETTING, BUILD_CONTEXT, BUILD_TARGET, BUILDER, DOCKERFILE, NO_PROCFILE};
 use types::{AppName, ProcessType};
 
@@ -93,9 +94,6 @@ pub fn check(settings: &PreviewSettings) -> Result<(), Invalid> {
             return Err(Invalid::new(field, format!("must be text of at most {COMMAND_BYTES_MAX} bytes")));
         }
     }
-    if !settings.scrub.is_empty() && settings.source.is_none() {
-        return Err(Invalid::new("scrub", "needs forked data"));
-    }
     Ok(())
 }
 
@@ -148,11 +146,13 @@ pub fn with_aliases(app: &Map, original: &Map, copy: &Map) -> Map {
 }
 
 /// The process types of a new preview: those of its parent, with one job of each that runs, and without variables or host ports.
+/// Commands that were set by hand may have a secret, and are left out for `is_untrusted` code.
 #[must_use]
 pub fn processes(
     parent: &App,
     release: &Release,
     counts: &BTreeMap<ProcessType, u32>,
+    is_untrusted: bool,
 ) -> BTreeMap<ProcessType, ProcessSpec> {
     let copy = |(kind, spec): (&ProcessType, &ProcessSpec)| {
         let runs = counts.get(kind).is_some_and(|count| *count > 0) || parent.wake.contains_key(kind);
@@ -161,6 +161,8 @@ pub fn processes(
             env: Map::new(),
             ports: spec.ports.iter().map(|port| Port { host_port: None, ..port.clone() }).collect(),
             service: None,
+            overrides: if is_untrusted { Overrides::default() } else { spec.overrides.clone() },
+            args: if is_untrusted { Vec::new() } else { spec.args.clone() },
             omni: false,
             container: None,
             ..spec.clone()

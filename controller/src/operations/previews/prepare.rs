@@ -2,6 +2,7 @@
 //!
 //! Every step can be repeated, so another controller can continue. No job of the preview's own code can start before the last one.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::cell::{ONEOFFS, VOLUMES};
@@ -12,9 +13,10 @@ use controller_core::{preview as core, validate};
 use store_client::{Repeat, Txn};
 use types::app::{App, ArtifactKind, Map, Release};
 use types::cell::{OneOff, OneOffState, VolumeHome};
+use types::job::VolumeMount;
 use types::preview::{Preview, PreviewPhase};
 use types::provider::Resource;
-use types::{ApiError, AppId, Code, Fault, ProcessType, ReleaseId};
+use types::{ApiError, AppId, Code, Fault, ProcessType, ReleaseId, VolumeName};
 
 use super::sleep;
 use crate::limits::{COPY_QUIET_MAX, PLACEMENT_WAIT};
@@ -148,31 +150,42 @@ fn first_release(controller: &Controller, app: &App, parent: &Model, env: Map) -
     };
     if let Some(model) = &parent.release {
         let counts = controller.formation(&parent.app, model)?.map(|row| row.value.processes).unwrap_or_default();
-        release.processes = core::processes(&parent.app, model, &counts);
+        release.processes = core::processes(
+            &parent.app,
+            model,
+            &counts,
+            app.preview.as_ref().is_some_and(|preview| preview.is_untrusted),
+        );
         release.files = model.files.clone().into_iter().filter(|(name, _)| release.env.contains_key(name)).collect();
     }
     Ok(release)
 }
 
-/// Fill each volume of the release with the one that the source mounts at the same place.
-fn fork_volumes(controller: &Controller, app: &App, release: &Release, source: &Model) -> Result<(), ApiError> {
-    let store = &controller.store;
+/// Each volume of the release, with the one that the source mounts at the same place.
+fn volume_pairs(app: &App, release: &Release, source: &Model) -> Vec<(VolumeMount, VolumeName)> {
+    let mut pairs = Vec::new();
     for (kind, spec) in &release.processes {
         let theirs = source.release.as_ref().and_then(|release| release.processes.get(kind));
         let theirs = theirs.map(|spec| template::volumes(&source.app, kind, spec)).unwrap_or_default();
         for mount in template::volumes(app, kind, spec).into_iter().filter(|mount| !mount.each_host) {
-            let Some(from) = theirs.iter().find(|other| other.path == mount.path) else { continue };
-            let Some(home) = VOLUMES.get(store, &[from.volume.as_str()])?.filter(|row| !row.value.blank) else {
-                continue;
-            };
-            let to = [mount.volume.as_str()];
-            let blank = VolumeHome { blank: true, ..VolumeHome::on(home.value.host) };
-            // The record comes first, so that the end of the preview removes the copy.
-            let txn = Txn::new().if_present(&APPS.key(&[app.id.as_str()])).if_absent(&VOLUMES.key(&to));
-            store.txn(VOLUMES.put_in(txn, &to, &blank), Repeat::Harmless)?;
-            if let Some(own) = VOLUMES.get(store, &to)?.filter(|row| row.value.blank) {
-                copy(controller, &PendingCopy { host: own.value.host, from: from.volume.clone(), to: mount.volume })?;
-            }
+            let from = theirs.iter().find(|other| other.path == mount.path).map(|from| from.volume.clone());
+            pairs.extend(from.map(|from| (mount, from)));
+        }
+    }
+    pairs
+}
+
+fn fork_volumes(controller: &Controller, app: &App, release: &Release, source: &Model) -> Result<(), ApiError> {
+    let store = &controller.store;
+    for (mount, from) in volume_pairs(app, release, source) {
+        let Some(home) = VOLUMES.get(store, &[from.as_str()])?.filter(|row| !row.value.blank) else { continue };
+        let to = [mount.volume.as_str()];
+        let blank = VolumeHome { blank: true, ..VolumeHome::on(home.value.host) };
+        // The record comes first, so that the end of the preview removes the copy.
+        let txn = Txn::new().if_present(&APPS.key(&[app.id.as_str()])).if_absent(&VOLUMES.key(&to));
+        store.txn(VOLUMES.put_in(txn, &to, &blank), Repeat::Harmless)?;
+        if let Some(own) = VOLUMES.get(store, &to)?.filter(|row| row.value.blank) {
+            copy(controller, &PendingCopy { host: own.value.host, from, to: mount.volume })?;
         }
     }
     Ok(())
@@ -221,7 +234,19 @@ fn scrub_request(
             .error(format!("app {} has no release in which the scrub command could run", source.app.name))
     })?;
     let artifacts = controller.artifacts(code)?;
-    let release = Release { artifacts: code.artifacts.clone(), ..controller.release_of(app, CURRENT)?.value };
+    let own = controller.release_of(app, CURRENT)?.value;
+    let mut release = Release { artifacts: code.artifacts.clone(), ..own.clone() };
+    // Whoever deploys the parent sets these, and could replace the command's code with them.
+    release.processes = core::processes(&source.app, code, &[].into(), true);
+    release.processes.values_mut().for_each(|spec| spec.volumes.clear());
+    if app.preview.as_ref().is_some_and(|preview| preview.parent != source.app.id) {
+        let copies = Model::read(controller, &app.id)?.resources;
+        let names = Map::from_iter(source.resources.iter().flat_map(|original| {
+            copies.iter().flat_map(|copy| core::with_aliases(&code.env, &original.env, &copy.env))
+        }));
+        release.env.retain(|name, _| names.contains_key(name));
+        release.files.clear();
+    }
     // A slug's launcher runs one argument in a shell.
     let shell: &[&str] = if artifacts[0].kind == ArtifactKind::Slug { &[] } else { &["/bin/sh", "-c"] };
     let args = Vec::from_iter(shell.iter().chain([&command]).map(ToString::to_string));
@@ -229,16 +254,7 @@ fn scrub_request(
     let like = Some(&web).filter(|web| release.processes.contains_key(*web));
     let mut spec = template::once(app, &release, &artifacts, like, &args);
     spec.process_type = ProcessType::parse("scrub").expect("a literal that obeys the rule");
-    for mount in release.processes.iter().flat_map(|(kind, spec)| template::volumes(app, kind, spec)) {
-        match spec.volumes.iter().find(|other| other.path == mount.path) {
-            None => spec.volumes.push(mount),
-            Some(other) if other.volume == mount.volume || mount.each_host => {}
-            Some(_) => {
-                let text = format!("two volumes are mounted at {}, so the scrub command cannot have both", mount.path);
-                return Err(Fault::Conflict.error(text));
-            }
-        }
-    }
+    spec.volumes = scrubbed_volumes(controller, app, &own, source)?;
     Ok(OneOff {
         id: OneOff::request_id(uuid),
         spec,
@@ -249,4 +265,25 @@ fn scrub_request(
         created_ms: os::clock::wall().unix_millis(),
         part: None,
     })
+}
+
+/// The volumes of a preview that are copies of the source's. One job must be able to mount them all.
+fn scrubbed_volumes(
+    controller: &Controller,
+    app: &App,
+    release: &Release,
+    source: &Model,
+) -> Result<Vec<VolumeMount>, ApiError> {
+    let (mut mounts, mut hosts) = (Vec::<VolumeMount>::new(), BTreeSet::new());
+    let refuse = |cause: String| Err(Fault::Conflict.error(format!("{cause}, so one scrub command cannot have both")));
+    for (mount, _) in volume_pairs(app, release, source) {
+        hosts.extend(VOLUMES.get(&controller.store, &[mount.volume.as_str()])?.map(|row| row.value.host));
+        match mounts.iter().find(|other| other.path == mount.path) {
+            _ if hosts.len() > 1 => return refuse("two volumes are on different hosts".to_owned()),
+            None => mounts.push(mount),
+            Some(other) if other.volume == mount.volume => {}
+            Some(_) => return refuse(format!("two volumes are mounted at {}", mount.path)),
+        }
+    }
+    Ok(mounts)
 }
