@@ -100,15 +100,7 @@ fn approve(controller: &Controller, call: &Call, approval: &Approval) -> Result<
     show(controller, call)
 }
 
-fn need_receiver(call: &Call) -> Result<(), ApiError> {
-    match call.by().name.as_str() {
-        "root" => Ok(()),
-        _ => Err(ApiError::new(Code::Forbidden, "this request is only for the git receiver")),
-    }
-}
-
 fn set_state(controller: &Controller, call: &Call, state: &ConnectionState) -> Result<(), ApiError> {
-    need_receiver(call)?;
     let stored = controller.writer.commit(By::Platform, || {
         let (app, record) = find(controller, call)?;
         if record.id != state.connection {
@@ -122,7 +114,6 @@ fn set_state(controller: &Controller, call: &Call, state: &ConnectionState) -> R
 }
 
 fn records(controller: &Controller, call: &Call) -> Result<Vec<ConnectionRecord>, ApiError> {
-    need_receiver(call)?;
     let store = &controller.store;
     let rows = match call.query("app") {
         Some(app) => CONNECTIONS.get(store, &[app])?.into_iter().collect(),

@@ -3,7 +3,7 @@
 use api::controller::{self as endpoints, Deleted, PreviewBranch, PreviewSettingsChange, PreviewSummary, Previews};
 use api::keyring::Confidential;
 use api::next_release::META_COMMIT;
-use api::objects::{CONNECTIONS, RELEASES, REPOSITORIES};
+use api::objects::{BUILDS, CONNECTIONS, RELEASES, REPOSITORIES};
 use controller_core::{preview as core, validate};
 use os::clock::WallTime;
 use rpc_server::Service;
@@ -11,6 +11,7 @@ use rpc_server::serve::Call;
 use types::access::Role;
 use types::app::{App, Release};
 use types::preview::{Preview, PreviewPhase, PreviewSettings};
+use types::route::RouteKind;
 use types::{ApiError, Fault};
 
 use crate::endpoints::apps::change_app;
@@ -46,11 +47,15 @@ fn list(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
     let parent = controller.app(call.param(0))?.value;
     let source = parent.previews.as_ref().and_then(|settings| settings.source.as_ref());
     let source = source.map(|id| find_app_by_id(store, id)).transpose()?.flatten().map(|row| row.value);
-    let summarize = |(app, preview): (App, Preview)| {
+    let summarize = |(app, mut preview): (App, Preview)| {
         let release = release(controller, &app)?;
+        let builds = if release.is_none() { BUILDS.list(store, &[app.id.as_str()])?.0 } else { Vec::new() };
+        let failure = builds.into_iter().max_by_key(|row| row.created).and_then(|row| row.value.error);
+        preview.notes.extend(failure.clone());
         let state = match preview.phase {
             PreviewPhase::Preparing => "preparing",
             PreviewPhase::Failed => "failed",
+            PreviewPhase::Ready if failure.is_some() => "failed",
             PreviewPhase::Ready if release.is_none() => "new",
             PreviewPhase::Ready if preview.sleep.is_some() => "sleeping",
             PreviewPhase::Ready => "awake",
@@ -99,12 +104,7 @@ fn set(controller: &Controller, call: &Call, change: &PreviewSettingsChange) -> 
         let named = change.source.clone().or_else(|| old.source.filter(|_| new.scrub != old.scrub).map(String::from));
         match named.as_deref() {
             None => {}
-            Some("") => {
-                new.source = None;
-                if new.scrub == old.scrub {
-                    new.scrub.clear();
-                }
-            }
+            Some("") => new.source = None,
             Some(name) => {
                 // Everybody who can deploy the parent gets this app's data, as the scrub command leaves it.
                 let source = controller.app(name)?.value;
@@ -137,8 +137,9 @@ fn follow(controller: &Controller, parent: &App, app: &App) -> Result<Change, Ap
     }
     let mut change = Change::new();
     if settings.password_sha256 != preview.settings.password_sha256 {
-        for route in routes::of_app(&controller.store, &app)?.into_iter().filter(|route| route.domain == preview.host) {
-            change = routes::put(change, &app, &route::with_password(route, &settings));
+        for route in routes::of_app(&controller.store, &app)?.into_iter().filter(|route| route.kind == RouteKind::Http)
+        {
+            change = routes::put(change, &app, &route::with_password(controller, route, &parent, &settings)?);
         }
     }
     Ok(previews::put(change, &previews::with(app, Preview { settings, ..preview })))

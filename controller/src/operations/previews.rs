@@ -8,6 +8,7 @@ use api::controller::{Deleted, NewPreview, Repository};
 use api::objects::{CONNECTIONS, REPOSITORIES};
 use controller_core::preview as core;
 use types::app::App;
+use types::datastore::Status;
 use types::preview::{Preview, PreviewPhase, PreviewSettings};
 use types::{ApiError, AppId, AppName, Fault};
 
@@ -35,10 +36,13 @@ pub(crate) fn open(controller: &Controller, by: By<'_>, parent: &AppId, new: &Ne
     let is_same = |preview: &Preview| {
         preview.pull_request == new.pull_request && (new.pull_request.is_some() || preview.branch == new.branch)
     };
-    let is_void = |preview: &Preview| preview.phase == PreviewPhase::Failed || preview.is_untrusted != new.is_untrusted;
-    for (app, _) in previews::of_app(&controller.store, parent)?.iter().filter(|(_, one)| is_same(one) && is_void(one))
-    {
-        end(controller, by, app, "it is replaced")?;
+    for (app, preview) in previews::of_app(&controller.store, parent)?.iter().filter(|(_, one)| is_same(one)) {
+        if preview.phase == PreviewPhase::Failed
+            || preview.is_untrusted != new.is_untrusted
+            || has_failed_copy(controller, app)?
+        {
+            end(controller, by, app, "it is replaced")?;
+        }
     }
     let (app, _) = controller.writer.commit(by, || {
         let parent = controller.app(parent.as_str())?.value;
@@ -61,6 +65,14 @@ pub(crate) fn open(controller: &Controller, by: By<'_>, parent: &AppId, new: &Ne
         create(controller, &parent, new, now_ms)
     })?;
     Ok(app)
+}
+
+/// Whether a datastore of the preview has failed before it had any data.
+fn has_failed_copy(controller: &Controller, app: &App) -> Result<bool, ApiError> {
+    Ok(previews::datastores(&controller.store, &app.id)?.iter().any(|view| {
+        let is_new = view.state.as_ref().is_none_or(|state| state.source.is_some());
+        is_new && view.members.values().any(|member| member.report.status == Status::Broken)
+    }))
 }
 
 fn create(controller: &Controller, parent: &App, new: &NewPreview, now_ms: u64) -> Result<(Change, App), ApiError> {

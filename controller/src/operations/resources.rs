@@ -7,6 +7,7 @@ use rpc_server::serve::Call;
 use store_client::table::Row;
 use types::ApiError;
 use types::access::{Principal, Role};
+use types::preview::PreviewPhase;
 use types::provider::{Provider, Resource};
 
 use crate::operations::previews;
@@ -78,7 +79,10 @@ pub(crate) fn allowed(controller: &Controller, call: &Call, role: Role) -> Resul
     if let (true, [user]) = (role > Role::AppRead, resource.apps.as_slice())
         && let Some(app) = find_app_by_id(&controller.store, user)?
     {
-        previews::sleep::need_awake(controller, &app.value)?;
+        let is_ready = app.value.preview.as_ref().is_some_and(|preview| preview.phase == PreviewPhase::Ready);
+        // The request may be the one that shows or repairs the cause of a failure.
+        previews::sleep::need_awake(controller, &app.value)
+            .or_else(|error| if is_ready { Ok(()) } else { Err(error) })?;
     }
     Ok(resource)
 }

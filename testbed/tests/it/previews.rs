@@ -72,6 +72,16 @@ fn cluster_branches_get_previews_that_leave_nothing() {
     assert_eq!(curl(&format!("anybody:{password}")).ok(), "second");
     assert!(curl("anybody:wrong").failed().contains("401"));
 
+    let _ = cluster.slipway(&["route", "add", "demo.example.test", "--app", &second]).ok();
+    let status = || Some(cluster.get_host("demo.example.test").ok()?.status).filter(|status| *status != 404);
+    assert_eq!(wait_until("the route", LIMIT, status), 401);
+
+    // Without a password of its own, it has the parent's.
+    let digest = list(&cluster, "site")[0].preview.settings.password_sha256.clone().unwrap();
+    let _ = slipway(&["route", "update", "site.slipway.localhost", &format!("password_sha256={digest}")]).ok();
+    let _ = slipway(&["previews", "on", "--password=off"]).ok();
+    assert_eq!(cluster.json(&["route", "--app", &second])[0]["policy"]["password_sha256"], digest);
+
     let _ = slipway(&["previews", "on", "--lifetime", "1s"]).ok();
     inventory.wait_until_restored(&cluster, &ids);
     let _ = slipway(&["previews", "off"]).ok();

@@ -24,6 +24,10 @@ pub(crate) fn rename(controller: &Controller, call: &Call, request: &AppRename) 
                 Fault::PartOfPlatform.error(format!("{} is managed by the platform and cannot be renamed", old.name))
             );
         }
+        if old.preview.is_some() {
+            let error = Fault::Conflict.error(format!("{} is a preview, and cannot be renamed", old.name));
+            return Err(error.hint("`slipway route add` gives it another host name"));
+        }
         if old.name == name {
             return Ok((Change::new(), old));
         }

@@ -8,7 +8,7 @@ use api::host::REFLINKS;
 use serde_json::json;
 use types::access::Principal;
 use types::app::{App, Map};
-use types::datastore::{Datastore, MemberSlot, PostgresSpec, Source, View};
+use types::datastore::{Datastore, Kind, MemberSlot, PostgresSpec, Source, View};
 use types::preview::META_TEMPORARY;
 use types::provider::{Provider, Resource};
 use types::{ApiError, AppId, Fault, HostId, ResourceId, VolumeName};
@@ -105,6 +105,11 @@ fn plan(
         // They may need a larger plan.
         wanted.settings.retain(|name, _| name != "max_connections" && name != "shared_buffers");
         controller_core::datastore::postgres::size(wanted, draft.memory)?;
+    }
+    if content == Content::Fork && model.kind == Kind::Redis {
+        // All of its data is in memory.
+        let specs = draft.parent.iter().flat_map(|release| release.processes.values());
+        draft.memory = specs.filter_map(|spec| spec.resources.memory_bytes).fold(draft.memory, u64::max);
     }
     if let Some(host) = primary_host {
         wanted.seats.insert(SLOT, MemberSlot { host, leaving: false });

@@ -1,6 +1,7 @@
 //! The route of a preview: its host name, its certificate and its policy.
 
 use api::certificates::CERTIFICATES;
+use api::controller::NewRoute;
 use api::objects::{PREVIEW_CERTIFICATES_SETTING, SETTINGS, Setting};
 use controller_core::preview::{CERTIFICATES_PER_WEEK_MAX, take_certificate};
 use types::ApiError;
@@ -48,8 +49,7 @@ pub(super) fn add(
     let policy = model.map(|route| route.policy.clone()).unwrap_or_default();
     // Request headers may hold secrets.
     route.policy = Policy { weights: [].into(), maintenance: false, request_headers: [].into(), ..policy };
-    route.policy.response_headers.retain(|name, _| !name.eq_ignore_ascii_case("x-robots-tag"));
-    route.policy.response_headers.insert("X-Robots-Tag".to_owned(), "noindex, nofollow".to_owned());
+    hide_from_robots(&mut route.policy);
 
     let now = os::clock::wall();
     let wildcard = host.split_once('.').map(|(_, zone)| format!("*.{zone}")).unwrap_or_default();
@@ -77,13 +77,41 @@ pub(super) fn add(
         };
         preview.notes.push(format!("{host} has no certificate: {cause}; one for {wildcard} covers all later previews"));
     }
-    Ok(routes::put(change, app, &with_password(route, &preview.settings)))
+    Ok(routes::put(change, app, &with_password(controller, route, parent, &preview.settings)?))
 }
 
-/// The route with the password of these settings. With a certificate, the password is never asked for over plain HTTP.
-pub(crate) fn with_password(mut route: Route, settings: &PreviewSettings) -> Route {
-    route.policy.password_sha256.clone_from(&settings.password_sha256);
-    let has_certificate = route.certificate_of.is_some() || !route.skips_acme;
-    route.policy.https_only |= settings.password_sha256.is_some() && has_certificate;
-    route
+/// The route with its password. With a certificate, that is never asked for over plain HTTP.
+pub(crate) fn with_password(
+    controller: &Controller,
+    mut route: Route,
+    parent: &App,
+    settings: &PreviewSettings,
+) -> Result<Route, ApiError> {
+    route.policy.password_sha256 = password(controller, parent, settings)?;
+    let is_ordered = !route.skips_acme && acme::current(&controller.store)?.redirects(&route.domain);
+    route.policy.https_only |= route.policy.password_sha256.is_some() && (route.certificate_of.is_some() || is_ordered);
+    Ok(route)
+}
+
+fn hide_from_robots(policy: &mut Policy) {
+    policy.response_headers.retain(|name, _| !name.eq_ignore_ascii_case("x-robots-tag"));
+    policy.response_headers.insert("X-Robots-Tag".to_owned(), "noindex, nofollow".to_owned());
+}
+
+/// A request for a further HTTP route of an app. That of a preview is protected as its first one.
+pub(crate) fn protect(controller: &Controller, app: &App, new: &NewRoute) -> Result<NewRoute, ApiError> {
+    let mut new = new.clone();
+    if let Some(preview) = app.preview.as_ref().filter(|_| new.kind != "tcp") {
+        let policy = new.policy.get_or_insert_default();
+        hide_from_robots(policy);
+        let parent = controller.app(preview.parent.as_str())?.value;
+        policy.password_sha256 = policy.password_sha256.take().or(password(controller, &parent, &preview.settings)?);
+    }
+    Ok(new)
+}
+
+/// The password of these settings, or else one that the parent requires.
+fn password(controller: &Controller, parent: &App, settings: &PreviewSettings) -> Result<Option<String>, ApiError> {
+    let parents = routes::of_app(&controller.store, parent)?.into_iter().find_map(|route| route.policy.password_sha256);
+    Ok(settings.password_sha256.clone().or(parents))
 }
