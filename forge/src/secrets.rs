@@ -32,7 +32,7 @@ pub fn configure(
         approved: [].into(),
     });
     let mut new = settings::apply(&old, change)?;
-    if new.settings.url != old.settings.url || change.known_hosts.is_some() {
+    if new.settings.url != old.settings.url || change.known_hosts.as_ref().is_some_and(|keys| keys.trim().is_empty()) {
         new.id = os::entropy::uuid();
     }
     if change.rotate || old.id.is_empty() {

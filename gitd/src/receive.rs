@@ -164,6 +164,16 @@ fn deploy_preview(
     let pack = workspace.receive_from(&all, updates)?;
     drop(all);
     let commit = Commit::keep(workspace, pack, (updates, &update.new), refs)?;
-    Started { session, output, lock, options: build_options(request)?, goal: Goal::default(), current, phases }
-        .run(commit, Some(branch))
+    let is_first = running.is_none();
+    let started =
+        Started { session, output, lock, options: build_options(request)?, goal: Goal::default(), current, phases };
+    let result = started.run(commit, Some(branch))?;
+    if is_first && result.error.is_some() {
+        // git cannot delete a branch that was never advertised.
+        output.detail(&format!(
+            "the preview stays for your next push; `slipway previews end {}` ends it",
+            session.context.app.name
+        ));
+    }
+    Ok(result)
 }

@@ -106,7 +106,7 @@ impl Dialect {
             HeadStatus::Unapproved => ("pending", "pending", "A maintainer must approve this commit for a preview"),
             HeadStatus::Building => ("pending", "running", "Building and deploying"),
             HeadStatus::Deployed => ("success", "success", "Deployed"),
-            HeadStatus::Skipped => ("success", "success", "Not deployed: no path filter matches"),
+            HeadStatus::Skipped => ("success", "success", "Skipped: there is nothing new to deploy"),
             HeadStatus::Failed => ("failure", "failed", "The build or the deployment failed"),
             HeadStatus::Closed if !report.has_comment => {
                 ("error", "canceled", "Cancelled: the pull request was closed")

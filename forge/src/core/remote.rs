@@ -75,7 +75,7 @@ impl Remote {
                 )
             }
             None => {
-                let parts = text.split_once(':').filter(|(authority, _)| authority.contains('@'));
+                let parts = text.split_once(':').filter(|(authority, _)| authority.find('@').is_some_and(|at| at > 0));
                 ("ssh", ':', parts.ok_or_else(|| invalid("is not a URL"))?)
             }
         };

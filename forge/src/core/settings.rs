@@ -103,6 +103,7 @@ pub fn check(record: &ConnectionRecord) -> Result<(), ApiError> {
     need(settings.paths.len() <= PATHS_MAX, "paths", "has more than 100 patterns")?;
     for pattern in &settings.paths {
         let path = pattern.strip_prefix('!').unwrap_or(pattern).trim_start_matches("./").trim_start_matches('/');
+        need(!path.contains(['{', '}']), "paths", "has braces, which git's patterns lack: write *.html,*.css")?;
         let is_valid = !path.is_empty()
             && pattern.len() <= TEXT_BYTES_MAX
             && !path.contains(char::is_control)

@@ -67,8 +67,8 @@ pub enum Action {
 pub enum Ending {
     /// The commit runs.
     Deployed,
-    /// No path filter matches a changed file.
-    Skipped,
+    /// The reason why it need not be deployed.
+    Skipped(&'static str),
     /// Another attempt would fail too.
     Failed(String),
     /// Another attempt may succeed.
@@ -227,7 +227,7 @@ impl Tracker {
         let subject = if is_current { &mut *head } else { &mut replaced };
         match ending {
             Ending::Deployed => set(subject, HeadStatus::Deployed, ""),
-            Ending::Skipped => set(subject, HeadStatus::Skipped, "it changes no file that the path filters match"),
+            Ending::Skipped(why) => set(subject, HeadStatus::Skipped, why),
             Ending::Failed(why) | Ending::Interrupted(why) if !is_current => set(subject, HeadStatus::Failed, why),
             Ending::Failed(why) => set(subject, HeadStatus::Failed, why),
             Ending::Interrupted(why) => {

@@ -87,7 +87,7 @@ impl Build {
         let mut phases = Phases::begin(parent.began, "Fetching");
         output.step(&format!("Fetching {} from {}", self.tip.reference, jobs.record.settings.url));
         let Some(pack) = jobs.fetch(&parent.context, output, Fetch { tip: self.tip.clone(), since })? else {
-            return Ok(Ending::Skipped);
+            return Ok(Ending::Skipped("it changes no file that the path filters match"));
         };
         if self.target == BRANCH {
             return self.deploy(&parent, pack, output, phases);
@@ -103,6 +103,20 @@ impl Build {
         // The code of a fork must not use its parent's registry logins or images.
         let principal = if self.tip.is_fork { &app.id } else { &self.parent.id };
         self.deploy(&parent.switch_to(app.name.clone(), controller_for(receiver, principal))?, pack, output, phases)
+    }
+
+    /// Whether a user has pushed a descendant of the commit, as for an urgent fix while checks were awaited.
+    fn is_overtaken(&self, session: &Session<'_>, workspace: &Workspace<'_>, running: &str) -> Result<bool, ApiError> {
+        let context = &session.context;
+        let args = ["merge-base", "--is-ancestor", &self.tip.commit, running];
+        if running == self.tip.commit || !refs::is_id(running) || workspace.git.head(&args).is_err() {
+            return Ok(false);
+        }
+        // If the branch had it, this is a force push of an older commit.
+        let builds = context.builder.controller.call(&endpoints::BUILDS, &[context.app.id.as_str()], &())?;
+        let authors =
+            Vec::from_iter(builds.iter().filter(|build| build.commit == running).map(|build| &build.created_by));
+        Ok(!authors.is_empty() && !authors.contains(&&context.user))
     }
 
     fn deploy(
@@ -126,6 +140,12 @@ impl Build {
         let mut workspace = Workspace::open(session, record)?;
         let pack = workspace.receive_from(&fetched, &updates)?;
         drop(fetched);
+        let running = current.as_ref().and_then(builder::source_of).map(|(commit, _)| commit);
+        if !self.is_forced
+            && running.map(|running| self.is_overtaken(session, &workspace, running)).transpose()? == Some(true)
+        {
+            return Ok(Ending::Skipped("a user has deployed a later commit"));
+        }
         let commit = Commit::keep(workspace, pack, (&[], id), refs)?;
         let goal = Goal::Deploy(Box::new(Changes { is_detached: true, ..Changes::default() }));
         let result =

@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::controller::{self as endpoints, ConnectionRecord, ConnectionState, ForgeKind, Previews};
 use builder::cancel::Cancel;
 use builder::{Context, ForgeJobs};
-use forge::messages::{BRANCH, Reported, Snapshot, Target, Work};
+use forge::messages::{Reported, Snapshot, Target, Work};
 use forge::{Action, Ending, Facts, Tracker};
 use os::clock;
 use stdx::Instant;
@@ -80,13 +80,7 @@ impl<'a> Worker<'a> {
                     self.mailbox
                         .wait(next, |mail| mail.is_stopping || mail.asked > mail.answered || !mail.finished.is_empty());
                 }
-                Ok(None) => {
-                    return self
-                        .builds
-                        .iter()
-                        .filter(|(target, _)| **target != BRANCH)
-                        .for_each(|(_, cancel)| cancel.request());
-                }
+                Ok(None) => return self.builds.values().for_each(Cancel::request),
                 Err(error) => {
                     log::warn!(app:% = self.app, error:% = error; "connection not followed; retrying");
                     self.mailbox.wait(clock::now().after(RETRY_INTERVAL), |mail| mail.is_stopping);

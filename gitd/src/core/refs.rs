@@ -95,7 +95,8 @@ pub fn choose<'a>(updates: &'a [Update], chosen: Option<&str>) -> Result<&'a Upd
         Err(refusal(
             format!("the branch {name} does not deploy; {main} does"),
             &format!("git push slipway {name}:{main}"),
-        ))
+        )
+        .also("for a temporary copy of the app instead: slipway previews on"))
     } else if update.new == NONE {
         let error = Fault::GitBranchNotDeployed.error(format!("{name} is the deploy branch and cannot be deleted"));
         Err(error.hint("slipway scale web=0, or slipway delete"))

@@ -106,7 +106,19 @@ fn filter_commits(cluster: &Cluster, forge: &Forge) {
     check(&commit, "tests", "success");
     wait(cluster, None, &commit, HeadStatus::Deployed);
     assert_eq!(get(cluster, APP, "/").body, "third");
+
+    // An urgent fix is pushed to the app while its parent waits for checks.
+    let commit = forge.push("main", &[("index.html", "overtaken")]);
+    wait(cluster, None, &commit, HeadStatus::Waiting);
+    let fix = format!(
+        "git clone -q {} $HOME/fix; cd $HOME/fix; printf third >index.html; git -c user.name=a -c user.email=a@localhost commit -qam Fix
+        {} remote {APP}; git push slipway main",
+        forge.remote("owner"),
+        cluster.binary().display()
+    );
+    let _ = cluster.inside("env", &["no_proxy=*", "sh", "-ec", &fix]).ok();
     let _ = forge.repo(cluster, APP, &["set", "--wait-for-checks=off"]).ok();
+    assert_eq!(wait(cluster, None, &commit, HeadStatus::Skipped).message, "a user has deployed a later commit");
 }
 
 fn preview_pull_requests(cluster: &Cluster, forge: &Forge) {

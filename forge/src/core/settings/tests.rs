@@ -49,6 +49,7 @@ fn invalid_setting_is_named() {
         (json!({ "token": "a\nHost: b" }), "token"),
         (json!({ "paths": ["../other"] }), "paths"),
         (json!({ "paths": ["!"] }), "paths"),
+        (json!({ "paths": ["*.{html", "css}"] }), "paths"),
         (json!({ "api_url": "https://me:secret@example.com" }), "api_url"),
         (json!({ "wait_for_checks": true, "token": "" }), "wait_for_checks"),
         (json!({ "wait_for_checks": true, "forge": "git", "token": "a" }), "wait_for_checks"),
