@@ -140,8 +140,12 @@ pub(crate) fn delete(context: &Context, args: &Delete) -> Result<()> {
     };
     let app = find(&controller, &name).map_err(|error| trash::with_deleted_hint(&controller, &name, error))?;
     if !args.yes {
-        let doing =
-            format!("deleting {}{} with its releases, routes, databases and volumes", app.name, args.purge.adverb());
+        let previews = if app.previews.is_some() { ", and its previews for good" } else { "" };
+        let doing = format!(
+            "deleting {}{} with its releases, routes, databases and volumes{previews}",
+            app.name,
+            args.purge.adverb()
+        );
         confirm(&doing, app.name.as_str())?;
     }
     let gone = controller.call_query(&endpoints::APP_DELETE, &[app.id.as_str()], args.purge.query(), &())?;
@@ -202,6 +206,10 @@ pub(crate) fn show(context: &Context) -> Result<()> {
         return term::json(&all);
     }
     term::out(&format!("App      {}", app.name));
+    if let Some(preview) = &app.preview {
+        let state = if preview.sleep.is_some() { ", asleep until its next request" } else { "" };
+        term::out(&format!("Preview  of {}{state}", preview.label()));
+    }
     for url in &urls {
         term::out(&format!("URL      {url}"));
     }

@@ -75,6 +75,7 @@ impl Chosen<'_> {
         let view = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?.view;
         let (wanted, state) = (&view.wanted, view.state.clone().unwrap_or_default());
         let how = match (view.is_settled(), view.serving()) {
+            _ if wanted.asleep => "sleeps with its preview",
             (true, _) => "available",
             (false, Some(_)) => "available, but not with all its members",
             (false, None) => "takes no writes",
