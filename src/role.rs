@@ -204,6 +204,7 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
     match command {
         Command::Controller(args) => {
             let shutdown = begin(&args.role)?;
+            hostd::trim_heap(&shutdown)?;
             let options = controller::Options {
                 run_dir: args.role.run_dir,
                 job: args.role.job,

@@ -48,6 +48,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     let dns = Sockets::bind(dns_address).context("start the resolver")?;
     let shutdown = Shutdown::new();
     shutdown.on_signals().context("wait for signals")?;
+    crate::heap::trim_heap(&shutdown)?;
     let systemd = systemd::Systemd::connect(config, &shutdown).context("connect to systemd")?;
     if config.port.is_some() {
         ca::ensure(config).context("create this host's certificate")?;

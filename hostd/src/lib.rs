@@ -16,6 +16,7 @@ mod daemon;
 pub mod datadir;
 pub mod encryption;
 mod health;
+mod heap;
 pub mod identity;
 pub mod keyring;
 pub mod linkage;
@@ -35,4 +36,5 @@ pub mod upgrade;
 
 pub use self::core::admission::EXTERNAL_STORE;
 pub use daemon::{LOG_FILE, log_file, run};
+pub use heap::trim_heap;
 pub use membership::{copies, drain, invitations, members, recovery, removal};

@@ -72,7 +72,7 @@ pub use spec::{
 };
 
 pub use stage::init_stage;
-pub use sys::{give_heap_back, give_memory_back, hide_lower};
+pub use sys::{give_heap_back, give_memory_back, hide_lower, limit_free_heap};
 
 /// The first argument when this binary re-executes itself; [`init_stage`] checks for it.
 pub const INIT_STAGE_ARG: &str = "runtime-init";

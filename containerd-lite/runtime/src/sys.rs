@@ -509,6 +509,17 @@ pub fn give_heap_back() {
     unsafe { libc::malloc_trim(0) };
 }
 
+/// Fix the sizes above which the allocator returns memory at once. glibc otherwise raises them to those of the largest block that
+/// was ever freed, and each thread's arena then keeps that much.
+pub fn limit_free_heap() {
+    const BYTES: libc::c_int = 512 << 10;
+    // SAFETY: both only set parameters of the allocator.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, BYTES);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, BYTES);
+    }
+}
+
 /// Return free heap memory and the unused stack to the kernel. For single-threaded processes that stay mostly idle for
 /// a job's lifetime.
 pub fn give_memory_back() {
