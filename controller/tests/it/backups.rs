@@ -18,7 +18,7 @@ use crate::images::Gallery;
 use crate::permissions::{KEY, outside, token};
 use crate::world::{LIMIT, World, digest, refusal};
 
-fn ask(world: &World, method: Method, path: &str, body: Value) -> Value {
+pub(crate) fn ask(world: &World, method: Method, path: &str, body: Value) -> Value {
     let headers = [("Content-Type", "application/json"), ("Accept", "application/json")];
     let answer = world.client.request(&method, path, &headers, Body::Bytes(body.to_string().as_bytes()));
     serde_json::from_reader(answer.unwrap()).unwrap()
@@ -74,6 +74,13 @@ fn furnished() -> (Gallery, Release) {
     ask(world, Method::Put, "/providers/pg/resources/r1", resource);
     ask(world, Method::Post, "/sinks", json!({ "config": { "url": "syslog://127.0.0.1:514", "template": "s3cret" } }));
     ask(world, Method::Post, "/keys", json!({ "key": KEY }));
+    ask(
+        world,
+        Method::Put,
+        "/apps/blog/connection",
+        json!({ "url": "git@example.test:team/blog.git", "token": "s3cret" }),
+    );
+    ask(world, Method::Put, "/apps/blog/preview-settings", json!({ "source": "shop", "inherit": ["TOKEN"] }));
     (cluster, current)
 }
 
@@ -133,8 +140,9 @@ fn restore_that_is_interrupted_after_each_object_gives_the_same_cluster() {
     }
     assert!(backup.restore(&new).is_empty());
     new.world.wait_up("blog", &current, 2);
-    let of_blog = ["release", "releases", "deployments", "links", "host-timeout", "network", "tasks"]
-        .map(|what| format!("/apps/blog/{what}"));
+    let of_blog =
+        ["release", "releases", "deployments", "links", "host-timeout", "network", "tasks", "connection", "previews"]
+            .map(|what| format!("/apps/blog/{what}"));
     let of_all = ["/apps", "/routes", "/providers", "/resources", "/sinks", "/keys", "/tokens", "/keep", "/network"];
     for path in of_blog.iter().map(String::as_str).chain(of_all) {
         assert_eq!(get(&new.world, path), get(&old.world, path), "{path}");
@@ -160,6 +168,8 @@ fn backup_has_neither_later_changes_nor_half_a_deployment() {
     old.world.deploy("blog", &release(&old, "stuck", json!({ "BEHAVE": "never" }))).unwrap();
     wait_until("jobs of both releases", LIMIT, || (old.world.jobs("blog").len() > 2).then_some(()));
     let routes = get(&old.world, "/routes");
+    // It is in no backup.
+    ask(&old.world, Method::Post, "/apps/blog/previews", json!({ "branch": "fix" }));
 
     drop(download(&old.world));
     wait_until("the abandoned backup fails", LIMIT, || {

@@ -26,6 +26,7 @@ mod names;
 mod network;
 mod openapi;
 mod permissions;
+mod previews;
 mod pushes;
 mod registries;
 mod remote_access;

@@ -1,0 +1,60 @@
+//! The certificates of previews, and the job that scrubs their data.
+
+use api::controller::{self as endpoints, NewPreview};
+use http1::Method;
+use serde_json::json;
+use testkit::wait_until;
+use types::app::Release;
+use types::route::Route;
+
+use crate::backups::ask;
+use crate::images::Gallery;
+use crate::world::{LIMIT, World, digest};
+
+fn route_of_preview(world: &World, branch: &str) -> Route {
+    let new = NewPreview { branch: branch.to_owned(), ..NewPreview::default() };
+    let app = world.client.call(&endpoints::PREVIEW_CREATE, &["blog"], &new).unwrap();
+    world.client.call(&endpoints::ROUTES, &[app.id.as_str()], &()).unwrap().remove(0)
+}
+
+#[test]
+fn preview_uses_the_wildcard_certificate_of_its_parent() {
+    let world = &World::new();
+    world.app("blog");
+    let (cert, key) = crate::routes::certificate("*.try.example.com", os::clock::wall());
+    let certificate = json!({ "cert": cert, "key": key });
+    ask(world, Method::Post, "/apps/blog/routes", json!({ "domain": "*.try.example.com", "certificate": certificate }));
+    ask(world, Method::Put, "/apps/blog/preview-settings", json!({}));
+    assert_eq!(route_of_preview(world, "outside").certificate_of, None);
+    ask(world, Method::Put, "/apps/blog/preview-settings", json!({ "domain": "try.example.com", "password": true }));
+    let route = route_of_preview(world, "below");
+    assert!(route.domain.starts_with("blog-below-") && route.domain.ends_with(".try.example.com"), "{route:?}");
+    assert_eq!(
+        (route.certificate_of.as_deref(), route.skips_acme, route.policy.https_only),
+        (Some("*.try.example.com"), true, true)
+    );
+}
+
+#[test]
+fn scrub_of_another_apps_data_gets_nothing_from_the_parent() {
+    let cluster = Gallery::new();
+    let world = &cluster.world;
+    let [_, source] = ["blog", "live"].map(|app| {
+        world.app(app);
+        let artifact = ask(world, Method::Post, "/artifacts", json!({ "type": "slug", "layers": [digest('a'), cluster.store(app)] }));
+        let env = json!({ "SLIPWAY_LOCALES": "pass", "NODE_OPTIONS": app });
+        let new = json!({ "app_id": app, "artifacts": [artifact["id"]], "env": env, "files": { "SLIPWAY_LOCALES": "/app/manage.py" },
+            "processes": { "web": {} } });
+        let release: Release = serde_json::from_value(ask(world, Method::Post, "/releases", new)).unwrap();
+        world.ended(&world.deploy(app, &release).unwrap());
+        release
+    });
+    let settings = json!({ "source": "live", "scrub": "python manage.py anonymize", "inherit": ["NODE_OPTIONS"] });
+    ask(world, Method::Put, "/apps/blog/preview-settings", settings);
+    route_of_preview(world, "fix");
+    let job = wait_until("the scrub job", LIMIT, || api::cell::ONEOFFS.list(&world.store, &[]).unwrap().0.pop());
+    let spec = json!(job.value.spec).to_string();
+    let layers = world.client.call(&endpoints::ARTIFACT, &[source.artifacts[0].as_str()], &()).unwrap().layers;
+    assert!(spec.contains("anonymize") && spec.contains(layers[1].as_str()), "{spec}");
+    assert!(["NODE_OPTIONS", "SLIPWAY_LOCALES", "/app/manage.py"].iter().all(|word| !spec.contains(word)), "{spec}");
+}
