@@ -93,10 +93,11 @@ pub fn choose<'a>(updates: &'a [Update], chosen: Option<&str>) -> Result<&'a Upd
         ))
     } else if !deploys(name, chosen) {
         Err(refusal(
-            format!("the branch {name} does not deploy; {main} does"),
+            format!(
+                "the branch {name} does not deploy; {main} does, and others get previews after `slipway previews on`"
+            ),
             &format!("git push slipway {name}:{main}"),
-        )
-        .also("for a temporary copy of the app instead: slipway previews on"))
+        ))
     } else if update.new == NONE {
         let error = Fault::GitBranchNotDeployed.error(format!("{name} is the deploy branch and cannot be deleted"));
         Err(error.hint("slipway scale web=0, or slipway delete"))
