@@ -275,17 +275,26 @@ pub fn sleepers(count: u32) {
             .map(|number| push_branch(&cluster, &app, &format!("b{number}"), &[("CHANGE", &number.to_string())]).1),
     );
     inventory.wait_until_asleep(&cluster);
-    let after = memory();
-    say(&format!("PSS in KiB before: {before:?}\nafter: {after:?}"));
-    let added = after.values().sum::<u64>().saturating_sub(before.values().sum());
-    say(&format!("{count} sleeping previews add {:.1} MB", f64::from(u32::try_from(added).unwrap()) * 1.024 / 1_000.0));
+    // The store keeps the changes of the last ten minutes in memory.
+    for (minutes, when) in [(0, "at once"), (11, "after 11 minutes")] {
+        os::clock::pause(Duration::from_mins(minutes));
+        let after = memory();
+        say(&format!("PSS in KiB before: {before:?}\nafter: {after:?}"));
+        let added = after.values().sum::<u64>().saturating_sub(before.values().sum());
+        say(&format!("{count} sleeping previews add {} kB {when}", added * 1_024 / 1_000));
+    }
     let timed = |name: &str| {
         let start = os::clock::now();
         let answer = get(&cluster, name, "/notes");
         assert_eq!((answer.status, answer.body.as_str()), (200, "production"), "{name}");
         os::clock::now().since(start)
     };
-    let wakes = Vec::from_iter(names.iter().map(|name| timed(name)));
+    let mut wakes = Vec::new();
+    // The host has no memory for all of them awake.
+    for some in names.chunks(25) {
+        inventory.wait_until_asleep(&cluster);
+        wakes.extend(some.iter().map(|name| timed(name)));
+    }
     say(&format!(
         "first request in ms, with the app's own start: p50 {:.0}, slowest {:.0}",
         part(wakes.iter().copied(), 50),

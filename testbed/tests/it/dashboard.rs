@@ -110,7 +110,7 @@ fn dashboard_drains_a_host_and_outlives_the_quorum() {
             testkit::wait_until("the script", Duration::from_mins(10), || is_requested().then_some(()));
             match state {
                 "off" => others.into_iter().for_each(|host| hosts.power_off(host)),
-                _ => hosts.heal(),
+                _ => others.into_iter().for_each(|host| hosts.hosts[host].boot()),
             }
             std::fs::write(format!("{power}-{state}-done"), "").unwrap();
         }

@@ -65,6 +65,7 @@ fn connect_with_a_deploy_key(cluster: &Cluster, forge: &Forge) {
     let _ = forge.repo(cluster, APP, &["sync"]).ok();
     wait(cluster, None, &forge.git(&["rev-parse", "HEAD"]), HeadStatus::Deployed);
     assert!(connection(cluster, APP).state.known_hosts.contains("ssh-rsa"));
+    let _ = cluster.slipway(&["secrets", "rotate"]).ok();
     // The next poll is in ten minutes, so only the webhook can bring this one.
     let commit = forge.push("main", &[("index.html", "second")]);
     wait(cluster, None, &commit, HeadStatus::Deployed);
