@@ -253,6 +253,7 @@ pub fn forks(megabytes: u32, count: u32, has_reflinks: bool) {
 }
 
 /// Prints the memory that sleeping previews with a forked Postgres add, and the time that each takes to wake.
+/// Other clusters must not start or stop meanwhile, because they share the pages of programs.
 ///
 /// # Panics
 /// If a request fails.
@@ -275,14 +276,10 @@ pub fn sleepers(count: u32) {
             .map(|number| push_branch(&cluster, &app, &format!("b{number}"), &[("CHANGE", &number.to_string())]).1),
     );
     inventory.wait_until_asleep(&cluster);
-    // The store keeps the changes of the last ten minutes in memory.
-    for (minutes, when) in [(0, "at once"), (11, "after 11 minutes")] {
-        os::clock::pause(Duration::from_mins(minutes));
-        let after = memory();
-        say(&format!("PSS in KiB before: {before:?}\nafter: {after:?}"));
-        let added = after.values().sum::<u64>().saturating_sub(before.values().sum());
-        say(&format!("{count} sleeping previews add {} kB {when}", added * 1_024 / 1_000));
-    }
+    let after = memory();
+    say(&format!("PSS in KiB before: {before:?}\nafter: {after:?}"));
+    let added = after.values().sum::<u64>().saturating_sub(before.values().sum());
+    say(&format!("{count} sleeping previews add {} kB", added * 1_024 / 1_000));
     let timed = |name: &str| {
         let start = os::clock::now();
         let answer = get(&cluster, name, "/notes");
