@@ -107,6 +107,9 @@ pub fn open_data_directory(dir: &Path) {
     fs::write(host.path("host.json"), config.to_string()).unwrap();
     fill_layers(&host);
     host.load_layers(&[&COMMON_LAYERS[..], &["redis"]].concat());
+    // A cached layer of the host's distribution can have the digest of a filled one, with other files.
+    let remove = r#"for m in "$0"/*/manifest.json; do if grep -q '"distribution": *"host"' "$m"; then rm -r "${m%/*}"; fi; done"#;
+    sh(remove, &[&host.path("data/stack")]);
     host.boot();
     let _ = host.slipway(&["host", "start", "--wait"]).ok();
     check_app(&host);
