@@ -79,7 +79,7 @@ function actions(root, database) {
     [`${BLOG}/repository/disconnect`, ADMIN, { confirm: "blog" }],
     // These tokens cannot read another app, so root makes the promotion.
     () => {
-      slipway("create source");
+      slipway("create source --no-remote");
       slipway(`deploy ${image} --app source`);
       return [`${BLOG}/promote/compare`, DEPLOY, { from: "source" }, /not found/];
     },
