@@ -21,7 +21,8 @@ pub fn is_commit(text: &str) -> bool {
 }
 
 /// Whether this can be the name of a branch, by the rules of git-check-ref-format(1).
-pub(crate) fn is_branch(name: &str) -> bool {
+#[must_use]
+pub fn is_branch(name: &str) -> bool {
     name.len() <= 200
         && name.split('/').all(|part| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock"))
         && !name.contains(|c: char| c.is_control() || " ~^:?*[\\".contains(c))
@@ -131,7 +132,7 @@ pub enum Checks {
 pub struct Fetch {
     /// The commit.
     pub tip: Tip,
-    /// What the path filters compare it with. If absent, they are not applied.
+    /// The base of the comparison for the path filters. If absent, they are not applied.
     pub since: Option<Since>,
 }
 

@@ -1,6 +1,7 @@
 //! Selects the update of a push that is deployed. A repository's refs are its tags, and one branch at the running commit.
 
 use api::controller::{PreviewBranch, Repository};
+pub use forge::messages::is_commit as is_id;
 use types::app::Map;
 use types::{ApiError, Fault};
 
@@ -11,9 +12,8 @@ pub const NONE: &str = "0000000000000000000000000000000000000000";
 pub const HEADS: &str = "refs/heads/";
 const TAGS: &str = "refs/tags/";
 
-/// Refs of a repository, and the length of a ref's name. All refs are stored in one row.
+/// Refs of a repository. All refs are stored in one row.
 pub const REFS_MAX: usize = 2_000;
-const NAME_BYTES_MAX: usize = 200;
 
 /// Recent commits that are retained. The branch follows a rollback to any of them.
 const TIPS_MAX: usize = 100;
@@ -29,20 +29,8 @@ pub struct Update {
     pub name: String,
 }
 
-/// Whether this is an object id.
-#[must_use]
-pub fn is_id(text: &str) -> bool {
-    text.len() == NONE.len() && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
-}
-
-/// The rules of git-check-ref-format(1).
 fn is_name(name: &str) -> bool {
-    name.starts_with("refs/")
-        && name.len() <= NAME_BYTES_MAX
-        && name.split('/').all(|part| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock"))
-        && !name.contains(|c: char| c.is_control() || " ~^:?*[\\".contains(c))
-        && !["..", "@{"].iter().any(|pair| name.contains(pair))
-        && !name.ends_with('.')
+    name.starts_with("refs/") && forge::messages::is_branch(name)
 }
 
 impl Update {
