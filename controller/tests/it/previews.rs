@@ -3,8 +3,10 @@
 use api::controller::{self as endpoints, NewPreview};
 use http1::Method;
 use serde_json::json;
+use store_client::table::{RowChange, TableEvent};
 use testkit::wait_until;
 use types::app::Release;
+use types::cell::OneOff;
 use types::route::Route;
 
 use crate::backups::ask;
@@ -15,6 +17,25 @@ fn route_of_preview(world: &World, branch: &str) -> Route {
     let new = NewPreview { branch: branch.to_owned(), ..NewPreview::default() };
     let app = world.client.call(&endpoints::PREVIEW_CREATE, &["blog"], &new).unwrap();
     world.client.call(&endpoints::ROUTES, &[app.id.as_str()], &()).unwrap().remove(0)
+}
+
+/// The first job that `action` requests. Such a job ends at once and its request is deleted, so polling would miss it.
+fn next_one_off(world: &World, action: impl FnOnce()) -> OneOff {
+    let mut events = api::cell::ONEOFFS.watch(&world.store, &[], &world.shutdown);
+    assert!(matches!(events.next(), Some(TableEvent::Reset { rows, .. }) if rows.is_empty()));
+    action();
+    let first_request = move || {
+        events.find_map(|event| match event {
+            TableEvent::Reset { rows, .. } => rows.into_values().next(),
+            TableEvent::Changes { changes, .. } => changes.into_iter().find_map(|change| match change {
+                RowChange::Put(row) => Some(row),
+                RowChange::Deleted { .. } => None,
+            }),
+        })
+    };
+    let watcher = os::thread::spawn("watch", first_request).unwrap();
+    wait_until("a one-off job", LIMIT, || watcher.is_finished().then_some(()));
+    watcher.join().unwrap().unwrap().value
 }
 
 #[test]
@@ -51,9 +72,7 @@ fn scrub_of_another_apps_data_gets_nothing_from_the_parent() {
     });
     let settings = json!({ "source": "live", "scrub": "python manage.py anonymize", "inherit": ["NODE_OPTIONS"] });
     ask(world, Method::Put, "/apps/blog/preview-settings", settings);
-    route_of_preview(world, "fix");
-    let job = wait_until("the scrub job", LIMIT, || api::cell::ONEOFFS.list(&world.store, &[]).unwrap().0.pop());
-    let spec = json!(job.value.spec).to_string();
+    let spec = json!(next_one_off(world, || drop(route_of_preview(world, "fix"))).spec).to_string();
     let layers = world.client.call(&endpoints::ARTIFACT, &[source.artifacts[0].as_str()], &()).unwrap().layers;
     assert!(spec.contains("anonymize") && spec.contains(layers[1].as_str()), "{spec}");
     assert!(["NODE_OPTIONS", "SLIPWAY_LOCALES", "/app/manage.py"].iter().all(|word| !spec.contains(word)), "{spec}");

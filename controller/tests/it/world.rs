@@ -24,7 +24,7 @@ pub(crate) struct World {
     pub(crate) store: StoreClient,
     pub(crate) client: Client,
     replica: Option<consensus::Replica>,
-    shutdown: Shutdown,
+    pub(crate) shutdown: Shutdown,
     listening: Vec<Listening>,
     socket: Option<os::socket::SocketName>,
     scheduler: Option<JoinHandle<()>>,
