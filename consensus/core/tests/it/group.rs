@@ -197,7 +197,8 @@ impl Group {
         let (meta, applied) = (node.raft.applied_meta(), node.applied.clone());
         if meta.index > self.disks[&id].snapshot.0.index {
             self.sync(id);
-            if let Some(disk) = self.disks.get_mut(&id) {
+            // The sync may have let a peer's request cause a newer snapshot.
+            if let Some(disk) = self.disks.get_mut(&id).filter(|disk| meta.index > disk.snapshot.0.index) {
                 disk.set_snapshot(meta, applied);
             }
         }
