@@ -93,6 +93,9 @@ impl Config {
     }
 }
 
+/// The only member of a cluster keeps this fraction of [`Config::tail_bytes`].
+const STANDALONE_TAIL_DIVISOR: usize = 8;
+
 /// Bugs that the simulation must find.
 #[cfg(feature = "canary")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -386,7 +389,9 @@ impl Raft {
 
     /// Drop applied entries from memory that no member is likely to need.
     fn trim(&mut self) {
-        let (bytes, tail) = (self.log.bytes(), self.config.tail_bytes);
+        // Alone, the tail only spares the first member that joins a young cluster a snapshot.
+        let share = if self.log.membership().is_standalone(self.config.id) { STANDALONE_TAIL_DIVISOR } else { 1 };
+        let (bytes, tail) = (self.log.bytes(), self.config.tail_bytes / share);
         // Trim in batches.
         if bytes <= tail + tail / 4 {
             return;
