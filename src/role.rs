@@ -203,8 +203,7 @@ pub(crate) fn hidden_stage(args: &[OsString]) -> Option<ExitCode> {
 pub(crate) fn run(command: Command) -> Result<ExitCode> {
     match command {
         Command::Controller(args) => {
-            let shutdown = begin(&args.role)?;
-            hostd::trim_heap(&shutdown)?;
+            let shutdown = begin(args.role.log)?;
             let options = controller::Options {
                 run_dir: args.role.run_dir,
                 job: args.role.job,
@@ -216,19 +215,19 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
             controller::run(options, &shutdown).context("controller")?;
         }
         Command::Scheduler(args) => {
-            let shutdown = begin(&args)?;
+            let shutdown = begin(args.log)?;
             let options = scheduler::Options { run_dir: args.run_dir, job: args.job, name: "scheduler".to_owned() };
             scheduler::run(options, shutdown).context("scheduler")?;
         }
         Command::Router(args) => router(args)?,
         Command::Blobs(args) => {
-            let shutdown = begin(&args)?;
+            let shutdown = begin(args.log)?;
             let socket = api::paths::service_socket(&args.run_dir, api::blobs::SERVICE, &args.job);
             let copies = args.job.host().map(|host| blobs::Copies::new(&args.run_dir, host));
             blobs::run(blobs::Options { dir: args.volume, socket, copies }, &shutdown).context("blobs")?;
         }
         Command::DashboardServer(args) => {
-            let shutdown = begin(&args)?;
+            let shutdown = begin(args.log)?;
             dashboard::run(&args.run_dir, &shutdown).context("dashboard")?;
         }
         Command::Gitd(args) => return gitd(args),
@@ -292,11 +291,16 @@ fn start(command: Vec<String>, process_type: Option<String>) -> Result<ExitCode>
     Ok(buildpack_runner::launch(&target)?.into())
 }
 
-fn begin(args: &JobArgs) -> Result<Shutdown> {
-    log_and_listen(args.log)
+/// The start of a role that is idle most of the time, and for which memory counts more than the allocator's speed.
+fn begin(level: log::LevelFilter) -> Result<Shutdown> {
+    let shutdown = log_and_listen(level)?;
+    hostd::trim_heap(&shutdown)?;
+    Ok(shutdown)
 }
 
 fn log_and_listen(level: log::LevelFilter) -> Result<Shutdown> {
+    // The parser of the command line has been freed.
+    runtime::give_heap_back();
     os::log::init(level);
     let shutdown = Shutdown::new();
     shutdown.on_signals().context("wait for signals")?;
@@ -312,9 +316,7 @@ fn gitd(args: Gitd) -> Result<ExitCode> {
         }
         Some(GitdVerb::Shell { key }) => Ok(ExitCode::from(gitd::shell::run(key))),
         None => {
-            os::log::init(log::LevelFilter::Info);
-            let shutdown = Shutdown::new();
-            shutdown.on_signals().context("wait for signals")?;
+            let shutdown = begin(log::LevelFilter::Info)?;
             let options = gitd::Options {
                 run_dir: args.run_dir,
                 data_dir: args.volume,

@@ -252,6 +252,8 @@ fn run(program: &'static Program, args: Vec<OsString>) -> Result<ExitCode> {
             return Ok(if text.use_stderr() { Exit::Usage } else { Exit::Success }.into());
         }
     };
+    // A role would otherwise keep its megabyte for as long as it runs.
+    drop(command);
     let globals = Globals::from_arg_matches(&matches)?;
     let is_portable = matches.subcommand_name().is_some_and(Command::has_subcommand);
     let portable = is_portable.then(|| Command::from_arg_matches(&matches)).transpose()?;

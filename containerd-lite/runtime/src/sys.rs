@@ -510,11 +510,14 @@ pub fn give_heap_back() {
 }
 
 /// Fix the sizes above which the allocator returns memory at once. glibc otherwise raises them to those of the largest block that
-/// was ever freed, and each thread's arena then keeps that much.
+/// was ever freed, and each thread's arena then keeps that much. Also allow one arena for each core instead of eight, since each
+/// has free memory of its own. Call this before threads start.
 pub fn limit_free_heap() {
     const BYTES: libc::c_int = 512 << 10;
-    // SAFETY: both only set parameters of the allocator.
+    let cores = std::thread::available_parallelism().ok().and_then(|cores| cores.get().try_into().ok());
+    // SAFETY: these only set parameters of the allocator.
     unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, cores.unwrap_or(0).max(2));
         libc::mallopt(libc::M_MMAP_THRESHOLD, BYTES);
         libc::mallopt(libc::M_TRIM_THRESHOLD, BYTES);
     }
