@@ -4,6 +4,7 @@ pub(crate) mod prepare;
 pub(crate) mod route;
 pub(crate) mod sleep;
 
+use api::cell::PRESENCE;
 use api::controller::{Deleted, NewPreview, Repository};
 use api::objects::{CONNECTIONS, REPOSITORIES};
 use controller_core::preview as core;
@@ -30,9 +31,18 @@ pub(crate) fn settings(parent: &App) -> Result<&PreviewSettings, ApiError> {
     })
 }
 
+/// Refuse while a host runs a version without previews.
+pub(crate) fn check_hosts(controller: &Controller) -> Result<(), ApiError> {
+    let present = PRESENCE.list(&controller.store, &[])?.0;
+    present.iter().find(|row| !row.value.has_previews).map_or(Ok(()), |row| {
+        Err(Fault::VersionsDiffer.error(format!("host {} runs a version that has no previews", row.value.host)))
+    })
+}
+
 /// The preview of a branch or a pull request. It is created if it is missing, and replaces one that has failed.
 pub(crate) fn open(controller: &Controller, by: By<'_>, parent: &AppId, new: &NewPreview) -> Result<App, ApiError> {
     core::check_branch(&new.branch)?;
+    check_hosts(controller)?;
     let is_same = |preview: &Preview| {
         preview.pull_request == new.pull_request && (new.pull_request.is_some() || preview.branch == new.branch)
     };

@@ -1,17 +1,18 @@
 //! The certificates of previews, and the job that scrubs their data.
 
-use api::controller::{self as endpoints, NewPreview};
+use api::controller::{self as endpoints, NewPreview, PreviewSettingsChange, PreviewSummary};
 use http1::Method;
 use serde_json::json;
 use store_client::table::{RowChange, TableEvent};
 use testkit::wait_until;
+use types::Fault;
 use types::app::Release;
 use types::cell::OneOff;
 use types::route::Route;
 
 use crate::backups::ask;
 use crate::images::Gallery;
-use crate::world::{LIMIT, World, digest};
+use crate::world::{LIMIT, World, digest, refusal};
 
 fn route_of_preview(world: &World, branch: &str) -> Route {
     let new = NewPreview { branch: branch.to_owned(), ..NewPreview::default() };
@@ -76,4 +77,34 @@ fn scrub_of_another_apps_data_gets_nothing_from_the_parent() {
     let layers = world.client.call(&endpoints::ARTIFACT, &[source.artifacts[0].as_str()], &()).unwrap().layers;
     assert!(spec.contains("anonymize") && spec.contains(layers[1].as_str()), "{spec}");
     assert!(["NODE_OPTIONS", "SLIPWAY_LOCALES", "/app/manage.py"].iter().all(|word| !spec.contains(word)), "{spec}");
+}
+
+#[test]
+fn previews_are_refused_while_a_host_is_too_old() {
+    let world = &World::new();
+    world.app("blog");
+    ask(world, Method::Put, "/apps/blog/preview-settings", json!({}));
+    let old = serde_json::from_value(json!({ "host": "old", "run": 1 })).unwrap();
+    api::cell::PRESENCE.put(&world.store, &["old"], &old, None).unwrap();
+    let new = NewPreview { branch: "fix".to_owned(), ..NewPreview::default() };
+    let errors = [
+        refusal(world.client.call(&endpoints::PREVIEW_CREATE, &["blog"], &new)),
+        refusal(world.client.call(&endpoints::PREVIEW_SETTINGS_SET, &["blog"], &PreviewSettingsChange::default())),
+    ];
+    assert!(errors.iter().all(|error| error.fault() == Fault::VersionsDiffer && error.message.contains("host old")));
+    api::cell::PRESENCE.delete(&world.store, &["old"]).unwrap();
+    route_of_preview(world, "fix");
+}
+
+#[test]
+fn previews_get_twenty_automatic_certificates_a_week() {
+    let world = &World::new();
+    world.app("blog");
+    ask(world, Method::Put, "/acme", json!({ "directory": "https://localhost:1/dir", "agree_terms": true }));
+    ask(world, Method::Put, "/apps/blog/preview-settings", json!({ "max": 30 }));
+    let skips = Vec::from_iter((0..22).map(|number| route_of_preview(world, &format!("b{number}")).skips_acme));
+    assert_eq!(skips, [[false; 20].as_slice(), &[true; 2]].concat());
+    let all = world.client.call(&endpoints::PREVIEWS, &["blog"], &()).unwrap().previews;
+    let is_noted = |one: &&PreviewSummary| one.preview.notes.iter().any(|note| note.contains("20 automatic ones"));
+    assert_eq!(all.iter().filter(is_noted).count(), 2);
 }

@@ -61,6 +61,9 @@ pub struct Presence {
     /// The reason why the host cannot start jobs, with its error code. New work then goes to other hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfit: Option<String>,
+    /// Whether its version knows previews. An earlier one would ignore their passwords, and drop their fields from records.
+    #[serde(default)]
+    pub has_previews: bool,
 }
 
 /// The hosts among `present` to choose from for new work. Unfit hosts are included only if all are unfit: such a host

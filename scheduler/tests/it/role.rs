@@ -74,7 +74,7 @@ impl Cell {
             started_ms: 0,
             restarting: false,
         };
-        PRESENCE.put(&self.client, &[id], &Presence { host, run: 1, unfit: None }, None).unwrap();
+        PRESENCE.put(&self.client, &[id], &Presence { host, run: 1, unfit: None, has_previews: true }, None).unwrap();
         HOSTS.put(&self.client, &[id], &record, None).unwrap();
     }
 
@@ -218,7 +218,12 @@ fn scheduler_on_an_unfit_host_hands_over_and_its_host_gets_no_jobs() {
     cell.scheduler("h1-00000001");
     wait_until("a leader", LIMIT, || cell.leader());
     cell.scheduler("h2-00000002");
-    let unfit = Presence { host: "h1".parse().unwrap(), run: 1, unfit: Some("the disk is full".to_owned()) };
+    let unfit = Presence {
+        host: "h1".parse().unwrap(),
+        run: 1,
+        unfit: Some("the disk is full".to_owned()),
+        has_previews: true,
+    };
     PRESENCE.put(&cell.client, &["h1"], &unfit, None).unwrap();
     wait_until("the other leads", LIMIT, || cell.leader().filter(|job| job.as_str() == "h2-00000002"));
     cell.formation("blog", 3);

@@ -293,7 +293,14 @@ fn pretend(store: &StoreClient, count: usize, shutdown: &Shutdown) {
             started_ms: 0,
             restarting: false,
         };
-        PRESENCE.put(store, &[host.as_str()], &Presence { host: host.clone(), run: 1, unfit: None }, None).unwrap();
+        PRESENCE
+            .put(
+                store,
+                &[host.as_str()],
+                &Presence { host: host.clone(), run: 1, unfit: None, has_previews: true },
+                None,
+            )
+            .unwrap();
         HOSTS.put(store, &[host.as_str()], &record, None).unwrap();
     }
     let (store, until) = (store.clone(), shutdown.clone());
