@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use api::cell::{CLAIMS, ONEOFFS, TASKS};
+use api::cell::{CLAIMS, ONEOFFS, PRESENCE, TASKS};
 use api::objects::ACTIVE_DEPLOYMENTS;
 use types::app::App;
-use types::datastore::{Status, View};
+use types::datastore::{Datastore, MemberSlot, Status, View};
 use types::preview::{Preview, PreviewPhase, PreviewSleep};
 use types::{ApiError, AppId, Code, Fault};
 
@@ -97,6 +97,7 @@ pub(super) fn wait_for_datastores(controller: &Controller, id: &AppId) -> Result
         };
         let has_started = os::clock::wait_for(deadline.since(os::clock::now()), is_up);
         if has_started != Some(true) {
+            check_host(controller, &wanted)?;
             let cause = last.into_iter().flat_map(|view| view.members.into_values()).find_map(|one| one.report.trouble);
             let cause = cause.map_or_else(String::new, |cause| format!(": {}", os::text::printable(&cause, 500)));
             let error = match has_started {
@@ -106,6 +107,19 @@ pub(super) fn wait_for_datastores(controller: &Controller, id: &AppId) -> Result
                 Some(_) => Fault::DatastoreFailed.error(format!("datastore {} has failed{cause}", wanted.name)),
             };
             return Err(error.hint(format!("`slipway {} info` shows its state", wanted.kind.engine().command)));
+        }
+    }
+    Ok(())
+}
+
+/// A preview's datastore has one member, so it cannot run without that member's host.
+fn check_host(controller: &Controller, datastore: &Datastore) -> Result<(), ApiError> {
+    for MemberSlot { host, .. } in datastore.seats.values() {
+        if PRESENCE.get(&controller.store, &[host.as_str()])?.is_none() {
+            let error = Fault::HostAbsent
+                .error(format!("the preview's only copy of {} is on host {host}, which is down", datastore.name));
+            let hint = "wait for the host, or start with new data: run `slipway previews end BRANCH`, and push again";
+            return Err(ApiError { retryable: true, ..error.hint(hint) });
         }
     }
     Ok(())
