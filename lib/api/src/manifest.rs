@@ -79,7 +79,12 @@ fn apply_review(environment: Environment, manifest: &mut Value) -> Result<(), St
     normalize(&mut review).map_err(|why| format!("environments.review.{why}"))?;
     match review {
         Value::Null => {}
-        Value::Object(fields) => fields.into_iter().for_each(|(name, value)| manifest[name] = value),
+        Value::Object(fields) => {
+            // Checked alone, so that an error names the right place.
+            let alone = settings_json::typed::<Manifest>(fields.clone().into());
+            alone.map_err(|why| format!("environments.review.{why}"))?;
+            fields.into_iter().for_each(|(name, value)| manifest[name] = value);
+        }
         _ => return Err("environments.review: it must be an object".to_owned()),
     }
     Ok(())
@@ -196,6 +201,8 @@ mod tests {
         assert_eq!(has(Environment::ForkedReview), [true, false, false]);
         let invalid = br#"{"environments": {"review": []}}"#;
         assert!(parse(invalid).is_ok() && parse_for(Environment::Review, invalid).is_err());
+        let error = parse_for(Environment::Review, br#"{"environments": {"review": {"cron": {}}}}"#).unwrap_err();
+        assert!(error.to_string().contains("environments.review.cron: "), "{error}");
     }
 
     #[test]
