@@ -33,14 +33,22 @@ impl Pipeline<'_> {
     pub(crate) fn default_env(&self, manifest: Option<&Manifest>, env: &Map) -> Map {
         let Some(manifest) = manifest.filter(|_| self.is_new()) else { return Map::new() };
         let (defaults, missing) = manifest::default_env(manifest, env, os::entropy::secret);
-        for name in missing {
+        let app = &self.context.app;
+        let provided = app.preview.as_ref().map(|preview| preview.heroku_variables(&app.name)).unwrap_or_default();
+        for name in missing.into_iter().filter(|name| !provided.contains_key(name)) {
             self.output.warn(&format!("app.json needs {name}, which is not set: slipway env set {name}=..."));
         }
         defaults
     }
 
-    /// Runs after a deployment. An invalid manifest, passed as `None`, changes nothing.
-    pub(crate) fn apply_manifest(&mut self, manifest: Option<&Manifest>, release: &Release, product: &Product) {
+    /// Runs after a deployment. An invalid manifest, passed as `None`, changes nothing. Returns the failure of the command that runs
+    /// only once.
+    pub(crate) fn apply_manifest(
+        &mut self,
+        manifest: Option<&Manifest>,
+        release: &Release,
+        product: &Product,
+    ) -> Option<String> {
         let is_image = product.image.is_some();
         let Pipeline { context, output, .. } = *self;
         let report = |step: &str, outcome: Result<(), ApiError>| {
@@ -54,7 +62,7 @@ impl Pipeline<'_> {
             imported.cron.retain(|entry| manifest.is_none_or(|manifest| !manifest::declares(manifest, entry)));
             report("the imported tasks were not created", self.schedule(IMPORTED, &imported.cron, release));
         }
-        let Some(Manifest { cron, scripts, .. }) = manifest else { return };
+        let Manifest { cron, scripts, .. } = manifest?;
         let preview = context.app.preview.as_ref().map(|preview| &preview.settings);
         let has_cron = preview.is_none_or(|settings| settings.cron);
         if !has_cron && !cron.is_empty() {
@@ -65,17 +73,34 @@ impl Pipeline<'_> {
         if is_image && scripts.dokku.predeploy.is_some() {
             output.warn("the predeploy script of app.json was not run: use a RUN instruction or a release command");
         }
+        if preview.is_some() && scripts.pr_predestroy.is_some() {
+            output
+                .warn("the pr-predestroy script of app.json will not run: a preview's own data is deleted in any case");
+        }
         let declared =
             scripts.postdeploy.as_ref().map(|(Script::Line(command) | Script::Described { command })| command);
         let seed = preview.map(|settings| &settings.seed).filter(|seed| !seed.is_empty());
-        let once = seed.or(declared).filter(|_| self.is_new());
-        for line in once.into_iter().chain(&scripts.dokku.postdeploy) {
-            self.enter("postdeploy");
-            output.step("Running postdeploy");
-            let args = if is_image { image_settings::words(line) } else { vec![line.clone()] };
-            let job = NewJob { args, release: release.id.to_string(), ..NewJob::default() };
-            report("postdeploy failed", AttachedJob::start(context, job, "script", output).and_then(AttachedJob::run));
+        let once = seed.map(|line| ("the seed command", line)).or(declared.map(|line| ("postdeploy", line)));
+        let once = once.filter(|_| self.is_new());
+        let failure = once.and_then(|(name, line)| self.run_script(name, line, release, is_image).err());
+        if let Some(line) = &scripts.dokku.postdeploy {
+            // The warning is enough, since the next deployment runs it again.
+            let _ = self.run_script("postdeploy", line, release, is_image);
         }
+        failure
+    }
+
+    /// Runs a command in the new release, and warns if it fails.
+    fn run_script(&mut self, name: &str, line: &str, release: &Release, is_image: bool) -> Result<(), String> {
+        let Pipeline { context, output, .. } = *self;
+        self.enter("postdeploy");
+        output.step(&format!("Running {name}"));
+        let args = if is_image { image_settings::words(line) } else { vec![line.to_owned()] };
+        let job = NewJob { args, release: release.id.to_string(), ..NewJob::default() };
+        AttachedJob::start(context, job, "script", output).and_then(AttachedJob::run).map_err(|error| {
+            output.warn(&format!("{name} failed: {}", error.told()));
+            self.secrets.mask(&format!("{name} failed: {}", error.message))
+        })
     }
 
     fn scale<'m>(&self, manifests: impl Iterator<Item = &'m Manifest>, release: &Release) -> Result<(), ApiError> {

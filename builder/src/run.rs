@@ -223,7 +223,7 @@ impl Pipeline<'_> {
         self.state.built = is_repeatable.then(|| built(&release));
         self.state.pins.clone_from(&product.pins);
         self.save(Outcome::Deployed);
-        self.apply_manifest(manifest.as_ref(), &release, &product);
+        build.setup_error = self.apply_manifest(manifest.as_ref(), &release, &product);
         Ok(release)
     }
 

@@ -142,6 +142,6 @@ fn row(build: Build) -> Vec<String> {
         term::age_of(Some(&build.created_at)),
         took.map(term::duration).unwrap_or_default(),
         build.created_by,
-        build.error.unwrap_or(build.subject),
+        build.error.or(build.setup_error).unwrap_or(build.subject),
     ]
 }

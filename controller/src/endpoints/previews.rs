@@ -8,6 +8,7 @@ use controller_core::{preview as core, validate};
 use os::clock::WallTime;
 use rpc_server::Service;
 use rpc_server::serve::Call;
+use store_client::table::Row;
 use types::access::Role;
 use types::app::{App, Release};
 use types::preview::{Preview, PreviewPhase, PreviewSettings};
@@ -49,9 +50,16 @@ fn list(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
     let source = source.map(|id| find_app_by_id(store, id)).transpose()?.flatten().map(|row| row.value);
     let summarize = |(app, mut preview): (App, Preview)| {
         let release = release(controller, &app)?;
-        let builds = if release.is_none() { BUILDS.list(store, &[app.id.as_str()])?.0 } else { Vec::new() };
-        let failure = builds.into_iter().max_by_key(|row| row.created).and_then(|row| row.value.error);
+        let builds = BUILDS.list(store, &[app.id.as_str()])?.0;
+        let latest = builds.iter().max_by_key(|row| row.created).filter(|_| release.is_none());
+        let failure = latest.and_then(|row| row.value.error.clone());
         preview.notes.extend(failure.clone());
+        preview.notes.extend(builds.into_iter().filter_map(|Row { value: build, .. }| {
+            Some(format!(
+                "{}; `slipway builds log {:.8} --app {}` has its output",
+                build.setup_error?, build.id, app.name
+            ))
+        }));
         let state = match preview.phase {
             PreviewPhase::Preparing => "preparing",
             PreviewPhase::Failed => "failed",
@@ -85,6 +93,7 @@ fn set(controller: &Controller, call: &Call, change: &PreviewSettingsChange) -> 
     let password = change.password.filter(|is_on| *is_on).map(|_| os::entropy::secret()[..PASSWORD_DIGITS].to_owned());
     let parent = change_app(controller, call, |parent| {
         check_ordinary(parent, "have previews")?;
+        operations::check_hosts(controller)?;
         let old = parent.previews.as_deref().cloned().unwrap_or_default();
         let change = change.clone();
         let domain = change.domain.map(|domain| if domain.is_empty() { Ok(domain) } else { validate::domain(&domain) });

@@ -148,6 +148,9 @@ pub struct Cron {
 pub struct Scripts {
     /// Runs once, after the first deployment.
     pub postdeploy: Option<Script>,
+    /// Heroku runs it at the end of a review app. It only causes a warning.
+    #[serde(rename = "pr-predestroy")]
+    pub pr_predestroy: Option<serde::de::IgnoredAny>,
     /// Hooks that run on every push.
     pub dokku: DokkuScripts,
 }

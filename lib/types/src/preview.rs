@@ -2,7 +2,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use schemars::JsonSchema;
@@ -91,6 +91,14 @@ pub struct Preview {
 }
 
 impl Preview {
+    /// The variables that Heroku gives a review app of this name.
+    #[must_use]
+    pub fn heroku_variables(&self, app: &crate::AppName) -> crate::app::Map {
+        let number = self.pull_request.map(|number| ("HEROKU_PR_NUMBER", number.to_string()));
+        let always = [("HEROKU_APP_NAME", app.to_string()), ("HEROKU_BRANCH", self.branch.clone())];
+        always.into_iter().chain(number).map(|(name, value)| (name.into(), value)).collect()
+    }
+
     /// The time at which it ends, in Unix milliseconds.
     #[must_use]
     pub fn expires_ms(&self) -> u64 {

@@ -321,6 +321,9 @@ fn environment(
         env.insert("SLIPWAY_PREVIEW_HOST".to_owned(), preview.host.clone());
         env.insert("SLIPWAY_PREVIEW_BRANCH".to_owned(), preview.branch.clone());
         env.extend(preview.pull_request.map(|number| ("SLIPWAY_PREVIEW_PULL_REQUEST".to_owned(), number.to_string())));
+        for (name, value) in preview.heroku_variables(&app.name) {
+            env.entry(name).or_insert(value);
+        }
     }
     env
 }

@@ -24,6 +24,9 @@ pub struct Build {
     pub status: BuildStatus,
     /// A human-readable reason why nothing was deployed.
     pub error: Option<String>,
+    /// The failure of the command that runs once after the first deployment: `postdeploy`, or a preview's seed command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub setup_error: Option<String>,
     /// The version number of the resulting release.
     pub version: Option<u64>,
     /// The build's consecutive phases, with their durations.
