@@ -34,7 +34,8 @@ run(async (browser) => {
 
   slipway(["previews", "on", "--seed", MARKUP, "--app", "blog"]);
   assert.throws(() => git("push", "slipway", "main:refs/heads/<img/src=x/id=injected>"), /injected/);
-  slipway(["repo", "connect", process.env.GIT_URL, "--branch", "<img/src=x/id=injected>", "--poll", "1d", "--app", "blog"]);
+  const connect = ["repo", "connect", process.env.GIT_URL, "--branch", "<img/src=x/id=injected>", "--poll", "1d", "--app", "blog"];
+  assert.throws(() => slipway(connect), /the first poll failed/);
 
   slipway(["meta", "set", `note=${MARKUP}`, "--app", "blog"]);
   slipway(["env", "set", `NOTE=${MARKUP}`, `${"A_VERY_LONG_VARIABLE_NAME_".repeat(4)}X=1`, "--app", "blog"]);

@@ -173,7 +173,8 @@ pub(crate) fn apps(context: &Context, args: &Apps) -> Result<()> {
         .iter()
         .map(|app| {
             let up = jobs.iter().filter(|job| job.app == app.id && job.state == "up").count();
-            vec![app.name.to_string(), up.to_string(), term::age_of(app.created_at.as_deref())]
+            let up = if up == 0 && app.is_sleeping_preview() { "0 (asleep)".to_owned() } else { up.to_string() };
+            vec![app.name.to_string(), up, term::age_of(app.created_at.as_deref())]
         })
         .collect();
     if rows.is_empty() {

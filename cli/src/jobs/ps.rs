@@ -96,7 +96,8 @@ fn print(
     }
     let releases = releases()?;
     if jobs.is_empty() {
-        term::note(&format!("{} runs no jobs", app.name));
+        let cause = if app.is_sleeping_preview() { ": it is a preview, asleep until its next request" } else { "" };
+        term::note(&format!("{} runs no jobs{cause}", app.name));
     }
     let rows: Vec<Vec<String>> = jobs.iter().map(|job| row(job, &releases)).collect();
     term::table(&["JOB", "STATE", "AGE", "RESTARTS", "HOST", "RELEASE", "WHY"], &rows);

@@ -11,10 +11,23 @@ use types::preview::PreviewSettings;
 use types::{Fault, units};
 
 use crate::data::resource::explain_old_controller;
+use crate::jobs::limit;
 use crate::routes::route::on_or_off;
 use crate::support::context::Context;
+use crate::support::failure::name_flag;
 use crate::support::input::confirm;
 use crate::support::term::{self, Format};
+
+/// The API's fields, with their flags.
+const FLAGS: [(&str, &str); 7] = [
+    ("inherit", "--inherit"),
+    ("scrub", "--scrub"),
+    ("seed", "--seed"),
+    ("max", "--max"),
+    ("idle_s", "--idle"),
+    ("lifetime_s", "--lifetime"),
+    ("domain", "--domain"),
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct Previews {
@@ -90,7 +103,8 @@ pub(crate) fn previews(context: &Context, args: Previews) -> Result<()> {
     let all = match args.verb.unwrap_or(Verb::List) {
         Verb::List => all,
         Verb::On(settings) => {
-            let all = controller.call(&endpoints::PREVIEW_SETTINGS_SET, &id, &change(&app, *settings))?;
+            let all = controller.call(&endpoints::PREVIEW_SETTINGS_SET, &id, &change(&app, *settings));
+            let all = all.map_err(|error| name_flag(error, &FLAGS))?;
             warn(context, &controller, &app, &all)?;
             all
         }
@@ -139,6 +153,12 @@ fn warn(context: &Context, controller: &Client, app: &App, all: &endpoints::Prev
     for name in settings.inherit.iter().filter(|name| !env.contains_key(*name)) {
         term::note(&format!("warning: {} has no variable {name} yet", app.name));
     }
+    if !settings.inherit.is_empty() {
+        let resources = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?;
+        for name in settings.inherit.iter().filter(|name| resources.iter().any(|one| one.env.contains_key(*name))) {
+            term::note(&format!("warning: {name} is never inherited, because it leads to a resource of {}", app.name));
+        }
+    }
     if settings.source.is_some() && settings.scrub.is_empty() {
         term::note(&format!(
             "warning: everybody who can deploy {} can read the forked data; --scrub cleans it first",
@@ -176,7 +196,7 @@ fn find<'a>(all: &'a [PreviewSummary], name: &str) -> Result<&'a PreviewSummary>
 }
 
 fn seconds(seconds: u32) -> String {
-    term::duration(Duration::from_secs(seconds.into()))
+    limit::time(u64::from(seconds) * 1_000)
 }
 
 fn show_settings(settings: &PreviewSettings, all: &endpoints::Previews) {

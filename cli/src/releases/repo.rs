@@ -12,9 +12,21 @@ use types::app::App;
 use types::{Fault, units};
 
 use crate::data::resource::explain_old_controller;
+use crate::jobs::limit;
 use crate::support::context::Context;
+use crate::support::failure::name_flag;
 use crate::support::input;
 use crate::support::term::{self, Format};
+
+/// The API's fields, with their flags.
+const FLAGS: [(&str, &str); 6] = [
+    ("branch", "--branch"),
+    ("paths", "--paths"),
+    ("poll_s", "--poll"),
+    ("api_url", "--api-url"),
+    ("ca", "--ca"),
+    ("known_hosts", "--known-hosts"),
+];
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -108,6 +120,7 @@ pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
         || controller.call(&endpoints::CONNECTION, &id, &()).map_err(|error| explain_old_controller(error, "repo"));
     let mut shows_secret = args.secret;
     let polls = matches!(args.verb, Some(Verb::Sync { .. }));
+    let connects = matches!(args.verb, Some(Verb::Connect { .. }));
     let mut connection = match args.verb {
         None => get()?,
         Some(Verb::Connect { url, settings }) => {
@@ -148,6 +161,12 @@ pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
         Some(error) if polls => bail!(
             Fault::Unavailable.error(format!("the poll failed: {error}")).hint("correct the cause, and poll again")
         ),
+        // A deploy key can be added to the repository only after this command.
+        Some(error) if connects && connection.deploy_key.is_none() => bail!(
+            Fault::Unavailable
+                .error(format!("the connection is stored, but the first poll failed: {error}"))
+                .hint("correct the cause and connect again, or run `slipway repo disconnect`")
+        ),
         Some(error) => term::note(&format!("warning: the last poll failed: {error}")),
         None => {}
     }
@@ -180,7 +199,7 @@ fn set(controller: &Client, app: &App, change: &ConnectionChange) -> Result<Conn
     let had_token = controller.call(&endpoints::CONNECTION, &id, &()).is_ok_and(|old| old.has_token);
     let new = controller
         .call(&endpoints::CONNECTION_SET, &id, change)
-        .map_err(|error| explain_old_controller(error, "repo"))?;
+        .map_err(|error| explain_old_controller(name_flag(error, &FLAGS), "repo"))?;
     let settings = &new.settings;
     if had_token && !new.has_token && change.token.is_none() {
         term::note(
@@ -222,7 +241,7 @@ fn ask_for_commit(connection: &Connection, number: u64) -> Result<String> {
 fn show(app: &App, connection: &Connection) {
     let Connection { settings, state, .. } = connection;
     let token = if connection.has_token { "with a token" } else { "without a token" };
-    let poll = term::duration(std::time::Duration::from_secs(settings.poll_s.into()));
+    let poll = limit::time(u64::from(settings.poll_s) * 1_000);
     let lines = [
         ("Repository", format!("{}  ({}, {token})", settings.url, word(settings.forge))),
         ("API", settings.api_url.clone()),

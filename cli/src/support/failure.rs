@@ -27,6 +27,16 @@ pub struct Failure {
     pub exit: Exit,
 }
 
+/// A refusal that names the flag which was typed instead of the API's field. `flags` has pairs of a field and its flag.
+pub(crate) fn name_flag(error: CallError, flags: &[(&str, &str)]) -> CallError {
+    let CallError::Refused(mut refusal) = error else { return error };
+    let field = refusal.detail.as_ref().map(|detail| detail.field.as_str());
+    if let Some((field, flag)) = flags.iter().find(|(name, _)| Some(*name) == field) {
+        refusal.message = refusal.message.replacen(field, flag, 1);
+    }
+    CallError::Refused(refusal)
+}
+
 /// Classify an error and its causes.
 pub fn of(error: &anyhow::Error) -> Failure {
     let text = format!("{error:#}");

@@ -10,7 +10,10 @@ use crate::single_host;
 const MANIFEST: &str = r#"{
   "env": {"STAGE": "production"},
   "cron": [{"command": "true", "schedule": "@daily"}],
-  "environments": {"review": {"env": {"STAGE": "review"}, "scripts": {"postdeploy": "echo seeded $STAGE"}}}
+  "environments": {"review": {
+    "env": {"STAGE": "review", "HEROKU_APP_NAME": {"required": true}},
+    "scripts": {"postdeploy": "echo seeded $STAGE $HEROKU_APP_NAME", "pr-predestroy": "true"}
+  }}
 }"#;
 
 fn run(cluster: &Cluster, app: &str, script: &str) -> testbed::shell::Output {
@@ -29,17 +32,24 @@ fn cluster_branches_get_previews_that_leave_nothing() {
 
     let (pushed, first) = push_branch(&cluster, &app, "Fix/Ünïcode_login", &[("index.html", "first")]);
     assert!(
-        pushed.stderr.contains(&format!("http://{first}.slipway.localhost")) && pushed.stderr.contains("seeded review"),
+        pushed.stderr.contains(&format!("http://{first}.slipway.localhost"))
+            && pushed.stderr.contains(&format!("seeded review {first}")),
         "{pushed}"
     );
+    assert!(pushed.stderr.contains("pr-predestroy") && !pushed.stderr.contains("app.json needs"), "{pushed}");
     let answer = get(&cluster, &first, "/");
     assert!(answer.body == "first" && answer.headers.to_lowercase().contains("x-robots-tag: noindex"), "{answer:?}");
     let tasks = |name: &str| cluster.json(&["task", "list", "--app", name]).as_array().unwrap().len();
     assert_eq!((tasks("site"), tasks(&first)), (1, 0));
+    let _ = slipway(&["previews", "on", "--seed", "exit 3"]).ok();
     let (_, second) = push_branch(&cluster, &app, "fix/ünïcode-login", &[("index.html", "second")]);
     assert_eq!([&second, &first, "site"].map(|name| get(&cluster, name, "/").body), ["second", "first", "main"]);
     assert!(app.git(&["push", "slipway", "main:refs/heads/third"]).failed().contains("which is its limit"));
     assert!(app.git(&["push", "slipway", "main:refs/heads/Fix"]).failed().contains("cannot have the branches"));
+
+    let shown = slipway(&["previews"]).stderr;
+    assert!(shown.contains(&format!("{second}: the seed command failed")) && !shown.contains(&first), "{shown}");
+    assert!(slipway(&["previews", "on", "--idle", "1s"]).failed().contains("--idle is 1 s"));
 
     // A second push, a rewritten history, and a clone with all branches.
     app.change(&[("index.html", "second again")]);

@@ -726,8 +726,8 @@ faults! {
             ["`slipway route list` lists an app's routes; `slipway route add DOMAIN` adds one"];
         /// The app has no job to serve requests.
         NoBackend = "no_backend", Unavailable,
-            "HTTP 503. The route exists, but the process type behind it is scaled to zero.",
-            ["`slipway scale web=1` starts one"];
+            "HTTP 503. The route exists, but the process type behind it is scaled to zero, or has never been deployed.",
+            ["`slipway scale web=1` starts one; `slipway builds` shows whether a build has failed"];
         /// The app is starting.
         AppStarting = "app_starting", Unavailable,
             "HTTP 503. The route's jobs are starting, and none became ready while the request waited.",
