@@ -36,6 +36,7 @@ mod moving;
 mod network_policy;
 mod permissions;
 mod postgres;
+mod preview_data;
 mod previews;
 mod promotion;
 mod providers;

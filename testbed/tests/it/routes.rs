@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use testbed::cluster::{AfterCut, Options};
+use testbed::scenario::previews::push_branch;
 use testbed::{App, Cluster};
 
 use crate::{ANSWER, single_host};
@@ -117,6 +118,11 @@ fn orders_certificates(cluster: &Cluster) {
     slipway("route add auto.example.org https_only=on --app routed");
     curl(cluster, &["--cacert", &root, "https://auto.example.org"], "job ");
     assert!(slipway("route show auto.example.org --app routed").contains("automatic"));
+    slipway("route add *.try.example.org --app routed");
+    slipway("previews on --domain try.example.org --app routed");
+    let (_, preview) = push_branch(cluster, &App::again(cluster, "routed"), "new", &[]);
+    curl(cluster, &["--cacert", &root, &format!("https://{preview}.try.example.org")], "job ");
+    slipway("previews off --yes --app routed");
     slipway("acme off");
 }
 

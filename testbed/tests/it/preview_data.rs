@@ -1,0 +1,121 @@
+//! The datastores of previews: forks of each engine, and the loss of their host.
+
+use testbed::cluster::{FEW_LAYERS, Options};
+use testbed::hosts::Hosts;
+use testbed::scenario::pg::Database;
+use testbed::scenario::previews::{Inventory, LIMIT, get, push_branch};
+use testbed::{App, Cluster, shell};
+use testkit::wait_until;
+
+/// An engine's console, with statements that store the word WORD and that read all stored words.
+struct Console {
+    command: &'static [&'static str],
+    write: &'static str,
+    read: &'static str,
+}
+
+const CREATE_AND_INSERT: &str = "create table if not exists words (word text); insert into words values ('WORD');";
+const SELECT: &str = "select word from words order by word;";
+const POSTGRES: Console = Console { command: &["pg", "psql", "--", "-Atq"], write: CREATE_AND_INSERT, read: SELECT };
+const MYSQL: Console = Console { command: &["mysql", "console", "--", "-N"], write: CREATE_AND_INSERT, read: SELECT };
+const REDIS: Console = Console { command: &["redis", "cli"], write: "rpush words WORD", read: "lrange words 0 -1" };
+
+impl Console {
+    #[track_caller]
+    fn send(&self, cluster: &Cluster, app: &str, input: &str) -> String {
+        let mut command = cluster.command(&cluster.binary());
+        let output = shell::run_with_input(command.args(["--app", app]).args(self.command), input.as_bytes());
+        Vec::from_iter(output.ok().split_whitespace()).join(" ")
+    }
+
+    #[track_caller]
+    fn write(&self, cluster: &Cluster, app: &str, word: &str) {
+        self.send(cluster, app, &self.write.replace("WORD", word));
+    }
+
+    #[track_caller]
+    fn read(&self, cluster: &Cluster, app: &str) -> String {
+        self.send(cluster, app, self.read)
+    }
+}
+
+fn every_engine_is_forked(has_reflinks: bool) {
+    let options = Options { disk_bytes: Some(16 << 30), has_reflinks, layers: Some(&FEW_LAYERS), ..Options::default() };
+    let cluster = &Cluster::start(options);
+    cluster.load_layers(&["postgresql-18", "mysql", "redis"]);
+    let app = App::from_files(cluster, "shop", &[("index.html", "main")]);
+    let engines = [("postgres", POSTGRES), ("mysql", MYSQL), ("redis", REDIS)];
+    for (engine, console) in &engines {
+        let _ = app.slipway_here(&["resource", "add", engine]).ok();
+        console.write(cluster, "shop", "before");
+    }
+    app.deploy(&[]);
+    let _ = app.slipway_here(&["previews", "on", "--fork"]).ok();
+    let inventory = Inventory::of(cluster);
+    let (_, preview) = push_branch(cluster, &app, "try", &[]);
+    for (engine, console) in &engines {
+        console.write(cluster, "shop", "parent");
+        console.write(cluster, &preview, "preview");
+        let words = ["shop", &preview].map(|app| console.read(cluster, app));
+        assert_eq!(words, ["before parent", "before preview"], "{engine}");
+        let url = format!("{}_URL", engine.to_uppercase().replace("POSTGRES", "DATABASE"));
+        let datastore = Database::of(cluster, &preview, &url).view(cluster).unwrap().wanted;
+        assert_eq!(datastore.source == types::datastore::Source::Copy, has_reflinks, "{engine}");
+    }
+    let ids = inventory.newer_apps(cluster);
+    let _ = app.git(&["push", "slipway", "--delete", "try"]).ok();
+    inventory.wait_until_restored(cluster, &ids);
+}
+
+#[test]
+fn cluster_preview_forks_every_engine_with_reflinks() {
+    every_engine_is_forked(true);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_preview_forks_every_engine_from_backups() {
+    every_engine_is_forked(false);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_preview_is_replaced_while_its_host_is_down() {
+    let mut hosts = Hosts::start(3);
+    hosts.hosts.iter().for_each(|host| host.load_layers(&["redis"]));
+    let first = &hosts.hosts[0];
+    let app = App::from_files(first, "shop", &[("index.html", "main")]);
+    let _ = app.slipway_here(&["resource", "add", "redis"]).ok();
+    app.deploy(&[]);
+    let _ = app.slipway_here(&["previews", "on"]).ok();
+    // The first host has the repository, so it stays.
+    let (branch, preview, lost) = (0..10)
+        .find_map(|number| {
+            let branch = format!("b{number}");
+            let (_, preview) = push_branch(first, &app, &branch, &[("index.html", "old")]);
+            let slots = Database::of(first, &preview, "REDIS_URL").view(first).unwrap().wanted.seats;
+            Some((branch, preview, hosts.place(slots[&1].host.as_str()))).filter(|(_, _, place)| *place != 0)
+        })
+        .unwrap();
+    REDIS.write(first, &preview, "old");
+    let datastore = Database::of(first, &preview, "REDIS_URL").view(first).unwrap().wanted.app;
+
+    hosts.power_off(lost);
+    let first = &hosts.hosts[0];
+    let app = App::again(first, "shop");
+    wait_until("the loss", LIMIT, || first.slipway(&["host", "list"]).stdout.contains("down").then_some(()));
+    let _ = first.slipway(&["host", "start", "--wait"]).ok();
+    app.change(&[("index.html", "new")]);
+    let refused = app.git(&["push", "slipway", &branch]).failed();
+    assert!(refused.contains("which is down") && refused.contains("slipway previews end"), "{refused}");
+    let _ = app.slipway_here(&["previews", "end", &branch]).ok();
+    let _ = app.git(&["push", "slipway", &branch]).ok();
+    assert_eq!((get(first, &preview, "/").body.as_str(), REDIS.read(first, &preview).as_str()), ("new", ""));
+
+    hosts.hosts[lost].boot();
+    let volumes = rpc::Client::socket(&api::paths::host_socket(&hosts.hosts[lost].path("run")));
+    wait_until("the old volume to go", LIMIT, || {
+        let all = volumes.call(&api::host::VOLUMES, &[], &()).ok()?;
+        all.iter().all(|volume| !volume.name.as_str().contains(datastore.as_str())).then_some(())
+    });
+}
