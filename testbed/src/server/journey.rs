@@ -44,12 +44,13 @@ struct Journey<'a> {
 /// At the first thing that is not as a user expects it, after printing the server's logs.
 pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<'a>) {
     type Step<'a> = (&'static str, fn(&mut Journey<'a>));
-    let steps: [Step<'a>; 18] = [
+    let steps: [Step<'a>; 19] = [
         ("install the package", Journey::install),
         ("init and start", Journey::start),
         ("push from the laptop", Journey::push),
         ("add Postgres and push again", Journey::add_postgres),
         ("use the dashboard from the laptop", Journey::use_dashboard),
+        ("push a preview, and promote", Journey::preview_and_promote),
         ("hit a memory limit", Journey::hit_memory_limit),
         ("systemctl restart", Journey::restart),
         ("hang the daemon", Journey::hang),
@@ -236,6 +237,25 @@ impl Journey<'_> {
             .ok();
         assert!(pages.contains("1 of 1 up") && pages.contains("Available"), "{pages}");
         assert!(!self.laptop.sh(&format!("{curl} https://{name}/hosts")).stderr.is_empty(), "the role sees the hosts");
+    }
+
+    fn preview_and_promote(&mut self) {
+        let _ = self.developer(
+            "slipway previews on --fork; git checkout -qb try; git commit -qm try --allow-empty; git push slipway try
+            git checkout -q main",
+        );
+        let all: Value = serde_json::from_str(&self.developer("slipway previews --json")).unwrap();
+        let preview = all["previews"][0]["name"].as_str().unwrap();
+        assert_eq!(self.get(SERVER_V4, preview, "/add/own").as_deref(), Some("added"));
+        let [own, parents] = [preview, "notes"].map(|app| self.get(SERVER_V4, app, "/notes").unwrap());
+        assert!(own.starts_with("first") && own.ends_with("own") && !parents.ends_with("own"), "{own}; {parents}");
+        let _ = self.developer(
+            "git push slipway --delete try; slipway previews off
+            slipway create live --no-remote; slipway promote --from notes --to live --yes",
+        );
+        assert_eq!(self.get(SERVER_V4, preview, "/"), None);
+        assert_eq!(self.get(SERVER_V4, "live", "/").as_deref(), Some("hello 198.19.77.1"));
+        let _ = self.developer("slipway delete --app live --yes --purge");
     }
 
     fn hit_memory_limit(&mut self) {
