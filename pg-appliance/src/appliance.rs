@@ -54,7 +54,7 @@ pub trait Appliance: Send + 'static {
         Err(Error::Unsupported("replicate"))
     }
 
-    /// Flush data that would slow down a stop.
+    /// Flush data that would slow down a stop, or the start of a copy.
     fn flush(&mut self) -> Result<()> {
         Ok(())
     }

@@ -52,6 +52,7 @@ pub fn run_tool<A: Appliance>(options: Options, tool: Tool) -> Result<Rows> {
         }
         Tool::Backups => Ok(listed(&restorable(&archive.lineage()?, &view))),
         Tool::Histories => Ok(histories(&archive.lineage()?, &view)),
+        Tool::Checkpoint => appliance.flush().map(|()| Rows::default()),
         Tool::Probe => archive.probe().map(|()| Rows::default()),
         Tool::Backup if view.wanted.temporary && view.wanted.kind.engine().has_log => {
             Err(Error::Unsupported("be backed up in a preview"))

@@ -4,6 +4,7 @@
 //! primary for too long, so the fork is restored from the source's backups.
 
 use api::cell::VOLUMES;
+use api::controller::Tool;
 use api::host::REFLINKS;
 use serde_json::json;
 use types::access::Principal;
@@ -14,7 +15,7 @@ use types::provider::{Provider, Resource};
 use types::{ApiError, AppId, Fault, HostId, ResourceId, VolumeName};
 
 use super::release::process_type;
-use super::{Draft, create, draft, made, slots, variables};
+use super::{Draft, create, draft, made, slots, tool, variables};
 use crate::records::change::{By, Change, now_text};
 use crate::records::cluster::hosts;
 use crate::records::ids::uuid_of;
@@ -139,7 +140,17 @@ fn pending_copy(controller: &Controller, wanted: &Datastore, source: &View) -> R
             Fault::DatastoreNotReady.error(format!("{} changed its primary during the fork", source.wanted.name))
         );
     }
+    checkpoint(controller, source);
     Ok(Some(PendingCopy { host, from, to }))
+}
+
+/// A copy replays the log since the source's last checkpoint. Without a new one it is only slower to start, so a failure is not fatal.
+fn checkpoint(controller: &Controller, source: &View) {
+    let Some(member) = source.serving().filter(|_| source.wanted.kind == Kind::Postgres) else { return };
+    let outcome = tool::run(controller, source, member, Tool::Checkpoint, Map::new());
+    if let Err(error) = outcome.unwrap_or_else(|error| Err(error.message)) {
+        log::warn!(datastore:% = source.wanted.name, error:% = error; "no checkpoint before a fork");
+    }
 }
 
 /// Add to a change that a datastore's members stop, or start again.

@@ -178,6 +178,8 @@ pub enum Tool {
     Analyze,
     /// The location and encryption key of the backups.
     Key,
+    /// Write a checkpoint, so that a copy of the volume has little to replay.
+    Checkpoint,
 }
 
 /// The output of a tool, as a table.
