@@ -52,7 +52,10 @@ fn every_engine_is_forked(has_reflinks: bool) {
     app.deploy(&[]);
     let _ = app.slipway_here(&["previews", "on", "--fork"]).ok();
     let inventory = Inventory::of(cluster);
+    let checkpoint = || POSTGRES.send(cluster, "shop", "select redo_lsn from pg_control_checkpoint();");
+    let earlier = checkpoint();
     let (_, preview) = push_branch(cluster, &app, "try", &[]);
+    assert!(!has_reflinks || checkpoint() != earlier, "the source wrote no checkpoint");
     for (engine, console) in &engines {
         console.write(cluster, "shop", "parent");
         console.write(cluster, &preview, "preview");

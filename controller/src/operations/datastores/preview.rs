@@ -3,6 +3,8 @@
 //! Where the source's host has reflinks, a fork is a copy of its primary's volume. Elsewhere that copy would have to freeze a busy
 //! primary for too long, so the fork is restored from the source's backups.
 
+use std::time::Duration;
+
 use api::cell::VOLUMES;
 use api::controller::Tool;
 use api::host::REFLINKS;
@@ -25,6 +27,9 @@ use crate::records::{previews, resources, secrets};
 
 /// The slot of a preview's only member.
 const SLOT: u8 = 1;
+
+/// The time for which a fork waits for a checkpoint of its source.
+const CHECKPOINT_WAIT: Duration = Duration::from_secs(60);
 
 /// The initial data of a preview's datastore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,20 +139,21 @@ fn pending_copy(controller: &Controller, wanted: &Datastore, source: &View) -> R
     let to = volume(&wanted.app, SLOT);
     let home = VOLUMES.get(&controller.store, &[to.as_str()])?.map(|row| row.value);
     let Some(home) = home.filter(|home| home.blank && wanted.source == Source::Copy) else { return Ok(None) };
-    let (host, from) = primary(source)?;
+    checkpoint(controller, source);
+    // The primary may have changed meanwhile.
+    let (host, from) = primary(&datastores::view(controller, source.wanted.app.as_str())?)?;
     if host != home.host {
         return Err(
             Fault::DatastoreNotReady.error(format!("{} changed its primary during the fork", source.wanted.name))
         );
     }
-    checkpoint(controller, source);
     Ok(Some(PendingCopy { host, from, to }))
 }
 
 /// A copy replays the log since the source's last checkpoint. Without a new one it is only slower to start, so a failure is not fatal.
 fn checkpoint(controller: &Controller, source: &View) {
     let Some(member) = source.serving().filter(|_| source.wanted.kind == Kind::Postgres) else { return };
-    let outcome = tool::run(controller, source, member, Tool::Checkpoint, Map::new());
+    let outcome = tool::run_within(controller, source, member, Tool::Checkpoint, Map::new(), Some(CHECKPOINT_WAIT));
     if let Err(error) = outcome.unwrap_or_else(|error| Err(error.message)) {
         log::warn!(datastore:% = source.wanted.name, error:% = error; "no checkpoint before a fork");
     }

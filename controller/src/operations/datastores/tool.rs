@@ -1,6 +1,7 @@
 //! Runs a tool in a member of a datastore.
 
 use std::io::{Cursor, Read as _};
+use std::time::Duration;
 
 use api::controller::{Rows, Tool};
 use api::host::Exec;
@@ -26,11 +27,26 @@ pub(crate) fn run(
     tool: Tool,
     env: Map,
 ) -> Result<Result<Rows, String>, ApiError> {
+    run_within(controller, view, member, tool, env, None)
+}
+
+/// The same, with [`NO_RESULT`] if the tool is silent for `timeout`.
+pub(super) fn run_within(
+    controller: &Controller,
+    view: &View,
+    member: &Member,
+    tool: Tool,
+    env: Map,
+    timeout: Option<Duration>,
+) -> Result<Result<Rows, String>, ApiError> {
     let host = &view.wanted.seats[&member.report.id.seat].host;
     let args = [template::BINARY, "member", "tool", &json(&tool)].map(str::to_owned).into();
     let wish = Exec { args, env, tty: false, rows: 0, columns: 0 };
     let begun = hosts::client(controller, host).upgrade(&api::host::EXEC, &[member.job.as_str()], &[], PROTOCOL, &wish);
     let (stream, early) = begun.map_err(|error| hosts::told(host, error))?;
+    if let Err(error) = stream.set_read_timeout(timeout) {
+        return Ok(Err(error.to_string()));
+    }
     let (mut frames, mut answer) = (Cursor::new(early).chain(stream), Vec::new());
     while answer.len() as u64 <= BODY_BYTES_MAX {
         match read_frame(&mut frames) {
