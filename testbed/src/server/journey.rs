@@ -44,13 +44,14 @@ struct Journey<'a> {
 /// At the first thing that is not as a user expects it, after printing the server's logs.
 pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<'a>) {
     type Step<'a> = (&'static str, fn(&mut Journey<'a>));
-    let steps: [Step<'a>; 19] = [
+    let steps: [Step<'a>; 20] = [
         ("install the package", Journey::install),
         ("init and start", Journey::start),
         ("push from the laptop", Journey::push),
+        ("push a preview, and promote", Journey::preview_and_promote),
         ("add Postgres and push again", Journey::add_postgres),
         ("use the dashboard from the laptop", Journey::use_dashboard),
-        ("push a preview, and promote", Journey::preview_and_promote),
+        ("fork Postgres for a preview", Journey::fork_for_a_preview),
         ("hit a memory limit", Journey::hit_memory_limit),
         ("systemctl restart", Journey::restart),
         ("hang the daemon", Journey::hang),
@@ -239,23 +240,38 @@ impl Journey<'_> {
         assert!(!self.laptop.sh(&format!("{curl} https://{name}/hosts")).stderr.is_empty(), "the role sees the hosts");
     }
 
-    fn preview_and_promote(&mut self) {
-        let _ = self.developer(
-            "slipway previews on --fork; git checkout -qb try; git commit -qm try --allow-empty; git push slipway try
-            git checkout -q main",
-        );
+    fn preview_name(&self) -> String {
         let all: Value = serde_json::from_str(&self.developer("slipway previews --json")).unwrap();
-        let preview = all["previews"][0]["name"].as_str().unwrap();
-        assert_eq!(self.get(SERVER_V4, preview, "/add/own").as_deref(), Some("added"));
-        let [own, parents] = [preview, "notes"].map(|app| self.get(SERVER_V4, app, "/notes").unwrap());
-        assert!(own.starts_with("first") && own.ends_with("own") && !parents.ends_with("own"), "{own}; {parents}");
+        all["previews"][0]["name"].as_str().unwrap().to_owned()
+    }
+
+    fn preview_and_promote(&mut self) {
+        let _ = self.developer("slipway previews on; git push slipway main:refs/heads/try");
+        let preview = self.preview_name();
+        assert_eq!(self.get(SERVER_V4, &preview, "/").as_deref(), Some("hello 198.19.77.1"));
         let _ = self.developer(
-            "git push slipway --delete try; slipway previews off
+            "git push slipway --delete try
             slipway create live --no-remote; slipway promote --from notes --to live --yes",
         );
-        assert_eq!(self.get(SERVER_V4, preview, "/"), None);
+        assert_eq!(self.get(SERVER_V4, &preview, "/"), None);
         assert_eq!(self.get(SERVER_V4, "live", "/").as_deref(), Some("hello 198.19.77.1"));
         let _ = self.developer("slipway delete --app live --yes --purge");
+    }
+
+    /// A small host has no memory for a second database, and must say so.
+    fn fork_for_a_preview(&mut self) {
+        let kib: u64 = self.root("sed -n 's/^MemTotal: *\\([0-9]*\\).*/\\1/p' /proc/meminfo").parse().unwrap();
+        let pushed = self.laptop.sh("cd notes; slipway previews on --fork; git push slipway main:refs/heads/fork");
+        if kib << 10 < types::host::SMALL_HOST_BYTES {
+            assert!(pushed.failed().contains("the hosts have no capacity"));
+        } else {
+            let _ = pushed.ok();
+            let preview = self.preview_name();
+            assert_eq!(self.get(SERVER_V4, &preview, "/add/own").as_deref(), Some("added"));
+            let [own, parents] = [&preview, "notes"].map(|app| self.get(SERVER_V4, app, "/notes").unwrap());
+            assert!(own.starts_with("first") && own.ends_with("own") && !parents.ends_with("own"), "{own}; {parents}");
+        }
+        let _ = self.developer("slipway previews off --yes");
     }
 
     fn hit_memory_limit(&mut self) {
