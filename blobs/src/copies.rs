@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::blobs::{Blob, BlobClient, Listing, SERVICE};
-use api::paths::services_at;
+use host_api::blobs::{Blob, BlobClient, Listing, SERVICE};
+use host_api::paths::services_at;
+use host_types::{ApiError, Code, Digest, HostId};
 use os::signal::Shutdown;
 use rpc::client::{CallError, Response};
-use types::{ApiError, Code, Digest, HostId};
 
 use crate::limits::{COPIES, COPY_WAIT, PAGE_MAX, RETRY_PAUSE};
 use crate::store::Store;

@@ -4,12 +4,12 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::blobs::{self, Removed, Status};
+use host_api::blobs::{self, Removed, Status};
+use host_types::{ApiError, Code, Digest};
 use os::signal::Shutdown;
 use rpc::Endpoint;
 use rpc_server::Service;
 use rpc_server::serve::{Call, Exchange, ListenError};
-use types::{ApiError, Code, Digest};
 
 use crate::copies::Copies;
 use crate::limits::{BLOB_BYTES_MAX, FINISH_WAIT, PAGE_MAX, RESERVE_BYTES, RETRY_PAUSE};

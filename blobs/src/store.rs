@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use api::blobs::{Blob, Listing};
+use host_api::blobs::{Blob, Listing};
+use host_types::{ApiError, Code, Digest};
 use sha2::{Digest as _, Sha256};
-use types::{ApiError, Code, Digest};
 
 use crate::limits::{BUFFER_BYTES, PAGE_MAX, SPACE_CHECK_BYTES, UPLOADS_MAX};
 

@@ -3,7 +3,7 @@
 //! Scaling and tasks use the user's permissions. A failure is a warning, and does not undo the deployment.
 
 use api::controller::{self as endpoints, NewJob, NewScale};
-use api::manifest::Environment;
+use appspec::manifest::Environment;
 use types::ApiError;
 use types::app::{Map, Release};
 use types::manifest::{Cron, META_IMPORTED, Manifest, Script};
@@ -26,7 +26,7 @@ impl Pipeline<'_> {
             Some(preview) if preview.settings.source.is_some() => Environment::ForkedReview,
             Some(_) => Environment::Review,
         };
-        api::manifest::parse_for(environment, bytes).ok()
+        appspec::manifest::parse_for(environment, bytes).ok()
     }
 
     /// The config variables that a new app gets in addition to `env`.
@@ -56,7 +56,7 @@ impl Pipeline<'_> {
         };
         if self.is_first() {
             let imported =
-                context.app.meta.get(META_IMPORTED).and_then(|text| api::manifest::parse(text.as_bytes()).ok());
+                context.app.meta.get(META_IMPORTED).and_then(|text| appspec::manifest::parse(text.as_bytes()).ok());
             let mut imported = imported.unwrap_or_default();
             report("the job counts were not set", self.scale(manifest.into_iter().chain([&imported]), release));
             imported.cron.retain(|entry| manifest.is_none_or(|manifest| !manifest::declares(manifest, entry)));

@@ -6,7 +6,7 @@ use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use api::manifest::{Environment, ManifestError};
+use appspec::manifest::{Environment, ManifestError};
 use types::manifest::{self, Manifest};
 use types::text;
 
@@ -106,7 +106,7 @@ pub(crate) fn manifest(build: &Path, environment: Environment, output: &mut Outp
     let Some(path) = locate(build, manifest::FILE.as_ref()) else { return Ok(Manifest::default()) };
     // The receiver reads no more either.
     let bytes = start_of(&path, TEXT_BYTES_MAX)?;
-    let error = match api::manifest::parse_for(environment, &bytes) {
+    let error = match appspec::manifest::parse_for(environment, &bytes) {
         Ok(manifest) => return Ok(manifest),
         Err(error) => error,
     };

@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::time::Duration;
 
-use api::manifest::Environment;
+use appspec::manifest::Environment;
 use nix::unistd::{Gid, Uid, geteuid, setgid, setgroups, setuid};
 use types::manifest::Manifest;
 use types::stack::{APP_DIR, APP_UID, BuildReply, BuildRequest, Built, CACHE_DIR, LayerName};

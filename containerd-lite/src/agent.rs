@@ -8,17 +8,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use api::blobs::BlobClient;
-use api::cell::{CLAIMS, HOSTS};
 use discovery::agent as discovering;
+use host_api::blobs::BlobClient;
+use host_api::cell::{CLAIMS, HOSTS};
+use host_types::host::{Capacity, Claim, Host, HostState};
+use host_types::{ApiError, AppName, Code, Digest, HostId, JobId};
 use net::Network;
 use os::signal::Shutdown;
 use os::socket::PeerFilter;
 use rpc_server::serve::{ListenError, Listening};
 use store_client::table::{RowChange, TableEvent};
 use store_client::{LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
-use types::host::{Capacity, Claim, Host, HostState};
-use types::{ApiError, AppName, Code, Digest, HostId, JobId};
 
 use crate::container_spec::SocketView;
 use crate::core::job::Hold;
@@ -71,6 +71,8 @@ pub struct Options {
     pub store: StoreClient,
     /// Maps a system app to the platform sockets that its jobs can access.
     pub sight: fn(&AppName) -> SocketView,
+    /// The trash, which is purged before an app is stopped for disk space. Layer 0 alone has none.
+    pub trash: Option<&'static dyn crate::Trash>,
     /// The authorizer for clients of this host's API.
     pub visitors: PeerFilter,
     /// Stops the daemon's threads; jobs keep running.
@@ -282,10 +284,10 @@ impl Agent {
         extend: impl FnOnce(rpc_server::Service<Agent>) -> rpc_server::Service<Agent>,
     ) -> Result<Listening, AgentError> {
         let options = &self.shared.options;
-        let socket = api::paths::host_socket(&options.run_dir);
+        let socket = host_api::paths::host_socket(&options.run_dir);
         let listening = extend(serve::service(self)).listen_to(options.visitors.clone(), &socket, &options.shutdown)?;
         // Clients that address hosts by name must find this one too.
-        let link = api::paths::host_socket_of(&options.run_dir, &options.host);
+        let link = host_api::paths::host_socket_of(&options.run_dir, &options.host);
         let linked = link.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| {
             let _ = std::fs::remove_file(&link);
             std::os::unix::fs::symlink("../host.sock", &link)

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use host_types::JobId;
+use host_types::job::{FirstProcess, Isolation, JobSpec, LayerForm, Lifecycle, NetworkMode, PlatformAccess, Stdio};
+use host_types::limit::LimitKind;
 use nix::sys::resource::Resource::RLIMIT_NOFILE;
 use nix::sys::resource::getrlimit;
 use runtime::cgroup::{CgroupSpec, CpuQuota, Limits};
@@ -10,9 +13,6 @@ use runtime::{
     Access, Capabilities, Directory, Init, Mount, MountFlags, MountKind, Network, NewPrivileges, OwnerExit, Ownership,
     Program, Resource, Rlimit, Root, Seccomp, Spec, Upper, User, UserNamespace,
 };
-use types::JobId;
-use types::job::{FirstProcess, Isolation, JobSpec, LayerForm, Lifecycle, NetworkMode, PlatformAccess, Stdio};
-use types::limit::LimitKind;
 
 use crate::core::limit_monitor::{Allowance, Raise};
 use crate::limits;
@@ -153,7 +153,7 @@ pub fn environment(job: &JobId, spec: &JobSpec, daemon_env: &BTreeMap<String, St
     if let Some(name) =
         spec.dyno_numbered(1_000 + job.as_str().bytes().fold(0, |hash, byte| (hash * 31 + u32::from(byte)) % 9_000))
     {
-        add(types::job::DYNO, name);
+        add(host_types::job::DYNO, name);
     }
     add("SLIPWAY_JOB", job.to_string());
     add("SLIPWAY_APP", spec.app_name.to_string());
@@ -318,9 +318,9 @@ fn mounts(spec: &JobSpec, resources: &RunResources) -> Vec<Mount> {
     }
     if spec.platform == PlatformAccess::MemberApi {
         let kind =
-            MountKind::Bind { source: api::paths::member_api_dir(&resources.run_dir), ownership: Ownership::Host };
+            MountKind::Bind { source: host_api::paths::member_api_dir(&resources.run_dir), ownership: Ownership::Host };
         mounts.push(Mount {
-            target: api::paths::member_api_dir(Path::new(api::paths::RUN_DIR)),
+            target: host_api::paths::member_api_dir(Path::new(host_api::paths::RUN_DIR)),
             kind,
             flags: read_only,
         });
@@ -339,7 +339,7 @@ fn mounts(spec: &JobSpec, resources: &RunResources) -> Vec<Mount> {
 
 /// Mounts directories rather than sockets, because a restarted daemon recreates its sockets. All of them must exist.
 fn sockets(spec: &JobSpec, resources: &RunResources, flags: MountFlags) -> Vec<Mount> {
-    let seen = Path::new(api::paths::RUN_DIR);
+    let seen = Path::new(host_api::paths::RUN_DIR);
     let folder = |of: &dyn Fn(&Path) -> PathBuf, flags| Mount {
         target: of(seen),
         kind: MountKind::Bind { source: of(&resources.run_dir), ownership: Ownership::Host },
@@ -351,15 +351,15 @@ fn sockets(spec: &JobSpec, resources: &RunResources, flags: MountFlags) -> Vec<M
     };
     let read_only = MountFlags { read_only: true, ..flags };
     let own = spec.app_name.as_str();
-    let mut mounts = vec![folder(&Path::to_path_buf, read_only), hidden(api::paths::services_dir(seen))];
+    let mut mounts = vec![folder(&Path::to_path_buf, read_only), hidden(host_api::paths::services_dir(seen))];
     for name in resources.sight.services {
-        mounts.push(folder(&|dir| api::paths::service_dir(dir, name), read_only));
+        mounts.push(folder(&|dir| host_api::paths::service_dir(dir, name), read_only));
     }
     for name in resources.sight.offers.iter().copied().chain([own]) {
-        mounts.push(folder(&|dir| api::paths::service_dir(dir, name), flags));
+        mounts.push(folder(&|dir| host_api::paths::service_dir(dir, name), flags));
     }
     if !resources.sight.hosts {
-        mounts.push(hidden(api::paths::hosts_dir(seen)));
+        mounts.push(hidden(host_api::paths::hosts_dir(seen)));
     }
     mounts
 }

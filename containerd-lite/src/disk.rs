@@ -7,8 +7,8 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use host_types::{ApiError, Code, Fault};
 use nix::fcntl::AT_FDCWD;
-use types::{ApiError, Code, Fault};
 
 use crate::core::disk_pressure::DiskSpace;
 use crate::core::inodes::{Disk, Inodes};

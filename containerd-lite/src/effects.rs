@@ -7,17 +7,17 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 
 use discovery::Resolver;
+use host_types::host::Claim;
+use host_types::job::{
+    DownReason, FileSource, Isolation, JobSpec, LayerForm, Lifecycle, NetworkMode, PlatformAccess, PublishedPort,
+};
+use host_types::{ApiError, AppName, Code, Digest, Fault, JobId};
 use net::Network;
 use nix::unistd::Pid;
 use os::file::Durability;
 use rpc::tls::CA_BUNDLES;
 use runtime::cgroup::Cgroup;
 use store_client::StoreClient;
-use types::host::Claim;
-use types::job::{
-    DownReason, FileSource, Isolation, JobSpec, LayerForm, Lifecycle, NetworkMode, PlatformAccess, PublishedPort,
-};
-use types::{ApiError, AppName, Code, Digest, Fault, JobId};
 
 use crate::container_spec::{self, RunResources, SocketView};
 use crate::core::host_health::SelfTest;
@@ -201,8 +201,8 @@ impl Tools {
         let sight = (self.sight)(&spec.app_name);
         if spec.platform == PlatformAccess::Sockets {
             let services = sight.services.iter().chain(sight.offers).copied().chain([spec.app_name.as_str()]);
-            let folders = services.map(|name| api::paths::service_dir(&self.run_dir, name));
-            for folder in folders.chain([api::paths::hosts_dir(&self.run_dir)]) {
+            let folders = services.map(|name| host_api::paths::service_dir(&self.run_dir, name));
+            for folder in folders.chain([host_api::paths::hosts_dir(&self.run_dir)]) {
                 fs::create_dir_all(&folder).map_err(io_failure("make", &folder))?;
             }
         }

@@ -6,8 +6,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use host_types::JobId;
 use nix::poll::{PollFd, PollFlags, PollTimeout};
-use types::JobId;
 
 use crate::shim::wire::State;
 

@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::blobs::BlobClient;
-use api::cell::{PRESENCE, Presence};
+use host_api::blobs::BlobClient;
+use host_api::cell::{PRESENCE, Presence};
+use host_types::HostId;
+use host_types::job::Isolation;
+use host_types::network::Probe;
 use net::Network;
 use store_client::{LeaseId, StoreClient, StoreError};
-use types::HostId;
-use types::job::Isolation;
-use types::network::Probe;
 
 use crate::agent::{Agent, Options};
 use crate::core::host_health::{HostHealth, Memory, SelfTest};

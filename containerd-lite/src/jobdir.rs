@@ -17,13 +17,13 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use host_types::JobId;
+use host_types::host::Claim;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use os::file::{Durability, FileError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use types::JobId;
-use types::host::Claim;
 
 use crate::shim::names;
 use crate::stored::{Counts, StoredClaim, StoredCounts, StoredExit, StoredShim, StoredState, VERSION};
@@ -324,7 +324,7 @@ pub fn all(jobs: &Path) -> Result<Vec<JobId>, JobDirError> {
 
 #[cfg(test)]
 mod tests {
-    use types::job::DownReason;
+    use host_types::job::DownReason;
 
     use super::*;
     use crate::stored::Record;
@@ -333,7 +333,7 @@ mod tests {
         let job = JobId::parse(&os::entropy::uuid()).unwrap();
         let mut spec = crate::test_spec();
         spec.env.insert("PASSWORD".to_owned(), "sesame".to_owned());
-        let host = types::HostId::parse("host1").unwrap();
+        let host = host_types::HostId::parse("host1").unwrap();
         JobDir::create(jobs, &Claim { job, host, spec, stop: None, created_ms: 0, history: Default::default() })
             .unwrap()
     }

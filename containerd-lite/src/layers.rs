@@ -20,9 +20,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use data_encoding::HEXLOWER;
+use host_types::job::LayerForm;
+use host_types::{ApiError, Code, Digest};
 use sha2::{Digest as _, Sha256};
-use types::job::LayerForm;
-use types::{ApiError, Code, Digest};
 
 use crate::core::disk_pressure::DiskSpace;
 use crate::core::spare::{self, Ran, Spare};

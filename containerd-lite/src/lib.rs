@@ -73,11 +73,12 @@ mod workers;
 pub use agent::{Agent, AgentError, Options, StopError};
 pub use container_spec::SocketView;
 pub use peer::Peer;
+pub use reclaim::{Trash, TrashEntry};
 pub use stack::clients::is_client_setting;
 pub use sweep::{has_running_jobs, sweep};
 
 #[cfg(test)]
-fn test_spec() -> types::job::JobSpec {
+fn test_spec() -> host_types::job::JobSpec {
     serde_json::from_str(
         r#"{"app":"a","app_name":"blog","process_type":"web","lifecycle":"service","args":["/bin/web"]}"#,
     )

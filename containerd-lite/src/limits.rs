@@ -278,7 +278,7 @@ pub const ENDED_MAX: usize = 500;
 pub const PRESENCE_TTL: Duration = Duration::from_secs(10);
 
 /// The presence TTL when other hosts can take over the jobs.
-pub const PRESENCE_TTL_AMONG_OTHERS: Duration = Duration::from_secs(types::host::LEASE_S as u64);
+pub const PRESENCE_TTL_AMONG_OTHERS: Duration = Duration::from_secs(host_types::host::LEASE_S as u64);
 
 /// Maximum log lines in one response.
 pub const LOG_LINES_MAX: usize = 100_000;

@@ -6,9 +6,9 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use api::controller::{LogMessage, LogStream};
-use api::logs::LogCursor;
-use types::{AppId, HostId};
+use host_api::logs::LogCursor;
+use host_api::logs::{LogMessage, LogStream};
+use host_types::{AppId, HostId};
 
 use crate::core::lines::Source;
 use crate::segments::{Position, Reader, SegmentError};

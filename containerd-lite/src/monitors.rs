@@ -11,11 +11,11 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
+use host_types::{AppId, JobId};
 use os::file::Durability;
 use os::signal::Shutdown;
 use runtime::cgroup::{Cgroup, CgroupSpec, CpuClock};
 use stdx::{Instant, Machine};
-use types::{AppId, JobId};
 
 use crate::core::inodes::Disk;
 use crate::core::limit_monitor::{Allowance, Effect, Event, LimitMonitor, Reading};

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use types::container::FILES_DIR;
-use types::job::JobSpec;
-use types::{ApiError, Fault};
+use host_types::container::FILES_DIR;
+use host_types::job::JobSpec;
+use host_types::{ApiError, Fault};
 
 /// Pairs of mount point and host path. A tenant wrote the layer, so no link in it is followed. Layers never change once they are unpacked.
 pub(crate) fn sources(spec: &JobSpec, layers: &[PathBuf]) -> Result<Vec<(String, PathBuf)>, ApiError> {
@@ -28,7 +28,7 @@ pub(crate) fn sources(spec: &JobSpec, layers: &[PathBuf]) -> Result<Vec<(String,
 mod tests {
     use std::os::unix::fs::symlink;
 
-    use types::container::Container;
+    use host_types::container::Container;
 
     use super::*;
 

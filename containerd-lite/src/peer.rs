@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use types::host::Claim;
-use types::{AppName, JobId};
+use host_types::host::Claim;
+use host_types::{AppName, JobId};
 
 use crate::jobdir::JobDir;
 

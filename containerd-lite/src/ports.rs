@@ -124,7 +124,7 @@ fn parse_address(text: &str) -> Option<IpAddr> {
 /// The problem with the listening sockets of the job of process `pid`. `None` if they are correct or there are none yet.
 #[must_use]
 pub fn fault(port: u16, pid: i32) -> Option<String> {
-    types::listening::advice(port, &listening(pid))
+    host_types::listening::advice(port, &listening(pid))
 }
 
 /// Send an HTTP request to a port of a job. `None` if it does not respond.

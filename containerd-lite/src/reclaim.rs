@@ -8,14 +8,11 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::cell::VOLUMES;
-use api::objects::TRASH;
+use host_api::cell::VOLUMES;
+use host_types::cell::VolumeHome;
+use host_types::{ApiError, HostId, VolumeName};
 use os::clock::WallTime;
-use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
-use types::cell::VolumeHome;
-use types::trash::{TrashRecord, TrashState};
-use types::{ApiError, VolumeName};
 
 use crate::agent::Agent;
 use crate::core::disk_pressure::{TrashUsage, trash_to_evict};
@@ -34,6 +31,38 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time that the controller gets to delete an entry's blobs, before the next entry is evicted.
 const BLOB_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The controller's trash. Its records contain apps, which the agent does not know.
+pub trait Trash: std::fmt::Debug + Send + Sync {
+    /// The entries that a host may evict.
+    ///
+    /// # Errors
+    /// If the store does not respond.
+    fn entries(&self, store: &StoreClient) -> Result<Vec<TrashEntry>, ApiError>;
+
+    /// Mark an entry as evicted by `host`. Returns false if it has changed since it was read.
+    ///
+    /// # Errors
+    /// If the store does not respond.
+    fn evict(&self, store: &StoreClient, entry: &TrashEntry, host: &HostId) -> Result<bool, ApiError>;
+}
+
+/// An entry of the trash.
+#[derive(Clone, Debug)]
+pub struct TrashEntry {
+    /// The id of its row.
+    pub id: String,
+    /// The revision at which it was read.
+    pub revision: u64,
+    /// Its type and name, for messages.
+    pub name: String,
+    /// The time of the deletion, in Unix milliseconds.
+    pub deleted_ms: u64,
+    /// Its volumes on all hosts.
+    pub volumes: Vec<VolumeName>,
+    /// Whether it keeps code in the blob store.
+    pub has_blobs: bool,
+}
 
 /// The progress of the reclaim thread. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -131,31 +160,32 @@ fn reclaim(agent: &Agent) -> Result<Attempt, ApiError> {
     if !is_short(agent) {
         return Ok(Attempt::Progress);
     }
-    let mut rows = TRASH.list(&store, &[])?.0;
-    rows.retain(|row| matches!(row.value.state, TrashState::Kept | TrashState::Deleting));
+    let Some(trash) = options.trash else { return Ok(Attempt::Exhausted) };
+    let entries = trash.entries(&store)?;
     // Volumes on a disk of their own free nothing here.
     let is_local = |name: &&VolumeName| disk::is_same(&tools.volumes.path(name), &tools.jobs);
     // A blob has one inode, so only a shortage of bytes is a reason to purge it.
     let lacks_bytes = disk::space(&tools.jobs).is_ok_and(crate::core::disk_pressure::DiskSpace::needs_trash);
-    let stores_blobs = lacks_bytes && jobs.iter().any(|job| job.claim.spec.app_name.as_str() == api::blobs::SERVICE);
-    let usage = |record: &TrashRecord| TrashUsage {
-        deleted_ms: record.deleted_ms,
-        volumes: record.volumes.len(),
-        local_volumes: record.volumes.iter().filter(is_local).count(),
-        has_local_blobs: stores_blobs && record.app.as_ref().is_some_and(|deleted| deleted.app.release.is_some()),
+    let stores_blobs =
+        lacks_bytes && jobs.iter().any(|job| job.claim.spec.app_name.as_str() == host_api::blobs::SERVICE);
+    let usage = |entry: &TrashEntry| TrashUsage {
+        deleted_ms: entry.deleted_ms,
+        volumes: entry.volumes.len(),
+        local_volumes: entry.volumes.iter().filter(is_local).count(),
+        has_local_blobs: stores_blobs && entry.has_blobs,
     };
-    let Some(row) = trash_to_evict(rows.iter().map(|row| (row, usage(&row.value)))) else {
+    let Some(entry) = trash_to_evict(entries.iter().map(|entry| (entry, usage(entry)))) else {
         return Ok(Attempt::Exhausted);
     };
-    if disk::sample(&tools.jobs).is_ok_and(|disk| is_deferred(usage(&row.value), disk)) {
+    if disk::sample(&tools.jobs).is_ok_and(|disk| is_deferred(usage(entry), disk)) {
         return Ok(Attempt::Deferred);
     }
     tools.reclaimer.progress().is_exhausted = false;
-    if evict(agent, &store, row)? && usage(&row.value).local_volumes == 0 {
+    if evict(agent, &store, trash, entry)? && usage(entry).local_volumes == 0 {
         let _ = os::clock::wait_for(BLOB_TIMEOUT, || (!is_short(agent)).then_some(()));
     }
     // Its jobs may still be stopping. The next entry must not go while this one is about to free its space.
-    let is_released = !row.value.volumes.iter().any(|name| used.contains(name)) || await_release(agent, &row.value);
+    let is_released = !entry.volumes.iter().any(|name| used.contains(name)) || await_release(agent, entry);
     Ok(if is_released { Attempt::Progress } else { Attempt::Exhausted })
 }
 
@@ -166,17 +196,13 @@ fn is_deferred(usage: TrashUsage, disk: Disk) -> bool {
 }
 
 /// Mark an entry as evicted, and its volumes for deletion. Returns false if the entry has changed since it was read.
-fn evict(agent: &Agent, store: &StoreClient, row: &Row<TrashRecord>) -> Result<bool, ApiError> {
-    let record =
-        TrashRecord { state: TrashState::Evicted { host: agent.shared.options.host.clone() }, ..row.value.clone() };
-    let txn = Txn::new().if_unchanged(&TRASH.key(&[&row.id]), row.revision);
-    if !store.txn(TRASH.put_in(txn, &[&row.id], &record), Repeat::Harmless)?.succeeded {
+fn evict(agent: &Agent, store: &StoreClient, trash: &dyn Trash, entry: &TrashEntry) -> Result<bool, ApiError> {
+    if !trash.evict(store, entry, &agent.shared.options.host)? {
         return Ok(false);
     }
-    let name = format!("{} {}", record.kind().as_str(), record.name);
-    log::warn!(entry:% = name, id:% = row.id; "the disk is nearly full; purging an entry of the trash early");
-    agent.shared.tools.reclaimer.record(name);
-    for volume in &record.volumes {
+    log::warn!(entry:% = entry.name, id:% = entry.id; "the disk is nearly full; purging an entry of the trash early");
+    agent.shared.tools.reclaimer.record(entry.name.clone());
+    for volume in &entry.volumes {
         let id = [volume.as_str()];
         if let Some(home) = VOLUMES.get(store, &id)?.filter(|home| !home.value.unwanted) {
             let txn = Txn::new().if_unchanged(&VOLUMES.key(&id), home.revision);
@@ -187,11 +213,11 @@ fn evict(agent: &Agent, store: &StoreClient, row: &Row<TrashRecord>) -> Result<b
 }
 
 /// Wait briefly until no job uses the volumes of an entry. Returns whether none does.
-fn await_release(agent: &Agent, record: &TrashRecord) -> bool {
+fn await_release(agent: &Agent, entry: &TrashEntry) -> bool {
     let is_released = || {
         let jobs = agent.jobs().ok()?;
         let mut mounts = jobs.iter().flat_map(|job| &job.claim.spec.volumes);
-        (!mounts.any(|mount| record.volumes.contains(&mount.volume))).then_some(())
+        (!mounts.any(|mount| entry.volumes.contains(&mount.volume))).then_some(())
     };
     os::clock::wait_for(BLOB_TIMEOUT * 2, is_released).is_some()
 }

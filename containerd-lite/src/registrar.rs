@@ -6,11 +6,11 @@ use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
-use api::discovery::{Instance, OBSERVERS, Observer};
 use discovery::agent::AgentError;
+use host_api::discovery::{Instance, OBSERVERS, Observer};
+use host_types::{JobId, ServiceName};
 use os::signal::Shutdown;
 use store_client::StoreClient;
-use types::{JobId, ServiceName};
 
 use crate::core::job::Event;
 use crate::limits::{INBOX, OBSERVERS_PAUSE, REPORT_AGAIN, SHUTDOWN_CHECK};

@@ -5,11 +5,11 @@ use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::cell::STATUS;
+use host_api::cell::STATUS;
+use host_types::job::JobStatus;
+use host_types::{HostId, JobId};
 use os::signal::Shutdown;
 use store_client::{StoreClient, StoreError};
-use types::job::JobStatus;
-use types::{HostId, JobId};
 
 use crate::limits::{REPORT_AGAIN, SHUTDOWN_CHECK};
 

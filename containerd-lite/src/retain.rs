@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use api::cell::{CLAIMS, VOLUMES};
+use host_api::cell::{CLAIMS, VOLUMES};
+use host_types::{AppId, HostId, JobId, VolumeName};
 use store_client::{StoreClient, StoreError};
-use types::{AppId, HostId, JobId, VolumeName};
 
 use crate::core::spare::Ran;
 use crate::disk;

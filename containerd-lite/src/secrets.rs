@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use host_types::job::{FileMount, FileSource, JobSpec};
+use host_types::secret::{is_sealed, key_of, mask};
+use host_types::{ApiError, AppId, Code};
 use os::file::FileError;
 use runtime::{Mount, MountFlags, MountKind, Program, Spec, TextFile};
 use serde::{Deserialize, Serialize};
 use trust::{Keyring, KeyringError, SealError};
-use types::job::{FileMount, FileSource, JobSpec};
-use types::secret::{is_sealed, key_of, mask};
-use types::{ApiError, AppId, Code};
 
 use crate::jobdir::{self, JobDir, JobDirError};
 

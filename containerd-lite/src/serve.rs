@@ -5,14 +5,16 @@ use std::os::unix::net::UnixStream;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use api::host::{self as endpoints, BuildSettings, Exec, HostJob, HostStatus, Signal, StackProgress, StopProgress};
+use host_api::host::{
+    self as endpoints, BuildSettings, Exec, HostJob, HostStatus, Signal, StackProgress, StopProgress,
+};
+use host_types::job::{DownReason, Isolation, JobSpec, JobState, JobStatus, LayerForm, Lifecycle, Stdio};
+use host_types::secret;
+use host_types::stack::{Distribution, Layer};
+use host_types::{ApiError, Code, Digest, Fault, JobId};
 use rpc::attach::{Frame, PROTOCOL, write_frame};
 use rpc_server::serve::{Call, Exchange, LineWriter, Service};
 use runtime::cgroup::Cgroup;
-use types::job::{DownReason, Isolation, JobSpec, JobState, JobStatus, LayerForm, Lifecycle, Stdio};
-use types::secret;
-use types::stack::{Distribution, Layer};
-use types::{ApiError, Code, Digest, Fault, JobId};
 
 use crate::agent::Agent;
 use crate::container_spec;
@@ -49,7 +51,7 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .raw(&endpoints::EXEC, exec)
         .lines(&endpoints::JOB_LOG, |agent, call, (), out| log::of_job(agent, call, out))
         .lines(&endpoints::APP_LOG, |agent, call, (), out| log::of_app(agent, call, out))
-        .lines(&api::logs::HOST_SEARCH, |agent, call, (), out| log::search(agent, call, out))
+        .lines(&host_api::logs::HOST_SEARCH, |agent, call, (), out| log::search(agent, call, out))
         .lines(&endpoints::STACK, |agent, call, (), out| make_layer(agent, call, out))
         .on(&endpoints::STACK_LAYER, |agent, call, ()| {
             find_layer(agent, call.param(0))?.ok_or_else(|| ApiError::not_found("stack layer", call.param(0)))

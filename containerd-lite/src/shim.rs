@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use host_types::job::DownReason;
 use nix::poll::{PollFd, PollFlags, PollTimeout};
 use os::file::Durability;
 use rpc::attach::Stream;
 use stdx::Instant;
-use types::job::DownReason;
 
 use crate::core::lines::{Lines, Source};
 use crate::process;

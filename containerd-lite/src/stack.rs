@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
-use types::Digest;
-use types::stack::{Distribution, Layer};
+use host_types::Digest;
+use host_types::stack::{Distribution, Layer};
 
 mod apt;
 pub mod clients;

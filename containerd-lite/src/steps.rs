@@ -1,4 +1,4 @@
-//! Build steps of Dockerfiles ([`types::step`]): their containers, and the layers that are made from their changes.
+//! Build steps of Dockerfiles ([`host_types::step`]): their containers, and the layers that are made from their changes.
 //!
 //! ```text
 //! prepare ── create ── start ──────────── exit 0 ── clean ───────────────── STEP_LAYER

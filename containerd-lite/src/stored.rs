@@ -1,8 +1,8 @@
 //! This crate's on-disk formats. Each carries its version; fields are only added.
 
+use host_types::host::Claim;
+use host_types::job::DownReason;
 use serde::{Deserialize, Serialize};
-use types::host::Claim;
-use types::job::DownReason;
 
 /// The version of every format in this module.
 pub const VERSION: u32 = 1;

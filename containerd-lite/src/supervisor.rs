@@ -11,17 +11,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::discovery::{Instance, InstanceState};
 use discovery::agent::{Begin, Health, ProbeTarget};
+use host_api::discovery::{Instance, InstanceState};
+use host_types::host::Claim;
+use host_types::job::{CheckKind, DownReason, HealthCheck, JobSpec, JobState, JobStatus, Lifecycle, NetworkMode};
+use host_types::limit::AtLimit;
+use host_types::{AppId, Digest, Fault, HostId, JobId, VolumeName};
 use os::file::Durability;
 use os::signal::Shutdown;
 use runtime::cgroup::Cgroup;
 use stdx::{Instant, Machine, Rng};
 use store_client::StoreClient;
-use types::host::Claim;
-use types::job::{CheckKind, DownReason, HealthCheck, JobSpec, JobState, JobStatus, Lifecycle, NetworkMode};
-use types::limit::AtLimit;
-use types::{AppId, Digest, Fault, HostId, JobId, VolumeName};
 
 use crate::container_spec;
 use crate::core::disk_pressure::DiskSpace;
@@ -459,7 +459,7 @@ impl Supervisor {
             Health::StartFailed { reason } => {
                 let sockets = entry.port().zip(entry.pid).map(|(port, pid)| (port, ports::listening(pid)));
                 let reason = said(reason);
-                let why = match sockets.map(|(port, sockets)| (port, types::listening::advice(port, &sockets), sockets.is_empty())) {
+                let why = match sockets.map(|(port, sockets)| (port, host_types::listening::advice(port, &sockets), sockets.is_empty())) {
                     Some((_, Some(advice), _)) => Fault::WrongPort.stamp(&format!("{reason}{advice}")),
                     Some((port, None, true)) => Fault::HealthCheckFailed.stamp(&format!(
                         "{reason}; it has opened no port in that time: listen on 0.0.0.0:{port}, or allow a slow start a longer start timeout"
@@ -627,7 +627,7 @@ impl Supervisor {
         let port = entry.port()?;
         let ip = match entry.claim.spec.network {
             NetworkMode::Bridge => IpAddr::V4(entry.address?),
-            NetworkMode::Host if entry.claim.spec.app_name.as_str() == api::receiver::SERVICE => {
+            NetworkMode::Host if entry.claim.spec.app_name.as_str() == host_api::services::RECEIVER => {
                 self.parts.receiver_address
             }
             NetworkMode::Host => self.parts.address,
@@ -753,7 +753,7 @@ impl Supervisor {
         let layers = self.tools.layers.collection();
         self.tools.users.begin_collection();
         let specs = || self.entries.values().map(|entry| &entry.claim.spec);
-        let named: BTreeSet<Digest> = specs().flat_map(types::job::JobSpec::all_layers).cloned().collect();
+        let named: BTreeSet<Digest> = specs().flat_map(host_types::job::JobSpec::all_layers).cloned().collect();
         let apps: BTreeSet<AppId> = specs().map(|spec| spec.app.clone()).collect();
         let volumes: BTreeSet<VolumeName> =
             specs().flat_map(|spec| spec.volumes.iter().map(|mount| mount.volume.clone())).collect();

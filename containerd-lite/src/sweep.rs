@@ -107,8 +107,8 @@ fn plain(text: &str) -> String {
 mod tests {
     use std::process::Command;
 
+    use host_types::JobId;
     use os::file::Durability;
-    use types::JobId;
 
     use super::*;
     use crate::stored::VERSION;

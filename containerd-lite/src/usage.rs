@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::metrics::{ONE_OFF_TYPE, ProcessSample};
+use host_api::metrics::{ONE_OFF_TYPE, ProcessSample};
+use host_types::job::Lifecycle;
+use host_types::{AppId, JobId, ProcessType};
 use runtime::cgroup::{Cgroup, CpuClock};
 use stdx::Instant;
-use types::job::Lifecycle;
-use types::{AppId, JobId, ProcessType};
 
 use crate::agent::Agent;
 use crate::container_spec;

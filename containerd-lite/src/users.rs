@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use host_types::AppId;
 use os::file::{Durability, FileError};
 use serde::{Deserialize, Serialize};
-use types::AppId;
 
 use crate::limits::{USER_RANGE, USER_RANGE_FIRST, USER_RANGES};
 use crate::stored::VERSION;

@@ -9,8 +9,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use host_types::{ApiError, Code, VolumeName};
 use nix::unistd::{Gid, Uid, chown};
-use types::{ApiError, Code, VolumeName};
 
 use crate::disk;
 

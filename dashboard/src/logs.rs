@@ -21,7 +21,7 @@ fn time(field: &str, text: &str) -> Result<String, ApiError> {
     let is_period = text.ends_with(['s', 'm', 'h', 'd']);
     let time = match types::units::millis(text).ok().filter(|_| is_period) {
         Some(millis) => WallTime::from_unix_millis(os::clock::wall().unix_millis().saturating_sub(millis)),
-        None => api::moment::parse(text).map_err(|error| ApiError::invalid(field, &error.to_string()))?.time,
+        None => calendar::moment::parse(text).map_err(|error| ApiError::invalid(field, &error.to_string()))?.time,
     };
     Ok(time.to_string())
 }

@@ -7,11 +7,11 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::discovery::{INSTANCES, Instance, InstanceState, OBSERVERS, Observer};
+use host_api::discovery::{INSTANCES, Instance, InstanceState, OBSERVERS, Observer};
+use host_types::job::HealthCheck;
+use host_types::{HostId, JobId, ServiceName};
 use os::signal::Shutdown;
 use store_client::{LeaseId, LeaseKeeper, StoreClient, StoreError};
-use types::job::HealthCheck;
-use types::{HostId, JobId, ServiceName};
 
 use crate::checks::Checks;
 use crate::limits::{LEASE_WAIT, SHUTDOWN_CHECK};

@@ -13,11 +13,11 @@ mod zookeeper;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 
-use api::discovery::{Instance, ServiceRecord};
+use host_api::discovery::{Instance, ServiceRecord};
+use host_types::ServiceName;
 use os::signal::Shutdown;
 use rpc::remote::{Remote, RemoteError};
 use store_client::{StoreClient, StoreError};
-use types::ServiceName;
 
 use crate::core::registry::Event;
 use crate::zookeeper::ZookeeperError;

@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
+use host_types::JobId;
+use host_types::job::{CheckKind, HealthCheck};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use os::signal::Shutdown;
 use stdx::{Instant, Machine};
-use types::JobId;
-use types::job::{CheckKind, HealthCheck};
 
 use crate::agent::{AgentError, Begin, Health, ProbeTarget};
 use crate::core::health::{Effect, Event, HealthMachine};

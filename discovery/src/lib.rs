@@ -1,6 +1,6 @@
 //! Service discovery: instance registration, health checks and DNS.
 //!
-//! Sees jobs only as ids, and accesses the store only through `api::discovery`.
+//! Sees jobs only as ids, and accesses the store only through `host_api::discovery`.
 //!
 //! Entry points:
 //! - [`Agent`]: the host's side. Health checks ([`Agent::check`]), instances under the host's lease ([`Agent::register`],

@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use host_types::job::CheckKind;
 use http1::{HeadParser, Limits, Method, Parsed, RequestHead, encode_request};
 use nix::errno::Errno;
 use nix::poll::PollFlags;
@@ -14,7 +15,6 @@ use nix::sys::socket::{
 };
 use rpc::attach::{self, Frame};
 use stdx::Instant;
-use types::job::CheckKind;
 
 use crate::agent::ProbeTarget;
 use crate::limits::PROBE_HEAD_BYTES_MAX;

@@ -9,16 +9,16 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use api::discovery::{
+use host_api::discovery::{
     self as endpoints, Announced, Announcement, INSTANCES, Instance, InstanceChange, SERVICES, ServiceRecord,
     ServiceStatus, ServiceSummary, ServiceUpdate,
 };
+use host_types::{ApiError, Code, JobId, ServiceName};
 use os::signal::Shutdown;
 use os::socket::PeerFilter;
 use rpc_server::serve::{Call, LineWriter, ListenError, Listening, Service};
 use store_client::table::{Row, RowChange, TableEvent};
 use store_client::{LeaseId, Repeat, StoreClient, Txn};
-use types::{ApiError, Code, JobId, ServiceName};
 
 use crate::core::registry::{Entry, Event, Registry};
 use crate::limits::{ANNOUNCED_MAX, DATA_BYTES_MAX, META_BYTES_MAX, OUTSIDE_TTL, OUTSIDE_TTL_MAX};

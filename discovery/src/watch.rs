@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::cell::FORMATIONS;
-use api::discovery::{INSTANCES, Instance, SERVICES, ServiceRecord};
+use host_api::cell::FORMATIONS;
+use host_api::discovery::{INSTANCES, Instance, SERVICES, ServiceRecord};
+use host_types::cell::FormationSpec;
+use host_types::{JobId, ServiceName};
 use os::signal::Shutdown;
 use stdx::Instant;
 use store_client::StoreClient;
 use store_client::table::{Row, RowChange, TableEvent, TableWatch};
-use types::cell::FormationSpec;
-use types::{JobId, ServiceName};
 
 use crate::core::registry::{Entry, Event, Registry};
 use crate::limits::CATCH_UP;

@@ -202,7 +202,7 @@ fn tasks(store: &StoreClient) -> Result<Vec<ScheduledTask>, StoreError> {
         let progress = progress.remove(&row.id).filter(|progress| progress.task_id == task.id);
         let active_ms = progress.as_ref().and_then(|progress| progress.live.first()).map(|run| run.began_ms);
         let (processed_ms, ended) = progress.map(|progress| (progress.due_ms, progress.ended)).unwrap_or_default();
-        let due_ms = api::timetable::next(&task.schedule, processed_ms.max(task.since_ms));
+        let due_ms = calendar::timetable::next(&task.schedule, processed_ms.max(task.since_ms));
         ScheduledTask {
             app: task.app,
             name: task.name.to_string(),

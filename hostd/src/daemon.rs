@@ -273,6 +273,7 @@ fn agent_options(
         net: Some(network.clone()),
         store: store.clone(),
         sight: permissions::visible_sockets,
+        trash: Some(&crate::trash::StoredTrash),
         visitors: permissions::of(config, Socket::HostApi),
         shutdown: shutdown.clone(),
         operator_env: std::env::vars().collect(),

@@ -32,6 +32,7 @@ pub mod store;
 mod systemd;
 mod table_watch;
 pub mod tls;
+mod trash;
 pub mod upgrade;
 
 pub use self::core::admission::EXTERNAL_STORE;

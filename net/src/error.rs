@@ -4,7 +4,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use types::JobId;
+use host_types::JobId;
 
 use crate::core::ipam::Exhausted;
 use crate::core::subnet::Subnet;

@@ -2,9 +2,9 @@
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 
+use host_types::JobId;
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::gettid;
-use types::JobId;
 
 use crate::error::NetError;
 use crate::netns::Netns;

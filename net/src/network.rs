@@ -5,9 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use host_types::JobId;
+use host_types::job::PublishedPort;
 use nix::unistd::Pid;
-use types::JobId;
-use types::job::PublishedPort;
 
 use crate::core::firewall::Access;
 use crate::core::overlay::{self, Neighbour};

@@ -5,11 +5,11 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsFd;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 
+use host_types::JobId;
+use host_types::job::PublishedPort;
 use nix::errno::Errno;
 use nix::unistd::Pid;
 use stdx::Instant;
-use types::JobId;
-use types::job::PublishedPort;
 
 use crate::bridge::{self, Uplink};
 use crate::core::firewall::{self, Access, Grants, Interfaces, JobAccess, Link, Near, Policy, Published};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, ToSocketAddrs as _, UdpSocket};
 
+use host_types::JobId;
+use host_types::network::{Destination, Probe, ProbeOutcome};
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::gettid;
-use types::JobId;
-use types::network::{Destination, Probe, ProbeOutcome};
 
 use crate::core::firewall::{Grants, Match, single};
 use crate::error::NetError;

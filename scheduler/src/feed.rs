@@ -1,14 +1,14 @@
 //! Converts store keys into changes of the view.
 
-use api::cell;
+use host_api::cell;
+use host_types::cell::OneOff;
+use host_types::{HostId, JobId};
 use scheduler_core::Change;
 use scheduler_core::cell::Presence;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use store_client::table::Table;
 use store_client::{Change as KeyChange, Record, StoreError};
-use types::cell::OneOff;
-use types::{HostId, JobId};
 
 /// The key prefix of everything that the schedulers watch.
 pub(crate) const PREFIX: &str = "cell/";
@@ -76,7 +76,7 @@ fn host(parts: &[&str]) -> Option<HostId> {
     HostId::parse(parts.first()?).ok()
 }
 
-fn host_timeouts(parts: &[&str], timeouts: Option<types::host::HostTimeouts>) -> Option<Change> {
+fn host_timeouts(parts: &[&str], timeouts: Option<host_types::host::HostTimeouts>) -> Option<Change> {
     let app = match *parts.first()? {
         cell::CLUSTER => None,
         id => Some(id.parse().ok()?),

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use api::cell::{CLAIMS, HOSTS};
-use api::scheduling::{
+use host_api::cell::{CLAIMS, HOSTS};
+use host_api::scheduling::{
     CELL, COMMIT, CellRow, CellUpdate, ClaimRequest, CommitMode, CommitReply, CommitRequest, Conflict, StopRequest,
     WATCH,
 };
+use host_types::host::HostState;
+use host_types::job::JobSpec;
+use host_types::{ApiError, Code, HostId, JobId};
 use os::signal::Shutdown;
 use rpc_server::serve::{ListenError, Listening, Service};
 use scheduler_core::cell::need;
 use scheduler_core::plan::{Action, Plan, Proposal, Step, Why, for_caller};
 use scheduler_core::{Execution, Mode, Stamp};
 use store_client::{Change, Record, StoreClient, StoreError, WatchEvent};
-use types::host::HostState;
-use types::job::JobSpec;
-use types::{ApiError, Code, HostId, JobId};
 
 use crate::limits::COMMIT_ITEMS_MAX;
 use crate::{Options, feed, place, txn};
@@ -27,7 +27,7 @@ struct State {
 
 pub(crate) fn listen(options: &Options, store: &StoreClient, shutdown: &Shutdown) -> Result<Listening, ListenError> {
     let state = State { store: store.clone(), shutdown: shutdown.clone() };
-    let socket = api::paths::service_socket(&options.run_dir, api::scheduling::SERVICE, &options.job);
+    let socket = host_api::paths::service_socket(&options.run_dir, host_api::scheduling::SERVICE, &options.job);
     Service::new(std::sync::Arc::new(state))
         .on(&CELL, |state, _, ()| {
             let listing = state.store.list(feed::PREFIX)?;

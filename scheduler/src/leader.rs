@@ -1,8 +1,8 @@
 //! Leader election: one key under a lease. Its holder commits, and the other schedulers only watch.
 
-use api::cell::{LEADERS, Leader};
+use host_api::cell::{LEADERS, Leader};
+use host_types::JobId;
 use store_client::{Change, LeaseId, Record, Repeat, StoreClient, StoreError, Txn};
-use types::JobId;
 
 /// The leader key as last seen in the store, and whether this process holds it.
 #[derive(Debug)]

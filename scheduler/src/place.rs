@@ -1,12 +1,12 @@
 //! Claims on a host that the caller chose, committed as the schedulers commit theirs.
 
-use api::cell::{CLAIMS, LEDGERS, VOLUMES};
+use host_api::cell::{CLAIMS, LEDGERS, VOLUMES};
+use host_types::host::Claim;
+use host_types::job::JobSpec;
+use host_types::{HostId, JobId};
 use scheduler_core::{Cell, Execution, Mode, Stamp};
 use stdx::Instant;
 use store_client::{StoreClient, StoreError};
-use types::host::Claim;
-use types::job::JobSpec;
-use types::{HostId, JobId};
 
 use crate::limits::PLACE_ATTEMPTS;
 use crate::txn;

@@ -5,13 +5,13 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 
+use host_types::{HostId, JobId};
 use os::signal::Shutdown;
 use rpc_server::serve::ListenError;
 use scheduler_core::commit::scope_of;
 use scheduler_core::{Execution, Mode, Plan, Scope, Stamp, View};
 use stdx::{Backoff, Instant, Rng};
 use store_client::{LeaseId, LeaseKeeper, StoreClient, StoreError, WatchEvent};
-use types::{HostId, JobId};
 
 use crate::leader::Leadership;
 use crate::limits::{EVENTS_MAX, LEASE, REFUSED_RETRY, RETRY, YIELD};
@@ -53,7 +53,7 @@ enum Event {
 /// # Errors
 /// If it cannot start. Once started, it outlasts any store failure.
 pub fn run(options: Options, shutdown: Shutdown) -> Result<(), RunError> {
-    let store = StoreClient::new(&api::paths::store_socket(&options.run_dir));
+    let store = StoreClient::new(&host_api::paths::store_socket(&options.run_dir));
     let listening = framework::listen(&options, &store, &shutdown).map_err(RunError::Listen)?;
     let (sender, events) = sync_channel(EVENTS_MAX);
     let renewed = sender.clone();
@@ -85,7 +85,7 @@ fn watch(store: &StoreClient, sender: SyncSender<Event>, shutdown: &Shutdown) ->
 
 fn empty_view() -> View {
     let mut view = View::new();
-    view.desired.set_timetable(api::timetable::next);
+    view.desired.set_timetable(calendar::timetable::next);
     view
 }
 

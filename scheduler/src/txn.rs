@@ -1,11 +1,11 @@
 //! Converts the core's transactions into store transactions.
 
-use api::cell;
+use host_api::cell;
+use host_types::cell::VolumeHome;
+use host_types::host::StopOrder;
+use host_types::{HostId, JobId};
 use scheduler_core::{Execution, Guard, Outcome, Transaction, Write};
 use store_client::{Repeat, StoreClient, StoreError, Txn};
-use types::cell::VolumeHome;
-use types::host::StopOrder;
-use types::{HostId, JobId};
 
 /// Run a whole execution. Refusals are left in it.
 pub(crate) fn execute(store: &StoreClient, leader: &str, execution: &mut Execution) -> Result<(), StoreError> {

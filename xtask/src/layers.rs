@@ -3,6 +3,7 @@
 /// Every crate of the workspace with its layer. A crate uses only crates of lower layers.
 pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("stdx", 0),
+    ("host-types", 0),
     ("types", 0),
     ("http1", 0),
     ("http2", 0),
@@ -16,7 +17,10 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("os", 2),
     ("rpc", 3),
     ("store-client", 3),
+    ("calendar", 3),
+    ("host-api", 3),
     ("api", 3),
+    ("appspec", 3),
     ("rpc-server", 3),
     ("outbound", 3),
     ("trust", 3),
@@ -52,16 +56,21 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
 /// Permitted dependencies within a layer.
 pub(crate) const WITHIN: &[(&str, &str)] = &[
     ("testkit", "stdx"),
-    ("types", "stdx"),
+    ("types", "host-types"),
     ("http1", "stdx"),
     ("http2", "stdx"),
     ("http2", "http1"),
     ("store-client", "rpc"),
+    ("host-api", "rpc"),
+    ("host-api", "store-client"),
+    ("host-api", "calendar"),
+    ("api", "host-api"),
+    ("appspec", "api"),
     ("api", "rpc"),
     ("api", "store-client"),
     ("rpc-server", "rpc"),
     ("rpc-server", "store-client"),
-    ("rpc-server", "api"),
+    ("rpc-server", "host-api"),
     ("outbound", "rpc"),
     ("compose", "image"),
     ("dockerfile", "image"),
@@ -73,7 +82,7 @@ pub(crate) const WITHIN: &[(&str, &str)] = &[
 
 /// What the test bed may link: it runs the binary from outside.
 pub(crate) const TESTBED_MAY: &[&str] =
-    &["types", "stdx", "http1", "testkit", "os", "rpc", "store-client", "api", "rpc-server"];
+    &["types", "stdx", "http1", "testkit", "os", "rpc", "store-client", "api", "appspec", "rpc-server"];
 
 /// External crates that only some crates may use, because they bring a runtime or an interface of their own.
 pub(crate) const FENCED: &[(&str, &[&str])] = &[
@@ -86,8 +95,53 @@ pub(crate) const FENCED: &[(&str, &[&str])] = &[
 ];
 
 /// The crates that the client-only binary links.
-pub(crate) const CLIENT_MAY: &[&str] =
-    &["cli", "compose", "health", "image", "outbound", "api", "store-client", "rpc", "os", "http1", "types", "stdx"];
+pub(crate) const CLIENT_MAY: &[&str] = &[
+    "cli",
+    "compose",
+    "health",
+    "image",
+    "outbound",
+    "appspec",
+    "api",
+    "host-api",
+    "calendar",
+    "store-client",
+    "rpc",
+    "os",
+    "http1",
+    "types",
+    "host-types",
+    "stdx",
+];
+
+/// The crates of Layer 0 and their libraries. They use only one another, so a change to an app's record rebuilds none of them.
+pub(crate) const WITHOUT_APPS: &[&str] = &[
+    "consensus",
+    "consensus-core",
+    "containerd-lite",
+    "runtime",
+    "image",
+    "net",
+    "discovery",
+    "scheduler",
+    "scheduler-core",
+    "blobs",
+    "pg-appliance-core",
+    "bucket",
+    "trust",
+    "outbound",
+    "rpc-server",
+    "host-api",
+    "calendar",
+    "store-client",
+    "rpc",
+    "os",
+    "metrics",
+    "http1",
+    "http2",
+    "host-types",
+    "stdx",
+];
 
 /// The directories of `controller/src`, lowest first. Each imports only from those before it.
 pub(crate) const CONTROLLER_LAYERS: &[&[&str]] = &[&["records"], &["operations"], &["endpoints", "loops"]];

@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 
-use crate::layers::{CLIENT_MAY, FENCED, LAYERS, TESTBED_MAY, WITHIN};
+use crate::layers::{CLIENT_MAY, FENCED, LAYERS, TESTBED_MAY, WITHIN, WITHOUT_APPS};
 
 mod imports;
 mod names;
@@ -87,13 +87,18 @@ fn check_layers(faults: &mut Vec<String>) -> Result<()> {
             continue;
         };
         for dependency in &package.dependencies {
-            // Every crate of the list is held to it, so the rule covers indirect dependencies.
-            if dependency.path.is_some()
-                && dependency.kind.is_none()
-                && CLIENT_MAY.contains(&package.name.as_str())
-                && !CLIENT_MAY.contains(&dependency.name.as_str())
-            {
-                faults.push(format!("{} uses {}: the client must link no server crate", package.name, dependency.name));
+            // Every crate of a list is held to it, so the rules cover indirect dependencies.
+            for (list, rule) in [
+                (CLIENT_MAY, "the client must link no server crate"),
+                (WITHOUT_APPS, "Layer 0 uses `host-types` and `host-api`, and no app records"),
+            ] {
+                if dependency.path.is_some()
+                    && dependency.kind.is_none()
+                    && list.contains(&package.name.as_str())
+                    && !list.contains(&dependency.name.as_str())
+                {
+                    faults.push(format!("{} uses {}: {rule}", package.name, dependency.name));
+                }
             }
             if dependency.path.is_some() {
                 let dev = dependency.kind.as_deref() == Some("dev");

@@ -4,15 +4,15 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::Duration;
 
-use api::paths::service_socket_at;
-use types::HostId;
+use host_api::paths::service_socket_at;
+use host_types::HostId;
 
 use crate::{Running, digest_of};
 
 /// Have the store of `host` be reached at `socket` from the host whose run directory that is.
 fn lead(run_dir: &Path, host: &str, socket: &Path) {
     let host = HostId::parse(host).unwrap();
-    let link = service_socket_at(run_dir, api::blobs::SERVICE, &host);
+    let link = service_socket_at(run_dir, host_api::blobs::SERVICE, &host);
     std::fs::create_dir_all(link.parent().unwrap()).unwrap();
     let new = link.with_extension("new");
     symlink(socket, &new).unwrap();

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use api::blobs::BlobClient;
+use host_api::blobs::BlobClient;
+use host_types::Digest;
 use os::signal::Shutdown;
 use stdx::Rng;
-use types::Digest;
 
 use crate::{LIMITS, digest_of, options, socket_of, wait_for_socket};
 

@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use api::blobs::BlobClient;
+use host_api::blobs::BlobClient;
+use host_types::Digest;
 use os::signal::Shutdown;
 use sha2::{Digest as _, Sha256};
 use testkit::TempDir;
-use types::Digest;
 
 pub(crate) fn digest_of(content: &[u8]) -> Digest {
     Digest::parse(&data_encoding::HEXLOWER.encode(&Sha256::digest(content))).unwrap()

@@ -4,9 +4,9 @@ use std::io::{self, Read};
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 
-use api::blobs::BlobClient;
+use host_api::blobs::BlobClient;
+use host_types::JobId;
 use testkit::{TempDir, wait_until};
-use types::JobId;
 
 use crate::{Running, digest_of};
 
@@ -37,7 +37,8 @@ fn store_that_is_asked_to_end_finishes_its_uploads() {
 #[test]
 fn upload_that_meets_a_store_at_its_end_goes_to_the_next() {
     let run_dir = TempDir::new("blobs");
-    let socket = api::paths::service_socket(run_dir.path(), api::blobs::SERVICE, &JobId::parse("h-1").unwrap());
+    let socket =
+        host_api::paths::service_socket(run_dir.path(), host_api::blobs::SERVICE, &JobId::parse("h-1").unwrap());
     std::fs::create_dir_all(socket.parent().unwrap()).unwrap();
     let last = UnixListener::bind(&socket).unwrap();
     let next = os::thread::spawn("next", move || {

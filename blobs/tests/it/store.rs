@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use types::Code;
+use host_types::Code;
 
 use crate::{Running, digest_of};
 

@@ -59,7 +59,7 @@ mod tests {
     fn addon_options_choose_the_version_if_it_is_offered() {
         let json = br#"{"addons": [{"plan": "heroku-postgresql", "options": {"version": 16, "postgis": true}},
             {"plan": "postgres", "options": {"version": "9.6", "fork": "x"}}]}"#;
-        let addons = api::manifest::parse(json).unwrap().addons;
+        let addons = appspec::manifest::parse(json).unwrap().addons;
         let (new, unavailable) = settings(&addons[0], Kind::Postgres);
         assert_eq!((new.layers(Kind::Postgres).unwrap()[0][2].to_string(), unavailable), ("postgis-16".into(), None));
         let (new, unavailable) = settings(&addons[1], Kind::Postgres);
@@ -71,7 +71,7 @@ mod tests {
         for (name, alias) in
             [("jawsdb:kitefin", "JAWSDB_URL"), ("cleardb", "CLEARDB_DATABASE_URL"), ("mariadb", "MYSQL_URL")]
         {
-            let addons = api::manifest::parse(format!(r#"{{"addons": ["{name}"]}}"#).as_bytes()).unwrap().addons;
+            let addons = appspec::manifest::parse(format!(r#"{{"addons": ["{name}"]}}"#).as_bytes()).unwrap().addons;
             let expected = Plan::Create { kind: Kind::Mysql, variable: "MYSQL_URL".into(), alias: alias.into() };
             assert_eq!(plan(&addons[0], |_| false), expected);
         }
@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn addon_is_created_only_if_it_overwrites_no_variable() {
         let json = br#"{"addons": ["heroku-postgresql:mini", {"plan": "rediscloud:30"}, "papertrail"]}"#;
-        let addons = api::manifest::parse(json).unwrap().addons;
+        let addons = appspec::manifest::parse(json).unwrap().addons;
         let plans = |set: &[&str]| Vec::from_iter(addons.iter().map(|addon| plan(addon, |name| set.contains(&name))));
         let postgres =
             Plan::Create { kind: Kind::Postgres, variable: "DATABASE_URL".into(), alias: "DATABASE_URL".into() };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::next_release::{Processes, Settings};
+use appspec::next_release::{Processes, Settings};
 use types::app::{Map, Release};
 
 /// The value of each config variable to set, and `None` for each to remove.

@@ -89,7 +89,7 @@ mod tests {
 
     fn of(checks: &str) -> HealthCheck {
         let manifest =
-            api::manifest::parse(format!(r#"{{"healthchecks": {{"web": [{checks}]}}}}"#).as_bytes()).unwrap();
+            appspec::manifest::parse(format!(r#"{{"healthchecks": {{"web": [{checks}]}}}}"#).as_bytes()).unwrap();
         combine(&manifest.healthchecks["web"], &[])
     }
 

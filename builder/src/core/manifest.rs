@@ -55,7 +55,7 @@ pub(crate) fn task(entry: &Cron, processes: &Processes) -> NewTask {
 }
 
 pub(crate) fn is_manual(entry: &Cron) -> bool {
-    entry.maintenance || api::timetable::is_never_due(&entry.schedule)
+    entry.maintenance || calendar::timetable::is_never_due(&entry.schedule)
 }
 
 #[cfg(test)]
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     fn parse(json: &str) -> Manifest {
-        api::manifest::parse(json.as_bytes()).unwrap()
+        appspec::manifest::parse(json.as_bytes()).unwrap()
     }
 
     #[test]

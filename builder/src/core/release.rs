@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use api::controller::{Build, NewRelease};
-use api::next_release::{META_COMMIT, META_DECLARED_CHECKS, Processes, carry_over};
+use appspec::next_release::{META_COMMIT, META_DECLARED_CHECKS, Processes, carry_over};
 use types::app::{ArtifactKind, Image, Map, Port, ProcessSpec, Release};
 use types::manifest::Check;
 use types::{ApiError, AppName, ArtifactId, Code, Fault, ProcessType, ServiceName};

@@ -97,7 +97,8 @@ mod tests {
     fn checks_without_a_port_are_reported() {
         let json =
             br#"{"healthchecks": {"web": [{"path": "/"}], "worker": [{"path": "/"}], "gone": [{"scheme": "https"}]}}"#;
-        let warnings = check_warnings(&api::manifest::parse(json).unwrap().healthchecks, &first(&["web", "worker"]));
+        let warnings =
+            check_warnings(&appspec::manifest::parse(json).unwrap().healthchecks, &first(&["web", "worker"]));
         assert_eq!(warnings.len(), 3);
         assert!(warnings[0].contains("gone") && warnings[1].contains("no port") && warnings[2].contains("scheme"));
     }

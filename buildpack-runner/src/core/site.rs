@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::settings_json;
+use appspec::settings_json;
 use serde::Deserialize;
 use types::text::{LineError, content_lines, uncommented, unquote};
 use types::units;

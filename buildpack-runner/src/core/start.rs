@@ -111,7 +111,7 @@ fn php(project: &Project<'_>) -> Start {
 #[must_use]
 pub fn deno_settings(project: &Project<'_>) -> serde_json::Value {
     let text = project.first(&["deno.json", "deno.jsonc"]).map(|file| project.source(file));
-    text.and_then(|text| api::settings_json::parse(&text).ok()).unwrap_or_default()
+    text.and_then(|text| appspec::settings_json::parse(&text).ok()).unwrap_or_default()
 }
 
 /// The entry module of a Deno app.

@@ -78,9 +78,9 @@ fn fuzz_texts_of_buildpacks() {
 #[test]
 fn fuzz_files_and_values_that_users_write() {
     each("fuzz_files_and_values_that_users_write", |text, bytes| {
-        let _ = (types::dotenv::parse(text), api::manifest::parse(bytes), api::moment::parse(text));
+        let _ = (types::dotenv::parse(text), appspec::manifest::parse(bytes), calendar::moment::parse(text));
         let _ = (types::units::bytes(text), types::units::millis(text), types::units::millicores(text));
-        let _ = (api::timetable::next(text, 0), rpc::pem::normalize(bytes));
+        let _ = (calendar::timetable::next(text, 0), rpc::pem::normalize(bytes));
         let Ok(clean) = types::text::decode(bytes) else { return Ok(()) };
         let windows = format!("\u{feff}{}\r\n", clean.replace('\n', "\r\n"));
         let again = types::text::decode(&Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes)));

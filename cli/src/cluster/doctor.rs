@@ -66,7 +66,7 @@ fn print(report: &Report, wrong: usize) {
 fn inspect_remote(context: &Context) -> Result<Seen> {
     let version = context.program.build();
     let cluster = Some(context.controller()?.call(&endpoints::CLUSTER, &[], &())?);
-    let controller = context.controller()?.timeout(Some(api::probes::PROBE_TIMEOUT * 2));
+    let controller = context.controller()?.timeout(Some(api::host::PROBE_TIMEOUT * 2));
     let probes = controller.call(&endpoints::NETWORK_PROBE, &[], &()).unwrap_or_else(|error| {
         // An older controller lacks the endpoint, and one without a quorum cannot list the hosts.
         term::note(&format!("the network of jobs was not tested: {error}"));

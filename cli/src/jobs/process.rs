@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use api::controller::{self as endpoints, NewRelease};
-use api::next_release::{self, ProcessSettings, Settings};
+use appspec::next_release::{self, ProcessSettings, Settings};
 use clap::{Args, Subcommand};
 use rpc::Client;
 use types::app::{App, ArtifactKind, ProcessSpec};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::controller::{self as endpoints, Job, NewPlan, NewScale};
-use api::next_release::Settings;
+use appspec::next_release::Settings;
 use clap::Args;
 use rpc::Client;
 use types::app::{App, ProcessSpec, Release};

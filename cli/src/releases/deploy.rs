@@ -13,7 +13,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use api::controller::NewRelease;
-use api::next_release::{self, Settings};
+use appspec::next_release::{self, Settings};
 use clap::Args;
 use image::Reference;
 use types::app::{Artifact, Map};

@@ -32,7 +32,7 @@ pub(crate) fn update(context: &Context, file: &Path, options: &DeployOptions) ->
     let app = context.app(&controller)?;
     change(context, &controller, &app, options, "update", |new| {
         if new.artifacts.is_empty() && patch.get("processes").is_some() {
-            api::next_release::add_default_type(&mut new.processes);
+            appspec::next_release::add_default_type(&mut new.processes);
         }
         patched(new, &patch)
     })

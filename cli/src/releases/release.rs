@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use api::controller::{self as endpoints, NewDeployment, NewPlan, NewRelease};
-use api::next_release;
+use appspec::next_release;
 use clap::{Args, Subcommand};
 use rpc::{CallError, Client};
 use types::app::{App, ArtifactKind, Map, ProcessSpec, Release};
@@ -273,5 +273,5 @@ pub(super) fn made(
 fn mind(controller: &Client, app: &App, from: &Map, to: &Map) {
     // Only a warning depends on it.
     let resources = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &()).unwrap_or_default();
-    api::next_release::lost_resources(&resources, from, to).for_each(|warning| term::note(&warning));
+    appspec::next_release::lost_resources(&resources, from, to).for_each(|warning| term::note(&warning));
 }

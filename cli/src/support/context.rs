@@ -221,7 +221,7 @@ impl Context {
     pub(crate) fn configured(&self, controller: &Client, app: &App) -> Result<Release> {
         let blank = || serde_json::from_value(serde_json::json!({ "id": app.id, "app_id": app.id }));
         let mut release = self.release(controller, app)?.map_or_else(blank, Ok)?;
-        api::next_release::add_default_type(&mut release.processes);
+        appspec::next_release::add_default_type(&mut release.processes);
         Ok(release)
     }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use host_types::artifact::ImageHealthcheck;
 use serde::Deserialize;
-use types::app::ImageHealthcheck;
 
 use crate::platform::Platform;
 

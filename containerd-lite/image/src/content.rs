@@ -10,8 +10,8 @@
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
 use std::thread::JoinHandle;
 
+use host_types::Digest;
 use sha2::{Digest as _, Sha256};
-use types::Digest;
 
 use crate::accounts::Traces;
 use crate::archive::{self, ArchiveError, TarLimits};

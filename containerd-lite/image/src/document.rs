@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use host_types::Digest;
 use serde::Deserialize;
-use types::Digest;
 
 use crate::platform::Platform;
 

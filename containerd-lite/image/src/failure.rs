@@ -2,7 +2,7 @@
 
 use std::io;
 
-use types::{ApiError, Code, Fault};
+use host_types::{ApiError, Code, Fault};
 
 use crate::layout::LayoutError;
 use crate::registry::{RegistryError, RequestError};

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use types::Digest;
+use host_types::Digest;
 
 use crate::config::{Config, Settings};
 use crate::digest_of;
@@ -70,7 +70,7 @@ pub enum SourceError {
     Layout(#[from] LayoutError),
     /// An error from a relay.
     #[error(transparent)]
-    Relay(Box<types::ApiError>),
+    Relay(Box<host_types::ApiError>),
 }
 
 /// A failure to resolve an image.

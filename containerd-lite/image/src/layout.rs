@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use host_types::Digest;
 use serde::Deserialize;
-use types::Digest;
 
 use crate::document::{Descriptor, Document, DocumentError, OCI_INDEX};
 use crate::find::{Fetched, Root, Source, SourceError};

@@ -64,13 +64,13 @@ pub use runtime::{runtime_image, signal};
 
 /// The digest of some bytes.
 #[must_use]
-pub fn digest_of(bytes: &[u8]) -> types::Digest {
+pub fn digest_of(bytes: &[u8]) -> host_types::Digest {
     use sha2::Digest as _;
     digest(sha2::Sha256::digest(bytes).as_slice())
 }
 
 /// A finished hash as a digest.
-pub(crate) fn digest(hash: &[u8]) -> types::Digest {
+pub(crate) fn digest(hash: &[u8]) -> host_types::Digest {
     let text = data_encoding::HEXLOWER.encode(hash);
-    types::Digest::parse(&text).expect("a SHA-256 in hexadecimal is a digest")
+    host_types::Digest::parse(&text).expect("a SHA-256 in hexadecimal is a digest")
 }

@@ -2,8 +2,8 @@
 //!
 //! Anyone can publish under a free name on Docker Hub, so a mistyped local name must not become a pull.
 
-use types::app::{Artifact, Image, ImageOrigin};
-use types::{ApiError, Fault};
+use host_types::artifact::{Artifact, Image, ImageOrigin};
+use host_types::{ApiError, Fault};
 
 use crate::reference::{HUB, Reference};
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use types::Digest;
+use host_types::Digest;
 
 /// The default registry.
 pub const HUB: &str = "docker.io";

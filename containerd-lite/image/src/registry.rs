@@ -4,9 +4,9 @@ use std::io::{self, Read};
 use std::sync::{Mutex, PoisonError};
 
 use data_encoding::BASE64;
+use host_types::Digest;
 use outbound::{Response, Uri, host_of};
 use serde::Deserialize;
-use types::Digest;
 
 use crate::digest_of;
 use crate::document::{Descriptor, INDEXES, MANIFESTS};

@@ -7,9 +7,9 @@
 use std::io::{self, BufRead, Read, Write};
 use std::sync::{Mutex, PoisonError};
 
+use host_types::{ApiError, Code, Digest, Fault};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use types::{ApiError, Code, Digest, Fault};
 
 use crate::limits::{DOCUMENT_BYTES_MAX, RELAY_CHUNK_BYTES, RELAY_LINE_BYTES_MAX};
 use crate::registry::{Credentials, Options, PlainHttp, Registry};

@@ -1,7 +1,7 @@
 //! Converts an image's settings to the form in which an artifact stores them.
 
-use types::app::{Image, ImageOrigin};
-use types::{ApiError, Code, Digest};
+use host_types::artifact::{Image, ImageOrigin};
+use host_types::{ApiError, Code, Digest};
 
 use crate::{Settings, User};
 

@@ -6,8 +6,8 @@ use std::io::{self, Read};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 
-use types::app::{Artifact, Image, ImageOrigin, ImageScope};
-use types::{ApiError, Code, Digest};
+use host_types::artifact::{Artifact, Image, ImageOrigin, ImageScope};
+use host_types::{ApiError, Code, Digest};
 
 use crate::accounts::Traces;
 use crate::limits::{PROGRESS_INTERVAL, TRANSFER_TRIES_MAX};

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use containerd_lite::{Agent, Options, SocketView};
+use host_types::HostId;
 use os::signal::Shutdown;
-use types::HostId;
 
 fn main() -> ExitCode {
     runtime::init_stage();
@@ -62,6 +62,7 @@ fn agent(dir: &Path, store: &Path, cgroup_root: &str, net: Option<net::Network>)
         net,
         store: store_client::StoreClient::new(store),
         sight: |_| SocketView::default(),
+        trash: None,
         visitors: os::socket::PeerFilter::all(),
         shutdown: shutdown.clone(),
         operator_env: BTreeMap::new(),

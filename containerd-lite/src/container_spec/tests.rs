@@ -1,8 +1,8 @@
 use std::path::PathBuf;
 
+use host_types::JobId;
+use host_types::job::{Isolation, PlatformAccess};
 use runtime::{MountKind, UserNamespace};
-use types::JobId;
-use types::job::{Isolation, PlatformAccess};
 
 use super::{RunResources, SocketView, cgroup, container_spec, environment};
 use crate::test_spec;
@@ -88,8 +88,8 @@ fn only_datastore_members_inherit_the_proxy() {
 
 #[test]
 fn image_keeps_its_variables_and_is_pid_1_unless_it_needs_an_init() {
+    use host_types::job::{FirstProcess, ImageRun, Stdio};
     use runtime::Init;
-    use types::job::{FirstProcess, ImageRun, Stdio};
     let mut spec = test_spec();
     spec.env.insert("HOSTNAME".to_owned(), "0.0.0.0".to_owned());
     let hostname = |spec: &_| environment(&job(), spec, &place().daemon_env).remove("HOSTNAME").unwrap();
@@ -103,7 +103,7 @@ fn image_keeps_its_variables_and_is_pid_1_unless_it_needs_an_init() {
         (FirstProcess::InitWithTerminal, [Init::None, Init::Runtime]),
     ] {
         spec.image = Some(ImageRun { first_process, ..ImageRun::default() });
-        let init = |stdio| container_spec(&job(), &types::job::JobSpec { stdio, ..spec.clone() }, &place()).init;
+        let init = |stdio| container_spec(&job(), &host_types::job::JobSpec { stdio, ..spec.clone() }, &place()).init;
         assert_eq!([Stdio::Attached, Stdio::Terminal { rows: 1, columns: 1 }].map(init), wanted);
         assert_eq!(hostname(&spec), "0.0.0.0");
     }

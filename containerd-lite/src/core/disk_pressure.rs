@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use host_types::{JobId, VolumeName};
 use stdx::Instant;
-use types::{JobId, VolumeName};
 
 use crate::limits::{
     DISK_MARGIN_BYTES_MAX, DISK_MARGIN_BYTES_MIN, DISK_MARGIN_PERCENT, DISK_RESERVE_BYTES_MAX, DISK_RESERVE_PERCENT,
@@ -183,7 +183,7 @@ impl AppUsage {
         };
         let minutes = now.since(self.since).as_secs().div_ceil(60).max(1);
         let (state, grown) = match unit {
-            Unit::Bytes => ("full", types::units::format_binary_size(self.growth())),
+            Unit::Bytes => ("full", host_types::units::format_binary_size(self.growth())),
             Unit::Inodes => ("out of inodes", format!("{} files", self.growth())),
         };
         format!(

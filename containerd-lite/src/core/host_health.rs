@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use host_types::Fault;
+use host_types::network::{Probe, ProbeOutcome};
+use host_types::units::format_binary_size;
 use stdx::Instant;
-use types::Fault;
-use types::network::{Probe, ProbeOutcome};
-use types::units::format_binary_size;
 
 use super::inodes::Disk;
 use crate::limits::{HEALTH_RECOVERY, MEMORY_SHORT_AFTER};

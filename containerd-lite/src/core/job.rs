@@ -15,9 +15,9 @@
 
 use std::time::Duration;
 
+use host_types::host::StopOrder;
+use host_types::job::{DownReason, JobSpec, JobState, Lifecycle, Stdio};
 use stdx::{Backoff, Instant, Machine, Rng};
-use types::host::StopOrder;
-use types::job::{DownReason, JobSpec, JobState, Lifecycle, Stdio};
 
 use crate::limits;
 use crate::stored::Record;

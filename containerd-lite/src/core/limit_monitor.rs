@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use host_types::job::{Isolation, JobSpec, Lifecycle};
+use host_types::limit::{AtLimit, LimitKind};
+use host_types::units::format_binary_size;
 use stdx::{Instant, Machine};
-use types::job::{Isolation, JobSpec, Lifecycle};
-use types::limit::{AtLimit, LimitKind};
-use types::units::format_binary_size;
 
 use crate::limits::{CALM, REPORT_LIMIT_AGAIN, THROTTLED_MIN, THROTTLED_PERCENT};
 use crate::stored::Counts;
@@ -324,7 +324,7 @@ impl Raise {
 #[must_use]
 pub fn host_oom_note(kills: u64) -> String {
     let text = format!("the kernel killed {kills} of its processes, because the host ran out of memory");
-    types::Fault::HostOutOfMemory.stamp(&text)
+    host_types::Fault::HostOutOfMemory.stamp(&text)
 }
 
 fn note(at: &AtLimit) -> String {

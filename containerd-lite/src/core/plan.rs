@@ -3,8 +3,8 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use types::JobId;
-use types::host::{Claim, StopOrder};
+use host_types::JobId;
+use host_types::host::{Claim, StopOrder};
 
 use crate::limits::JOBS_MAX;
 

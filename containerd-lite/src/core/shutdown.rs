@@ -1,7 +1,7 @@
 //! The order in which a host stops its jobs: each tier can use the later ones until its last job has ended.
 
+use host_types::job::{Isolation, JobSpec, PlatformAccess};
 use stdx::Instant;
-use types::job::{Isolation, JobSpec, PlatformAccess};
 
 use crate::limits::STOP_ALL_WAIT;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{AppId, Digest};
+use host_types::{AppId, Digest};
 
 use crate::core::disk_pressure::DiskSpace;
 use crate::limits::SPARE_LAYERS_PERCENT;

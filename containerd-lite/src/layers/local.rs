@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use types::job::LayerForm;
-use types::{ApiError, Code, Digest};
+use host_types::job::LayerForm;
+use host_types::{ApiError, Code, Digest};
 
 use super::needs::Needs;
 use super::{LayerError, Layers, UnpackError, failed, unpack};

@@ -17,8 +17,8 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use host_types::{ApiError, Code};
 use nix::errno::Errno;
-use types::{ApiError, Code};
 
 use super::copy;
 use super::needs::Needs;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use data_encoding::HEXLOWER;
+use host_types::job::LayerForm;
+use host_types::{ApiError, Code, Digest};
 use sha2::{Digest as _, Sha256};
 use tar::{Builder, EntryType, Header};
 use testkit::TempDir;
-use types::job::LayerForm;
-use types::{ApiError, Code, Digest};
 
 use super::{Blobs, LayerError, Layers, TarLimits};
 use crate::core::disk_pressure::DiskSpace;
@@ -267,7 +267,7 @@ fn blob_store_that_is_away_may_come_back() {
     let layers = Layers::open(dir.path(), Arc::new(Nowhere), TarLimits::STANDARD).unwrap();
     let error = layers.ensure(&digest(b"x"), PLAIN).unwrap_err();
     assert!(error.is_retryable());
-    assert_eq!(testkit::codes::record(ApiError::from(error).fault()), types::Fault::LayerFailed);
+    assert_eq!(testkit::codes::record(ApiError::from(error).fault()), host_types::Fault::LayerFailed);
 }
 
 #[test]

@@ -13,8 +13,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use types::job::Isolation;
-use types::{AppId, JobId};
+use host_types::job::Isolation;
+use host_types::{AppId, JobId};
 
 use crate::jobdir::{self, JobDir};
 use crate::segments::{self, Position, Reader, SegmentError, failed};
@@ -110,7 +110,8 @@ impl Logs {
     #[must_use]
     pub fn of_job(&self, job: &JobId) -> Option<JobLog> {
         let spec = JobDir::of(&self.jobs_dir(), job).claim().ok()??.spec;
-        let is_router = matches!(spec.isolation, Isolation::Platform) && spec.app_name.as_str() == api::router::SERVICE;
+        let is_router =
+            matches!(spec.isolation, Isolation::Platform) && spec.app_name.as_str() == host_api::services::ROUTER;
         let log = self.log(job.clone(), spec.app, spec.process_type.as_str(), is_router);
         Some(JobLog { app_name: Some(spec.app_name.to_string()), ..log })
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::logs::{LogSearch, SearchEvent, is_set};
-use types::{ApiError, AppId, Code, HostId, JobId};
+use host_api::logs::{LogSearch, SearchEvent, is_set};
+use host_types::{ApiError, AppId, Code, HostId, JobId};
 
 use super::scan::{Filter, Pattern};
 use super::search::{Criteria, Search, Step};

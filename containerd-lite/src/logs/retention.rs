@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
-use api::logs::LogRetention;
+use host_api::logs::LogRetention;
+use host_types::AppId;
 use os::file::{Durability, FileError};
-use types::AppId;
 
 use super::{JobLog, Logs};
 use crate::core::disk_pressure::DiskSpace;

@@ -131,9 +131,9 @@ fn offer(
     let text = match &origin.requests_of {
         _ if !filter.overlaps(line.time_ms, line.time_ms) => None,
         None => Some(line.text),
-        Some(app) => {
-            api::router::request_in(line.text).filter(|(of, _)| *of == app.as_str().as_bytes()).map(|(_, text)| text)
-        }
+        Some(app) => host_api::services::request_in(line.text)
+            .filter(|(of, _)| *of == app.as_str().as_bytes())
+            .map(|(_, text)| text),
     };
     match text.filter(|text| filter.pattern.as_ref().is_none_or(|pattern| pattern.regex.is_match(*text))) {
         Some(text) => emit(Hit { time_ms: line.time_ms, source: line.source, end, text }),

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use api::logs::LogCursor;
+use host_api::logs::LogCursor;
 use memchr::memrchr;
 
 use super::scan::{Filter, Hit, Scanner};

@@ -1,13 +1,13 @@
 use std::fmt::Write as _;
 use std::fs;
 
-use api::controller::LogMessage;
-use api::logs::{LogRetention, SearchEvent};
+use host_api::logs::LogMessage;
+use host_api::logs::{LogRetention, SearchEvent};
+use host_types::host::Claim;
+use host_types::job::Isolation;
+use host_types::{HostId, JobId};
 use os::clock::WallTime;
 use stdx::Rng;
-use types::host::Claim;
-use types::job::Isolation;
-use types::{HostId, JobId};
 
 use super::{JobLog, LogQuery, Logs, Origin, Tail, read};
 use crate::jobdir::JobDir;
@@ -86,14 +86,14 @@ fn id() -> HostId {
     HostId::parse("h").unwrap()
 }
 
-fn query(pairs: &[(&str, &str)]) -> Result<LogQuery, types::ApiError> {
+fn query(pairs: &[(&str, &str)]) -> Result<LogQuery, host_types::ApiError> {
     LogQuery::parse("a1".parse().ok(), |name| pairs.iter().find(|(key, _)| *key == name).map(|(_, value)| *value))
 }
 
 #[test]
 fn app_is_shown_its_own_requests_and_nothing_else_of_a_router() {
     let host = Host::new();
-    let mark = api::router::ACCESS_MARK;
+    let mark = host_api::services::ACCESS_MARK;
     let router = host.job("h-r", "router", "web");
     let records = [format!("1 eF time=T {mark}a1 path=/own"), format!("2 eF time=T {mark}a12 path=/ {mark}a1 x")];
     host.write(&router, 1, &records);

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use host_types::job::{JobSpec, Lifecycle};
+use host_types::{ApiError, AppId, Fault, JobId, VolumeName};
 use runtime::cgroup::{Cgroup, CgroupSpec};
 use stdx::Instant;
-use types::job::{JobSpec, Lifecycle};
-use types::{ApiError, AppId, Fault, JobId, VolumeName};
 
 use super::{Order, State};
 use crate::core::disk_pressure::{self, AppUsage, Storage, Unit};

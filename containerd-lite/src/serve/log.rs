@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use api::controller::LogMessage;
-use api::logs::SearchEvent;
+use host_api::logs::LogMessage;
+use host_api::logs::SearchEvent;
+use host_types::{ApiError, AppId, Code};
 use rpc_server::serve::{Call, LineWriter};
 use serde::Serialize;
-use types::{ApiError, AppId, Code};
 
 use super::searches::{AppSearch, CORES};
 use super::streams::{FOLLOWED, SEARCHED};

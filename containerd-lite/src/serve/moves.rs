@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use api::cell::VOLUMES;
-use api::controller::VolumeMove;
-use api::host::{CopyPass, MOVE, MOVE_RECEIVE, PassReport};
-use api::objects::VOLUME_MOVES;
+use host_api::cell::VOLUMES;
+use host_api::host::{CopyPass, MOVE, MOVE_RECEIVE, PassReport};
+use host_api::objects::VOLUME_MOVES;
+use host_api::objects::VolumeMove;
+use host_types::cell::{MovePhase, VolumeHome};
+use host_types::{ApiError, Code, Fault, HostId, VolumeName};
 use rpc::{CallError, Client};
 use rpc_server::serve::{Call, Exchange};
-use types::cell::{MovePhase, VolumeHome};
-use types::{ApiError, Code, Fault, HostId, VolumeName};
 
 use super::streams::ATTACHED;
 use super::volumes::must_be_free;
@@ -139,7 +139,7 @@ fn must_be_idle(agent: &Agent, record: &VolumeMove) -> Result<(), ApiError> {
 }
 
 fn connect(agent: &Agent, record: &VolumeMove) -> Result<Wire, ApiError> {
-    let target = Client::socket(&api::paths::host_socket_of(&agent.shared.options.run_dir, &record.to));
+    let target = Client::socket(&host_api::paths::host_socket_of(&agent.shared.options.run_dir, &record.to));
     let params = [record.app.as_str(), &record.id, &record.attempt.to_string()];
     match target.upgrade(&MOVE_RECEIVE, &params, &[], MOVE, &()) {
         Ok((stream, early)) => Ok(Wire::new(stream, early)?),

@@ -3,13 +3,13 @@
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use api::host::ProbeRequest;
-use api::objects::{LATEST, NETWORK};
-use api::probes::PROBE_TIMEOUT;
+use host_api::host::PROBE_TIMEOUT;
+use host_api::host::ProbeRequest;
+use host_api::objects::{LATEST, NETWORK};
+use host_types::network::Probe;
+use host_types::{ApiError, Fault};
 use net::{NetError, Network, ProbeTargets};
 use rpc_server::serve::LineWriter;
-use types::network::Probe;
-use types::{ApiError, Fault};
 
 use crate::agent::Agent;
 

@@ -1,7 +1,7 @@
 //! The endpoint that renames a volume, for the controller's trash.
 
+use host_types::{ApiError, VolumeName};
 use rpc_server::serve::Call;
-use types::{ApiError, VolumeName};
 
 use super::volumes::{must_be_free, volume_name};
 use crate::agent::Agent;

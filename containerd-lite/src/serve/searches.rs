@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::sync::{Condvar, LazyLock, Mutex, PoisonError};
 
-use types::{ApiError, AppId, Code};
+use host_types::{ApiError, AppId, Code};
 
 /// Searches of one app's logs at a time.
 const APP_SEARCHES_MAX: usize = 4;

@@ -5,13 +5,13 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use api::cell::HOSTS;
-use api::discovery::{INSTANCES, InstanceState};
-use api::host::BYTES;
+use host_api::cell::HOSTS;
+use host_api::discovery::{INSTANCES, InstanceState};
+use host_api::host::BYTES;
+use host_types::{ApiError, Code, ServiceName};
 use net::Subnet;
 use rpc_server::pump::{OnEnd, pump};
 use rpc_server::serve::{Call, Exchange};
-use types::{ApiError, Code, ServiceName};
 
 use super::streams::ATTACHED;
 use crate::agent::Agent;

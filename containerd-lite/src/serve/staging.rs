@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use types::{ApiError, SnapshotName, VolumeName};
+use host_types::{ApiError, SnapshotName, VolumeName};
 
 use super::volumes::{hold, must_be_free};
 use crate::agent::Agent;

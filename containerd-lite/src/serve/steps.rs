@@ -2,13 +2,13 @@
 
 use std::io::{self, BufWriter, Write};
 
-use api::build::Part;
 use data_encoding::HEXLOWER;
+use host_api::build::Part;
+use host_types::step::StepLayer;
+use host_types::{ApiError, Code, Digest, JobId};
 use image::gzip::Gzip;
 use rpc_server::serve::{Call, Exchange};
 use sha2::{Digest as _, Sha256};
-use types::step::StepLayer;
-use types::{ApiError, Code, Digest, JobId};
 
 use crate::agent::Agent;
 use crate::layers::{Layers, TarLimits};

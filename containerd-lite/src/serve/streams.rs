@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use types::{ApiError, Code};
+use host_types::{ApiError, Code};
 
 use crate::limits::{FOLLOWERS_MAX, STREAMS_MAX};
 

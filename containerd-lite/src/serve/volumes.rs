@@ -3,13 +3,13 @@
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::cell::VOLUMES;
-use api::host::{NewSnapshot, NewVolume, Snapshot, Volume, VolumeProgress};
+use host_api::cell::VOLUMES;
+use host_api::host::{NewSnapshot, NewVolume, Snapshot, Volume, VolumeProgress};
+use host_types::cell::VolumeHome;
+use host_types::{ApiError, AppId, Code, Fault, SnapshotName, VolumeName};
 use rpc_server::serve::{Call, LineWriter};
 use runtime::cgroup::Cgroup;
 use store_client::{Repeat, Txn};
-use types::cell::VolumeHome;
-use types::{ApiError, AppId, Code, Fault, SnapshotName, VolumeName};
 
 use crate::agent::Agent;
 use crate::container_spec;

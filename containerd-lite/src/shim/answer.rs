@@ -1,9 +1,9 @@
 //! Handles client requests to a shim.
 
+use host_types::Fault;
+use host_types::job::DownReason;
 use rpc::attach::{Frame, Stream};
 use runtime::{ExecError, StartError};
-use types::Fault;
-use types::job::DownReason;
 
 use super::client::{Pace, Role};
 use super::session::Session;

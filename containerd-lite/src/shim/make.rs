@@ -6,9 +6,9 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use host_types::JobId;
 use runtime::SavedContainer;
 use serde::{Deserialize, Serialize};
-use types::JobId;
 
 use super::plan::ShimPlan;
 use super::program::{self, Program, Streams};

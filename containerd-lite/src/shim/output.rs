@@ -1,9 +1,9 @@
 //! Delivers a program's output and exit status to the log and to clients.
 
+use host_types::job::DownReason;
 use os::file::Durability;
 use rpc::attach::{Frame, Stream};
 use stdx::Instant;
-use types::job::DownReason;
 
 use super::client::{Pace, Role};
 use super::session::exit_status;

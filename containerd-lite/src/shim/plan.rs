@@ -1,7 +1,7 @@
 //! The plan that the daemon passes to a new shim.
 
+use host_types::JobId;
 use serde::{Deserialize, Serialize};
-use types::JobId;
 
 use crate::secrets::Secrets;
 

@@ -4,12 +4,12 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use host_types::job::DownReason;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use runtime::cgroup::{Cgroup, Refusals};
 use runtime::{Created, Exit, Joined, Running, Runtime, StageBinary, StartError, Stdio, Target, WindowSize};
-use types::job::DownReason;
 
 use super::plan::{ShimPlan, Wiring};
 use super::wire::ExecRequest;
@@ -248,7 +248,7 @@ impl Program {
             // The second form is a shell reporting that its child was killed.
             Exit::Signaled(libc::SIGKILL) | Exit::Exited(137) if ran_out() && self.stayed_within_memory() => {
                 let reason = "killed: the host ran out of memory, while the job was within its own limit";
-                DownReason::Failed { reason: types::Fault::HostOutOfMemory.stamp(reason) }
+                DownReason::Failed { reason: host_types::Fault::HostOutOfMemory.stamp(reason) }
             }
             Exit::Signaled(libc::SIGKILL) | Exit::Exited(137) if ran_out() => {
                 DownReason::Signaled { signal: libc::SIGKILL, oom: true, limit_bytes: None }

@@ -6,9 +6,9 @@ use std::io::{Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
+use host_types::job::DownReason;
 use rpc::attach::Stream;
 use stdx::Instant;
-use types::job::DownReason;
 
 use super::program::{Program, Streams};
 use crate::limits::{CLIENT_BUFFER_BYTES, STALL_MAX};

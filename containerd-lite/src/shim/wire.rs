@@ -1,8 +1,8 @@
 //! The protocol of a shim's socket. A request is one JSON line. The response is JSON lines, or `flynn-attach/0` frames
 //! for an attached client.
 
+use host_types::job::DownReason;
 use serde::{Deserialize, Serialize};
-use types::job::DownReason;
 
 use crate::stored::StoredProcess;
 

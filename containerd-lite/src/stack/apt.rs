@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use host_types::stack::Distribution;
 use os::file::Durability;
-use types::stack::Distribution;
 
 use super::error::{StackError, at, kept};
 use super::make::lock;

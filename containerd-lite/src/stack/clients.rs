@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use types::job::{FileMount, FileSource};
+use host_types::job::{FileMount, FileSource};
 
 use super::{StackOptions, sources};
 

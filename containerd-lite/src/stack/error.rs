@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use types::stack::Runtime;
-use types::{ApiError, Fault};
+use host_types::stack::Runtime;
+use host_types::{ApiError, Fault};
 
 /// Failure to build or fetch a stack layer.
 #[derive(Debug, thiserror::Error)]

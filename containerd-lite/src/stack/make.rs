@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use data_encoding::HEXLOWER;
+use host_types::Digest;
+use host_types::job::FileSource;
+use host_types::stack::{Distribution, Layer, LayerName, PostgresServer, RUNTIMES_DIR, Runtime};
 use nix::fcntl::{Flock, FlockArg};
 use os::file::Durability;
 use sha2::{Digest as _, Sha256};
-use types::Digest;
-use types::job::FileSource;
-use types::stack::{Distribution, Layer, LayerName, PostgresServer, RUNTIMES_DIR, Runtime};
 
 use super::apt::{self, Apt, System};
 use super::error::{StackError, at, kept};

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use host_types::Digest;
+use host_types::stack::Layer;
 use serde::{Deserialize, Serialize};
-use types::Digest;
-use types::stack::Layer;
 
 use super::StackLayer;
 

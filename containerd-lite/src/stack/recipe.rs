@@ -1,7 +1,7 @@
 //! The contents of each layer, as plain values.
 
+use host_types::stack::{Distribution, Language, Layer, LayerName};
 use serde::Serialize;
-use types::stack::{Distribution, Language, Layer, LayerName};
 
 /// Incremented when layers built by older recipes and scripts must be rebuilt.
 pub(super) const RECIPE_VERSION: u32 = 1;

@@ -7,10 +7,10 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use api::host::STACK_FILES;
+use host_api::host::STACK_FILES;
+use host_types::Digest;
 use rpc::Client;
 use rpc::client::Body;
-use types::Digest;
 
 use super::error::{StackError, at};
 use super::make::lock;
@@ -68,7 +68,7 @@ pub(super) fn receive(
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at("remove", &work)(error)),
         _ => Ok(()),
     };
-    for (host, socket) in api::paths::other_hosts(run_dir) {
+    for (host, socket) in host_api::paths::other_hosts(run_dir) {
         let path = STACK_FILES.fill(&[layer]);
         let Ok(mut reply) = Client::socket(&socket).request(&STACK_FILES.method, &path, &[], Body::None) else {
             continue;

@@ -2,9 +2,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
+use host_types::job::FileSource;
+use host_types::stack::{Distribution, LayerName};
 use testkit::TempDir;
-use types::job::FileSource;
-use types::stack::{Distribution, LayerName};
 
 use super::clients::{HostClients, choose};
 use super::manifest::{Package, added};

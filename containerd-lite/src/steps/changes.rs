@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use host_types::{ApiError, Code, JobId};
 use serde::{Deserialize, Serialize};
-use types::{ApiError, Code, JobId};
 
 use crate::disk;
 use crate::jobdir::JobDir;

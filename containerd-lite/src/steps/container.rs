@@ -5,6 +5,8 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
+use host_types::step::{BINARY, BuildStep, CACHE_MOUNTS_DIR, StepNetwork, StepSource};
+use host_types::{ApiError, Code, Digest};
 use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
@@ -12,8 +14,6 @@ use nix::sys::stat::{Mode, fchmod, mkdirat};
 use nix::unistd::{Gid, Uid, fchown};
 use os::boot::{self, Stamp};
 use runtime::{Mount, MountFlags, MountKind, Ownership, Root, Spec, TextFile, Upper};
-use types::step::{BINARY, BuildStep, CACHE_MOUNTS_DIR, StepNetwork, StepSource};
-use types::{ApiError, Code, Digest};
 
 use super::changes;
 use crate::container_spec::RunResources;
@@ -111,7 +111,7 @@ impl Caches {
 /// Removes the cache mounts of all apps, whose volumes are beside `volume`.
 fn remove_all_caches(volume: &Path) -> io::Result<()> {
     for entry in fs::read_dir(volume.parent().unwrap_or(volume))?.flatten() {
-        let name = entry.file_name().to_str().and_then(|name| types::VolumeName::parse(name).ok());
+        let name = entry.file_name().to_str().and_then(|name| host_types::VolumeName::parse(name).ok());
         if name.is_some_and(|name| name.is_build_cache()) {
             disk::remove_tree(&entry.path().join(CACHE_MOUNTS_DIR))?;
         }

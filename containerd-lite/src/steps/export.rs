@@ -12,14 +12,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
+use host_types::units::format_size;
+use host_types::{ApiError, Code, Digest, Fault};
 use nix::dir::Dir;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstatat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use sha2::{Digest as _, Sha256};
 use tar::{EntryType, Header};
-use types::units::format_size;
-use types::{ApiError, Code, Digest, Fault};
 
 use super::changes::Start;
 use crate::layers::TarLimits;

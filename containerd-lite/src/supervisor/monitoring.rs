@@ -1,7 +1,7 @@
 //! Starts limit monitoring for jobs and handles the monitors' effects.
 
-use types::JobId;
-use types::job::{Isolation, JobSpec, Lifecycle};
+use host_types::JobId;
+use host_types::job::{Isolation, JobSpec, Lifecycle};
 
 use super::{Event, Pace, Supervisor, status};
 use crate::container_spec;
@@ -15,7 +15,7 @@ impl Supervisor {
         let Some(pid) = entry.pid else { return };
         let spec = &entry.claim.spec;
         let cache = spec.volumes.iter().map(|mount| &mount.volume).find(|name| name.is_build_cache());
-        let cache = cache.filter(|_| spec.step.as_ref().is_none_or(types::step::BuildStep::has_caches));
+        let cache = cache.filter(|_| spec.step.as_ref().is_none_or(host_types::step::BuildStep::has_caches));
         self.parts.monitors.watch(Watched {
             job: job.clone(),
             run: entry.job.run(),

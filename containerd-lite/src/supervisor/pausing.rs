@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::SyncSender;
 
-use types::JobId;
+use host_types::JobId;
 
 use super::{Event, Supervisor};
 use crate::core::job::Hold;

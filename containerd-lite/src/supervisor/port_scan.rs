@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use host_types::JobId;
 use runtime::cgroup::Cgroup;
-use types::JobId;
 
 use super::{Event, Message, Supervisor};
 use crate::{container_spec, ports};

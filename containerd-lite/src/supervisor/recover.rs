@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use types::JobId;
-use types::job::NetworkMode;
+use host_types::JobId;
+use host_types::job::NetworkMode;
 
 use super::{Order, Supervisor};
 use crate::core::job::{Event, Found, Hold};

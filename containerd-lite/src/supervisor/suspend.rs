@@ -2,9 +2,9 @@
 
 use std::sync::mpsc::SyncSender;
 
+use host_types::JobId;
+use host_types::host::StopOrder;
 use stdx::Instant;
-use types::JobId;
-use types::host::StopOrder;
 
 use super::Supervisor;
 use crate::core::job::Event;

@@ -1,4 +1,4 @@
-use types::AppId;
+use host_types::AppId;
 
 use super::UserRanges;
 use crate::limits::USER_RANGE;

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::sync::PoisonError;
 
-use types::{ApiError, VolumeName};
+use host_types::{ApiError, VolumeName};
 
 use super::Volumes;
 use super::snapshots::{Frozen, Listener, SnapshotError, UNFINISHED, finish, kernel};

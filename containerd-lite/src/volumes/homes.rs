@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use api::cell::{CLAIMS, VOLUMES};
+use host_api::cell::{CLAIMS, VOLUMES};
+use host_types::cell::{VolumeHome, engine_without_log, lost_mount_message, lost_volume_message};
+use host_types::host::Claim;
+use host_types::job::{JobSpec, PlatformAccess, VolumeMount};
+use host_types::{ApiError, Code, Fault, HostId, VolumeName};
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
-use types::cell::{VolumeHome, engine_without_log, lost_mount_message, lost_volume_message};
-use types::host::Claim;
-use types::job::{JobSpec, PlatformAccess, VolumeMount};
-use types::{ApiError, Code, Fault, HostId, VolumeName};
 
 use super::Volumes;
 
@@ -103,8 +103,8 @@ fn is_new_member(store: &StoreClient, spec: &JobSpec) -> Result<bool, ApiError> 
     if spec.platform != PlatformAccess::MemberApi {
         return Ok(false);
     }
-    let state = api::datastore::view(store, spec.app.as_str())?.and_then(|view| view.state);
-    let slot = api::datastore::slot_of(&spec.process_type);
+    let state = host_api::datastore::view(store, spec.app.as_str())?.and_then(|view| view.state);
+    let slot = host_api::datastore::slot_of(&spec.process_type);
     Ok(state.is_none_or(|state| state.source.is_some() || Some(state.primary.seat) != slot))
 }
 

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 
-use api::cell::{HOSTS, PRESENCE, VOLUMES};
-use api::objects::VOLUME_MOVES;
+use host_api::cell::{HOSTS, PRESENCE, VOLUMES};
+use host_api::objects::VOLUME_MOVES;
+use host_types::cell::VolumeHome;
+use host_types::{ApiError, AppId, HostId, VolumeName};
 use os::signal::Shutdown;
 use store_client::StoreClient;
 use store_client::table::Row;
-use types::cell::VolumeHome;
-use types::{ApiError, AppId, HostId, VolumeName};
 
 use super::upgrade::Upgrade;
 use super::{Volumes, homes};

@@ -17,7 +17,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use types::{ApiError, AppId, Code, VolumeName};
+use host_types::{ApiError, AppId, Code, VolumeName};
 
 use super::Volumes;
 use super::snapshots::SNAPSHOTS;

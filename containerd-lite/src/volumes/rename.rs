@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use types::{ApiError, Code, VolumeName};
+use host_types::{ApiError, Code, VolumeName};
 
 use super::{VolumeError, Volumes};
 

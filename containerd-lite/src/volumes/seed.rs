@@ -11,9 +11,9 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
+use host_types::{ApiError, Code, VolumeName};
 use rustix::fs::{CWD, RenameFlags, XattrFlags, renameat_with};
 use rustix::io::Errno;
-use types::{ApiError, Code, VolumeName};
 
 use super::Volumes;
 use crate::disk;

@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
 
+use host_types::{ApiError, Code, Fault, SnapshotName, VolumeName};
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use os::file::{Durability, FileError};
-use types::{ApiError, Code, Fault, SnapshotName, VolumeName};
 
 use super::Volumes;
 use super::copy::{Copied, CopyError, Rounds, copy};

@@ -5,8 +5,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
+use host_types::{ApiError, Fault, SnapshotName, VolumeName};
 use os::file::Durability;
-use types::{ApiError, Fault, SnapshotName, VolumeName};
 
 use super::Volumes;
 use super::snapshots::{Frozen, SnapshotError, kernel};
@@ -58,7 +58,7 @@ impl Volumes {
         disk::check_tenant_reserve(&self.dir)?;
         let free = disk::space(&self.dir).map_err(kernel("inspect", &self.dir))?.free;
         if free < bytes + bytes / 16 {
-            let [needed, free] = [bytes, free].map(types::units::format_size);
+            let [needed, free] = [bytes, free].map(host_types::units::format_size);
             return Err(Fault::DiskFull.error(format!("the files need {needed}, and the disk has {free} free")));
         }
         let staged = Staged(self.dir.join(format!(".staged-{}", os::entropy::uuid())));

@@ -1,6 +1,6 @@
 use std::os::unix::fs::MetadataExt;
 
-use types::VolumeName;
+use host_types::VolumeName;
 
 use super::Volumes;
 

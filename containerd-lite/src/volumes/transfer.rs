@@ -21,9 +21,9 @@ use std::ffi::{CStr, CString};
 use std::io::{self, BufRead, BufReader, BufWriter, Chain, Cursor, Read, Write};
 use std::os::unix::net::UnixStream;
 
+use host_types::{ApiError, Code};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use types::{ApiError, Code};
 
 use crate::disk::DiskError;
 use crate::limits::{MOVE_LINE_BYTES_MAX, MOVE_SILENCE_MAX};

@@ -5,11 +5,11 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use api::cell::{CLAIMS, VOLUMES};
+use host_api::cell::{CLAIMS, VOLUMES};
+use host_types::cell::VolumeHome;
+use host_types::{ApiError, Code, HostId, VolumeName};
 use os::file::Durability;
 use store_client::StoreClient;
-use types::cell::VolumeHome;
-use types::{ApiError, Code, HostId, VolumeName};
 
 use super::{Volumes, homes};
 

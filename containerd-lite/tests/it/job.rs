@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use containerd_lite::core::job::{Effect, Event, Found, Hold, Job, Retry};
 use containerd_lite::stored::Record;
+use host_types::ServiceName;
+use host_types::host::StopOrder;
+use host_types::job::{CheckKind, DownReason, HealthCheck, JobSpec, Lifecycle, ServiceSpec, Stdio};
 use stdx::{Instant, Machine, Rng};
-use types::ServiceName;
-use types::host::StopOrder;
-use types::job::{CheckKind, DownReason, HealthCheck, JobSpec, Lifecycle, ServiceSpec, Stdio};
 
 struct Session {
     now: Instant,

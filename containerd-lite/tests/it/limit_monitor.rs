@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use containerd_lite::core::limit_monitor::{Allowance, Effect, Event, LimitMonitor, Raise, Reading};
+use host_types::limit::LimitKind;
 use stdx::{Instant, Machine};
-use types::limit::LimitKind;
 
 struct Session {
     now: Instant,
@@ -83,7 +83,7 @@ fn step(session: &mut Option<Session>, command: &str, trace: &mut String) {
         let line = match effect {
             Effect::Note(text) => format!("log: {text}"),
             Effect::Report(limits) => {
-                let each = |at: &types::limit::AtLimit| {
+                let each = |at: &host_types::limit::AtLimit| {
                     let bytes = matches!(at.kind, LimitKind::Memory | LimitKind::Disk);
                     let shift = if bytes { 20 } else { 0 };
                     format!(" {} {}/{} since {}", at.kind, at.usage >> shift, at.limit >> shift, at.since_ms)

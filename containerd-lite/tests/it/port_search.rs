@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use containerd_lite::core::job::{Effect, Event, Found, Job, Protocol};
 use containerd_lite::stored::Record;
+use host_types::job::JobSpec;
 use serde_json::json;
 use stdx::{Instant, Machine, Rng};
-use types::job::JobSpec;
 
 const HTTP: Option<Protocol> = Some(Protocol::Http);
 const OTHER: Option<Protocol> = Some(Protocol::Other);
@@ -30,7 +30,7 @@ fn spec(ranked: &[u16], any_port: bool, check: &serde_json::Value) -> JobSpec {
 /// The port with which the job is registered, and the second of that; `None` if the job fails. A command check always passes.
 fn outcome(spec: &JobSpec, program: &Program<'_>) -> Option<(u16, u64)> {
     let service = spec.service.as_ref().unwrap();
-    let is_command = service.check.as_ref().unwrap().kind != types::job::CheckKind::Tcp;
+    let is_command = service.check.as_ref().unwrap().kind != host_types::job::CheckKind::Tcp;
     let mut job = Job::new(spec, Record::default(), Rng::new(1));
     let mut events = vec![
         Event::Started { run: 1 },

@@ -8,24 +8,24 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio as StdStdio};
 use std::sync::Arc;
 
-use api::cell::{CLAIMS, STATUS, VOLUMES};
-use api::discovery::{INSTANCES, InstanceState, OBSERVERS, Observer};
-use api::host as endpoints;
 use containerd_lite::process;
 use data_encoding::HEXLOWER;
+use host_api::cell::{CLAIMS, STATUS, VOLUMES};
+use host_api::discovery::{INSTANCES, InstanceState, OBSERVERS, Observer};
+use host_api::host as endpoints;
+use host_types::cell::VolumeHome;
+use host_types::host::{Claim, StopOrder};
+use host_types::job::{
+    CheckKind, DownReason, HealthCheck, Isolation, JobSpec, JobState, JobStatus, Lifecycle, ServiceSpec, Stdio,
+    VolumeMount,
+};
+use host_types::{Digest, HostId, JobId, ServiceName, VolumeName};
 use os::signal::Shutdown;
 use rpc::Client;
 use rpc::attach::{Frame, Stream, read_frame, write_frame};
 use rpc_server::Service;
 use sha2::{Digest as _, Sha256};
 use testkit::TempDir;
-use types::cell::VolumeHome;
-use types::host::{Claim, StopOrder};
-use types::job::{
-    CheckKind, DownReason, HealthCheck, Isolation, JobSpec, JobState, JobStatus, Lifecycle, ServiceSpec, Stdio,
-    VolumeMount,
-};
-use types::{Digest, HostId, JobId, ServiceName, VolumeName};
 
 use crate::bench::{PATIENCE, binary, rootfs, script};
 use crate::store::Store;
@@ -108,7 +108,7 @@ impl Bench {
     }
 
     fn client(&self) -> Client {
-        Client::socket(&api::paths::host_socket(&self.dir.path().join("run")))
+        Client::socket(&host_api::paths::host_socket(&self.dir.path().join("run")))
     }
 
     fn claim(&self, name: &str, mut spec: JobSpec) -> JobId {
@@ -202,11 +202,11 @@ impl Drop for Bench {
 }
 
 fn serve_blob(socket: &Path, content: Vec<u8>, shutdown: &Shutdown) {
-    let listening = Service::new(Arc::new(content)).raw(&api::blobs::GET, |content: &Vec<u8>, _, exchange| {
+    let listening = Service::new(Arc::new(content)).raw(&host_api::blobs::GET, |content: &Vec<u8>, _, exchange| {
         let mut bytes = content.as_slice();
         exchange
             .copy("application/octet-stream", content.len() as u64, &mut bytes)
-            .map_err(|error| types::ApiError::new(types::Code::Internal, error.to_string()))
+            .map_err(|error| host_types::ApiError::new(host_types::Code::Internal, error.to_string()))
     });
     drop(listening.listen(socket, shutdown).expect("serve the blob"));
 }
@@ -370,7 +370,7 @@ fn root_failures_say_why() {
     let hungry = bench.claim("hungry", hungry);
     assert_eq!(bench.wait_down(&hungry), DownReason::Signaled { signal: 9, oom: true, limit_bytes: Some(16 << 20) });
     let mut spec = script(Lifecycle::Service, "true");
-    spec.network = types::job::NetworkMode::Bridge;
+    spec.network = host_types::job::NetworkMode::Bridge;
     let unconnected = bench.claim("unconnected", spec);
     let reason = bench.wait_down(&unconnected).to_string();
     assert!(reason.contains("no network"), "{reason}");
@@ -464,7 +464,7 @@ fn root_volume_is_kept_across_jobs_and_removed_when_nobody_uses_it() {
     bench.wait_up(&reader);
     testkit::wait_until("the file is read", PATIENCE, || bench.log(&reader).contains(&"kept".to_owned()).then_some(()));
     let refused = bench.client().call(&endpoints::VOLUME_DELETE, &["cache"], &()).expect_err("it is used");
-    assert_eq!(refused.code(), Some(types::Code::Conflict));
+    assert_eq!(refused.code(), Some(host_types::Code::Conflict));
     for job in [&writer, &reader] {
         bench.order(job, StopOrder::Kill);
         bench.wait_down(job);
@@ -552,7 +552,7 @@ fn root_stop_of_the_host_leaves_nothing_and_the_next_start_runs_it_again() {
 /// A job that answers on `port`.
 fn web(port: u16, text: &str) -> JobSpec {
     let mut spec = script(Lifecycle::Service, text);
-    spec.network = types::job::NetworkMode::Bridge;
+    spec.network = host_types::job::NetworkMode::Bridge;
     let mut check = HealthCheck::new(CheckKind::Tcp);
     check.interval_ms = 50;
     check.start_timeout_ms = 3_000;
@@ -610,7 +610,7 @@ fn root_job_that_a_dead_daemon_had_only_created_gets_its_network() {
     }
     let mut bench = Bench::start_in("agent-unwired", NetworkMode::OwnNetwork);
     let mut spec = script(Lifecycle::Batch, "cat /proc/net/dev");
-    spec.network = types::job::NetworkMode::Bridge;
+    spec.network = host_types::job::NetworkMode::Bridge;
     spec.stdio = Stdio::Attached;
     let job = bench.claim("unwired", spec);
     let record = bench.job_dir(&job).join("shim.json");

@@ -14,11 +14,11 @@ use containerd_lite::shim::call;
 use containerd_lite::shim::names;
 use containerd_lite::shim::wire::{AttachRequest, ExecRequest, Request, ShimPhase, State};
 use containerd_lite::stored::StoredExit;
+use host_types::JobId;
+use host_types::job::{DownReason, JobSpec, Lifecycle, Stdio};
 use os::file::Durability;
 use rpc::attach::{Frame, Stream, read_frame, write_frame};
 use testkit::TempDir;
-use types::JobId;
-use types::job::{DownReason, JobSpec, Lifecycle, Stdio};
 
 use crate::bench::{PATIENCE, binary, rootfs, script};
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
+use host_types::{ApiError, Code};
 use os::signal::Shutdown;
 use rpc_server::Service;
 use store_client::StoreClient;
@@ -15,7 +16,6 @@ use store_client::wire::{
     WatchReply, WatchRequest,
 };
 use testkit::TempDir;
-use types::{ApiError, Code};
 
 type Event = store_client::wire::WatchEvent;
 

@@ -2,8 +2,8 @@
 
 use api::controller::{self as endpoints, Deleted, PreviewBranch, PreviewSettingsChange, PreviewSummary, Previews};
 use api::keyring::Confidential;
-use api::next_release::META_COMMIT;
 use api::objects::{BUILDS, CONNECTIONS, RELEASES, REPOSITORIES};
+use appspec::next_release::META_COMMIT;
 use controller_core::{preview as core, validate};
 use os::clock::WallTime;
 use rpc_server::Service;

@@ -33,7 +33,7 @@ const RESTART_SECONDS: u32 = 900;
 
 /// A moment that has been, in milliseconds since 1970.
 pub(crate) fn moment(field: &str, text: &str) -> Result<u64, ApiError> {
-    let time = api::moment::parse(text).map_err(|error| ApiError::invalid(field, &error.to_string()))?.time;
+    let time = calendar::moment::parse(text).map_err(|error| ApiError::invalid(field, &error.to_string()))?.time;
     if time > os::clock::wall() {
         return Err(ApiError::invalid(field, &format!("must be a time in the past, and is {time}")));
     }

@@ -4,7 +4,7 @@ use api::controller::{
     self as endpoints, AbortDeployment, CURRENT, HowToDeploy, MaintenanceMode, NewDeployment, NewPromotion, NewRoute,
     NewScale,
 };
-use api::next_release;
+use appspec::next_release;
 use serde_json::json;
 use types::{ApiError, Code, ProcessType};
 

@@ -1,7 +1,7 @@
 //! Changes config variables: a preview first, and then the release.
 
 use api::controller::{self as endpoints, NewPlan, NewRelease};
-use api::next_release;
+use appspec::next_release;
 use serde_json::json;
 use types::app::Map;
 use types::{ApiError, Code, ProcessType};

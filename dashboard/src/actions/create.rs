@@ -2,7 +2,7 @@
 
 use api::controller::{self as endpoints, BuildEvent, BuildStatus, NewApp, NewBuild, NewPull, PullEvent, PullPolicy};
 use api::keyring::Confidential;
-use api::next_release::{self, Settings};
+use appspec::next_release::{self, Settings};
 use image::Reference;
 use types::app::{Artifact, Map};
 use types::git_url::GitUrl;

@@ -84,7 +84,7 @@ pub(super) fn restore(
 ) -> Result<Outcome, ApiError> {
     let database = Database::find(request)?;
     form.confirm(&database.name())?;
-    let time = api::moment::parse(form.required("time")?)
+    let time = calendar::moment::parse(form.required("time")?)
         .map_err(|error| ApiError::invalid("the time", &error.to_string()))?
         .time;
     if time > os::clock::wall() {

@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
-use api::discovery::{Instance, ServiceRecord};
+use host_api::discovery::{Instance, ServiceRecord};
+use host_types::{JobId, ServiceName};
 use mdns_sd::{ResolvedService, ServiceDaemon, ServiceEvent, ServiceInfo};
 use os::signal::Shutdown;
-use types::{JobId, ServiceName};
 
 use super::{Backend, BackendError, Events, Registered};
 use crate::core::registry::{Entry, Event};

@@ -1,9 +1,9 @@
 //! The backend for Slipway's store and etcd, which share one protocol.
 
-use api::discovery::{INSTANCES, Instance, SERVICES, ServiceRecord};
+use host_api::discovery::{INSTANCES, Instance, SERVICES, ServiceRecord};
+use host_types::ServiceName;
 use os::signal::Shutdown;
 use store_client::{LeaseKeeper, Repeat, StoreClient, Txn};
-use types::ServiceName;
 
 use super::{Backend, BackendError, Events, Registered};
 use crate::core::registry::Event;

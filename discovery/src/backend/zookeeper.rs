@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
-use api::discovery::{Instance, ServiceRecord};
+use host_api::discovery::{Instance, ServiceRecord};
+use host_types::{JobId, ServiceName};
 use os::signal::Shutdown;
-use types::{JobId, ServiceName};
 
 use super::{Backend, BackendError, Events, Registered};
 use crate::core::registry::{Entry, Event};

@@ -18,10 +18,10 @@
 use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeMap;
 
-use api::discovery::InstanceState;
+use host_api::discovery::InstanceState;
+use host_types::{JobId, ServiceName};
 use simple_dns::rdata::{A, AAAA, RData, SOA, SRV};
 use simple_dns::{CLASS, Label, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, ResourceRecord, TYPE};
-use types::{JobId, ServiceName};
 
 use crate::core::registry::{Entry, Registry};
 use crate::limits::{

@@ -8,8 +8,8 @@
 
 use core::time::Duration;
 
+use host_types::job::{CheckKind, HealthCheck};
 use stdx::{Instant, Machine};
-use types::job::{CheckKind, HealthCheck};
 
 /// The first probe comes at once. The pauses then grow by an eighth, so a start is seen at most about that much late.
 const START_PAUSE_FIRST: Duration = Duration::from_millis(2);

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::discovery::{Instance, InstanceState};
-use types::{JobId, ServiceName};
+use host_api::discovery::{Instance, InstanceState};
+use host_types::{JobId, ServiceName};
 
 /// An instance with the revision at which it was registered.
 #[derive(Clone, Debug, PartialEq, Eq)]

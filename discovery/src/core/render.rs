@@ -12,10 +12,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::discovery::InstanceState;
+use host_api::discovery::InstanceState;
+use host_types::ServiceName;
 use minijinja::value::Value;
 use minijinja::{Environment, UndefinedBehavior};
-use types::ServiceName;
 
 use super::registry::{Entry, Registry};
 
@@ -53,11 +53,11 @@ pub fn render(template: &str, registry: &Registry) -> Result<String, RenderError
     Ok(environment.render_str(template, BTreeMap::from([("services", services)]))?)
 }
 
-fn list(found: Result<Vec<Value>, types::IdError>) -> Result<Vec<Value>, minijinja::Error> {
+fn list(found: Result<Vec<Value>, host_types::IdError>) -> Result<Vec<Value>, minijinja::Error> {
     found.map_err(refused)
 }
 
-fn refused(error: types::IdError) -> minijinja::Error {
+fn refused(error: host_types::IdError) -> minijinja::Error {
     minijinja::Error::new(minijinja::ErrorKind::InvalidOperation, error.to_string())
 }
 
@@ -81,7 +81,7 @@ fn describe(entry: &Entry) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use api::discovery::Instance;
+    use host_api::discovery::Instance;
 
     use super::*;
     use crate::core::registry::Event;

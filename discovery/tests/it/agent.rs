@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::discovery::{INSTANCES, InstanceState, OBSERVERS, Observer};
 use discovery::agent::Waited;
 use discovery::core::registry::Event;
 use discovery::{View, watch::watch};
+use host_api::discovery::{INSTANCES, InstanceState, OBSERVERS, Observer};
 use testkit::wait_until;
 
 use crate::store::Store;

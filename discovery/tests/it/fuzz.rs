@@ -10,7 +10,7 @@ fn registry() -> Registry {
     let mut registry = Registry::new();
     for n in 0..40 {
         let (service, job) = ("blog-web".parse().unwrap(), format!("h1-{n}").parse().unwrap());
-        let instance = api::discovery::Instance::up(service, job, format!("100.100.7.{n}:5000"));
+        let instance = host_api::discovery::Instance::up(service, job, format!("100.100.7.{n}:5000"));
         registry.apply(Event::Put(Entry { instance, since: n }));
     }
     registry

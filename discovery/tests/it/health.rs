@@ -7,8 +7,8 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use discovery::core::health::{Effect, Event, HealthMachine};
+use host_types::job::{CheckKind, HealthCheck};
 use stdx::{Instant, Machine};
-use types::job::{CheckKind, HealthCheck};
 
 #[test]
 fn health_follows_its_scripts() {

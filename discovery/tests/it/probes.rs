@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use discovery::agent::{Begin, Health, ProbeTarget, RunInside};
+use host_types::job::CheckKind;
 use rpc::attach::{Frame, Stream, write_frame};
-use types::job::CheckKind;
 
 use crate::store::Store;
 use crate::world::{LIMIT, host, job, loopback, quick};

@@ -254,7 +254,9 @@ fn question_that_the_hosts_resolver_sends_back_ends_there() {
 #[test]
 fn queries_wait_until_the_view_is_loaded_and_no_limit_fails_them() {
     let store = crate::store::Store::start();
-    api::discovery::INSTANCES.put(&store.client, &["blog-web", "h1-a"], &instance("blog-web", "h1-a"), None).unwrap();
+    host_api::discovery::INSTANCES
+        .put(&store.client, &["blog-web", "h1-a"], &instance("blog-web", "h1-a"), None)
+        .unwrap();
     // The store is unreachable until this link exists.
     let dir = testkit::TempDir::new("view");
     let link = dir.path().join("store.sock");

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
+use host_types::{ApiError, Code};
 use os::signal::Shutdown;
 use rpc_server::Service;
 use store_client::endpoints;
@@ -13,7 +14,6 @@ use store_client::wire::{
 };
 use store_client::{LeaseId, StoreClient};
 use testkit::TempDir;
-use types::{ApiError, Code};
 
 type Event = store_client::wire::WatchEvent;
 

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
-use api::discovery::Instance;
 use discovery::agent::{Agent, Health, Options};
+use host_api::discovery::Instance;
+use host_types::job::{CheckKind, HealthCheck};
+use host_types::{HostId, JobId};
 use store_client::LeaseKeeper;
-use types::job::{CheckKind, HealthCheck};
-use types::{HostId, JobId};
 
 use crate::store::Store;
 

@@ -48,11 +48,14 @@ mod storage;
 mod summaries;
 mod trash;
 
+pub use host_api::logs::{LogMessage, LogStream};
+pub use host_api::objects::VolumeMove;
+
 pub use backups::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup, ClusterRestore, Restored};
 pub use bodies::{
-    AbortDeployment, AppRename, AuditEntry, Deleted, HowToDeploy, Job, KeptImage, LogMessage, LogStream, MadeToken,
-    MetaUpdate, NewApp, NewArtifact, NewDeployment, NewFormation, NewJob, NewLayers, NewRelease, NewScale, NewSshKey,
-    NewTask, NewToken, ReleaseChoice, ScaleRequest, ScaleState, Status, StatusDetail, Task, Whoami,
+    AbortDeployment, AppRename, AuditEntry, Deleted, HowToDeploy, Job, KeptImage, MadeToken, MetaUpdate, NewApp,
+    NewArtifact, NewDeployment, NewFormation, NewJob, NewLayers, NewRelease, NewScale, NewSshKey, NewTask, NewToken,
+    ReleaseChoice, ScaleRequest, ScaleState, Status, StatusDetail, Task, Whoami,
 };
 
 pub use builds::{
@@ -90,7 +93,7 @@ pub use sessions::{
     SignInLink, SignInMethod, SignInOptions,
 };
 pub use sinks::{KnownSink, NewSink, SinkState};
-pub use storage::{NewAppVolume, NewVolumeMove, Storage, VolumeMove};
+pub use storage::{NewAppVolume, NewVolumeMove, Storage};
 pub use summaries::{AppState, AppSummaries, AppSummary, DeploymentSummary, HostSummary, Invitation};
 pub use trash::{NewUndelete, TrashPart, Undeleted};
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+pub use host_api::objects::{LATEST, NETWORK, SETTINGS, Setting, VOLUME_MOVES};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use store_client::table::Table;
@@ -91,10 +92,6 @@ pub const RESOURCES: Table<Resource> = Table::new("objects/resources/");
 pub const IMPORTS: Table<crate::controller::ImportRecord> = Table::new("objects/imports/");
 /// Operations on resources, by app and ID.
 pub const RESOURCE_OPERATIONS: Table<OperationRecord> = Table::new("objects/resource-operations/");
-/// Moves of volumes between hosts, by app id and move id. Hosts read this table.
-pub const VOLUME_MOVES: Table<crate::controller::VolumeMove> = Table::new("objects/volume-moves/");
-/// The cluster's network policy: one row, [`LATEST`]. Hosts follow this table.
-pub const NETWORK: Table<types::network::NetworkPolicy> = Table::new("objects/network/");
 /// Additional network access of apps, by app id. Hosts follow this table.
 pub const APP_NETWORKS: Table<types::network::AppNetwork> = Table::new("objects/app-networks/");
 /// Log sinks, by id. Hosts watch this table.
@@ -112,10 +109,6 @@ pub const PUSHED: Table<PushedLayer> = Table::new("objects/pushed/");
 pub const BACKUPS: Table<ClusterBackup> = Table::new("objects/backups/");
 /// The restore that began last: one row, [`LATEST`].
 pub const RESTORES: Table<ClusterRestore> = Table::new("objects/restores/");
-/// The id of those rows.
-pub const LATEST: &str = "latest";
-/// Cluster-wide settings, by name.
-pub const SETTINGS: Table<Setting> = Table::new("objects/settings/");
 
 /// A stored token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -182,13 +175,6 @@ pub struct PushedLayer {
     /// The time at which an unfinished upload counts as abandoned, in Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<u64>,
-}
-
-/// One cluster-wide setting.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Setting {
-    /// Its value.
-    pub value: String,
 }
 
 /// A queued scale request. Later requests for the same app are merged into it.

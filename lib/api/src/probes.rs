@@ -3,18 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
 use std::path::Path;
-use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use types::HostId;
 use types::network::{Probe, ProbeOutcome};
 
-use crate::host::{PROBE, PROBE_LISTEN, ProbeRequest};
+use crate::host::{PROBE, PROBE_LISTEN, PROBE_TIMEOUT, ProbeRequest};
 use crate::overview::{ANSWER_MAX, ask_all};
-
-/// Timeout for one host's probes. Failing ones take about 10 s.
-pub const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The probes of one host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

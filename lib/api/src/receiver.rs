@@ -5,7 +5,7 @@ use rpc::endpoint::{Endpoint, Lines, Raw};
 use crate::controller::{BuildEvent, CommitRange, FOR_KEY, NewBuild, NewPull, PullEvent};
 
 /// The service's name in the run directory.
-pub const SERVICE: &str = "gitd";
+pub const SERVICE: &str = host_api::services::RECEIVER;
 
 /// Its name below the cluster's domain.
 pub const HOST: &str = "git";

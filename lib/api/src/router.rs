@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+pub use host_api::services::{ACCESS_MARK, request_in};
 use rpc::endpoint::{Endpoint, Lines};
 use store_client::table::Table;
 use store_client::{StoreClient, StoreError};
@@ -10,7 +11,7 @@ use types::route::ClientTimeouts;
 use types::traffic::{Access, Tally};
 
 /// The name of the service and of its socket directory.
-pub const SERVICE: &str = "router";
+pub const SERVICE: &str = host_api::services::ROUTER;
 
 /// Get each route's cumulative traffic since the router started. Routes without traffic are omitted.
 pub const TRAFFIC: Endpoint<(), BTreeMap<RouteId, Tally>> = Endpoint::get("/traffic");
@@ -28,18 +29,4 @@ pub const TIMEOUTS_ROW: &str = "clients";
 /// When the store does not respond.
 pub fn stored_timeouts(store: &StoreClient) -> Result<Option<ClientTimeouts>, StoreError> {
     Ok(TIMEOUTS.get(store, &[TIMEOUTS_ROW])?.map(|row| row.value))
-}
-
-/// The text between the timestamp and the app id in an access log line.
-pub const ACCESS_MARK: &str = "level=info target=router::access msg=request app=";
-
-/// Split a router's log line into the app id and the request's fields (logfmt or a JSON object).
-#[must_use]
-pub fn request_in(line: &[u8]) -> Option<(&[u8], &[u8])> {
-    if let Some(rest) = line.strip_prefix(br#"{"app":""#) {
-        return Some((rest.split(|byte| *byte == b'"').next()?, line));
-    }
-    let after_time = line.strip_prefix(b"time=")?.splitn(2, |byte| *byte == b' ').nth(1)?;
-    let mut parts = after_time.strip_prefix(ACCESS_MARK.as_bytes())?.splitn(2, |byte| *byte == b' ');
-    parts.next().zip(parts.next())
 }

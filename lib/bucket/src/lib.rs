@@ -19,7 +19,7 @@ mod s3;
 use std::ops::Range;
 use std::path::Path;
 
-use types::datastore::BucketUrl;
+use host_types::datastore::BucketUrl;
 
 use crate::directory::Directory;
 use crate::s3::S3;

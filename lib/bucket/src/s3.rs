@@ -4,13 +4,13 @@ use std::io::Read as _;
 use std::ops::Range;
 
 use data_encoding::{BASE64, HEXLOWER};
+use host_types::datastore::BucketUrl;
 use md5::{Digest as _, Md5};
 use os::clock::WallTime;
 use outbound::{Client, Options, Response, Trust};
 use ring::digest::{SHA256, digest};
 use ring::hmac;
 use rpc::endpoint::{percent_decode, percent_encode};
-use types::datastore::BucketUrl;
 
 use crate::{Error, Object};
 

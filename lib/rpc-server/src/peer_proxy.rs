@@ -16,14 +16,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::paths;
+use host_api::paths;
+use host_types::{ApiError, Code, HostId};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use os::signal::Shutdown;
 use os::socket::{PeerFilter, SocketName};
 use rpc::remote;
 use rpc::services::connect_first;
 use rpc::tls::Connector;
-use types::{ApiError, Code, HostId};
 
 use crate::accept::{Connections, Limit, Listener};
 use crate::pump::{OnEnd, pump};

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use host_types::access::Principal;
+use host_types::{ApiError, Code};
 use http1::{Method, RequestHead};
 use os::signal::Shutdown;
 use os::socket::{PeerFilter, SocketName};
@@ -17,8 +19,6 @@ use rpc::endpoint::{Endpoint, Lines, Needs, Raw, percent_decode};
 use rpc::wire::Wire;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use types::access::Principal;
-use types::{ApiError, Code};
 
 use crate::accept::{Connections, Limit};
 

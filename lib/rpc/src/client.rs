@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use host_types::{ApiError, Code};
 use http1::{BodyReader, Limits, Method, RequestHead, ResponseHead};
 use os::signal::Shutdown;
 use os::stream::{AsFd as _, LocalStream, PollFd, PollFlags};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use types::{ApiError, Code};
 
 use crate::endpoint::{Endpoint, Lines, percent_encode};
 use crate::remote::Remote;

@@ -2,9 +2,9 @@
 
 use std::marker::PhantomData;
 
+use host_types::access::Role;
 use http1::Method;
 use schemars::SchemaGenerator;
-use types::access::Role;
 
 use crate::openapi::Content;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use host_types::ApiError;
+use host_types::access::Role;
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
-use types::ApiError;
-use types::access::Role;
 
 use crate::endpoint::{Entry, Lines, Needs, Raw, Upgrade};
 

@@ -7,7 +7,7 @@ const DASHES: &str = "-----";
 #[must_use]
 pub fn normalize(pem: &[u8]) -> String {
     // Text between the blocks may be in any encoding.
-    let text = types::text::decode(pem).unwrap_or_else(|_| String::from_utf8_lossy(pem).into_owned());
+    let text = host_types::text::decode(pem).unwrap_or_else(|_| String::from_utf8_lossy(pem).into_owned());
     // Values of variables often have their line endings escaped.
     let text = text.replace("\\n", "\n").replace('\u{feff}', "\n");
     let mut clean = String::with_capacity(text.len());

@@ -2,8 +2,8 @@
 
 use std::io::{self, Read, Write};
 
+use host_types::{ApiError, Code};
 use http1::{BodyReader, HeadParser, Limits, Parsed, RequestHead, ResponseHead};
-use types::{ApiError, Code};
 
 /// How much is read at once.
 const READ_BYTES: usize = 16 * 1024;

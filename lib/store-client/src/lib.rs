@@ -10,11 +10,11 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use host_types::{ApiError, Code, Fault};
 use rpc::client::{CallError, Client};
 use rpc::endpoint::{Endpoint, Lines};
 use rpc::remote::Remote;
 use stdx::Instant;
-use types::{ApiError, Code, Fault};
 
 pub mod cache;
 pub mod lease;

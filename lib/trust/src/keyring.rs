@@ -7,10 +7,10 @@ use std::fmt;
 use std::str::FromStr;
 
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
+use host_types::secret::{SEAL, is_sealed, key_of};
 use os::clock::WallTime;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use sha2::{Digest as _, Sha256};
-use types::secret::{SEAL, is_sealed, key_of};
 
 /// The first line of a serialized keyring.
 const HEADER: &str = "slipway key ring 1";

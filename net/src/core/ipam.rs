@@ -4,8 +4,8 @@ use core::net::Ipv4Addr;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use host_types::JobId;
 use stdx::Instant;
-use types::JobId;
 
 use super::subnet::Subnet;
 

@@ -2,7 +2,7 @@
 
 use core::net::Ipv4Addr;
 
-use types::JobId;
+use host_types::JobId;
 
 /// The longest interface name Linux takes.
 pub const LINK_NAME_BYTES_MAX: usize = 15;

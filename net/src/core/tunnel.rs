@@ -7,7 +7,7 @@ use core::fmt;
 use core::net::{SocketAddr, SocketAddrV4};
 use std::collections::BTreeMap;
 
-use types::encryption::wireguard_port;
+use host_types::encryption::wireguard_port;
 
 use super::overlay::Neighbour;
 use super::subnet::Subnet;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use host_types::JobId;
 use nix::unistd::Pid;
-use types::JobId;
 
 use super::Owner;
 use crate::core::name::{End, JOB_LINK, mac};

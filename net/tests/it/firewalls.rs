@@ -2,9 +2,9 @@
 
 use std::net::UdpSocket;
 
+use host_types::network::{Probe, ProbeOutcome};
 use net::{Network, ProbeTargets};
 use testkit::root::granted;
-use types::network::{Probe, ProbeOutcome};
 
 use crate::world::{HOST, Host, Hosts, INTERNET, Namespace, PRIVATE, at, job, options};
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpStream;
 
+use host_types::network::HostPort;
 use net::{Access, Grants, GroupNamespace};
 use testkit::root::granted;
-use types::network::HostPort;
 
 use crate::world::{Host, SOON, at, options};
 

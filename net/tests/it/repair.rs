@@ -2,10 +2,10 @@
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
+use host_types::network::HostPort;
 use net::{Access, Grants};
 use testkit::root::granted;
 use testkit::wait_until;
-use types::network::HostPort;
 
 use crate::world::{HOST, Host, Hosts, INTERNET, Namespace, PRIVATE, SOON, at, job, options};
 

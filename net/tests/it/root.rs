@@ -6,11 +6,11 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use host_types::job::PublishedPort;
 use net::{Neighbour, NetError, Overlay, Subnet};
 use nix::unistd::Pid;
 use testkit::root::granted;
 use testkit::wait_until;
-use types::job::PublishedPort;
 
 use crate::world::{HOST, Host, INTERNET, Namespace, OVERLAY_PORT, SOON, at, job, options};
 

@@ -8,10 +8,10 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use host_types::JobId;
 use net::{Neighbour, NetError, Network, Options, Overlay, Subnet};
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{Pid, gettid};
-use types::JobId;
 
 /// How long a connection that policy lets through may take.
 const REACH: Duration = Duration::from_secs(5);

@@ -4,8 +4,8 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
+use host_types::datastore::{ClusterState, Lsn, MemberId, Position, Report, Source, View};
 use stdx::Instant;
-use types::datastore::{ClusterState, Lsn, MemberId, Position, Report, Source, View};
 
 /// The desired state of a database.
 #[derive(Clone, Debug, PartialEq, Eq)]

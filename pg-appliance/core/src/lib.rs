@@ -9,7 +9,7 @@
 //!                +--stream--> deposed and joining members, until they have caught up
 //! ```
 //!
-//! All shared state is one [`ClusterState`](types::datastore::ClusterState) record, which members change by
+//! All shared state is one [`ClusterState`](host_types::datastore::ClusterState) record, which members change by
 //! compare-and-swap while they hold their lease.
 //!
 //! Invariant: at every revision, the record's primary and sync have every acknowledged commit. Therefore:

@@ -18,7 +18,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use types::datastore::Origin;
+use host_types::datastore::Origin;
 
 use crate::archive::Backup;
 

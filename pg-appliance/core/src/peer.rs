@@ -6,8 +6,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use host_types::datastore::{ClusterState, Lsn, MemberId, Report, Status, View};
 use stdx::{Instant, Machine};
-use types::datastore::{ClusterState, Lsn, MemberId, Report, Status, View};
 
 use crate::event::{Commits, Config, Effect, Event, Health, Outcome};
 use crate::limits::{

@@ -10,11 +10,11 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use host_types::cell::{FormationCondition, VolumeHome};
+use host_types::host::{Capacity, Claim, EndedJob, Host};
+use host_types::job::{JobSpec, JobStatus, NetworkMode, Resources};
+use host_types::{AppId, HostId, JobId, ReleaseId, VolumeName};
 use stdx::{Instant, Rng};
-use types::cell::{FormationCondition, VolumeHome};
-use types::host::{Capacity, Claim, EndedJob, Host};
-use types::job::{JobSpec, JobStatus, NetworkMode, Resources};
-use types::{AppId, HostId, JobId, ReleaseId, VolumeName};
 
 pub use claims::{ClaimEntry, ClaimIx, Group, GroupIx, GroupKey, Phase};
 pub use ended::Crashes;

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use types::job::Lifecycle;
+use host_types::job::Lifecycle;
 
 use crate::cell::{Availability, ClaimEntry, Phase};
 use crate::draft::Draft;

@@ -9,10 +9,10 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use types::cell::{FormationCondition, OneOff, TaskProgress};
-use types::host::{Capacity, Claim, EndedJob, History, Ledger, StopOrder};
-use types::job::{FileSource, JobSpec};
-use types::{AppId, HostId, JobId, ReleaseId, TaskName, VolumeName};
+use host_types::cell::{FormationCondition, OneOff, TaskProgress};
+use host_types::host::{Capacity, Claim, EndedJob, History, Ledger, StopOrder};
+use host_types::job::{FileSource, JobSpec};
+use host_types::{AppId, HostId, JobId, ReleaseId, TaskName, VolumeName};
 
 use crate::cell::{Cell, add, need, subtract};
 use crate::limits::{BYTES_PER_TRANSACTION_MAX, OPS_PER_TRANSACTION_MAX};
@@ -149,7 +149,7 @@ pub enum Write {
     Volume {
         volume: VolumeName,
         host: HostId,
-        /// See [`types::job::VolumeMount::each_host`].
+        /// See [`host_types::job::VolumeMount::each_host`].
         each_host: bool,
     },
     Request(Box<OneOff>),
@@ -400,7 +400,7 @@ pub(crate) fn spec_bytes(spec: &JobSpec) -> usize {
     });
     let directories = spec.image.iter().flat_map(|image| &image.directories).map(|path| path.len() + 3);
     let check = match spec.health_check().map(|check| &check.kind) {
-        Some(types::job::CheckKind::Exec { args }) => args.iter().map(|arg| arg.len() + 3).sum(),
+        Some(host_types::job::CheckKind::Exec { args }) => args.iter().map(|arg| arg.len() + 3).sum(),
         _ => 0,
     };
     1_000 + env + args + check + directories.sum::<usize>() + spec.layers.len() * 70 + files.sum::<usize>()

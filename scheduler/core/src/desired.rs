@@ -5,11 +5,11 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::time::Duration;
 
+use host_types::cell::{FormationSpec, OneOff, Task, TaskProgress};
+use host_types::host::{HOST_TIMEOUT_S, HostTimeouts, LEASE_S};
+use host_types::job::JobSpec;
+use host_types::{AppId, AppName, JobId, ProcessType, ReleaseId, TaskName};
 use stdx::Instant;
-use types::cell::{FormationSpec, OneOff, Task, TaskProgress};
-use types::host::{HOST_TIMEOUT_S, HostTimeouts, LEASE_S};
-use types::job::JobSpec;
-use types::{AppId, AppName, JobId, ProcessType, ReleaseId, TaskName};
 
 /// The desired state: formations, one-off requests and tasks.
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ pub struct Template {
     pub spec: Arc<JobSpec>,
     /// Tags that a host must have.
     pub tags: Arc<BTreeMap<String, String>>,
-    /// Whether it stays on hosts that are emptied: see [`types::cell::JobTemplate::is_ingress`].
+    /// Whether it stays on hosts that are emptied: see [`host_types::cell::JobTemplate::is_ingress`].
     pub is_door: bool,
 }
 

@@ -6,10 +6,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
+use host_types::host::{Capacity, EndCause, EndedJob, StopOrder};
+use host_types::job::{DownReason, JobSpec};
+use host_types::{AppId, HostId, JobId, VolumeName};
 use stdx::{Instant, Rng};
-use types::host::{Capacity, EndCause, EndedJob, StopOrder};
-use types::job::{DownReason, JobSpec};
-use types::{AppId, HostId, JobId, VolumeName};
 
 use crate::cell::{Availability, Cell, ClaimEntry, HostIx, host_ports, need};
 use crate::desired::Desired;

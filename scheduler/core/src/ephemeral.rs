@@ -6,10 +6,10 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use types::cell::{OneOff, OneOffState};
-use types::host::{EndCause, EndedJob, History, StopOrder};
-use types::job::{DownReason, Lifecycle};
-use types::{AppId, JobId};
+use host_types::cell::{OneOff, OneOffState};
+use host_types::host::{EndCause, EndedJob, History, StopOrder};
+use host_types::job::{DownReason, Lifecycle};
+use host_types::{AppId, JobId};
 
 use crate::cell::{ClaimEntry, Phase};
 use crate::cleanup::{end_lost, is_over};

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use types::host::{HOST_TIMEOUT_S, LEASE_S};
+use host_types::host::{HOST_TIMEOUT_S, LEASE_S};
 
 /// The maximum number of writes or guards in one transaction: etcd rejects more than 128 of either.
 pub const OPS_PER_TRANSACTION_MAX: usize = 120;

@@ -6,9 +6,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
-use types::host::{Capacity, StopOrder};
-use types::job::{JobSpec, Lifecycle, VolumeMount};
-use types::{AppId, Fault};
+use host_types::host::{Capacity, StopOrder};
+use host_types::job::{JobSpec, Lifecycle, VolumeMount};
+use host_types::{AppId, Fault};
 
 use crate::cell::{Availability, Cell, ClaimEntry, ClaimIx, HostIx, host_ports, need, subtract};
 use crate::desired::Template;
@@ -310,7 +310,7 @@ fn obstacle(draft: &Draft<'_>, template: &Template, ix: HostIx) -> Option<Obstac
     if !host.has_tags(&template.tags) {
         return Some(Obstacle::Tags);
     }
-    let elsewhere = |home: &types::HostId| *home != host.id;
+    let elsewhere = |home: &host_types::HostId| *home != host.id;
     let is_elsewhere =
         |mount: &VolumeMount| !mount.each_host && draft.volume_home(&mount.volume).is_some_and(elsewhere);
     if spec.volumes.iter().any(is_elsewhere) {

@@ -7,11 +7,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
+use host_types::cell::{FormationCondition, OneOff, TaskProgress};
+use host_types::host::{EndedJob, StopOrder};
+use host_types::job::JobSpec;
+use host_types::{AppId, HostId, JobId, ProcessType, ReleaseId, TaskName};
 use stdx::{Instant, Rng};
-use types::cell::{FormationCondition, OneOff, TaskProgress};
-use types::host::{EndedJob, StopOrder};
-use types::job::JobSpec;
-use types::{AppId, HostId, JobId, ProcessType, ReleaseId, TaskName};
 
 use crate::cell::Cell;
 use crate::desired::Desired;

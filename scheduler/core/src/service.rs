@@ -5,10 +5,10 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use types::cell::{FormationCondition, ProcessCondition};
-use types::host::StopOrder;
-use types::job::{DYNO, JobSpec, Lifecycle};
-use types::{AppId, JobId, ProcessType, ReleaseId};
+use host_types::cell::{FormationCondition, ProcessCondition};
+use host_types::host::StopOrder;
+use host_types::job::{DYNO, JobSpec, Lifecycle};
+use host_types::{AppId, JobId, ProcessType, ReleaseId};
 
 use crate::cell::{Availability, ClaimEntry, Crashes, GroupKey, HostIx, Phase};
 use crate::cleanup::{end_lost, is_over};
@@ -87,7 +87,7 @@ fn members<'a>(draft: &mut Draft<'a>, target: &Target<'_>) -> Members<'a> {
             continue;
         }
         if is_over(claim) {
-            let crashed = claim.stop.is_none() && claim.down.as_deref() != Some(&types::job::DownReason::Lost);
+            let crashed = claim.stop.is_none() && claim.down.as_deref() != Some(&host_types::job::DownReason::Lost);
             if crashed {
                 members.crashes.add(claim.phase_since, claim.ended_ms);
                 members.crashed.push(claim);

@@ -9,10 +9,10 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use types::cell::{EndedRun, OneOff, OneOffState, Outcome, Overlap, Shard, Task, TaskProgress, TaskRun};
-use types::host::StopOrder;
-use types::job::DownReason;
-use types::{AppId, JobId};
+use host_types::cell::{EndedRun, OneOff, OneOffState, Outcome, Overlap, Shard, Task, TaskProgress, TaskRun};
+use host_types::host::StopOrder;
+use host_types::job::DownReason;
+use host_types::{AppId, JobId};
 
 use crate::commit::spec_bytes;
 use crate::desired::{Desired, Request};

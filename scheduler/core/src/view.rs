@@ -3,11 +3,11 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
+use host_types::cell::{FormationCondition, FormationSpec, OneOff, Task, TaskProgress, VolumeHome};
+use host_types::host::{Claim, EndedJob, Host, HostTimeouts};
+use host_types::job::JobStatus;
+use host_types::{AppId, HostId, JobId, ReleaseId, TaskName, VolumeName};
 use stdx::{Instant, Rng};
-use types::cell::{FormationCondition, FormationSpec, OneOff, Task, TaskProgress, VolumeHome};
-use types::host::{Claim, EndedJob, Host, HostTimeouts};
-use types::job::JobStatus;
-use types::{AppId, HostId, JobId, ReleaseId, TaskName, VolumeName};
 
 use crate::cell::{Cell, Presence};
 use crate::desired::Desired;

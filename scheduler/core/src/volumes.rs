@@ -3,9 +3,9 @@
 use alloc::format;
 use alloc::string::String;
 
-use types::Fault;
-use types::cell::lost_mount_message;
-use types::job::{JobSpec, VolumeMount};
+use host_types::Fault;
+use host_types::cell::lost_mount_message;
+use host_types::job::{JobSpec, VolumeMount};
 
 use crate::cell::{Availability, ClaimEntry, HostIx};
 use crate::draft::Draft;

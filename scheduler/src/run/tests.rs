@@ -1,8 +1,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use host_types::cell::{OneOff, OneOffState};
 use scheduler_core::Change;
-use types::cell::{OneOff, OneOffState};
 
 use super::*;
 

@@ -1,10 +1,12 @@
 //! A scheduler of one's own over the framework's API.
 
-use api::scheduling::{CELL, COMMIT, CellUpdate, ClaimRequest, CommitMode, CommitRequest, SERVICE, StopRequest, WATCH};
+use host_api::scheduling::{
+    CELL, COMMIT, CellUpdate, ClaimRequest, CommitMode, CommitRequest, SERVICE, StopRequest, WATCH,
+};
+use host_types::host::StopOrder;
+use host_types::job::Lifecycle;
 use rpc::Client;
 use testkit::wait_until;
-use types::host::StopOrder;
-use types::job::Lifecycle;
 
 use crate::role::{Cell, spec};
 

@@ -5,18 +5,20 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use api::cell::{CLAIMS, ENDED, FORMATIONS, HOSTS, LEADERS, LEDGERS, ONEOFFS, PRESENCE, Presence, STATUS, TROUBLE};
+use host_api::cell::{
+    CLAIMS, ENDED, FORMATIONS, HOSTS, LEADERS, LEDGERS, ONEOFFS, PRESENCE, Presence, STATUS, TROUBLE,
+};
+use host_types::cell::{DesiredProcess, FormationSpec, JobTemplate, OneOff, OneOffState};
+use host_types::host::{Capacity, Claim, Host, HostState};
+use host_types::job::{
+    DownReason, Isolation, JobSpec, JobState, JobStatus, Lifecycle, NetworkMode, PlatformAccess, Resources, Stdio,
+};
+use host_types::{AppId, HostId, JobId};
 use os::signal::Shutdown;
 use rpc_server::serve::Listening;
 use scheduler::Options;
 use store_client::StoreClient;
 use testkit::{TempDir, wait_until};
-use types::cell::{DesiredProcess, FormationSpec, JobTemplate, OneOff, OneOffState};
-use types::host::{Capacity, Claim, Host, HostState};
-use types::job::{
-    DownReason, Isolation, JobSpec, JobState, JobStatus, Lifecycle, NetworkMode, PlatformAccess, Resources, Stdio,
-};
-use types::{AppId, HostId, JobId};
 
 use crate::store::MemoryStore;
 
@@ -35,7 +37,7 @@ impl Cell {
     pub(crate) fn new() -> Cell {
         let dir = TempDir::new("sched");
         let shutdown = Shutdown::new();
-        let socket = api::paths::store_socket(dir.path());
+        let socket = host_api::paths::store_socket(dir.path());
         let (memory, listening) = MemoryStore::serve(&socket, &shutdown);
         let client = StoreClient::new(&socket);
         Cell { dir, client, memory, shutdown, listening: Some(listening), roles: Vec::new() }
@@ -157,7 +159,7 @@ pub(crate) fn spec(app: &str, release: Option<&str>, process_type: &str, lifecyc
         process_type: process_type.parse().unwrap(),
         lifecycle,
         layers: Vec::new(),
-        layer_form: types::job::LayerForm::Plain,
+        layer_form: host_types::job::LayerForm::Plain,
         args: vec!["true".into()],
         env: BTreeMap::new(),
         working_dir: String::new(),
@@ -322,7 +324,9 @@ fn scheduler_started_again_takes_its_seat_back_and_adopts_what_bootstrap_placed(
     // Killed without giving its lease back: the key stays, and the same job needs no lease to run out.
     cell.stop(number);
     let lease = cell.client.lease_grant(LIMIT).unwrap();
-    LEADERS.put(&cell.client, &["scheduler"], &api::cell::Leader { job: me.parse().unwrap() }, Some(lease)).unwrap();
+    LEADERS
+        .put(&cell.client, &["scheduler"], &host_api::cell::Leader { job: me.parse().unwrap() }, Some(lease))
+        .unwrap();
     cell.scheduler(&me);
     cell.formation("shop", 2);
     let claims = cell.wait_claims(5);

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
+use host_types::{ApiError, Code};
 use os::signal::Shutdown;
 use rpc_server::serve::{LineWriter, Listening, Service};
 use store_client::endpoints::{DELETE_RANGE, LEASE_GRANT, LEASE_KEEPALIVE, LEASE_REVOKE, PUT, RANGE, TXN, WATCH};
@@ -13,7 +14,6 @@ use store_client::wire::{
     LeaseReply, PutReply, PutRequest, RangeReply, RangeRequest, StreamReply, TxnReply, TxnRequest, WatchEvent,
     WatchReply, WatchRequest,
 };
-use types::{ApiError, Code};
 
 #[derive(Default)]
 struct Keys {

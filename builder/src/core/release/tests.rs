@@ -92,7 +92,7 @@ fn removing_web_needs_an_opt_in() {
 #[test]
 fn declared_check_is_reset_when_removed_and_kept_when_the_manifest_is_invalid() {
     let web = slug(&["web"]);
-    let declared = api::manifest::parse(br#"{"healthchecks": {"web": [{"path": "/up"}]}}"#).unwrap().healthchecks;
+    let declared = appspec::manifest::parse(br#"{"healthchecks": {"web": [{"path": "/up"}]}}"#).unwrap().healthchecks;
     let current = next(&ReleaseSpec { checks: Some(&declared), ..spec(&web) }, None).unwrap();
     let none = BTreeMap::new();
     for (checks, kind) in [(None, CheckKind::Http { path: "/up".to_owned() }), (Some(&none), CheckKind::Tcp)] {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use api::settings_json;
+use appspec::settings_json;
 use clap::Args;
 use rpc::Client;
 use types::app::{App, Map};

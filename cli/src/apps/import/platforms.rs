@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::controller::NewRoute;
-use api::settings_json;
+use appspec::settings_json;
 use serde_json::Value;
 use types::app::Map;
 use types::manifest::Cron;
@@ -51,7 +51,7 @@ impl Foreign {
             self.left.push(format!("the count {kind}={count}: that is not a valid process type"));
         }
         self.cron.retain(|task| {
-            let refused = api::timetable::check(&task.schedule).err();
+            let refused = calendar::timetable::check(&task.schedule).err();
             let note =
                 |why| format!("the schedule {:?} of {:?}: {why}; see `slipway task set`", task.schedule, task.command);
             self.left.extend(refused.as_ref().map(note));

@@ -120,7 +120,7 @@ fn scale(contents: &Contents, release: &Release) -> NewScale {
 
 fn task(old: &Task, notes: &mut Vec<String>) -> NewTask {
     let mut schedule = old.schedule.clone();
-    if api::timetable::is_never_due(&schedule) {
+    if calendar::timetable::is_never_due(&schedule) {
         notes.push(format!("task {} has no schedule here: {schedule} is never due", old.name));
         schedule.clear();
     }

@@ -68,7 +68,7 @@ impl RestoreOptions {
 
 /// Parse a typed time, and say so if it is taken as UTC.
 pub(super) fn moment_ms(text: &str) -> Result<u64, ApiError> {
-    let moment = api::moment::parse(text).map_err(|error| ApiError::invalid("the time", &error.to_string()))?;
+    let moment = calendar::moment::parse(text).map_err(|error| ApiError::invalid("the time", &error.to_string()))?;
     if !moment.has_zone {
         term::note(&format!("the time has no offset or time zone, so it is read as UTC: {}", moment.time));
     }

@@ -91,7 +91,7 @@ impl Verb {
 
 /// Parse a typed time, and say so if it is taken as UTC.
 pub(super) fn moment(text: &str) -> Result<WallTime, ApiError> {
-    let moment = api::moment::parse(text).map_err(|error| ApiError::invalid("the time", &error.to_string()))?;
+    let moment = calendar::moment::parse(text).map_err(|error| ApiError::invalid("the time", &error.to_string()))?;
     if !moment.has_zone {
         term::note(&format!("the time has no offset or time zone, so it is read as UTC: {}", moment.time));
     }

@@ -51,8 +51,8 @@ impl Time {
             return Ok(Time::Ago(millis));
         }
         // A date alone is the start of that day.
-        let moment =
-            api::moment::parse(text).or_else(|error| api::moment::parse(&format!("{text}T00:00Z")).map_err(|_| error));
+        let moment = calendar::moment::parse(text)
+            .or_else(|error| calendar::moment::parse(&format!("{text}T00:00Z")).map_err(|_| error));
         moment
             .map(|moment| Time::At(moment.time))
             .map_err(|error| format!("it {error}; or give a period such as 10m or 2d"))

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use api::next_release::{ProcessSettings, Settings};
+use appspec::next_release::{ProcessSettings, Settings};
 use clap::Args;
 use compose::shell_split::{self, Split};
 use types::app::{Map, Port};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use api::controller as endpoints;
-use api::next_release::Settings;
+use appspec::next_release::Settings;
 use clap::Args;
 use rpc::client::Client;
 use types::app::{App, META_DOCKERFILE, Map, Release};

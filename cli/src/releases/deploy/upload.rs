@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use api::controller::BUILD_UPLOAD;
-use api::next_release::Settings;
+use appspec::next_release::Settings;
 use flate2::Compression;
 use flate2::read::GzEncoder;
 use rpc::client::{Body, Client, with_query};

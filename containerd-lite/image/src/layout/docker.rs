@@ -3,10 +3,10 @@
 
 use std::io::{self, Read};
 
+use host_types::Digest;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use types::Digest;
 
 use super::{Layout, LayoutError, NAME, Section};
 use crate::archive::Name;

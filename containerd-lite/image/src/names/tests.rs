@@ -1,5 +1,5 @@
-use types::ArtifactId;
-use types::app::{ArtifactKind, Map};
+use host_types::ArtifactId;
+use host_types::{Map, artifact::ArtifactKind};
 
 use super::*;
 use crate::digest_of;

@@ -2,8 +2,8 @@
 //!
 //! An artifact records the layers that change its accounts. An image with the same such layers and the same `USER` has the same ids.
 
-use types::app::Artifact;
-use types::{ApiError, Code, Digest};
+use host_types::artifact::Artifact;
+use host_types::{ApiError, Code, Digest};
 
 use crate::accounts::Traces;
 use crate::{Accounts, Image, Layer, User};

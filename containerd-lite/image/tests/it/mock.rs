@@ -6,12 +6,12 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
+use host_types::artifact::{Artifact, ArtifactKind, Image, ImageOrigin, ImageScope};
+use host_types::{ApiError, ArtifactId, Code, Digest};
 use image::registry::{Options, PlainHttp, Registry};
 use image::transfer::{Destination, Transfer, Transferred};
 use image::{Platform, Reference, Source, digest_of};
 use serde_json::{Value, json};
-use types::app::{Artifact, ArtifactKind, Image, ImageOrigin, ImageScope};
-use types::{ApiError, ArtifactId, Code, Digest};
 
 /// A status, header lines and a body.
 pub(crate) type Response = (u16, String, Vec<u8>);

@@ -3,11 +3,11 @@
 use std::io::{self, BufReader};
 use std::sync::Mutex;
 
+use host_types::{ApiError, Fault};
 use image::registry::{Credentials, Options};
 use image::relay::{self, Relay};
 use image::transfer::Transferred;
 use image::{Reference, digest_of};
-use types::{ApiError, Fault};
 
 use crate::mock::{MemoryCluster, MockRegistry, blob_path, layer, plain};
 

@@ -1,9 +1,9 @@
 //! The end of a job (stopped, killed or exited) and the steps that follow.
 
+use host_types::Fault;
+use host_types::host::StopOrder;
+use host_types::job::{DownReason, JobState, Lifecycle};
 use stdx::Instant;
-use types::Fault;
-use types::host::StopOrder;
-use types::job::{DownReason, JobState, Lifecycle};
 
 use super::{Effect, EndSignal, Job, Outcome, Phase};
 use crate::limits;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::host::StopOrder;
-use types::job::{DownReason, JobState};
+use host_types::host::StopOrder;
+use host_types::job::{DownReason, JobState};
 
 use crate::stored::Record;
 

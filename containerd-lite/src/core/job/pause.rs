@@ -1,7 +1,7 @@
 //! Pausing and resuming a job by freezing its processes.
 
+use host_types::job::JobState;
 use stdx::Instant;
-use types::job::JobState;
 
 use super::{Effect, Hold, Job, Phase};
 

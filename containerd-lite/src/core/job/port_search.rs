@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use host_types::job::{CheckKind, JobSpec};
+use host_types::listening::PRIVATE_PORTS;
 use stdx::Instant;
-use types::job::{CheckKind, JobSpec};
-use types::listening::PRIVATE_PORTS;
 
 use super::{Effect, Job, Phase, Protocol};
 use crate::limits::{

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use host_types::Fault;
 use stdx::Instant;
-use types::Fault;
 
 use super::{Effect, Job, Phase};
 use crate::limits::{WRONG_PORT_CPU, WRONG_PORT_WAIT};

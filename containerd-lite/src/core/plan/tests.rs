@@ -1,8 +1,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use types::host::{Claim, StopOrder};
-use types::{HostId, JobId};
+use host_types::host::{Claim, StopOrder};
+use host_types::{HostId, JobId};
 
 use super::{Observed, plan};
 use crate::test_spec;

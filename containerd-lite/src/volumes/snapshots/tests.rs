@@ -168,7 +168,7 @@ fn a_second_copy_at_the_same_time_is_told_to_wait() {
     let still = || Ok(Fidgets(dir.path(), &none));
     let hold = || {
         let second = volumes.snapshot(&name("data"), None, &still, &mut always).unwrap_err();
-        assert_eq!(testkit::codes::record(ApiError::from(second).fault()), types::Fault::RateLimited);
+        assert_eq!(testkit::codes::record(ApiError::from(second).fault()), host_types::Fault::RateLimited);
         still()
     };
     volumes.snapshot(&name("data"), None, &hold, &mut always).unwrap();

@@ -7,12 +7,12 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use host_types::{ApiError, HostId};
 use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, FallocateFlags, OFlag, fallocate, openat};
 use nix::sys::stat::{Mode, mkdirat};
 use nix::unistd::{linkat, mkfifoat, symlinkat};
-use types::{ApiError, HostId};
 
 use super::{Hello, Op, Reply, TransferError, Wire, failed, mirror};
 use crate::disk::{self, DiskError};

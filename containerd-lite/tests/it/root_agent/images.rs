@@ -1,6 +1,6 @@
 //! Jobs that run an image as Docker does.
 
-use types::job::{FirstProcess, ImageRun, LayerForm};
+use host_types::job::{FirstProcess, ImageRun, LayerForm};
 
 use super::*;
 

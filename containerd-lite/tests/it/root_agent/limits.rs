@@ -1,6 +1,6 @@
 //! Jobs that hit their limits: the status, the log, and whether they keep running.
 
-use types::limit::{AtLimit, LimitKind};
+use host_types::limit::{AtLimit, LimitKind};
 
 use super::*;
 
@@ -133,7 +133,7 @@ fn root_kill_for_the_hosts_memory_is_not_blamed_on_the_limit() {
     bench.wait_for_line(&job, "killed 1 of its processes, because the host ran out of memory");
     signal(nix::sys::signal::Signal::SIGUSR2);
     let reason = bench.wait_down(&job);
-    assert_eq!(reason.fault(), Some(types::Fault::HostOutOfMemory), "{reason}");
+    assert_eq!(reason.fault(), Some(host_types::Fault::HostOutOfMemory), "{reason}");
     testkit::codes::record_in(reason.told());
     assert_eq!(bench.lines_with(&job, "limit set"), Vec::<String>::new());
 }

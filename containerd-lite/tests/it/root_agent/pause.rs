@@ -53,5 +53,5 @@ fn root_paused_job_can_be_stopped_and_killed() {
     assert_eq!(bench.wait_down(&jobs[0]), DownReason::Exited { code: 0 });
     assert_eq!(bench.wait_down(&jobs[1]), DownReason::Signaled { signal: 9, oom: false, limit_bytes: None });
     let refused = bench.client().call(&endpoints::PAUSE, &["killed"], &()).expect_err("it is down");
-    assert_eq!(refused.code(), Some(types::Code::Conflict));
+    assert_eq!(refused.code(), Some(host_types::Code::Conflict));
 }

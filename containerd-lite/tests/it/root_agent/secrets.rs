@@ -1,8 +1,8 @@
 //! Sealed values in a claim reach the job's program and are never written to disk in plain text.
 
 use containerd_lite::secrets::{keys_in_use, ring_file};
+use host_types::job::{FileMount, FileSource};
 use trust::{Key, Keyring};
-use types::job::{FileMount, FileSource};
 
 use super::*;
 

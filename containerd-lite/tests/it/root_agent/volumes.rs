@@ -1,7 +1,7 @@
 //! Volumes that outlive jobs, and their snapshots, with real jobs that write.
 
-use api::host::{NewSnapshot, NewVolume, Snapshot, SnapshotRef, VolumeProgress};
-use types::SnapshotName;
+use host_api::host::{NewSnapshot, NewVolume, Snapshot, SnapshotRef, VolumeProgress};
+use host_types::SnapshotName;
 
 use super::*;
 
@@ -50,7 +50,7 @@ fn root_snapshot_of_a_volume_in_use_is_of_one_moment_and_can_be_restored() {
     let bench = Bench::start("agent-snapshot");
     bench.make_volume("data", &NewVolume::default()).expect("make a volume");
     let again = bench.make_volume("data", &NewVolume::default()).expect_err("there is one");
-    assert_eq!(again.code(), Some(types::Code::ObjectExists));
+    assert_eq!(again.code(), Some(host_types::Code::ObjectExists));
     // The second file is never ahead of the first, and one behind at most.
     let write = "n=0; while true; do n=$((n+1)); echo $n > /data/first; echo $n > /data/second; done";
     let job = bench.claim("writer", with_volume("data", write));
@@ -75,7 +75,7 @@ fn root_snapshot_of_a_volume_in_use_is_of_one_moment_and_can_be_restored() {
     };
     let back = NewVolume { from: Some(from), replace: true };
     let refused = bench.make_volume("data", &back).expect_err("a job uses it");
-    assert_eq!(refused.code(), Some(types::Code::Conflict));
+    assert_eq!(refused.code(), Some(host_types::Code::Conflict));
     bench.end(&job);
     bench.make_volume("data", &back).expect("restore the volume");
     bench.make_volume("copy", &back).expect("make a volume from a snapshot");
@@ -96,7 +96,7 @@ fn root_snapshot_of_a_volume_in_use_is_of_one_moment_and_can_be_restored() {
     assert_eq!(bench.client().call(&endpoints::SNAPSHOTS, &[], &()).expect("list").len(), 5);
     bench.client().call(&endpoints::SNAPSHOT_DELETE, &["data", "3"], &()).expect("delete a snapshot");
     let gone = bench.client().call(&endpoints::SNAPSHOT_DELETE, &["data", "3"], &()).expect_err("it is gone");
-    assert_eq!(gone.code(), Some(types::Code::NotFound));
+    assert_eq!(gone.code(), Some(host_types::Code::NotFound));
 }
 
 #[test]
@@ -107,9 +107,9 @@ fn root_names_of_volumes_lead_nowhere_else() {
     let bench = Bench::start("agent-names");
     for name in ["..", "../jobs", ".snapshots", ".copy-x", "a/b", "a@b", "-a", "A"] {
         let refused = bench.make_volume(name, &NewVolume::default()).expect_err(name);
-        assert_eq!(refused.code(), Some(types::Code::Validation), "{name}");
+        assert_eq!(refused.code(), Some(host_types::Code::Validation), "{name}");
         let refused = bench.client().call(&endpoints::SNAPSHOT_DELETE, &["data", name], &()).expect_err(name);
-        assert_eq!(refused.code(), Some(types::Code::Validation), "{name}");
+        assert_eq!(refused.code(), Some(host_types::Code::Validation), "{name}");
     }
     assert!(bench.client().call(&endpoints::VOLUMES, &[], &()).expect("list the volumes").is_empty());
     assert!(VOLUMES.list(&bench.store.client, &[]).expect("list the homes").0.is_empty());

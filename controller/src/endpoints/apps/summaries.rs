@@ -68,7 +68,7 @@ fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Opt
     let mut tables = controller.summary_tables.lock().unwrap_or_else(PoisonError::into_inner);
     let (apps, formations) = &mut *tables;
     let apps = apps.read(&APPS, store)?.values().filter(is_selected);
-    let apps = Vec::from_iter(apps.filter(|app| call.by().grant.allows(Role::AppRead, app)));
+    let apps = Vec::from_iter(apps.filter(|app| call.by().grant.allows(Role::AppRead, *app)));
     let formations = formations.read(&FORMATIONS, store)?;
     let up = controller.view.up_counts(store, apps.iter().map(|app| &app.id))?;
     let summarize = |(app, up): (&App, BTreeMap<ProcessType, u32>)| {

@@ -131,9 +131,9 @@ pub(crate) fn stream(
     feed: &Feed,
     read: impl Fn(&BTreeSet<String>) -> Result<Vec<Value>, ApiError>,
 ) -> Result<(), ApiError> {
-    let invalid = |error: api::moment::MomentError| ApiError::invalid("since", &error.to_string());
+    let invalid = |error: calendar::moment::MomentError| ApiError::invalid("since", &error.to_string());
     let since = call.query("since").filter(|text| !text.is_empty());
-    let since = since.map(api::moment::parse).transpose().map_err(invalid)?.map(|moment| moment.time);
+    let since = since.map(calendar::moment::parse).transpose().map_err(invalid)?.map(|moment| moment.time);
     let is_older = |value: &Value| {
         let changed = value["updated_at"].as_str().and_then(WallTime::parse);
         changed.zip(since).is_some_and(|(changed, since)| changed < since)

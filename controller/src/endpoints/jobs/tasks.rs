@@ -2,7 +2,7 @@
 
 use api::cell::{TASK_PROGRESS, TASKS};
 use api::controller::{Deleted, NewTask, Task as Shown};
-use api::timetable;
+use calendar::timetable;
 use controller_core::validate;
 use rpc_server::serve::Call;
 use store_client::table::Row;

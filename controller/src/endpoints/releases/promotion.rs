@@ -1,8 +1,8 @@
 //! Promotion: a release of one app with the artifacts of another's, and its own config.
 
 use api::controller::{CURRENT, NewPromotion, NewRelease, Promotion};
-use api::next_release::{self, META_COMMIT, META_IMAGE};
 use api::receiver;
+use appspec::next_release::{self, META_COMMIT, META_IMAGE};
 use rpc::Client;
 use rpc_server::serve::Call;
 use types::access::Role;

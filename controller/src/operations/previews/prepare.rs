@@ -250,7 +250,7 @@ fn scrub_request(
     // A slug's launcher runs one argument in a shell.
     let shell: &[&str] = if artifacts[0].kind == ArtifactKind::Slug { &[] } else { &["/bin/sh", "-c"] };
     let args = Vec::from_iter(shell.iter().chain([&command]).map(ToString::to_string));
-    let web = api::next_release::web();
+    let web = appspec::next_release::web();
     let like = Some(&web).filter(|web| release.processes.contains_key(*web));
     let mut spec = template::once(app, &release, &artifacts, like, &args);
     spec.process_type = ProcessType::parse("scrub").expect("a literal that obeys the rule");

@@ -2,7 +2,7 @@
 
 use api::cell::TASKS;
 use api::controller::Task as Shown;
-use api::timetable;
+use calendar::timetable;
 use os::clock::WallTime;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};

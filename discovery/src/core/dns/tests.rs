@@ -1,6 +1,6 @@
 use std::fmt::Write as _;
 
-use api::discovery::Instance;
+use host_api::discovery::Instance;
 
 use super::*;
 use crate::core::registry::Event;

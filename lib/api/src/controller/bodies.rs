@@ -599,40 +599,6 @@ pub struct AuditEntry {
     pub refused: Option<String>,
 }
 
-/// The stream that a log line came from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum LogStream {
-    /// Standard output.
-    Stdout,
-    /// Standard error.
-    Stderr,
-    /// The platform's messages about the job.
-    Init,
-}
-
-/// One line of an app's log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LogMessage {
-    /// The host that stores the line.
-    pub host_id: String,
-    /// The job that wrote it.
-    pub job_id: String,
-    /// The line.
-    pub msg: String,
-    /// The job's process type.
-    pub process_type: String,
-    /// `app`, or `slipway` for the platform's messages.
-    pub source: String,
-    /// The stream.
-    pub stream: LogStream,
-    /// The time the line was written (RFC 3339).
-    pub timestamp: String,
-    /// The line's place in the log, for the queries `after` and `before`. Notices about a request have none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cursor: Option<String>,
-}
-
 /// The response of the status endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Status {

@@ -5,11 +5,11 @@ use std::marker::PhantomData;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use host_types::{ApiError, Code};
 use http1::{BodyReader, Headers, Limits, Method, RequestHead, ResponseHead};
 use rpc::wire::{BODY_BYTES_MAX, Wire, read_bounded};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use types::{ApiError, Code};
 
 use super::grpc::{self, Dialect};
 

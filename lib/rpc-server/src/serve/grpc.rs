@@ -5,11 +5,11 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use data_encoding::BASE64;
+use host_types::{ApiError, Code};
 use http1::{Headers, Method, RequestHead};
 use rpc::endpoint::percent_encode;
 use rpc::wire::read_bounded;
 use stdx::Instant;
-use types::{ApiError, Code};
 
 use super::exchange::header;
 use super::{Call, Exchange};

@@ -7,9 +7,9 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use host_types::{ApiError, Code};
 use rpc::endpoint::Needs;
 use stdx::Instant;
-use types::{ApiError, Code};
 
 use super::Call;
 use super::grpc::Dialect;

@@ -3,7 +3,7 @@
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 
-use types::network::{Destination, HostPort};
+use host_types::network::{Destination, HostPort};
 
 use super::{Match, Policy, Rule, Verdict, single};
 use crate::core::subnet::Subnet;

@@ -2,8 +2,8 @@
 
 use core::time::Duration;
 
-use types::datastore::{Cause, ClusterState, Member, Phase, Source, Status, Topology, View};
-use types::host::LEASE_S;
+use host_types::datastore::{Cause, ClusterState, Member, Phase, Source, Status, Topology, View};
+use host_types::host::LEASE_S;
 
 use super::primary::next_generation;
 use super::{Decision, Peer, Wait};

@@ -2,7 +2,7 @@
 
 use alloc::format;
 
-use types::datastore::{Action, Cause, ClusterState, Lsn, MemberId, Phase, Report, Request, Source, Status, View};
+use host_types::datastore::{Action, Cause, ClusterState, Lsn, MemberId, Phase, Report, Request, Source, Status, View};
 
 use super::{Decision, Peer, Wait};
 use crate::event::{Commits, Config};

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use host_types::datastore::{
+    Action, ClusterState, Datastore, Kind, Member, MemberId, MemberSlot, Report, Request, Source, View,
+};
 use pg_appliance_core::{Commits, Config, Effect, Event, Follower, Outcome, Peer};
 use stdx::{Instant, Machine, Rng};
 use testkit::{Faults, World};
-use types::datastore::{
-    Action, ClusterState, Datastore, Kind, Member, MemberId, MemberSlot, Report, Request, Source, View,
-};
 
 use crate::postgres::{Disk, Mode, Postgres, lsn};
 

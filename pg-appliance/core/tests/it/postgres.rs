@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use host_types::datastore::{Lsn, MemberId, Position};
 use pg_appliance_core::{Commits, Follower, Health};
 use stdx::Instant;
-use types::datastore::{Lsn, MemberId, Position};
 
 /// So large that a few records make a member fall behind.
 const RECORD_BYTES: u64 = 1 << 20;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use host_types::datastore::{Action, ClusterState, MemberId, Phase, Source, Topology};
 use pg_appliance_core::Event;
-use types::datastore::{Action, ClusterState, MemberId, Phase, Source, Topology};
 
 use crate::cluster::Cluster;
 use crate::postgres::Mode;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use host_types::datastore::{Action, Source, Topology};
 use pg_appliance_core::Event;
 use stdx::Rng;
 use testkit::Faults;
-use types::datastore::{Action, Source, Topology};
 
 use crate::cluster::{Bug, Cluster, STORE, Verdict};
 

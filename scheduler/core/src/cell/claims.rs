@@ -4,10 +4,10 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use host_types::host::{Capacity, Claim, History, StopOrder};
+use host_types::job::{DownReason, JobSpec, JobState, JobStatus, Lifecycle, Stdio};
+use host_types::{AppId, AppName, JobId, ProcessType, ReleaseId, VolumeName};
 use stdx::Instant;
-use types::host::{Capacity, Claim, History, StopOrder};
-use types::job::{DownReason, JobSpec, JobState, JobStatus, Lifecycle, Stdio};
-use types::{AppId, AppName, JobId, ProcessType, ReleaseId, VolumeName};
 
 use super::hosts::HostIx;
 use super::index::Index;

@@ -4,10 +4,10 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use host_types::host::{ENDED_PER_APP_MAX, EndCause, EndedJob};
+use host_types::job::DownReason;
+use host_types::{AppId, JobId, ProcessType, ReleaseId};
 use stdx::Instant;
-use types::host::{ENDED_PER_APP_MAX, EndCause, EndedJob};
-use types::job::DownReason;
-use types::{AppId, JobId, ProcessType, ReleaseId};
 
 use super::claims::GroupKey;
 use crate::limits::STABLE_AFTER;
@@ -116,7 +116,8 @@ impl Ended {
         // A task may end a thousand jobs; how often a service crashed must not be forgotten for that.
         // So may the polling of a repository.
         let is_part = |record: &Record| {
-            record.process_type.as_str().starts_with("task-") || record.process_type.as_str() == types::job::FORGE_TYPE
+            record.process_type.as_str().starts_with("task-")
+                || record.process_type.as_str() == host_types::job::FORGE_TYPE
         };
         let (parts, others): (Vec<_>, Vec<_>) = records.iter().partition(|(_, record)| is_part(record));
         parts.into_iter().chain(others).take(over).map(|((_, job), _)| job.clone()).collect()

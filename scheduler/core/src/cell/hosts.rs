@@ -5,9 +5,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use host_types::host::{Capacity, Host, HostState};
+use host_types::{AppId, HostId};
 use stdx::Instant;
-use types::host::{Capacity, Host, HostState};
-use types::{AppId, HostId};
 
 use super::claims::{ClaimEntry, ClaimIx};
 use super::index::Index;

@@ -3,7 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use types::JobId;
+use host_types::JobId;
 
 use super::{Members, Target};
 use crate::cell::{ClaimEntry, GroupKey, HostIx, Phase};

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use scheduler_core::cell::Presence;
-use scheduler_core::{Change, Guard, Outcome, Transaction, View, Write};
-use types::cell::{
+use host_types::cell::{
     DesiredProcess, FormationCondition, FormationSpec, JobTemplate, OneOff, Overlap, Task, TaskProgress, VolumeHome,
     Work,
 };
-use types::host::{Capacity, Claim, EndedJob, Host, HostState, HostTimeouts};
-use types::job::{Isolation, JobSpec, JobState, JobStatus, Lifecycle, NetworkMode, PlatformAccess, Resources, Stdio};
-use types::{AppId, AppName, HostId, JobId, ProcessType, ReleaseId};
+use host_types::host::{Capacity, Claim, EndedJob, Host, HostState, HostTimeouts};
+use host_types::job::{
+    Isolation, JobSpec, JobState, JobStatus, Lifecycle, NetworkMode, PlatformAccess, Resources, Stdio,
+};
+use host_types::{AppId, AppName, HostId, JobId, ProcessType, ReleaseId};
+use scheduler_core::cell::Presence;
+use scheduler_core::{Change, Guard, Outcome, Transaction, View, Write};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
@@ -225,7 +227,7 @@ pub(crate) fn spec(app: &str, release: Option<&str>, process_type: &str, lifecyc
         process_type: ProcessType::parse(process_type).unwrap(),
         lifecycle,
         layers: Vec::new(),
-        layer_form: types::job::LayerForm::Plain,
+        layer_form: host_types::job::LayerForm::Plain,
         args: vec!["run".into()],
         env: BTreeMap::new(),
         working_dir: String::new(),

@@ -10,14 +10,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use host_types::cell::FormationSpec;
+use host_types::host::{Capacity, Claim};
+use host_types::job::Lifecycle;
+use host_types::{AppId, HostId};
 use scheduler_core::cell::Presence;
 use scheduler_core::limits::LOST_AFTER;
 use scheduler_core::{Change, Execution, Guard, Mode, Outcome, Plan, Scope, Stamp, Transaction, View, Write, plan};
 use stdx::{Instant, Rng};
-use types::cell::FormationSpec;
-use types::host::{Capacity, Claim};
-use types::job::Lifecycle;
-use types::{AppId, HostId};
 
 use crate::model::{host, spec, want};
 

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use host_types::cell::{FormationSpec, OneOff, OneOffState, Overlap, Task};
+use host_types::host::{Capacity, EndCause, HostState, HostTimeouts, StopOrder};
+use host_types::job::{DownReason, JobSpec, JobState, Lifecycle, NetworkMode, ServiceSpec, Stdio, VolumeMount};
+use host_types::{HostId, JobId};
 use scheduler_core::{Action, Execution, Mode, Stamp, View};
 use stdx::{Instant, Rng};
-use types::cell::{FormationSpec, OneOff, OneOffState, Overlap, Task};
-use types::host::{Capacity, EndCause, HostState, HostTimeouts, StopOrder};
-use types::job::{DownReason, JobSpec, JobState, Lifecycle, NetworkMode, ServiceSpec, Stdio, VolumeMount};
-use types::{HostId, JobId};
 
 use crate::model::{Store, Value, change, host, spec, status, task, view, want};
 
@@ -282,10 +282,10 @@ impl Story {
 
     /// `volume NAME HOST [held=REASON] [missing]`: a volume's record.
     fn volume(&mut self, words: &[&str], held: Option<&str>) {
-        let home = types::cell::VolumeHome {
+        let home = host_types::cell::VolumeHome {
             held: held.map(str::to_owned),
             missing: words.contains(&"missing"),
-            ..types::cell::VolumeHome::on(words[2].parse().unwrap())
+            ..host_types::cell::VolumeHome::on(words[2].parse().unwrap())
         };
         self.store.put(&format!("volume/{}", words[1]), Value::Volume(home));
     }

@@ -8,14 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use host_types::cell::{FormationSpec, OneOff, OneOffState, Overlap, Task, TaskProgress};
+use host_types::host::{Capacity, Claim, HOST_TIMEOUT_S, HostState, HostTimeouts, LEASE_S};
+use host_types::job::{DownReason, JobState, Lifecycle};
+use host_types::{HostId, JobId};
 use scheduler_core::cell::Availability;
 use scheduler_core::{Action, Execution, Guard, Mode, Outcome, Plan, Stamp, Transaction, View, Why, Write};
 use stdx::{Instant, Rng};
 use testkit::{Faults, World};
-use types::cell::{FormationSpec, OneOff, OneOffState, Overlap, Task, TaskProgress};
-use types::host::{Capacity, Claim, HOST_TIMEOUT_S, HostState, HostTimeouts, LEASE_S};
-use types::job::{DownReason, JobState, Lifecycle};
-use types::{HostId, JobId};
 
 use crate::model::{Store, Value, change, host, spec, status, task, view, want};
 
@@ -472,7 +472,7 @@ impl Sim {
         self.store.put(&format!("presence/h{n}"), Value::Presence);
         // A host that comes back marks its batch jobs as lost, and restarts the others.
         let id = host_id(n);
-        let batch = |claim: &&types::host::Claim| claim.host == id && claim.spec.lifecycle == Lifecycle::Batch;
+        let batch = |claim: &&host_types::host::Claim| claim.host == id && claim.spec.lifecycle == Lifecycle::Batch;
         let lost: Vec<JobId> = self.store.claims().filter(batch).map(|claim| claim.job.clone()).collect();
         for job in lost {
             let state = JobState::Down(DownReason::Lost);
@@ -604,14 +604,14 @@ impl Sim {
         Ok(())
     }
 
-    fn check_formation(&self, placed: &types::host::Claim) -> Checked {
+    fn check_formation(&self, placed: &host_types::host::Claim) -> Checked {
         let release = placed.spec.release.clone().unwrap();
         let key = format!("formation/{}/{release}", placed.spec.app);
         let Some((_, Value::Formation(formation))) = self.store.keys.get(&key) else {
             return Err(format!("{} was placed for no formation", placed.job));
         };
         let want = &formation.processes[&placed.spec.process_type];
-        let counts = |claim: &&types::host::Claim| {
+        let counts = |claim: &&host_types::host::Claim| {
             let same = claim.spec.app == placed.spec.app && claim.spec.release == placed.spec.release;
             let standing = claim.stop.is_none() && self.store.status(claim).is_none_or(|s| !s.state.is_down());
             // Of the hosts that return during a commit, a guard covers only the one whose job is replaced.
@@ -644,10 +644,10 @@ impl Sim {
         for (key, formation) in self.formations() {
             for want in formation.processes.values() {
                 let each = if want.template.omni { self.hosts.len() } else { 1 };
-                let mine = |claim: &&types::host::Claim| {
+                let mine = |claim: &&host_types::host::Claim| {
                     claim.spec.app == formation.app && claim.spec.release.as_ref() == Some(&formation.release)
                 };
-                let up = |claim: &&types::host::Claim| {
+                let up = |claim: &&host_types::host::Claim| {
                     claim.stop.is_none() && self.store.status(claim).is_some_and(|s| s.state == JobState::Up)
                 };
                 let standing = self.store.claims().filter(mine).filter(up).count();
@@ -689,7 +689,7 @@ fn check_fitness(view: &View, plan: &Plan, now: Instant) -> Checked {
         if cell.host(cell.host_ix(host).unwrap()).is_unfit() {
             let mut fit =
                 cell.hosts().iter().filter(|host| !host.is_unfit() && host.availability(now) == Availability::Open);
-            let is_service = spec.lifecycle == types::job::Lifecycle::Service;
+            let is_service = spec.lifecycle == host_types::job::Lifecycle::Service;
             // A host that this plan has used may be full.
             let may_be_full = |host: &scheduler_core::cell::HostEntry| {
                 let need = scheduler_core::cell::need(&spec.resources);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::cell::{CLAIMS, STATUS};
 use api::controller::{self as endpoints, Connection, HeadStatus};
-use api::next_release::META_COMMIT;
+use appspec::next_release::META_COMMIT;
 use serde_json::json;
 use stdx::Rng;
 

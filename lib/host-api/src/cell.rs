@@ -1,0 +1,91 @@
+//! The cell's tables: hosts, their claims, and the job status that they report.
+//!
+//! A host's ledger row guards every commit on that host. A transaction that adds or removes a claim compares the
+//! ledger's revision and rewrites the ledger. A stop order is written to a claim without the ledger, because it changes
+//! no reservation.
+
+use std::collections::BTreeSet;
+
+use host_types::cell::{FormationCondition, FormationSpec, OneOff, Task, TaskProgress, VolumeHome};
+use host_types::host::{Claim, EndedJob, Host, HostTimeouts, Ledger};
+use host_types::job::JobStatus;
+use host_types::{AppId, HostId, JobId};
+use serde::{Deserialize, Serialize};
+use store_client::table::Table;
+use store_client::{StoreClient, StoreError};
+
+/// Hosts, by id.
+pub const HOSTS: Table<Host> = Table::new("cell/hosts/");
+/// Live hosts, by id, each under its lease.
+pub const PRESENCE: Table<Presence> = Table::new("cell/presence/");
+/// Each host's reserved capacity, by host id.
+pub const LEDGERS: Table<Ledger> = Table::new("cell/ledger/");
+/// Claims, by host id and job id.
+pub const CLAIMS: Table<Claim> = Table::new("cell/claims/");
+/// Job status as reported by hosts, by host id and job id.
+pub const STATUS: Table<JobStatus> = Table::new("cell/status/");
+/// Desired formations, by app id and release id.
+pub const FORMATIONS: Table<FormationSpec> = Table::new("cell/formations/");
+/// Jobs to run once, by job uuid.
+pub const ONEOFFS: Table<OneOff> = Table::new("cell/oneoffs/");
+/// Tasks, by app id and name.
+pub const TASKS: Table<Task> = Table::new("cell/tasks/");
+/// The scheduler's state for each task, by app id and name.
+pub const TASK_PROGRESS: Table<TaskProgress> = Table::new("cell/task-progress/");
+/// Conditions that keep formations from their desired state, by app id and release id.
+pub const TROUBLE: Table<FormationCondition> = Table::new("cell/trouble/");
+/// The host of each volume, by volume name.
+pub const VOLUMES: Table<VolumeHome> = Table::new("cell/volumes/");
+/// Records of ended jobs, by app id and job id.
+pub const ENDED: Table<EndedJob> = Table::new("cell/ended/");
+/// The apps whose services an app's jobs may connect to besides their own, by app id.
+pub const LINKS: Table<BTreeSet<AppId>> = Table::new("cell/links/");
+/// Markers that are rewritten with each change outside the cell, by subject. A watcher that has seen a change's marker
+/// has seen all earlier changes.
+pub const MARK: Table<()> = Table::new("cell/mark/");
+/// The host timeouts of the cluster, under [`CLUSTER`], and of apps and datastores, by app id.
+pub const HOST_TIMEOUTS: Table<HostTimeouts> = Table::new("cell/host-timeouts/");
+/// The id of the cluster's row in [`HOST_TIMEOUTS`]. It is not a valid app id.
+pub const CLUSTER: &str = "@cluster";
+/// The leader of each scheduler, under its lease, by the scheduler's name.
+pub const LEADERS: Table<Leader> = Table::new("cell/leaders/");
+
+/// The liveness record of a host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Presence {
+    /// The host's id.
+    pub host: HostId,
+    /// A number that is new each time its daemon starts.
+    #[serde(default)]
+    pub run: u64,
+    /// The reason why the host cannot start jobs, with its error code. New work then goes to other hosts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfit: Option<String>,
+    /// Whether its version knows previews. An earlier one would ignore their passwords, and drop their fields from records.
+    #[serde(default)]
+    pub has_previews: bool,
+}
+
+/// The hosts among `present` to choose from for new work. Unfit hosts are included only if all are unfit: such a host
+/// reports the precise error, and may still be able to do the work.
+pub fn fittest<'a>(present: impl IntoIterator<Item = &'a Presence>) -> BTreeSet<HostId> {
+    let (fit, unfit): (Vec<_>, Vec<_>) = present.into_iter().partition(|presence| presence.unfit.is_none());
+    let chosen = if fit.is_empty() { unfit } else { fit };
+    chosen.into_iter().map(|presence| presence.host.clone()).collect()
+}
+
+/// The host timeout that is set for a whole app or datastore, or else for the cluster, in seconds.
+///
+/// # Errors
+/// If the store does not respond.
+pub fn host_timeout_s(store: &StoreClient, app: &str) -> Result<Option<u32>, StoreError> {
+    let of = |id| HOST_TIMEOUTS.get(store, &[id]).map(|row| row.and_then(|row| row.value.timeout_s));
+    Ok(of(app)?.or(of(CLUSTER)?))
+}
+
+/// A scheduler's leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Leader {
+    /// The leading job.
+    pub job: JobId,
+}
