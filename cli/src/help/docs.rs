@@ -38,13 +38,14 @@ manual pages. [The client](client.md) covers logging in, completions, and the sp
 
 const MORE: &str = "
 `slipway run` and `exec` exit with their command's code instead. [errors.md](errors.md) and `slipway explain CODE` explain the code in
-brackets after an error message.
+parentheses after an error message.
 
 - Results go to standard output. Progress, advice and timing go to standard error.
 - `--json` prints one document in a [stable format](json.md).
 - Commands never prompt with `--yes` or without a terminal. They fail and name the missing option instead.
 - Colour is used only on terminals. `NO_COLOR` turns it off, and `FORCE_COLOR` turns it on.
-- Nouns may be singular or plural (`route`, `routes`). `list` is also `ls`, `remove` is also `rm` or `delete`, and `create` is also `add`.
+- Most nouns may be singular or plural (`route`, `routes`), but `backup` and `backups`, and `build` and `builds`, are different commands.
+- `list` is also `ls`, `remove` is also `rm` or `delete`, and `create` is also `add`.
 ";
 
 /// A page as Markdown.
