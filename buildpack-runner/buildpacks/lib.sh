@@ -23,7 +23,7 @@ lacks_version() {
 wants_compilers() {
     command -v cc >/dev/null && command -v git >/dev/null && return 0
     grep -qE "$2" "$1" || return 0
-    detail "a dependency must be compiled or fetched with git: trying again with the compilers of the stack"
+    detail "a dependency needs a compiler or git: restarting the build with build tools"
     exit 79
 }
 
@@ -71,7 +71,7 @@ detect() {
     for mark in "${@:3}"; do
         [ ! -f "$1/$mark" ] || { echo "$2" && exit 0; }
     done
-    echo "none of these is there: ${*:3}"
+    echo "none of these files was found: ${*:3}"
     exit 1
 }
 

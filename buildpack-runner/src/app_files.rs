@@ -68,7 +68,7 @@ fn locate(build: &Path, name: &Path) -> Option<PathBuf> {
 fn bytes(build: &Path, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Failure> {
     let Some(path) = locate(build, name.as_ref()) else {
         return match build.join(name).is_symlink() {
-            true => Err(invalid(format!("{name} is a link that does not lead to a file of the app"))),
+            true => Err(invalid(format!("{name} is a symlink that does not point to a file in the app"))),
             false => Ok(None),
         };
     };
@@ -100,7 +100,7 @@ pub(crate) fn read_up_to(build: &Path, name: &str, bytes_max: u64) -> Result<Opt
 pub(crate) fn manifest(build: &Path, environment: Environment, output: &mut Output<'_>) -> Result<Manifest, Failure> {
     // The receiver reads the commit, in which a link has no contents.
     if build.join(manifest::FILE).is_symlink() {
-        output.warn("app.json is not used: it is a link");
+        output.warn("app.json is ignored: it is a symlink");
         return Ok(Manifest::default());
     }
     let Some(path) = locate(build, manifest::FILE.as_ref()) else { return Ok(Manifest::default()) };
@@ -119,7 +119,7 @@ pub(crate) fn manifest(build: &Path, environment: Environment, output: &mut Outp
         return Err(Failure::new(
             FailureCode::SourceInvalid,
             what,
-            "if it is another tool's file that the app does not need, name it in .slugignore",
+            "if it is another tool's file that the app does not need, add it to .slugignore",
         ));
     }
     output.warn(&what);
@@ -139,7 +139,7 @@ pub(crate) fn check_names(names: &[String], plan: Option<&Plan>, output: &mut Ou
     for exact in EXACT_NAMES.into_iter().filter(|exact| !names.iter().any(|name| name == exact)) {
         let is_similar = |name: &&String| (name.contains('.') || !exact.ends_with(".txt")) && stem(name) == stem(exact);
         let Some(name) = names.iter().filter(|name| !name.contains('/')).find(is_similar) else { continue };
-        let what = format!("{name} is not read: it must be called {exact} (git mv '{name}' {exact})");
+        let what = format!("{name} is ignored: it must be named {exact} (git mv '{name}' {exact})");
         if exact == ".slugignore" || (exact == "Staticfile" && is_site) {
             return Err(invalid(what));
         }

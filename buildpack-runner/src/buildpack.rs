@@ -144,7 +144,7 @@ pub(crate) fn fetch(
             buildpack.pin = Some(pinned(named, around, output, |pinned| fetch::download(url, pinned, &dir, around))?);
         }
     }
-    buildpack.dir = root_of(&dir).ok_or_else(|| unavailable(text, "it holds no bin/compile"))?;
+    buildpack.dir = root_of(&dir).ok_or_else(|| unavailable(text, "it has no bin/compile"))?;
     make_executable(&buildpack.dir.join("bin")).map_err(at("make executable", &buildpack.dir))?;
     Ok(buildpack)
 }
@@ -166,9 +166,9 @@ fn pinned(
 }
 
 fn unavailable(text: &str, why: &str) -> Failure {
-    let what = format!("the buildpack {text} cannot be fetched: {}", why.trim());
-    let todo = "check BUILDPACK_URL or .buildpacks, and that this host reaches the address; a buildpack in a directory of \
-                the repository (./buildpack) needs no network";
+    let what = format!("could not fetch the buildpack {text}: {}", why.trim());
+    let todo = "check BUILDPACK_URL or .buildpacks, and that this host can reach the URL; a buildpack in a directory \
+                of the repository (./buildpack) needs no network";
     Failure::new(FailureCode::BuildpackUnavailable, what, todo)
 }
 
@@ -202,9 +202,9 @@ impl Buildpack {
         let mut command = around.command(&self.dir, "bin/detect", &[&around.workspace.build()]);
         let (end, said) = around.ask(&mut command).map_err(|error| Failure::io("run", &self.dir, &error))?;
         if end != End::Exited(0) {
-            let said = if said.trim().is_empty() { "it gave no reason".to_owned() } else { said.trim().to_owned() };
-            let what = format!("the buildpack {} does not fit this app ({}): {said}", self.text, end.told());
-            let todo = "take another one (BUILDPACK_URL or .buildpacks), or add the files that it looks for";
+            let said = if said.trim().is_empty() { "no output".to_owned() } else { said.trim().to_owned() };
+            let what = format!("the buildpack {} is not compatible with this app ({}): {said}", self.text, end.told());
+            let todo = "set another buildpack (BUILDPACK_URL or .buildpacks), or add the files that it requires";
             return Err(Failure::new(FailureCode::DetectFailed, what, todo));
         }
         if let Some(name) = said.lines().map(str::trim).find(|line| !line.is_empty()) {

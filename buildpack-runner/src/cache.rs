@@ -111,7 +111,7 @@ impl Cache {
         if bytes <= most {
             return Ok(bytes);
         }
-        output.warn(&format!("the cache had grown beyond {} and was emptied", types::units::format_size(most)));
+        output.warn(&format!("the build cache exceeded {} and was cleared", types::units::format_size(most)));
         self.empty().and(Ok(0))
     }
 

@@ -39,8 +39,8 @@ impl End {
             End::Signaled(signal) => {
                 format!("killed by {}", Signal::try_from(signal).map_or("a signal", Signal::as_str))
             }
-            End::TooLong => "it ran longer than a build may".to_owned(),
-            End::TooMuch => "it printed more than a build may".to_owned(),
+            End::TooLong => "it exceeded the build time limit".to_owned(),
+            End::TooMuch => "it exceeded the build output limit".to_owned(),
         }
     }
 }

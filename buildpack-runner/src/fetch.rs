@@ -15,7 +15,7 @@ use crate::{files, source};
 
 /// Run a program and return its output.
 fn bring(name: &str, command: &mut Command, around: &Surroundings<'_>) -> Result<String, String> {
-    let (end, said) = around.briefly().ask(command).map_err(|error| format!("{name} cannot be run: {error}"))?;
+    let (end, said) = around.briefly().ask(command).map_err(|error| format!("could not run {name}: {error}"))?;
     match end {
         End::Exited(0) => Ok(said.trim().to_owned()),
         End::TooLong => Err(format!("{name}: timed out after {} minutes", FETCH_TIME_MAX.as_secs() / 60)),
@@ -66,7 +66,7 @@ pub(crate) fn download(
     bring("curl", curl.arg("--output").arg(&file).arg("--").arg(url), around)?;
     let digest = files::sha256(&file).map_err(why)?;
     if let Some(pinned) = pinned.filter(|pinned| *pinned != digest) {
-        return Err(format!("it has changed: its SHA-256 was {pinned}, and is {digest}"));
+        return Err(format!("the archive has changed: expected SHA-256 {pinned}, got {digest}"));
     }
     let mut archive = BufReader::new(File::open(&file).map_err(why)?);
     let unpacked = match archive.fill_buf().map_err(why)? {

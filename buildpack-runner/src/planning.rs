@@ -22,7 +22,7 @@ pub(crate) fn locate(workspace: &mut Workspace, request: &BuildRequest) -> Resul
         Failure::new(
             FailureCode::SourceInvalid,
             what,
-            format!("`slipway env set {APP_DIR_SETTING}=DIRECTORY` names another"),
+            format!("set another directory with `slipway env set {APP_DIR_SETTING}=DIRECTORY`"),
         )
     };
     workspace.dir = types::stack::app_dir(&request.env).map_err(invalid)?;
@@ -30,7 +30,7 @@ pub(crate) fn locate(workspace: &mut Workspace, request: &BuildRequest) -> Resul
     match fs::canonicalize(&build).is_ok_and(|real| real == build && real.is_dir()) {
         true => Ok(()),
         false => {
-            Err(invalid(format!("{APP_DIR_SETTING} names {}, which is not a directory of this commit", workspace.dir)))
+            Err(invalid(format!("{APP_DIR_SETTING} is {}, which is not a directory in this commit", workspace.dir)))
         }
     }
 }

@@ -21,7 +21,7 @@ pub(crate) const NAME_A_COMMAND: &str = "add a line to the Procfile for each pro
 
 /// The Procfile's process types.
 pub(crate) fn declared(build: &Path) -> Result<Map, Failure> {
-    let todo = "write one process type in a line, e.g.\n  web: python app.py";
+    let todo = "write one process type per line, e.g.\n  web: python app.py";
     let parsed = procfile::parse(&app_files::read(build, "Procfile")?.unwrap_or_default());
     parsed.map_err(|error| Failure::new(FailureCode::ProcfileInvalid, error.to_string(), todo))
 }
@@ -61,7 +61,7 @@ pub(crate) fn discover(
         });
     } else if let Some(command) = types.get("web") {
         let source = plan.start.as_ref().map_or("the buildpack", |start| &start.source);
-        output.detail(&format!("web: {command}\n  from {source}; a Procfile or {START_COMMAND} names another"));
+        output.detail(&format!("web: {command}\n  from {source}; override it with a Procfile or {START_COMMAND}"));
     }
     types.extend(declared.clone());
     if let Some(name) = types.keys().find(|name| name.eq_ignore_ascii_case("web") && !types.contains_key("web")) {
@@ -69,8 +69,8 @@ pub(crate) fn discover(
     }
     if types.keys().all(|name| name == "release" && !types::stack::may_lack_web(env)) {
         let what = match declared.is_empty() {
-            true => "there is no Procfile, and the buildpack proposes no command",
-            false => "the Procfile names no process that keeps running",
+            true => "there is no Procfile, and the buildpack has no default command",
+            false => "the Procfile declares no long-running process",
         };
         return Err(Failure::new(FailureCode::NoWeb, what, NAME_A_COMMAND));
     }

@@ -121,7 +121,9 @@ fn build(input: &mut dyn BufRead, output: &mut Output<'_>) -> Result<Done, Failu
     let slug = slug::gather(top, request.limits.slug_bytes)?;
     if let Some(first) = slug.skipped.first() {
         let (n, first) = (slug.skipped.len(), first.display());
-        output.warn(&format!("{n} entries are neither files, directories nor links and were left out, e.g. {first}"));
+        output.warn(&format!(
+            "{n} special files (not regular files, directories or symlinks) were skipped, e.g. {first}"
+        ));
     }
     let (slug_bytes, slug_files) = (slug.bytes, slug.files);
     output.detail(&format!("{} in {slug_files} files", format_size(slug_bytes)));
@@ -170,7 +172,7 @@ fn unpack(
     let plan = plan?;
     let ignored = source::ignore(top)? + if workspace.dir.is_empty() { 0 } else { source::ignore(build)? };
     if ignored > 0 {
-        output.detail(&format!("{ignored} entries left out by .slugignore"));
+        output.detail(&format!("{ignored} entries excluded by .slugignore"));
     }
     source::check_pointers(top, &source.names)?;
     let needs_git = request.submodules.keys().any(|path| top.join(path).is_dir());
@@ -225,7 +227,7 @@ fn compile(
 ) -> Result<Vec<Buildpack>, Failure> {
     if around.plan.buildpacks.len() > BUILDPACKS_MAX {
         let what =
-            format!(".buildpacks names {} buildpacks; it may name {BUILDPACKS_MAX}", around.plan.buildpacks.len());
+            format!(".buildpacks lists {} buildpacks; the limit is {BUILDPACKS_MAX}", around.plan.buildpacks.len());
         return Err(Failure::new(FailureCode::BuildpackUnavailable, what, "shorten it"));
     }
     let mut build_command = around.request.env.get(BUILD_COMMAND).filter(|line| !line.trim().is_empty());
@@ -240,7 +242,7 @@ fn compile(
     let mut buildpacks: Vec<Buildpack> = Vec::new();
     while let Some(text) = &around.plan.buildpacks.get(buildpacks.len()).cloned() {
         let reference = reference::parse(text).map_err(|error| {
-            let todo = "name a git or .tgz URL, a directory like ./buildpack, or one of ours, like python";
+            let todo = "use a git or .tgz URL, a directory like ./buildpack, or a built-in buildpack like python";
             Failure::new(FailureCode::BuildpackUnavailable, format!("the buildpack {error}"), todo)
         })?;
         let mut buildpack = buildpack::fetch(&reference, text, buildpacks.len(), around, output)?;

@@ -63,7 +63,7 @@ pub(crate) fn gather(build: &Path, bytes_max: u64) -> Result<Slug, Failure> {
     walked.map_err(at("read", build))?;
     if slug.bytes > bytes_max || slug.entries.len() as u64 > FILES_MAX {
         let what = format!(
-            "the slug has {} in {} files; it may have {} in {FILES_MAX} files\nlargest at its top: {}",
+            "the slug has {} in {} files; the limit is {} in {FILES_MAX} files\nlargest top-level entries: {}",
             format_size(slug.bytes),
             slug.files,
             format_size(bytes_max),

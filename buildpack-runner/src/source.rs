@@ -25,7 +25,7 @@ pub(crate) struct Source {
 }
 
 pub(crate) fn request(input: &mut dyn BufRead) -> Result<BuildRequest, Failure> {
-    let bad = |why: String| Failure::new(FailureCode::BadRequest, format!("the request of the build {why}"), "");
+    let bad = |why: String| Failure::new(FailureCode::BadRequest, format!("the build request {why}"), "");
     let mut line = Vec::new();
     input
         .take(REQUEST_BYTES_MAX)
@@ -38,10 +38,10 @@ pub(crate) fn request(input: &mut dyn BufRead) -> Result<BuildRequest, Failure> 
 pub(crate) fn unpack(input: &mut dyn Read, into: &Path, bytes_max: u64) -> Result<Source, Failure> {
     let bad = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => Failure::io("unpack into", into, &error),
-        _ => Failure::new(FailureCode::BadRequest, format!("the archive cannot be unpacked: {error}"), ""),
+        _ => Failure::new(FailureCode::BadRequest, format!("could not unpack the archive: {error}"), ""),
     };
     let too_large = |what: String| {
-        let todo = "leave out files that the app does not need (.slugignore does not help: it is read after the push)";
+        let todo = "remove files that the app does not need (.slugignore does not help: it is read after the push)";
         Failure::new(FailureCode::SourceTooLarge, format!("the archive has more than {what}"), todo)
     };
     let mut archive = tar::Archive::new(input);
@@ -67,7 +67,8 @@ pub(crate) fn unpack(input: &mut dyn Read, into: &Path, bytes_max: u64) -> Resul
         let plain = path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
         // `unpack_in` refuses links that lead out of the directory, and says so by unpacking nothing.
         if !plain || !entry.unpack_in(into).map_err(bad)? {
-            let what = format!("the archive holds {:?}, which leads out of it", path.display().to_string());
+            let what =
+                format!("the archive contains {:?}, which points outside the archive", path.display().to_string());
             return Err(Failure::new(FailureCode::BadRequest, what, "remove it from the repository"));
         }
         if !kind.is_dir() {
@@ -108,8 +109,8 @@ pub(crate) fn submodules(around: &Surroundings<'_>, output: &mut Output<'_>) -> 
         output.step("Fetching submodule", &format!("Fetching submodule {path} at {commit:.7}"));
         submodule(path, commit, around).map_err(|why| {
             let todo =
-                "give it an https URL in .gitmodules, commit its files, or name it in .slugignore or .dockerignore";
-            Failure::new(FailureCode::SourceIncomplete, format!("the submodule {path} cannot be fetched: {why}"), todo)
+                "give it an https URL in .gitmodules, commit its files, or add it to .slugignore or .dockerignore";
+            Failure::new(FailureCode::SourceIncomplete, format!("could not fetch the submodule {path}: {why}"), todo)
         })?;
     }
     Ok(())
@@ -136,7 +137,7 @@ pub(crate) fn clone(url: &str, around: &Surroundings<'_>) -> Result<String, Fail
     let url = GitUrl::parse(url).map_err(|error| Failure::new(FailureCode::BadRequest, error.message, ""))?;
     fetch::clone(url.url, url.reference, around.workspace.top(), around).map_err(|why| {
         let todo = "check the URL and the branch; for a private repository, use https://USER:TOKEN@HOST/PATH";
-        Failure::new(FailureCode::SourceIncomplete, format!("{url} cannot be fetched: {why}"), todo)
+        Failure::new(FailureCode::SourceIncomplete, format!("could not fetch {url}: {why}"), todo)
     })
 }
 
@@ -160,7 +161,7 @@ fn submodule(path: &str, commit: &str, around: &Surroundings<'_>) -> Result<(), 
     let url = name.and_then(|name| settings.find(|(key, _)| key.strip_suffix(".url") == Some(name)));
     let (_, url) = url.ok_or(".gitmodules has no URL for it")?;
     if !matches!(url.split_once("://"), Some(("https" | "http" | "git", _))) {
-        return Err(format!("{} is neither https, http nor git", shown(url)));
+        return Err(format!("{} is not an https, http or git URL", shown(url)));
     }
     fetch::clone(url, Some(commit), &build.join(path), around)?;
     files::remove_tree(&build.join(path).join(".git")).map_err(|error| error.to_string())
@@ -179,7 +180,7 @@ pub(crate) fn check_pointers(build: &Path, names: &[String]) -> Result<(), Failu
         small.filter(|name| says(name, |text| text.starts_with("version https://git-lfs.github.com/spec/v1\n")));
     let Some(first) = pointers.next() else { return Ok(()) };
     let what =
-        format!("Git LFS is not served here, and has {} of the app's files, first {first}", 1 + pointers.count());
-    let todo = "take them out of it: git lfs migrate export --include='*'; or name them in .slugignore";
+        format!("Git LFS is not supported, but stores {} of the app's files, including {first}", 1 + pointers.count());
+    let todo = "move them out of Git LFS: git lfs migrate export --include='*'; or add them to .slugignore";
     Err(Failure::new(FailureCode::SourceIncomplete, what, todo))
 }

@@ -76,8 +76,8 @@ fn build_output(build: &Path) -> Result<String, Failure> {
     let nested = projects.flat_map(|name| [format!("dist/{name}/browser"), format!("dist/{name}")]);
     let mut dirs = first.map(str::to_owned).into_iter().chain(nested).chain(["public", "www"].map(str::to_owned));
     dirs.find(|dir| ["index.html", "200.html"].iter().any(|page| build.join(dir).join(page).is_file())).ok_or_else(|| {
-        let what = "the app has no start command, and its build has written no index.html to dist, build, out or public";
-        Failure::new(FailureCode::NoWeb, what, "name the directory of the pages with `slipway env set NGINX_ROOT=DIRECTORY`,\nor a server with `slipway env set SLIPWAY_START_COMMAND=COMMAND`")
+        let what = "the app has no start command, and its build produced no index.html in dist, build, out or public";
+        Failure::new(FailureCode::NoWeb, what, "set the document root with `slipway env set NGINX_ROOT=DIRECTORY`,\nor a server with `slipway env set SLIPWAY_START_COMMAND=COMMAND`")
     })
 }
 
@@ -94,11 +94,11 @@ fn root(build: &Path, named: Option<String>) -> Result<String, Failure> {
     let root = if parts.is_empty() { ".".to_owned() } else { parts.join("/") };
     let is_plain = root.chars().all(|c| c.is_alphanumeric() || " ._-/@+".contains(c)) && !root.starts_with('-');
     if !is_plain || parts.contains(&"..") || named.trim().starts_with('/') {
-        let cause = format!("{named:?} is not a directory of the app: name one relative to the top of the repository");
+        let cause = format!("{named:?} is not a directory in the app: use a path relative to the repository root");
         return Err(refused("root", cause));
     }
     if !build.join(&root).is_dir() {
-        return Err(refused("root", format!("the directory {root} does not exist: commit it, or name another one")));
+        return Err(refused("root", format!("the directory {root} does not exist: commit it, or set another one")));
     }
     Ok(root)
 }

@@ -89,9 +89,9 @@ mod tests {
 
     #[test]
     fn only_the_request_that_failed_is_named() {
-        let sources = "Node.js 26: the default\nPython 3.99: runtime.txt asks for 3.99\nzip: Aptfile, line 1\nzipp: Aptfile, line 2";
+        let sources = "Node.js 26: the default\nPython 3.99: runtime.txt requires 3.99\nzip: Aptfile, line 1\nzipp: Aptfile, line 2";
         let error = "Python 3.99 is not available; these are: 3.14";
-        assert_eq!(with_source(error, sources), format!("{error}\nruntime.txt asks for 3.99"));
+        assert_eq!(with_source(error, sources), format!("{error}\nruntime.txt requires 3.99"));
         assert_eq!(with_source("no package called zipp", sources), "no package called zipp\nAptfile, line 2");
     }
 }

@@ -17,10 +17,10 @@ async function main() {
   const fitting = all.filter((one) => semver.satisfies(one.version, range));
   fitting.sort((one, other) => semver.rcompare(one.version, other.version));
   const { version } = fitting.find((one) => one.lts) || fitting[0] || {};
-  if (!version) throw new Error(`there is no such release; it has ${[...new Set(all.map((one) => semver.major(one.version)))].join(", ")}`);
+  if (!version) throw new Error(`no matching version found; available major versions: ${[...new Set(all.map((one) => semver.major(one.version)))].join(", ")}`);
   const name = `node-${version}-linux-${process.arch}.tar.gz`;
   const [archive, sums] = [await get(`${version}/${name}`), await get(`${version}/SHASUMS256.txt`)];
-  if (!sums.includes(`${crypto.createHash("sha256").update(archive).digest("hex")}  ${name}`)) throw new Error(`${name} is damaged`);
+  if (!sums.includes(`${crypto.createHash("sha256").update(archive).digest("hex")}  ${name}`)) throw new Error(`checksum mismatch for ${name}`);
   fs.writeFileSync(file, archive);
 }
 

@@ -17,19 +17,19 @@ run() {
         fail "$PLAN_PYTHON_TOOL could not reach the package index"
     fi
     if grep -qE 'needs to be updated|changed significantly|Pipfile.lock.* is out of date|Lockfile.* out of date' "$log"; then
-        fail "the lock file does not fit the project's dependencies" "run \`$PLAN_PYTHON_TOOL lock\`, commit the result, and push again"
+        fail "the lock file is out of sync with the project's dependencies" "run \`$PLAN_PYTHON_TOOL lock\`, commit the result, and push again"
     fi
     wants_compilers "$log" 'gcc|cc1|g\+\+|cargo|rustc|make|pg_config|[Ff]ailed (to build|building)|subprocess-exited-with-error|command .git|Git executable'
-    local version="put the version that the app is written for into .python-version" missing
+    local version="set the app's Python version in .python-version" missing
     missing=$(sed -n 's/^ERROR: No matching distribution found for //p' "$log")
     if grep -qiE 'requires? a different python' "$log"; then
         fail "${missing:-a package} is not available for Python $have" "$version"
     elif [ -n "$missing" ] && grep -q 'from versions: none' "$log"; then
-        fail "the index has no package $missing for Python $have" "a private package needs its index: slipway env set PIP_EXTRA_INDEX_URL=<address>"
+        fail "no package $missing was found in the index for Python $have" "for a private package, add its index: slipway env set PIP_EXTRA_INDEX_URL=<address>"
     elif [ -n "$missing" ]; then
-        fail "the index has no version that fits $missing"
+        fail "no version in the index satisfies the requirement $missing"
     elif grep -qE '[Ff]ailed (to build|building)|subprocess-exited-with-error' "$log"; then
-        fail "a dependency has no wheel for Python $have, and does not compile" "$version, or its libraries into an Aptfile"
+        fail "a dependency has no wheel for Python $have and failed to build from source" "$version, or list the system libraries that the dependency needs in an Aptfile"
     fi
     fail "$PLAN_PYTHON_TOOL could not install $PLAN_PYTHON_FILE"
 }
@@ -80,7 +80,7 @@ install_with_uv() {
     # In a member of a workspace, only that member is the app.
     ! grep -qE '^\[tool\.uv\.workspace\]' pyproject.toml || options+=(--all-packages)
     if [ -z "$PLAN_PYTHON_LOCK" ]; then
-        warn "there is no uv.lock, so versions may differ from yours: \`uv lock\` makes one"
+        warn "no uv.lock found, so versions may differ from your local ones: run \`uv lock\` and commit it"
         [ -z "$index" ] || export UV_DEFAULT_INDEX=${UV_DEFAULT_INDEX:-$index}
         [ -z "${PIP_EXTRA_INDEX_URL:-}" ] || export UV_INDEX=${UV_INDEX:-$PIP_EXTRA_INDEX_URL}
         run "$1" sync --inexact "${options[@]}"
@@ -89,7 +89,7 @@ install_with_uv() {
         run "$1" export --quiet --frozen --output-file /tmp/locked.txt "${options[@]}"
         # Only an offline check leaves the mirror out of the comparison.
         env -u UV_DEFAULT_INDEX -u UV_INDEX_URL "$1" lock --check --offline >"$log" 2>&1 ||
-            warn "uv.lock cannot be confirmed to fit pyproject.toml, and is installed as it is: \`uv lock --check\` tells"
+            warn "could not verify that uv.lock matches pyproject.toml; installing it as is. To check it, run \`uv lock --check\`"
         local indexes=(--default-index "${UV_DEFAULT_INDEX:-${UV_INDEX_URL:-$index}}") extra
         for extra in ${PIP_EXTRA_INDEX_URL:-}; do indexes+=(--index "$extra"); done
         (cd "/app/${PLAN_PYTHON_LOCK%uv.lock}" && run "$1" pip install --no-deps "${indexes[@]}" -r /tmp/locked.txt) || exit

@@ -228,11 +228,11 @@ impl Undetected {
 
 fn hint(names: &[&str]) -> Option<String> {
     if names.iter().all(|name| name.is_empty()) {
-        return Some("the commit holds no files: did you `git add` them?".to_string());
+        return Some("the commit contains no files: did you `git add` them?".to_string());
     }
     if let Some((mark, language)) = FOREIGN.iter().find(|(mark, _)| names.contains(mark)) {
         return Some(format!(
-            "{mark} looks like {language}, which has no buildpack of ours: name one with \
+            "{mark} looks like {language}, which has no built-in buildpack: set one with \
              `slipway env set BUILDPACK_URL=<git or .tgz URL, or a directory like ./buildpack>`"
         ));
     }
@@ -243,7 +243,7 @@ fn hint(names: &[&str]) -> Option<String> {
                 && !folder.contains("node_modules")
             {
                 return Some(format!(
-                    "{name} is not at the top of the repository: name the app's directory with \
+                    "{name} is not in the repository root: set the app's directory with \
                      `slipway env set SLIPWAY_APP_DIR={folder}`, and push again"
                 ));
             }
@@ -270,8 +270,8 @@ fn hint(names: &[&str]) -> Option<String> {
 
 impl fmt::Display for Undetected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "no buildpack fits this app")?;
-        writeln!(f, "looked at the top of the repository for:")?;
+        writeln!(f, "no buildpack matches this app")?;
+        writeln!(f, "searched the repository root for:")?;
         for pack in Pack::ALL {
             writeln!(f, "  {:<12} {}", pack.title(), pack.marks().join(" or "))?;
         }

@@ -92,7 +92,7 @@ pub fn sources(project: &Project<'_>) -> Vec<String> {
     let setting = project.setting("SLIPWAY_PACKAGES").map(|list| ("SLIPWAY_PACKAGES".to_owned(), list.to_owned()));
     let lines = |(source, list): (String, String)| {
         Vec::from_iter(
-            words(&list).map(str::to_ascii_lowercase).map(|name| format!("{name}: {source} asks for {name}")),
+            words(&list).map(str::to_ascii_lowercase).map(|name| format!("{name}: {source} requires {name}")),
         )
     };
     lists.chain(setting).flat_map(lines).collect()

@@ -145,7 +145,7 @@ impl Plan {
         let may_install = context.deployed.ignored_versions && is_valid && !context.deployed.lacks_package;
         let is_left =
             project.has("Aptfile") && !may_install && self.tolerates(context, "Aptfile", &project.source("Aptfile"));
-        let warning = "the Aptfile cannot be installed from Debian 13; this app was deployed with it, so it is left to the app's buildpacks until it changes";
+        let warning = "the Aptfile cannot be installed from Debian 13; the app was previously deployed with it, so only the app's buildpacks process it until it changes";
         self.warnings.extend(is_left.then(|| warning.to_owned()));
         is_left
     }
@@ -227,10 +227,10 @@ impl Plan {
                 Pack::Python => "Django, Flask, FastAPI, Streamlit, app.py or main.py",
                 Pack::Nodejs => "a start or build script, a known framework, server.js or index.js",
                 Pack::Ruby => "Rails, config.ru or Sinatra",
-                _ => "a task start, or main.ts",
+                _ => "a start task or main.ts",
             };
             return Err(PlanError::NoStart(format!(
-                "the app has no start command: no Procfile names one, and it does not have {looked_for}"
+                "the app has no start command: none is set in a Procfile, and none of these was found: {looked_for}"
             )));
         }
         if self.site().is_some() {

@@ -107,7 +107,7 @@ impl<'a> Project<'a> {
     /// Names the line.
     pub fn json(&self, name: &str) -> Result<Value, PlanError> {
         let text = self.text(name)?;
-        let broken = |why: String| PlanError::Broken(format!("{}{name} cannot be read: {why}", self.dir));
+        let broken = |why: String| PlanError::Broken(format!("could not read {}{name}: {why}", self.dir));
         match serde_json::from_str(&text) {
             _ if text.trim().is_empty() => Ok(Value::Null),
             Ok(value @ Value::Object(_)) => Ok(value),

@@ -70,7 +70,7 @@ pub fn newest_python(project: &Project<'_>) -> Option<(Version, String)> {
         let is_before =
             |first: &str| Version::parse(first).is_some_and(|first| pinned < first.cut(pinned.numbers().len()));
         let minor = [(11, for_12), (12, for_13)].into_iter().find(|(_, first)| is_before(first))?.0;
-        Some((Version::new(&[3, minor]), format!("the newest for {name} {pinned}, which this app now keeps")))
+        Some((Version::new(&[3, minor]), format!("the newest for {name} {pinned}, now pinned for this app")))
     };
     FIRST_RELEASES.into_iter().filter_map(limit).min()
 }

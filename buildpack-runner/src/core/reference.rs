@@ -24,13 +24,13 @@ pub enum Reference {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReferenceError {
     /// The path is outside the repository.
-    #[error("{0:?} leads out of the repository")]
+    #[error("{0:?} is outside the repository")]
     Outside(String),
     /// The URL scheme is not supported.
-    #[error("{0:?} is neither https, http, git nor ssh")]
+    #[error("{0:?} is not an https, http, git or ssh URL")]
     Scheme(String),
     /// The text is not a URL, path or known name.
-    #[error("{0:?} is neither a URL, nor a directory like ./buildpack, nor the name of one of ours, like python")]
+    #[error("{0:?} is not a URL, a directory like ./buildpack, or a built-in buildpack like python")]
     Unknown(String),
 }
 

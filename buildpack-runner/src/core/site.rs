@@ -83,8 +83,7 @@ impl Site {
         let mut unknown = Vec::new();
         for (number, line) in content_lines(text).filter(|(_, line)| *line != "---") {
             let error = |cause: String| LineError::new(number, cause);
-            let (name, value) =
-                line.split_once([':', '=']).ok_or_else(|| error("this is not NAME: VALUE".to_owned()))?;
+            let (name, value) = line.split_once([':', '=']).ok_or_else(|| error("expected NAME: VALUE".to_owned()))?;
             let name = unquote(name.trim()).to_ascii_lowercase().replace('-', "_");
             let value = unquote(uncommented(value).trim());
             let switch = || match value {
@@ -92,7 +91,7 @@ impl Site {
                 _ => units::switch(value).map_err(|cause| error(format!("{name}: {cause}"))),
             };
             match name.as_str() {
-                "root" if value.is_empty() => return Err(error("root names no directory".to_owned())),
+                "root" if value.is_empty() => return Err(error("root has no value".to_owned())),
                 "root" => self.root = Some(value.to_owned()),
                 "pushstate" => self.fallback = switch()?.then(|| "index.html".to_owned()),
                 "force_https" => self.https_only |= switch()?,
@@ -105,7 +104,7 @@ impl Site {
                 }
             }
             if seen.insert(name.clone(), value).is_some_and(|earlier| earlier != value) {
-                return Err(error(format!("{name} has another value in an earlier line")));
+                return Err(error(format!("{name} is already set to a different value")));
             }
         }
         self.warn_of_unknown("Staticfile", &unknown);
@@ -114,7 +113,7 @@ impl Site {
 
     fn warn_of_unknown(&mut self, file: &str, names: &[String]) {
         if !names.is_empty() {
-            self.warnings.push(format!("{file} has settings that are not read: {}", names.join(" ")));
+            self.warnings.push(format!("{file} has unsupported settings, which are ignored: {}", names.join(" ")));
         }
     }
 
@@ -125,7 +124,7 @@ impl Site {
     pub fn read_static_json(&mut self, text: &str) -> Result<(), String> {
         const KNOWN: [&str; 8] =
             ["root", "clean_urls", "https_only", "error_page", "routes", "redirects", "headers", "basic_auth"];
-        let mut value = settings_json::parse(text).map_err(|why| format!("it is no JSON: {why}"))?;
+        let mut value = settings_json::parse(text).map_err(|why| format!("invalid JSON: {why}"))?;
         if value.is_null() {
             return Ok(());
         }
@@ -161,7 +160,7 @@ impl Site {
         for (field, path, target, status) in redirects.chain(routes) {
             match Pattern::new(&path, Syntax::StaticJson).and_then(|pattern| Redirect::new(pattern, target, &status)) {
                 Ok(redirect) => self.redirects.push(redirect),
-                Err(cause) => self.warnings.push(format!("static.json, {field}.{path}: left out: {cause}")),
+                Err(cause) => self.warnings.push(format!("static.json, {field}.{path}: ignored: {cause}")),
             }
         }
         Ok(())
@@ -177,8 +176,8 @@ impl Site {
             let error = |cause: String| LineError::new(number, cause);
             if line.starts_with('/') || line == "*" || is_url(line) {
                 let pattern = Pattern::new(uncommented(line), Syntax::Headers);
-                let pattern = pattern
-                    .inspect_err(|cause| self.warnings.push(format!("{file}, line {number}: left out: {cause}")));
+                let pattern =
+                    pattern.inspect_err(|cause| self.warnings.push(format!("{file}, line {number}: ignored: {cause}")));
                 rules.push(pattern.ok().map(|pattern| HeaderRule { pattern, values: BTreeMap::new() }));
                 continue;
             }
@@ -188,7 +187,7 @@ impl Site {
                 None => line.split_once(':').map(|(name, value)| (name, value.split(" # ").next())),
             };
             let (Some(rule), Some((name, value))) = (rules.last_mut(), header) else {
-                return Err(error("this is neither a path nor a header below one".to_owned()));
+                return Err(error("expected a path, or a header below a path".to_owned()));
             };
             if name.trim().eq_ignore_ascii_case("basic-auth") {
                 return Err(error(format!("Basic-Auth {PUBLIC}")));
@@ -209,7 +208,7 @@ impl Site {
             let words: Vec<&str> = uncommented(line).split_whitespace().map(unquote).collect();
             let is_rule = words.len() > 1 && (words[0].starts_with(['/', '*']) || is_url(words[0]));
             if !is_rule {
-                return Err(LineError::new(number, "this is not FROM TO [STATUS]"));
+                return Err(LineError::new(number, "expected FROM TO [STATUS]"));
             }
             if words[2..].iter().any(|word| word.to_ascii_lowercase().starts_with("role=")) {
                 return Err(LineError::new(number, format!("a condition on roles {PUBLIC}")));
@@ -230,7 +229,7 @@ impl Site {
                     self.warnings.extend((words.last() == Some(&"200!")).then_some(note));
                     redirects.push(redirect);
                 }
-                Err(cause) => self.warnings.push(format!("{file}, line {number}: left out: {cause}")),
+                Err(cause) => self.warnings.push(format!("{file}, line {number}: ignored: {cause}")),
             }
         }
         self.redirects.splice(..0, redirects);
@@ -266,7 +265,7 @@ impl HeaderRule {
             || name.len() > 200
             || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         {
-            return Err(format!("{name:.60} is not the name of a header"));
+            return Err(format!("{name:.60} is not a valid header name"));
         }
         value.map(check_value).transpose()?;
         self.values.entry(name).or_default().extend(value.map(|value| value.trim().to_owned()));
@@ -278,13 +277,13 @@ impl Redirect {
     fn new(pattern: Pattern, target: String, status: &str) -> Result<Redirect, String> {
         check_value(&target)?;
         if target.matches(':').count() > PLACEHOLDERS_MAX {
-            return Err(format!("a target may have {PLACEHOLDERS_MAX} placeholders"));
+            return Err(format!("a target may have at most {PLACEHOLDERS_MAX} placeholders"));
         }
         if target.contains("${") {
             return Err("variables in a target are not supported".to_owned());
         }
         match status.parse() {
-            Ok(200) if !target.starts_with('/') => Err("requests are not passed on to other servers".to_owned()),
+            Ok(200) if !target.starts_with('/') => Err("proxying to other servers is not supported".to_owned()),
             Ok(status @ (200 | 301..=303 | 307 | 308)) => Ok(Redirect { pattern, target, status }),
             _ => Err(format!("the status {status:.20} is not one of 200, 301, 302, 303, 307 and 308")),
         }

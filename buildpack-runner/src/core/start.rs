@@ -133,7 +133,7 @@ pub fn deno_entry(project: &Project<'_>) -> Option<&'static str> {
 fn deno(project: &Project<'_>) -> Option<Start> {
     let package = project.json("package.json").unwrap_or_default();
     if deno_settings(project).pointer("/tasks/start").is_some() || string(&package, "/scripts/start").is_some() {
-        return Some(Start::command("deno task start", "the task start").guessed("deno task start"));
+        return Some(Start::command("deno task start", "the start task").guessed("deno task start"));
     }
     let file = deno_entry(project)?;
     let text = project.source(file);

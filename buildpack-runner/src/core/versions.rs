@@ -32,7 +32,7 @@ const LTS_NAMES: [&str; 12] = [
 pub struct Choice {
     /// The runtime.
     pub runtime: Runtime,
-    /// The reason, as a sentence fragment: `.nvmrc, line 1 asks for 22`.
+    /// The reason, as a sentence fragment: `.nvmrc, line 1 requires 22`.
     pub reason: String,
     /// A warning about a requested version that is not used.
     pub warning: Option<String>,
@@ -40,7 +40,7 @@ pub struct Choice {
 
 impl Ask {
     fn told(&self) -> String {
-        format!("{} asks for {}", self.source, os::text::printable(&self.text, 60))
+        format!("{} requires {}", self.source, os::text::printable(&self.text, 60))
     }
 
     /// The text as a range, without the decorations of version managers.
@@ -78,7 +78,7 @@ impl Ask {
         usual.sort();
         let usual = Vec::from_iter(usual.iter().map(ToString::to_string)).join(", ");
         PlanError::Version(format!(
-            "{}, which is not a release of {}; the usual ones are: {usual}",
+            "{}, which is not a release of {}; common versions: {usual}",
             self.told(),
             language.title()
         ))
@@ -115,14 +115,18 @@ pub fn choose(language: Language, asks: &Asks, deployed: &Deployed) -> Result<Ch
             let reason = if kept.is_some() {
                 "the version of the last deployment"
             } else {
-                "the default, which this app now keeps"
+                "the default, now pinned for this app"
             };
             return Ok(choice(best(&Range::any()).expect("every language has a default"), reason.to_owned(), None));
         }
         (Some((ask, range)), None) | (None, Some((ask, range))) => (ask, range, None),
         (Some((pin, pinned)), Some((constraint, allowed))) => match pinned.and(&allowed) {
             both if both.fallback(1).is_some() => (pin, both, None),
-            _ => (constraint.clone(), allowed, Some(format!("{}, which {} rules out", pin.told(), constraint.source))),
+            _ => (
+                constraint.clone(),
+                allowed,
+                Some(format!("{}, which conflicts with {}", pin.told(), constraint.source)),
+            ),
         },
     };
     let version = best(&range).or_else(|| range.fallback(language.series_parts()));
@@ -157,7 +161,7 @@ pub fn tolerate(language: Language, asks: &Asks, deployed: &Deployed, is_lacking
         Err(error) => error.to_string(),
     };
     let warning = format!(
-        "{ask}\nthis app was deployed without it, and has {} {} until that file changes",
+        "{ask}\nthe app was previously deployed without it, and keeps {} {} until that file changes",
         language.title(),
         kept.runtime.version
     );

@@ -30,7 +30,7 @@ fn root_scripts_and_settings_from_windows_work_as_their_clean_forms() {
         bench.command(&built, &["./start; cat made index.html; sh reply.sh"]).0,
         "[a.test]\n[a.test]\npage\r\nkept\r\n"
     );
-    for words in ["Procfile.txt is not read: it must be called Procfile", "with Unix line endings"] {
+    for words in ["Procfile.txt is ignored: it must be named Procfile", "with Unix line endings"] {
         assert!(built.told.contains(words), "{}", built.told);
     }
     fs::write(app.path().join("Procfile"), utf16("worker: ./start\r\n")).unwrap();
@@ -48,8 +48,8 @@ fn root_settings_that_cannot_be_read_refuse_the_build() {
         ("app.json", r#"{"formation": {"web": {"quantity": -1}}}"#, "formation.web.quantity"),
         (".slugignore", "a\ndocs\\private\n", ".slugignore, line 2"),
         (".slugignore", &long, ".slugignore is larger than 256 KiB"),
-        (".slugignore.txt", "secrets.txt", "it must be called .slugignore"),
-        ("staticfile", "root: dist", "it must be called Staticfile"),
+        (".slugignore.txt", "secrets.txt", "it must be named .slugignore"),
+        ("staticfile", "root: dist", "it must be named Staticfile"),
     ] {
         let outcome = bench.build(app(&[("index.html", ""), (name, text)]).path(), &request(&[]));
         refused(&outcome, "source-invalid", 80, &[cause]);

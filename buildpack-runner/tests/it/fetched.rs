@@ -115,9 +115,9 @@ fn root_buildpack_comes_from_a_packed_folder() {
     hostile(&files.join("top.tar"), "/app/evil");
     fs::write(files.join("page.tgz"), "<html>sign in first</html>\n".repeat(40)).unwrap();
     for (name, why) in [
-        ("up.tar", "\"../../../app/evil\", which leads out of it"),
-        ("top.tar", "\"/app/evil\", which leads out of it"),
-        ("page.tgz", "the archive cannot be unpacked"),
+        ("up.tar", "\"../../../app/evil\", which points outside the archive"),
+        ("top.tar", "\"/app/evil\", which points outside the archive"),
+        ("page.tgz", "could not unpack the archive"),
         ("gone.tgz", "404"),
     ] {
         let outcome = build(&bench, &web.url(&format!("files/{name}")));
@@ -139,7 +139,7 @@ fn root_buildpack_that_cannot_be_had_is_named_without_its_password() {
         (format!("http://me:s3cret@127.0.0.1:{closed}/pack.tgz"), "onnect"),
         (web.url("git/gone.git"), "not found"),
         (web.url("git/pack.git#gone"), "gone"),
-        (web.url("git/empty.git"), "it holds no bin/compile"),
+        (web.url("git/empty.git"), "it has no bin/compile"),
     ] {
         let outcome = build(&bench, &url);
         refused(&outcome, "buildpack-unavailable", 67, &["127.0.0.1", why, "check BUILDPACK_URL"]);
@@ -166,7 +166,7 @@ fn root_buildpack_stays_what_it_was_when_first_used() {
     archive();
     let [cloned, packed] = requests.map(|request| bench.build(app(&[("Procfile", "web: true\n")]).path(), &request));
     assert!(cloned.told.contains("this is the latest"), "{}", cloned.told);
-    refused(&packed, "buildpack-unavailable", 67, &["it has changed", "update-buildpacks"]);
+    refused(&packed, "buildpack-unavailable", 67, &["the archive has changed", "update-buildpacks"]);
     assert!(build(&bench, &web.url("git/pack.git")).told.contains("this is taken over"));
 }
 
@@ -193,7 +193,7 @@ fn root_submodules_are_fetched_and_pointers_refused() {
     };
     let whole = build(&web.url("git/pack.git"), "*.psd");
     assert!(bench.command(&whole, &["[ ! -e lib/.git ] && cat lib/bin/compile"]).0.contains("the commit"));
-    refused(&build("git@a.test:b", "*.psd"), "source-incomplete", 77, &["the submodule lib", "neither https"]);
+    refused(&build("git@a.test:b", "*.psd"), "source-incomplete", 77, &["the submodule lib", "not an https"]);
     refused(&build("git@a.test:b", "lib"), "source-incomplete", 77, &["Git LFS", "logo.psd"]);
     let _ = build("git@a.test:b", "lib\n*.psd").built();
 }

@@ -75,7 +75,7 @@ fn root_node_and_go_come_in_the_version_that_the_app_names() {
         )
     };
     assert_eq!(bench.command(&node(">=98"), &["node --version"]).0, "v98.1.0\n");
-    refused(&node("97"), "version-unavailable", 81, &["there is no such release; it has 99, 98"]);
+    refused(&node("97"), "version-unavailable", 81, &["no matching version found; available major versions: 99, 98"]);
     let go = bench
         .build(app(&[("go.mod", "module a\ngo 1.99\n"), ("main.go", "package main\nfunc main() {}\n")]).path(), &asked);
     assert!(

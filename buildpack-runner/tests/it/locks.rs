@@ -34,11 +34,11 @@ fn root_python_projects_are_installed_by_their_own_tools() {
         let _ = first.built();
         std::fs::copy(first.slug.path().join("app").join(lock), source.path().join(lock)).unwrap();
         let outcome = bench.build(source.path(), &request(&[]));
-        assert!(outcome.told.contains(&format!("{tool} installs {lock}")), "{}", outcome.told);
+        assert!(outcome.told.contains(&format!("installing from {lock} with {tool}")), "{}", outcome.told);
         assert_eq!(bench.command(&outcome, &[&web["web: ".len()..]]).0, format!("{version}\n"), "{tool}");
         if tool == "uv" {
             std::fs::write(source.path().join("api/pyproject.toml"), member.replace("15", "16")).unwrap();
-            refused(&bench.build(source.path(), &request(&[])), "compile-failed", 69, &["does not fit", "uv lock"]);
+            refused(&bench.build(source.path(), &request(&[])), "compile-failed", 69, &["is out of sync", "uv lock"]);
         }
     }
 }
@@ -162,7 +162,7 @@ fn root_node_lock_files_choose_the_tool_and_the_versions() {
     }
     let other = package.replace("^2.0.0", "^1.0.0");
     let outcome = bench.build(app(&[("package.json", &other), ("yarn.lock", yarn)]).path(), &request(&[]));
-    refused(&outcome, "compile-failed", 69, &["yarn.lock does not fit package.json", "yarn install"]);
+    refused(&outcome, "compile-failed", 69, &["yarn.lock is out of sync with package.json", "yarn install"]);
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn root_go_that_is_newer_than_the_stack_is_named() {
     let go = "package main\n\nimport \"from/tomorrow\"\n\nfunc main() { tomorrow.Now() }\n";
     let files = [("go.mod", "module a.test/b\n\ngo 9.9.1\n\ntoolchain go9.9.9\n"), ("main.go", go)];
     let outcome = bench.build(app(&files).path(), &request(&[("GOPROXY", "off")]));
-    refused(&outcome, "version-unavailable", 81, &["go.mod asks for Go 9.9.1. The stack has 1.", "go mod edit"]);
+    refused(&outcome, "version-unavailable", 81, &["go.mod requires Go 9.9.1, but the stack has 1.", "go mod edit"]);
     let program = "package main\n\nfunc main() {}\n";
     let files = [
         ("go.mod", "// +heroku install ./one\nmodule a.test/b\n\ngo 1.16\n"),

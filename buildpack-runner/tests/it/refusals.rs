@@ -49,7 +49,7 @@ fn root_apps_that_cannot_be_built_are_told_why() {
     let outcome = build(&[pages], &[("BUILDPACK_URL", "./gone")]);
     refused(&outcome, "buildpack-unavailable", 67, &["./gone has no bin/compile"]);
     let outcome = build(&[pages], &[("BUILDPACK_URL", "go")]);
-    refused(&outcome, "detect-failed", 68, &["go does not fit", "none of these is there: go.mod main.go"]);
+    refused(&outcome, "detect-failed", 68, &["go is not compatible", "none of these files was found: go.mod main.go"]);
     let outcome = build(&[pages, ("Staticfile", "root: gone\n")], &[]);
     refused(&outcome, "compile-failed", 69, &["the directory gone does not exist"]);
     for outcome in
@@ -141,7 +141,7 @@ fn root_buildpack_gets_what_the_interface_promises() {
         "-----> Second exported app detected",
         "no end\n-----> Discovering",
         "Default types for the buildpack -> default",
-        "1 entries are neither files, directories nor links and were left out, e.g. pipe",
+        "1 special files (not regular files, directories or symlinks) were skipped, e.g. pipe",
     ] {
         assert!(outcome.told.contains(wanted), "{wanted:?} is not in: {}", outcome.told);
     }
@@ -169,7 +169,7 @@ fn root_endless_compile_is_stopped() {
         app(&files).path(),
         &BuildRequest { limits: BuildLimits { seconds: 5, ..BuildLimits::default() }, ..request(&[]) },
     );
-    refused(&outcome, "limit-reached", 70, &["stopped in step \"Hanging\"", "longer than a build may"]);
+    refused(&outcome, "limit-reached", 70, &["stopped in step \"Hanging\"", "exceeded the build time limit"]);
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn root_request_and_archive_that_cannot_be_read_are_refused() {
     refused(&outcome, "bad-request", 64, &["is not a line of JSON"]);
     let outcome =
         bench.build_bytes(b"{}\nthis is no archive, and long enough to be seen as one: ".repeat(20).as_slice());
-    refused(&outcome, "bad-request", 64, &["cannot be unpacked"]);
+    refused(&outcome, "bad-request", 64, &["could not unpack the archive"]);
     let mut tar = tar::Builder::new(b"{}\n".to_vec());
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(tar::EntryType::Symlink);

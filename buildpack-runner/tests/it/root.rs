@@ -57,7 +57,7 @@ fn root_nodejs_example_answers() {
 
 #[test]
 fn root_go_example_answers() {
-    example_answers("go", "Hello from Go", Some("Cache hit: what earlier builds compiled"));
+    example_answers("go", "Hello from Go", Some("Cache hit: reusing the build cache"));
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn root_custom_buildpack_example_answers() {
 
 #[test]
 fn root_rust_example_answers() {
-    example_answers("rust", "Hello from Rust", Some("Cache hit: what earlier builds compiled"));
+    example_answers("rust", "Hello from Rust", Some("Cache hit: reusing the build cache"));
 }
 
 #[test]

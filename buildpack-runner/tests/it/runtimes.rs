@@ -135,7 +135,7 @@ fn root_app_in_a_monorepo_is_built_where_it_runs() {
         &bench.build(app(&files).path(), &request(&[("SLIPWAY_APP_DIR", "api")])),
         "source-invalid",
         80,
-        &["names api/"],
+        &["SLIPWAY_APP_DIR is api/"],
     );
 }
 

@@ -38,7 +38,7 @@ fn root_static_site_answers_as_browsers_expect() {
         ("Staticfile", "pushstate: disabled\nssi: enabled\n"),
     ];
     let built = bench.build(app(&files).path(), &request(&[]));
-    assert!(built.told.contains("settings that are not read: ssi"), "{}", built.told);
+    assert!(built.told.contains("unsupported settings, which are ignored: ssi"), "{}", built.told);
     let site = bench.start(&built);
     // The router says by which protocol the visitor came; nobody is sent elsewhere for it.
     let first = answers(&site, "/", "X-Forwarded-Proto: http\r\n", 200, &["text/html", "must-revalidate", "top"]);
@@ -110,9 +110,9 @@ fn root_static_site_has_headers_redirects_and_fallbacks_in_both_forms() {
         }
     }
     for (name, text, why) in [
-        ("static.json", "{\"a\": ", "no JSON"),
-        ("_redirects", "/a", "is not FROM TO"),
-        ("_headers", "X: 1", "neither a path"),
+        ("static.json", "{\"a\": ", "invalid JSON"),
+        ("_redirects", "/a", "expected FROM TO"),
+        ("_headers", "X: 1", "expected a path"),
     ] {
         crate::refusals::refused(
             &bench.build(app(&[("index.html", ""), (name, text)]).path(), &request(&[])),

@@ -12,7 +12,7 @@ use crate::http::Connection;
 use crate::leftovers::Snapshot;
 use crate::{App, Cluster, shell};
 
-const TOO_LONG: &str = "longer than a build may";
+const TOO_LONG: &str = "exceeded the build time limit";
 
 /// Builds that take what they can, each within bounds of its own, and how the platform tells of their end.
 const GREEDY: [(&str, &str, &str); 9] = [
@@ -23,7 +23,7 @@ const GREEDY: [(&str, &str, &str); 9] = [
         "perl -e 'for (1..5000) { $p = fork // die qq(fork $_: $!); $p or sleep 60, exit }'",
         "temporarily unavailable",
     ),
-    ("prints", "yes $(seq 999) | head -c 300M", "printed more than a build may"),
+    ("prints", "yes $(seq 999) | head -c 300M", "exceeded the build output limit"),
     ("fills its root", "head -c 600M /dev/zero >/tmp/x; sleep 120", "did not finish"),
     ("fills its cache", "head -c 600M /dev/zero >$2/x; sleep 120", "did not finish"),
     (

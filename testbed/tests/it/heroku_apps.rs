@@ -87,7 +87,7 @@ fn cluster_app_keeps_its_version_and_shares_its_layer() {
     let apps = ["keeps", "shares"]
         .map(|name| App::from_files(&cluster, name, &[PYTHON, ("Procfile", &procfile), (".python-version", "3.14")]));
     let layers = apps.each_ref().map(|app| {
-        says(&app.deploy(&[]), &["Python 3.14.", ".python-version, line 1 asks for 3.14"]);
+        says(&app.deploy(&[]), &["Python 3.14.", ".python-version, line 1 requires 3.14"]);
         let slug = cluster.controller().call(&ARTIFACT, &[release(&cluster, app).artifacts[0].as_str()], &()).unwrap();
         slug.stack_layers().to_vec()
     });

@@ -136,7 +136,7 @@ fn what_is_not_a_release_is_refused_with_those_that_are() {
     ] {
         let error = planned(&[WEB, mark, (name, text)]).unwrap_err();
         assert!(
-            matches!(&error, PlanError::Version(why) if why.starts_with(name) && why.contains("usual ones")),
+            matches!(&error, PlanError::Version(why) if why.starts_with(name) && why.contains("common versions")),
             "{error}"
         );
     }
@@ -369,7 +369,7 @@ fn undetected_app_is_told_what_was_looked_for_and_what_to_do() {
         assert!(message.contains(words), "{message}");
     }
     assert!(told(&["mix.exs"]).contains("looks like Elixir"));
-    assert!(told(&[]).contains("the commit holds no files"));
+    assert!(told(&[]).contains("the commit contains no files"));
     assert!(told(&["app.py"]).contains("requirements.txt"));
     assert_eq!(Pack::parse("https://github.com/heroku/heroku-buildpack-gradle.git#v30"), Some(Pack::Java));
     assert_eq!(Pack::parse("https://github.com/heroku/heroku-buildpack-apt"), None);

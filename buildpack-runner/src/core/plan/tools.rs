@@ -55,7 +55,7 @@ impl Plan {
         let (tool, package) = (javascript::tool(project)?, project.json("package.json")?);
         let locks = NODE_LOCKS.into_iter().filter(|lock| project.has(lock) && Some(*lock) != tool.lock);
         self.warnings
-            .extend(locks.map(|lock| format!("{lock} is not read, because {} installs the packages", tool.name)));
+            .extend(locks.map(|lock| format!("{lock} is ignored, because {} installs the packages", tool.name)));
         // The Bun that `packageManager` names is installed like any other package manager.
         let needs_bun =
             if tool.name == "bun" { tool.version.is_none() } else { javascript::is_for_bun(project, &package) };
@@ -64,11 +64,11 @@ impl Plan {
         }
         self.set("NODE_TOOL", tool.name);
         self.warnings.extend(tool.overruled.map(|name| {
-            format!("packageManager names {name:.20}, but the lock file is {}'s, which is used", tool.name)
+            format!("packageManager specifies {name:.20}, but the lock file belongs to {0}; using {0}", tool.name)
         }));
         let mut version = tool.version.unwrap_or_default();
         if tool.name == "npm" && !version.is_empty() && self.tolerates(context, "npm", &version) {
-            self.warnings.push(format!("package.json asks for npm {version:.40}; this app was deployed without it, and has Node.js's own until that changes"));
+            self.warnings.push(format!("package.json requires npm {version:.40}; the app was previously deployed without it, and keeps the npm bundled with Node.js until the requirement changes"));
             version.clear();
         }
         self.set("NODE_TOOL_VERSION", version);

@@ -40,7 +40,7 @@ fn static_json_is_read_as_json() {
         r#"{"https_only": "false", "basic_auth": false, "headers": {"/": {"A": "\u0027b\u0027"}}, "proxies": {}}"#;
     site.read_static_json(json).unwrap();
     assert!(!site.https_only && site.headers[0].values["a"] == ["'b'"]);
-    assert_eq!(site.warnings, ["static.json has settings that are not read: proxies"]);
+    assert_eq!(site.warnings, ["static.json has unsupported settings, which are ignored: proxies"]);
     for (json, cause) in [
         (r#"{"basic_auth": true}"#, "would be public"),
         (r#"{"root": ["a"]}"#, "root: "),
