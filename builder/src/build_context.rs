@@ -127,7 +127,9 @@ impl<'a> BuildContext<'a> {
             Some(file) => invalid(&format!("is excluded by {file}")),
             None if self.archive.entry(Path::new(&path)).is_some() && self.top != Path::new("") => {
                 let top = os::text::plain(&self.top.to_string_lossy());
-                absent.hint(format!("paths start at the context, {top}; to start at the repository's top: `slipway deploy . --context .`"))
+                absent.hint(format!(
+                    "paths start at the context, {top}; to start at the repository root: `slipway deploy . --context .`"
+                ))
             }
             None => absent.hint(
                 "a push has only committed files; to upload files that git ignores: `slipway deploy . --include PATH`",
@@ -151,7 +153,7 @@ impl<'a> BuildContext<'a> {
             let mut start = [0; LFS_POINTER.len()];
             if self.archive.content(entry).read_exact(&mut start).is_ok() && start == LFS_POINTER {
                 return Err(Fault::SourceIncomplete
-                    .error(format!("{name} is in Git LFS, which is not served here"))
+                    .error(format!("{name} is in Git LFS, which is not supported"))
                     .hint("`slipway deploy .` uploads the files of your checkout; or exclude it in .dockerignore"));
             }
         }

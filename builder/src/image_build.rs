@@ -145,7 +145,7 @@ impl Pipeline<'_> {
         let Pipeline { context, output, .. } = *self;
         let file = os::text::plain(&settings.dockerfile);
         let text = archive.text(&settings.dockerfile)?.ok_or_else(|| {
-            let hint = format!("commit it, or name another: slipway env set {DOCKERFILE}=PATH");
+            let hint = format!("commit it, or set another path: slipway env set {DOCKERFILE}=PATH");
             Fault::DockerfileInvalid.error(format!("the repository has no file {file}")).hint(hint)
         })?;
         output.step(&format!("Building {file}"));

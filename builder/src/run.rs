@@ -230,7 +230,7 @@ impl Pipeline<'_> {
     fn warn_of_procfile(&self, error: &ApiError, product: &Product) {
         let types = Vec::from_iter(product.commands.keys().map(String::as_str)).join(", ");
         self.output.warn(&error.message);
-        self.output.warn(&format!("the image lacks the program of the Procfile's web: setting {NO_PROCFILE}=1"));
+        self.output.warn(&format!("the Procfile's web command was not found in the image: setting {NO_PROCFILE}=1"));
         self.output.warn(&format!("the image's own command replaces these process types: {types}"));
     }
 

@@ -349,7 +349,7 @@ impl<'a, 'b> Stages<'a, 'b> {
         for secret in &run.secrets {
             let name = secret_name(&secret.id, env);
             let Some(value) = env.get(&name) else {
-                output.warn(&os::text::plain(&format!("the secret {} is left out: {name} is not set", secret.id)));
+                output.warn(&os::text::plain(&format!("the secret {} is skipped: {name} is not set", secret.id)));
                 continue;
             };
             values.insert(secret.id.clone(), value.clone());

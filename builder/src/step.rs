@@ -59,10 +59,10 @@ impl<'a> Runner<'a> {
         let cause = match error.fault() {
             Fault::SlugTooLarge if error.message.ends_with(" files") => error.message,
             Fault::SlugTooLarge => {
-                format!("the build's layers have more than its disk limit of {limit}, or this one more than 8 GiB")
+                format!("the build's layers exceed its disk limit of {limit}, or this layer exceeds 8 GiB")
             }
             _ if error.message.contains("out of disk: it has written") => {
-                format!("the step and its cache mounts have more than the build's disk limit of {limit}")
+                format!("the step and its cache mounts exceed the build's disk limit of {limit}")
             }
             _ => return error,
         };

@@ -45,14 +45,16 @@ pub(crate) fn choose(facts: &Facts<'_>) -> Result<(Method, Option<String>), ApiE
             return Err(ApiError::invalid(BUILDER, &format!("is {other:?}, and must be dockerfile or buildpacks")));
         }
         _ if dockerfile.is_none() => (Method::Buildpacks, String::new()),
-        _ if is_configured => (Method::Dockerfile, "the app's settings name a Dockerfile".to_owned()),
+        _ if is_configured => (Method::Dockerfile, "the app's settings specify a Dockerfile".to_owned()),
         (_, Some(Method::Buildpacks)) if is_marked => (Method::Buildpacks, "the app keeps its builder".to_owned()),
         (_, Some(Method::Dockerfile)) => (Method::Dockerfile, "the app keeps its builder".to_owned()),
-        _ if named.is_some() && !facts.has_heroku_dockerfile => (Method::Buildpacks, "the app names buildpacks".into()),
+        _ if named.is_some() && !facts.has_heroku_dockerfile => {
+            (Method::Buildpacks, "the app specifies buildpacks".into())
+        }
         _ if facts.prefers_buildpacks && mark.is_some() && !facts.has_heroku_dockerfile => {
             (Method::Buildpacks, "the app was set up for buildpacks".to_owned())
         }
-        _ => (Method::Dockerfile, "a Dockerfile comes first in a new app".to_owned()),
+        _ => (Method::Dockerfile, "a Dockerfile takes precedence in a new app".to_owned()),
     };
     let switch = |to: &str| format!("{reason}; to switch: slipway env set {BUILDER}={to}");
     let note = match (method, dockerfile, mark) {

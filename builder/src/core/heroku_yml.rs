@@ -61,7 +61,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<HerokuYml, ApiError> {
     let top = compose::parse_yaml(FILE, bytes).map_err(|error| Fault::DockerfileInvalid.error(error.to_string()))?;
     let mut file = HerokuYml::default();
     for (key, _) in entries(&top, "the file")?.filter(|(key, _)| !["build", "release", "run"].contains(&key.as_str())) {
-        let instead = if key == "setup" { "; app.json can name add-ons and config variables" } else { "" };
+        let instead = if key == "setup" { "; app.json can declare add-ons and config variables" } else { "" };
         file.warnings.push(format!("{:.60} in {FILE} is not used{instead}", os::text::plain(key)));
     }
     for (kind, image) in entries(&top["build"]["docker"], "build.docker")? {
@@ -69,7 +69,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<HerokuYml, ApiError> {
         let dockerfile = Some(text(image.get("dockerfile").unwrap_or(image), &key)?);
         let target = image.get("target").map(|target| text(target, &key)).transpose()?;
         if file.dockerfile.is_some() && (&file.dockerfile, &file.target) != (&dockerfile, &target) {
-            let error = invalid("build.docker names several images, and an app runs one");
+            let error = invalid("build.docker lists several images, and an app runs one");
             return Err(error.hint(
                 "build one image and give each process type its command under `run`, or use an app for each image",
             ));

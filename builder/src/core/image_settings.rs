@@ -28,12 +28,12 @@ pub(crate) fn join(directory: &str, path: &str) -> String {
 /// Reads the settings. Config variables override `heroku.yml`.
 pub(crate) fn read(env: &Map, heroku: &HerokuYml, exists: &dyn Fn(&str) -> bool) -> Result<Settings, ApiError> {
     let setting = |name: &str| env.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
-    let path = |name: &str| match setting(name).map(|path| path.replace('\\', "/")) {
-        Some(path) if path.split('/').any(|part| part == "..") => {
-            Err(Fault::DockerfileInvalid.error(format!("{name}={path:?} is not a path from the top of the repository")))
-        }
-        path => Ok(path.map(|path| join("", &path))),
-    };
+    let path =
+        |name: &str| match setting(name).map(|path| path.replace('\\', "/")) {
+            Some(path) if path.split('/').any(|part| part == "..") => Err(Fault::DockerfileInvalid
+                .error(format!("{name}={path:?} is not a path relative to the repository root"))),
+            path => Ok(path.map(|path| join("", &path))),
+        };
     let app_dir = join("", &types::stack::app_dir(env).map_err(|cause| Fault::DockerfileInvalid.error(cause))?);
     let of_heroku =
         heroku.dockerfile.as_ref().filter(|_| setting(DOCKERFILE).is_none()).map(|path| join(&app_dir, path));
