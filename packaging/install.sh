@@ -143,14 +143,14 @@ install_deb() {
   if ! plan=$(apt-get --simulate "$@" 2>&1 </dev/null) || echo "$plan" | grep '^Inst ' | grep -qv '^Inst slipway '; then
     apt-get update </dev/null || say "apt-get update failed; trying with the package lists as they are"
   fi
-  apt-get "$@" </dev/null || die "apt-get could not install $file; its reason is above"
+  apt-get "$@" </dev/null || die "apt-get could not install $file; see the error above"
 }
 
 install_tarball() {
   mkdir "$work/tree"
   tar -xzf "$work/$file" -C "$work/tree" --strip-components=1 --no-same-owner || die "cannot unpack $file"
   { mkdir -p -- "$prefix/bin" "$prefix/share" && [ -w "$prefix/bin" ] && [ -w "$prefix/share" ]; } 2>/dev/null ||
-    die "cannot write below $prefix; run this with sudo, or choose another place with --prefix"
+    die "cannot write to $prefix; run this with sudo, or choose another directory with --prefix"
   # A new file and a rename: a running daemon keeps the old one.
   staged=$prefix/bin/.slipway.new
   install -m 0755 -- "$work/tree/bin/slipway" "$staged" || die "cannot install the binary of $file"
@@ -161,7 +161,7 @@ install_tarball() {
   if [ -f /etc/slipway/host.json ]; then
     say "to run the host with this version: $prefix/bin/slipway host restart"
   elif ! have mmdebstrap; then
-    say "the command line works as it is; a host also needs Debian with the package mmdebstrap"
+    say "the CLI is ready to use; a host also needs Debian with the package mmdebstrap"
   fi
 }
 
