@@ -3,7 +3,7 @@ ask() { psql -d "$URL" -XqAt -v ON_ERROR_STOP=1 -c "$1" </dev/null; }
 # Explain why the table of contents cannot be read.
 refuse() {
     if [ "$(head -c 5 /tmp/head | tr -d '\0')" != PGDMP ]; then
-        echo 'this takes dumps of `pg_dump --format=custom`; for SQL: slipway pg psql < FILE'
+        echo 'expected a dump from `pg_dump --format=custom`; for SQL: slipway pg psql < FILE'
     elif grep -q 'unsupported version' /tmp/error; then
         made=$(head -c 300 /tmp/head | grep -aoE '[0-9]{1,2}\.[0-9]+ \(|[0-9]{2}\.[0-9]{1,2}' | head -n 1 | tr -d ' (')
         echo "the dump is from PostgreSQL ${made:-of a newer version}, which $(pg_restore --version) cannot read"

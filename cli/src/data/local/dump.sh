@@ -11,7 +11,7 @@ PATH=/usr/lib/postgresql/$(<$database/PG_VERSION)/bin:$PATH
 # so a private server runs on a copy.
 if ! pg_isready --quiet --host=$sockets; then
     exec 9>/dev/shm/sandbox.lock
-    flock --wait 5 9 || fail "another dump or a trial restore runs in this member; try again when it has ended"
+    flock --wait 5 9 || fail "another dump or a trial restore is running in this member; try again when it has finished"
     copy=/data/sandbox/dump
     server=
     remove_copy() {
@@ -28,7 +28,7 @@ if ! pg_isready --quiet --host=$sockets; then
     before=$(started)
     mkdir -p /data/sandbox /dev/shm/dump
     cp --archive --reflink=auto $database $copy
-    [ "$(started)" = "$before" ] || fail "the server has started meanwhile; run the dump again"
+    [ "$(started)" = "$before" ] || fail "the server started during the copy; run the dump again"
     rm -f $copy/postmaster.pid $copy/standby.signal
     settings=()
     [ ! -f $sockets/postgresql.conf ] || settings=("--config-file=$sockets/postgresql.conf")
@@ -37,7 +37,7 @@ if ! pg_isready --quiet --host=$sockets; then
         -c synchronous_standby_names= -c archive_mode=off -c autovacuum=off -c fsync=off) </dev/null >/dev/shm/dump.log 2>&1 9>&- &
     server=$!
     until pg_isready --quiet --host=$sockets; do
-        kill -0 "$server" 2>/dev/null || fail "the copy does not start: $(tail -5 /dev/shm/dump.log)"
+        kill -0 "$server" 2>/dev/null || fail "could not start a server on the copy: $(tail -5 /dev/shm/dump.log)"
         sleep 0.2
     done
 fi
