@@ -44,7 +44,7 @@ parentheses after an error message.
 - `--json` prints one document in a [stable format](json.md).
 - Commands never prompt with `--yes` or without a terminal. They fail and name the missing option instead.
 - Colour is used only on terminals. `NO_COLOR` turns it off, and `FORCE_COLOR` turns it on.
-- Most nouns may be singular or plural (`route`, `routes`), but `backup` and `backups`, and `build` and `builds`, are different commands.
+- Many nouns may be singular or plural (`route`, `routes`), but `backup` and `backups`, and `build` and `builds`, are different commands.
 - `list` is also `ls`, `remove` is also `rm` or `delete`, and `create` is also `add`.
 ";
 
