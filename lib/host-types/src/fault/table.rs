@@ -494,11 +494,11 @@ faults! {
         /// The store's disk is full.
         StoreDiskFull = "store_disk_full", StoreDiskFull,
             "Writes are rejected. Reads and deletes still work, so that you can free space.",
-            ["free space on the disk of the data directory; docs/operations.md lists the data that can be deleted"];
+            ["free space on the disk of the data directory; docs/disks.md lists the data that can be deleted"];
         /// The host's disk is full.
         DiskFull = "disk_full", DiskFull,
             "Free space is below the platform's reserve. Running jobs continue, but nothing new starts.",
-            ["free or add space on that disk; docs/operations.md lists the data that can be deleted"];
+            ["free or add space on that disk; docs/disks.md lists the data that can be deleted"];
         /// The backup is damaged or unreadable.
         BackupDamaged = "backup_damaged", Validation,
             "The file was truncated or modified, is not a backup, or uses a newer format. Nothing was restored from it.",
@@ -559,7 +559,7 @@ faults! {
         /// The disk is almost full.
         DiskLow = "disk_low", DiskFull,
             "Free space is below both 10% and 5 GB, or so close to the reserve that new jobs go to other hosts.",
-            ["remove unused apps and images (`slipway apps`, `slipway image list`); docs/operations.md lists the data that can be deleted"];
+            ["remove unused apps and images (`slipway apps`, `slipway image list`); docs/disks.md lists the data that can be deleted"];
         /// The trash was purged early.
         TrashPurged = "trash_purged", DiskFull,
             "A host's disk was nearly full within the last 24 hours, so deleted apps or volumes were removed before their time.",
