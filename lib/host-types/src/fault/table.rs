@@ -301,7 +301,7 @@ faults! {
         /// The registry returned an unexpected response.
         RegistryFailed = "registry_failed", RegistryFailed,
             "The server had an internal error, is rate-limiting pulls, or is not a registry.",
-            ["wait, then try again; docs/registries.md describes rate limits and mirrors"];
+            ["wait, then try again; docs/images.md describes rate limits and mirrors"];
         /// The image is corrupt, built for another platform, or has forbidden content.
         ImageInvalid = "image_invalid", ImageInvalid,
             "Layers are validated before they are used. The message names the layer and the problem.",
