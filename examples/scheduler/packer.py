@@ -24,7 +24,7 @@ class Api(http.client.HTTPConnection):
                 return self.sock.connect(path)
             except OSError:
                 self.sock.close()
-        sys.exit(f"no scheduler listens below {RUN_DIR}")
+        sys.exit(f"no scheduler is listening in {RUN_DIR}")
 
     def ask(self, method, path, body=None):
         self.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
@@ -47,7 +47,7 @@ def like(cell, app, command):
     """What runs the command as a one-off job with the newest release of an app."""
     formations = [row for row in cell.get("formations", {}).values() if row["value"]["app_name"] == app]
     if not formations:
-        sys.exit(f"{app} runs nothing: its jobs are the pattern")
+        sys.exit(f"{app} has no running job to use as a template")
     newest = max(formations, key=lambda row: row["revision"])["value"]
     spec = copy.deepcopy(next(iter(newest["processes"].values()))["template"]["spec"])
     spec.update(args=command, lifecycle="batch", process_type="packed")
@@ -76,14 +76,14 @@ def main(app, times, *command):
         spec = like(cell, app, list(command))
         place = choose(cell, spec)
         if place is None:
-            sys.exit(f"no host has room; {left} of {times} were not placed")
+            sys.exit(f"no host has enough capacity; {left} of {times} were not placed")
         claim = {"host": place[0], "ledger_revision": place[1], "spec": spec}
         reply = api.ask("POST", "/cell/commit", {"mode": "all-or-nothing", "claims": [claim]})
         for job in filter(None, reply["jobs"]):
             print(job, "on", place[0], flush=True)
             left -= 1
         for conflict in reply["conflicts"]:
-            print("again:", conflict["reason"], file=sys.stderr)
+            print("retrying:", conflict["reason"], file=sys.stderr)
 
 
 if __name__ == "__main__":
