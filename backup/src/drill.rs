@@ -5,13 +5,14 @@
 
 mod datastore;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 
 use api::backup::Summed;
 use api::backup_tables::Settings;
 use api::controller::BackupObject;
 use sha2::Sha256;
+use stdx::IntoTree as _;
 use types::units::format_size;
 use types::{ApiError, Digest, Fault};
 
@@ -86,7 +87,7 @@ fn drill(task: &Task<'_>, settings: &Settings, report: &mut Vec<String>) -> Resu
 fn blobs(task: &Task<'_>, repository: &Repository, manifest: &Manifest, objects: &[BackupObject]) -> Result<String> {
     let damaged =
         |digest: &Digest| Fault::BackupDamaged.error(format!("blob {} is missing or damaged", digest.short()));
-    let all = BTreeSet::from_iter(objects.iter().flat_map(selection::blobs));
+    let all = objects.iter().flat_map(selection::blobs).into_set();
     let mut batches = BTreeMap::<&str, Vec<&Digest>>::new();
     for digest in &all {
         batches.entry(manifest.blobs.get(digest).ok_or_else(|| damaged(digest))?).or_default().push(digest);

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use api::backup_tables::{self, OPERATIONS, SAVED_VOLUMES, Settings};
 use api::cell::HOSTS;
 use api::controller::{BackupWork, HostStep};
+use stdx::IntoTree as _;
 use types::{ApiError, Fault};
 
 pub(crate) use self::objects::fingerprint;
@@ -109,7 +110,7 @@ fn expire(task: &Task<'_>, repository: &Repository, settings: &Settings) -> Resu
     }
     datastores::expire(task, repository, settings)?;
     let saved = SAVED_VOLUMES.list(&options.store, &[])?.0;
-    let pinned = saved.iter().map(|row| row.value.snapshot.as_str()).collect();
+    let pinned = saved.iter().map(|row| row.value.snapshot.as_str()).into_set();
     let catalog = repository.catalog(alive)?;
     let expired = catalog.expired(&settings.history, settings.schedule.keep_days, &pinned, now_ms());
     repository.forget(&Vec::from_iter(expired.iter().map(|snapshot| snapshot.id.as_str())), alive)?;

@@ -8,6 +8,7 @@ use api::cell::PRESENCE;
 use api::controller::{BackupWork, HostStep};
 use os::signal::Shutdown;
 use rpc::Client;
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{Repeat, Txn};
 use types::{ApiError, Code, HostId};
@@ -32,7 +33,7 @@ pub(crate) struct Task<'a> {
 
 /// The hosts that hold their leases.
 pub(crate) fn present(options: &Options) -> Result<BTreeSet<HostId>> {
-    Ok(PRESENCE.list(&options.store, &[])?.0.into_iter().map(|row| row.value.host).collect())
+    Ok(PRESENCE.list(&options.store, &[])?.0.into_iter().map(|row| row.value.host).into_set())
 }
 
 fn add_line(lines: &mut Vec<String>, text: &str) {

@@ -1,6 +1,5 @@
 //! Runs the build job on the right stack layers, and stores its slug and its cache.
 
-use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::os::unix::net::UnixStream;
 
@@ -8,6 +7,7 @@ use api::controller::{self as endpoints, BuildCache, NewArtifact, NewJob};
 use api::host as host_api;
 use os::clock;
 use rpc::attach::{Stream, write_bytes};
+use stdx::IntoTree as _;
 use types::app::{ArtifactKind, Map};
 use types::job::{PlatformAccess, Resources, VolumeMount};
 use types::stack::{
@@ -144,7 +144,7 @@ impl<'a> Pipeline<'a> {
                     self.state.cache.iter_mut().for_each(|cache| cache.hosts.extend([job.host.clone()]));
                     let slug = Product {
                         artifacts,
-                        commands: built.process_types.into_keys().map(with_launcher).collect(),
+                        commands: built.process_types.into_keys().map(with_launcher).into_map(),
                         overrides_command: false,
                         image: None,
                         pins: built.pins,
@@ -270,9 +270,7 @@ impl<'a> Pipeline<'a> {
             .controller
             .call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &())
             .unwrap_or_default();
-        for host in
-            jobs.into_iter().filter(|job| job.release.is_some()).filter_map(|job| job.host_id).collect::<BTreeSet<_>>()
-        {
+        for host in jobs.into_iter().filter(|job| job.release.is_some()).filter_map(|job| job.host_id).into_set() {
             let host = builder.host_client(&host);
             let layer = layer.clone();
             let _ = os::thread::spawn("layer-ahead", move || host.call(&host_api::LAYER_FETCH, &[layer.as_str()], &()));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::controller::{self as endpoints, NewArtifact};
 use dockerfile::core::plan::{self, PROXY_ARGUMENTS, Plan};
 use image::{Platform, Reference};
+use stdx::IntoTree as _;
 use types::app::{Artifact, ArtifactKind, Image, ImageOrigin, ImageScope, META_DOCKERFILE, Map};
 use types::manifest::{META_IMPORTED, Manifest};
 use types::stack::{BUILD_ARG_PREFIX, DOCKERFILE, NO_PROCFILE};
@@ -137,7 +138,7 @@ impl Pipeline<'_> {
                 "The Procfile has the commands of {names}; to ignore it: slipway env set {NO_PROCFILE}=1"
             ));
         }
-        Ok(commands.into_iter().map(|(kind, line)| (kind, Some(line))).collect())
+        Ok(commands.into_iter().map(|(kind, line)| (kind, Some(line))).into_map())
     }
 
     /// Plans the build, and pulls the images that it needs.

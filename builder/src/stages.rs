@@ -9,6 +9,7 @@ use dockerfile::core::plan::{Action, Mount, MountContent, Origin, PROXY_ARGUMENT
 use dockerfile::request::{Copy, Directory, Request, Run, SOURCE_DIR, TEMPORARY_DIR, Task};
 use image::gzip::Gzip;
 use os::clock;
+use stdx::IntoTree as _;
 use types::app::{Artifact, Map};
 use types::step::{BuildStep, StepMount, StepNetwork, StepSource};
 use types::units::format_size;
@@ -304,7 +305,7 @@ impl<'a, 'b> Stages<'a, 'b> {
         };
         let is_proxy = |(name, _): &(String, String)| PROXY_ARGUMENTS.contains(&name.to_ascii_uppercase().as_str());
         let proxies = self.inputs.settings.arguments.clone().into_iter().filter(is_proxy);
-        let host_env = runner.host_env.clone().into_iter().chain(proxies).collect();
+        let host_env = runner.host_env.clone().into_iter().chain(proxies).into_map();
         let request = Request { task: work.task, host_env, secrets, seconds, ..request };
         let sends_files = matches!(&request.task, Task::Copy(copy) if !copy.is_mounted);
         let feed = |out: &mut dyn Write| if sends_files { files.write_tar(&work.files, out) } else { Ok(()) };

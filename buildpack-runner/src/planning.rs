@@ -1,8 +1,8 @@
 //! Plans a build from the unpacked source, and reports the plan.
 
-use std::collections::BTreeSet;
 use std::fs;
 
+use stdx::IntoTree as _;
 use types::manifest::Manifest;
 use types::stack::{APP_DIR_SETTING, BuildRequest, Layer};
 
@@ -61,7 +61,7 @@ pub(crate) fn plan(
             .map_err(|failure| failure.what)
     };
     let project = Project {
-        paths: &BTreeSet::from_iter(paths.iter().filter(|path| !is_ignored(path)).cloned()),
+        paths: &paths.iter().filter(|path| !is_ignored(path)).cloned().into_set(),
         dir: &workspace.dir,
         env: &request.env,
         read: &read,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use stdx::IntoTree as _;
 use types::ProcessType;
 use types::app::Map;
 
@@ -38,7 +39,7 @@ pub(crate) fn discover(
     // A buildpack may have written it.
     let declared = declared(&around.workspace.build())?;
     let mut releases: Vec<_> = buildpacks.iter().map(|buildpack| buildpack.release(around)).collect();
-    let config_vars = releases.iter().flat_map(|release| release.config_vars.clone()).collect();
+    let config_vars = releases.iter().flat_map(|release| release.config_vars.clone()).into_map();
     let mut types = releases.pop().unwrap_or_default().process_types;
     if let Some(Start { web: Web::Command(command), .. }) = &plan.start {
         types.entry("web".to_owned()).or_insert_with(|| command.clone());

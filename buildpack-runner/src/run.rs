@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use appspec::manifest::Environment;
 use nix::unistd::{Gid, Uid, geteuid, setgid, setgroups, setuid};
+use stdx::IntoTree as _;
 use types::manifest::Manifest;
 use types::stack::{APP_DIR, APP_UID, BuildReply, BuildRequest, Built, CACHE_DIR, LayerName};
 use types::units::format_size;
@@ -143,7 +144,7 @@ fn build(input: &mut dyn BufRead, output: &mut Output<'_>) -> Result<Done, Failu
         slug_bytes,
         slug_files,
         layers: layers.iter().map(|(layer, _)| layer.clone()).collect(),
-        pins: buildpacks.into_iter().filter_map(|buildpack| buildpack.pin).chain(plan.pins.clone()).collect(),
+        pins: buildpacks.into_iter().filter_map(|buildpack| buildpack.pin).chain(plan.pins.clone()).into_map(),
         cache_mark: cache::mark(cache_bytes, dependencies).filter(is_new),
     };
     let new = layers.into_iter().filter(|(layer, _)| !request.known_layers.contains(&layer.content));

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use image::{Reference, signal};
+use stdx::IntoTree as _;
 use types::app::{ImageHealthcheck, Stopping};
 use types::compose::{ComposeDependency, ComposePort, ComposeService, ComposeVolume};
 use types::job::Resources;
@@ -108,7 +109,7 @@ impl Converter<'_> {
                 .environment
                 .iter()
                 .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
-                .collect(),
+                .into_map(),
             ports: self.ports(),
             expose: service
                 .expose
@@ -116,9 +117,9 @@ impl Converter<'_> {
                 .filter(|port| port.protocol == Protocol::Tcp)
                 .map(|port| port.target)
                 .collect(),
-            depends_on: service.depends_on.iter().map(|(name, one)| (name.clone(), dependency(one))).collect(),
-            networks: service.networks.iter().map(|(name, network)| (name.clone(), network.aliases.clone())).collect(),
-            links: service.links.iter().map(|link| (link.alias.clone(), link.service.clone())).collect(),
+            depends_on: service.depends_on.iter().map(|(name, one)| (name.clone(), dependency(one))).into_map(),
+            networks: service.networks.iter().map(|(name, network)| (name.clone(), network.aliases.clone())).into_map(),
+            links: service.links.iter().map(|link| (link.alias.clone(), link.service.clone())).into_map(),
             container_name: service.container_name.clone(),
             hostname: service.hostname.clone(),
             healthcheck: ImageHealthcheck {
@@ -145,7 +146,7 @@ impl Converter<'_> {
                 .filter(|bytes| *bytes > 0)
                 .map(|bytes| ("/dev/shm".to_owned(), bytes))
                 .into_iter()
-                .collect(),
+                .into_map(),
             ..ComposeService::default()
         }
     }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stdx::IntoTree as _;
+
 use crate::limits::SERVICES_MAX;
 use crate::node::{Field, Scope};
 use crate::reader::Reader;
@@ -40,7 +42,7 @@ pub(crate) fn project(
     if let Some((_, service)) = enabled.get(SERVICES_MAX) {
         return Err(service.error(format!("the project has more than {SERVICES_MAX} services")));
     }
-    let names = enabled.iter().map(|(name, _)| *name).collect();
+    let names = enabled.iter().map(|(name, _)| *name).into_set();
     let mut decoder = Decoder { reader, root, scope, enabled: names, locations: BTreeMap::new() };
     project.written_by_disabled = disabled.iter().flat_map(|(_, service)| decoder.written_paths(service)).collect();
     let mut container_names = BTreeMap::new();
@@ -86,7 +88,7 @@ impl<'a> Decoder<'a, '_> {
     /// Converts the networks, volumes, secrets and configs that the services use.
     fn objects(&mut self, project: &mut Project) -> Result<(), Error> {
         let services = || project.services.values();
-        let networks: BTreeSet<_> = services().flat_map(|service| service.networks.keys()).collect();
+        let networks: BTreeSet<_> = services().flat_map(|service| service.networks.keys()).into_set();
         for key in networks {
             let mut network = Network { name: format!("{}_{key}", project.name), ..Network::default() };
             // Only `default` can be without a definition.
@@ -101,7 +103,7 @@ impl<'a> Decoder<'a, '_> {
             MountKind::Volume { source, .. } => source.as_ref(),
             _ => None,
         });
-        for key in volumes.collect::<BTreeSet<_>>() {
+        for key in volumes.into_set() {
             let field = self.defined("volumes", key, self.root)?;
             keys::report(self.reader, &field, keys::VOLUME);
             let (name, external) = identity(&project.name, key, &field)?;
@@ -109,13 +111,12 @@ impl<'a> Decoder<'a, '_> {
         }
         let secrets = services()
             .flat_map(|service| service.build.iter().flat_map(|build| &build.secrets).chain(&service.secrets));
-        for key in secrets.map(|secret| &secret.source).collect::<BTreeSet<_>>() {
+        for key in secrets.map(|secret| &secret.source).into_set() {
             let field = self.defined("secrets", key, self.root)?;
             keys::report(self.reader, &field, keys::SECRET);
             project.secrets.insert(key.clone(), self.file_object(&field, "`file` and `environment`")?);
         }
-        for key in services().flat_map(|service| &service.configs).map(|config| &config.source).collect::<BTreeSet<_>>()
-        {
+        for key in services().flat_map(|service| &service.configs).map(|config| &config.source).into_set() {
             let field = self.defined("configs", key, self.root)?;
             keys::report(self.reader, &field, keys::CONFIG);
             project.configs.insert(key.clone(), self.file_object(&field, "`file`, `environment` and `content`")?);
@@ -188,7 +189,7 @@ fn record_locations(field: &Field, locations: &mut BTreeMap<String, Location>) {
 }
 
 fn check_cycles(project: &Project) -> Result<(), Error> {
-    let ordered: BTreeSet<&str> = project.start_order().into_iter().collect();
+    let ordered: BTreeSet<&str> = project.start_order().into_iter().into_set();
     let is_blocked = |name: &&String| !ordered.contains(name.as_str());
     // Each service that cannot be ordered depends on another such service, so the path must meet itself.
     let mut path: Vec<&str> = Vec::new();

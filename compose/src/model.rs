@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Serialize, Serializer};
+use stdx::IntoTree as _;
 
 use crate::{Finding, Location};
 
@@ -62,7 +63,7 @@ impl Project {
     /// Returns the names of the services, each after those that it depends on.
     pub fn start_order(&self) -> Vec<&str> {
         let mut order = Vec::new();
-        let mut waiting: BTreeMap<&String, &Service> = self.services.iter().collect();
+        let mut waiting: BTreeMap<&String, &Service> = self.services.iter().into_map();
         loop {
             let is_ready = |service: &Service| !service.depends_on.keys().any(|name| waiting.contains_key(name));
             let Some((&name, _)) = waiting.iter().find(|(_, service)| is_ready(service)) else { return order };

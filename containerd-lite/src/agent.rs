@@ -17,6 +17,7 @@ use net::Network;
 use os::signal::Shutdown;
 use os::socket::PeerFilter;
 use rpc_server::serve::{ListenError, Listening};
+use stdx::IntoTree as _;
 use store_client::table::{RowChange, TableEvent};
 use store_client::{LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
 
@@ -524,7 +525,7 @@ fn follow_claims(options: &Options, sender: SyncSender<Message>) -> io::Result<(
         for event in &mut watch {
             match event {
                 TableEvent::Reset { rows: all, .. } => {
-                    rows = all.into_iter().map(|(id, row)| (id, Arc::new(row.value))).collect();
+                    rows = all.into_iter().map(|(id, row)| (id, Arc::new(row.value))).into_map();
                 }
                 TableEvent::Changes { changes, .. } => {
                     for change in changes {
@@ -535,7 +536,7 @@ fn follow_claims(options: &Options, sender: SyncSender<Message>) -> io::Result<(
                     }
                 }
             }
-            let claims = rows.values().map(|claim| (claim.job.clone(), Arc::clone(claim))).collect();
+            let claims = rows.values().map(|claim| (claim.job.clone(), Arc::clone(claim))).into_map();
             if sender.send(Message::Claims(claims)).is_err() {
                 return;
             }

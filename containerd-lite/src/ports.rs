@@ -6,6 +6,8 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 
+use stdx::IntoTree as _;
+
 use crate::core::job::Protocol;
 use crate::limits::PORT_PROBE_WAIT;
 
@@ -15,7 +17,7 @@ const LINE_BYTES: usize = 150;
 /// TCP sockets that listen in the network namespace of a process.
 #[must_use]
 pub fn listening(pid: i32) -> BTreeSet<SocketAddr> {
-    listeners(pid.to_string()).map(|(address, _)| address).collect()
+    listeners(pid.to_string()).map(|(address, _)| address).into_set()
 }
 
 /// Listening sockets with their inodes, read lazily.
@@ -74,7 +76,7 @@ impl fmt::Display for Holder {
 /// The process that listens on `port` of this host, if any.
 #[must_use]
 pub fn holder(port: u16) -> Option<Holder> {
-    let inodes = BTreeSet::from_iter(inodes(port));
+    let inodes = inodes(port).into_set();
     if inodes.is_empty() {
         return None;
     }

@@ -12,6 +12,7 @@ use host_api::cell::VOLUMES;
 use host_types::cell::VolumeHome;
 use host_types::{ApiError, HostId, VolumeName};
 use os::clock::WallTime;
+use stdx::IntoTree as _;
 use store_client::{Repeat, StoreClient, Txn};
 
 use crate::agent::Agent;
@@ -155,7 +156,7 @@ fn reclaim(agent: &Agent) -> Result<Attempt, ApiError> {
     let store = options.store.clone().retry_timeout(STORE_TIMEOUT);
     let jobs = agent.jobs()?;
     let used: BTreeSet<VolumeName> =
-        jobs.iter().flat_map(|job| &job.claim.spec.volumes).map(|mount| mount.volume.clone()).collect();
+        jobs.iter().flat_map(|job| &job.claim.spec.volumes).map(|mount| mount.volume.clone()).into_set();
     retain::unwanted_volumes(&store, &options.host, &tools.volumes, &used)?;
     if !is_short(agent) {
         return Ok(Attempt::Progress);

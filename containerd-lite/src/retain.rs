@@ -5,6 +5,7 @@ use std::path::Path;
 
 use host_api::cell::{CLAIMS, VOLUMES};
 use host_types::{AppId, HostId, JobId, VolumeName};
+use stdx::IntoTree as _;
 use store_client::{StoreClient, StoreError};
 
 use crate::core::spare::Ran;
@@ -74,7 +75,7 @@ pub(crate) fn unwanted_volumes(
     // has not received yet.
     let (claims, _) = CLAIMS.list(store, &[host.as_str()])?;
     let claimed: BTreeSet<&VolumeName> =
-        claims.iter().flat_map(|row| row.value.spec.volumes.iter().map(|mount| &mount.volume)).collect();
+        claims.iter().flat_map(|row| row.value.spec.volumes.iter().map(|mount| &mount.volume)).into_set();
     for name in rows.iter().filter_map(|row| VolumeName::parse(&row.id).ok()) {
         if used.contains(&name) || claimed.contains(&name) {
             continue;

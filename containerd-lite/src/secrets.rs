@@ -11,6 +11,7 @@ use host_types::{ApiError, AppId, Code};
 use os::file::FileError;
 use runtime::{Mount, MountFlags, MountKind, Program, Spec, TextFile};
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 use trust::{Keyring, KeyringError, SealError};
 
 use crate::jobdir::{self, JobDir, JobDirError};
@@ -119,12 +120,12 @@ pub(crate) fn open(path: &Path, app: &AppId, env: &mut BTreeMap<String, String>)
 /// See [`SecretError`].
 pub(crate) fn check(path: &Path, spec: &JobSpec) -> Result<(), SecretError> {
     let texts = spec.env.iter().chain(file_texts(spec));
-    open(path, &spec.app, &mut texts.map(|(name, text)| (name.clone(), text.clone())).collect())
+    open(path, &spec.app, &mut texts.map(|(name, text)| (name.clone(), text.clone())).into_map())
 }
 
 /// Mask the job's config values in a program's output. The output is withheld if they cannot be decrypted.
 pub(crate) fn without_values(path: &Path, spec: &JobSpec, said: &str) -> String {
-    let secret_files = spec.files.iter().filter(|file| is_secret(file)).map(|file| &file.path).collect::<BTreeSet<_>>();
+    let secret_files = spec.files.iter().filter(|file| is_secret(file)).map(|file| &file.path).into_set();
     let mut env = spec.env.clone();
     env.extend(
         file_texts(spec)

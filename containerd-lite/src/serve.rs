@@ -15,6 +15,7 @@ use host_types::{ApiError, Code, Digest, Fault, JobId};
 use rpc::attach::{Frame, PROTOCOL, write_frame};
 use rpc_server::serve::{Call, Exchange, LineWriter, Service};
 use runtime::cgroup::Cgroup;
+use stdx::IntoTree as _;
 
 use crate::agent::Agent;
 use crate::container_spec;
@@ -337,7 +338,7 @@ fn describe_layer(layer: stack::StackLayer) -> endpoints::StackLayer {
         name: layer.name,
         digest: layer.digest,
         bytes: layer.manifest.bytes,
-        packages: layer.manifest.packages.into_iter().map(|package| (package.name, package.version)).collect(),
+        packages: layer.manifest.packages.into_iter().map(|package| (package.name, package.version)).into_map(),
         system: layer.manifest.system,
     }
 }

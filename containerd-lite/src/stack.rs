@@ -16,6 +16,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use host_types::Digest;
 use host_types::stack::{Distribution, Layer};
+use stdx::IntoTree as _;
 
 mod apt;
 pub mod clients;
@@ -67,7 +68,7 @@ impl StackOptions {
             run_dir: None,
             generation: 0,
             distribution: Distribution::CURRENT,
-            operator_env: std::env::vars().collect(),
+            operator_env: std::env::vars().into_map(),
             operator_home: std::env::home_dir().unwrap_or_default(),
         }
     }

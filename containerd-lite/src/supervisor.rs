@@ -20,6 +20,7 @@ use host_types::{AppId, Digest, Fault, HostId, JobId, VolumeName};
 use os::file::Durability;
 use os::signal::Shutdown;
 use runtime::cgroup::Cgroup;
+use stdx::IntoTree as _;
 use stdx::{Instant, Machine, Rng};
 use store_client::StoreClient;
 
@@ -286,7 +287,7 @@ impl Supervisor {
             .map(|(id, entry)| {
                 (id.clone(), Observed { stop: entry.job.stop_order(), forgotten: entry.job.is_forgotten() })
             })
-            .collect();
+            .into_map();
         self.refused.retain(|job| claims.contains_key(job));
         for action in plan::plan(claims, &observed) {
             match action {
@@ -753,11 +754,11 @@ impl Supervisor {
         let layers = self.tools.layers.collection();
         self.tools.users.begin_collection();
         let specs = || self.entries.values().map(|entry| &entry.claim.spec);
-        let named: BTreeSet<Digest> = specs().flat_map(host_types::job::JobSpec::all_layers).cloned().collect();
-        let apps: BTreeSet<AppId> = specs().map(|spec| spec.app.clone()).collect();
+        let named: BTreeSet<Digest> = specs().flat_map(host_types::job::JobSpec::all_layers).cloned().into_set();
+        let apps: BTreeSet<AppId> = specs().map(|spec| spec.app.clone()).into_set();
         let volumes: BTreeSet<VolumeName> =
-            specs().flat_map(|spec| spec.volumes.iter().map(|mount| mount.volume.clone())).collect();
-        let live: BTreeSet<JobId> = self.entries.keys().cloned().collect();
+            specs().flat_map(|spec| spec.volumes.iter().map(|mount| mount.volume.clone())).into_set();
+        let live: BTreeSet<JobId> = self.entries.keys().cloned().into_set();
         let (tools, store, host) = (Arc::clone(&self.tools), self.parts.store.clone(), self.parts.host.clone());
         self.parts.slow.push(move || {
             // If free space cannot be read, remove nothing on a guess.

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use host_types::AppId;
 use os::file::{Durability, FileError};
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 
 use crate::limits::{USER_RANGE, USER_RANGE_FIRST, USER_RANGES};
 use crate::stored::VERSION;
@@ -84,7 +85,7 @@ impl UserRanges {
         if let Some(place) = taken.apps.get(app) {
             return Ok(USER_RANGE_FIRST + place * USER_RANGE);
         }
-        let used: BTreeSet<u32> = taken.apps.values().copied().collect();
+        let used: BTreeSet<u32> = taken.apps.values().copied().into_set();
         let place = (0..USER_RANGES).find(|place| !used.contains(place)).ok_or(UserRangeError::Exhausted)?;
         let mut apps = taken.apps.clone();
         apps.insert(app.clone(), place);

@@ -11,6 +11,7 @@ use rpc::endpoint::Endpoint;
 use rpc_server::serve::Call;
 use serde_json::{Value, json};
 use stdx::Instant;
+use stdx::IntoTree as _;
 use types::access::Role;
 use types::{ApiError, Code, Fault};
 
@@ -127,7 +128,7 @@ impl<'a> Request<'a> {
         data["user"] = json!(self.user);
         data["csrf"] = json!(self.csrf_token);
         data["path"] = json!(self.call.path());
-        data["query"] = json!(BTreeMap::from_iter(self.call.queries()));
+        data["query"] = json!(self.call.queries().into_map());
         data["is_live"] = json!(self.is_live);
         data["can"] = json!({
             "deploy": self.has_role(Role::AppDeploy),

@@ -13,6 +13,7 @@ use builder::error::{disk_full, failed};
 use builder::{BuildOption, Changes, Goal, Output, spool};
 use os::clock;
 use rpc_server::serve::{Call, Exchange};
+use stdx::IntoTree as _;
 use types::app::Release;
 use types::git_url::GitUrl;
 use types::units::format_size;
@@ -158,7 +159,7 @@ fn open<'a>(receiver: &'a Receiver, call: &Call) -> Result<Session<'a>, ApiError
 
 fn options(no_cache: bool, update_buildpacks: bool) -> BTreeSet<BuildOption> {
     let all = [(no_cache, BuildOption::NoCache), (update_buildpacks, BuildOption::UpdateBuildpacks)];
-    all.into_iter().filter_map(|(is_set, option)| is_set.then_some(option)).collect()
+    all.into_iter().filter_map(|(is_set, option)| is_set.then_some(option)).into_set()
 }
 
 /// The changes in the query of an upload.

@@ -12,6 +12,7 @@ use api::phases::Phases;
 use builder::error::failed;
 use builder::{BuildOption, Goal, Output};
 use os::clock;
+use stdx::IntoTree as _;
 use types::{ApiError, Fault};
 
 use crate::core::receive::{PushOption, Request};
@@ -86,7 +87,7 @@ fn build_options(request: &Request) -> Result<BTreeSet<BuildOption>, ApiError> {
         PushOption::Build(option) => Some(option),
         PushOption::Reset => None,
     });
-    Ok(options.collect())
+    Ok(options.into_set())
 }
 
 fn read_pack(
@@ -159,7 +160,8 @@ fn deploy_preview(
     let running =
         current.as_ref().and_then(builder::source_of).filter(|(commit, _)| record.tips.iter().any(|tip| tip == commit));
     let updates = std::slice::from_ref(update);
-    let refs = refs::apply(&running.and_then(|(commit, _)| refs::head(branch, commit)).into_iter().collect(), updates)?;
+    let refs =
+        refs::apply(&running.and_then(|(commit, _)| refs::head(branch, commit)).into_iter().into_map(), updates)?;
     let mut workspace = Workspace::open(session, record)?;
     let pack = workspace.receive_from(&all, updates)?;
     drop(all);

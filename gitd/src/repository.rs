@@ -15,6 +15,7 @@ use std::process::Stdio;
 use api::controller::{self as endpoints, Content, PreviewBranch, Repository};
 use builder::error::{disk_full, failed};
 use builder::spool;
+use stdx::IntoTree as _;
 use types::{ApiError, Code, Digest, Fault};
 
 use crate::core::receive::Request;
@@ -213,7 +214,7 @@ false => error,
     fn kinds<'i>(&self, ids: impl IntoIterator<Item = &'i String>) -> Result<BTreeMap<String, String>, ApiError> {
         let answer = self.git.run_with_lines(&["cat-file", "--batch-check=%(objectname) %(objecttype)"], ids)?;
         let there = answer.lines().filter_map(|line| line.split_once(' ')).filter(|(_, kind)| *kind != "missing");
-        Ok(there.map(|(id, kind)| (id.to_owned(), kind.to_owned())).collect())
+        Ok(there.map(|(id, kind)| (id.to_owned(), kind.to_owned())).into_map())
     }
 
     fn too_large(&self) -> ApiError {
@@ -274,7 +275,7 @@ false => error,
                 fs::remove_file(entry.path()).map_err(failed("remove a pack"))?;
             }
         }
-        self.record.shallow = self.kinds(&self.record.shallow)?.into_keys().collect();
+        self.record.shallow = self.kinds(&self.record.shallow)?.into_keys().into_set();
         Ok(merged)
     }
 

@@ -11,9 +11,8 @@ mod tasks;
 pub mod tracker;
 mod traffic;
 
-use std::collections::BTreeSet;
-
 use api::health::EVALUATION_AGE_MS_MAX;
+use stdx::IntoTree as _;
 use types::Fault;
 use types::condition::Severity;
 
@@ -34,7 +33,7 @@ pub fn check(seen: &Observation) -> Report {
     for unread in &seen.unread {
         unread.checks.iter().for_each(|check| report.skip(*check));
     }
-    for error in BTreeSet::from_iter(seen.unread.iter().map(|unread| &unread.error)) {
+    for error in seen.unread.iter().map(|unread| &unread.error).into_set() {
         let evidence = format!("some checks cannot run: {error}");
         report.add(Found::new(
             "unread".to_owned(),

@@ -8,6 +8,7 @@ use api::cell::{CLAIMS, ENDED, STATUS};
 use api::objects::DEPLOYMENTS;
 use os::clock::WallTime;
 use os::signal::Shutdown;
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::{Row, RowChange, TableEvent};
 use types::app::Deployment;
@@ -59,8 +60,9 @@ impl History {
             let mut all = Vec::from_iter(rows.values());
             all.sort_by_key(|(_, created, _)| *created);
             // The last value of a key stays.
-            let latest: BTreeMap<&AppId, &LastDeployment> = all.into_iter().map(|(app, _, last)| (app, last)).collect();
-            latest.into_iter().map(|(app, last)| (app.clone(), last.clone())).collect()
+            let latest: BTreeMap<&AppId, &LastDeployment> =
+                all.into_iter().map(|(app, _, last)| (app, last)).into_map();
+            latest.into_iter().map(|(app, last)| (app.clone(), last.clone())).into_map()
         });
     }
 
@@ -88,7 +90,7 @@ fn mirror<T: 'static, S: Send + 'static>(
             let mut rows = shared.lock().unwrap_or_else(PoisonError::into_inner);
             let changes = match event {
                 TableEvent::Reset { rows: all, .. } => {
-                    *rows = Some(all.into_iter().filter_map(|(id, row)| Some((id, summarise(row, None)?))).collect());
+                    *rows = Some(all.into_iter().filter_map(|(id, row)| Some((id, summarise(row, None)?))).into_map());
                     continue;
                 }
                 TableEvent::Changes { changes, .. } => changes,

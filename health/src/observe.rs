@@ -10,6 +10,7 @@ use api::discovery::{INSTANCES, OBSERVERS};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, RESOURCES, ROUTES, SINK_STATES, SINKS};
 use api::overview::{ANSWER_MAX, ClusterStatus, Part, ask_all};
 use rpc::{CallError, Client};
+use stdx::IntoTree as _;
 use store_client::{StoreClient, StoreError};
 use types::cell::{FormationSpec, OneOffState};
 use types::host::Host;
@@ -86,7 +87,7 @@ fn objects(
 ) -> Result<Objects, StoreError> {
     let start = os::clock::now();
     let deploying = gaps.allow(OF_APPS, ACTIVE_DEPLOYMENTS.list(store, &[]))?.0;
-    let deploying = BTreeSet::from_iter(deploying.into_iter().map(|row| row.id));
+    let deploying = deploying.into_iter().map(|row| row.id).into_set();
     let read_ms = u64::try_from(os::clock::now().since(start).as_millis()).unwrap_or(u64::MAX);
     let formations =
         Vec::from_iter(gaps.allow(OF_APPS, FORMATIONS.list(store, &[]))?.0.into_iter().map(|row| row.value));
@@ -133,7 +134,7 @@ fn apps(
         };
         apps.insert(row.value.id, state);
     }
-    let routed = BTreeSet::from_iter(routes.iter().map(|route| &route.service));
+    let routed = routes.iter().map(|route| &route.service).into_set();
     for formation in formations {
         if let Some(app) = apps.get_mut(&formation.app).filter(|app| app.release.as_ref() == Some(&formation.release)) {
             let running = formation.processes.iter().filter(|(_, process)| process.count > 0);
@@ -155,19 +156,19 @@ fn without_router(
     hosts: &[&Host],
 ) -> Result<BTreeSet<HostId>, StoreError> {
     let observers = OBSERVERS.list(store, &[])?.0;
-    let reporting = BTreeSet::from_iter(observers.iter().filter_map(|row| JobId::parse(&row.id).ok()?.host()));
+    let reporting = observers.iter().filter_map(|row| JobId::parse(&row.id).ok()?.host()).into_set();
     let processes = formations.iter().flat_map(|formation| formation.processes.values());
     let mut routers = processes.filter(|process| process.count > 0 && process.template.is_ingress());
     // Tags can keep routers off some hosts.
     let is_everywhere =
         routers.any(|router| router.template.spec.app_name.as_str() == "router" && router.template.tags.is_empty());
-    Ok(hosts.iter().map(|host| &host.id).filter(|id| is_everywhere && !reporting.contains(*id)).cloned().collect())
+    Ok(hosts.iter().map(|host| &host.id).filter(|id| is_everywhere && !reporting.contains(*id)).cloned().into_set())
 }
 
 fn router_behind(store: &StoreClient) -> Result<BTreeSet<HostId>, StoreError> {
     let newest = store.list(INSTANCES.prefix())?.records.iter().map(|record| record.revision).max().unwrap_or(0);
     let behind = OBSERVERS.list(store, &[])?.0.into_iter().filter(|row| row.value.seen < newest);
-    Ok(behind.filter_map(|row| JobId::parse(&row.id).ok()?.host()).collect())
+    Ok(behind.filter_map(|row| JobId::parse(&row.id).ok()?.host()).into_set())
 }
 
 /// A scheduler that is frozen or does not start loses its row as the leader.
@@ -194,8 +195,7 @@ fn blocked_shards(store: &StoreClient) -> Result<BTreeMap<String, (u64, String)>
 
 fn tasks(store: &StoreClient) -> Result<Vec<ScheduledTask>, StoreError> {
     let mut blocked = blocked_shards(store)?;
-    let mut progress =
-        BTreeMap::from_iter(TASK_PROGRESS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)));
+    let mut progress = TASK_PROGRESS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
     let scheduled = TASKS.list(store, &[])?.0.into_iter().filter(|row| !row.value.schedule.is_empty());
     let all = scheduled.map(|row| {
         let task = row.value;
@@ -219,10 +219,10 @@ fn tasks(store: &StoreClient) -> Result<Vec<ScheduledTask>, StoreError> {
 
 fn domains(store: &StoreClient, routes: &[Route]) -> Result<Vec<Domain>, StoreError> {
     let settings = acme::SETTINGS.get(store, &[acme::OWN])?;
-    let certificates = BTreeMap::from_iter(CERTIFICATES.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)));
+    let certificates = CERTIFICATES.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
     let orders =
         acme::ORDERS.list(store, &[])?.0.into_iter().filter(|row| settings.is_some() && row.value.failures > 0);
-    let mut errors = BTreeMap::from_iter(orders.map(|row| (row.id, row.value)));
+    let mut errors = orders.map(|row| (row.id, row.value)).into_map();
     let all = routes.iter().filter(|route| route.owns_domain()).filter_map(|route| {
         let certificate = certificates.get(&route.domain);
         // A certificate that came after the failure, such as an uploaded one, has ended the orders.

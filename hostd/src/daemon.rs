@@ -12,6 +12,7 @@ use discovery::{Resolver, View};
 use net::{Neighbour, Network, Overlay};
 use os::signal::Shutdown;
 use rpc_server::serve::Listening;
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 
 use crate::config::Config;
@@ -276,7 +277,7 @@ fn agent_options(
         trash: Some(&crate::trash::StoredTrash),
         visitors: permissions::of(config, Socket::HostApi),
         shutdown: shutdown.clone(),
-        operator_env: std::env::vars().collect(),
+        operator_env: std::env::vars().into_map(),
         operator_home: std::env::var_os("HOME").map_or_else(|| PathBuf::from("/root"), PathBuf::from),
     })
 }

@@ -12,6 +12,7 @@ use api::objects::LATEST;
 use containerd_lite::Agent;
 use net::{Network, PrivateKey, Subnet, Transports};
 use os::signal::Shutdown;
+use stdx::IntoTree as _;
 use store_client::table::{Row, TableEvent};
 use store_client::{Repeat, StoreClient, StoreError, Txn};
 use types::Fault;
@@ -158,7 +159,7 @@ impl Follower {
             let keys = reports.get(host.id.as_str()).map(|row| row.value.keys.clone()).unwrap_or_default();
             (host.id.clone(), Peer { subnet: host.subnet.clone(), keys })
         };
-        let peers = hosts.values().map(|row| &row.value).filter(|host| host.id != own).map(peer).collect();
+        let peers = hosts.values().map(|row| &row.value).filter(|host| host.id != own).map(peer).into_map();
         let applied = self.apply(View { state, peers });
         let published = reports.get(own.as_str()).map(|row| &row.value);
         let mut report = applied.as_ref().cloned().unwrap_or_else(|error| TunnelReport {
@@ -216,7 +217,7 @@ impl Follower {
         std::thread::scope(|scope| {
             let probes =
                 subnets.iter().map(|subnet| scope.spawn(move || network.reaches_by_vxlan(*subnet).then_some(*subnet)));
-            Vec::from_iter(probes).into_iter().filter_map(|probe| probe.join().ok().flatten()).collect()
+            Vec::from_iter(probes).into_iter().filter_map(|probe| probe.join().ok().flatten()).into_set()
         })
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! This runs in the daemon so that it reports a broken controller or scheduler too.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use api::probes::HostProbes;
 use health::History;
 use health::core::tracker::{self, Update};
 use os::signal::Shutdown;
+use stdx::IntoTree as _;
 use store_client::{LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
 use types::HostId;
 use types::network::ProbeOutcome;
@@ -124,8 +124,7 @@ fn lead(
         }
         history.complete(&mut seen);
         seen.probes.clone_from(&probes.lock().unwrap_or_else(PoisonError::into_inner));
-        let stored =
-            BTreeMap::from_iter(api::health::tracked(store)?.into_iter().map(|row| (row.condition.id.clone(), row)));
+        let stored = api::health::tracked(store)?.into_iter().map(|row| (row.condition.id.clone(), row)).into_map();
         for updates in tracker::plan(&stored, &health::core::check(&seen)).chunks(UPDATES_PER_TXN) {
             write(store, &term, updates)?;
         }
@@ -142,7 +141,7 @@ fn lead(
 fn observe(config: &Config, store: &StoreClient) -> Result<health::Observation> {
     let records = store.list(HOSTS.prefix())?.records;
     let ids = records.iter().filter_map(|record| HostId::parse(record.key.strip_prefix(HOSTS.prefix())?).ok());
-    let seen = health::observe::<anyhow::Error>(&config.run_dir, store, BTreeSet::from_iter(ids))?;
+    let seen = health::observe::<anyhow::Error>(&config.run_dir, store, ids.into_set())?;
     ensure!(seen.objects.is_some(), "the store has no leader");
     Ok(seen)
 }

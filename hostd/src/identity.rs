@@ -13,6 +13,7 @@ use backup::Identity;
 use os::file::Durability;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stdx::IntoTree as _;
 use store_client::table::Table;
 use store_client::{Repeat, StoreClient, Txn};
 
@@ -93,7 +94,7 @@ pub(crate) fn current(config: &Config, store: &StoreClient) -> Result<Identity> 
         api: OUTSIDE.get(store, &[AUTHORITY_ID])?.map(|row| row.value),
         ssh_key: HOST_KEYS.get(store, &[LATEST])?.map(|row| row.value),
         acme: acme::SETTINGS.get(store, &[acme::OWN])?.map(|row| row.value),
-        accounts: ACCOUNTS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).collect(),
+        accounts: ACCOUNTS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map(),
     };
     for (owner, key) in keys(&mut identity) {
         *key = open_for(config, owner, key)?;

@@ -12,6 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use api::cell::PRESENCE;
 use api::datastore::LIVE_MEMBERS;
 use api::discovery::INSTANCES;
+use stdx::IntoTree as _;
 use store_client::{LeaseId, Record, Repeat, StoreClient, Txn};
 use types::HostId;
 
@@ -75,7 +76,7 @@ fn extend_leases(store: &StoreClient, host: &HostId, daemon: Daemon) -> Result<(
     let instances = store.list(INSTANCES.prefix())?.records.into_iter().filter(is_own);
     let presence = store.get(&PRESENCE.key(&[host.as_str()]))?;
     let mut records: BTreeMap<String, Record> =
-        instances.chain(presence).map(|record| (record.key.clone(), record)).collect();
+        instances.chain(presence).map(|record| (record.key.clone(), record)).into_map();
     let mut leases = Vec::new();
     // The members of datastores are found through their instances, which share their lease.
     while let Some(key) = records.keys().next().cloned() {

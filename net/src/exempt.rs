@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use stdx::IntoTree as _;
+
 use crate::core::firewalld::Wanted;
 use crate::core::{overlay, tunnel};
 use crate::error::NetError;
@@ -45,7 +47,7 @@ fn wanted(options: &Options) -> Wanted {
     let Some(overlay) = &options.overlay else {
         return Wanted { interfaces: vec![options.bridge.clone()], ..Wanted::default() };
     };
-    let peers = overlay.neighbours.iter().flat_map(|neighbour| neighbour.addresses.iter().copied()).collect();
+    let peers = overlay.neighbours.iter().flat_map(|neighbour| neighbour.addresses.iter().copied()).into_set();
     let interfaces = vec![options.bridge.clone(), overlay::link(&options.bridge)];
     let mut wanted = Wanted { interfaces, peers, port: overlay.port, tunnel_ports: Vec::new() };
     // Both at once, so that a rotation does not wait for firewalld.

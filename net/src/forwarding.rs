@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use stdx::IntoTree as _;
+
 use crate::bridge::Uplink;
 use crate::core::firewall::Interfaces;
 use crate::core::name::{End, address_of};
@@ -36,7 +38,7 @@ pub(crate) fn survey(
     uplink: Option<&Uplink>,
     switched: &BTreeSet<String>,
 ) -> Result<Survey, NetError> {
-    let indexes: BTreeSet<u32> = netlink.addresses()?.into_iter().map(|address| address.index).collect();
+    let indexes: BTreeSet<u32> = netlink.addresses()?.into_iter().map(|address| address.index).into_set();
     let mut survey = Survey::default();
     let mut by_others = BTreeSet::new();
     let mut names: Vec<String> = uplink.map(|uplink| uplink.name.clone()).into_iter().collect();
@@ -55,7 +57,7 @@ pub(crate) fn survey(
         }
     }
     // One that has lost its address still forwards.
-    survey.switched = switched.iter().filter(|name| sysctl::forwarding(name) == Forwarding::On).cloned().collect();
+    survey.switched = switched.iter().filter(|name| sysctl::forwarding(name) == Forwarding::On).cloned().into_set();
     for name in names {
         let is_off = sysctl::forwarding(&name) == Forwarding::Off;
         // When another network of ours switched it on, the last to be torn down switches it off.
@@ -87,8 +89,8 @@ pub(crate) fn restore(links: &[Link], bridge: &str, switched: &BTreeSet<String>)
         return Ok(());
     }
     let (own, others): (Vec<&Link>, Vec<&Link>) = links.iter().partition(|link| link.name == bridge);
-    let own: BTreeSet<String> = own.into_iter().flat_map(recorded).chain(switched.iter().cloned()).collect();
-    let by_others: BTreeSet<String> = others.into_iter().flat_map(recorded).collect();
+    let own: BTreeSet<String> = own.into_iter().flat_map(recorded).chain(switched.iter().cloned()).into_set();
+    let by_others: BTreeSet<String> = others.into_iter().flat_map(recorded).into_set();
     let mut names = own.difference(&by_others).filter(|name| sysctl::forwarding(name) == Forwarding::On);
     names.try_for_each(|name| sysctl::set_forwarding(name, Forwarding::Off))
 }
@@ -96,7 +98,7 @@ pub(crate) fn restore(links: &[Link], bridge: &str, switched: &BTreeSet<String>)
 /// The interfaces in a bridge's alias.
 pub(crate) fn recorded(bridge: &Link) -> BTreeSet<String> {
     let listed = bridge.alias.strip_prefix(ALIAS_PREFIX).unwrap_or_default();
-    listed.split_whitespace().map(str::to_owned).collect()
+    listed.split_whitespace().map(str::to_owned).into_set()
 }
 
 pub(crate) fn alias(switched: &BTreeSet<String>) -> String {

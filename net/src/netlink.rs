@@ -29,6 +29,7 @@ use rtnetlink::{
     Handle, LinkBridge, LinkBridgePort, LinkGetRequest, LinkMessageBuilder, LinkUnspec, LinkVeth, LinkVxlan,
     LinkWireguard, RouteMessageBuilder,
 };
+use stdx::IntoTree as _;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::core::name::{JOB_LINK, Mac};
@@ -367,12 +368,12 @@ impl Netlink {
     pub(crate) fn neighbours(&self, link: u32) -> Result<BTreeMap<Ipv4Addr, Mac>, NetError> {
         let mut entries = self.neighbour_table(AddressFamily::Inet)?;
         entries.retain(|entry| entry.header.ifindex == link && entry.header.state == NeighbourState::Permanent);
-        Ok(entries.iter().filter_map(neighbour).filter_map(|(mac, address)| Some((address?, mac))).collect())
+        Ok(entries.iter().filter_map(neighbour).filter_map(|(mac, address)| Some((address?, mac))).into_map())
     }
 
     /// The forwarding entries of all bridges and VXLAN links, the latter with the host that they lead to.
     pub(crate) fn forwarding_entries(&self) -> Result<BTreeMap<Mac, Option<Ipv4Addr>>, NetError> {
-        Ok(self.neighbour_table(AddressFamily::Bridge)?.iter().filter_map(neighbour).collect())
+        Ok(self.neighbour_table(AddressFamily::Bridge)?.iter().filter_map(neighbour).into_map())
     }
 
     /// Make a link a port of the bridge.

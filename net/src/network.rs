@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use host_types::JobId;
 use host_types::job::PublishedPort;
 use nix::unistd::Pid;
+use stdx::IntoTree as _;
 
 use crate::core::firewall::Access;
 use crate::core::overlay::{self, Neighbour};
@@ -301,9 +302,9 @@ impl Network {
         };
         let routes: BTreeSet<Route> = std::thread::scope(|scope| {
             let asked: Vec<_> = near.iter().map(|route| (*route, scope.spawn(|| answers(route)))).collect();
-            asked.into_iter().filter_map(|(route, asked)| asked.join().is_ok_and(|is| is).then_some(route)).collect()
+            asked.into_iter().filter_map(|(route, asked)| asked.join().is_ok_and(|is| is).then_some(route)).into_set()
         });
-        let ends = routes.iter().map(|route| overlay::endpoint(route.to)).collect();
+        let ends = routes.iter().map(|route| overlay::endpoint(route.to)).into_set();
         self.call(|reply| Call::Straighten { routes, reply })??;
         Ok(ends)
     }

@@ -13,6 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use stdx::IntoTree as _;
+
 use crate::bridge::{self, Uplink};
 use crate::core::firewall::single;
 use crate::core::name::{End, mac};
@@ -93,7 +95,7 @@ pub(crate) fn near(netlink: &Netlink, options: &Options, uplink: Option<&Uplink>
 /// The path MTUs that an earlier run set.
 pub(crate) fn narrowed(netlink: &Netlink, options: &Options) -> Result<BTreeMap<Ipv4Addr, u32>, NetError> {
     let routes = netlink.routes_of(&[endpoint(options.subnet)])?;
-    Ok(routes.into_iter().filter(|route| route.mtu > 0).map(|route| (endpoint(route.to), route.mtu)).collect())
+    Ok(routes.into_iter().filter(|route| route.mtu > 0).map(|route| (endpoint(route.to), route.mtu)).into_map())
 }
 
 /// The route for probing whether a host on the same segment accepts unencapsulated packets.

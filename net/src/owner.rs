@@ -10,6 +10,7 @@ use host_types::job::PublishedPort;
 use nix::errno::Errno;
 use nix::unistd::Pid;
 use stdx::Instant;
+use stdx::IntoTree as _;
 
 use crate::bridge::{self, Uplink};
 use crate::core::firewall::{self, Access, Grants, Interfaces, JobAccess, Link, Near, Policy, Published};
@@ -276,7 +277,7 @@ impl Owner {
         self.options.reach = reach;
         let held = self.ipam.held().filter_map(|(job, address)| Some((address, self.jobs.get(job)?)));
         let wanted: BTreeSet<Link> =
-            held.flat_map(|(address, known)| links_of(&self.options, address, known)).collect();
+            held.flat_map(|(address, known)| links_of(&self.options, address, known)).into_set();
         let gone: Vec<Link> = self.table.links().difference(&wanted).copied().collect();
         let new: Vec<Link> = wanted.difference(self.table.links()).copied().collect();
         self.table.change_links(&gone, &new)
@@ -464,7 +465,7 @@ impl Owner {
     fn reconcile(&mut self, live: &BTreeSet<JobId>) -> Result<Reconciled, NetError> {
         let mut found = Reconciled::default();
         let namespaces: BTreeSet<JobId> =
-            self.jobs.iter().filter(|(_, known)| known.is_daemons).map(|(job, _)| job.clone()).collect();
+            self.jobs.iter().filter(|(_, known)| known.is_daemons).map(|(job, _)| job.clone()).into_set();
         let mut found_ports: BTreeMap<String, Found> = BTreeMap::new();
         for link in ports(&self.netlink, &self.options.bridge)? {
             let port = match read(&self.options.bridge, &link) {
@@ -493,7 +494,7 @@ impl Owner {
         for job in gone {
             self.detach(&job)?;
         }
-        found.missing = live.difference(&found.kept).cloned().collect();
+        found.missing = live.difference(&found.kept).cloned().into_set();
         Ok(found)
     }
 
@@ -561,7 +562,7 @@ fn policy(
 ) -> Policy {
     let granted = jobs.iter().filter_map(|(job, known)| Some((ipam.address(job)?, grants(options, known)?.clone())));
     let access =
-        JobAccess { deny: options.access.deny.clone(), allow: options.access.allow.clone(), jobs: granted.collect() };
+        JobAccess { deny: options.access.deny.clone(), allow: options.access.allow.clone(), jobs: granted.into_map() };
     let published = jobs.iter().filter_map(|(job, known)| Some((ipam.address(job)?, &known.published)));
     let published = published.flat_map(|(address, ports)| {
         ports.iter().map(move |port| Published { port: port.host, to: SocketAddrV4::new(address, port.job) })

@@ -8,6 +8,7 @@ use host_types::JobId;
 use host_types::network::{Destination, Probe, ProbeOutcome};
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::gettid;
+use stdx::IntoTree as _;
 
 use crate::core::firewall::{Grants, Match, single};
 use crate::error::NetError;
@@ -142,7 +143,7 @@ impl Network {
         let grants =
             Some(Grants { allow: allow.collect(), ..Grants::default() }).filter(|_| !options.access.deny.is_empty());
         let job = match self.probe_job(Known {
-            reach: targets.peers.values().copied().collect(),
+            reach: targets.peers.values().copied().into_set(),
             grants,
             ..Known::default()
         }) {
@@ -161,7 +162,7 @@ impl Network {
         // Once more, since a firewall may just have been reloaded. Now encapsulated packets are traced too, which costs more.
         if !failed.is_empty() {
             os::clock::pause(PROBE_TIMEOUT);
-            let hosts = failed.iter().flat_map(|check| check.hosts(options)).collect();
+            let hosts = failed.iter().flat_map(|check| check.hosts(options)).into_set();
             probes.extend(attempt(options, &job, &failed, &hosts));
         }
         Ok(probes)

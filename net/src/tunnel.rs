@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use netlink_packet_route::link::InfoKind;
 use nix::errno::Errno;
+use stdx::IntoTree as _;
 
 use crate::core::overlay::{Neighbour, endpoint};
 use crate::core::subnet::Subnet;
@@ -94,7 +95,7 @@ fn ensure_one(
     wireguard.change_peers(name, &tunnel::plan(tunnel, neighbours, &device.peers, now_s))?;
     let is_connected = |key| device.peers.get(key).is_some_and(|peer| peer.is_connected(now_s));
     let connected = tunnel.peers.iter().filter(|(_, peer)| is_connected(&peer.public_key));
-    Ok(TunnelStatus { public_key: device.public_key, connected: connected.map(|(subnet, _)| *subnet).collect() })
+    Ok(TunnelStatus { public_key: device.public_key, connected: connected.map(|(subnet, _)| *subnet).into_set() })
 }
 
 /// The link gets the same address as the VXLAN link, so connections survive a change of the transport.

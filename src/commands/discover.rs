@@ -16,6 +16,7 @@ use discovery::backend::{self, Backend, BackendError};
 use discovery::core::registry::{Entry, Event, Registry};
 use discovery::render::{self, Kept};
 use os::signal::Shutdown;
+use stdx::IntoTree as _;
 use types::{Fault, JobId, ServiceName};
 
 use crate::host_config::HostConfig as _;
@@ -223,7 +224,7 @@ fn watch(context: &Context, backend: &dyn Backend, services: &[ServiceName]) -> 
                 let all: BTreeMap<_, _> = entries
                     .into_iter()
                     .map(|entry| ((entry.instance.service.clone(), entry.instance.job.clone()), entry.instance))
-                    .collect();
+                    .into_map();
                 known
                     .iter()
                     .filter(|(key, _)| !all.contains_key(*key))

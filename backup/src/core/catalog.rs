@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::controller::BackupEntry;
+use stdx::IntoTree as _;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -117,7 +118,7 @@ impl Catalog {
         past: &[(String, u64)],
         at_ms: Option<u64>,
     ) -> Option<&Snapshot> {
-        let used = BTreeSet::from_iter(self.0.iter().flat_map(|snapshot| snapshot.values("uses")).chain(pinned));
+        let used = self.0.iter().flat_map(|snapshot| snapshot.values("uses")).chain(pinned).into_set();
         self.find(VOLUME, |snapshot| snapshot.has("volume", name) && snapshot.is_among(&used), past, at_ms)
     }
 

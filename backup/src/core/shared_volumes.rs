@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::controller::BackupObject;
+use stdx::IntoTree as _;
 use types::app::Release;
 use types::{AppId, HostId, VolumeName};
 
@@ -27,16 +28,19 @@ pub(crate) fn of_release(release: &Release) -> impl Iterator<Item = Share> {
 
 /// The shares of the releases that a restore of these objects starts.
 pub(crate) fn of_backup(objects: &[BackupObject]) -> Shares {
-    let started = BTreeSet::from_iter(objects.iter().filter_map(|object| match object {
-        BackupObject::App(app) => app.release.as_ref(),
-        BackupObject::Formation(formation) => Some(&formation.release),
-        _ => None,
-    }));
+    let started = objects
+        .iter()
+        .filter_map(|object| match object {
+            BackupObject::App(app) => app.release.as_ref(),
+            BackupObject::Formation(formation) => Some(&formation.release),
+            _ => None,
+        })
+        .into_set();
     let releases = objects.iter().filter_map(|object| match object {
         BackupObject::Release(release) if started.contains(&release.id) => Some(release),
         _ => None,
     });
-    releases.flat_map(of_release).collect()
+    releases.flat_map(of_release).into_set()
 }
 
 /// The volumes of other apps that an app waits for, out of those that the restore loads.

@@ -6,6 +6,7 @@ use api::cell::LINKS;
 use api::controller::{self as endpoints, BackupObject, DatastoreChange, HowToDeploy, NewDeployment, NewRelease, Tool};
 use api::objects::{APPS, DEPLOYMENTS, RESOURCES};
 use os::clock::WallTime;
+use stdx::IntoTree as _;
 use types::app::{App, DeploymentStatus};
 use types::datastore::Kind;
 use types::{ApiError, AppId, Code, Fault, ReleaseId};
@@ -41,13 +42,13 @@ pub(crate) fn run(
     let all = format::objects(&repository, &snapshot.id, alive)?;
     let app =
         selection::apps(&all).find(|app| app.name.as_str() == name).ok_or_else(|| none_before(name, at_ms))?.clone();
-    let mut existing = BTreeSet::from_iter(APPS.list(&options.store, &[])?.0.into_iter().map(|row| row.value.id));
+    let mut existing = APPS.list(&options.store, &[])?.0.into_iter().map(|row| row.value.id).into_set();
     let ids = match resource {
         Some(text) => [deleted_datastore(task, &all, &app, text, &existing)?].into(),
         None => selection::resources(&all, &app.id)
             .map(|resource| resource.id.to_string())
             .chain([app.id.to_string()])
-            .collect(),
+            .into_set(),
     };
     let warnings = shared_volumes::warnings(&all, &app.id, &existing);
     let mut objects = selection::of(all, &ids, &existing);

@@ -1,11 +1,12 @@
 //! Brings back volumes, waits for them and for datastores, and starts each app when its own data is there.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use api::backup_tables::SAVED_VOLUMES;
 use api::cell::{HOSTS, VOLUMES};
 use api::controller::{BackupObject, HostStep};
 use api::overview::{ANSWER_MAX, ask_all};
+use stdx::IntoTree as _;
 use types::datastore::Status;
 use types::host::HostState;
 use types::{ApiError, AppId, Fault, HostId, VolumeName};
@@ -26,9 +27,8 @@ pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(VolumeName, &String, u6
     let open = HOSTS.list(&options.store, &[])?.0.into_iter().map(|row| row.value);
     let open = open.filter(|host| host.state == HostState::Up && fittest.contains(&host.id)).map(|host| host.id);
     let answers = ask_all(&options.run_dir, open, ANSWER_MAX, |host| host.call(&api::host::STATUS, &[], &()));
-    let mut free = BTreeMap::from_iter(
-        answers.into_iter().filter_map(|(host, status)| Some((host, status.ok()?.disk_free_bytes))),
-    );
+    let mut free =
+        answers.into_iter().filter_map(|(host, status)| Some((host, status.ok()?.disk_free_bytes))).into_map();
     let apps = api::objects::APPS.list(&options.store, &[])?.0;
     for id in apps.iter().filter_map(|app| app.value.release.as_ref()) {
         if let Some(row) = api::objects::RELEASES.get(&options.store, &[id.as_str()])? {
@@ -115,9 +115,8 @@ impl Plan {
         let task = target.task;
         let store = &task.options.store;
         objects.iter().filter(|object| matches!(object, BackupObject::App(_))).try_for_each(|app| target.send(app))?;
-        let datastores = BTreeSet::from_iter(
-            selection::apps(objects).filter(|app| app.datastore().is_some()).map(|app| app.id.as_str()),
-        );
+        let datastores =
+            selection::apps(objects).filter(|app| app.datastore().is_some()).map(|app| app.id.as_str()).into_set();
         let mut plan = Vec::new();
         let mut loads = Vec::new();
         for app in selection::apps(objects) {
@@ -153,7 +152,7 @@ impl Plan {
             plan.push((app.id.clone(), app.name.to_string(), needs));
         }
         let shares = shared_volumes::of_backup(objects);
-        let loaded = loads.iter().map(|(name, ..)| name).collect();
+        let loaded = loads.iter().map(|(name, ..)| name).into_set();
         for (app, _, needs) in &mut plan {
             needs.extend(shared_volumes::awaited(&shares, app, &loaded).into_iter().map(Need::Volume));
         }

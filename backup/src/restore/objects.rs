@@ -10,6 +10,7 @@ use api::objects::{ARTIFACTS, GARBAGE};
 use pg_appliance::member_api::folder_of;
 use pg_appliance_core::archive::{BACKUPS, Backup, Piece, gap};
 use pg_appliance_core::lineage;
+use stdx::IntoTree as _;
 use types::app::{Artifact, ArtifactKind};
 use types::datastore::{Datastore, Origin};
 use types::stack::{Distribution, META_LAYERS};
@@ -46,9 +47,8 @@ impl Target<'_> {
         self.task.step("Restoring slugs, images and repositories")?;
         let lost = self.load_blobs(objects)?;
         self.task.step("Restoring releases, routes and datastores")?;
-        let stores = BTreeSet::from_iter(
-            selection::apps(objects).filter(|app| app.datastore().is_some()).map(|app| app.id.to_string()),
-        );
+        let stores =
+            selection::apps(objects).filter(|app| app.datastore().is_some()).map(|app| app.id.to_string()).into_set();
         let early = selection::of(objects.to_vec(), &stores, &BTreeSet::new());
         let is_early = |object: &&BackupObject| {
             matches!(object, BackupObject::Artifact(_) | BackupObject::Release(_) | BackupObject::Datastore(..))
@@ -135,7 +135,7 @@ impl Target<'_> {
         let blobs = BlobClient::service(&options.run_dir);
         let mut batches = BTreeMap::<&str, Vec<&Digest>>::new();
         let mut lost = BTreeSet::new();
-        for digest in BTreeSet::from_iter(objects.iter().flat_map(selection::blobs)) {
+        for digest in objects.iter().flat_map(selection::blobs).into_set() {
             match self.manifest.blobs.get(digest) {
                 _ if blobs.touch(digest)? => {}
                 Some(snapshot) => batches.entry(snapshot).or_default().push(digest),

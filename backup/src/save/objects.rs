@@ -12,6 +12,7 @@ use api::controller::{self as endpoints, BackupEntry, BackupHead, BackupObject};
 use api::{cell, objects};
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use types::{ApiError, AppId, Digest, Fault};
 
@@ -176,7 +177,7 @@ fn manifest(task: &Task<'_>, settings: &Settings, seen: &Seen, head: BackupHead)
         ancestors: settings.ancestors.clone(),
         volumes,
         blobs: BTreeMap::new(),
-        buckets: views.map(|view| (view.wanted.app.clone(), view.history())).collect(),
+        buckets: views.map(|view| (view.wanted.app.clone(), view.history())).into_map(),
     })
 }
 
@@ -219,7 +220,7 @@ pub(super) fn save(task: &Task<'_>, repository: &Repository, settings: &Settings
     let previous_ms = results.latest.as_ref().map_or(0, |latest| latest.at_ms);
     added_bytes +=
         saved_volumes.clone().filter(|saved| saved.at_ms > previous_ms).map(|saved| saved.added_bytes).sum::<u64>();
-    let used = BTreeSet::from_iter(manifest.blobs.values().chain(saved_volumes.map(|saved| &saved.snapshot)));
+    let used = manifest.blobs.values().chain(saved_volumes.map(|saved| &saved.snapshot)).into_set();
     tags.extend([format!("kind={CLUSTER}"), format!("added={added_bytes}")]);
     tags.extend(settings.ancestors.first().map(|(parent, _)| format!("parent={parent}")));
     tags.extend(seen.apps.iter().map(|app| format!("app={app}")).chain(used.iter().map(|id| format!("uses={id}"))));

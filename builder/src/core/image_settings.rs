@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use stdx::IntoTree as _;
 use types::app::{Image, Map};
 use types::process::normal_path;
 use types::stack::{BUILD_ARG_PREFIX, BUILD_CONTEXT, BUILD_TARGET, DOCKERFILE};
@@ -49,7 +50,7 @@ pub(crate) fn read(env: &Map, heroku: &HerokuYml, exists: &dyn Fn(&str) -> bool)
         dockerfile: dockerfile.unwrap_or_else(|| join(&context, DOCKERFILE_NAMES[0])),
         context,
         target: setting(BUILD_TARGET).map(str::to_owned).or(heroku.target.clone()),
-        arguments: heroku.arguments.clone().into_iter().chain(given).collect(),
+        arguments: heroku.arguments.clone().into_iter().chain(given).into_map(),
     })
 }
 

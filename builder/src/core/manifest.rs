@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::controller::NewTask;
+use stdx::IntoTree as _;
 use types::ProcessType;
 use types::app::{Map, ProcessSpec};
 use types::manifest::{Cron, Manifest, Variable};
@@ -33,7 +34,7 @@ pub(crate) fn formation<'m>(
 ) -> BTreeMap<ProcessType, u32> {
     let counts = manifests.flat_map(|manifest| &manifest.formation).filter(|(kind, _)| *kind != "release");
     let counts = counts.filter_map(|(kind, formation)| Some((ProcessType::parse(kind).ok()?, formation.quantity?)));
-    counts.filter(|(kind, _)| processes.contains_key(kind)).collect()
+    counts.filter(|(kind, _)| processes.contains_key(kind)).into_map()
 }
 
 /// Whether a manifest has this cron entry. An import from Dokku repeats the entries of the app's own file.

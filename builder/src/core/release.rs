@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use api::controller::{Build, NewRelease};
 use appspec::next_release::{META_COMMIT, META_DECLARED_CHECKS, Processes, carry_over};
+use stdx::IntoTree as _;
 use types::app::{ArtifactKind, Image, Map, Port, ProcessSpec, Release};
 use types::manifest::Check;
 use types::{ApiError, AppName, ArtifactId, Code, Fault, ProcessType, ServiceName};
@@ -42,7 +43,7 @@ pub(crate) struct Product {
 impl Product {
     /// The slug that an existing release runs.
     pub(crate) fn of(release: &Release, pins: &Map) -> Product {
-        let commands = release.processes.iter().map(|(kind, spec)| (kind.to_string(), spec.args.clone())).collect();
+        let commands = release.processes.iter().map(|(kind, spec)| (kind.to_string(), spec.args.clone())).into_map();
         Product { artifacts: release.artifacts.clone(), commands, pins: pins.clone(), ..Product::default() }
     }
 

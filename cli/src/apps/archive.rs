@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result};
 use api::archive::{LAYERS, append, document, layer_of, versioned};
 use api::controller::Task;
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 use types::app::{App, Artifact, Release};
 use types::route::Route;
 use types::secret::HIDDEN;
@@ -51,7 +52,7 @@ pub(crate) struct Contents {
 impl Contents {
     /// The layers that follow in the archive.
     pub(crate) fn layers(&self) -> BTreeSet<Digest> {
-        self.artifacts.iter().flat_map(Artifact::own_layers).cloned().collect()
+        self.artifacts.iter().flat_map(Artifact::own_layers).cloned().into_set()
     }
 
     /// The variables of the release, and those of its process types.
@@ -68,7 +69,7 @@ impl Contents {
             .release
             .iter()
             .flat_map(|release| std::iter::once(&release.env).chain(release.processes.values().map(|spec| &spec.env)));
-        all.flatten().filter(|(_, value)| *value == HIDDEN).map(|(name, _)| name.clone()).collect()
+        all.flatten().filter(|(_, value)| *value == HIDDEN).map(|(name, _)| name.clone()).into_set()
     }
 }
 

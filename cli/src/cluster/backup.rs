@@ -12,6 +12,7 @@ use api::controller::{self as endpoints, BackupObject};
 use clap::Args;
 use rpc::Client;
 use rpc::client::Body;
+use stdx::IntoTree as _;
 use types::datastore::Kind;
 use types::secret::HIDDEN;
 use types::units::format_size;
@@ -95,7 +96,7 @@ impl Summary {
     }
 
     fn json(&self, index: &BackupIndex, warnings: &[String]) -> Result<()> {
-        let apps: BTreeSet<&AppName> = self.apps.values().collect();
+        let apps: BTreeSet<&AppName> = self.apps.values().into_set();
         term::json(&serde_json::json!({ "backup": index.head, "apps": apps, "warnings": warnings }))
     }
 }

@@ -10,6 +10,7 @@ use clap::Args;
 use os::stream::LocalStream;
 use rpc::attach::PROTOCOL;
 use rpc::{Client, Endpoint, Upgrade};
+use stdx::IntoTree as _;
 use types::{AppId, JobId};
 
 use crate::jobs::local::LocalApp;
@@ -79,7 +80,7 @@ pub fn start(
 ) -> Result<Program> {
     let (columns, rows) = run::size();
     let env = std::env::var("TERM").ok().filter(|_| tty).map(|kind| ("TERM".to_owned(), kind));
-    let wish = Wish { args, env: env.into_iter().collect(), tty, rows, columns };
+    let wish = Wish { args, env: env.into_iter().into_map(), tty, rows, columns };
     let opened = client.upgrade(endpoint, params, &[], PROTOCOL, &wish);
     let (stream, early) = opened.map_err(|error| named(error, "job", params.last().copied().unwrap_or_default()))?;
     Ok(Program { early: Cursor::new(early), stream })

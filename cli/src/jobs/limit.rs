@@ -4,6 +4,7 @@ use anyhow::{Result, bail};
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use stdx::IntoTree as _;
 use types::app::{ProcessSpec, Stopping};
 use types::job::Resources;
 use types::units::{self, UnitError};
@@ -72,7 +73,7 @@ fn list(context: &Context, release: &types::app::Release) -> Result<()> {
         let shown =
             |process: &'_ ProcessSpec| Shown { resources: process.resources.clone(), stopping: process.stopping };
         let all: std::collections::BTreeMap<_, _> =
-            release.processes.iter().map(|(kind, process)| (kind, shown(process))).collect();
+            release.processes.iter().map(|(kind, process)| (kind, shown(process))).into_map();
         return term::json(&all);
     }
     let text = |value: Option<String>| value.unwrap_or_else(|| "default".to_owned());

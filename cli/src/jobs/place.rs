@@ -3,6 +3,7 @@
 use anyhow::Result;
 use api::controller::{self as endpoints, NewScale};
 use clap::Args;
+use stdx::IntoTree as _;
 use types::ProcessType;
 use types::app::{App, Priority};
 use types::rollout::WhenBusy;
@@ -69,7 +70,7 @@ fn list(context: &Context, app: &App, release: &types::app::Release, only: Optio
             .map(|(kind, process)| {
                 (kind, serde_json::json!({ "tags": app.tags_for(release, kind), "priority": process.priority }))
             })
-            .collect();
+            .into_map();
         return term::json(&all);
     }
     let rows: Vec<Vec<String>> = processes

@@ -3,6 +3,7 @@
 use anyhow::{Result, bail};
 use api::controller::{self as endpoints, Job};
 use clap::{Args, Subcommand};
+use stdx::IntoTree as _;
 use types::app::Port;
 use types::job::{CheckKind, HealthCheck};
 use types::{ApiError, Fault, ProcessType};
@@ -140,7 +141,7 @@ fn written(check: &HealthCheck) -> String {
 /// The port of a process type that sets none.
 fn unset_port(kind: &ProcessType, jobs: &[Job]) -> String {
     let serving = jobs.iter().filter(|job| job.process_type == *kind && job.state == "up");
-    let ports = std::collections::BTreeSet::from_iter(serving.filter_map(|job| job.chosen_port));
+    let ports = serving.filter_map(|job| job.chosen_port).into_set();
     if !ports.is_empty() {
         format!("{} (detected)", Vec::from_iter(ports.iter().map(u16::to_string)).join(", "))
     } else if kind.as_str() == "web" || kind.as_str().ends_with("-web") {
@@ -153,7 +154,7 @@ fn unset_port(kind: &ProcessType, jobs: &[Job]) -> String {
 fn list(context: &Context, release: &types::app::Release, jobs: &[Job]) -> Result<()> {
     if context.format == Format::Json {
         let all: std::collections::BTreeMap<_, _> =
-            release.processes.iter().map(|(kind, process)| (kind, &process.ports)).collect();
+            release.processes.iter().map(|(kind, process)| (kind, &process.ports)).into_map();
         return term::json(&all);
     }
     let none = || "-".to_owned();

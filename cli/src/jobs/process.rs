@@ -1,12 +1,11 @@
 //! `process`: an app's process types and their commands. A change creates and deploys a release.
 
-use std::collections::BTreeMap;
-
 use anyhow::Result;
 use api::controller::{self as endpoints, NewRelease};
 use appspec::next_release::{self, ProcessSettings, Settings};
 use clap::{Args, Subcommand};
 use rpc::Client;
+use stdx::IntoTree as _;
 use types::app::{App, ArtifactKind, ProcessSpec};
 use types::process::{Overrides, quoted};
 use types::{ApiError, Fault, ProcessType};
@@ -151,7 +150,7 @@ fn list(context: &Context, controller: &Client, app: &App) -> Result<()> {
             let command = spec.command_line(image.as_ref());
             serde_json::json!({ "command": command, "overrides": spec.overrides, "init": has_init(spec) })
         };
-        return term::json(&BTreeMap::from_iter(release.processes.iter().map(|(kind, spec)| (kind, shown(spec)))));
+        return term::json(&release.processes.iter().map(|(kind, spec)| (kind, shown(spec))).into_map());
     }
     let row = |(kind, spec): (&ProcessType, &ProcessSpec)| {
         let line = spec.command_line(image.as_ref());

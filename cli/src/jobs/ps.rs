@@ -8,6 +8,7 @@ use api::controller::{self as endpoints, Job, NewPlan, NewScale};
 use appspec::next_release::Settings;
 use clap::Args;
 use rpc::Client;
+use stdx::IntoTree as _;
 use types::app::{App, ProcessSpec, Release};
 use types::limit::AtLimit;
 use types::rollout::WhenBusy;
@@ -157,7 +158,7 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
         return plan::show(context, &controller, &app, &NewPlan { scale: wanted, ..NewPlan::default() });
     }
     let start = os::clock::now();
-    let wake = wanted.keys().filter(|_| args.wake).map(|kind| (kind.clone(), args.idle)).collect();
+    let wake = wanted.keys().filter(|_| args.wake).map(|kind| (kind.clone(), args.idle)).into_map();
     let when_busy = if args.queue { WhenBusy::Queue } else { WhenBusy::Refuse };
     let request = NewScale { new_processes: wanted, wake, when_busy, ..NewScale::default() };
     let which = [app.id.as_str(), endpoints::CURRENT];
@@ -224,7 +225,7 @@ fn show_scale(context: &Context, controller: &Client, app: &App, release: &Relea
         true => spec.initial_count.unwrap_or(u32::from(kind.as_str() == "web")),
         false => running.get(kind).copied().unwrap_or(0),
     };
-    let counts = BTreeMap::from_iter(release.processes.iter().map(|(kind, spec)| (kind, count(kind, spec))));
+    let counts = release.processes.iter().map(|(kind, spec)| (kind, count(kind, spec))).into_map();
     if release.artifacts.is_empty() {
         term::note(&format!("{} has not been deployed; its first deployment starts these jobs", app.name));
     }

@@ -6,6 +6,7 @@ use anyhow::Result;
 use api::controller::{self as endpoints, Decision, Job};
 use clap::Args;
 use rpc::Client;
+use stdx::IntoTree as _;
 use types::{ApiError, AppId};
 
 use crate::help::explain::advise;
@@ -50,7 +51,7 @@ fn decisions(context: &Context, controller: &Client, typed: &str) -> Result<Vec<
         is_it || (own.is_none() && job.process_type.as_str() == typed)
     };
     let active = controller.call(&endpoints::ACTIVE_JOBS, &[], &())?;
-    let apps: BTreeSet<AppId> = active.into_iter().filter(is_meant).map(|job| job.app).collect();
+    let apps: BTreeSet<AppId> = active.into_iter().filter(is_meant).map(|job| job.app).into_set();
     let mut found = Vec::new();
     for app in apps {
         found.extend(ask(app.as_str(), typed)?);

@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 use api::controller::{self as endpoints, PreviewSettingsChange, PreviewSummary};
 use clap::{Args, Subcommand};
 use rpc::Client;
+use stdx::IntoTree as _;
 use types::app::App;
 use types::preview::PreviewSettings;
 use types::{Fault, units};
@@ -131,7 +132,7 @@ pub(crate) fn previews(context: &Context, args: Previews) -> Result<()> {
 fn change(app: &App, settings: Settings) -> PreviewSettingsChange {
     let Settings { inherit, fork, empty, scrub, seed, max, idle, lifetime, domain, password, cron, alerts } = settings;
     let source = fork.map(|name| if name.is_empty() { app.name.to_string() } else { name }).or(empty.then(String::new));
-    let inherit = inherit.map(|names| names.into_iter().filter(|name| !name.is_empty()).collect());
+    let inherit = inherit.map(|names| names.into_iter().filter(|name| !name.is_empty()).into_set());
     PreviewSettingsChange {
         inherit,
         source,

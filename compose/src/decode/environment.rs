@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use stdx::IntoTree as _;
+
 use super::{Decoder, last_of_each};
 use crate::Error;
 use crate::node::{Field, Value, Variables};
@@ -11,7 +13,7 @@ impl Decoder<'_, '_> {
     /// Returns the variables of `env_file`, overridden by those of `environment`.
     pub(super) fn environment(&mut self, service: &Field) -> Result<BTreeMap<String, Option<String>>, Error> {
         let mut own = self.pairs(service, "environment")?;
-        let known: Variables = own.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
+        let known: Variables = own.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).into_map();
         let mut files = Vec::new();
         for item in service.items_of("env_file") {
             let path = if item.is_map() { item.require("path")? } else { item.clone() };
@@ -28,7 +30,7 @@ impl Decoder<'_, '_> {
                 self.reader.env_file(&path, format, Some(&item), &[&self.scope.variables, &known], &mut variables)?;
             }
         }
-        let mut environment: BTreeMap<_, _> = variables.into_iter().map(|(name, value)| (name, Some(value))).collect();
+        let mut environment: BTreeMap<_, _> = variables.into_iter().map(|(name, value)| (name, Some(value))).into_map();
         environment.append(&mut own);
         Ok(environment)
     }

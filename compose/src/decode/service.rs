@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use stdx::IntoTree as _;
+
 use super::{Decoder, last_of_each};
 use crate::node::{Field, Value};
 use crate::reader::is_remote;
@@ -73,7 +75,7 @@ impl Decoder<'_, '_> {
             },
             dockerfile: dockerfile.or_else(|| dockerfile_inline.is_none().then(|| "Dockerfile".to_owned())),
             dockerfile_inline,
-            args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
+            args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).into_map(),
             target: field.string("target"),
             secrets: self.file_references(field, "secrets", "")?,
             no_cache: field.is_set("no_cache")?,
@@ -121,7 +123,7 @@ impl Decoder<'_, '_> {
 
     fn dependencies(&mut self, field: &Field, links: &[Link]) -> Result<BTreeMap<String, Dependency>, Error> {
         let linked = Dependency { condition: Condition::Started, required: true, restart: true };
-        let mut dependencies: BTreeMap<_, _> = links.iter().map(|link| (link.service.clone(), linked)).collect();
+        let mut dependencies: BTreeMap<_, _> = links.iter().map(|link| (link.service.clone(), linked)).into_map();
         for (name, entry) in field.entries_of("depends_on") {
             let condition = entry.require("condition")?;
             let dependency = Dependency {

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
+use stdx::IntoTree as _;
+
 use crate::archive::{self, ArchiveError, Entry, Kind, TarLimits, Whiteout, link_target};
 use crate::limits::{ACCOUNTS_BYTES_MAX, LINKED_ACCOUNTS_BYTES_MAX, LINKED_ACCOUNTS_MAX, LINKS_MAX};
 
@@ -115,7 +117,7 @@ impl Accounts {
     pub fn of_files(passwd: Option<Vec<u8>>, group: Option<Vec<u8>>) -> Accounts {
         let files = [(PASSWD_FILE, passwd), (GROUP_FILE, group)];
         Accounts {
-            files: files.into_iter().filter_map(|(name, text)| Some((name.to_vec(), Trace::Is(text?)))).collect(),
+            files: files.into_iter().filter_map(|(name, text)| Some((name.to_vec(), Trace::Is(text?)))).into_map(),
         }
     }
 

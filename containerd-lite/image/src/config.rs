@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use host_types::artifact::ImageHealthcheck;
 use serde::Deserialize;
+use stdx::IntoTree as _;
 
 use crate::platform::Platform;
 
@@ -125,7 +126,7 @@ impl Config {
         Settings {
             entrypoint: raw.entrypoint.unwrap_or_default(),
             command: raw.cmd.unwrap_or_default(),
-            env: raw.env.unwrap_or_default().into_iter().map(pair).collect(),
+            env: raw.env.unwrap_or_default().into_iter().map(pair).into_map(),
             working_dir: absolute(raw.working_dir.unwrap_or_default()),
             user: raw.user.unwrap_or_default(),
             ports,
@@ -140,7 +141,7 @@ impl Config {
             healthcheck: raw.healthcheck.and_then(RawHealthcheck::enabled),
             shell: raw.shell.unwrap_or_default(),
             on_build: raw.on_build.unwrap_or_default(),
-            labels: labels.map(|(name, value)| (name, value.unwrap_or_default())).collect(),
+            labels: labels.map(|(name, value)| (name, value.unwrap_or_default())).into_map(),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use host_types::Digest;
 use serde::Deserialize;
+use stdx::IntoTree as _;
 
 use crate::document::{Descriptor, Document, DocumentError, OCI_INDEX};
 use crate::find::{Fetched, Root, Source, SourceError};
@@ -135,7 +136,7 @@ impl Layout {
                 self.images.retain(has_tag);
             }
         }
-        let names: BTreeSet<&str> = self.images.iter().map(|one| name(one).unwrap_or("one without a name")).collect();
+        let names: BTreeSet<&str> = self.images.iter().map(|one| name(one).unwrap_or("one without a name")).into_set();
         let is_one = self.images.iter().all(|one| one.digest().ok() == self.images[0].digest().ok());
         if names.len() > 1 && !is_one {
             let names = names.into_iter().take(NAMES_TOLD_MAX).map(str::to_owned).collect();

@@ -19,6 +19,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 
 pub use detect::{Controller, Hierarchies};
 
@@ -442,7 +443,7 @@ impl Cgroup {
 pub fn remove_root(root: &str) -> Result<(), CgroupError> {
     let hierarchies = Hierarchies::detect()?;
     checked_name(root)?;
-    let mounts: BTreeSet<&PathBuf> = hierarchies.v1.values().chain(hierarchies.v2.iter()).collect();
+    let mounts: BTreeSet<&PathBuf> = hierarchies.v1.values().chain(hierarchies.v2.iter()).into_set();
     for mount in mounts {
         let dir = mount.join(root);
         if dir.join("cgroup.kill").exists() {

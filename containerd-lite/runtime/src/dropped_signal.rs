@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::fs;
 
+use stdx::IntoTree as _;
+
 /// The signals that request an end, and whose default action ends any other process.
 const REQUESTS: [i32; 4] = [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM];
 
@@ -32,7 +34,7 @@ fn outermost_receivers(statuses: &[(i32, String)], signal: i32) -> Vec<i32> {
     let receives = |status: &str| ["SigBlk:", "SigCgt:"].iter().any(|name| field(status, name).is_some_and(has_bit));
     let all = statuses.iter().filter(|(_, status)| receives(status));
     let parents: BTreeMap<i32, Option<i32>> =
-        all.map(|(pid, status)| (*pid, field(status, "PPid:").and_then(|parent| parent.parse().ok()))).collect();
+        all.map(|(pid, status)| (*pid, field(status, "PPid:").and_then(|parent| parent.parse().ok()))).into_map();
     let is_outermost = |parent: &Option<i32>| parent.is_none_or(|parent| !parents.contains_key(&parent));
     parents.iter().filter(|(_, parent)| is_outermost(parent)).map(|(pid, _)| *pid).collect()
 }

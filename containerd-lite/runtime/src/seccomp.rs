@@ -11,6 +11,7 @@ pub(crate) mod program;
 use std::collections::BTreeMap;
 
 use libc::sock_filter;
+use stdx::IntoTree as _;
 
 use program::{Action, Clause, Condition, Filter, Operator};
 
@@ -31,7 +32,7 @@ pub(crate) fn default_filter() -> Filter {
     let allow = |conditions| Clause { conditions, action: Action::ALLOW };
     let masked = |mask, value| Condition { argument: 0, operator: Operator::Masked(mask), value };
     let mut calls: BTreeMap<u32, Vec<Clause>> =
-        profile::allowed().map(|call| (number(call), vec![allow(Vec::new())])).collect();
+        profile::allowed().map(|call| (number(call), vec![allow(Vec::new())])).into_map();
     calls.insert(number(libc::SYS_clone), vec![allow(vec![masked(CLONE_SPACES, 0)])]);
     let missing = Clause { conditions: Vec::new(), action: Action::errno(libc::ENOSYS.cast_unsigned()) };
     calls.insert(number(libc::SYS_clone3), vec![missing]);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use host_types::{AppId, Digest};
+use stdx::IntoTree as _;
 
 use crate::core::disk_pressure::DiskSpace;
 use crate::limits::SPARE_LAYERS_PERCENT;
@@ -50,7 +51,7 @@ pub fn surplus(mut spares: Vec<Spare>, ran: &[Ran], space: DiskSpace) -> Vec<Spa
 
 /// Each app's rollback layers: the unused layers of its most recently placed job that has any.
 fn targets(spares: &[Spare], ran: &[Ran]) -> BTreeSet<Digest> {
-    let spare: BTreeSet<&Digest> = spares.iter().map(|spare| &spare.digest).collect();
+    let spare: BTreeSet<&Digest> = spares.iter().map(|spare| &spare.digest).into_set();
     let mut last: BTreeMap<&AppId, &Ran> = BTreeMap::new();
     for one in ran.iter().filter(|one| one.layers.iter().any(|layer| spare.contains(layer))) {
         let newest = last.entry(&one.app).or_insert(one);
@@ -58,7 +59,7 @@ fn targets(spares: &[Spare], ran: &[Ran]) -> BTreeSet<Digest> {
             *newest = one;
         }
     }
-    last.values().flat_map(|one| &one.layers).filter(|layer| spare.contains(layer)).cloned().collect()
+    last.values().flat_map(|one| &one.layers).filter(|layer| spare.contains(layer)).cloned().into_set()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use host_api::logs::LogRetention;
 use host_types::AppId;
 use os::file::{Durability, FileError};
+use stdx::IntoTree as _;
 
 use super::{JobLog, Logs};
 use crate::core::disk_pressure::DiskSpace;
@@ -135,7 +136,7 @@ impl Logs {
         is_disk_short: &dyn Fn() -> bool,
     ) -> Result<(), SegmentError> {
         let mut apps: BTreeMap<AppId, Vec<JobLog>> =
-            self.archived_apps()?.into_iter().map(|app| (app, Vec::new())).collect();
+            self.archived_apps()?.into_iter().map(|app| (app, Vec::new())).into_map();
         for log in self.jobs()?.iter().filter_map(|job| self.of_job(job)) {
             apps.entry(log.app.clone()).or_default().push(log);
         }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use host_api::logs::LogCursor;
 use memchr::memrchr;
+use stdx::IntoTree as _;
 
 use super::scan::{Filter, Hit, Scanner};
 use super::segment_file::{self, Segment, SegmentFile};
@@ -210,7 +211,8 @@ impl Search {
                 ControlFlow::Continue(())
             })?;
         }
-        let needed: BTreeSet<(usize, u64)> = last.iter().map(|Reverse((_, index, end))| (*index, end.number)).collect();
+        let needed: BTreeSet<(usize, u64)> =
+            last.iter().map(|Reverse((_, index, end))| (*index, end.number)).into_set();
         for (index, log) in self.logs.iter_mut().enumerate() {
             log.segments.retain(|segment| needed.contains(&(index, segment.number)));
         }

@@ -12,6 +12,7 @@ use host_types::job::{JobSpec, Lifecycle};
 use host_types::{ApiError, AppId, Fault, JobId, VolumeName};
 use runtime::cgroup::{Cgroup, CgroupSpec};
 use stdx::Instant;
+use stdx::IntoTree as _;
 
 use super::{Order, State};
 use crate::core::disk_pressure::{self, AppUsage, Storage, Unit};
@@ -184,7 +185,7 @@ impl State {
             Ok(mut found) => {
                 found.retain(|storage, _| !matches!(storage, Storage::Root(job) if !runs.contains_key(job)));
                 let sizes = |of: fn(&Usage) -> u64| -> BTreeMap<Storage, u64> {
-                    found.iter().map(|(storage, usage)| (storage.clone(), of(usage))).collect()
+                    found.iter().map(|(storage, usage)| (storage.clone(), of(usage))).into_map()
                 };
                 app_state.bytes.count(now, sizes(|usage| usage.bytes));
                 app_state.inodes.count(now, sizes(|usage| usage.inodes));
@@ -216,7 +217,7 @@ impl State {
             let Some(app) = disk_pressure::app_to_evict(usages, share).cloned() else { continue };
             let Some(usage) = self.apps.get_mut(&app).map(|app_state| app_state.usage(unit)) else { continue };
             let reason = usage.reason(now, unit);
-            let grown: BTreeSet<Storage> = usage.grown().cloned().collect();
+            let grown: BTreeSet<Storage> = usage.grown().cloned().into_set();
             let users = self.users(&app, |storage| grown.contains(storage));
             self.stop(&app, &users, unit, &reason);
         }
@@ -253,7 +254,7 @@ impl State {
         app_state.inodes_free = inodes_free;
         (app_state.is_counting, app_state.is_new) = (true, false);
         let mut groups: BTreeMap<Storage, Option<CgroupSpec>> =
-            app_state.bytes.storages().chain(app_state.inodes.storages()).map(|one| (one.clone(), None)).collect();
+            app_state.bytes.storages().chain(app_state.inodes.storages()).map(|one| (one.clone(), None)).into_map();
         for (job, monitored) in &self.runs {
             let Some(app_volumes) =
                 monitored.watched.app_volumes.as_ref().filter(|app_volumes| app_volumes.app == *app)

@@ -10,6 +10,7 @@ use host_types::network::Probe;
 use host_types::{ApiError, Fault};
 use net::{NetError, Network, ProbeTargets};
 use rpc_server::serve::LineWriter;
+use stdx::IntoTree as _;
 
 use crate::agent::Agent;
 
@@ -30,7 +31,7 @@ pub(super) fn run(agent: &Agent, request: &ProbeRequest) -> Result<Vec<Probe>, A
     let peers = request.peers.iter().filter(|(host, _)| **host != options.host);
     let targets = ProbeTargets {
         outbound: policy.and_then(|row| row.value.probe),
-        peers: peers.map(|(host, address)| (host.to_string(), *address)).collect(),
+        peers: peers.map(|(host, address)| (host.to_string(), *address)).into_map(),
     };
     let probes = network(agent)?.probe(&targets).map_err(|error| failed(&error))?;
     agent.shared.tools.health.probed(&probes);

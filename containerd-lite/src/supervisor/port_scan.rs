@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use host_types::JobId;
 use runtime::cgroup::Cgroup;
+use stdx::IntoTree as _;
 
 use super::{Event, Message, Supervisor};
 use crate::{container_spec, ports};
@@ -25,7 +26,7 @@ impl Supervisor {
             let protocol = |address: Ipv4Addr, port| {
                 probe.contains(&port).then(|| ports::protocol((address, port).into())).flatten()
             };
-            let found = found.map(|(address, port)| (port, protocol(address, port))).collect();
+            let found = found.map(|(address, port)| (port, protocol(address, port))).into_map();
             let _ = sender.send(Message::Event(id, Event::Scanned { run, found, cpu: cpu.unwrap_or_default() }));
         };
         // The job decides how long a probe takes, so it must not hold a shared worker. A job has one scan at a time.
@@ -42,5 +43,5 @@ impl Supervisor {
 fn open_ports(pid: i32, address: Ipv4Addr) -> impl Iterator<Item = u16> {
     let is_reachable = |socket: &SocketAddr| socket.ip().is_unspecified() || socket.ip().to_canonical() == address;
     let ports = ports::listening(pid).into_iter().filter(is_reachable).map(|socket| socket.port());
-    std::collections::BTreeSet::from_iter(ports).into_iter()
+    ports.into_set().into_iter()
 }

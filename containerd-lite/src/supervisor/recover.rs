@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use host_types::JobId;
 use host_types::job::NetworkMode;
+use stdx::IntoTree as _;
 
 use super::{Order, Supervisor};
 use crate::core::job::{Event, Found, Hold};
@@ -42,7 +43,7 @@ impl Supervisor {
             }
         }
         let lives = |lost: &&Lost| lost.found == Found::Running;
-        let live: BTreeSet<JobId> = taken.iter().filter(lives).map(|lost| lost.job.clone()).collect();
+        let live: BTreeSet<JobId> = taken.iter().filter(lives).map(|lost| lost.job.clone()).into_set();
         self.drop_leftovers(&live);
         taken.sort_by_key(|lost| self.entries.get(&lost.job).map(|entry| entry.claim.spec.priority));
         log::info!(jobs = taken.len(), running = live.len(); "jobs adopted");

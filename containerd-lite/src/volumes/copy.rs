@@ -17,6 +17,7 @@ use nix::sys::stat::{
 };
 use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, Whence, fchownat, linkat, lseek, mkfifoat, symlinkat, unlinkat};
+use stdx::IntoTree as _;
 
 use crate::limits::COPY_STEP_BYTES;
 use crate::tree::{self, TreeError, is_dir, kind};
@@ -153,7 +154,7 @@ impl Copy<'_> {
     fn level(&mut self, mut from: Dir, mut to: Dir, own: Option<(CString, FileStat)>) -> Result<Level, CopyError> {
         let names = tree::names(&mut from)?;
         if self.rounds.since.is_some() {
-            let wanted: BTreeSet<&CString> = names.iter().collect();
+            let wanted: BTreeSet<&CString> = names.iter().into_set();
             for gone in tree::names(&mut to)?.iter().filter(|name| !wanted.contains(name)) {
                 remove(&to, gone)?;
             }

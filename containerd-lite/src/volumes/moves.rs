@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use host_types::{ApiError, AppId, Code, VolumeName};
+use stdx::IntoTree as _;
 
 use super::Volumes;
 use super::snapshots::SNAPSHOTS;
@@ -92,7 +93,7 @@ impl Volumes {
         progress: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Sender, TransferError> {
         let text = |text: String| CString::new(text).expect("the name of a volume has no NUL");
-        let roots: Roots = volumes.iter().flat_map(trees).map(|(name, path)| (text(name), text(path))).collect();
+        let roots: Roots = volumes.iter().flat_map(trees).map(|(name, path)| (text(name), text(path))).into_map();
         sender.pass((&self.dir, &roots), settled, progress)
     }
 

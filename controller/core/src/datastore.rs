@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
+use stdx::IntoTree as _;
 use types::datastore::{Datastore, Kind, Topology};
 use types::{ApiError, units};
 
@@ -145,7 +146,7 @@ pub fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(), ApiErr
         ("frozen", _) => wanted.frozen = !value.is_empty() && switch()?,
         ("topology", _) => wanted.topology = if either("star", "chain")? { Topology::Chain } else { Topology::Star },
         ("extensions", _) => {
-            wanted.extensions = value.split_terminator(',').map(String::from).collect();
+            wanted.extensions = value.split_terminator(',').map(String::from).into_set();
             if !wanted.extensions.iter().all(|one| EXTENSIONS.contains(&one.as_str())) {
                 let error = ApiError::invalid(name, &format!("must be among {}", EXTENSIONS.join(",")));
                 return Err(error.hint(

@@ -6,6 +6,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use stdx::IntoTree as _;
 use types::app::{App, Map, Port, ProcessSpec, Release};
 use types::preview::{Preview, PreviewSettings};
 use types::process::Overrides;
@@ -88,7 +89,7 @@ pub fn check(settings: &PreviewSettings) -> Result<(), Invalid> {
     if settings.inherit.len() > INHERITED_MAX {
         return Err(Invalid::new("inherit", format!("may name at most {INHERITED_MAX} variables")));
     }
-    validate::env("inherit", &settings.inherit.iter().map(|name| (name.clone(), String::new())).collect())?;
+    validate::env("inherit", &settings.inherit.iter().map(|name| (name.clone(), String::new())).into_map())?;
     for (field, command) in [("scrub", &settings.scrub), ("seed", &settings.seed)] {
         if command.len() > COMMAND_BYTES_MAX || command.contains('\0') {
             return Err(Invalid::new(field, format!("must be text of at most {COMMAND_BYTES_MAX} bytes")));
@@ -142,7 +143,7 @@ pub fn with_aliases(app: &Map, original: &Map, copy: &Map) -> Map {
         let (url, _) = original.iter().find(|(name, url)| name.ends_with("_URL") && *url == value)?;
         Some((name.clone(), copy.get(url)?.clone()))
     };
-    app.iter().filter_map(alias).chain(copy.clone()).collect()
+    app.iter().filter_map(alias).chain(copy.clone()).into_map()
 }
 
 /// The process types of a new preview: those of its parent, with one job of each that runs, and without variables or host ports.
@@ -169,7 +170,7 @@ pub fn processes(
         };
         (kind.clone(), spec)
     };
-    release.processes.iter().map(copy).collect()
+    release.processes.iter().map(copy).into_map()
 }
 
 /// The reason why a preview must end now, if there is one. `is_connected` is whether its parent has a connected repository.

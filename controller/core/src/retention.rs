@@ -7,6 +7,7 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
+use stdx::IntoTree as _;
 use types::app::{Deployment, DeploymentStatus, Map, Release};
 use types::retention::{ClusterRetention, EffectiveRetention};
 pub use types::retention::{META_BUILDS, of_app, rollback_target};
@@ -110,7 +111,7 @@ pub fn surplus(past: &Past<'_>) -> Surplus {
 
 /// The releases that something refers to, however old they are.
 fn wanted<'a>(past: &Past<'a>) -> BTreeSet<&'a ReleaseId> {
-    let mut wanted: BTreeSet<&ReleaseId> = past.current.into_iter().chain(past.formations).collect();
+    let mut wanted: BTreeSet<&ReleaseId> = past.current.into_iter().chain(past.formations).into_set();
     for deployment in past.deployments.iter().filter(|deployment| !deployment.status.is_final()) {
         wanted.extend(deployment.old_release.iter().chain([&deployment.new_release]));
     }

@@ -10,10 +10,9 @@ mod homes;
 mod observe;
 mod run;
 
-use std::collections::BTreeSet;
-
 use controller_core::compose;
 use rpc_server::serve::{Call, LineWriter};
+use stdx::IntoTree as _;
 use types::access::Role;
 use types::compose::{ComposeAction, ComposeEvent, ComposePlan, ComposeProject, ComposeStatus};
 use types::route::RouteKind;
@@ -85,7 +84,7 @@ fn describe(controller: &Controller, call: &Call, plan: compose::Plan) -> Result
     for change in services.iter_mut().filter(|change| change.action == ComposeAction::Remove) {
         let app = controller.app(change.app.as_str())?.value;
         let routes = routes::of_app(&controller.store, &app)?.into_iter().filter(|route| route.kind == RouteKind::Http);
-        let mut domains = BTreeSet::from_iter(routes.map(|route| route.domain));
+        let mut domains = routes.map(|route| route.domain).into_set();
         domains.remove(&format!("{}.{}", app.name, controller.domain()?));
         if !domains.is_empty() {
             change.notes.push(format!("stops serving {}", Vec::from_iter(domains).join(", ")));

@@ -7,6 +7,7 @@ use api::controller::{Deleted, NewFormation, NewScale, ScaleRequest, ScaleState}
 use api::objects::{ACTIVE_DEPLOYMENTS, FORMATIONS, QUEUED_SCALES, QueuedScale, SCALES};
 use controller_core::validate;
 use rpc_server::serve::{Call, Exchange};
+use stdx::IntoTree as _;
 use types::ApiError;
 use types::app::Formation;
 use types::rollout::WhenBusy;
@@ -46,7 +47,7 @@ pub(crate) fn set(controller: &Controller, call: &Call, new: &NewFormation) -> R
     formations::change(controller, call.into(), call.param(0), call.param(1), None, |old| {
         // All of them are said anew.
         let none = old.keys().map(|kind| (kind.clone(), 0));
-        let new_processes = none.chain(new.processes.clone()).collect();
+        let new_processes = none.chain(new.processes.clone()).into_map();
         (new.processes.clone(), NewScale { new_processes, new_tags: new.tags.clone(), ..NewScale::default() })
     })?;
     let app = controller.app(call.param(0))?.value;
@@ -93,9 +94,9 @@ fn queue(controller: &Controller, call: &Call, new: &NewScale) -> Result<Option<
             // They are made at once and end as one: whoever waits for either hears of it.
             id = row.value.request.id;
             let before = row.value.asked;
-            asked.new_processes = before.new_processes.into_iter().chain(asked.new_processes).collect();
-            asked.wake = before.wake.into_iter().chain(asked.wake).collect();
-            asked.new_tags = before.new_tags.into_iter().chain(asked.new_tags).collect();
+            asked.new_processes = before.new_processes.into_iter().chain(asked.new_processes).into_map();
+            asked.wake = before.wake.into_iter().chain(asked.wake).into_map();
+            asked.new_tags = before.new_tags.into_iter().chain(asked.new_tags).into_map();
         }
         let mut after = app.clone();
         formations::remember_tags(&mut after, &release, &asked.new_tags)?;
@@ -139,7 +140,7 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
             app: app.id.clone(),
             release: release.id.clone(),
             state: ScaleState::Complete,
-            new_processes: old.keys().map(|kind| (kind.clone(), 0)).collect(),
+            new_processes: old.keys().map(|kind| (kind.clone(), 0)).into_map(),
             old_processes: old,
             old_tags: flynn::tags(&app, &release),
             new_tags: flynn::tags(&app, &release),

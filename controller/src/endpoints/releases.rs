@@ -12,6 +12,7 @@ use api::controller::{Deleted, NewRelease, ReleaseChoice};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, ARTIFACTS, FORMATIONS, RELEASES};
 use controller_core::validate;
 use rpc_server::serve::{Call, Exchange};
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::Row;
 use types::access::Role;
@@ -124,7 +125,7 @@ fn files(new: &NewRelease, before: Option<&Release>) -> Map {
     let known =
         |name: &String| new.env.contains_key(name) || new.processes.values().any(|one| one.env.contains_key(name));
     let of_before = || before.map(|before| before.files.clone()).unwrap_or_default();
-    new.files.clone().unwrap_or_else(|| of_before().into_iter().filter(|(name, _)| known(name)).collect())
+    new.files.clone().unwrap_or_else(|| of_before().into_iter().filter(|(name, _)| known(name)).into_map())
 }
 
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRelease) -> Result<Release, ApiError> {
@@ -220,7 +221,7 @@ fn artifact(store: &StoreClient, text: &str) -> Result<ArtifactId, ApiError> {
 /// Those of all apps that the caller may see. Lists have the names of variables: who needs their values asks for one release.
 pub(crate) fn all(controller: &Controller, call: &Call) -> Result<Vec<Release>, ApiError> {
     let apps: BTreeMap<AppId, App> =
-        APPS.list(&controller.store, &[])?.0.into_iter().map(|row| (row.value.id.clone(), row.value)).collect();
+        APPS.list(&controller.store, &[])?.0.into_iter().map(|row| (row.value.id.clone(), row.value)).into_map();
     let (mut rows, _) = RELEASES.list(&controller.store, &[])?;
     rows.sort_by_key(|row| std::cmp::Reverse(row.created));
     let is_visible =

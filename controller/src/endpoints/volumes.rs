@@ -10,6 +10,7 @@ use api::controller::{AppVolume, WrittenVolume};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, FORMATIONS};
 use rpc_server::serve::{Call, Exchange};
 use serde_json::{Value, json};
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
 use types::access::Role;
@@ -225,7 +226,7 @@ fn check(controller: &Controller, app: &App, name: &str, home: &VolumeHome) -> R
 
 /// Names that mean something in this app: of volumes that are there, and that releases ask for.
 fn taken(store: &StoreClient, app: &App, there: &There) -> Result<BTreeSet<String>, ApiError> {
-    let mut names: BTreeSet<String> = there.of_app(app).map(|(_, volume)| volume.id).collect();
+    let mut names: BTreeSet<String> = there.of_app(app).map(|(_, volume)| volume.id).into_set();
     for release in releases::of_app(store, app)? {
         names.extend(release.processes.into_values().flat_map(|spec| spec.volumes).filter_map(|volume| volume.name));
     }

@@ -11,6 +11,7 @@ use api::controller::NewScale;
 use api::host::{self, HostJob};
 use controller_core::autoscale::{Load, Scaler};
 use stdx::Instant;
+use stdx::IntoTree as _;
 use types::app::{App, Autoscale, Release, ScaleTarget};
 use types::{ApiError, AppId, JobId, ProcessType, ServiceName};
 
@@ -101,7 +102,7 @@ impl Scalers {
             let wake = app.wake.get(kind).map(|wake| (kind.clone(), wake.idle_s));
             let new = NewScale {
                 new_processes: [(kind.clone(), count)].into(),
-                wake: wake.into_iter().collect(),
+                wake: wake.into_iter().into_map(),
                 ..NewScale::default()
             };
             operations::formations::rescale(controller, By::Platform, app.id.as_str(), release.id.as_str(), &new)?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::cell::{HOSTS, PRESENCE};
 use controller_core::datastore::REPLACE_AFTER;
 use stdx::Instant;
+use stdx::IntoTree as _;
 use types::datastore::View;
 use types::host::HostState;
 use types::{ApiError, HostId};
@@ -37,9 +38,9 @@ fn look(controller: &Controller, away: &mut BTreeMap<HostId, Instant>) -> Result
     let present = PRESENCE.list(&controller.store, &[])?.0;
     let hosts = views.iter().flat_map(|view| view.wanted.seats.values()).map(|seat| &seat.host);
     let absent = hosts.filter(|host| present.iter().all(|row| row.id != host.as_str()));
-    *away = absent.map(|host| (host.clone(), away.get(host).copied().unwrap_or(now))).collect();
+    *away = absent.map(|host| (host.clone(), away.get(host).copied().unwrap_or(now))).into_map();
     let lost =
-        away.iter().filter(|(_, since)| now.since(**since) >= REPLACE_AFTER).map(|(host, _)| host.clone()).collect();
+        away.iter().filter(|(_, since)| now.since(**since) >= REPLACE_AFTER).map(|(host, _)| host.clone()).into_set();
     let draining = HOSTS.list(&controller.store, &[])?.0.into_iter().filter(|row| row.value.state != HostState::Up);
     let draining = Vec::from_iter(draining.map(|row| row.value.id));
     // Sleeping previews must cost nothing.

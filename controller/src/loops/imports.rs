@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use api::controller::{ImportRecord, ImportState};
 use api::objects::IMPORTS;
 use stdx::Instant;
+use stdx::IntoTree as _;
 use store_client::table::{Row, TableEvent};
 use types::ApiError;
 use types::access::{Grant, Principal};
@@ -39,7 +40,7 @@ fn supervise(controller: &Controller, inbox: &Receiver<TableEvent<ImportRecord>>
             Err(RecvTimeoutError::Disconnected) => return,
         }
         let now = os::clock::now();
-        seen = rows.values().map(|row| (row.revision, seen.get(&row.revision).copied().unwrap_or(now))).collect();
+        seen = rows.values().map(|row| (row.revision, seen.get(&row.revision).copied().unwrap_or(now))).into_map();
         for row in rows.values() {
             let due = cleanup(&row.value.state, now.since(seen[&row.revision]), os::clock::wall().unix_millis());
             if let Some(Err(error)) = due.map(|due| clean(controller, row, due)) {

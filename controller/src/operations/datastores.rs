@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use api::controller::NewDatastore;
 use api::datastore;
 use api::objects::{APP_NAMES, APPS, DELETING};
+use stdx::IntoTree as _;
 use types::access::Principal;
 use types::app::{App, Map, Release, Strategy};
 use types::datastore::{BucketUrl, Datastore, Kind, META_DATASTORE, Origin, PostgresSpec, Source, View};
@@ -72,7 +73,7 @@ fn variables(wanted: &Datastore, secret: &str) -> Map {
     let services = wanted.services();
     let variable =
         |(service, end)| (format!("{prefix}_{end}"), url(wanted, service, &user, &password) + engine.url_path);
-    let mut env: Map = services.iter().zip(["URL", "POOL_URL"]).map(variable).collect();
+    let mut env: Map = services.iter().zip(["URL", "POOL_URL"]).map(variable).into_map();
     if let Some(pool) = services.get(1).filter(|_| wanted.kind == Kind::Postgres) {
         let (user, password) = datastore::reader(secret, number);
         let base = url(wanted, pool, &user, &password);
@@ -272,7 +273,7 @@ fn found(
     runs: (&Release, &[types::app::Artifact]),
     wanted: Datastore,
 ) -> Result<(Change, usize), ApiError> {
-    let names: std::collections::BTreeSet<_> = wanted.services().into_iter().map(|(name, _)| name).collect();
+    let names: std::collections::BTreeSet<_> = wanted.services().into_iter().map(|(name, _)| name).into_set();
     let change = services::claim(&controller.store, change, app, names.clone())?.with(|txn| {
         // Routers let connections wait while there is no leader.
         let txn = api::discovery::WANTED.put_in(txn, &[app.id.as_str(), "datastore"], &names);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::controller::{NewScale, ScaleRequest, ScaleState};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, QUEUED_SCALES, QueuedScale, SCALES};
 use controller_core::validate;
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use types::app::{App, Map, Release, Wake};
 use types::{ApiError, Code, Fault, ProcessType};
@@ -174,7 +175,7 @@ pub(crate) fn check(
 }
 
 fn nonzero(counts: &Counts) -> Counts {
-    counts.iter().filter(|(_, count)| **count > 0).map(|(one, count)| (one.clone(), *count)).collect()
+    counts.iter().filter(|(_, count)| **count > 0).map(|(one, count)| (one.clone(), *count)).into_map()
 }
 
 fn build(controller: &Controller, app: &App, release: &Release, request: &ScaleRequest) -> Result<Change, ApiError> {

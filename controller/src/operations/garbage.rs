@@ -9,6 +9,7 @@ use api::objects::{ACTIVE_DEPLOYMENTS, APP_RELEASES, APPS, ARTIFACTS, DEPLOYMENT
 use controller_core::limits::DEPLOYMENTS_MAX;
 use controller_core::retention::{self, Past, surplus};
 use os::clock::WallTime;
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
 use types::app::{App, Artifact, Deployment, META_DOCKERFILE};
@@ -127,12 +128,12 @@ fn some_releases(
     }
     let surplus = surplus(&Past {
         current: app.release.as_ref(),
-        formations: &asked.map(|row| row.value.release).collect(),
+        formations: &asked.map(|row| row.value.release).into_set(),
         releases: &releases,
         deployments: &deployments,
         kept,
     });
-    let some: BTreeSet<&ReleaseId> = surplus.releases.iter().take(RELEASES_PER_TXN).collect();
+    let some: BTreeSet<&ReleaseId> = surplus.releases.iter().take(RELEASES_PER_TXN).into_set();
     let (going, staying): (Vec<_>, Vec<_>) = releases.iter().partition(|release| some.contains(&release.id));
     let gone = going.iter().map(|release| release.id.clone()).collect();
     let mut change =
@@ -163,13 +164,13 @@ fn mark_some(controller: &Controller) -> Result<bool, ApiError> {
     let marked = controller.writer.commit(By::Platform, || {
         let releases = RELEASES.list(&controller.store, &[])?.0;
         let used: BTreeSet<&str> =
-            releases.iter().flat_map(|row| &row.value.artifacts).map(types::ArtifactId::as_str).collect();
+            releases.iter().flat_map(|row| &row.value.artifacts).map(types::ArtifactId::as_str).into_set();
         let artifacts = ARTIFACTS.list(&controller.store, &[])?.0;
         // Images are pulled for releases to come.
         let stays = |artifact: &Artifact| artifact.is_named_image() || !old(artifact);
         let (kept, unused): (Vec<_>, Vec<_>) =
             artifacts.iter().partition(|row| used.contains(row.id.as_str()) || stays(&row.value));
-        let mut needed: BTreeSet<&Digest> = kept.iter().flat_map(|row| &row.value.layers).collect();
+        let mut needed: BTreeSet<&Digest> = kept.iter().flat_map(|row| &row.value.layers).into_set();
         let mut change = Change::new();
         let mut left = unused.iter();
         while change.txn.len() < KEYS_PER_TXN / 2

@@ -14,6 +14,7 @@ use api::objects::{APPS, ARTIFACTS, GARBAGE, IMAGE_USES, RELEASES};
 use controller_core::validate;
 use os::clock::WallTime;
 use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{Repeat, Txn};
 use types::access::{Grant, Role};
@@ -42,7 +43,7 @@ impl Needs {
     pub(crate) fn read(controller: &Controller) -> Result<Needs, ApiError> {
         let store = &controller.store;
         let apps: BTreeMap<AppId, App> =
-            APPS.list(store, &[])?.0.into_iter().map(|row| (row.value.id.clone(), row.value)).collect();
+            APPS.list(store, &[])?.0.into_iter().map(|row| (row.value.id.clone(), row.value)).into_map();
         let mut releases: BTreeMap<ArtifactId, Vec<String>> = BTreeMap::new();
         let mut owners: BTreeMap<ArtifactId, BTreeSet<AppId>> = BTreeMap::new();
         for release in RELEASES.list(store, &[])?.0.into_iter().map(|row| row.value) {
@@ -220,8 +221,8 @@ pub(crate) fn announce(controller: &Controller, call: &Call, layers: &[Digest]) 
     let now = os::clock::wall().unix_millis();
     controller.writer.commit(call, || {
         let artifacts = ARTIFACTS.list(&controller.store, &[])?.0;
-        let needed: BTreeSet<&Digest> = artifacts.iter().flat_map(|row| &row.value.layers).collect();
-        let new = BTreeSet::from_iter(layers.iter().filter(|layer| !needed.contains(layer)));
+        let needed: BTreeSet<&Digest> = artifacts.iter().flat_map(|row| &row.value.layers).into_set();
+        let new = layers.iter().filter(|layer| !needed.contains(layer)).into_set();
         Ok((Change::new().with(|txn| txn.for_each(new, |txn, layer| GARBAGE.put_in(txn, &[layer.as_str()], &now))), ()))
     })?;
     Ok(())
@@ -277,8 +278,9 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, id: &ArtifactId) -> Re
             return Err(Fault::ImageInUse.error(format!("image {name} is used by {user}")));
         }
         let others = artifacts.iter().filter(|other| other.id != row.id);
-        let needed: BTreeSet<&Digest> = others.flat_map(|other| &other.value.layers).collect();
-        let unneeded: BTreeSet<Digest> = row.value.layers.iter().filter(|one| !needed.contains(one)).cloned().collect();
+        let needed: BTreeSet<&Digest> = others.flat_map(|other| &other.value.layers).into_set();
+        let unneeded: BTreeSet<Digest> =
+            row.value.layers.iter().filter(|one| !needed.contains(one)).cloned().into_set();
         let mut change = Change::new().with(|txn| txn.delete(&ARTIFACTS.key(&[id.as_str()])));
         change = change.with(|txn| txn.delete(&IMAGE_USES.key(&[id.as_str()])));
         // In case the controller dies before they are removed.
@@ -295,7 +297,7 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, id: &ArtifactId) -> Re
 pub(crate) fn collect(controller: &Controller) -> Result<(), ApiError> {
     let now = os::clock::wall();
     let uses = IMAGE_USES.list(&controller.store, &[])?.0.into_iter();
-    let uses: BTreeMap<String, u64> = uses.map(|row| (row.id, row.value)).collect();
+    let uses: BTreeMap<String, u64> = uses.map(|row| (row.id, row.value)).into_map();
     let unused_for = |image: &KeptImage| {
         uses.get(image.artifact.id.as_str()).map(|at| Duration::from_millis(now.unix_millis().saturating_sub(*at)))
     };

@@ -4,6 +4,7 @@ use api::controller::HowToDeploy;
 use api::objects::RELEASES;
 use controller_core::limits::RELEASE_BYTES_MAX;
 use controller_core::validate;
+use stdx::IntoTree as _;
 use types::app::{App, Artifact, ArtifactKind, Deployment, Map, Release};
 use types::{ApiError, Code, DeploymentId, ReleaseId};
 
@@ -65,7 +66,7 @@ pub(crate) fn default_init(app: &App, release: &mut Release, artifacts: &[Artifa
 
 /// Reject a release that exceeds one store transaction, which would otherwise fail in the middle of a deployment.
 pub(crate) fn check_size(controller: &Controller, app: &App, release: &Release) -> Result<(), ApiError> {
-    let counts = release.processes.keys().map(|one| (one.clone(), 1)).collect();
+    let counts = release.processes.keys().map(|one| (one.clone(), 1)).into_map();
     let jobs = template::formation(app, release, &controller.artifacts(release)?, &counts);
     let bytes = json(&jobs).len().max(json(release).len());
     if bytes <= RELEASE_BYTES_MAX {

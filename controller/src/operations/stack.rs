@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::host::{STACK, STACK_PRUNE, StackProgress};
 use api::objects::{ARTIFACTS, STACK_LAYERS};
 use rpc::CallError;
+use stdx::IntoTree as _;
 use types::stack::{Distribution, Layer};
 use types::{ApiError, Code};
 
@@ -22,7 +23,7 @@ pub(crate) fn prune(controller: &Controller, before: u64) -> Result<(), ApiError
         .0
         .into_iter()
         .flat_map(|row| row.value.stack_layers().to_vec())
-        .collect();
+        .into_set();
     let used = Vec::from_iter(used);
     for (host, client) in hosts(controller, QUIET_MAX)? {
         if let Err(error) = client.call(&STACK_PRUNE, &[&before.to_string()], &used) {

@@ -10,6 +10,7 @@ use controller_core::compose;
 use controller_core::volume_move::placement::{self, Candidate};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::{Row, Table};
 use types::app::App;
@@ -153,7 +154,7 @@ pub(crate) fn candidate(store: &StoreClient, app: &AppId, host: Host) -> Result<
     let is_present = PRESENCE.get(store, &id)?.is_some();
     let held = LEDGERS.get(store, &id)?.map(|row| row.value.held).unwrap_or_default();
     let others = CLAIMS.list(store, &id)?.0.into_iter().filter(|row| row.value.spec.app != *app);
-    let ports = others.flat_map(|row| row.value.spec.published).map(|port| port.host).collect();
+    let ports = others.flat_map(|row| row.value.spec.published).map(|port| port.host).into_set();
     Ok(Candidate { host, is_present, held, ports })
 }
 

@@ -8,6 +8,7 @@ use api::discovery::SHARES;
 use api::objects::{APP_DEPLOYMENTS, DEPLOYMENTS, FORMATIONS};
 use controller_core::deployment::{Order, target_counts};
 use serde::Serialize;
+use stdx::IntoTree as _;
 use store_client::{Repeat, StoreClient, Txn};
 use types::app::{App, Artifact, Deployment, Event, Release};
 use types::job::{CheckKind, HealthCheck};
@@ -50,9 +51,9 @@ pub(crate) fn of_app(controller: &Controller, app: &App) -> Result<Vec<Deploymen
 
 /// Put those on their apps' lists that a version without such lists has made, and take those off that are gone.
 pub(crate) fn mend_lists(store: &StoreClient) -> Result<(), ApiError> {
-    let listed: BTreeSet<String> = APP_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id).collect();
+    let listed: BTreeSet<String> = APP_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id).into_set();
     let there = DEPLOYMENTS.list(store, &[])?.0.into_iter();
-    let there: BTreeSet<String> = there.map(|row| format!("{}/{}", row.value.app, row.id)).collect();
+    let there: BTreeSet<String> = there.map(|row| format!("{}/{}", row.value.app, row.id)).into_set();
     let wrong: Vec<&String> = listed.symmetric_difference(&there).collect();
     for part in wrong.chunks(MENDED_PER_TXN) {
         let txn = part.iter().fold(Txn::new(), |txn, id| match there.contains(*id) {
@@ -126,7 +127,7 @@ pub(crate) fn order(app: &App, deployment: &Deployment, release: &Release, artif
         limit: Duration::from_secs(rollout.limit_s.into()),
         settle: Duration::from_secs(rollout.settle_s.into()),
         canary: rollout.canary.clone(),
-        shared: shared(app, release).into_keys().collect(),
+        shared: shared(app, release).into_keys().into_set(),
         exclusive: deployment.progress.exclusive.clone(),
         start_timeout,
         original: deployment.old_processes.clone(),
@@ -137,11 +138,11 @@ pub(crate) fn order(app: &App, deployment: &Deployment, release: &Release, artif
 /// The process types that answer requests, with their services.
 pub(crate) fn shared(app: &App, release: &Release) -> BTreeMap<ProcessType, ServiceName> {
     let service = |(one, spec)| Some((ProcessType::clone(one), template::service(app, one, spec)?.name));
-    release.processes.iter().filter_map(service).collect()
+    release.processes.iter().filter_map(service).into_map()
 }
 
 /// Add to a change that all jobs of these services are alike again.
 pub(crate) fn unshare(change: Change, services: impl IntoIterator<Item = ServiceName>) -> Change {
-    let services: BTreeSet<ServiceName> = services.into_iter().collect();
+    let services: BTreeSet<ServiceName> = services.into_iter().into_set();
     services.iter().fold(change, |change, service| change.with(|txn| txn.delete(&SHARES.key(&[service.as_str()]))))
 }

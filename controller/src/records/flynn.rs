@@ -12,6 +12,7 @@ use data_encoding::HEXLOWER;
 use os::clock::WallTime;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha512_256};
+use stdx::IntoTree as _;
 use types::app::{App, Artifact, ArtifactKind, Formation, Map, Port, ProcessSpec, ProcessVolume, Release};
 use types::job::Resources;
 use types::route::Route;
@@ -92,7 +93,7 @@ pub(crate) fn formation(app: &App, formation: &Formation, release: &Release) -> 
 /// The tags that hosts must have for the process types of a release.
 pub(crate) fn tags(app: &App, release: &Release) -> BTreeMap<ProcessType, Map> {
     let all = release.processes.keys().map(|one| (one.clone(), app.tags_for(release, one)));
-    all.filter(|(_, tags)| !tags.is_empty()).collect()
+    all.filter(|(_, tags)| !tags.is_empty()).into_map()
 }
 
 /// The event for a deleted release.

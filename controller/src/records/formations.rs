@@ -6,6 +6,7 @@ use api::cell;
 use api::controller::{ScaleRequest, ScaleState};
 use api::discovery::WANTED;
 use api::objects::{FORMATIONS, SCALES};
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{StoreClient, Txn};
 use types::app::{App, Artifact, Formation, Release};
@@ -56,7 +57,7 @@ pub(crate) fn put_spec(
     // What sleeps is to have instances as soon as somebody asks: routers let requests for it wait.
     let is_asleep = |kind: &&ProcessType| app.is_sleeping_preview() || app.wake.contains_key(*kind);
     let asleep = release.processes.keys().filter(is_asleep).filter_map(|kind| service_of(app, release, kind));
-    let wanted = services.chain(asleep).collect();
+    let wanted = services.chain(asleep).into_set();
     Ok(change.with(|txn| WANTED.put_in(cell::FORMATIONS.put_in(txn, &id, spec), &id, &wanted)))
 }
 
@@ -73,7 +74,7 @@ pub(crate) fn carry_over(
     }
     let change = change.with(|txn| old.into_iter().fold(txn, |txn, old| remove(txn, app, old)));
     let counts = app.wake.keys().filter(|kind| release.processes.contains_key(*kind)).map(|kind| (kind.clone(), 0));
-    put(&controller.store, change, app, release, &controller.artifacts(release)?, &counts.collect())
+    put(&controller.store, change, app, release, &controller.artifacts(release)?, &counts.into_map())
 }
 
 /// Remove the formation of a release.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::objects::APPS;
+use stdx::IntoTree as _;
 use types::access::{Principal, Role};
 use types::app::App;
 use types::{ApiError, AppId, Fault};
@@ -40,5 +41,5 @@ pub(crate) fn visible_apps(controller: &Controller, by: &Principal) -> Result<Op
         return Ok(None);
     }
     let apps = APPS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
-    Ok(Some(apps.filter(|app| by.grant.allows(Role::AppRead, app)).map(|app| app.id).collect()))
+    Ok(Some(apps.filter(|app| by.grant.allows(Role::AppRead, app)).map(|app| app.id).into_set()))
 }

@@ -9,6 +9,7 @@ use api::cell::LINKS;
 use api::objects::{PROVIDERS, RESOURCES, SERVICES};
 use controller_core::validate;
 use serde::Deserialize;
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::Row;
 use types::app::{App, Map};
@@ -83,7 +84,7 @@ pub(crate) fn of_provider(store: &StoreClient, provider: &ProviderId) -> Result<
 
 /// A resource without its secrets, which only callers who can change its app may see.
 pub(crate) fn without_secrets(resource: &Resource) -> Resource {
-    let env = resource.env.keys().map(|name| (name.clone(), "[hidden]".to_owned())).collect();
+    let env = resource.env.keys().map(|name| (name.clone(), "[hidden]".to_owned())).into_map();
     Resource { env, ..resource.clone() }
 }
 
@@ -154,7 +155,7 @@ pub(crate) fn join(
         return Ok(change);
     }
     resource.linked.push(app.id.clone());
-    let links: BTreeSet<AppId> = links.into_iter().chain([owner]).collect();
+    let links: BTreeSet<AppId> = links.into_iter().chain([owner]).into_set();
     Ok(change.with(|txn| LINKS.put_in(txn, &[app.id.as_str()], &links)))
 }
 
@@ -178,7 +179,7 @@ pub(crate) fn part(
     }
     let (owner, links) = (owner(store, &provider.value, resource)?, LINKS.get(store, &[app.as_str()])?);
     let (Some(owner), Some(links)) = (owner, links) else { return Ok(change) };
-    let links: BTreeSet<AppId> = links.value.into_iter().filter(|linked| *linked != owner).collect();
+    let links: BTreeSet<AppId> = links.value.into_iter().filter(|linked| *linked != owner).into_set();
     Ok(change.with(|txn| match links.is_empty() {
         true => txn.delete(&LINKS.key(&[app.as_str()])),
         false => LINKS.put_in(txn, &[app.as_str()], &links),

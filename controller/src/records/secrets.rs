@@ -9,6 +9,7 @@ use api::keyring::{Confidential, NewSeal, NewSeals, OPEN, SEAL, Sealed};
 use api::objects::{SEALS_SETTING, SETTINGS, Setting};
 use rpc::Client;
 use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use types::access::Role;
 use types::app::{App, Map, Release};
 use types::job::{FileSource, JobSpec};
@@ -200,7 +201,7 @@ pub(crate) fn check(controller: &Controller, release: &Release) -> Result<(), Ap
         .flat_map(|(_, env)| {
             env.iter().filter(|(_, value)| *value == HIDDEN).map(|(name, _)| name.clone()).collect::<Vec<_>>()
         })
-        .collect();
+        .into_set();
     if lost.is_empty() {
         return Ok(());
     }

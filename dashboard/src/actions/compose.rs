@@ -5,6 +5,7 @@ use std::path::Path;
 use api::controller::{self as endpoints, PullPolicy};
 use compose::{Converter, Findings, Memory, Options, Project};
 use image::Reference;
+use stdx::IntoTree as _;
 use types::compose::{ComposeEvent, ComposeProject, ComposeService};
 use types::{ApiError, Code};
 
@@ -55,7 +56,7 @@ fn convert_service(converter: &mut Converter<'_>) -> ComposeService {
 fn convert(project: &Project) -> Result<(ComposeProject, Vec<String>), ApiError> {
     let mut findings = Findings::of(project);
     let mut request =
-        ComposeProject { disabled: project.disabled_services.iter().cloned().collect(), ..ComposeProject::default() };
+        ComposeProject { disabled: project.disabled_services.iter().cloned().into_set(), ..ComposeProject::default() };
     for (name, service) in &project.services {
         let spec = convert_service(&mut Converter { project, name, service, findings: &mut findings });
         request.services.insert(name.clone(), spec);

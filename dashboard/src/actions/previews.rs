@@ -2,6 +2,7 @@
 
 use api::controller::{self as endpoints, PreviewSettingsChange};
 use serde_json::json;
+use stdx::IntoTree as _;
 use types::ApiError;
 
 use crate::core::form::Form;
@@ -15,7 +16,7 @@ pub(super) fn turn_on(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
     // Only an admin of the source may name it, and the form does not show one that the user cannot see.
     let shown = old.source_name.as_ref().map_or("", |name| name.as_str());
     let change = PreviewSettingsChange {
-        inherit: Some(form.list("inherit").into_iter().collect()),
+        inherit: Some(form.list("inherit").into_iter().into_set()),
         source: text("fork").filter(|name| name != shown),
         scrub: text("scrub"),
         seed: text("seed"),

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use stdx::IntoTree as _;
 use types::app::{Image, Map};
 use types::step::{StepNetwork, StepSource};
 use types::text::LineError;
@@ -234,7 +235,7 @@ fn platform_arguments(options: &Options) -> Map {
     let values = [("PLATFORM", platform.as_str()), ("OS", "linux"), ("ARCH", &options.architecture), ("VARIANT", "")];
     let of = |side| values.map(|(name, value)| (format!("{side}{name}"), value.to_owned()));
     let stage = ("TARGETSTAGE".to_owned(), options.target.clone().unwrap_or_else(|| "default".to_owned()));
-    of("BUILD").into_iter().chain(of("TARGET")).chain([stage]).collect()
+    of("BUILD").into_iter().chain(of("TARGET")).chain([stage]).into_map()
 }
 
 impl Planner<'_> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::controller::{Approval, ConnectionChange, ConnectionRecord, ConnectionState, ForgeKind, HeadStatus};
 use api::keyring::Confidential;
+use stdx::IntoTree as _;
 use types::{ApiError, Fault};
 
 use super::messages::is_branch;
@@ -155,7 +156,7 @@ pub fn approve(
         return Err(error.hint("review that commit, and approve it by its whole ID"));
     }
     let others = approved.clone().into_iter().filter(|(number, _)| open(number).is_some());
-    Ok(others.chain([(*number, head.commit.clone())]).collect())
+    Ok(others.chain([(*number, head.commit.clone())]).into_map())
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use api::controller::{ConnectionRecord, ConnectionState, Head, HeadStatus};
 use stdx::Instant;
+use stdx::IntoTree as _;
 use types::AppName;
 
 use super::messages::{BRANCH, Checks, Failure, Poll, Report, Reported, Snapshot, Target, Tip};
@@ -148,9 +149,9 @@ impl Tracker {
         let settled = self.heads.iter().filter(|(target, head)| is_settled(**target, head));
         Poll {
             pull_request_age_s: facts.limits.filter(|_| has_api).map(|(_, lifetime_s)| lifetime_s),
-            known: open.map(|(target, _)| *target).chain(facts.previews.iter().copied()).collect(),
+            known: open.map(|(target, _)| *target).chain(facts.previews.iter().copied()).into_set(),
             reads_checks: has_api && facts.record.settings.wait_for_checks,
-            settled: settled.map(|(target, head)| (*target, head.commit.clone())).collect(),
+            settled: settled.map(|(target, head)| (*target, head.commit.clone())).into_map(),
         }
     }
 
@@ -246,7 +247,7 @@ impl Tracker {
     /// The next actions.
     pub fn plan(&mut self, now: Instant, facts: &Facts<'_>) -> Vec<Action> {
         let mut actions = self.close(facts);
-        let mut taken = &facts.previews | &self.running.keys().copied().filter(|target| *target != BRANCH).collect();
+        let mut taken = &facts.previews | &self.running.keys().copied().filter(|target| *target != BRANCH).into_set();
         // The branch, and then the newest pull requests.
         let order =
             Vec::from_iter([BRANCH].into_iter().chain(self.heads.keys().rev().copied().filter(|one| *one != BRANCH)));
@@ -304,9 +305,10 @@ impl Tracker {
         let due = facts.previews.iter().filter(|target| is_closed(target) && !self.running.contains_key(target));
         actions.extend(due.copied().map(Action::End));
         let over = self.heads.keys().rev().filter(|target| is_closed(target)).skip(CLOSED_MAX);
-        let over = BTreeSet::from_iter(
-            over.copied().filter(|target| !self.running.contains_key(target) && !facts.previews.contains(target)),
-        );
+        let over = over
+            .copied()
+            .filter(|target| !self.running.contains_key(target) && !facts.previews.contains(target))
+            .into_set();
         self.heads.retain(|target, _| !over.contains(target));
         actions
     }

@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use api::build::Part;
 use api::controller::ConnectionRecord;
+use stdx::IntoTree as _;
 
 use super::git::Git;
 use crate::core::messages::{Fetch, Fetched, Since};
@@ -19,7 +20,7 @@ pub(super) fn run(connection: &ConnectionRecord, asked: &Fetch) -> (Fetched, Opt
         Err(message) => (Fetched::Failed(message), None),
         // If the comparison fails, the commit is deployed.
         Ok(git) if !paths.is_empty() && is_unchanged(&git, asked, paths) == Ok(true) => (Fetched::Unchanged, None),
-        Ok(git) => (Fetched::Pack(git.file("shallow").lines().map(str::to_owned).collect()), Some(git)),
+        Ok(git) => (Fetched::Pack(git.file("shallow").lines().map(str::to_owned).into_set()), Some(git)),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::controller::ConnectionRecord;
+use stdx::IntoTree as _;
 use stdx::Rng;
 
 use super::api::Api;
@@ -23,7 +24,7 @@ pub(super) fn run(connection: &ConnectionRecord, poll: &Poll) -> Snapshot {
     let api = Api::new(connection);
     let api = || api.as_ref().map_err(Failure::clone);
     let listed = poll.pull_request_age_s.map_or(Ok(()), |age_s| list(api()?, poll, age_s, &mut pulls));
-    snapshot.closed = pulls.iter().filter(|(_, pull)| pull.is_none()).map(|(number, _)| *number).collect();
+    snapshot.closed = pulls.iter().filter(|(_, pull)| pull.is_none()).map(|(number, _)| *number).into_set();
     let read =
         read_tips(connection, &Vec::from_iter(pulls.into_values().flatten()), &mut snapshot).map_err(Failure::from);
     let is_limited = listed.as_ref().is_err_and(|failure| failure.retry_after_s.is_some());

@@ -10,6 +10,7 @@ use builder::error::failed;
 use builder::{Context, ForgeJobs, Output, Sink, spool};
 use forge::messages::{Fetch, Fetched, Request, Work};
 use serde::de::DeserializeOwned;
+use stdx::IntoTree as _;
 use types::{ApiError, Code, Fault};
 
 use crate::receiver::Receiver;
@@ -87,7 +88,7 @@ impl Jobs<'_> {
                     copied => copied.map_err(interrupted),
                 }?;
                 file.rewind().map_err(failed("read the pack"))?;
-                Ok(Some((file, shallow.into_iter().filter(|id| crate::core::refs::is_id(id)).collect())))
+                Ok(Some((file, shallow.into_iter().filter(|id| crate::core::refs::is_id(id)).into_set())))
             }
         })
     }

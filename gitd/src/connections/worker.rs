@@ -11,6 +11,7 @@ use forge::messages::{Reported, Snapshot, Target, Work};
 use forge::{Action, Ending, Facts, Tracker};
 use os::clock;
 use stdx::Instant;
+use stdx::IntoTree as _;
 use types::{ApiError, AppId};
 
 use super::build::{Build, controller_for};
@@ -224,7 +225,7 @@ fn facts<'a>(record: &'a ConnectionRecord, previews: &Previews) -> Facts<'a> {
     Facts {
         record,
         limits: settings.map(|settings| (settings.max as usize, settings.lifetime_s)),
-        previews: numbers().flatten().collect(),
+        previews: numbers().flatten().into_set(),
         other_previews: numbers().filter(Option::is_none).count(),
     }
 }

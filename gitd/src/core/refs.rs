@@ -2,6 +2,7 @@
 
 use api::controller::{PreviewBranch, Repository};
 pub use forge::messages::is_commit as is_id;
+use stdx::IntoTree as _;
 use types::app::Map;
 use types::{ApiError, Fault};
 
@@ -200,7 +201,7 @@ pub fn add_branches(repository: &mut Repository, branches: &[PreviewBranch]) {
 #[must_use]
 pub fn with_branch(refs: &Map, branch: Option<&str>, commit: &str) -> Map {
     let tags = refs.clone().into_iter().filter(|(name, _)| !name.starts_with(HEADS));
-    tags.chain(branch.and_then(|branch| head(branch, commit))).collect()
+    tags.chain(branch.and_then(|branch| head(branch, commit))).into_map()
 }
 
 /// The object that a user's name stands for: a tag, the branch, or a possibly abbreviated ID.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::host::HostStatus;
+use stdx::IntoTree as _;
 use types::condition::Severity::{self, Critical, Info, Warning};
 use types::network::ProbeOutcome;
 use types::{Fault, HostId};
@@ -145,7 +146,7 @@ fn clocks(seen: &Observation, report: &mut Report) {
 
 fn versions(seen: &Observation, report: &mut Report) {
     let statuses = seen.cluster.hosts.iter().filter_map(|host| host.status.as_ref());
-    let versions: BTreeSet<&str> = statuses.map(|status| status.host.version.as_str()).collect();
+    let versions: BTreeSet<&str> = statuses.map(|status| status.host.version.as_str()).into_set();
     if seen.objects.as_ref().is_some_and(|objects| objects.has_interrupted_upgrade) {
         // It explains any difference of versions, so both are one condition.
         report.add(of_cluster("versions", Fault::UpgradeInterrupted, Warning, "an upgrade has stopped before its end"));

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use stdx::IntoTree as _;
 use types::app::DeploymentStatus;
 use types::cell::ProcessCondition;
 use types::condition::Severity::{Critical, Warning};
@@ -23,7 +24,7 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
         _ => report.skip("crash/"),
     }
     let apps = seen.objects.iter().flat_map(|objects| &objects.apps);
-    let apps: BTreeMap<&str, (&AppId, &AppState)> = apps.map(|(id, app)| (app.name.as_str(), (id, app))).collect();
+    let apps: BTreeMap<&str, (&AppId, &AppState)> = apps.map(|(id, app)| (app.name.as_str(), (id, app))).into_map();
     for (process, condition) in &seen.cluster.trouble {
         let app = process.split_once('/').and_then(|(name, _)| apps.get(name)).copied();
         scheduling(seen, process, app, condition, report);

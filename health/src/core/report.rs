@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stdx::IntoTree as _;
 use types::Fault;
 use types::condition::{Condition, Severity, Subject};
 
@@ -117,7 +118,7 @@ impl Report {
     /// stored ones show that a tentative condition has lasted.
     pub(crate) fn merge(self, stored: Vec<Condition>) -> Vec<Condition> {
         let mut all: Vec<Condition> = self.found.iter().map(|found| found.condition.clone()).collect();
-        let known = BTreeSet::from_iter(stored.iter().map(|stored| stored.id.clone()));
+        let known = stored.iter().map(|stored| stored.id.clone()).into_set();
         for stored in stored {
             match self.positions.get(&stored.id) {
                 Some(at) => all[*at].since_ms = stored.since_ms,

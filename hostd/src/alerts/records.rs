@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use api::alerts::{AlertDelivery, CURSOR, DESTINATIONS, DestinationRecord, EventCursor, QUEUE, STATES, TESTS};
 use api::objects::{LATEST, chosen_domain};
+use stdx::IntoTree as _;
 use store_client::{Repeat, StoreClient, Txn};
 
 use crate::core::alerts::outbox::{Coverage, Outbox};
@@ -67,7 +68,8 @@ impl Records {
     pub(super) fn refresh(&mut self) -> Result<()> {
         let (rows, revision) = DESTINATIONS.list(&self.store, &[])?;
         let store = self.store.clone().at(revision);
-        let mut tests: BTreeMap<_, _> = TESTS.list(&store, &[])?.0.into_iter().map(|row| (row.id, row.value)).collect();
+        let mut tests: BTreeMap<_, _> =
+            TESTS.list(&store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
         let mut known = std::mem::take(&mut self.entries);
         // After an error below, the copy is incomplete.
         if std::mem::replace(&mut self.is_stale, true) {

@@ -90,7 +90,7 @@ fn deployment_event(record: &Record) -> anyhow::Result<Option<DeploymentEvent>> 
     if event.object_type != "deployment" {
         return Ok(None);
     }
-    let deployment: Deployment = serde_json::from_str(&event.data)?;
+    let deployment: Deployment = serde_json::from_slice(event.data.as_bytes())?;
     let millis = |text: Option<&str>| text.and_then(WallTime::parse).map(WallTime::unix_millis);
     Ok(Some(DeploymentEvent {
         number: event.id,

@@ -8,6 +8,7 @@ use discovery::core::registry::{Entry, Registry};
 use net::core::virtual_address::{self, Backends};
 use net::{ANY_PORT, Reach};
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 use types::app::{App, Map};
 use types::compose::META_PROJECT;
 use types::{AppId, ServiceName};
@@ -25,7 +26,7 @@ pub(crate) type Members = BTreeMap<String, Member>;
 
 impl Member {
     pub(crate) fn of(app: &App) -> Option<Member> {
-        let hosts = types::compose::hosts(&app.meta).map(|(name, to)| (name.to_owned(), to.to_owned())).collect();
+        let hosts = types::compose::hosts(&app.meta).map(|(name, to)| (name.to_owned(), to.to_owned())).into_map();
         Some(Member { project: app.meta.get(META_PROJECT)?.clone(), hosts })
     }
 
@@ -35,14 +36,16 @@ impl Member {
             None if to.is_empty() => Some(Alias::Client),
             None => Some(Alias::Address(virtual_address::of(to).into())),
         };
-        self.hosts.iter().filter_map(|(name, to)| Some((name.clone(), alias(to)?))).collect()
+        self.hosts.iter().filter_map(|(name, to)| Some((name.clone(), alias(to)?))).into_map()
     }
 
     /// Only jobs that the firewall has opened, as listed in `open`, get connections.
     pub(crate) fn backends(&self, registry: &Registry, open: &BTreeSet<SocketAddrV4>) -> Backends {
         let is_open = |job| open.contains(&SocketAddrV4::new(job, ANY_PORT));
         let services = self.hosts.values().filter_map(|to| ServiceName::parse(to).ok());
-        services.map(|service| (virtual_address::of(service.as_str()), backends(registry, &service, is_open))).collect()
+        services
+            .map(|service| (virtual_address::of(service.as_str()), backends(registry, &service, is_open)))
+            .into_map()
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use data_encoding::BASE64;
 use net::{PrivateKey, Subnet, Transports, Tunnel, TunnelPeer, TunnelStatus};
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 use types::HostId;
 use types::encryption::{EncryptionState, Transport, TunnelKey, TunnelReport, wireguard_port};
 
@@ -48,7 +49,7 @@ impl View {
         let generations = self.state.accepted().filter_map(Transport::generation);
         generations
             .map(|generation| (generation, held.get(&generation).cloned().unwrap_or_else(&mut generate)))
-            .collect()
+            .into_map()
     }
 
     /// The transports of a host with the result of [`View::keys`] and this cluster port.
@@ -64,7 +65,7 @@ impl View {
                 generation,
                 private_key: keys.get(&generation).expect("every accepted generation has a key").clone(),
                 port: wireguard_port(cluster_port, generation),
-                peers: self.peers.values().filter_map(peer).collect(),
+                peers: self.peers.values().filter_map(peer).into_map(),
             })
         };
         Transports {
@@ -104,8 +105,8 @@ impl View {
             has_wireguard: tunnels.values().any(Result::is_ok),
             step: state.step,
             refuses_plain: state.accepted().all(|transport| transport != Transport::Plain),
-            keys: tunnels.iter().filter_map(key).collect(),
-            unreached: unreached.map(|(host, _)| host.clone()).collect(),
+            keys: tunnels.iter().filter_map(key).into_map(),
+            unreached: unreached.map(|(host, _)| host.clone()).into_set(),
             error: tunnels.values().rev().find_map(|status| status.clone().err()),
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use api::keyring::{KeyRecord, KeyringRecord, ROUTERS};
 use stdx::Instant;
+use stdx::IntoTree as _;
 use types::ApiError;
 
 use super::membership::leader;
@@ -105,7 +106,7 @@ impl View {
     /// Keys in this host's file that the record does not list.
     fn retired(&self) -> BTreeSet<String> {
         let is_listed = |id: &str| self.record.as_ref().is_some_and(|record| lists(record, id));
-        self.held.iter().filter(|id| !is_listed(id)).cloned().collect()
+        self.held.iter().filter(|id| !is_listed(id)).cloned().into_set()
     }
 }
 
@@ -180,7 +181,7 @@ pub(crate) fn retire(record: &KeyringRecord, used: &BTreeSet<String>, hosts: &[M
 
 /// The keys in this host's file that neither the record nor a job on this host needs.
 pub(crate) fn unneeded(record: &KeyringRecord, held: &[KeyRecord], of_jobs: &BTreeSet<String>) -> BTreeSet<String> {
-    held.iter().map(|key| &key.id).filter(|id| !lists(record, id) && !of_jobs.contains(*id)).cloned().collect()
+    held.iter().map(|key| &key.id).filter(|id| !lists(record, id) && !of_jobs.contains(*id)).cloned().into_set()
 }
 
 /// The record with retired keys listed again, if a late write stored a value sealed with one; otherwise `None`, and unneeded keys may

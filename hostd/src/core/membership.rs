@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Deserializer, Serialize};
+use stdx::IntoTree as _;
 use trust::Subject;
 use types::HostId;
 use types::host::Host;
@@ -43,7 +44,7 @@ fn members<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<HostId, Strin
     }
     Ok(match Form::deserialize(input)? {
         Form::Keys(members) => members,
-        Form::Names(names) => names.into_iter().map(|name| (name, String::new())).collect(),
+        Form::Names(names) => names.into_iter().map(|name| (name, String::new())).into_map(),
     })
 }
 
@@ -59,7 +60,7 @@ pub(crate) struct Membership {
 
 impl Membership {
     pub(crate) fn new(cluster: String, own: HostId, roster: Roster) -> Membership {
-        Membership { cluster, own, ever: roster.members.keys().cloned().collect(), roster }
+        Membership { cluster, own, ever: roster.members.keys().cloned().into_set(), roster }
     }
 
     pub(crate) fn roster(&self) -> &Roster {

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result};
 use data_encoding::BASE64;
 use net::PrivateKey;
 use os::file::Durability;
+use stdx::IntoTree as _;
 
 use crate::config::Config;
 use crate::core::encryption::{Keys, View};
@@ -49,7 +50,7 @@ pub(super) fn save(config: &Config, view: &View, keys: &Keys) -> Result<()> {
     if keys.is_empty() {
         return Ok(os::file::remove_if_exists(&key_file(config))?);
     }
-    let texts = BTreeMap::from_iter(keys.iter().map(|(generation, key)| (generation, BASE64.encode(&key.bytes()))));
+    let texts = keys.iter().map(|(generation, key)| (generation, BASE64.encode(&key.bytes()))).into_map();
     replace(&key_file(config), &serde_json::to_vec(&texts)?)
 }
 

@@ -8,6 +8,7 @@ use anyhow::Result;
 use api::keyring::{Confidential, KeyRecord, RING, RING_ID};
 use containerd_lite::secrets::{ring, ring_file};
 use os::file::Durability;
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use trust::{Key, Keyring};
 
@@ -78,7 +79,7 @@ pub(super) fn save(path: &Path, ring: &Keyring) -> Result<()> {
 }
 
 pub(super) fn key_ids(ring: &Keyring) -> BTreeSet<String> {
-    ring.keys().iter().map(|key| key.id().to_owned()).collect()
+    ring.keys().iter().map(|key| key.id().to_owned()).into_set()
 }
 
 /// A key without its secret.

@@ -15,6 +15,7 @@ use containerd_lite::secrets::{SecretError, keys_in_use, ring, ring_file};
 use os::signal::Shutdown;
 use rpc::Client;
 use rpc::remote::Remote;
+use stdx::IntoTree as _;
 use store_client::{Repeat, StoreClient, Txn};
 use trust::Keyring;
 use types::{ApiError, Code};
@@ -113,7 +114,7 @@ impl Keeper {
         let hosts = HOSTS.list(&self.store, &[])?.0.into_iter().map(|row| Member {
             is_present: present.iter().any(|host| host.id == row.id),
             joined_ms: row.value.joined_ms,
-            keys: row.value.ring.into_iter().collect(),
+            keys: row.value.ring.into_iter().into_set(),
             id: row.id,
         });
         Ok(hosts.collect())
@@ -183,7 +184,7 @@ impl Keeper {
     fn fetch(&self, view: &View, agent: &Agent) -> Result<Duration> {
         let listed = || view.record.iter().flat_map(|record| &record.keys).map(|key| key.id.clone());
         let before = view.held.len();
-        let mut missing: BTreeSet<String> = listed().filter(|key| !view.held.contains(key)).collect();
+        let mut missing: BTreeSet<String> = listed().filter(|key| !view.held.contains(key)).into_set();
         if self.config.port.is_some() {
             let connector = ca::files(&self.config).client()?.to(KEYS_TARGET);
             for gateway in self.members.gateways() {
@@ -235,7 +236,7 @@ impl Keeper {
         }
         let found = sweep::sweep(&self.store, &self.ring()?, &record.seals, Mode::Reseal)?;
         if timers.swept(found.changed, began, os::clock::now()) {
-            let used = found.values.into_keys().collect();
+            let used = found.values.into_keys().into_set();
             let settled = decide::retire(&record, &used, &view.hosts, os::clock::wall().unix_millis());
             if settled != record && self.write(revision, &settled)? {
                 log::info!(key = record.seals, keys = settled.keys.len(); "everything is sealed with the newest key");
@@ -261,7 +262,7 @@ impl Keeper {
         if unneeded.is_empty() {
             return Ok(POLL);
         }
-        let used = sweep::sweep(&self.store, &ring, &record.seals, Mode::Count)?.values.into_keys().collect();
+        let used = sweep::sweep(&self.store, &ring, &record.seals, Mode::Count)?.values.into_keys().into_set();
         if let Some(record) = decide::reinstate(&record, &held, &used) {
             self.write(revision, &record)?;
             timers.restart_prune();

@@ -16,6 +16,7 @@ use api::trust::{AUTHORITY, OUTSIDE};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use stdx::IntoTree as _;
 use store_client::table::Table;
 use store_client::{Repeat, StoreClient, Txn};
 use trust::Keyring;
@@ -65,7 +66,7 @@ pub(super) fn sweep(store: &StoreClient, ring: &Keyring, seals: &str, mode: Mode
     let is_platform = |meta: &Map| meta.get(META_SYSTEM_APP).is_some_and(|value| value == "true");
     let (apps, _) = APPS.list(store, &[])?;
     let platform: BTreeSet<String> =
-        apps.into_iter().filter(|app| is_platform(&app.value.meta)).map(|app| app.id).collect();
+        apps.into_iter().filter(|app| is_platform(&app.value.meta)).map(|app| app.id).into_set();
     // Rows move into and out of the trash during a sweep, so it is scanned first and last. Only the last scan counts the
     // values that need no work.
     sweep.trash()?;
@@ -186,7 +187,7 @@ impl Sweep<'_> {
     fn release(&mut self, release: &mut Release) {
         let owner = release.app_id.to_string();
         let envs = || release.processes.values().map(|process| &process.env).chain([&release.env]);
-        let names = envs().flat_map(|env| env.keys().cloned()).collect();
+        let names = envs().flat_map(|env| env.keys().cloned()).into_set();
         self.names.insert(release.id.to_string(), names);
         let processes = release.processes.values_mut().map(|process| &mut process.env);
         for value in processes.chain([&mut release.env]).flat_map(BTreeMap::values_mut) {

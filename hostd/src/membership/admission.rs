@@ -9,6 +9,7 @@ use api::trust::{HOSTS, HostRecord, JOIN, JoinReply, JoinRequest, RESTING, SUBNE
 use os::signal::Shutdown;
 use rpc::Client;
 use rpc_server::Service;
+use stdx::IntoTree as _;
 use store_client::{Repeat, StoreClient, Txn, maintenance};
 use types::{ApiError, Code, Fault, HostId};
 
@@ -94,8 +95,8 @@ impl State {
         let (quarantined, _) = RESTING.list(&self.store, &[])?;
         Ok(Allocations {
             is_id_taken,
-            subnets: taken.iter().filter_map(|row| row.id.parse().ok()).collect(),
-            quarantined: quarantined.iter().filter_map(|row| Some((row.id.parse().ok()?, row.value))).collect(),
+            subnets: taken.iter().filter_map(|row| row.id.parse().ok()).into_set(),
+            quarantined: quarantined.iter().filter_map(|row| Some((row.id.parse().ok()?, row.value))).into_map(),
         })
     }
 
@@ -120,7 +121,7 @@ impl State {
     /// All members with their keys. They connect to the new host before it can read the store.
     fn hosts(&self) -> Result<BTreeMap<HostId, String>, ApiError> {
         let (rows, _) = HOSTS.list(&self.store, &[])?;
-        Ok(rows.into_iter().filter_map(|row| Some((HostId::parse(&row.id).ok()?, row.value.key))).collect())
+        Ok(rows.into_iter().filter_map(|row| Some((HostId::parse(&row.id).ok()?, row.value.key))).into_map())
     }
 
     /// The peer addresses of the store's members.

@@ -14,6 +14,7 @@ use api::objects::ARTIFACTS;
 use api::paths;
 use rpc::client::Body;
 use rpc::{CallError, Client};
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use types::{ApiError, Digest, Fault, HostId};
 
@@ -101,7 +102,7 @@ pub fn spread_stack(
         client(host).request(&STACK_FILES.method, &STACK_FILES.fill(&[digest.as_str()]), &[], Body::None).is_ok()
     };
     let artifacts = ARTIFACTS.list(store, &[])?.0.into_iter().filter(|row| row.value.image.is_none());
-    let layers: BTreeSet<Digest> = artifacts.flat_map(|row| row.value.layers).collect();
+    let layers: BTreeSet<Digest> = artifacts.flat_map(|row| row.value.layers).into_set();
     for digest in layers.iter().filter(|digest| has(host, digest) && !others.iter().any(|other| has(other, digest))) {
         report(&format!("copying the stack layer {}, which only {host} has", digest.short()));
         let mut result = Err(Fault::NoOtherHost.error("no other host takes jobs"));

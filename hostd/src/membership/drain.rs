@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use api::cell::{HOSTS, PRESENCE};
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
 use types::host::{Host, HostState};
@@ -46,7 +47,7 @@ fn set_state(record: &mut Host, state: HostState) {
 
 /// The hosts other than `host` that are present and take jobs.
 pub fn others_open(store: &StoreClient, host: &str) -> Result<Vec<HostId>> {
-    let present: BTreeSet<String> = PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.id).collect();
+    let present: BTreeSet<String> = PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.id).into_set();
     let is_open = |row: &Row<Host>| row.id != host && row.value.state == HostState::Up && present.contains(&row.id);
     Ok(HOSTS.list(store, &[])?.0.into_iter().filter(is_open).map(|row| row.value.id).collect())
 }

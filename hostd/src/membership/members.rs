@@ -18,6 +18,7 @@ use os::file::Durability;
 use os::signal::Shutdown;
 use rpc_server::gateway::Caller;
 use rpc_server::peer_proxy::{Peer, PeerProxy};
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::{Row, TableEvent};
 use types::HostId;
@@ -86,7 +87,7 @@ struct Mirror {
 
 /// The ids of the cluster's hosts from the cache on disk, for use when the store is unreachable.
 pub fn last_known(config: &Config) -> Result<BTreeSet<HostId>> {
-    let mut hosts: BTreeSet<HostId> = Members::load(config)?.state().roster().members.keys().cloned().collect();
+    let mut hosts: BTreeSet<HostId> = Members::load(config)?.state().roster().members.keys().cloned().into_set();
     hosts.insert(config.host.clone());
     Ok(hosts)
 }
@@ -201,7 +202,10 @@ impl Members {
     pub(crate) fn contacts(&self) -> BTreeMap<HostId, Contact> {
         let state = self.state();
         let key = |host: &Host| state.roster().members.get(&host.id).cloned().unwrap_or_default();
-        state.others().map(|host| (host.id.clone(), Contact { address: store_address(host), key: key(host) })).collect()
+        state
+            .others()
+            .map(|host| (host.id.clone(), Contact { address: store_address(host), key: key(host) }))
+            .into_map()
     }
 
     /// See [`Membership::own_key`].
@@ -216,7 +220,7 @@ impl Members {
             let gateway = format!("{}:{}", host.address, host.port?);
             Some((host.id.clone(), Peer { gateway, is_present: state.roster().present.contains(&host.id) }))
         };
-        state.others().filter_map(peer).collect()
+        state.others().filter_map(peer).into_map()
     }
 
     /// Applies membership changes to the job network and the peer proxy until `shutdown`.
@@ -328,10 +332,10 @@ impl Mirror {
     }
 
     fn roster(&self) -> Option<Roster> {
-        let ids = |rows: &mut dyn Iterator<Item = &String>| rows.filter_map(|id| HostId::parse(id).ok()).collect();
+        let ids = |rows: &mut dyn Iterator<Item = &String>| rows.filter_map(|id| HostId::parse(id).ok()).into_set();
         Some(Roster {
-            members: self.members.as_ref()?.iter().filter_map(member).collect(),
-            hosts: self.hosts.as_ref()?.values().map(|row| (row.value.id.clone(), row.value.clone())).collect(),
+            members: self.members.as_ref()?.iter().filter_map(member).into_map(),
+            hosts: self.hosts.as_ref()?.values().map(|row| (row.value.id.clone(), row.value.clone())).into_map(),
             present: ids(&mut self.presence.as_ref()?.keys()),
         })
     }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail};
 use consensus::recover::MemberCopy;
+use stdx::IntoTree as _;
 use types::{ApiError, Fault, HostId};
 
 use crate::config::Config;
@@ -77,7 +78,7 @@ impl Plan {
         let copy = read_store(config)?;
         own.state.position = (copy.last_term, copy.last_index);
         own.state.has_leader = peers::has_leader(config);
-        let voters = copy.voters.iter().filter_map(|name| HostId::parse(name).ok()).collect();
+        let voters = copy.voters.iter().filter_map(|name| HostId::parse(name).ok()).into_set();
         let mut contacts = members.contacts();
         contacts.extend(changes::contacts(&copy)?);
         contacts.remove(&config.host);
@@ -92,7 +93,7 @@ impl Plan {
                     _ => None,
                 };
                 kept.remove(&config.host);
-                Plan::Lead { followers: kept, lost: survey.others.into_iter().filter_map(reason).collect(), losses }
+                Plan::Lead { followers: kept, lost: survey.others.into_iter().filter_map(reason).into_map(), losses }
             }
         })
     }
@@ -118,7 +119,7 @@ impl Plan {
                     to: consensus::restore::new_id(),
                     by: config.host.clone(),
                     at_ms: os::clock::wall().unix_millis(),
-                    kept: followers.iter().chain([&config.host]).cloned().collect(),
+                    kept: followers.iter().chain([&config.host]).cloned().into_set(),
                     lost: contacts,
                 };
                 let (changes, _) = changes::plan(&copy, &config.host, &recovery.kept, recovery.at_ms)?;

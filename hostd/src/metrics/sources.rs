@@ -16,6 +16,7 @@ use nix::fcntl::OFlag;
 use rpc::Client;
 use rpc::client::Body;
 use rpc::wire::read_bounded;
+use stdx::IntoTree as _;
 
 use crate::config::Config;
 use crate::core::totals::Reading;
@@ -67,7 +68,7 @@ fn unlabelled(text: &str) -> BTreeMap<String, f64> {
         let value = value.parse().ok().filter(|value: &f64| value.is_finite() && !name.contains('{'))?;
         Some((name.to_owned(), value))
     };
-    text.lines().filter_map(sample).collect()
+    text.lines().filter_map(sample).into_map()
 }
 
 /// The counters of the running routers, then the final ones of those that have ended.

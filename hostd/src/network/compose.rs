@@ -11,6 +11,7 @@ use discovery::resolver::Aliases;
 use net::{Network, Reach};
 use os::file::Durability;
 use os::signal::Shutdown;
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::{Row, RowChange, TableEvent};
 use types::app::App;
@@ -45,7 +46,7 @@ impl Projects {
     }
 
     fn set(&self, members: Members) {
-        self.aliases.replace(members.iter().map(|(app, member)| (app.clone(), member.aliases())).collect());
+        self.aliases.replace(members.iter().map(|(app, member)| (app.clone(), member.aliases())).into_map());
         *self.members.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(members);
     }
 
@@ -80,7 +81,7 @@ impl Projects {
 fn apply(before: &Members, event: TableEvent<App>) -> Members {
     let member = |row: Row<App>| Some((row.id, Member::of(&row.value)?));
     match event {
-        TableEvent::Reset { rows, .. } => rows.into_values().filter_map(member).collect(),
+        TableEvent::Reset { rows, .. } => rows.into_values().filter_map(member).into_map(),
         TableEvent::Changes { changes, .. } => {
             let mut members = before.clone();
             for change in changes {
@@ -103,7 +104,7 @@ pub(super) fn translate(network: &Network, view: &View, members: &Members, reach
         members
             .iter()
             .filter_map(|(app, member)| Some((app.clone(), member.backends(registry, reach.get(app)?))))
-            .collect()
+            .into_map()
     });
     if let Err(error) = network.translate(groups) {
         log::warn!(error:% = os::text::chain(&error); "cannot apply the addresses of Compose services");

@@ -10,6 +10,7 @@ use net::{Access, Grants, Network};
 use os::file::Durability;
 use os::signal::Shutdown;
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use types::network::{AppNetwork, NetworkPolicy, PRIVATE, PRIVATE_RANGES};
 
@@ -67,7 +68,7 @@ pub(crate) fn follow(config: &Config, network: &Network, store: &StoreClient, sh
         let mut rows = BTreeMap::new();
         events.into_iter().try_for_each(|event| {
             event.apply(&mut rows);
-            sender.send(Update::Apps(rows.iter().map(|(app, row)| (app.clone(), row.value.clone())).collect())).ok()
+            sender.send(Update::Apps(rows.iter().map(|(app, row)| (app.clone(), row.value.clone())).into_map())).ok()
         })
     })?;
     let mut stored = read(config);
@@ -107,7 +108,7 @@ fn access(stored: &Stored) -> Access {
     Access {
         deny: parse(&deny),
         allow: parse(&stored.cluster.allow),
-        groups: stored.apps.iter().map(|(id, app)| (id.clone(), grants(app))).collect(),
+        groups: stored.apps.iter().map(|(id, app)| (id.clone(), grants(app))).into_map(),
     }
 }
 

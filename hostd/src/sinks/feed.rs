@@ -9,6 +9,7 @@ use containerd_lite::logs::{JobLog, Line, Origin, Tail};
 use containerd_lite::segments::{self, Position, Reader};
 use os::file::Durability;
 use stdx::Instant;
+use stdx::IntoTree as _;
 use types::{AppId, HostId, JobId};
 
 use super::index::{Entry, Index};
@@ -204,7 +205,7 @@ impl Feed {
             return;
         }
         let positions: BTreeMap<&JobId, Position> =
-            self.sources.iter().map(|(job, source)| (job, source.saved)).collect();
+            self.sources.iter().map(|(job, source)| (job, source.saved)).into_map();
         let text = serde_json::to_vec(&positions).expect("ids and numbers are plain JSON");
         if let Err(error) = os::file::replace(&self.file, &text, 0o600, Durability::Synced) {
             log::warn!(error:% = os::text::chain(&error); "cannot save a sink's positions");

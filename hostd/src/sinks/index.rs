@@ -6,6 +6,7 @@ use std::time::Duration;
 use containerd_lite::logs::{JobLog, Logs};
 use containerd_lite::segments::{Position, Reader};
 use stdx::Instant;
+use stdx::IntoTree as _;
 use types::{AppId, JobId};
 
 /// Interval between listings of the jobs.
@@ -61,7 +62,7 @@ impl Index {
 
     /// Poll the logs that the sinks of `apps` read. `None` stands for all apps.
     pub(super) fn refresh<'a>(&mut self, now: Instant, apps: impl Iterator<Item = Option<&'a AppId>>) {
-        let apps: BTreeSet<Option<&AppId>> = apps.collect();
+        let apps: BTreeSet<Option<&AppId>> = apps.into_set();
         let mut changed = if now >= self.list_at { self.list(now) } else { Vec::new() };
         let is_slow = now >= self.slow_at;
         if is_slow {
@@ -106,7 +107,7 @@ impl Index {
         let count = self.entries.len();
         self.entries.retain(|_, entry| entry.archived_at.is_none_or(|at| now.since(at) < ARCHIVED_TIME));
         if self.entries.len() < count {
-            let apps: BTreeSet<&AppId> = self.entries.values().map(|entry| &entry.log.app).collect();
+            let apps: BTreeSet<&AppId> = self.entries.values().map(|entry| &entry.log.app).into_set();
             self.app_versions.retain(|app, _| apps.contains(app));
         }
         for job in jobs {

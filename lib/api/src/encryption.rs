@@ -1,9 +1,8 @@
 //! The tables of the encryption between hosts. [`types::encryption`] has their rows and the steps of a change.
 
-use std::collections::BTreeMap;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 use store_client::table::Table;
 use store_client::{StoreClient, StoreError, Txn};
 use types::HostId;
@@ -36,10 +35,10 @@ pub struct EncryptionChange {
 pub fn read(store: &StoreClient) -> Result<(Encryption, u64), StoreError> {
     let (state, revision) = STATE.get(store, &[LATEST])?.map(|row| (row.value, row.revision)).unwrap_or_default();
     let hosts = cell::HOSTS.list(store, &[])?.0.into_iter().map(|row| row.value);
-    let mut reports = BTreeMap::from_iter(REPORTS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)));
+    let mut reports = REPORTS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
     let mut current = |host: &Host| reports.remove(host.id.as_str()).filter(|report| report.version == host.version);
-    let reports = hosts.map(|host| (host.id.clone(), current(&host))).collect();
-    let present = cell::PRESENCE.list(store, &[])?.0.iter().filter_map(|row| HostId::parse(&row.id).ok()).collect();
+    let reports = hosts.map(|host| (host.id.clone(), current(&host))).into_map();
+    let present = cell::PRESENCE.list(store, &[])?.0.iter().filter_map(|row| HostId::parse(&row.id).ok()).into_set();
     Ok((Encryption { state, reports, present }, revision))
 }
 

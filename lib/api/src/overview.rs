@@ -8,6 +8,7 @@ use std::time::Duration;
 use rpc::client::{CallError, Client};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 use store_client::maintenance::MemberInfo;
 use store_client::wire::Int;
 use store_client::{StoreClient, StoreError, maintenance};
@@ -210,7 +211,7 @@ pub fn backups(run_dir: &Path) -> Result<Vec<crate::controller::BackupProblem>, 
 /// If the store cannot be read.
 pub fn draining(run_dir: &Path) -> Result<BTreeSet<HostId>, StoreError> {
     let hosts = HOSTS.list(&client(run_dir), &[])?.0.into_iter().map(|row| row.value);
-    Ok(hosts.filter(|host| host.state == HostState::Draining).map(|host| host.id).collect())
+    Ok(hosts.filter(|host| host.state == HostState::Draining).map(|host| host.id).into_set())
 }
 
 /// The process types that cannot run as desired, by `APP/TYPE`.
@@ -221,7 +222,7 @@ pub fn trouble(run_dir: &Path) -> Result<BTreeMap<String, ProcessCondition>, Sto
     let store = client(run_dir);
     let formations = FORMATIONS.list(&store, &[])?.0;
     let names: BTreeMap<AppId, AppName> =
-        formations.iter().map(|row| (row.value.app.clone(), row.value.app_name.clone())).collect();
+        formations.iter().map(|row| (row.value.app.clone(), row.value.app_name.clone())).into_map();
     let mut found = BTreeMap::new();
     // A datastore's member is restarted by its host, so the scheduler does not see it wait.
     for (kind, process) in formations.iter().flat_map(|row| &row.value.processes) {

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 use types::HostId;
 use types::network::{Probe, ProbeOutcome};
 
@@ -34,7 +35,7 @@ pub fn run(run_dir: &Path, hosts: &[HostId]) -> Vec<HostProbes> {
     let address = |(host, answer): &(HostId, Result<Option<(SocketAddrV4, _)>, _>)| {
         Some((host.clone(), answer.as_ref().ok()?.as_ref()?.0))
     };
-    let peers: BTreeMap<HostId, SocketAddrV4> = listeners.iter().filter_map(address).collect();
+    let peers: BTreeMap<HostId, SocketAddrV4> = listeners.iter().filter_map(address).into_map();
     let request = ProbeRequest { peers };
     let answers = ask_all(run_dir, hosts.to_vec(), PROBE_TIMEOUT, |host| host.call(&PROBE, &[], &request));
     let skipped = |error| {

@@ -11,6 +11,8 @@ const STACK_BYTES: usize = 512 * 1024;
 /// # Errors
 /// If the thread cannot be created.
 pub fn spawn<T: Send + 'static>(name: &str, body: impl FnOnce() -> T + Send + 'static) -> io::Result<JoinHandle<T>> {
+    // Boxed, so that the code which starts a thread is not generated again for every caller.
+    let body: Box<dyn FnOnce() -> T + Send> = Box::new(body);
     Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(body)
 }
 
@@ -23,5 +25,6 @@ pub fn scoped<'scope, T: Send + 'scope>(
     name: &str,
     body: impl FnOnce() -> T + Send + 'scope,
 ) -> io::Result<std::thread::ScopedJoinHandle<'scope, T>> {
-    std::thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, body)
+    let body: Box<dyn FnOnce() -> T + Send + 'scope> = Box::new(body);
+    Builder::new().name(name.to_owned()).spawn_scoped(scope, body)
 }

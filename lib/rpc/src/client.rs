@@ -236,20 +236,24 @@ impl Client {
         body: &Q,
     ) -> Result<R, CallError> {
         let path = with_query(endpoint.fill(params), query);
+        let text = self.exchange_json(&endpoint.method, &path, &encode(&path, body)?)?;
+        let text: &[u8] = if text.is_empty() { b"null" } else { &text };
+        serde_json::from_slice(text).map_err(|source| CallError::Decode { path, source })
+    }
+
+    /// The part of a call that does not depend on its types, and so is compiled once.
+    fn exchange_json(&self, method: &Method, path: &str, json: &[u8]) -> Result<Vec<u8>, CallError> {
         let deadline = os::clock::now().after(self.patience);
-        let once = || self.send_json(&endpoint.method, &path, body)?.text(&path);
         // A read-only request is safe to repeat.
-        let is_harmless = self.repeat == Repeat::Harmless || endpoint.method == Method::Get;
-        let text = loop {
-            match once() {
+        let is_harmless = self.repeat == Repeat::Harmless || *method == Method::Get;
+        loop {
+            match self.send_json(method, path, json).and_then(|mut response| response.text(path)) {
                 Err(CallError::Lost { .. }) if is_harmless && os::clock::now() < deadline => {
                     os::clock::pause(AGAIN);
                 }
-                answer => break answer?,
+                answer => return answer,
             }
-        };
-        let text: &[u8] = if text.is_empty() { b"null" } else { &text };
-        serde_json::from_slice(text).map_err(|source| CallError::Decode { path, source })
+        }
     }
 
     /// Call an endpoint that returns a stream of JSON lines.
@@ -264,7 +268,7 @@ impl Client {
         body: &Q,
     ) -> Result<LineReader<R>, CallError> {
         let path = with_query(endpoint.fill(params), query);
-        let response = self.send_json(&endpoint.method, &path, body)?;
+        let response = self.send_json(&endpoint.method, &path, &encode(&path, body)?)?;
         Ok(LineReader { path, input: io::BufReader::new(response), line: Vec::new(), item: std::marker::PhantomData })
     }
 
@@ -325,9 +329,8 @@ impl Client {
         self.send(method, path, headers, body).map(|response| (response.head.status, response))
     }
 
-    fn send_json<Q: Serialize>(&self, method: &Method, path: &str, body: &Q) -> Result<Response, CallError> {
-        let json = encode(path, body)?;
-        self.request(method, path, &[("Content-Type", "application/json")], Body::json(&json))
+    fn send_json(&self, method: &Method, path: &str, json: &[u8]) -> Result<Response, CallError> {
+        self.request(method, path, &[("Content-Type", "application/json")], Body::json(json))
     }
 
     fn send(

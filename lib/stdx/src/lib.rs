@@ -3,7 +3,7 @@
 //! The crate has no clock, entropy or I/O: a shell reads those through `os` and passes them in. Everything here is
 //! deterministic on every machine, so a failing simulation can be replayed from its seed.
 //!
-//! Entry points: [`Instant`], [`Rng`], [`Machine`], [`Backoff`], [`BoundedQueue`].
+//! Entry points: [`Instant`], [`Rng`], [`Machine`], [`Backoff`], [`BoundedQueue`], [`IntoTree`].
 #![no_std]
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -16,6 +16,7 @@ mod machine;
 mod queue;
 mod rng;
 mod time;
+mod tree;
 
 pub use backoff::Backoff;
 pub use hash::hash;
@@ -23,3 +24,4 @@ pub use machine::Machine;
 pub use queue::{BoundedQueue, Full};
 pub use rng::Rng;
 pub use time::Instant;
+pub use tree::IntoTree;

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use host_types::JobId;
 use stdx::Instant;
+use stdx::IntoTree as _;
 
 use super::subnet::Subnet;
 
@@ -111,7 +112,7 @@ impl Ipam {
     fn unused(&self) -> Option<Ipv4Addr> {
         let first = self.subnet.gateway().to_bits().saturating_add(1);
         let end = self.subnet.last().to_bits();
-        let resting: BTreeSet<Ipv4Addr> = self.resting.iter().map(|(_, address)| *address).collect();
+        let resting: BTreeSet<Ipv4Addr> = self.resting.iter().map(|(_, address)| *address).into_set();
         let after = (self.next.saturating_add(1)..end).chain(first..=self.next.min(end.saturating_sub(1)));
         after
             .map(Ipv4Addr::from_bits)

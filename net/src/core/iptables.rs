@@ -1,5 +1,7 @@
 //! Parser for the output of `iptables-save`.
 
+use stdx::IntoTree as _;
+
 use super::firewall::Path;
 use super::foreign::{Action, Chain, Rule, Scope, Table};
 
@@ -81,7 +83,7 @@ fn words(line: &str) -> Vec<&str> {
 /// The drop and reject rules whose packet counters grew between two outputs of `iptables-save -c`, as table, chain and rule.
 #[must_use]
 pub fn dropping<'a>(before: &str, after: &'a str) -> Vec<(&'a str, &'a str, &'a str)> {
-    let before: std::collections::BTreeSet<&str> = before.lines().collect();
+    let before: std::collections::BTreeSet<&str> = before.lines().into_set();
     let mut table = "";
     let mut found = Vec::new();
     for line in after.lines() {

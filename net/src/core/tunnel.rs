@@ -8,6 +8,7 @@ use core::net::{SocketAddr, SocketAddrV4};
 use std::collections::BTreeMap;
 
 use host_types::encryption::wireguard_port;
+use stdx::IntoTree as _;
 
 use super::overlay::Neighbour;
 use super::subnet::Subnet;
@@ -169,7 +170,7 @@ pub fn plan(
         let peer = tunnel.peers.get(&neighbour.subnet)?;
         Some((peer.public_key, (neighbour.subnet, SocketAddrV4::new(neighbour.address()?, peer.port))))
     };
-    let desired: BTreeMap<PublicKey, (Subnet, SocketAddrV4)> = neighbours.iter().filter_map(member).collect();
+    let desired: BTreeMap<PublicKey, (Subnet, SocketAddrV4)> = neighbours.iter().filter_map(member).into_map();
     let stale = found.keys().filter(|key| !desired.contains_key(*key));
     let mut changes: Vec<PeerChange> = stale.copied().map(PeerChange::Remove).collect();
     for (public_key, (subnet, advertised)) in desired {

@@ -6,6 +6,7 @@ use std::io;
 use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkBuffer};
 use netlink_sys::{Socket, SocketAddr};
 use nix::errno::Errno;
+use stdx::IntoTree as _;
 
 use crate::core::firewall::{LINKS, Link, PEERS};
 use crate::core::{foreign, ruleset};
@@ -143,7 +144,7 @@ impl Reader {
     /// The chains of a table with their rules.
     pub(crate) fn chains(&mut self, table: &TableInfo) -> Result<foreign::Table, NetError> {
         let chains = self.dump(NFT_MSG_GETCHAIN, table.family, &table.name)?;
-        let mut chains: foreign::Table = chains.iter().map(|chain| ruleset::chain(chain)).collect();
+        let mut chains: foreign::Table = chains.iter().map(|chain| ruleset::chain(chain)).into_map();
         for (chain, rule) in
             self.dump(NFT_MSG_GETRULE, table.family, &table.name)?.iter().filter_map(|rule| ruleset::rule(rule))
         {
@@ -167,6 +168,6 @@ impl Reader {
     pub(crate) fn links(&mut self, table: &str) -> Result<BTreeSet<Link>, NetError> {
         let mut replies = self.ask(NFT_MSG_GETSETELEM, Family::Inet as u8, NLM_F_DUMP, &[table, LINKS])?;
         replies.extend(self.ask(NFT_MSG_GETSETELEM, Family::Inet as u8, NLM_F_DUMP, &[table, PEERS])?);
-        Ok(replies.iter().flat_map(|reply| ruleset::links(reply)).collect())
+        Ok(replies.iter().flat_map(|reply| ruleset::links(reply)).into_set())
     }
 }

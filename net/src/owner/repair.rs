@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use stdx::IntoTree as _;
+
 use super::{Owner, ports, read};
 use crate::core::name::{End, mac};
 use crate::error::NetError;
@@ -91,7 +93,7 @@ impl Owner {
         let is_broken =
             |link: &&crate::netlink::Link| link.controller != Some(self.bridge) || !link.is_up || !link.is_sealed;
         let broken: BTreeSet<_> =
-            changed.iter().filter(is_broken).filter_map(|link| Some(read(&self.options.bridge, link)?.0)).collect();
+            changed.iter().filter(is_broken).filter_map(|link| Some(read(&self.options.bridge, link)?.0)).into_set();
         let neighbours = self.netlink.neighbours(self.bridge)?;
         let entries = self.netlink.forwarding_entries()?;
         for (job, known) in &self.jobs {

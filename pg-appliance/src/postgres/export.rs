@@ -1,9 +1,9 @@
 //! A backup as a plain tar: a data directory with the log since then, which any PostgreSQL of its version can start on.
 
-use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 
 use pg_appliance_core::archive::{Backup, Piece};
+use stdx::IntoTree as _;
 
 use super::log;
 use crate::archive::Archive;
@@ -40,7 +40,7 @@ pub(super) fn write(archive: &Archive, backup: &Backup, out: &mut dyn Write) -> 
     let names = archive.list(&Piece::prefix(backup.epoch, ""))?;
     let pieces = names.iter().filter_map(|name| Piece::parse(name));
     let needed = pieces.filter(|piece| piece.segment().is_none_or(|segment| segment >= backup.segment));
-    for file in BTreeSet::from_iter(needed.map(|piece| piece.file)) {
+    for file in needed.map(|piece| piece.file).into_set() {
         // The segment in which a backup begins may lack its beginning. The backup needs only the next one.
         if let Some(content) = log::assemble(archive, backup.epoch, &file)? {
             append(&mut out, &format!("pg_wal/{file}"), &content)?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use pg_appliance_core::{Follower, Health};
 use stdx::Instant;
+use stdx::IntoTree as _;
 use types::datastore::{Lsn, MemberId, Position};
 
 use super::server::Server;
@@ -38,7 +39,7 @@ pub(super) fn forks(server: &Server, timeline: u32) -> Result<BTreeMap<u32, Lsn>
     let text = if timeline == 1 { String::new() } else { std::fs::read_to_string(path).tried("read the history")? };
     let fork =
         |mut words: std::str::SplitWhitespace<'_>| Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?));
-    Ok(text.lines().map(str::split_whitespace).filter_map(fork).collect())
+    Ok(text.lines().map(str::split_whitespace).filter_map(fork).into_map())
 }
 
 impl Watch {
@@ -66,7 +67,7 @@ impl Watch {
             let streams = receives.parse().ok().filter(|_| lasts);
             return Ok(Health { position: at(replayed.parse().unwrap_or_default()), streams, ..Health::default() });
         }
-        let forks = forks(server, timeline)?.into_iter().rev().take(FORKS_MAX).collect();
+        let forks = forks(server, timeline)?.into_iter().rev().take(FORKS_MAX).into_map();
         Ok(Health { position: at(flushed), forks, followers: self.followers(server, now)?, ..Health::default() })
     }
 
@@ -81,6 +82,6 @@ impl Watch {
             (now.since(heard) < SILENCE_MAX)
                 .then_some((id, Follower { flushed: flushed.parse().ok()?, replayed: replayed.parse().ok()? }))
         };
-        Ok(found.rows.into_iter().filter_map(follower).collect())
+        Ok(found.rows.into_iter().filter_map(follower).into_map())
     }
 }

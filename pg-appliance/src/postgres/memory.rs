@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use stdx::IntoTree as _;
 
 use super::server::Server;
 use crate::error::{Result, Tried as _};
@@ -118,7 +119,7 @@ fn usage() -> BTreeMap<i32, u64> {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         Some((pid, field_bytes(&status, "RssAnon:")? + field_bytes(&status, "VmPTE:")?))
     };
-    let mut usage = BTreeMap::from_iter(pids.filter_map(private));
+    let mut usage = pids.filter_map(private).into_map();
     // The segments of a parallel query count for the session that created them.
     for (creator, bytes) in segments(&fs::read_to_string("/proc/sysvipc/shm").unwrap_or_default()) {
         usage.entry(creator).and_modify(|own| *own += bytes);

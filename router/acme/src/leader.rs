@@ -11,6 +11,7 @@ use api::objects::ROUTES;
 use os::signal::Shutdown;
 use os::text::chain;
 use rpc::endpoint::percent_encode;
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{LeaseId, LeaseKeeper, Repeat, Txn};
 use types::route::Route;
@@ -76,7 +77,7 @@ fn lead(options: &Options, shutdown: &Shutdown, term: &Shutdown) -> Result<(), E
 }
 
 fn by_id<T>(rows: Vec<Row<T>>) -> BTreeMap<String, T> {
-    rows.into_iter().map(|row| (row.id, row.value)).collect()
+    rows.into_iter().map(|row| (row.id, row.value)).into_map()
 }
 
 impl Leader<'_> {
@@ -98,7 +99,7 @@ impl Leader<'_> {
             settings: settings.value,
             revision: settings.revision,
             retry_after_ms: account.retry_after_ms,
-            domains: routes.iter().map(|route| (route.domain.clone(), route.parent_ref.clone())).collect(),
+            domains: routes.iter().map(|route| (route.domain.clone(), route.parent_ref.clone())).into_map(),
             certificates,
             orders: by_id(ORDERS.list(store, &[])?.0),
         };

@@ -6,6 +6,7 @@ use api::acme::{RENEWALS, Renewal};
 use api::certificates::CertificateRecord;
 use os::clock::WallTime;
 use serde::Deserialize;
+use stdx::IntoTree as _;
 use store_client::Txn;
 use trust::Secret;
 
@@ -66,7 +67,7 @@ pub(crate) fn current(
             let known = stored.get(domain).filter(|known| known.certificate == certificate).cloned();
             Some((domain.clone(), known.unwrap_or_else(|| Renewal { certificate, ..Renewal::default() })))
         })
-        .collect()
+        .into_map()
 }
 
 /// Requests and stores the renewal information for the certificates of `domains`.

@@ -11,6 +11,7 @@ use cli::support::term::{self, Format};
 use hostd::config::Config;
 use hostd::drain::{self, known, others_open};
 use rpc::Client;
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn, maintenance};
 use types::Fault;
@@ -36,10 +37,10 @@ pub(super) fn list(context: &Context, config: &Config) -> Result<()> {
     let store = store(config);
     let (hosts, _) = HOSTS.list(&store, &[])?;
     let present: BTreeMap<String, Option<String>> =
-        PRESENCE.list(&store, &[])?.0.into_iter().map(|row| (row.id, row.value.unfit)).collect();
+        PRESENCE.list(&store, &[])?.0.into_iter().map(|row| (row.id, row.value.unfit)).into_map();
     let unfit = |host: &Host| present.get(host.id.as_str()).and_then(Option::as_deref);
     let held: BTreeMap<String, Capacity> =
-        LEDGERS.list(&store, &[])?.0.into_iter().map(|row| (row.id, row.value.held)).collect();
+        LEDGERS.list(&store, &[])?.0.into_iter().map(|row| (row.id, row.value.held)).into_map();
     let state = |host: &Host| if present.contains_key(host.id.as_str()) { host.state } else { HostState::Down };
     if context.format == Format::Json {
         let listed = |Row { value: host, .. }: &Row<Host>| {
@@ -141,7 +142,7 @@ pub(super) fn tags(context: &Context, config: &Config, host: &str, tags: &[Strin
         })?
     };
     let zone = Some(("zone".to_owned(), record.zone)).filter(|(_, zone)| !zone.is_empty());
-    let all: BTreeMap<String, String> = record.tags.into_iter().chain(zone).collect();
+    let all: BTreeMap<String, String> = record.tags.into_iter().chain(zone).into_map();
     if context.format == Format::Json {
         return term::json(&all);
     }

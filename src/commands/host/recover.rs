@@ -11,6 +11,7 @@ use cli::support::{input, term};
 use hostd::config::Config;
 use hostd::datadir;
 use hostd::recovery::{self, AffectedDatastore, Losses, Plan, Remains, list};
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use types::{Fault, HostId, VolumeName};
 
@@ -35,7 +36,7 @@ pub(super) struct Recover {
 }
 
 pub(super) fn recover(config: &Config, args: &Recover) -> Result<()> {
-    let named: Option<BTreeSet<HostId>> = (!args.lost.is_empty()).then(|| args.lost.iter().cloned().collect());
+    let named: Option<BTreeSet<HostId>> = (!args.lost.is_empty()).then(|| args.lost.iter().cloned().into_set());
     let mut plan = Plan::new(config, named.as_ref())?;
     show(config, &plan);
     if args.dry_run {
@@ -46,7 +47,7 @@ pub(super) fn recover(config: &Config, args: &Recover) -> Result<()> {
     }
     match &plan {
         Plan::Lead { lost, .. } => {
-            let lost: BTreeSet<HostId> = lost.keys().cloned().collect();
+            let lost: BTreeSet<HostId> = lost.keys().cloned().into_set();
             confirm_lost(&lost, args)?;
             if !args.yes {
                 // A host may have returned while the question was open.
@@ -188,7 +189,7 @@ fn report(config: &Config) -> Result<()> {
 }
 
 fn present(store: &StoreClient) -> Result<BTreeSet<HostId>> {
-    Ok(PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.value.host).collect())
+    Ok(PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.value.host).into_set())
 }
 
 /// The names of the datastores that are not in their desired state, except those that wait for a host to follow.
@@ -196,7 +197,7 @@ fn unready_datastores(store: &StoreClient) -> Result<Vec<String>> {
     let present = present(store)?;
     let formations = FORMATIONS.list(store, &[])?.0.into_iter().map(|row| row.value);
     let running = formations.filter(|formation| formation.processes.values().any(|process| process.count > 0));
-    let running: BTreeSet<_> = running.map(|formation| formation.app).collect();
+    let running: BTreeSet<_> = running.map(|formation| formation.app).into_set();
     let mut views = api::datastore::views(store)?;
     views.retain(|view| running.contains(&view.wanted.app) && !view.is_settled());
     views.retain(|view| view.wanted.seats.values().all(|slot| present.contains(&slot.host)));

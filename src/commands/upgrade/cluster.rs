@@ -15,6 +15,7 @@ use hostd::config::Config;
 use os::signal::Shutdown;
 use rpc::client::{Body, with_query};
 use rpc::{CallError, Client};
+use stdx::IntoTree as _;
 use store_client::{LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
 use types::app::DeploymentStatus;
 use types::condition::{Condition, Severity};
@@ -57,12 +58,12 @@ impl Cluster {
         }
         // The oldest host redefines the system apps when its daemon starts, so it comes last.
         let joined: BTreeMap<String, u64> =
-            api::trust::HOSTS.list(&self.store, &[])?.0.into_iter().map(|row| (row.id, row.value.joined_ms)).collect();
+            api::trust::HOSTS.list(&self.store, &[])?.0.into_iter().map(|row| (row.id, row.value.joined_ms)).into_map();
         let mut hosts = status.hosts;
         hosts.sort_by_key(|host| std::cmp::Reverse((joined.get(host.id.as_str()).copied(), host.id.clone())));
         let problems = status.conditions.into_iter().flatten().filter(blocks_upgrades);
         let mut seen = Seen {
-            problems: problems.map(|condition| (condition.id, condition.evidence)).collect(),
+            problems: problems.map(|condition| (condition.id, condition.evidence)).into_map(),
             apps: self.system_apps().unwrap_or_default(),
             ..Seen::default()
         };

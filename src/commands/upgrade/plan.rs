@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use api::upgrade::{HostChange, HostState, Install, Upgrade};
 use hostd::bootstrap::all_roles;
+use stdx::IntoTree as _;
 use types::{HostId, ReleaseId};
 
 /// The limit of steps that have timeouts of their own. A git receiver may take an hour to finish its pushes.
@@ -75,7 +76,7 @@ struct Watch {
 impl Attempt {
     pub(super) fn new(id: String, seen: &Seen) -> Attempt {
         let failures = seen.apps.values().filter_map(|app| app.failure.as_ref());
-        let earlier_failures = failures.map(|(id, _)| id.clone()).collect();
+        let earlier_failures = failures.map(|(id, _)| id.clone()).into_set();
         Attempt { id, earlier_failures, restarts: BTreeMap::new(), hosts: BTreeMap::new(), is_probed: false }
     }
 

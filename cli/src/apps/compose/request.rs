@@ -6,6 +6,7 @@ use std::io;
 use anyhow::Result;
 use compose::{Converter, Findings, Project, Service};
 use image::Reference;
+use stdx::IntoTree as _;
 use types::Digest;
 use types::app::Map;
 use types::compose::{ComposeBuild, ComposeProject};
@@ -29,8 +30,8 @@ impl Request {
     pub(super) fn new(project: &Project, flags: &Up) -> Result<Request> {
         let mut findings = Findings::of(project);
         let mut request = Request::default();
-        request.project.disabled = project.disabled_services.iter().cloned().collect();
-        request.project.managed = flags.managed.iter().cloned().collect();
+        request.project.disabled = project.disabled_services.iter().cloned().into_set();
+        request.project.managed = flags.managed.iter().cloned().into_set();
         request.project.remove_orphans = flags.remove_orphans;
         for (name, service) in &project.services {
             let mut reader = Converter { project, name, service, findings: &mut findings };

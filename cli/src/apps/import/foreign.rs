@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use api::controller::{self as endpoints, NewApp, NewImport, NewRelease};
 use clap::Subcommand;
+use stdx::IntoTree as _;
 use types::Fault;
 use types::app::Map;
 use types::manifest::{Formation, META_IMPORTED, Manifest};
@@ -51,7 +52,7 @@ pub(super) fn import(context: &Context, platform: &Platform, name: Option<&str>,
     let summary = format!("{} variables, {} counts, {} tasks", env.len(), counts.len(), cron.len());
     let elsewhere = env.keys().filter(|name| ["DATABASE_URL", "REDIS_URL"].contains(&name.as_str()));
     left.extend(elsewhere.map(|name| format!("the data behind {name}; the variable is unchanged")));
-    let formation = counts.into_iter().map(|(kind, count)| (kind, Formation { quantity: Some(count) })).collect();
+    let formation = counts.into_iter().map(|(kind, count)| (kind, Formation { quantity: Some(count) })).into_map();
     let meta =
         [(META_IMPORTED.to_owned(), serde_json::to_string(&Manifest { formation, cron, ..Manifest::default() })?)];
 

@@ -1,6 +1,7 @@
 //! Translates an exported app into the request that imports it.
 
 use api::controller::{NewApp, NewArtifact, NewImport, NewRelease, NewRoute, NewScale, NewTask, Task};
+use stdx::IntoTree as _;
 use types::app::{Map, Release};
 use types::rollout::RolloutChange;
 use types::route::Route;
@@ -32,7 +33,7 @@ pub(super) fn build(
         }
         new.release = Some(release);
         new.artifacts = artifacts;
-        new.tasks = contents.tasks.iter().map(|old| (old.name.to_string(), task(old, &mut notes))).collect();
+        new.tasks = contents.tasks.iter().map(|old| (old.name.to_string(), task(old, &mut notes))).into_map();
     }
     for route in &contents.routes {
         let moved = moved(route, (&contents.app.name, &contents.domain), domain);
@@ -86,14 +87,14 @@ fn settings(contents: &Contents, name: &AppName) -> NewApp {
 /// The first release, without its hidden variables. It is deployed only if there are none.
 fn release(contents: &Contents, old: &Release) -> NewRelease {
     let missing = contents.hidden();
-    let known = |env: &Map| -> Map { env.clone().into_iter().filter(|(_, value)| value != HIDDEN).collect() };
+    let known = |env: &Map| -> Map { env.clone().into_iter().filter(|(_, value)| value != HIDDEN).into_map() };
     let mut processes = old.processes.clone();
     for spec in processes.values_mut() {
         spec.env = known(&spec.env);
     }
     NewRelease {
         env: known(&old.env),
-        files: Some(old.files.clone().into_iter().filter(|(name, _)| !missing.contains(name)).collect()),
+        files: Some(old.files.clone().into_iter().filter(|(name, _)| !missing.contains(name)).into_map()),
         meta: old.meta.clone(),
         processes,
         description: format!("import {} v{}", contents.app.name, old.version),
@@ -111,9 +112,9 @@ fn scale(contents: &Contents, release: &Release) -> NewScale {
     let asleep = || old.wake.iter().filter(|(kind, _)| known(kind));
     let awake = asleep().map(|(kind, wake)| (kind.clone(), wake.count));
     NewScale {
-        new_processes: none.chain(counts).chain(awake).collect(),
-        wake: asleep().map(|(kind, wake)| (kind.clone(), wake.idle_s)).collect(),
-        new_tags: old.tags.clone().into_iter().filter(|(kind, _)| known(kind)).collect(),
+        new_processes: none.chain(counts).chain(awake).into_map(),
+        wake: asleep().map(|(kind, wake)| (kind.clone(), wake.idle_s)).into_map(),
+        new_tags: old.tags.clone().into_iter().filter(|(kind, _)| known(kind)).into_map(),
         ..NewScale::default()
     }
 }

@@ -6,6 +6,7 @@ use api::host::HostStatus;
 use api::overview::ClusterStatus;
 use api::probes::HostProbes;
 use serde::Serialize;
+use stdx::IntoTree as _;
 use types::condition::{Condition, Severity, Subject};
 use types::network::{Probe, ProbeOutcome};
 use types::{Fault, HostId};
@@ -158,7 +159,7 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
     }
     all.extend(conditions.into_iter().map(Finding::from));
     all.extend(of_probes(seen));
-    let versions = Vec::from_iter(statuses(seen).map(|status| status.host.version.as_str()).collect::<BTreeSet<_>>());
+    let versions = Vec::from_iter(statuses(seen).map(|status| status.host.version.as_str()).into_set());
     if let [version] = versions[..]
         && version != seen.version
     {
@@ -237,8 +238,8 @@ pub(super) fn fine(seen: &Seen) -> Vec<String> {
     if matches!(seen.router, Some(Ok(()))) {
         all.push("router     answers".to_owned());
     }
-    let failed: BTreeSet<&str> = probes(seen, ProbeOutcome::Failed).map(|(_, probe)| probe.name.as_str()).collect();
-    let passed: BTreeSet<&str> = probes(seen, ProbeOutcome::Passed).map(|(_, probe)| probe.name.as_str()).collect();
+    let failed: BTreeSet<&str> = probes(seen, ProbeOutcome::Failed).map(|(_, probe)| probe.name.as_str()).into_set();
+    let passed: BTreeSet<&str> = probes(seen, ProbeOutcome::Passed).map(|(_, probe)| probe.name.as_str()).into_set();
     let passed: Vec<&str> = passed.difference(&failed).copied().collect();
     if !passed.is_empty() {
         all.push(format!("network    {}", passed.join(", ")));

@@ -7,6 +7,7 @@ use api::controller::{self as endpoints, DatastoreChange, NewDatastore, NewJob, 
 use clap::{Args, Subcommand};
 use os::clock::WallTime;
 use rpc::Client;
+use stdx::IntoTree as _;
 use types::app::App;
 use types::datastore::Kind;
 use types::provider::{Provider, Resource};
@@ -254,7 +255,7 @@ impl<'a> Chosen<'a> {
             id: os::entropy::uuid(),
             artifacts: status.artifacts.iter().map(ToString::to_string).collect(),
             args: ["bash", "-ec", &script, "bash"].map(str::to_owned).into_iter().chain(passed.args).collect(),
-            env: url.map(|(_, url)| ("URL".to_owned(), url.clone())).into_iter().collect(),
+            env: url.map(|(_, url)| ("URL".to_owned(), url.clone())).into_iter().into_map(),
             resources: Some(types::job::Resources { memory_bytes: Some(256 << 20), ..Default::default() }),
             tty,
             tty_columns,

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use clap::Args;
+use stdx::IntoTree as _;
 use types::stack::{BUILD_ARG_PREFIX, BUILD_CONTEXT, BUILD_TARGET, BUILDER, DOCKERFILE};
 
 use super::settings;
@@ -39,7 +40,7 @@ impl DockerfileFlags {
         let value = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let given = named.into_iter().filter_map(|(name, text)| Some((name.to_owned(), value(text.as_ref()?))));
         let arguments = settings::variables("--build-arg", &self.build_args)?.into_iter();
-        let mut all = BTreeMap::from_iter(given);
+        let mut all = given.into_map();
         all.extend(arguments.map(|(name, value)| (format!("{BUILD_ARG_PREFIX}{name}"), Some(value))));
         let needs_dockerfile = all.values().any(Option::is_some);
         let builder = match self.builder.as_deref() {

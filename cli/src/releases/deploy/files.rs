@@ -8,6 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use ignore::WalkBuilder;
+use stdx::IntoTree as _;
 
 use crate::support::failure::invalid;
 
@@ -122,7 +123,7 @@ fn git_files(directory: &Path) -> Option<Names> {
         let mode = u32::from_str_radix(std::str::from_utf8(line.get(..6)?).ok()?, 8).ok();
         Some((to_path(&line[tab + 1..]), mode))
     });
-    Some(untracked.chain(tracked).collect())
+    Some(untracked.chain(tracked).into_map())
 }
 
 #[cfg(unix)]

@@ -6,6 +6,7 @@ use anyhow::Result;
 use appspec::next_release::{ProcessSettings, Settings};
 use clap::Args;
 use compose::shell_split::{self, Split};
+use stdx::IntoTree as _;
 use types::app::{Map, Port};
 use types::job::CheckKind;
 use types::process::{Overrides, normal_path};
@@ -109,7 +110,7 @@ impl SettingsFlags {
             main_type: if self.worker { Some(ProcessType::parse("worker")?) } else { self.kind.clone() },
             main,
             replaces_web: self.worker,
-            others: distinct("--process", &self.processes)?.into_iter().map(other).collect(),
+            others: distinct("--process", &self.processes)?.into_iter().map(other).into_map(),
             counts: distinct("--scale", &self.counts)?,
             persists_volumes: self.persist,
         };

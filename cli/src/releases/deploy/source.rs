@@ -8,6 +8,7 @@ use api::controller as endpoints;
 use appspec::next_release::Settings;
 use clap::Args;
 use rpc::client::Client;
+use stdx::IntoTree as _;
 use types::app::{App, META_DOCKERFILE, Map, Release};
 use types::job::CheckKind;
 use types::manifest::META_IMPORTED;
@@ -45,7 +46,7 @@ pub(super) fn deploy(
     from: Option<&str>,
     (settings, given): (&Settings, &Map),
 ) -> Result<()> {
-    let mut variables = BTreeMap::from_iter(given.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
+    let mut variables = given.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).into_map();
     variables.extend(flags.dockerfile.variables(path)?);
     check_path(path)?;
     let controller = context.controller()?;

@@ -6,6 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 
 use super::CgroupError;
 
@@ -113,7 +114,7 @@ impl Hierarchies {
             let path = v2.join("cgroup.controllers");
             let names = fs::read_to_string(&path).map_err(|source| CgroupError::Read { path, source })?;
             let has = |controller: &Controller| names.split_whitespace().any(|name| name == controller.name());
-            found.v2_controllers = ALL.into_iter().filter(has).collect();
+            found.v2_controllers = ALL.into_iter().filter(has).into_set();
         }
         Ok(found)
     }

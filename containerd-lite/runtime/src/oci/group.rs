@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 
 use crate::cgroup::{Cgroup, CgroupError, Controller, Hierarchies, checked_name, write};
 use crate::error::CreateError;
@@ -113,7 +114,7 @@ impl Plan {
         };
         let invalid = |why| OciError::Config { why };
         let settings = resources::settings(resources, version).map_err(invalid)?;
-        let mut controllers: BTreeSet<Controller> = settings.files.iter().map(|setting| setting.controller).collect();
+        let mut controllers: BTreeSet<Controller> = settings.files.iter().map(|setting| setting.controller).into_set();
         // v2 has no controller for devices: there a program decides.
         if host.v1.contains_key(&Controller::Devices) && !resources.devices.is_empty() {
             controllers.insert(Controller::Devices);
@@ -144,7 +145,7 @@ impl Plan {
 
     /// Leave the controllers as they are: `update` changes limits, not groups. A limit without its controller will fail.
     pub(super) fn keep_to(&mut self, controllers: &[String]) {
-        self.controllers = controllers.iter().filter_map(|name| Controller::named(name)).collect();
+        self.controllers = controllers.iter().filter_map(|name| Controller::named(name)).into_set();
     }
 
     /// Make the group and set its limits, and say whether it is new. After a failure nothing is left of a new one.
@@ -245,7 +246,7 @@ pub(super) fn release(group: &Cgroup, tenancy: Tenancy) -> Result<(), OciError> 
 
 /// The group of a container that exists.
 pub(super) fn open(host: &Hierarchies, name: &str, controllers: &[String]) -> Result<Cgroup, OciError> {
-    let controllers = controllers.iter().filter_map(|name| Controller::named(name)).collect();
+    let controllers = controllers.iter().filter_map(|name| Controller::named(name)).into_set();
     Ok(Cgroup::locate_with(host, &checked_name(name)?, &controllers)?)
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use stdx::IntoTree as _;
+
 /// On every architecture.
 const EVERYWHERE: &[(&str, i64)] = &[
     ("accept", libc::SYS_accept),
@@ -390,7 +392,7 @@ const SMALL: &str = include_str!("syscalls/i386.txt");
 
 /// The numbers of those calls.
 pub(super) fn small() -> BTreeMap<&'static str, u32> {
-    SMALL.split_whitespace().zip(0..).filter(|(name, _)| *name != "-").collect()
+    SMALL.split_whitespace().zip(0..).filter(|(name, _)| *name != "-").into_map()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use host_types::job::{CheckKind, JobSpec};
 use host_types::listening::PRIVATE_PORTS;
 use stdx::Instant;
+use stdx::IntoTree as _;
 
 use super::{Effect, Job, Phase, Protocol};
 use crate::limits::{
@@ -133,7 +134,7 @@ impl Job {
     ) {
         let (Some(search), Phase::Checking { .. }) = (&mut self.search, &self.phase) else { return };
         let has_changed = !found.keys().eq(search.open.keys());
-        search.open = found.into_iter().map(|(port, protocol)| (port, protocol.or(search.protocol(port)))).collect();
+        search.open = found.into_iter().map(|(port, protocol)| (port, protocol.or(search.protocol(port)))).into_map();
         if has_changed || cpu.saturating_sub(search.quiet_since.1) > WRONG_PORT_CPU {
             search.quiet_since = (now, cpu);
         }

@@ -10,6 +10,7 @@ use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
+use stdx::IntoTree as _;
 
 use super::blocks::{self, Blocks, Hash};
 use super::mirror::{self, Entries, Kind, Known, Mirror, Version};
@@ -146,7 +147,7 @@ impl Pass<'_, '_> {
     /// Begin a directory, first removing the entries that the source lacks.
     fn push(&mut self, dir: Dir, name: CString, key: u64, names: Vec<CString>) -> Result<(), TransferError> {
         let mut before = self.before.remove(&key).unwrap_or_default();
-        let wanted: BTreeSet<&CString> = names.iter().collect();
+        let wanted: BTreeSet<&CString> = names.iter().into_set();
         let gone: Vec<CString> = before.keys().filter(|name| !wanted.contains(name)).cloned().collect();
         before.retain(|name, _| wanted.contains(name));
         let is_entered = self.levels.is_empty();

@@ -1,10 +1,11 @@
 //! The names of a project's apps, the order of its services, and the names under which they reach each other.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use stdx::IntoTree as _;
 use types::app::App;
 use types::compose::{ComposeProject, ComposeService, META_PROJECT, META_SERVICE};
 use types::{ApiError, AppName, Code, Fault};
@@ -108,7 +109,7 @@ pub(super) fn hosts<'a>(project: &'a ComposeProject, service: &'a str) -> BTreeM
             hosts.entry(alias.to_ascii_lowercase()).or_insert(name);
         }
     }
-    let names = BTreeSet::from_iter(peers(project, service).map(|(name, _)| name));
+    let names = peers(project, service).map(|(name, _)| name).into_set();
     hosts.extend(names.iter().map(|name| (name.to_ascii_lowercase(), *name)));
     hosts.extend(
         own.links.iter().filter(|(_, to)| names.contains(to)).map(|(alias, to)| (alias.to_ascii_lowercase(), to)),

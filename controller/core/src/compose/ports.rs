@@ -6,6 +6,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
+use stdx::IntoTree as _;
 use types::app::{App, Image, ImageHealthcheck, Port};
 use types::compose::{ComposePort, ComposeProject, ComposeService};
 use types::job::{CheckKind, HealthCheck};
@@ -78,7 +79,7 @@ impl Address {
             }
             None => (word == "url").then_some(Address::Url),
         };
-        app.meta.get(META_PUBLISHED).into_iter().flat_map(|text| text.split(' ')).filter_map(parse).collect()
+        app.meta.get(META_PUBLISHED).into_iter().flat_map(|text| text.split(' ')).filter_map(parse).into_set()
     }
 
     /// Whether another route of `service` takes the place of this one: for the same port, or on the same public port. It does not if the port

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
 
+use stdx::IntoTree as _;
 use types::app::{App, ProcessSpec, ProcessVolume};
 use types::{ApiError, Code, Fault, VolumeName};
 
@@ -16,7 +17,7 @@ pub(super) type Targets<'a> = BTreeMap<&'a str, Target>;
 /// The full names of the named volumes that a process type mounts.
 #[must_use]
 pub fn mounted(app: &App, spec: &ProcessSpec) -> BTreeSet<VolumeName> {
-    spec.volumes.iter().filter_map(|volume| full_name(Some(app), spec, volume)).collect()
+    spec.volumes.iter().filter_map(|volume| full_name(Some(app), spec, volume)).into_set()
 }
 
 /// A service without an app has no volumes of its own yet.
@@ -33,7 +34,7 @@ fn written(member: Option<&Member>, spec: &ProcessSpec) -> BTreeSet<VolumeName> 
         spec.container.as_ref().is_none_or(|container| !container.read_only.contains(&volume.path))
     };
     let app = member.map(|member| &member.app);
-    spec.volumes.iter().filter(is_written).filter_map(|volume| full_name(app, spec, volume)).collect()
+    spec.volumes.iter().filter(is_written).filter_map(|volume| full_name(app, spec, volume)).into_set()
 }
 
 fn written_now(member: &Member) -> BTreeSet<VolumeName> {
@@ -77,7 +78,7 @@ pub(super) fn group(cluster: &Cluster, targets: &Targets<'_>, service: &str) -> 
     let of = |service: &str| {
         let spec = &targets[service].spec;
         let app = cluster.members.get(service).map(|member| &member.app);
-        BTreeSet::from_iter(spec.volumes.iter().filter_map(|volume| full_name(app, spec, volume)))
+        spec.volumes.iter().filter_map(|volume| full_name(app, spec, volume)).into_set()
     };
     let mut group = of(service);
     let mut common = group.clone();

@@ -6,6 +6,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use stdx::IntoTree as _;
 use types::app::Map;
 use types::compose::{ComposeAction, ComposeChange, ComposeProject, META_HOSTS, META_PROJECT, META_SERVICE};
 use types::{ApiError, AppName};
@@ -190,7 +191,7 @@ impl ServicePlan {
     fn stop(&mut self, phase: Phase, member: &Member) {
         if member.counts.values().any(|count| *count > 0) || member.is_on() {
             let kinds = member.counts.keys().chain(member.waking());
-            self.add(phase, Step::Scale(kinds.map(|kind| (kind.clone(), 0)).collect()), "");
+            self.add(phase, Step::Scale(kinds.map(|kind| (kind.clone(), 0)).into_map()), "");
         }
     }
 
@@ -268,7 +269,7 @@ impl ServicePlan {
     /// The steps of a service that runs its image. `earlier` has the services that it depends on.
     fn run(&mut self, inputs: Inputs<'_>, databases: &Databases<'_>, earlier: &Plan) -> Result<Target, ApiError> {
         let own = inputs.own();
-        self.after = own.depends_on.iter().map(|(other, dependency)| (other.clone(), !dependency.optional)).collect();
+        self.after = own.depends_on.iter().map(|(other, dependency)| (other.clone(), !dependency.optional)).into_map();
         let addresses = ports::addresses(own, self.change.app.as_str(), &mut self.change.notes);
         let (variables, secrets) = self.connect(inputs, databases);
         let mut target = inputs.target(variables, secrets, &mut self.change.notes)?;
@@ -364,8 +365,7 @@ impl ServicePlan {
             };
             hosts.insert(host, name);
         }
-        let peers =
-            BTreeSet::from_iter(names::peers(project, service).map(|(peer, _)| peer).filter(|peer| *peer != service));
+        let peers = names::peers(project, service).map(|(peer, _)| peer).filter(|peer| *peer != service).into_set();
         let stays = |other: &String| {
             !project.services.contains_key(other) && (project.disabled.contains(other) || !project.remove_orphans)
         };
@@ -380,8 +380,7 @@ impl ServicePlan {
                 _ => {}
             }
         }
-        let mut all =
-            Map::from_iter(types::compose::hosts(&member.app.meta).map(|(host, to)| (host.into(), to.into())));
+        let mut all = types::compose::hosts(&member.app.meta).map(|(host, to)| (host.into(), to.into())).into_map();
         all.extend(hosts.clone());
         let text = |hosts: &Map| Vec::from_iter(hosts.iter().map(|(host, to)| format!("{host}={to}"))).join(" ");
         prepare.set(&member.app, META_HOSTS, text(&all));

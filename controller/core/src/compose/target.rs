@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use stdx::IntoTree as _;
 use types::app::{Image, Map, ProcessSpec, Release, Stopping};
 use types::compose::{ComposeFiles, ComposeProject, ComposeService, META_SERVICE};
 use types::container::{Container, RunAs};
@@ -108,7 +109,7 @@ impl<'a> Inputs<'a> {
     }
 
     fn listed(self, key: &str) -> BTreeSet<&'a str> {
-        self.current().and_then(|release| release.meta.get(key)).into_iter().flat_map(|text| text.split(' ')).collect()
+        self.current().and_then(|release| release.meta.get(key)).into_iter().flat_map(|text| text.split(' ')).into_set()
     }
 
     /// The name in service discovery of any service of the project.
@@ -148,7 +149,7 @@ impl<'a> Inputs<'a> {
         meta.extend(own.build.as_ref().map(|build| (META_BUILD.into(), build.digest.clone())));
         let from_file = self.listed(META_VARIABLES);
         let carried =
-            |map: &Map| Map::from_iter(map.clone().into_iter().filter(|(name, _)| !from_file.contains(name.as_str())));
+            |map: &Map| map.clone().into_iter().filter(|(name, _)| !from_file.contains(name.as_str())).into_map();
         let mut env = self.current().map(|release| carried(&release.env)).unwrap_or_default();
         env.extend(variables);
         secret_paths.extend(self.current().map(|release| carried(&release.files)).unwrap_or_default());
@@ -257,9 +258,12 @@ impl<'a> Inputs<'a> {
         let Some((member, release, (kind, old))) = current else { return ["first release".into()].into() };
         let new = &target.spec;
         let [old_container, new_container] = [old, new].map(|spec| spec.container.clone().unwrap_or_default());
-        let differing = BTreeSet::from_iter(
-            release.env.keys().chain(target.env.keys()).filter(|name| release.env.get(*name) != target.env.get(*name)),
-        );
+        let differing = release
+            .env
+            .keys()
+            .chain(target.env.keys())
+            .filter(|name| release.env.get(*name) != target.env.get(*name))
+            .into_set();
         let (secrets, variables): (Vec<&str>, Vec<&str>) =
             differing.into_iter().map(String::as_str).partition(|name| name.starts_with(SECRET));
         let more = if variables.len() > NAMED_MAX { " ..." } else { "" };
@@ -319,7 +323,7 @@ impl Target {
     /// The job counts of its deployment.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<ProcessType, u32> {
-        (self.process_type.as_str() != ONE_SHOT).then(|| (self.process_type.clone(), self.jobs)).into_iter().collect()
+        (self.process_type.as_str() != ONE_SHOT).then(|| (self.process_type.clone(), self.jobs)).into_iter().into_map()
     }
 
     /// Whether two jobs at a time could damage its data.

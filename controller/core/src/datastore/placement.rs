@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
+use stdx::IntoTree as _;
 use types::HostId;
 use types::datastore::{MemberSlot, View};
 
@@ -61,7 +62,7 @@ pub fn seats(view: &View, hosts: &BTreeMap<HostId, CandidateHost>, unused: &[u8]
     let moves = can_move && ((should_leave && has_better) || (must_leave && hosts.values().any(|host| host.room > 0)));
     let going = staying.len().saturating_sub(members - usize::from(moves));
     seats.iter_mut().filter(|(number, _)| staying[..going].contains(number)).for_each(|(_, seat)| seat.leaving = true);
-    let mut room = BTreeMap::from_iter(hosts.iter().map(|(id, host)| (id, host.room)));
+    let mut room = hosts.iter().map(|(id, host)| (id, host.room)).into_map();
     for number in unused.into_iter().take(members - (staying.len() - going)) {
         let crowd = |(id, host): &(&HostId, &CandidateHost)| {
             (on(&seats, &|other| other == *id), on(&seats, &|other| hosts[other].zone == host.zone), Reverse(host.room))

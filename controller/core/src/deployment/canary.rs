@@ -6,6 +6,7 @@
 
 use core::time::Duration;
 
+use stdx::IntoTree as _;
 use types::ProcessType;
 use types::rollout::Trial;
 
@@ -21,7 +22,7 @@ pub fn jobs(order: &Order, percent: u8) -> Counts {
     };
     let part = |count: u32| u32::try_from((u64::from(count) * u64::from(percent)).div_ceil(100)).unwrap_or(count);
     let shared = order.target.iter().filter(|(one, count)| **count > 0 && is_shared(one));
-    shared.map(|(one, count)| (one.clone(), part(*count).max(1))).collect()
+    shared.map(|(one, count)| (one.clone(), part(*count).max(1))).into_map()
 }
 
 /// Returns the canary steps. There are none for process types that serve no requests, did not run before, or must not run twice.

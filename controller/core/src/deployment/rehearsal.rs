@@ -3,6 +3,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use stdx::IntoTree as _;
+
 use super::{Counts, Observed, Order, Plan, Seen, Side, plan};
 
 /// Enough for the maximum number of jobs and process types, replaced one by one. Displayed plans are shorter.
@@ -40,7 +42,7 @@ pub fn rehearse(order: &Order) -> Vec<Stage> {
 
 fn side(counts: &Counts) -> Side {
     let up = |count: &u32| Seen { up: *count, ..Seen::default() };
-    let jobs = counts.iter().map(|(one, count)| (one.clone(), up(count))).collect();
+    let jobs = counts.iter().map(|(one, count)| (one.clone(), up(count))).into_map();
     Side { wanted: counts.clone(), jobs, ..Side::default() }
 }
 

@@ -6,6 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
+use stdx::IntoTree as _;
 use types::app::{Deployment, Image, ProcessSpec, Release};
 use types::job::DownReason;
 use types::process::{quoted, volume_name};
@@ -288,5 +289,5 @@ fn other_ports(message: &str) -> BTreeSet<u16> {
     let sockets = message.split_once("; it listens on ").and_then(|(_, rest)| rest.split_once(" and not on port "));
     let sockets = sockets.into_iter().flat_map(|(sockets, _)| sockets.split(" and "));
     let sockets = sockets.filter_map(|socket| socket.parse::<SocketAddr>().ok());
-    sockets.filter(|socket| !socket.ip().is_loopback()).map(|socket| socket.port()).take(NOTES_MAX).collect()
+    sockets.filter(|socket| !socket.ip().is_loopback()).map(|socket| socket.port()).take(NOTES_MAX).into_set()
 }

@@ -6,6 +6,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use stdx::IntoTree as _;
 use types::ProcessType;
 
 use super::{Command, Counts, Observed, Order, Side, Waiting, canary};
@@ -150,7 +151,7 @@ enum Next {
 fn vacate(exclusive: &BTreeSet<ProcessType>, leaving: &Side, coming: &Side) -> Next {
     if exclusive.iter().any(|one| leaving.wanted(one) > 0) {
         let others = leaving.wanted.iter().filter(|(one, _)| !exclusive.contains(*one));
-        let leaving = others.map(|(one, count)| (one.clone(), *count)).collect();
+        let leaving = others.map(|(one, count)| (one.clone(), *count)).into_map();
         return Next::Set { leaving, coming: coming.wanted.clone() };
     }
     for one in exclusive {
@@ -177,7 +178,7 @@ struct Move<'a> {
 impl Move<'_> {
     fn next(&self) -> Next {
         let sides = [self.before, self.after, &self.leaving.wanted, &self.coming.wanted];
-        let all: BTreeSet<&ProcessType> = sides.iter().flat_map(|counts| counts.keys()).collect();
+        let all: BTreeSet<&ProcessType> = sides.iter().flat_map(|counts| counts.keys()).into_set();
         let mut all = Vec::from_iter(all);
         // The exclusive types are down, and the others may need them to start.
         all.sort_by_key(|one| !self.exclusive.contains(*one));

@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use stdx::IntoTree as _;
 use types::ProcessType;
 use types::app::Release;
 
@@ -34,7 +35,7 @@ pub fn target_counts(old: Option<&Release>, counts: &Counts, release: &Release) 
         };
         Some((kind.clone(), count?))
     });
-    of_types.collect()
+    of_types.into_map()
 }
 
 /// Returns the process types that are the only job of a volume both before and after a deployment. A volume that several jobs
@@ -43,7 +44,7 @@ pub fn target_counts(old: Option<&Release>, counts: &Counts, release: &Release) 
 pub fn exclusive_types(old: (&Release, &Counts), new: (&Release, &Counts)) -> BTreeSet<ProcessType> {
     let after = sole_users(new.0, new.1);
     let both = sole_users(old.0, old.1).into_iter().filter_map(|(volume, kind)| Some([kind, *after.get(&volume)?]));
-    both.flatten().cloned().collect()
+    both.flatten().cloned().into_set()
 }
 
 /// The volumes that exactly one job mounts, each with the job's process type.
@@ -52,11 +53,11 @@ fn sole_users<'a>(release: &'a Release, counts: &Counts) -> BTreeMap<String, &'a
     for (kind, spec) in release.processes.iter().filter(|(kind, _)| count(counts, kind) > 0) {
         let unnamed = spec.volumes.iter().filter(|volume| volume.name.is_none()).count();
         let unnamed = (0..unnamed).map(|index| format!("{kind}-{index}").to_ascii_lowercase());
-        let names = BTreeSet::from_iter(spec.volumes.iter().filter_map(|volume| volume.name.clone()).chain(unnamed));
+        let names = spec.volumes.iter().filter_map(|volume| volume.name.clone()).chain(unnamed).into_set();
         names.into_iter().for_each(|name| users.entry(name).or_default().push(kind));
     }
     // Stopping a type that runs on every host would stop it on all hosts at once.
     let is_single = |kind: &ProcessType| count(counts, kind) == 1 && !release.processes[kind].omni;
     let sole = users.into_iter().filter(|(_, kinds)| kinds.len() == 1 && is_single(kinds[0]));
-    sole.map(|(volume, kinds)| (volume, kinds[0])).collect()
+    sole.map(|(volume, kinds)| (volume, kinds[0])).into_map()
 }

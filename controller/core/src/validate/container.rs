@@ -2,6 +2,7 @@
 
 use alloc::format;
 
+use stdx::IntoTree as _;
 use types::app::{Map, Release};
 use types::compose::META_SERVICE;
 use types::container::Container;
@@ -20,7 +21,7 @@ pub(super) fn release_env(release: &Release, field: &str, variables: &Map) -> Re
     if !release.meta.contains_key(META_SERVICE) {
         return env(field, variables);
     }
-    env(field, &variables.iter().map(|(name, value)| (name.replace(['.', '-', ':'], "_"), value.clone())).collect())
+    env(field, &variables.iter().map(|(name, value)| (name.replace(['.', '-', ':'], "_"), value.clone())).into_map())
 }
 
 pub(super) fn container(field: &str, container: &Container) -> Result<(), Invalid> {

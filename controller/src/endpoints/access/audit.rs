@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::controller::AuditEntry;
 use api::objects::{APPS, AUDIT};
 use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use types::access::Role;
 use types::app::App;
 use types::{ApiError, AppId};
@@ -21,7 +22,7 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<AuditEntr
     let id = |text: &str| controller.app(text).map_or_else(|_| text.to_owned(), |row| row.value.id.to_string());
     let wanted = call.query("app").filter(|app| !app.is_empty()).map(id);
     let apps: BTreeMap<AppId, App> =
-        APPS.list(&controller.store, &[])?.0.into_iter().map(|row| (row.value.id.clone(), row.value)).collect();
+        APPS.list(&controller.store, &[])?.0.into_iter().map(|row| (row.value.id.clone(), row.value)).into_map();
     let by = call.by();
     let visible = |entry: &AuditEntry| match &entry.app {
         _ if by.grant.role == Role::ClusterAdmin => true,

@@ -1,6 +1,5 @@
 //! Creates, lists and ends the sessions of the dashboard, and its single-use sign-in links.
 
-use std::collections::BTreeSet;
 use std::sync::PoisonError;
 
 use api::controller::{CURRENT, CreatedSession, Deleted, LinkSignIn, NewSession, Session, SignInLink, SignInMethod};
@@ -8,6 +7,7 @@ use api::dashboard::{APP, LINK_PATH, SESSIONS, SessionParent, SessionRecord};
 use api::keyring::Confidential;
 use os::clock::WallTime;
 use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use types::access::{Grant, Principal, Role};
 use types::{ApiError, Code, KeyId};
 
@@ -98,7 +98,7 @@ fn add(controller: &Controller, change: Change, record: &SessionRecord) -> Resul
         return Err(error.hint("`slipway dashboard sessions` lists them, and `slipway dashboard revoke ID` ends one"));
     }
     let removed = own.skip(SESSIONS_PER_USER_MAX - 1).chain(displaced).chain(&expired).take(PRUNED_MAX);
-    let removed = BTreeSet::from_iter(removed.map(|row| &row.id)).into_iter();
+    let removed = removed.map(|row| &row.id).into_set().into_iter();
     let id = record.session.id.as_str();
     let change = change.with(|txn| {
         let txn = removed.fold(txn, |txn, id| txn.delete(&SESSIONS.key(&[id])));

@@ -1,6 +1,6 @@
 //! One page of apps with their state. Only the apps of the page cost reads of their own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use api::metrics::{HOST_HISTORIES, HistoryQuery};
 use api::objects::{ACTIVE_DEPLOYMENTS, APP_DEPLOYMENTS, APPS, DEPLOYMENTS, FORMATIONS, RELEASES, ROUTES};
 use api::overview::ask_all;
 use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use types::access::Role;
 use types::app::App;
 use types::route::{Route, RouteKind};
@@ -64,7 +65,7 @@ fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Opt
                 && app.name.as_str().contains(&search)
         }
     };
-    let deploying = BTreeSet::from_iter(ACTIVE_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id));
+    let deploying = ACTIVE_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id).into_set();
     let mut tables = controller.summary_tables.lock().unwrap_or_else(PoisonError::into_inner);
     let (apps, formations) = &mut *tables;
     let apps = apps.read(&APPS, store)?.values().filter(is_selected);
@@ -124,7 +125,7 @@ fn complete(
 }
 
 fn add_urls(controller: &Controller, apps: &mut [AppSummary]) -> Result<(), ApiError> {
-    let parents = BTreeSet::from_iter(apps.iter().map(|app| format!("{}{}", routes::PARENT, app.id)));
+    let parents = apps.iter().map(|app| format!("{}{}", routes::PARENT, app.id)).into_set();
     let is_page = |route: &&Route| route.kind == RouteKind::Http && !route.domain.starts_with('*');
     let mut cache = controller.routes.lock().unwrap_or_else(PoisonError::into_inner);
     let all = cache.read(&ROUTES, &controller.store)?.values().filter(is_page);

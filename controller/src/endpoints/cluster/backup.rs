@@ -20,6 +20,7 @@ use rpc_server::serve::{Call, Exchange, LineWriter};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::Sha512;
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::Table;
 use types::app::{App, ArtifactKind, Release};
@@ -181,7 +182,7 @@ impl Walk<'_> {
         }
         let mut apps = oldest_first(self.store, &APPS)?;
         apps.retain(|app| !app.is_temporary());
-        let existing = apps.iter().map(|app| app.id.clone()).collect();
+        let existing = apps.iter().map(|app| app.id.clone()).into_set();
         apps.retain(|app| !app.is_system());
         apps.iter().try_for_each(|app| self.add(&BackupObject::App(Box::new(app.clone()))))?;
         let layers = self.artifacts(&apps)?;
@@ -261,7 +262,7 @@ impl Walk<'_> {
                 self.add(&BackupObject::AppNetwork { app: app.id.clone(), network: row.value })?;
             }
         }
-        let parents: BTreeSet<String> = apps.iter().map(routes::parent_of).collect();
+        let parents: BTreeSet<String> = apps.iter().map(routes::parent_of).into_set();
         let mut all = oldest_first(self.store, &ROUTES)?;
         // A path can be older than the route of its domain, which it needs.
         all.sort_by_key(|route| !route.owns_domain());
@@ -308,7 +309,7 @@ impl Walk<'_> {
             return self.add(&BackupObject::Datastore(Box::new(view.wanted), release.clone()));
         }
         let rows = FORMATIONS.list(self.store, &id)?.0.into_iter();
-        let mut counts: BTreeMap<_, _> = rows.map(|row| (row.value.release, row.value.processes)).collect();
+        let mut counts: BTreeMap<_, _> = rows.map(|row| (row.value.release, row.value.processes)).into_map();
         if let Some(active) = ACTIVE_DEPLOYMENTS.get(self.store, &id)?
             && let Some(row) = DEPLOYMENTS.get(self.store, &[active.value.as_str()])?
         {

@@ -6,6 +6,7 @@ use api::cell::{HOSTS, LEADERS};
 use api::controller::{Status, StatusDetail};
 use api::overview::ClusterStatus;
 use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use types::condition::Condition;
 use types::{ApiError, AppId, Fault, HostId};
 
@@ -15,7 +16,7 @@ use crate::records::state::Controller;
 
 /// `GET /cluster`
 pub(crate) fn status(controller: &Controller) -> Result<ClusterStatus, ApiError> {
-    let known: BTreeSet<HostId> = HOSTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value.id).collect();
+    let known: BTreeSet<HostId> = HOSTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value.id).into_set();
     health::status(&controller.run_dir, known)
 }
 

@@ -10,6 +10,7 @@ use controller_core::compose::{Address, Cluster, Member, NewDatabase, Settings, 
 use controller_core::validate;
 use rpc_server::serve::Call;
 use serde_json::json;
+use stdx::IntoTree as _;
 use types::access::Role;
 use types::app::{App, Artifact, ArtifactKind, Image, ImageOrigin, ImageScope, Map};
 use types::compose::{ComposeChange, ComposeFiles, ComposeService, META_SERVICE};
@@ -72,7 +73,7 @@ pub(super) fn build_release(app: &App, service: &str, spec: &ComposeService) -> 
             .iter()
             .flat_map(|build| build.secrets.iter().chain(&build.settings))
             .map(|(name, value)| (name.clone(), value.clone()))
-            .collect(),
+            .into_map(),
         files: Some(Map::new()),
         meta: [(META_SERVICE.to_owned(), service.to_owned())].into(),
         description: "build settings of compose up".to_owned(),

@@ -1,11 +1,10 @@
 //! Reads the apps of a project from the store.
 
-use std::collections::BTreeSet;
-
 use api::cell::{ENDED, LINKS, VOLUMES};
 use api::objects::{APPS, ARTIFACTS};
 use controller_core::compose::{self, Cluster, Member, is_member};
 use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use types::app::App;
 use types::compose::{ComposeAddress, ComposeProject, ComposeStatus};
 use types::host::EndCause;
@@ -72,7 +71,7 @@ pub(super) fn cluster(
             volumes: own
                 .map(|(volume, _)| volume.within(&id).to_owned())
                 .filter(|name| !name.starts_with("build-cache"))
-                .collect(),
+                .into_set(),
             has_jobs: has_jobs(controller, &app)?,
             app,
             release,
@@ -84,7 +83,7 @@ pub(super) fn cluster(
     let current = cluster.members.values().flat_map(|member| &member.release).flat_map(|release| &release.artifacts);
     let requested =
         request.into_iter().flat_map(|project| project.services.values()).flat_map(|service| &service.artifact);
-    for id in BTreeSet::from_iter(current.chain(requested).cloned()) {
+    for id in current.chain(requested).cloned().into_set() {
         let image = ARTIFACTS.get(store, &[id.as_str()])?.and_then(|row| row.value.image);
         cluster.images.extend(image.map(|image| (id, image)));
     }

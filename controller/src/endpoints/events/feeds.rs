@@ -12,6 +12,7 @@ use rpc_server::serve::{Call, Exchange};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::{RowChange, Table, TableEvent};
 use types::{ApiError, Code};
@@ -96,10 +97,10 @@ impl Feed {
 fn changed<T>(known: &mut BTreeMap<String, u64>, event: TableEvent<T>) -> BTreeSet<String> {
     match event {
         TableEvent::Reset { rows, .. } => {
-            let now: BTreeMap<String, u64> = rows.into_iter().map(|(id, row)| (id, row.revision)).collect();
+            let now: BTreeMap<String, u64> = rows.into_iter().map(|(id, row)| (id, row.revision)).into_map();
             let gone = known.keys().filter(|id| !now.contains_key(*id));
             let new = now.iter().filter(|(id, revision)| known.get(*id) != Some(*revision)).map(|(id, _)| id);
-            let ids = gone.chain(new).cloned().collect();
+            let ids = gone.chain(new).cloned().into_set();
             *known = now;
             ids
         }
@@ -114,7 +115,7 @@ fn changed<T>(known: &mut BTreeMap<String, u64>, event: TableEvent<T>) -> BTreeS
                     id
                 }
             };
-            changes.into_iter().map(id).collect()
+            changes.into_iter().map(id).into_set()
         }
     }
 }

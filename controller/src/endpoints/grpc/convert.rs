@@ -6,6 +6,7 @@ use api::controller::{Event, NewRelease, NewScale, ScaleRequest, ScaleState};
 use os::clock::WallTime;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use stdx::IntoTree as _;
 use types::app::{App, Deployment, DeploymentStatus, Map, Port, ProcessSpec, ProcessVolume, Release, Strategy};
 use types::job::{CheckKind, HealthCheck};
 use types::{ApiError, AppId, ProcessType, ReleaseId};
@@ -19,7 +20,7 @@ const END_OF_TIME_S: i64 = 253_402_300_800;
 
 /// The object of an event, if the event is of one of these types.
 pub(super) fn object<T: DeserializeOwned>(event: &Event, types: &[&str]) -> Option<T> {
-    types.contains(&event.object_type.as_str()).then(|| serde_json::from_str(&event.data).ok())?
+    types.contains(&event.object_type.as_str()).then(|| serde_json::from_slice(event.data.as_bytes()).ok())?
 }
 
 pub(super) fn scale_of(event: &Event) -> Option<ScaleRequest> {
@@ -47,11 +48,11 @@ fn strategy(strategy: Strategy) -> String {
 }
 
 fn counts(counts: &Counts) -> BTreeMap<String, i32> {
-    counts.iter().map(|(one, count)| (one.to_string(), small(*count))).collect()
+    counts.iter().map(|(one, count)| (one.to_string(), small(*count))).into_map()
 }
 
 fn tags(all: BTreeMap<ProcessType, Map>) -> BTreeMap<String, wire::DeploymentProcessTags> {
-    all.into_iter().map(|(one, tags)| (one.to_string(), wire::DeploymentProcessTags { tags })).collect()
+    all.into_iter().map(|(one, tags)| (one.to_string(), wire::DeploymentProcessTags { tags })).into_map()
 }
 
 fn release_name(app: &AppId, release: &ReleaseId) -> String {
@@ -83,7 +84,7 @@ pub(super) fn release(release: Release) -> wire::Release {
         artifacts: release.artifacts.iter().map(ToString::to_string).collect(),
         env: release.env,
         labels: release.meta,
-        processes: release.processes.into_iter().map(|(one, spec)| (one.to_string(), process_type(spec))).collect(),
+        processes: release.processes.into_iter().map(|(one, spec)| (one.to_string(), process_type(spec))).into_map(),
         create_time: time(release.created_at.as_deref()),
         delete_time: None,
     }
@@ -108,7 +109,7 @@ fn process_type(spec: ProcessSpec) -> wire::ProcessType {
         omni: spec.omni,
         host_network: spec.host_network,
         service,
-        resources: resources.collect(),
+        resources: resources.into_map(),
         linux_capabilities: spec.linux_capabilities,
         ..wire::ProcessType::default()
     }
@@ -201,7 +202,7 @@ pub(super) fn field<T: DeserializeOwned>(name: &str, value: Value) -> Result<T, 
 }
 
 pub(super) fn new_scale(asked: &wire::CreateScaleRequest) -> Result<NewScale, ApiError> {
-    let tags: BTreeMap<_, _> = asked.tags.iter().map(|(one, of_one)| (one, &of_one.tags)).collect();
+    let tags: BTreeMap<_, _> = asked.tags.iter().map(|(one, of_one)| (one, &of_one.tags)).into_map();
     let new_processes = field("processes", json!(asked.processes))?;
     Ok(NewScale { new_processes, new_tags: field("tags", json!(tags))?, ..NewScale::default() })
 }

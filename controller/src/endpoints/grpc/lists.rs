@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::controller::{ScaleRequest, ScaleState};
 use api::objects::{APPS, DEPLOYMENTS, EVENTS, QUEUED_SCALES, RELEASES, SCALES};
 use rpc_server::serve::{Call, Rpc};
+use stdx::IntoTree as _;
 use types::app::{App, Deployment, Release};
 use types::{ApiError, ReleaseId};
 
@@ -144,7 +145,7 @@ fn is_among(filters: &[i32], value: i32) -> bool {
 }
 
 fn of_apps<T: Listed>(apps: Vec<App>, all: impl IntoIterator<Item = T>) -> Vec<T> {
-    let ids: BTreeSet<&str> = apps.iter().map(|app| app.id.as_str()).collect();
+    let ids: BTreeSet<&str> = apps.iter().map(|app| app.id.as_str()).into_set();
     all.into_iter().filter(|one| ids.contains(one.ids()[0])).collect()
 }
 

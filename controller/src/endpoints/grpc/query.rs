@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::controller::Event;
 use prost::Message;
 use rpc_server::serve::{Call, Rpc};
+use stdx::IntoTree as _;
 use types::app::{App, Map};
 use types::{ApiError, AppId};
 
@@ -156,7 +157,7 @@ impl<'a> Query<'a> {
         mut all: Vec<T>,
         show: impl Fn(T) -> Result<Option<M>, ApiError>,
     ) -> Result<(), ApiError> {
-        self.open = all.iter().filter(|one| one.is_open()).map(|one| one.position().1).collect();
+        self.open = all.iter().filter(|one| one.is_open()).map(|one| one.position().1).into_set();
         all.retain(|one| self.named(one).all(|is| is) && self.from.as_ref().is_none_or(|from| one.position() <= *from));
         all.sort_by_cached_key(|one| std::cmp::Reverse(one.position()));
         let (mut page, mut count) = (wire::Page::default(), 0);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use api::blobs::BlobClient;
 use api::objects::ARTIFACTS;
 use rpc_server::serve::{Call, Exchange};
+use stdx::IntoTree as _;
 use types::{ApiError, ArtifactId, Code, Digest};
 
 use crate::records::releases;
@@ -16,7 +17,7 @@ pub(crate) fn layer(controller: &Controller, call: &Call, exchange: &mut Exchang
     let digest = Digest::parse(call.param(1)).map_err(|error| ApiError::invalid("layer", error.rule))?;
     let missing = || ApiError::not_found(&format!("layer of app {}", app.name), digest.short());
     let releases = releases::of_app(&controller.store, &app)?;
-    let artifacts: BTreeSet<&ArtifactId> = releases.iter().flat_map(|release| &release.artifacts).collect();
+    let artifacts: BTreeSet<&ArtifactId> = releases.iter().flat_map(|release| &release.artifacts).into_set();
     let mut has_it = false;
     for id in artifacts {
         let artifact = ARTIFACTS.get(&controller.store, &[id.as_str()])?;

@@ -13,6 +13,7 @@ use os::signal::Shutdown;
 use rpc::client::Polled;
 use rpc::{CallError, Client};
 use rpc_server::serve::{Call, LineWriter};
+use stdx::IntoTree as _;
 use types::access::Role;
 use types::app::App;
 use types::{ApiError, AppId, Code, HostId};
@@ -184,7 +185,7 @@ fn check_named(controller: &Controller, app: &App, call: &Call) -> Result<Option
     let of_releases = releases.iter().flat_map(|release| release.processes.keys());
     let jobs = jobs::of_app(controller, app, true)?;
     let known: BTreeSet<&str> =
-        of_releases.chain(jobs.iter().map(|job| &job.process_type)).map(types::ProcessType::as_str).collect();
+        of_releases.chain(jobs.iter().map(|job| &job.process_type)).map(types::ProcessType::as_str).into_set();
     // One-off jobs of these types may have ended longer ago than their records are kept.
     if known.contains(wanted) || ["run", "build"].contains(&wanted) || wanted.starts_with("task-") {
         return Ok(host);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::controller::BuildStatus;
 use api::metrics::{ONE_OFF_TYPE, ProcessSample};
 use metrics::{Labels, Seconds, Writer};
+use stdx::IntoTree as _;
 use types::AppId;
 use types::condition::Severity;
 use types::datastore::View;
@@ -69,7 +70,7 @@ fn jobs(out: &mut Writer, snapshot: &Snapshot) {
         }
     }
     let mut states: BTreeMap<(&AppId, &str, &str), u64> =
-        desired.keys().map(|(app, name)| ((*app, *name, "up"), 0)).collect();
+        desired.keys().map(|(app, name)| ((*app, *name, "up"), 0)).into_map();
     let mut seen = BTreeSet::new();
     // A placed job comes before the request that it was made from.
     for job in snapshot.jobs.iter().filter(|job| seen.insert(job.uuid.as_str()) && job.state != "down") {
@@ -212,7 +213,7 @@ fn datastores(out: &mut Writer, snapshot: &Snapshot) {
 fn certificates(out: &mut Writer, snapshot: &Snapshot) {
     let owning = snapshot.routes.values().filter(|route| route.owns_domain);
     let apps: BTreeMap<&str, &AppId> =
-        owning.filter_map(|route| Some((route.domain.as_str(), route.app.as_ref()?))).collect();
+        owning.filter_map(|route| Some((route.domain.as_str(), route.app.as_ref()?))).into_map();
     let mut rows = Vec::new();
     for (domain, certificate) in snapshot.certificates.iter() {
         let Some(labels) = owner(snapshot, apps.get(domain.as_str()).copied()) else { continue };

@@ -9,6 +9,7 @@ use api::metrics::{
 };
 use api::overview::{ANSWER_MAX, ask_all};
 use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use types::{ApiError, HostId};
 
 use crate::records::state::Controller;
@@ -38,7 +39,7 @@ pub(super) fn of_cluster(controller: &Controller, call: &Call) -> Result<Metrics
 }
 
 fn hosts(controller: &Controller) -> Result<BTreeSet<HostId>, ApiError> {
-    Ok(HOSTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value.id).collect())
+    Ok(HOSTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value.id).into_set())
 }
 
 fn query(call: &Call) -> Result<HistoryQuery, ApiError> {

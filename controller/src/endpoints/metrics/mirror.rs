@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stdx::IntoTree as _;
 use store_client::table::{Row, RowChange, Table, TableEvent};
 use types::{ApiError, Code};
 
@@ -62,7 +63,7 @@ impl<R: Serialize + DeserializeOwned, T: Clone + Send + Sync + 'static> Mirror<R
         let own = Arc::make_mut(state.rows.get_or_insert_default());
         match event {
             TableEvent::Reset { rows, .. } => {
-                *own = rows.into_iter().map(|(id, row)| (id, (self.summarize)(row))).collect();
+                *own = rows.into_iter().map(|(id, row)| (id, (self.summarize)(row))).into_map();
             }
             TableEvent::Changes { changes, .. } => {
                 for change in changes {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use api::metrics::{HOST_SAMPLE, HostSample};
 use rpc::Client;
 use stdx::Instant;
+use stdx::IntoTree as _;
 use types::HostId;
 
 /// The time for which a scrape waits for hosts. It leaves most of 200 ms for writing and sending the metrics of a large cluster.
@@ -83,7 +84,7 @@ impl Pending {
             let (at, sample) = waited.unwrap_or_else(PoisonError::into_inner).0.sample.clone()?;
             (deadline.since(at) <= SAMPLE_AGE_MAX).then_some((host, sample))
         };
-        self.hosts.into_iter().filter_map(latest).collect()
+        self.hosts.into_iter().filter_map(latest).into_map()
     }
 }
 

@@ -13,6 +13,7 @@ use metrics::Labels;
 use os::clock::WallTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::{Row, Table};
 use types::access::{Grant, Role};
@@ -113,19 +114,19 @@ impl Sources {
     pub(super) fn read(&self, controller: &Controller, grant: &Grant) -> Result<Snapshot, ApiError> {
         // Each linearizable read would cost a round trip to the store's leader.
         let store = &controller.store.clone().stale().retry_timeout(Duration::from_secs(1));
-        let present: BTreeSet<HostId> = values(&PRESENCE, store)?.map(|presence| presence.host).collect();
+        let present: BTreeSet<HostId> = values(&PRESENCE, store)?.map(|presence| presence.host).into_set();
         let pending = self.sampler.request(&controller.run_dir, &present);
         let is_cluster = grant.role == Role::ClusterAdmin || grant.is_metrics();
         let apps = values(&APPS, store)?.filter(|app| is_cluster || grant.allows(Role::AppRead, app));
         Ok(Snapshot {
-            apps: apps.map(|app| (app.id, Labels::NONE.with("app", app.name))).collect(),
+            apps: apps.map(|app| (app.id, Labels::NONE.with("app", app.name))).into_map(),
             cluster: is_cluster.then(|| cluster(store, present)).transpose()?,
             jobs: controller.view.all(store)?,
             formations: self.formations.rows(controller)?,
             routes: self.routes.rows(controller)?,
             certificates: self.certificates.rows(controller)?,
             builds: self.builds.rows(controller)?,
-            deploying: ACTIVE_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id).collect(),
+            deploying: ACTIVE_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id).into_set(),
             datastores: datastores(store)?,
             conditions: api::health::conditions(store)?,
             evaluated_ms: api::health::EVALUATED.get(store, &[LATEST])?.map_or(0, |row| row.value),
@@ -150,7 +151,7 @@ fn cluster(store: &StoreClient, present: BTreeSet<HostId>) -> Result<Cluster, Ap
     Ok(Cluster {
         hosts: values(&HOSTS, store)?.collect(),
         present,
-        ledgers: LEDGERS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).collect(),
+        ledgers: LEDGERS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map(),
         backups,
     })
 }
@@ -158,7 +159,7 @@ fn cluster(store: &StoreClient, present: BTreeSet<HostId>) -> Result<Cluster, Ap
 fn datastores(store: &StoreClient) -> Result<Vec<(View, Vec<AppId>)>, ApiError> {
     let resources = values(&RESOURCES, store)?.filter(|resource| !resource.unwanted);
     let mut users: BTreeMap<String, Vec<AppId>> =
-        resources.map(|resource| (resource.id.into(), resource.apps)).collect();
+        resources.map(|resource| (resource.id.into(), resource.apps)).into_map();
     let views = api::datastore::views(store)?.into_iter();
     Ok(views.filter_map(|view| users.remove(view.wanted.app.as_str()).map(|apps| (view, apps))).collect())
 }

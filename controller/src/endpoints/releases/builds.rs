@@ -5,7 +5,7 @@
 pub(crate) mod start;
 
 use api::blobs::BlobClient;
-use std::collections::BTreeSet;
+use stdx::IntoTree as _;
 
 use api::controller::{Build, BuildStatus, Repository};
 use api::keyring::Confidential;
@@ -120,7 +120,7 @@ pub(crate) fn set_repository(controller: &Controller, call: &Call, new: Reposito
         return Err(ApiError::new(Code::PreconditionFailed, "the repository has changed meanwhile").hint("push again"));
     }
     // Caches are large and change often: a day of them would use up the app's share.
-    let kept = BTreeSet::from_iter(new.cache_blobs());
+    let kept = new.cache_blobs().into_set();
     if let Err(error) = remove_now(controller, old.cache_blobs().filter(|blob| !kept.contains(blob))) {
         log::warn!(app:% = app, error:% = error; "old build cache left to the garbage collection");
     }
@@ -129,7 +129,7 @@ pub(crate) fn set_repository(controller: &Controller, call: &Call, new: Reposito
 
 fn remove_now<'a>(controller: &Controller, blobs: impl Iterator<Item = &'a Digest>) -> Result<(), ApiError> {
     let mut rows = Vec::new();
-    for blob in BTreeSet::from_iter(blobs) {
+    for blob in blobs.into_set() {
         rows.extend(GARBAGE.get(&controller.store, &[blob.as_str()])?);
     }
     if rows.is_empty() {

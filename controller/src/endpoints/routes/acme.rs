@@ -7,6 +7,7 @@ use api::objects::ROUTES;
 use os::clock::WallTime;
 use rpc::tls::Connector;
 use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use types::access::Role;
 use types::route::{Route, RouteKind};
 use types::{ApiError, Fault};
@@ -28,7 +29,7 @@ pub(crate) fn status(controller: &Controller, call: &Call) -> Result<AcmeStatus,
     }
     settings.value.binding.iter_mut().for_each(|binding| binding.key.0.clear());
     let orders = ORDERS.list(&controller.store, &[])?.0.into_iter().map(|row| (row.id, row.value));
-    let mut failed: BTreeMap<_, _> = orders.filter(|(_, order)| order.failures > 0).collect();
+    let mut failed: BTreeMap<_, _> = orders.filter(|(_, order)| order.failures > 0).into_map();
     let failure = |route: Route| {
         let is_ordered = route.owns_domain() && route.certificate.is_none_or(|certificate| certificate.automatic);
         let order = failed.remove(&route.domain).filter(|_| is_ordered)?;

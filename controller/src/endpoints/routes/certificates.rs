@@ -6,6 +6,7 @@ use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::controller::NewRoute;
 use api::keyring::ROUTERS;
 use os::clock::WallTime;
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use types::ApiError;
 use types::route::{Certificate, Route};
@@ -43,7 +44,7 @@ pub(crate) fn show(store: &StoreClient, route: Route) -> Result<Route, ApiError>
 /// The same for the routes of many apps, with one question to the store.
 pub(super) fn show_all(store: &StoreClient, routes: Vec<Route>) -> Result<Vec<Route>, ApiError> {
     let mut kept: BTreeMap<_, _> =
-        CERTIFICATES.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).collect();
+        CERTIFICATES.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
     let show = |route: Route| if route.owns_domain() { with(kept.remove(&route.domain), route) } else { route };
     Ok(routes.into_iter().map(show).collect())
 }
@@ -59,7 +60,7 @@ pub(super) fn uploaded_bytes<'a>(
     store: &StoreClient,
     routes: impl Iterator<Item = &'a Route>,
 ) -> Result<usize, ApiError> {
-    let domains: BTreeSet<&String> = routes.filter(|route| route.owns_domain()).map(|route| &route.domain).collect();
+    let domains: BTreeSet<&String> = routes.filter(|route| route.owns_domain()).map(|route| &route.domain).into_set();
     let (rows, _) = CERTIFICATES.list(store, &[])?;
     let own =
         rows.iter().filter(|row| row.value.directory.is_none() && domains.contains(&row.id)).map(|row| &row.value);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::cell::{FORMATIONS, HOSTS};
 use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use types::app::App;
 use types::{ApiError, Fault};
 
@@ -53,5 +54,5 @@ fn used(controller: &Controller) -> Result<BTreeMap<u16, &'static str>, ApiError
     let (formations, _) = FORMATIONS.list(&controller.store, &[])?;
     let wants = formations.iter().flat_map(|row| row.value.processes.values());
     let published = wants.flat_map(|want| &want.template.spec.published);
-    Ok(published.map(|port| (port.host, "published by an app as a port of its hosts")).chain(own).collect())
+    Ok(published.map(|port| (port.host, "published by an app as a port of its hosts")).chain(own).into_map())
 }

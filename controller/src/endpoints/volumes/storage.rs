@@ -12,6 +12,7 @@ use api::objects::VOLUME_MOVES;
 use api::overview::{ANSWER_MAX, ask_all};
 use rpc::client::{LineReader, Polled};
 use rpc_server::serve::{Call, LineWriter};
+use stdx::IntoTree as _;
 use types::app::App;
 use types::host::HostState;
 use types::{ApiError, Code, Fault, HostId, SnapshotName, VolumeName};
@@ -63,7 +64,7 @@ fn homes(controller: &Controller, app: &App) -> Result<Vec<HostId>, ApiError> {
 /// `GET /apps/:app/storage`
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Storage, ApiError> {
     let app = controller.app(call.param(0))?.value;
-    let homes: BTreeSet<HostId> = homes(controller, &app)?.into_iter().collect();
+    let homes: BTreeSet<HostId> = homes(controller, &app)?.into_iter().into_set();
     let mut query = vec![("app", app.id.as_str())];
     query.extend(call.flag("sizes").then_some(("sizes", "1")));
     let answers = ask_all(&controller.run_dir, homes, STORAGE_WAIT, |host| {

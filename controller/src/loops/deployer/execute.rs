@@ -6,6 +6,7 @@ use api::cell::{self, ENDED, LEADERS, ONEOFFS};
 use api::discovery::{SHARES, WANTED};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, DEPLOYMENTS, RELEASES};
 use controller_core::deployment::{Counts, Report};
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use types::app::{App, Artifact, Deployment, DeploymentStatus, Release, Share, Strategy};
 use types::cell::{OneOff, OneOffState};
@@ -189,7 +190,7 @@ impl Act<'_> {
         }
         let mut services = shared(&self.subject.app, &self.subject.new.0);
         services.retain(|kind, _| progress.exclusive.contains(kind) && processes.get(kind) > Some(&0));
-        change.with(|txn| WANTED.put_in(txn, &[app.as_str(), WANTED_ID], &services.into_values().collect()))
+        change.with(|txn| WANTED.put_in(txn, &[app.as_str(), WANTED_ID], &services.into_values().into_set()))
     }
 
     /// Have a part of the new requests go to the new release, or let all its jobs be alike.

@@ -8,6 +8,7 @@ use api::controller::{Job, ScaleRequest};
 use controller_core::deployment::{Command, Failure, Observed, Pause, Seen, Side};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stdx::IntoTree as _;
 use store_client::table::{Row, Table};
 use store_client::{Change, Record, WatchEvent};
 use types::app::Deployment;
@@ -276,9 +277,9 @@ impl Mirror {
         let mut side = Side::default();
         if let Some(row) = self.formation(app, release) {
             let wants = row.value.processes.iter().filter(|(_, want)| want.count > 0);
-            side.wanted = wants.map(|(one, want)| (one.clone(), want.count)).collect();
+            side.wanted = wants.map(|(one, want)| (one.clone(), want.count)).into_map();
             let everywhere = row.value.processes.iter().filter(|(_, want)| want.template.omni);
-            side.hosts = everywhere.map(|(one, want)| (one.clone(), self.hosts_of(&want.template))).collect();
+            side.hosts = everywhere.map(|(one, want)| (one.clone(), self.hosts_of(&want.template))).into_map();
         }
         for (id, claim) in self.claims_of(app, release) {
             // Nobody is served by a job whose host is away, whatever was last heard of it.
@@ -343,7 +344,7 @@ impl Mirror {
     pub(super) fn chosen_ports<'a>(&'a self, record: &'a Deployment) -> BTreeMap<&'a ProcessType, u16> {
         let claims = self.claims_of(&record.app, &record.new_release);
         let port = |id: &str| self.status.get(id).filter(|row| row.value.state == JobState::Up)?.value.chosen_port;
-        claims.filter_map(|(id, claim)| Some((&claim.value.spec.process_type, port(id)?))).collect()
+        claims.filter_map(|(id, claim)| Some((&claim.value.spec.process_type, port(id)?))).into_map()
     }
 
     /// A job of the new release that says most about it: one that is not up.

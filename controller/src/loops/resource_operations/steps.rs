@@ -3,6 +3,7 @@
 use api::objects::RESOURCES;
 use controller_core::resource_operation::variables::Edit;
 use controller_core::resource_operation::{Cause, Step};
+use stdx::IntoTree as _;
 use types::datastore::Status;
 use types::provider::Resource;
 use types::resource_operation::{OperationDeployment, OperationPhase};
@@ -54,7 +55,7 @@ fn deploy(controller: &Controller, snapshot: &Snapshot, target: &TargetApp) -> R
     let env = edit.apply(&target.env);
     let changed = env.iter().filter(|(name, value)| target.env.get(*name) != Some(value));
     record.variables.extend(changed.map(|(name, _)| name.clone()));
-    let removed = target.env.clone().into_iter().filter(|(name, _)| !env.contains_key(name)).collect();
+    let removed = target.env.clone().into_iter().filter(|(name, _)| !env.contains_key(name)).into_map();
     let description = if let Edit::Unset(_) = edit { Edit::Unset(&removed) } else { edit }.description();
     let by = &record.operation.created_by;
     let (change, deployment) =

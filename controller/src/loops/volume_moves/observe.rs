@@ -1,12 +1,11 @@
 //! Reads the state that surrounds a move from the store.
 
-use std::collections::BTreeSet;
-
 use api::cell::{CLAIMS, HOSTS, PRESENCE, STATUS, VOLUMES};
 use api::controller::VolumeMove;
 use api::objects::{ACTIVE_DEPLOYMENTS, TRASH};
 use controller_core::volume_move::placement::mounts;
 use controller_core::volume_move::{Obstacle, Users};
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::Row;
 use types::cell::{MovePhase, VolumeHome};
@@ -136,7 +135,7 @@ fn reason_to_wait(store: &StoreClient, record: &VolumeMove, claims: &[Claim]) ->
         let error = Fault::VolumeInUse.error(format!("the job {}.{job} uses the volume", claim.spec.process_type));
         return busy(error.hint(format!("the move continues when that job has ended; `slipway kill {job}` ends it")));
     }
-    for app in BTreeSet::from_iter(claims.iter().flat_map(|claim| [&claim.spec.app, &record.app])) {
+    for app in claims.iter().flat_map(|claim| [&claim.spec.app, &record.app]).into_set() {
         if ACTIVE_DEPLOYMENTS.get(store, &[app.as_str()])?.is_some() {
             let subject = if *app == record.app { "the app" } else { "an app that shares the volume" };
             let error = Fault::DeploymentUnderWay.error(format!("{subject} is being deployed"));

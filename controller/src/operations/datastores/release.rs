@@ -5,6 +5,7 @@ use api::datastore::STATUS_PORT;
 use api::host::StackProgress;
 use api::objects::{ARTIFACTS, stack_generation};
 use controller_core::datastore::SLOTS_MAX;
+use stdx::IntoTree as _;
 use types::app::{App, Artifact, ArtifactKind, Map, Port, Priority, ProcessSpec, ProcessVolume, Release, Stopping};
 use types::datastore::{Kind, META_DATASTORE};
 use types::job::{CheckKind, HealthCheck, Resources};
@@ -157,7 +158,7 @@ pub(super) fn first(app: &App, env: Map, memory_bytes: u64, artifacts: &[Artifac
         env,
         files: Map::new(),
         meta: Map::new(),
-        processes: (1..=SLOTS_MAX).map(|seat| (process_type(seat), member.clone())).collect(),
+        processes: (1..=SLOTS_MAX).map(|seat| (process_type(seat), member.clone())).into_map(),
         version: 1,
         description: "set up".to_owned(),
         created_by: String::new(),

@@ -6,6 +6,7 @@ use api::cell::{HOSTS, LEDGERS, PRESENCE, VOLUMES};
 use api::controller::VolumeMove;
 use api::objects::ACTIVE_DEPLOYMENTS;
 use controller_core::datastore::{CandidateHost, SLOTS_MAX, seats};
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use types::app::{App, Artifact, Release};
 use types::cell::VolumeHome;
@@ -69,8 +70,8 @@ pub(super) fn provide(
         let is_left = is_draining || lost.contains(&host.id);
         (host.id.clone(), CandidateHost { zone: host.zone, room, is_left, is_draining })
     };
-    let hosts: BTreeMap<_, _> = HOSTS.list(store, &[])?.0.into_iter().map(|row| berth(row.value)).collect();
-    let homes = BTreeMap::from_iter(VOLUMES.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)));
+    let hosts: BTreeMap<_, _> = HOSTS.list(store, &[])?.0.into_iter().map(|row| berth(row.value)).into_map();
+    let homes = VOLUMES.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
     let volume = |seat| VolumeName::of_process(&app.id, &process_type(seat), 0).map(String::from).unwrap_or_default();
     // A slot is where its volume is, which may have moved while the datastore was in the trash.
     for (seat, slot) in &mut view.wanted.seats {
@@ -92,7 +93,7 @@ pub(super) fn provide(
     let is_moving =
         view.state.is_some() && view.wanted.seats.values().any(|seat| seat.leaving || hosts[&seat.host].is_draining);
     let count = u32::from(!view.wanted.asleep || is_moving);
-    let counts = view.wanted.seats.keys().map(|seat| (process_type(*seat), count)).collect();
+    let counts = view.wanted.seats.keys().map(|seat| (process_type(*seat), count)).into_map();
     let is_so = controller.formation(app, release)?.is_some_and(|row| row.value.processes == counts);
     if is_so || ACTIVE_DEPLOYMENTS.get(store, &[app.id.as_str()])?.is_some() {
         return Ok(change);

@@ -2,6 +2,7 @@
 
 use controller_core::deployment::{Counts, Report, exclusive_types};
 use controller_core::validate;
+use stdx::IntoTree as _;
 use types::ApiError;
 use types::app::{App, Deployment, Release};
 
@@ -56,7 +57,7 @@ fn is_platforms(app: &App) -> bool {
 /// The counts with every sleeping process type awake, since a request may wake one during the deployment.
 fn awake(app: &App, counts: &Counts) -> Counts {
     let asleep = app.wake.iter().filter(|(kind, _)| counts.get(*kind).is_none_or(|count| *count == 0));
-    counts.clone().into_iter().chain(asleep.map(|(kind, wake)| (kind.clone(), wake.count))).collect()
+    counts.clone().into_iter().chain(asleep.map(|(kind, wake)| (kind.clone(), wake.count))).into_map()
 }
 
 fn check_scale(app: &App, release: &Release, scale: &Counts) -> Result<(), ApiError> {

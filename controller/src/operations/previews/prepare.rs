@@ -10,6 +10,7 @@ use api::controller::{CURRENT, Job};
 use api::host::{VOLUME_FORK, VolumeProgress};
 use api::objects::{APPS, PROVIDERS};
 use controller_core::{preview as core, validate};
+use stdx::IntoTree as _;
 use store_client::{Repeat, Txn};
 use types::app::{App, ArtifactKind, Map, Release};
 use types::cell::{OneOff, OneOffState, VolumeHome};
@@ -103,7 +104,7 @@ pub(crate) fn finish(
 /// Create the preview's data, and then its first release, which has its config and no code.
 fn configure(controller: &Controller, app: &App, preview: &Preview, source: Option<&Model>) -> Result<(), ApiError> {
     let parent = Model::read(controller, &preview.parent)?;
-    let of_resources = parent.resources.iter().flat_map(|resource| resource.env.clone()).collect();
+    let of_resources = parent.resources.iter().flat_map(|resource| resource.env.clone()).into_map();
     let (mut env, mut notes) = core::inherited(&preview.settings, &parent.env(), &of_resources);
     let (model, content) = source.map_or((&parent, Content::Empty), |source| (source, Content::Fork));
     for resource in &model.resources {
@@ -156,7 +157,7 @@ fn first_release(controller: &Controller, app: &App, parent: &Model, env: Map) -
             &counts,
             app.preview.as_ref().is_some_and(|preview| preview.is_untrusted),
         );
-        release.files = model.files.clone().into_iter().filter(|(name, _)| release.env.contains_key(name)).collect();
+        release.files = model.files.clone().into_iter().filter(|(name, _)| release.env.contains_key(name)).into_map();
     }
     Ok(release)
 }
@@ -241,9 +242,11 @@ fn scrub_request(
     release.processes.values_mut().for_each(|spec| spec.volumes.clear());
     if app.preview.as_ref().is_some_and(|preview| preview.parent != source.app.id) {
         let copies = Model::read(controller, &app.id)?.resources;
-        let names = Map::from_iter(source.resources.iter().flat_map(|original| {
-            copies.iter().flat_map(|copy| core::with_aliases(&code.env, &original.env, &copy.env))
-        }));
+        let names = source
+            .resources
+            .iter()
+            .flat_map(|original| copies.iter().flat_map(|copy| core::with_aliases(&code.env, &original.env, &copy.env)))
+            .into_map();
         release.env.retain(|name, _| names.contains_key(name));
         release.files.clear();
     }

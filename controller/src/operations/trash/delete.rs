@@ -10,6 +10,7 @@ use api::objects::{
     ACTIVE_DEPLOYMENTS, APP_NAMES, APP_NETWORKS, APPS, BUILDS, FORMATIONS, PROVIDERS, RESOURCES, SINKS, TRASH,
     TRASH_PARTS,
 };
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::Row;
 use types::app::{App, Deployment, DeploymentStatus};
@@ -66,7 +67,7 @@ fn with_app(controller: &Controller, record: TrashRecord, app: App) -> Result<Tr
     let store = &controller.store;
     let id = [app.id.as_str()];
     let rows = FORMATIONS.list(store, &id)?.0.into_iter();
-    let mut formations: BTreeMap<_, _> = rows.map(|row| (row.value.release, row.value.processes)).collect();
+    let mut formations: BTreeMap<_, _> = rows.map(|row| (row.value.release, row.value.processes)).into_map();
     if let Some(active) = ACTIVE_DEPLOYMENTS.get(store, &id)? {
         let deployment = controller.deployment(active.value.as_str())?.value;
         formations.remove(&deployment.new_release);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::objects::{ARTIFACTS, BUILDS, GARBAGE, REPOSITORIES, RESOURCES, TRASH};
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::Row;
 use types::app::App;
@@ -70,7 +71,7 @@ pub(crate) fn belongings(controller: &Controller, by: By<'_>, app: &AppId) -> Re
 fn blobs_of(store: &StoreClient, app: &App) -> Result<BTreeSet<Digest>, ApiError> {
     let id = [app.id.as_str()];
     let mut blobs = BTreeSet::new();
-    let artifacts: BTreeSet<_> = releases::of_app(store, app)?.into_iter().flat_map(|one| one.artifacts).collect();
+    let artifacts: BTreeSet<_> = releases::of_app(store, app)?.into_iter().flat_map(|one| one.artifacts).into_set();
     for artifact in artifacts {
         blobs
             .extend(ARTIFACTS.get(store, &[artifact.as_str()])?.iter().flat_map(|row| row.value.own_layers().to_vec()));

@@ -4,6 +4,7 @@ use api::cell::FORMATIONS;
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::objects::{APPS, ROUTES};
 use controller_core::trash::{ExistingRoute, RouteConflict, route_conflict, with_prefix};
+use stdx::IntoTree as _;
 use types::ApiError;
 use types::access::{Grant, Role};
 use types::app::App;
@@ -35,7 +36,7 @@ pub(super) fn restore(
 ) -> Result<(Change, Vec<String>), ApiError> {
     let Target { controller, app, deleted, .. } = target;
     let renamed = |service| with_prefix(service, deleted.app.service_prefix().as_str(), app.service_prefix().as_str());
-    let weights = route.policy.weights.iter().map(|(service, weight)| (renamed(service), *weight)).collect();
+    let weights = route.policy.weights.iter().map(|(service, weight)| (renamed(service), *weight)).into_map();
     let service = renamed(&route.service);
     route.policy.weights = weights;
     route.service = service;

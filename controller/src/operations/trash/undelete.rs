@@ -8,6 +8,7 @@ use api::cell::{self, CLAIMS, PRESENCE, TASKS};
 use api::controller::TrashPart;
 use api::objects::{ACTIVE_DEPLOYMENTS, APP_NETWORKS, FORMATIONS, RELEASES, RESOURCES, SINKS, TRASH, TRASH_PARTS};
 use controller_core::trash::with_prefix;
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::Row;
 use types::access::{Grant, Role};
@@ -97,7 +98,7 @@ fn with_free_services(
     for prefix in [old.service_prefix(), name, &unique] {
         let service_prefix = Some(prefix.clone()).filter(|prefix| prefix != name);
         let app = App { name: name.clone(), service_prefix, updated_at: Some(now_text()), ..old.clone() };
-        let mut wanted = BTreeSet::from_iter(template::service_name(&app, "web"));
+        let mut wanted = template::service_name(&app, "web").into_set();
         for release in &all {
             wanted.extend(services::of_release(&app, &with_services_of(release.clone(), old, &app)));
         }
@@ -128,7 +129,7 @@ pub(super) fn revive(change: Change, row: &Row<TrashRecord>, deleted: &DeletedAp
         change = change.with(|txn| APP_NETWORKS.put_in(txn, &id, network));
     }
     if let Some(wanted) = &deleted.datastore {
-        let names: BTreeSet<_> = wanted.services().into_iter().map(|(name, _)| name).collect();
+        let names: BTreeSet<_> = wanted.services().into_iter().map(|(name, _)| name).into_set();
         // Routers let connections wait until a member leads.
         change = datastores::want(change, wanted).with(|txn| {
             let leaderless = api::datastore::leaderless();

@@ -2,6 +2,7 @@
 
 use api::controller::OperationRecord;
 use api::objects::PROVIDERS;
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use types::app::{App, Map};
 use types::datastore::Datastore;
@@ -134,5 +135,5 @@ fn rename_variables(wanted: &mut Datastore, env: Map, alias: &str) -> Result<Map
     Ok(env
         .into_iter()
         .filter_map(|(name, value)| Some((format!("{alias}_{}", name.strip_prefix(&prefix)?), value)))
-        .collect())
+        .into_map())
 }

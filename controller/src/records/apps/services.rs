@@ -3,9 +3,8 @@
 //! `APP-TYPE` alone does not identify the owner: `shop-api-web` is the type `api-web` of `shop` and the type `web` of
 //! `shop-api`. Instances are found by this name alone, so two owners would share their traffic.
 
-use std::collections::BTreeSet;
-
 use api::objects::{APPS, SERVICES};
+use stdx::IntoTree as _;
 use store_client::StoreClient;
 use types::app::{App, Release};
 use types::{ApiError, Fault, ServiceName};
@@ -34,7 +33,7 @@ pub(crate) fn claim(
     app: &App,
     names: impl IntoIterator<Item = ServiceName>,
 ) -> Result<Change, ApiError> {
-    for name in names.into_iter().collect::<BTreeSet<_>>() {
+    for name in names.into_iter().into_set() {
         if let Some(owner) = owned_by_another(store, Some(app), &name)? {
             let text = format!("service {name} belongs to app {owner}");
             return Err(Fault::NameTaken

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::controller::NewJob;
+use stdx::IntoTree as _;
 use types::app::{
     App, Artifact, ArtifactKind, Image, META_SYSTEM_APP, Map, Priority, ProcessSpec, ProcessVolume, Release,
 };
@@ -64,7 +65,7 @@ pub fn formation(
         app: app.id.clone(),
         app_name: app.name.clone(),
         release: release.id.clone(),
-        processes: wants.collect(),
+        processes: wants.into_map(),
     }
 }
 

@@ -12,6 +12,7 @@ use api::alerts::{
     Alert, AlertDelivery, AlertFailure, DeliveryState, DeliveryStatus, DeploymentStage, DestinationRecord,
 };
 use api::health::{Change, Tracked, Transition};
+use stdx::IntoTree as _;
 use stdx::Rng;
 use types::AppId;
 use types::condition::Condition;
@@ -188,7 +189,7 @@ impl Outbox {
         let fired = tracked.iter().filter_map(|one| Some(Condition { severity: one.fired?, ..one.condition.clone() }));
         let mut fired: Vec<Condition> = fired.filter(|one| covers_subject(destination, one)).collect();
         fired.sort_by_key(|condition| (std::cmp::Reverse(condition.severity), condition.since_ms));
-        let ids: BTreeSet<String> = fired.iter().map(|one| message::firing_id(&destination.id, one)).collect();
+        let ids: BTreeSet<String> = fired.iter().map(|one| message::firing_id(&destination.id, one)).into_set();
         self.state.fired.retain(|id| ids.contains(id));
         fired.retain(|one| {
             wants(destination, one) && !self.state.fired.contains(&message::firing_id(&destination.id, one))
@@ -302,7 +303,7 @@ impl Outbox {
             old().find(|(_, alert)| alert.event.starts_with(DEPLOYMENT_PREFIX)).map(|(position, _)| vec![*position]);
         let positions = deployment.or_else(|| {
             let waiting: BTreeMap<&str, u64> =
-                self.queue.iter().skip(1).map(|(position, alert)| (alert.id.as_str(), *position)).collect();
+                self.queue.iter().skip(1).map(|(position, alert)| (alert.id.as_str(), *position)).into_map();
             let (firing, position) = old().find_map(|(_, alert)| waiting.get_key_value(alert.resolves.as_deref()?))?;
             Some([vec![*position], self.sequels_of(firing)].concat())
         });

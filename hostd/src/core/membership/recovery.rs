@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use stdx::IntoTree as _;
 use types::HostId;
 
 pub(crate) mod datastores;
@@ -181,16 +182,16 @@ impl Survey {
             return Err(Refusal::HasLeader(host.clone()));
         }
         let voting = self.members().map(|(host, _)| host).filter(|host| self.voters.contains(*host));
-        let voting: BTreeSet<HostId> = voting.cloned().collect();
+        let voting: BTreeSet<HostId> = voting.cloned().into_set();
         if voting.len() > self.voters.len() / 2 {
             return Err(Refusal::Majority(voting));
         }
         let unreachable = self.others.iter().filter(|(_, response)| matches!(response, Response::Unreachable(_)));
-        let lost: BTreeSet<HostId> = unreachable.map(|(host, _)| host.clone()).collect();
+        let lost: BTreeSet<HostId> = unreachable.map(|(host, _)| host.clone()).into_set();
         named.map_or(Ok(()), |named| self.check_names(named, &lost))?;
         self.check_survivors()?;
         let kept = self.others.keys().filter(|host| !lost.contains(*host)).chain([&self.own.host]);
-        Ok(Decision::Lead { kept: kept.cloned().collect(), lost })
+        Ok(Decision::Lead { kept: kept.cloned().into_set(), lost })
     }
 
     fn check_names(&self, named: &BTreeSet<HostId>, unreachable: &BTreeSet<HostId>) -> Result<(), Refusal> {

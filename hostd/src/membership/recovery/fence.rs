@@ -10,6 +10,7 @@ use anyhow::Result;
 use containerd_lite::Agent;
 use os::clock::WallTime;
 use os::signal::Shutdown;
+use stdx::IntoTree as _;
 use types::{Fault, HostId};
 
 use super::{files, peers};
@@ -95,7 +96,7 @@ impl Fence {
         }
         let age = |recovery: &Recovery| os::clock::wall().since(WallTime::from_unix_millis(recovery.at_ms));
         let recent = files::recoveries(&self.config).into_iter().filter(|recovery| age(recovery) < SPLIT_WATCH);
-        recent.flat_map(|recovery| recovery.lost).chain(hosts).collect()
+        recent.flat_map(|recovery| recovery.lost).chain(hosts).into_map()
     }
 
     /// Probes `hosts`. Returns true, after recording the removal, if one of them reports that this host was removed.

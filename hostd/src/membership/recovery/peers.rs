@@ -6,6 +6,7 @@ use anyhow::Result;
 use consensus::probe::Probed;
 use rpc::tls::Connector;
 use rpc_server::gateway::Caller;
+use stdx::IntoTree as _;
 use trust::Subject;
 use types::HostId;
 
@@ -40,7 +41,7 @@ pub(super) fn probe(config: &Config, hosts: &BTreeMap<HostId, Contact>) -> Resul
             threads.push((host, thread.spawn_scoped(scope, move || probe_one(config, connector, host, contact))?));
         }
         let responses = threads.into_iter().map(|(host, thread)| (host.clone(), thread.join()));
-        Ok(responses.map(|(host, response)| (host, response.unwrap_or(Response::Unresponsive))).collect())
+        Ok(responses.map(|(host, response)| (host, response.unwrap_or(Response::Unresponsive))).into_map())
     })
 }
 

@@ -48,20 +48,31 @@ enum Reply {
     Broken,
 }
 
-/// Deserialize JSON; an error names the field.
+/// Deserialize JSON; an error names the field. Every body is read here, so that its type is compiled for one deserializer only.
 fn read<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, ApiError> {
     let mut input = serde_json::Deserializer::from_slice(body);
-    let read = serde_path_to_error::deserialize(&mut input).map_err(|error| {
-        let path = error.path().to_string();
-        let inner = error.into_inner();
-        let code = if inner.is_data() { Code::Validation } else { Code::Syntax };
-        if path != "." && inner.is_data() {
-            return ApiError::invalid(&path, &format!("is not valid: {inner}"));
-        }
-        ApiError::new(code, format!("the body is not valid: {inner}"))
-    })?;
-    let after = |error| ApiError::new(Code::Syntax, format!("the body is not valid: {error}"));
-    input.end().map_err(after).map(|()| read)
+    let read = serde_path_to_error::deserialize(&mut input).map_err(invalid_body)?;
+    expect_end(&mut input).map(|()| read)
+}
+
+fn invalid_body(error: serde_path_to_error::Error<serde_json::Error>) -> ApiError {
+    let path = error.path().to_string();
+    let inner = error.into_inner();
+    let code = if inner.is_data() { Code::Validation } else { Code::Syntax };
+    if path != "." && inner.is_data() {
+        return ApiError::invalid(&path, &format!("is not valid: {inner}"));
+    }
+    ApiError::new(code, format!("the body is not valid: {inner}"))
+}
+
+fn expect_end(input: &mut serde_json::Deserializer<serde_json::de::SliceRead<'_>>) -> Result<(), ApiError> {
+    input.end().map_err(|error| ApiError::new(Code::Syntax, format!("the body is not valid: {error}")))
+}
+
+/// The error for a request without a body, from that for `{}`.
+fn missing_body(error: &ApiError) -> ApiError {
+    let cause = error.message.trim_start_matches("the body is not valid: ");
+    ApiError::new(Code::Syntax, format!("a JSON body is needed: {cause}"))
 }
 
 impl<'a> Exchange<'a> {
@@ -107,14 +118,10 @@ impl<'a> Exchange<'a> {
     pub fn json_body<Q: DeserializeOwned>(&mut self) -> Result<Q, ApiError> {
         let body = read_bounded(&mut self.body(), BODY_BYTES_MAX)?;
         if body.is_empty() {
-            return serde_json::from_str("null")
-                .or_else(|_| serde_json::from_str("{}"))
-                .map_err(|error| ApiError::new(Code::Syntax, format!("a JSON body is needed: {error}")));
+            return read(b"null").or_else(|_| read(b"{}")).map_err(|error| missing_body(&error));
         }
-        read(&body).or_else(|error| {
-            // Some clients send a JSON body with every request, also where none is expected.
-            serde_json::from_str("null").map_err(|_| error)
-        })
+        // Some clients send a JSON body with every request, also where none is expected.
+        read(&body).or_else(|error| read(b"null").map_err(|_| error))
     }
 
     /// The body as JSON, after `check` has validated and possibly rewritten it.

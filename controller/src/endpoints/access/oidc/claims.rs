@@ -3,6 +3,7 @@
 use api::controller::OidcSettings;
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Map, Value};
+use stdx::IntoTree as _;
 use types::access::Grant;
 
 /// The allowed difference between the provider's clock and ours, in seconds.
@@ -109,7 +110,7 @@ impl Claims {
         let role = matching().map(|grant| grant.role).max()?;
         let highest = || matching().filter(|grant| grant.role == role);
         let is_for_all = highest().any(|grant| grant.apps.is_empty());
-        Some(Grant { role, apps: highest().filter(|_| !is_for_all).flat_map(|grant| grant.apps.clone()).collect() })
+        Some(Grant { role, apps: highest().filter(|_| !is_for_all).flat_map(|grant| grant.apps.clone()).into_set() })
     }
 }
 
