@@ -45,7 +45,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         link_statically()?;
     }
     if env::var("PROFILE")? == "release" && links_with_lld() {
-        // Many crates instantiate the same generic functions, and the binary may have 40 MB.
+        // Many crates instantiate the same generic functions.
         println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
     }
     Ok(())

@@ -78,6 +78,6 @@ find_rust() {
 }
 
 built_binary() {
-  cargo build --release --package slipway --message-format=json 2>/dev/null </dev/null |
+  cargo build --profile quick --package slipway --message-format=json 2>/dev/null </dev/null |
     sed -n 's/.*"executable":"\([^"]*\/slipway\)".*/\1/p' | tail -n 1
 }

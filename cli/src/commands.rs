@@ -282,7 +282,6 @@ fn run(program: &'static Program, args: Vec<OsString>) -> Result<ExitCode> {
     }
 }
 
-#[expect(clippy::too_many_lines, reason = "a table, with one line for each command")]
 fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
     match command {
         Command::Create(args) => app::create(context, &args),

@@ -33,7 +33,6 @@ pub const LOG_FILE: &str = "SLIPWAY_LOG_FILE";
 const LOG_BYTES_MAX: u64 = 32 << 20;
 
 /// Runs until SIGTERM, SIGINT or `slipway host stop`. Jobs keep running after a signal; only `host stop` stops them.
-#[expect(clippy::too_many_lines, reason = "the order of starting and stopping is easiest to follow in one place")]
 pub fn run(config: &Config, version: &str) -> Result<()> {
     crate::linkage::check_static()?;
     os::log::init(log::LevelFilter::Info);
