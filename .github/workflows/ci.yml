@@ -4,7 +4,14 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
   workflow_call:
+    inputs:
+      all:
+        description: Run all slow tests, and not only the commit's share.
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -15,7 +22,7 @@ env:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     # The tests need Debian, root, namespaces and control groups. They mount overlays, which cannot live on the
     # container's own overlay, so /tmp is a volume.
     container:
@@ -28,7 +35,10 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
-      - run: script/test
+      - run: script/test ${{ (inputs.all || github.event_name == 'schedule') && '--all' || '' }}
+        env:
+          # Test hosts get stack layers as hard links, so the cache is on their file system.
+          SLIPWAY_TEST_CACHE: /tmp/slipway-test
 
   # The release workflow builds for arm64. This finds code that would not compile there, and checks its system call tables.
   arm64:

@@ -16,7 +16,7 @@ pub fn script(cluster: &Cluster, name: &str) -> Command {
     });
     let mut node = cluster.command(Path::new("node"));
     node.arg(shell::root().join("testbed/browser").join(name))
-        .env("NODE_PATH", shell::root().join("target/node/node_modules"))
+        .env("NODE_PATH", testkit::cached("node/node_modules"))
         .env("SLIPWAY_BIN", cluster.binary());
     node
 }

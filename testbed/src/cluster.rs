@@ -55,14 +55,12 @@ pub struct Options {
     pub on_etcd: bool,
     /// Whether other hosts may come in.
     pub is_open: bool,
-    /// Whether `init` may encrypt traffic between hosts, as it does by default. Otherwise tests behave alike on all kernels.
-    pub may_encrypt: bool,
+    /// Turn off the encryption between hosts, which `init` turns on where the kernel has WireGuard.
+    pub without_encryption: bool,
     /// It joins a cluster with this token, instead of making one.
     pub joins: Option<String>,
     /// It has no layers of the stack yet, as a new machine.
     pub is_bare: bool,
-    /// Install the dashboard, as a new cluster does by default. Most tests leave it out, to start faster.
-    pub has_dashboard: bool,
     /// It has no configuration: neither `init` nor `join` has run.
     pub is_blank: bool,
     /// The binary of an earlier release, which it runs until [`Cluster::upgrade`].
@@ -157,11 +155,8 @@ impl Cluster {
         if cluster.options.is_open {
             args.extend(["--port", "7400"]);
         }
-        if !cluster.options.may_encrypt && cluster.options.earlier_release.is_none() {
+        if cluster.options.without_encryption {
             args.extend(["--encryption", "off"]);
-        }
-        if !cluster.options.has_dashboard && cluster.options.earlier_release.is_none() {
-            args.push("--no-dashboard");
         }
         let url = Etcd::url(cluster.dir.path());
         if cluster.options.on_etcd || std::env::var("TESTBED_STORE").is_ok_and(|store| store == "etcd") {
@@ -564,7 +559,7 @@ impl Cluster {
     /// Stack layers take minutes to make and are the same for every cluster: keep them between runs.
     #[must_use]
     pub fn stack_cache() -> PathBuf {
-        shell::root().join("target/testbed-stack")
+        testkit::cached("layers")
     }
 
     /// Take over what other clusters have made of the layers that most tests need.

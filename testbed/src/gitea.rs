@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use crate::Cluster;
 use crate::cluster::Held;
-use crate::{Cluster, shell};
 
 /// Its address, as the host sees it.
 pub const URL: &str = "http://localhost:3999";
@@ -44,7 +44,7 @@ pub(crate) fn start_at(cluster: &Cluster, url: &str, settings: &str) -> Held {
     std::fs::create_dir_all(directory.join("custom/conf")).unwrap();
     std::fs::write(directory.join("custom/conf/app.ini"), format!("{SETTINGS}{settings}[server]\nROOT_URL = {url}/\n"))
         .unwrap();
-    let program = shell::root().join("target/gitea/bin/gitea");
+    let program = testkit::cached("gitea/bin/gitea");
     let gitea = [program.to_str().unwrap(), "--work-path", directory.to_str().unwrap()];
     let server = cluster.hold(&[&gitea[..], &["web"]].concat());
     let health = format!("{url}/api/healthz");

@@ -75,7 +75,7 @@ impl Hosts {
     pub fn start_with(options: &[Options]) -> Hosts {
         let mut first = Cluster::make(Options { is_open: true, ..options[0].clone() });
         first.boot();
-        if !Cluster::stack_cache().exists() {
+        if !Cluster::stack_cache().join("stack").exists() {
             // Else all of them would make it, and the git receiver may go to another than the first.
             let _ = first.slipway(&["host", "start", "--wait"]).ok();
         }

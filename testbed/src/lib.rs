@@ -36,6 +36,7 @@ pub mod net;
 pub mod persistent;
 pub mod scenario;
 pub mod server;
+pub mod shared;
 pub mod shell;
 pub mod store;
 

@@ -88,7 +88,7 @@ cargo xtask testbed VERB
                               with --bare, the new hosts build their stack layers
   upgrade BINARY              a cluster of an earlier release, with data and a bucket that a rehearsal has written to, is upgraded
                               host by host: all of its data must open, and must survive a backup and a restore
-  released BINARY DIR         write a data directory, a backup and an export with the binary of a release, for the tests of later ones
+  released BINARY DIR         write a data directory, backups and an export with the binary of a release, for the tests of later ones
   upgrades [--from BINARY] [--only PART,..] [--rate N]
                               `slipway upgrade` on 3 hosts under N requests a second (200) that write to Postgres: none may fail. The
                               parts are bad, upgrade, rollback, killed-command and killed-host; --from begins on an earlier release
@@ -102,7 +102,7 @@ cargo xtask testbed VERB
   overlay [N]                 N rounds (7) of traffic between jobs of two hosts, beside a VXLAN made by hand (needs iperf3)
   encryption [PART ...]       encryption between hosts: switch, throughput and nat (needs WireGuard: `cargo xtask vm encryption`)
   first-url                   seconds from the package file to a static site's URL, under systemd and without stack layers
-  machine                     script/up twice and script/down --purge on this machine; nothing may be left behind
+  machine                     script/up twice and script/down --purge in a clean clone on a test server; nothing may be left behind
   shell                       open a shell in a new cluster, which ends with the shell
 ";
 
@@ -194,7 +194,7 @@ fn run() -> Result<()> {
         Some("encryption") => testbed::scenario::encryption::run(&args[1..]),
         Some("pg-faults") => return pg_faults(&args),
         Some("first-url") => print!("{}", testbed::server::first_url::run()),
-        Some("machine") => return machine(),
+        Some("machine") => print!("{}", machine::run()),
         Some("shell") => look_around(),
         None | Some("help" | "--help" | "-h") => print!("{USAGE}\n{}", persistent::USAGE),
         Some(other) => bail!("there is no verb {other:?}\n{USAGE}\n{}", persistent::USAGE),
@@ -421,21 +421,6 @@ fn image_transfer(megabytes: u32) -> Result<()> {
     hosts.purge();
     if !report.holds() {
         bail!("the change took more than 2 MB");
-    }
-    Ok(())
-}
-
-fn machine() -> Result<()> {
-    let report = machine::run();
-    println!(
-        "up {:.0} s, up again {:.0} s, down {:.0} s; left behind: {:?}",
-        report.first.as_secs_f64(),
-        report.second.as_secs_f64(),
-        report.down.as_secs_f64(),
-        report.left
-    );
-    if !report.left.is_empty() {
-        bail!("{} things stayed", report.left.len());
     }
     Ok(())
 }

@@ -52,7 +52,7 @@ impl Minio {
     fn client(&self, verb: &str) -> shell::Output {
         let script = shell::root().join("testbed/tests/clients/s3.py");
         let endpoint = format!("{}://127.0.0.1:{PORT}", self.scheme());
-        let python = shell::root().join("target/python/bin/python");
+        let python = testkit::cached("python/bin/python");
         self.machine.inside(python.to_str().unwrap(), &[script.to_str().unwrap(), &endpoint, KEY, SECRET, verb])
     }
 
@@ -67,7 +67,7 @@ impl Minio {
             "MINIO_ROOT_USER={KEY} MINIO_ROOT_PASSWORD={SECRET} MINIO_REGION=north MINIO_DOMAIN={NAME} MINIO_BROWSER=off MINIO_UPDATE=off"
         );
         let [program, certificates, data] =
-            [shell::root().join("target/minio/bin/minio"), self.machine.path("certs"), self.data()]
+            [testkit::cached("minio/bin/minio"), self.machine.path("certs"), self.data()]
                 .map(|path| path.display().to_string());
         let server = [&program, "server", "--address", &format!(":{PORT}"), "--certs-dir", &certificates, &data];
         self.server =

@@ -45,8 +45,8 @@ pub fn stage_releases(binary: &Path, dir: &Path) {
         std::fs::File::options().append(true).open(&small).unwrap().write_all(revision.as_bytes()).unwrap();
         let out = dir.join(format!("release-{revision}"));
         let _ = std::fs::remove_dir_all(&out);
-        let mut dist = std::process::Command::new("cargo");
-        dist.args(["xtask", "dist", "--revision", revision, "--binary"]).arg(&small).arg("--out").arg(out);
+        let mut dist = crate::shell::xtask();
+        dist.args(["dist", "--revision", revision, "--binary"]).arg(&small).arg("--out").arg(out);
         let _ = crate::shell::run(dist.current_dir(crate::shell::root())).ok();
     }
     std::fs::remove_file(small).unwrap();

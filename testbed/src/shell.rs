@@ -114,7 +114,17 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_path_buf()
 }
 
-/// The binary under test: `SLIPWAY_BIN`, else built from this tree.
+/// `cargo xtask`, or the program that `SLIPWAY_XTASK` names.
+#[must_use]
+pub fn xtask() -> Command {
+    std::env::var_os("SLIPWAY_XTASK").map(Command::new).unwrap_or_else(|| {
+        let mut cargo = Command::new("cargo");
+        cargo.arg("xtask");
+        cargo
+    })
+}
+
+/// The binary under test: `SLIPWAY_BIN`, else a development build of this tree.
 #[must_use]
 pub fn binary() -> PathBuf {
     static BUILT: std::sync::OnceLock<PathBuf> = std::sync::OnceLock::new();
@@ -123,7 +133,7 @@ pub fn binary() -> PathBuf {
             if let Some(path) = std::env::var_os("SLIPWAY_BIN") {
                 return PathBuf::from(path);
             }
-            let args = ["build", "--release", "--package", "slipway", "--package", "cli", "--message-format=json"];
+            let args = ["build", "--package", "slipway", "--package", "cli", "--message-format=json"];
             let out = run(Command::new("cargo").args(args).current_dir(root())).ok();
             let path = out.lines().rev().find_map(|line| {
                 let message: serde_json::Value = serde_json::from_str(line).ok()?;

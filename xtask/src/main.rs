@@ -1,4 +1,4 @@
-//! Development tasks: `cargo xtask check | ci | tidy | docs | dist | golden | sim | fuzz | escapes | vm | bench | testbed`.
+//! Development tasks: `cargo xtask check | ci | test | tidy | docs | dist | golden | sim | fuzz | escapes | vm | bench | testbed`.
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stderr, reason = "a tool for people at a terminal")]
 
@@ -17,7 +17,9 @@ const USAGE: &str = "\
 cargo xtask <task>
 
   check                               format, tidy, lints, and the tests that need neither root nor network
-  ci [--all]                          what CI runs: check, root tests and cluster tests; --all adds the slow ones and rustdoc
+  ci [--all]                          what CI runs: check, root tests, cluster tests and a share of the slow ones;
+                                      --all runs all slow ones and rustdoc
+  test WORD...                        the cluster tests whose names have one of the words
   tidy                                check the project's rules
   docs                                regenerate docs/cli.md and docs/errors.md
   dist [--binary PATH] [--target TRIPLE] [--out DIR] [--revision N]
@@ -53,6 +55,7 @@ fn run() -> Result<()> {
     match args.first().map(String::as_str) {
         Some("check") => ci::check(),
         Some("ci") => ci::run(rest),
+        Some("test") => ci::test(rest),
         Some("tidy") => tidy::run(),
         Some("docs") => docs(),
         Some("dist") => dist::run(rest, &caller),
@@ -75,7 +78,17 @@ fn run() -> Result<()> {
 /// Cargo as people call it. It tells programs that it runs which package they are of, and whoever inherits that would have
 /// packages built again whose build scripts look there.
 fn plain_cargo() -> Command {
-    let mut command = Command::new(env!("CARGO"));
+    without_package(Command::new(env!("CARGO")))
+}
+
+/// The same at the lowest priority, which gets only the processor time that tests leave.
+fn yielding_cargo() -> Command {
+    let mut command = Command::new("nice");
+    command.args(["-n", "19", env!("CARGO")]);
+    without_package(command)
+}
+
+fn without_package(mut command: Command) -> Command {
     let is_told = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(is_told) {
@@ -87,7 +100,11 @@ fn plain_cargo() -> Command {
 
 /// Run a command of cargo's and fail with its name.
 fn cargo(args: &[&str], env: &[(&str, &str)]) -> Result<()> {
-    let status = plain_cargo()
+    run_cargo(plain_cargo(), args, env)
+}
+
+fn run_cargo(mut cargo: Command, args: &[&str], env: &[(&str, &str)]) -> Result<()> {
+    let status = cargo
         .args(args)
         .envs(env.iter().copied())
         .status()

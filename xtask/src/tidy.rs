@@ -11,11 +11,12 @@ use serde::Deserialize;
 use crate::layers::{CLIENT_MAY, FENCED, LAYERS, TESTBED_MAY, WITHIN, WITHOUT_APPS};
 
 mod imports;
+mod links;
 mod names;
+mod promises;
 
 /// Longer files (tests apart) fail; over 600 lines a review asks why.
 const FILE_LINES_MAX: usize = 1_000;
-const ARCHITECTURE_LINES_MAX: usize = 300;
 
 /// What a core must not name: it decides, shells act.
 const IMPURE: &[&str] = &[
@@ -64,10 +65,11 @@ pub(crate) fn run() -> Result<()> {
         }
         check_text(&file, &text, &mut faults);
         if path.extension().is_some_and(|extension| extension == "md") {
-            check_links(&file, &text, &mut faults);
+            faults.extend(links::check(&file, &text));
         }
     }
     check_folders(&mut faults);
+    faults.extend(promises::check());
     if faults.is_empty() {
         return Ok(());
     }
@@ -198,9 +200,6 @@ fn check_rust(file: &str, text: &str, faults: &mut Vec<String>) {
 }
 
 fn check_text(file: &str, text: &str, faults: &mut Vec<String>) {
-    if file == "ARCHITECTURE.md" && text.lines().count() > ARCHITECTURE_LINES_MAX {
-        faults.push(format!("ARCHITECTURE.md is over {ARCHITECTURE_LINES_MAX} lines"));
-    }
     if file.starts_with("xtask/") || file.ends_with(".lock") {
         return;
     }
@@ -210,19 +209,6 @@ fn check_text(file: &str, text: &str, faults: &mut Vec<String>) {
         }
         if line.ends_with(' ') && !file.ends_with(".md") && !file.contains("/scripts/") {
             faults.push(format!("{file}:{}: white space at the end of the line", at + 1));
-        }
-    }
-}
-
-/// Links of a document to files: each must lead somewhere.
-fn check_links(file: &str, text: &str, faults: &mut Vec<String>) {
-    let folder = Path::new(file).parent().unwrap_or(Path::new(""));
-    for (at, line) in text.lines().enumerate() {
-        for rest in line.split("](").skip(1) {
-            let target = rest.split([')', '#']).next().unwrap_or("");
-            if !target.is_empty() && !target.contains("://") && !folder.join(target).exists() {
-                faults.push(format!("{file}:{}: a link to {target}, which does not exist", at + 1));
-            }
         }
     }
 }

@@ -47,7 +47,7 @@ pub(crate) struct Bench {
 impl Bench {
     pub(crate) fn new() -> Bench {
         let dir = std::env::var_os("SLIPWAY_STACK_DIR").map(PathBuf::from);
-        let dir = dir.unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/testbed-stack/stack"));
+        let dir = dir.unwrap_or_else(|| testkit::cached("layers/stack"));
         Bench {
             stack: StackOptions::of_host(dir),
             cache: TempDir::new("cache"),

@@ -25,7 +25,7 @@ mod wait;
 mod world;
 
 pub use cpu::{cpu, thread_cpu};
-pub use program::{program, python};
+pub use program::{cached, program, python};
 pub use sweep::{Verdict, find, seed_count, steps, sweep, sweep_wide};
 pub use temp::TempDir;
 pub use wait::wait_until;

@@ -2,6 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+/// A path in the directory outside the checkout that has downloaded programs and stack layers. `.cargo/config.toml` names it.
+#[must_use]
+pub fn cached(path: &str) -> PathBuf {
+    Path::new(env!("SLIPWAY_TEST_CACHE")).join(path)
+}
+
 /// One of the system's.
 ///
 /// # Panics
@@ -17,7 +23,7 @@ pub fn program(name: &str) -> Option<PathBuf> {
 /// As [`program`].
 #[must_use]
 pub fn python(name: &str) -> Option<PathBuf> {
-    find(name, &[&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/python/bin")])
+    find(name, &[&cached("python/bin")])
 }
 
 #[expect(clippy::print_stderr, reason = "a skipped test must be seen")]

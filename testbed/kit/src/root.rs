@@ -1,22 +1,17 @@
 //! Tests that need privileges.
 
 use std::fs;
-use std::io::Write as _;
 
 /// Whether this test may go on: true as root. Without root it says `skipped` and gives false, so that
 /// `if !testkit::root::granted("root_x") { return; }` is the first line of such a test.
 ///
-/// `cargo xtask check` names a file in `SLIPWAY_TEST_DEFER`. The test's name is then appended to it, for `cargo xtask ci` to run it later,
-/// and the answer is false for root too.
+/// `cargo xtask check` sets `SLIPWAY_TEST_UNPRIVILEGED`, and the answer is then false for root too.
 ///
 /// # Panics
 /// Without root when `CI=true`: there, a skipped test would be a hole nobody sees.
 #[must_use]
 pub fn granted(test: &str) -> bool {
-    if let Some(path) = std::env::var_os("SLIPWAY_TEST_DEFER") {
-        let line = format!("{}\n", std::thread::current().name().unwrap_or(test));
-        let file = fs::File::options().create(true).append(true).open(path);
-        file.and_then(|mut file| file.write_all(line.as_bytes())).expect("append to the list of deferred tests");
+    if std::env::var_os("SLIPWAY_TEST_UNPRIVILEGED").is_some() {
         return false;
     }
     if effective_user() == Some(0) {

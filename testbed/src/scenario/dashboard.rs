@@ -12,7 +12,7 @@ use crate::{Cluster, browser, images};
 /// # Panics
 /// If a page fails.
 pub fn run(apps: usize) {
-    let mut cluster = Cluster::start(Options { has_dashboard: true, ..Options::default() });
+    let mut cluster = Cluster::start(Options::default());
     super::pg::prepare(std::slice::from_ref(&cluster));
     images::write_layout(&cluster.path("base"), &[images::busybox()], &json!({}));
     let base = cluster.path("base").display().to_string();

@@ -147,7 +147,7 @@ fn block(hosts: &Hosts, packets: Option<&str>) {
 
 /// An existing cluster switches on, rotates, restarts a daemon and switches off.
 fn switch() {
-    let mut hosts = Hosts::start_with(&[options(), options()]);
+    let mut hosts = Hosts::start_with(&[Options { without_encryption: true, ..options() }, options()]);
     deploy(&hosts.hosts);
     assert!(hosts.hosts[0].slipway(&["status"]).ok().contains("NOT encrypted"));
     assert_eq!(capture::leaks(&hosts.hosts), Leaks::ALL, "the capture must find unencrypted payloads");

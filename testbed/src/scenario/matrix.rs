@@ -15,10 +15,10 @@ const CLIENTS: [(&str, &[&str], &str); 8] = [
     ("git, version 1", BOTH, "plain 1 --quiet"),
     ("git, version 2", BOTH, "plain 2 --quiet"),
     ("git, shallow", BOTH, "plain 2 --depth=1"),
-    ("libgit2", BOTH, "$TARGET/python/bin/python $HERE/client.py libgit2"),
-    ("dulwich", BOTH, "$TARGET/python/bin/python $HERE/client.py dulwich"),
+    ("libgit2", BOTH, "$CACHE/python/bin/python $HERE/client.py libgit2"),
+    ("dulwich", BOTH, "$CACHE/python/bin/python $HERE/client.py dulwich"),
     // It has no SSH.
-    ("isomorphic-git", &["https"], "NODE_PATH=$TARGET/node/node_modules node $HERE/client.js"),
+    ("isomorphic-git", &["https"], "NODE_PATH=$CACHE/node/node_modules node $HERE/client.js"),
     // The SSH library of Debian's JGit is older than Ed25519.
     (
         "JGit",
@@ -43,7 +43,7 @@ javac -d $HOME $HERE/Client.java
 
 fn script(cluster: &Cluster, line: &str) -> Output {
     let mut command = cluster.command("bash".as_ref());
-    command.env("TARGET", shell::root().join("target")).env("HERE", shell::root().join("testbed/src/scenario/matrix"));
+    command.env("CACHE", testkit::cached("")).env("HERE", shell::root().join("testbed/src/scenario/matrix"));
     shell::run(command.env("GIT_SSL_CAINFO", cluster.path("git.test.pem")).args(["-ec", &format!("{PRELUDE}{line}")]))
 }
 

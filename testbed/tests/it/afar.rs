@@ -36,7 +36,7 @@ for reply in stub.StreamApps(pb.StreamAppsRequest(), metadata=[("authorization",
 
 /// Each host's door lets gRPC in, wherever the controller is.
 fn grpc_is_answered(hosts: &Hosts) {
-    let (python, docs) = (shell::root().join("target/python/bin/python"), shell::root().join("docs"));
+    let (python, docs) = (testkit::cached("python/bin/python"), shell::root().join("docs"));
     assert!(python.exists(), "{} is not there; script/test installs it", python.display());
     let made = hosts.hosts[0].json(&["token", "create", "program", "--role", "app-read"]);
     let (secret, domain) = (made["token"]["secret"].as_str().unwrap(), hosts.hosts[0].slipway(&["domain"]).ok());

@@ -1,8 +1,9 @@
 //! Bad input gets a message with the failure, its cause and a next step, and an exit code; the old release keeps serving.
 
+use testbed::shared::Shared;
 use testbed::{App, Cluster};
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 const GOOD: [(&str, &str); 3] = [
     (
@@ -36,8 +37,8 @@ fn refused(cluster: &Cluster, app: &App<'_>, files: &[(&str, &str)], words: &[&s
 }
 
 #[test]
-fn cluster_bad_pushes_are_refused_and_the_old_release_serves() {
-    let cluster = single_host();
+fn shared_bad_pushes_are_refused_and_the_old_release_serves() {
+    let cluster = Shared::take();
     let app = good(&cluster, "steadfast");
     refused(
         &cluster,
@@ -57,8 +58,8 @@ fn cluster_bad_pushes_are_refused_and_the_old_release_serves() {
 }
 
 #[test]
-fn cluster_app_on_the_wrong_port_is_told_so() {
-    let cluster = single_host();
+fn shared_app_on_the_wrong_port_is_told_so() {
+    let cluster = Shared::take();
     let app = good(&cluster, "deaf");
     refused(
         &cluster,
@@ -70,8 +71,8 @@ fn cluster_app_on_the_wrong_port_is_told_so() {
 }
 
 #[test]
-fn cluster_unknown_source_says_what_was_looked_for() {
-    let cluster = single_host();
+fn shared_unknown_source_says_what_was_looked_for() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "nothing", &[("notes.txt", "no code here\n")]);
     let said = app.push().failed();
     for word in ["requirements.txt", "package.json", "go.mod", "index.html", "notes.txt"] {
@@ -81,8 +82,8 @@ fn cluster_unknown_source_says_what_was_looked_for() {
 }
 
 #[test]
-fn cluster_other_branches_and_tags_get_the_right_command() {
-    let cluster = single_host();
+fn shared_other_branches_and_tags_get_the_right_command() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "branches", &[("index.html", "x\n")]);
     let said = app.git(&["push", "slipway", "main:feature"]).failed();
     assert!(said.contains("git push slipway feature:main"), "{said}");
@@ -99,8 +100,8 @@ fn cluster_other_branches_and_tags_get_the_right_command() {
 }
 
 #[test]
-fn cluster_names_and_keys_are_checked() {
-    let cluster = single_host();
+fn shared_names_and_keys_are_checked() {
+    let cluster = Shared::take();
     let cases: [(&[&str], &str); 7] = [
         (&["create", "--no-remote", "Not_A_Name"], "lower-case"),
         (&["info", "--app", "nobody"], "nobody"),
@@ -123,8 +124,8 @@ fn cluster_names_and_keys_are_checked() {
 }
 
 #[test]
-fn cluster_unknown_key_and_unknown_app_are_refused_by_ssh() {
-    let cluster = single_host();
+fn shared_unknown_key_and_unknown_app_are_refused_by_ssh() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "locked", &[("index.html", "x\n")]);
     let other = cluster.path("home/other-key");
     let _ = testbed::shell::sh("ssh-keygen", &["-q", "-t", "ed25519", "-N", "", "-f", other.to_str().unwrap()]).ok();

@@ -5,10 +5,11 @@ use std::time::Duration;
 use api::controller::{BUILDS, BuildStatus, REPOSITORY};
 use testbed::cluster::{AfterCut, Options};
 use testbed::scenario::{hostile, matrix};
+use testbed::shared::Shared;
 use testbed::{App, Cluster, Hosts, shell};
 use testkit::wait_until;
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 const PAGE: (&str, &str) = ("index.html", "one");
 const PROCFILE: (&str, &str) = ("Procfile", "worker: exec sleep 600\n");
@@ -30,7 +31,7 @@ fn head(app: &App<'_>) -> String {
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
-fn every_client_pushes_and_nothing_hostile_gets_through() {
+fn cluster_every_git_client_pushes() {
     if testkit::python("dulwich").is_none() {
         return;
     }
@@ -38,6 +39,12 @@ fn every_client_pushes_and_nothing_hostile_gets_through() {
     let (table, failed) = matrix::clients(&cluster);
     assert_eq!(failed, 0, "{table}");
     let _ = matrix::crowd(&cluster, 3);
+    cluster.purge();
+}
+
+#[test]
+fn cluster_hostile_pushes_and_builds_get_nowhere() {
+    let mut cluster = Cluster::start(Options::default());
     let report = hostile::run(&cluster, hostile::Depth::Quick);
     assert!(report.broke.is_empty(), "{report}");
 
@@ -60,8 +67,8 @@ fn every_client_pushes_and_nothing_hostile_gets_through() {
 }
 
 #[test]
-fn cluster_builds_are_kept_and_what_is_unchanged_is_not_done_again() {
-    let cluster = single_host();
+fn shared_builds_are_kept_and_what_is_unchanged_is_not_done_again() {
+    let cluster = Shared::take();
     // What is left out of archives is not left out of builds.
     let app =
         App::from_files(&cluster, "kept", &[PAGE, ("vendor/lib.js", "1"), (".gitattributes", "vendor export-ignore")]);
@@ -92,8 +99,8 @@ fn cluster_builds_are_kept_and_what_is_unchanged_is_not_done_again() {
 }
 
 #[test]
-fn cluster_pusher_who_leaves_ends_the_build_by_either_protocol() {
-    let cluster = single_host();
+fn shared_pusher_who_leaves_ends_the_build_by_either_protocol() {
+    let cluster = Shared::take();
     let app = App::from_files(
         &cluster,
         "leaves",
@@ -119,8 +126,8 @@ fn cluster_pusher_who_leaves_ends_the_build_by_either_protocol() {
 }
 
 #[test]
-fn cluster_packs_are_merged_and_nothing_is_sent_twice() {
-    let cluster = single_host();
+fn shared_packs_are_merged_and_nothing_is_sent_twice() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "merged", &[]);
     let http = format!("http://git:{}@git.slipway.localhost/merged.git", cluster.token("app-deploy", Some("merged")));
     noise(&app, "large", "1M");
@@ -140,8 +147,8 @@ fn cluster_packs_are_merged_and_nothing_is_sent_twice() {
 }
 
 #[test]
-fn cluster_full_clone_can_push_after_a_shallow_one() {
-    let cluster = single_host();
+fn shared_full_clone_can_push_after_a_shallow_one() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "deepened", &[PAGE]);
     app.change(&[]);
     std::fs::write(app.dir.join(".git/shallow"), head(&app)).unwrap();
@@ -156,8 +163,8 @@ fn cluster_full_clone_can_push_after_a_shallow_one() {
 }
 
 #[test]
-fn cluster_app_json_gives_variables_counts_tasks_and_scripts() {
-    let cluster = single_host();
+fn shared_app_json_gives_variables_counts_tasks_and_scripts() {
+    let cluster = Shared::take();
     let manifest = r#"{
         "buildpacks": [{"url": "static"}], "formation": {"worker": {"quantity": 2}}, "cron": [{"command": "true", "schedule": "@hourly"}],
         "env": {"PLAIN": "default", "SET": {"value": "default"}, "KEY": {"generator": "secret"}, "NEEDED": {}},
@@ -174,8 +181,8 @@ fn cluster_app_json_gives_variables_counts_tasks_and_scripts() {
 }
 
 #[test]
-fn cluster_app_of_another_platform_is_whole_with_its_first_push() {
-    let cluster = single_host();
+fn shared_app_of_another_platform_is_whole_with_its_first_push() {
+    let cluster = Shared::take();
     let app =
         App::from_files(&cluster, "arrived", &[PAGE, PROCFILE, ("app.json", r#"{"scripts": {"postdeploy": "echo"}}"#)]);
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
@@ -199,7 +206,7 @@ fn cluster_app_of_another_platform_is_whole_with_its_first_push() {
 #[test]
 fn app_is_built_without_a_cluster() {
     let dir = testkit::TempDir::new("local");
-    let stack = shell::root().join("target/testbed-stack/stack");
+    let stack = Cluster::stack_cache().join("stack");
     std::fs::create_dir_all(&stack)
         .and_then(|()| std::os::unix::fs::symlink(&stack, dir.path().join("stack")))
         .unwrap();

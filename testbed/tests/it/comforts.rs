@@ -6,10 +6,11 @@ use std::fmt::Write as _;
 use api::controller::{self as endpoints, NewToken};
 use rpc::Client;
 use serde_json::Value;
+use testbed::shared::Shared;
 use testbed::shell::{self, Output};
 use testbed::{App, Cluster};
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 const SERVER: &str = "import os, http.server\nhttp.server.HTTPServer(('', int(os.environ['PORT'])), http.server.SimpleHTTPRequestHandler).serve_forever()\n";
 
@@ -24,8 +25,8 @@ fn page<'a>(cluster: &'a Cluster, name: &str) -> App<'a> {
 }
 
 #[test]
-fn cluster_files_go_into_jobs_and_out() {
-    let cluster = single_host();
+fn shared_files_go_into_jobs_and_out() {
+    let cluster = Shared::take();
     let app = page(&cluster, "files");
     let dir = cluster.path("files-here");
     std::fs::create_dir_all(dir.join("from/below")).unwrap();
@@ -83,8 +84,8 @@ printf '%s\n' "${COMPREPLY[@]}""#;
 }
 
 #[test]
-fn cluster_shell_completes_what_there_is() {
-    let cluster = single_host();
+fn shared_shell_completes_what_there_is() {
+    let cluster = Shared::take();
     let app = page(&cluster, "typed");
     let has = |line: &[&str], wanted: &[&str]| {
         let found = complete(&cluster, line);
@@ -193,8 +194,8 @@ fn documents(cluster: &Cluster, app: &App<'_>) -> BTreeMap<String, Output> {
 /// `docs/json.md` has the fields of every document. One that may be absent has a `?`. With `UPDATE_GOLDEN=1` what is new is
 /// written into it.
 #[test]
-fn cluster_json_has_the_fields_that_are_documented() {
-    let cluster = single_host();
+fn shared_json_has_the_fields_that_are_documented() {
+    let cluster = Shared::take();
     let app = page(&cluster, "shape");
     let setup: [&[&str]; 5] = [
         &["task", "set", "nightly", "--at", "0 3 * * *", "--now", "--", "true"],

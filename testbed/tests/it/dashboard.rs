@@ -71,7 +71,7 @@ fn dashboard_works_in_a_browser() {
     if !testkit::root::granted("dashboard_works_in_a_browser") {
         return;
     }
-    let cluster = Cluster::start(Options { has_dashboard: true, is_open: true, ..Options::default() });
+    let cluster = Cluster::start(Options { is_open: true, ..Options::default() });
     testbed::scenario::pg::prepare(std::slice::from_ref(&cluster));
     let sources = Sources::start(&cluster);
     for script in ["journey.js", "fixture.js", "pages.js", "roles.js"] {
@@ -92,7 +92,7 @@ fn dashboard_drains_a_host_and_outlives_the_quorum() {
     if !testkit::root::granted("dashboard_drains_a_host_and_outlives_the_quorum") {
         return;
     }
-    let mut hosts = Hosts::start_with(&vec![Options { has_dashboard: true, ..Options::default() }; 3]);
+    let mut hosts = Hosts::start(3);
     let app = release_app(&hosts.hosts[0], "shop");
     let _ = app.slipway_here(&["scale", "web=3"]).ok();
     // The browser is on the host that keeps its power, which needs a job of the dashboard.

@@ -229,7 +229,7 @@ fn cluster_commit_does_not_wait_for_ever_for_a_copy_that_waits_for_it() {
 #[test]
 fn cluster_datastores_come_back_from_a_bucket() {
     let (old, elsewhere) = (host(), Cluster::make(Options::default()));
-    let mut bucket = pg::beside(&elsewhere, shell::root().join("target/python/bin/python").to_str().unwrap());
+    let mut bucket = pg::beside(&elsewhere, testkit::cached("python/bin/python").to_str().unwrap());
     let mut bucket =
         bucket.arg(shell::root().join("testbed/tests/clients/bucket.py")).stdin(Stdio::piped()).spawn().unwrap();
     let settings =
@@ -332,6 +332,23 @@ fn cluster_postgres_stays_when_frozen_leaves_a_drained_host_and_gives_up_a_dead_
     }
     has(&bank.ask(&hosts.hosts[0], &["info"]), "may be missing");
     hosts.purge();
+}
+
+/// The short form of `cargo xtask testbed pg-faults`. A client beside the primary goes on writing while its host is cut off, so a
+/// commit that is acknowledged without the synchronous standby is lost.
+#[test]
+fn cluster_postgres_fails_over_without_losing_an_acknowledged_commit() {
+    let mut hosts = Hosts::start(3);
+    pg::prepare(&hosts.hosts);
+    let bank = Database::add(&hosts.hosts[0], "bank", &[]);
+    let primary = |hosts: &Hosts| bank.until(&hosts.hosts[0], View::is_settled).state.unwrap().primary.seat;
+    let before = primary(&hosts);
+    faults::run(
+        &mut hosts,
+        &bank,
+        faults::Plan { seed: 1, count: 1, faults: vec!["partition"], peer_rounds: 0, restores: 0 },
+    );
+    assert_ne!(primary(&hosts), before, "{}", bank.story(&hosts.hosts[0]));
 }
 
 #[test]

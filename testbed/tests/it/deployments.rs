@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use testbed::scenario::deploys::release_app;
+use testbed::shared::Shared;
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 #[test]
-fn cluster_deployment_that_waits_for_a_host_can_be_taken_back() {
-    let cluster = single_host();
+fn shared_deployment_that_waits_for_a_host_can_be_taken_back() {
+    let cluster = Shared::take();
     let app = release_app(&cluster, "waits");
     let _ = app.slipway_here(&["place", "web", "disk=ssd", "--no-wait"]).ok();
     // No host has that. Changes are told so, instead of being compared with what still runs.
@@ -36,8 +37,8 @@ fn cluster_deployment_that_waits_for_a_host_can_be_taken_back() {
 }
 
 #[test]
-fn cluster_canary_gets_its_part_of_the_requests() {
-    let cluster = single_host();
+fn shared_canary_gets_its_part_of_the_requests() {
+    let cluster = Shared::take();
     let app = release_app(&cluster, "canary");
     let _ = app.slipway_here(&["deployments", "set", "canary=10%:600s"]).ok();
     let _ = app.slipway_here(&["env", "set", "RELEASE=tried", "--no-wait"]).ok();

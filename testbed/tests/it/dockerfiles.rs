@@ -2,10 +2,11 @@
 
 use serde_json::json;
 use testbed::hosts::Hosts;
+use testbed::shared::Shared;
 use testbed::shell::Output;
 use testbed::{App, Cluster, images};
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 const WEB: &str = "EXPOSE 3000\nCMD [\"httpd\", \"-f\", \"-p\", \"3000\", \"-h\", \"/srv\"]\n";
 
@@ -29,8 +30,8 @@ fn page(cluster: &Cluster, app: &str) -> String {
 }
 
 #[test]
-fn cluster_dockerfile_is_built_on_push_with_its_caches_and_secrets() {
-    let cluster = single_host();
+fn shared_dockerfile_is_built_on_push_with_its_caches_and_secrets() {
+    let cluster = Shared::take();
     import_base(&cluster, "built-base:1");
     let dockerfile = |last: &str| {
         let count = "RUN --mount=type=cache,target=/c echo x >>/c/n && mkdir /srv && cat /c/n /proc/sys/kernel/random/uuid >/srv/run";
@@ -74,8 +75,8 @@ fn cluster_dockerfile_is_built_on_push_with_its_caches_and_secrets() {
 }
 
 #[test]
-fn cluster_app_keeps_its_builder_until_a_setting_changes_it() {
-    let cluster = single_host();
+fn shared_app_keeps_its_builder_until_a_setting_changes_it() {
+    let cluster = Shared::take();
     import_base(&cluster, "kept-base:1");
     let app = App::from_files(&cluster, "kept", &[("index.html", "buildpack")]);
     assert_has(app.push(), true, &[]);
@@ -91,8 +92,8 @@ fn cluster_app_keeps_its_builder_until_a_setting_changes_it() {
 }
 
 #[test]
-fn cluster_context_has_submodules_and_ignored_files_on_request() {
-    let cluster = single_host();
+fn shared_context_has_submodules_and_ignored_files_on_request() {
+    let cluster = Shared::take();
     import_base(&cluster, "included-base:1");
     let dockerfile = format!("FROM included-base:1\nCOPY dist /srv\n{WEB}");
     let app = App::from_files(
@@ -156,8 +157,8 @@ pub(crate) fn assert_layer_cache_is_shared(hosts: &Hosts) {
 }
 
 #[test]
-fn cluster_procfile_of_a_buildpack_yields_to_the_command_of_the_image() {
-    let cluster = single_host();
+fn shared_procfile_of_a_buildpack_yields_to_the_command_of_the_image() {
+    let cluster = Shared::take();
     import_base(&cluster, "yields-base:1");
     let dockerfile = format!("FROM yields-base:1\nCOPY page /srv/index.html\n{WEB}");
     for (name, line) in [("yields", "web: heroku-php-nginx"), ("yields-too", "web: gunicorn -b :$PORT app")] {

@@ -4,10 +4,9 @@ use api::controller::{ARTIFACT, STACK_LAYER};
 use api::host::StackProgress;
 use testbed::cluster::Options;
 use testbed::scenario::pg;
+use testbed::shared::Shared;
 use testbed::{App, Cluster};
 use types::app::Release;
-
-use crate::single_host;
 
 const PYTHON: (&str, &str) = ("requirements.txt", "");
 const SERVE: &str = "python -m http.server $PORT";
@@ -22,8 +21,8 @@ fn release(cluster: &Cluster, app: &App<'_>) -> Release {
 }
 
 #[test]
-fn cluster_jobs_know_their_name_their_commit_and_their_limits() {
-    let cluster = single_host();
+fn shared_jobs_know_their_name_their_commit_and_their_limits() {
+    let cluster = Shared::take();
     let worker = "worker: echo \"I am $DYNO\"; exec sleep 600\n";
     let app = App::from_files(&cluster, "dynos", &[("index.html", ""), ("Procfile", worker)]);
     app.deploy(&[]);
@@ -41,8 +40,8 @@ fn cluster_jobs_know_their_name_their_commit_and_their_limits() {
 }
 
 #[test]
-fn cluster_app_is_reached_on_its_own_port_and_address() {
-    let cluster = single_host();
+fn shared_app_is_reached_on_its_own_port_and_address() {
+    let cluster = Shared::take();
     let files = [PYTHON, ("index.html", "here"), ("Procfile", "web: python -m http.server --bind 127.0.0.1 3000\n")];
     let app = App::from_files(&cluster, "fixed-port", &files);
     says(&app.deploy(&[]), &["web listens on port 3000, not on $PORT"]);
@@ -54,8 +53,8 @@ fn cluster_app_is_reached_on_its_own_port_and_address() {
 }
 
 #[test]
-fn cluster_settings_need_no_commit() {
-    let cluster = single_host();
+fn shared_settings_need_no_commit() {
+    let cluster = Shared::take();
     let files = [("api/requirements.txt", ""), ("api/index.html", "api"), ("shared/index.html", "shared")];
     let app = App::from_files(&cluster, "monorepo", &files);
     let set = |variable: &str| drop(app.slipway_here(&["env", "set", variable]).ok());
@@ -81,8 +80,8 @@ fn cluster_settings_need_no_commit() {
 }
 
 #[test]
-fn cluster_app_keeps_its_version_and_shares_its_layer() {
-    let cluster = single_host();
+fn shared_app_keeps_its_version_and_shares_its_layer() {
+    let cluster = Shared::take();
     let procfile = format!("web: {SERVE}\n");
     let apps = ["keeps", "shares"]
         .map(|name| App::from_files(&cluster, name, &[PYTHON, ("Procfile", &procfile), (".python-version", "3.14")]));
@@ -106,8 +105,8 @@ fn cluster_app_keeps_its_version_and_shares_its_layer() {
 }
 
 #[test]
-fn cluster_large_environment_fits_many_process_types() {
-    let cluster = single_host();
+fn shared_large_environment_fits_many_process_types() {
+    let cluster = Shared::take();
     let procfile: String = (0..12).map(|number| format!("w{number}: exec sleep 600\n")).collect();
     let app = App::from_files(
         &cluster,
@@ -121,8 +120,8 @@ fn cluster_large_environment_fits_many_process_types() {
 }
 
 #[test]
-fn cluster_push_with_git_lfs_is_told_how_to_go_on() {
-    let cluster = single_host();
+fn shared_push_with_git_lfs_is_told_how_to_go_on() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "large-files", &[("index.html", "")]);
     let _ = app.inside("sh", &["-c", "git lfs install --local && git lfs track '*.psd'"]).ok();
     app.change(&[("logo.psd", "layers"), (".slugignore", "*.psd")]);

@@ -249,7 +249,8 @@ fn cluster_says_whether_traffic_is_encrypted_and_never_falls_back() {
     if !testkit::root::granted("cluster_says_whether_traffic_is_encrypted_and_never_falls_back") {
         return;
     }
-    let mut hosts = Hosts::start(2);
+    let mut hosts =
+        Hosts::start_with(&[Options { without_encryption: true, ..Options::default() }, Options::default()]);
     let host = &hosts.hosts[0];
     let passes = || host.net.connect(([100, 100, 1, 1], 53).into(), Duration::from_secs(1)).is_ok();
     assert!(host.slipway(&["status"]).ok().contains("job traffic between hosts is NOT encrypted"));

@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 use testbed::Cluster;
 use testbed::images::{self, Entry, WEB, busybox, directory, file, hard_link, symlink};
+use testbed::shared::Shared;
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 const SERVE: &str = "exec httpd -f -p 8080 -h /www";
 
@@ -77,8 +78,8 @@ fn script(line: &str) -> Value {
 }
 
 #[test]
-fn cluster_images_of_other_builders_run() {
-    let cluster = single_host();
+fn shared_images_of_other_builders_run() {
+    let cluster = Shared::take();
     let mut trial = Trial::new(&cluster, "builders");
     let ko = vec![directory("ko-app"), file("/ko-app/app", format!("#!/bin/sh\n{SERVE}\n"))];
     trial.deploy("ko", &[ko], &json!({ "Entrypoint": ["/ko-app/app"] }));
@@ -116,8 +117,8 @@ fn cluster_images_of_other_builders_run() {
 }
 
 #[test]
-fn cluster_entry_point_is_pid_1_unless_an_init_is_asked_for() {
-    let cluster = single_host();
+fn shared_entry_point_is_pid_1_unless_an_init_is_asked_for() {
+    let cluster = Shared::take();
     let mut trial = Trial::new(&cluster, "first");
     let init =
         format!("#!/bin/sh\n[ $$ = 1 ] || {{ echo \"can only run as pid 1, and is $$\" >&2; exit 100; }}\n{SERVE}\n");
@@ -149,8 +150,8 @@ fn cluster_entry_point_is_pid_1_unless_an_init_is_asked_for() {
 }
 
 #[test]
-fn cluster_new_volume_starts_with_the_files_of_the_image() {
-    let cluster = single_host();
+fn shared_new_volume_starts_with_the_files_of_the_image() {
+    let cluster = Shared::take();
     let mut trial = Trial::new(&cluster, "seeded");
     let data = vec![
         directory("data").owner(1000, 1000).mode(0o750),
@@ -169,8 +170,8 @@ fn cluster_new_volume_starts_with_the_files_of_the_image() {
 }
 
 #[test]
-fn cluster_port_and_health_check_come_from_the_image() {
-    let cluster = single_host();
+fn shared_port_and_health_check_come_from_the_image() {
+    let cluster = Shared::take();
     let mut trial = Trial::new(&cluster, "habits");
     let two = |other: u16, web: u16| {
         let command = format!("nc -ll -p {other} -e echo SSH-2.0 & exec httpd -f -p {web} -h /www");

@@ -1,9 +1,10 @@
 //! Images: pulled from a registry inside the cluster's network, run, deployed, served, removed.
 
 use testbed::images::Registry;
+use testbed::shared::Shared;
 use testbed::{Cluster, shell};
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 /// Layouts of a web server as other tools make them, in two versions.
 const MAKE: &str = r#"
@@ -27,8 +28,8 @@ done
 "#;
 
 #[test]
-fn cluster_image_is_pulled_run_deployed_and_removed() {
-    let cluster = single_host();
+fn shared_image_is_pulled_run_deployed_and_removed() {
+    let cluster = Shared::take();
     let dir = cluster.path("images");
     std::fs::create_dir_all(&dir).unwrap();
     let out = shell::run(cluster.command("sh".as_ref()).args(["-c", MAKE]).current_dir(&dir));
@@ -113,8 +114,8 @@ fn failures(cluster: &Cluster, registry: &Registry) {
 }
 
 #[test]
-fn cluster_image_from_a_file_needs_no_registry() {
-    let cluster = single_host();
+fn shared_image_from_a_file_needs_no_registry() {
+    let cluster = Shared::take();
     let dir = cluster.path("files");
     std::fs::create_dir_all(&dir).unwrap();
     let out = shell::run(cluster.command("sh".as_ref()).args(["-c", MAKE]).current_dir(&dir));

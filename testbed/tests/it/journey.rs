@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use testbed::scenario::examples::EXAMPLES;
+use testbed::shared::Shared;
 use testbed::{App, Cluster, shell};
 
 use crate::{ANSWER, single_host};
@@ -82,8 +83,8 @@ fn answering_job<'a>(cluster: &Cluster, app: &App<'_>, jobs: &'a [String]) -> &'
 }
 
 #[test]
-fn cluster_run_with_a_terminal_behaves_like_one() {
-    let cluster = single_host();
+fn shared_run_with_a_terminal_behaves_like_one() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "terminal", &[("index.html", "hello\n")]);
     let out = app.push();
     assert_eq!(out.code, 0, "{out}");
@@ -146,8 +147,8 @@ fn cluster_system_apps_are_apps_like_others() {
 }
 
 #[test]
-fn cluster_listings_are_json_on_request() {
-    let cluster = single_host();
+fn shared_listings_are_json_on_request() {
+    let cluster = Shared::take();
     for args in
         [&["apps"][..], &["apps", "--system"], &["key", "list"], &["host", "status"], &["host", "ps"], &["version"]]
     {

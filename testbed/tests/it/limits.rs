@@ -3,13 +3,14 @@
 use api::controller::{self as endpoints, Job};
 use rpc::Client;
 use testbed::App;
+use testbed::shared::Shared;
 use types::limit::LimitKind;
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 #[test]
-fn cluster_limits_are_reported_in_events_ps_and_log() {
-    let cluster = single_host();
+fn shared_limits_are_reported_in_events_ps_and_log() {
+    let cluster = Shared::take();
     let files = [("index.html", "x\n"), ("Procfile", "spin: sleep 1; while :; do :; done\n")];
     let app = App::from_files(&cluster, "limits", &files);
     assert_eq!(app.push().code, 0);
@@ -49,4 +50,12 @@ fn cluster_limits_are_reported_in_events_ps_and_log() {
     });
     assert!(ended.expect("ps tells why").contains("`slipway run --limit disk=100M ...`"));
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
+}
+
+/// The short form of `cargo xtask testbed density`. A development build needs about 170 KiB for each of so few jobs.
+#[test]
+fn cluster_idle_job_costs_the_platform_little_memory() {
+    let cluster = testbed::Cluster::start(testbed::cluster::Options::default());
+    let report = testbed::scenario::density::run(&cluster, 40);
+    assert!(report.beside_kib > 0.0 && report.beside_kib + report.daemon_kib < 300.0, "{report:?}");
 }

@@ -67,7 +67,27 @@ use testbed::cluster::{Cluster, Options};
 /// How long an app may take from its push to its answer.
 const ANSWER: Duration = Duration::from_secs(30);
 
-/// A cluster of one host, with the stack layers of all languages that earlier tests have built.
+/// `cargo xtask ci` runs this first, so that tests which run side by side do not each build the same layers.
+#[test]
+fn stack_layers_are_built_and_cached() {
+    let layers =
+        ["run", "git", "static", "python-3.13", "installer", "build", "pgbouncer", "postgresql-18", "redis", "mysql"];
+    let cluster = Cluster::start(Options::default());
+    cluster.load_layers(&layers);
+    layers.iter().for_each(|layer| cluster.build_layer(layer));
+    cluster.save_stack();
+    let cached = std::fs::read_dir(Cluster::stack_cache().join("stack")).unwrap();
+    let cached = Vec::from_iter(cached.map(|entry| entry.unwrap().file_name().into_string().unwrap()));
+    for layer in layers {
+        assert!(
+            cached.iter().any(|name| name.starts_with(layer)),
+            "{layer} is not in {cached:?}: is the cache on the file system of TMPDIR?"
+        );
+    }
+}
+
+/// A cluster of one host for a test that changes the cluster itself, or waits long. Others use [`testbed::shared::Shared`], and their
+/// names begin with `shared_`.
 fn single_host() -> Cluster {
     let cluster = Cluster::start(Options::default());
     cluster.load_layers(&testbed::cluster::COMMON_LAYERS);

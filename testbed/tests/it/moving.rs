@@ -3,13 +3,14 @@
 use std::os::unix::fs::MetadataExt as _;
 
 use testbed::cluster::Options;
+use testbed::shared::Shared;
 use testbed::{App, Cluster, shell};
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 #[test]
-fn cluster_exported_app_comes_back_with_all_that_it_was() {
-    let cluster = single_host();
+fn shared_exported_app_comes_back_with_all_that_it_was() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "mover", &[("index.html", "moved\n")]);
     assert_eq!(app.push().code, 0);
     let setup: [&[&str]; 6] = [
@@ -129,8 +130,8 @@ fn cluster_app_is_moved_to_another_cluster_over_the_network() {
 }
 
 #[test]
-fn cluster_decommissioned_volume_is_kept_and_the_next_job_has_a_new_one() {
-    let cluster = single_host();
+fn shared_decommissioned_volume_is_kept_and_the_next_job_has_a_new_one() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "hoarder", &[("index.html", "x\n")]);
     assert_eq!(app.push().code, 0);
     let out = app.slipway_here(&["volume", "attach", "notes", "web", "/notes"]);

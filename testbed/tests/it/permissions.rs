@@ -2,8 +2,7 @@
 
 use api::keyring::ROUTERS;
 use testbed::Cluster;
-
-use crate::single_host;
+use testbed::shared::Shared;
 
 /// Ask a socket of the platform as a process in the control group of that job, or of none.
 fn ask(cluster: &Cluster, job: Option<&str>, socket: &str, path: &str, body: &str) -> String {
@@ -29,8 +28,8 @@ fn pid(cluster: &Cluster, role: &str) -> String {
 }
 
 #[test]
-fn cluster_role_may_ask_for_what_it_needs_alone() {
-    let cluster = single_host();
+fn shared_role_may_ask_for_what_it_needs_alone() {
+    let cluster = Shared::take();
     let range = |prefix: &str| {
         let end = format!("{}0", prefix.trim_end_matches('/'));
         let text = |text: &str| data_encoding::BASE64.encode(text.as_bytes());
@@ -66,8 +65,8 @@ fn cluster_role_may_ask_for_what_it_needs_alone() {
 }
 
 #[test]
-fn cluster_router_opens_keys_of_certificates_and_nothing_else() {
-    let cluster = single_host();
+fn shared_router_opens_keys_of_certificates_and_nothing_else() {
+    let cluster = Shared::take();
     let (router, controller) = (pid(&cluster, "router"), pid(&cluster, "controller"));
     let ring = |path, body: String| ask(&cluster, Some(&controller), "ring.sock", path, &body);
     let seal = |owner| ring("/ring/seal", format!(r#"{{"owner":"{owner}","values":[{{"value":"secret"}}]}}"#));

@@ -36,7 +36,7 @@ fn client_file(name: &str) -> String {
 }
 
 fn python(host: &Cluster, script: &str, args: &[&str]) -> String {
-    let python = shell::root().join("target/python/bin/python");
+    let python = testkit::cached("python/bin/python");
     shell::run(pg::beside(host, python.to_str().unwrap()).arg(client_file(script)).args(args)).ok()
 }
 
@@ -82,7 +82,7 @@ fn drivers(host: &Cluster, shop: &Database) {
     let urls = ["DATABASE_URL", "DATABASE_POOL_URL"].map(|name| url(host, shop, name));
     python(host, "postgres_drivers.py", &[&urls[0], &urls[1]]);
     let mut node = pg::beside(host, "node");
-    node.env("NODE_PATH", shell::root().join("target/node/node_modules"));
+    node.env("NODE_PATH", testkit::cached("node/node_modules"));
     let _ = shell::run(node.arg(client_file("postgres_drivers.js")).args(urls)).ok();
 }
 

@@ -5,12 +5,13 @@ use api::controller::{self as endpoints, NewPromotion};
 use testbed::App;
 use testbed::cluster::HTTP_PORT;
 use testbed::load::Load;
+use testbed::shared::Shared;
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 #[test]
-fn cluster_promotion_builds_nothing_and_drops_no_request() {
-    let cluster = single_host();
+fn shared_promotion_builds_nothing_and_drops_no_request() {
+    let cluster = Shared::take();
     let staging = App::from_files(
         &cluster,
         "staging",

@@ -4,9 +4,10 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Stdio};
 
+use testbed::shared::Shared;
 use testbed::{App, Cluster};
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 const SLOW: (&str, &str) = ("Procfile", "release: echo slow; sleep 600\n");
 
@@ -28,8 +29,8 @@ fn begin(cluster: &Cluster, app: &App<'_>) -> Child {
 }
 
 #[test]
-fn cluster_release_command_runs_before_anything_serves() {
-    let cluster = single_host();
+fn shared_release_command_runs_before_anything_serves() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "migrates", &[("index.html", "one\n")]);
     app.change(&[("Procfile", "release: echo moving $WORD from $PWD; [ -f index.html ]\n")]);
     let _ = app.slipway_here(&["env", "set", "WORD=tables"]).ok();
@@ -48,8 +49,8 @@ fn cluster_release_command_runs_before_anything_serves() {
 }
 
 #[test]
-fn cluster_second_push_is_refused_and_a_cancelled_one_is_not_in_the_way() {
-    let cluster = single_host();
+fn shared_second_push_is_refused_and_a_cancelled_one_is_not_in_the_way() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "twice", &[("index.html", "x\n")]);
     let mut first = begin(&cluster, &app);
     let said = app.push().failed();
@@ -65,8 +66,8 @@ fn cluster_second_push_is_refused_and_a_cancelled_one_is_not_in_the_way() {
 }
 
 #[test]
-fn cluster_branch_and_what_runs_stay_the_same() {
-    let cluster = single_host();
+fn shared_branch_and_what_runs_stay_the_same() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "oneness", &[("index.html", "main\n")]);
     let who = ["-c", "user.name=testbed", "-c", "user.email=testbed@localhost"];
     let _ = app.git(&[&who[..], &["tag", "-a", "v1", "-m", "one"]].concat()).ok();

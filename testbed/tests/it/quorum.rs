@@ -168,7 +168,6 @@ fn old_hosts_stay_out(hosts: &mut Hosts, survivor: usize, lost: &[usize]) {
 }
 
 #[test]
-#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_continues_on_one_survivor_of_three() {
     if !testkit::root::granted("cluster_continues_on_one_survivor_of_three") {
         return;

@@ -237,8 +237,8 @@ fn services_on_a_network_segment_are_seen_by_avahi_and_seen_of_it() {
 }
 
 #[test]
-fn cluster_leader_of_a_service_is_replaced_last() {
-    let cluster = crate::single_host();
+fn shared_leader_of_a_service_is_replaced_last() {
+    let cluster = testbed::shared::Shared::take();
     let app = testbed::App::from_files(&cluster, "herd", &[("index.html", "x\n")]);
     assert_eq!(app.push().code, 0);
     let _ = app.slipway_here(&["scale", "web=2"]).ok();

@@ -6,7 +6,6 @@ use testbed::scenario::store::{Fault, Options, run};
 use testbed::store::members::Maker;
 
 #[test]
-#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_store_keeps_its_promises_through_faults() {
     if !testkit::root::granted("cluster_store_keeps_its_promises_through_faults") {
         return;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use testbed::cluster::Options;
 use testbed::scenario::{deploys, power};
+use testbed::shared::Shared;
 use testbed::{App, Cluster, load::Load};
 
 use crate::{ANSWER, single_host};
@@ -83,8 +84,8 @@ fn cluster_power_cuts_lose_nothing_unless_a_sync_is_missing() {
 }
 
 #[test]
-fn cluster_deploys_under_load_drop_nothing() {
-    let cluster = single_host();
+fn shared_deploys_under_load_drop_nothing() {
+    let cluster = Shared::take();
     let report = deploys::run(&cluster, 4, 100);
     assert_eq!(report.seen.failed(), 0, "{:?}", report.seen.failures);
     let _ = cluster.slipway(&["delete", "--yes", "steady"]).ok();

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use testbed::App;
+use testbed::shared::Shared;
 use testkit::wait_until;
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 #[test]
-fn cluster_variables_are_imported_from_files_as_people_save_them() {
-    let cluster = single_host();
+fn shared_variables_are_imported_from_files_as_people_save_them() {
+    let cluster = Shared::take();
     let fifty: String = (0..50).map(|number| format!("A_VARIABLE_WITH_A_LONG_NAME_{number}={number}\r\n")).collect();
     let dotenv = format!("\u{feff}# mine\r\nexport GREETING=\"two\r\nlines\" # note\r\nPORT=3000\r\n{fifty}");
     let files = [
@@ -31,8 +32,8 @@ fn cluster_variables_are_imported_from_files_as_people_save_them() {
 }
 
 #[test]
-fn cluster_workers_under_a_script_and_in_a_pipe_finish_when_stopped() {
-    let cluster = single_host();
+fn shared_workers_under_a_script_and_in_a_pipe_finish_when_stopped() {
+    let cluster = Shared::take();
     let work = "trap 'sleep 1; echo $1 finished; exit' TERM\r\necho $1 works\r\nwhile :; do sleep 0.2; done\r\n";
     let manifest = r#"{"formation": {"web": {"quantity": "0"}, "wrap": {"quantity": 1}, "pipe": {"quantity": 1}},
         "cron": [{"command": "true", "schedule": "0 3 * * * UTC+2"}, {"command": "true", "schedule": "0 3 30 2 *"}]}"#;

@@ -4,12 +4,13 @@ mod moves;
 
 use testbed::App;
 use testbed::cluster::Cluster;
+use testbed::shared::Shared;
 
-use crate::{ANSWER, single_host};
+use crate::ANSWER;
 
 #[test]
-fn cluster_volume_outlives_its_jobs_and_goes_back_to_a_snapshot() {
-    let cluster = single_host();
+fn shared_volume_outlives_its_jobs_and_goes_back_to_a_snapshot() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "keeper", &[("index.html", "x\n")]);
     assert_eq!(app.push().code, 0);
     let _ = app.slipway_here(&["volume", "create", "notes"]).ok();
@@ -48,8 +49,8 @@ fn shows(cluster: &Cluster, args: &[&str], words: &[&str]) {
 }
 
 #[test]
-fn cluster_volume_without_its_directory_blocks_its_jobs_and_tasks() {
-    let cluster = single_host();
+fn shared_volume_without_its_directory_blocks_its_jobs_and_tasks() {
+    let cluster = Shared::take();
     let app = App::from_files(&cluster, "vanished", &[("index.html", "x\n")]);
     assert_eq!(app.push().code, 0);
     let ok = |args: &[&str]| app.slipway_here(args).ok();

@@ -72,9 +72,9 @@ fn lint(tool: &str, options: &[&str], files: &[String]) -> Result<()> {
     if files.is_empty() {
         return Ok(());
     }
-    let installed = ["target/python/bin", "target/node/node_modules/.bin"].map(|dir| Path::new(dir).join(tool));
+    let installed = ["python/bin", "node/node_modules/.bin"].map(|dir| super::cache::dir().join(dir).join(tool));
     let program = installed.into_iter().find(|path| path.exists()).unwrap_or_else(|| PathBuf::from(tool));
-    let modules = std::env::current_dir()?.join("target/node/node_modules");
+    let modules = super::cache::dir().join("node/node_modules");
     match Command::new(program).env("NODE_PATH", modules).args(options).args(files).status() {
         Ok(status) if status.success() => Ok(()),
         Ok(_) => bail!("{tool} found faults"),

@@ -2,7 +2,7 @@
 //!
 //! Most cluster tests wait for timers, and some keep two cores busy. A fixed number would waste the machine or overload it.
 
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 /// The period over which the load is measured. A cluster that has just been started shows in it.
@@ -11,16 +11,26 @@ const SAMPLE: Duration = Duration::from_secs(3);
 /// The idle time, in percent of one core, from which one more job starts.
 const IDLE_PERCENT_MIN: u64 = 100;
 
-/// Runs `work` on all items, in their order. Returns the results in the order in which they were finished.
-pub(super) fn run<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+/// Runs `work` on the items in the order in which they arrive, until their senders are gone. Returns the results in the order in
+/// which they were finished.
+pub(super) fn run<T: Send, R: Send>(items: &Receiver<T>, work: impl Fn(T) -> R + Sync) -> Vec<R> {
     let cores = std::thread::available_parallelism().map_or(2, |cores| cores.get().max(2));
     let (sender, finished) = channel();
     let mut results = Vec::new();
     std::thread::scope(|scope| {
         let mut started = 0;
         let mut idle_percent = 0;
-        while results.len() < items.len() {
-            if let Some(item) = items.get(started).filter(|_| admits(started - results.len(), cores, idle_percent)) {
+        loop {
+            let running = started - results.len();
+            let next = match running {
+                0 => match items.recv() {
+                    Ok(item) => Some(item),
+                    Err(_) => return,
+                },
+                _ if admits(running, cores, idle_percent) => items.try_recv().ok(),
+                _ => None,
+            };
+            if let Some(item) = next {
                 let sender = sender.clone();
                 let work = &work;
                 scope.spawn(move || sender.send(work(item)).is_ok());
@@ -39,14 +49,23 @@ pub(super) fn run<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) 
     results
 }
 
+/// A queue that has these items and gets no more.
+pub(super) fn queue<T>(items: impl IntoIterator<Item = T>) -> Receiver<T> {
+    let (sender, queue) = channel();
+    items.into_iter().for_each(|item| sender.send(item).expect("the receiver is here"));
+    queue
+}
+
 fn admits(running: usize, cores: usize, idle_percent: u64) -> bool {
     running < cores || (running < 2 * cores && idle_percent >= IDLE_PERCENT_MIN)
 }
 
-/// The idle time of all processors. Time spent waiting for a disk does not count.
+/// The idle time of all processors, with the time of programs that yield to others, such as the build beside the tests. Time spent
+/// waiting for a disk does not count.
 fn idle_ticks() -> u64 {
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    stat.split_whitespace().nth(4).and_then(|ticks| ticks.parse().ok()).unwrap_or(0)
+    let field = |index| stat.split_whitespace().nth(index).and_then(|ticks| ticks.parse::<u64>().ok()).unwrap_or(0);
+    field(2) + field(4)
 }
 
 #[cfg(test)]
@@ -56,10 +75,22 @@ mod tests {
     #[test]
     fn every_item_is_run_once() {
         let items = Vec::from_iter(0..50);
-        let mut results = run(&items, |item| *item);
+        let mut results = run(&queue(items.clone()), |item| item);
         results.sort_unstable();
         assert_eq!(results, items);
     }
+
+    #[test]
+    fn item_that_arrives_later_is_run() {
+        let (sender, items) = channel();
+        sender.send(Later(Some(sender.clone()))).unwrap();
+        drop(sender);
+        let results = run(&items, |item: Later| item.0.map(|sender| sender.send(Later(None)).unwrap()).is_some());
+        assert_eq!(results.len(), 2);
+    }
+
+    /// An item that adds another.
+    struct Later(Option<std::sync::mpsc::Sender<Later>>);
 
     #[test]
     fn more_jobs_than_cores_need_an_idle_core_and_have_a_limit() {

@@ -42,7 +42,7 @@ fn build_testbed() -> Result<PathBuf> {
 
 /// Put the test bed's cached layers at the same path in the guest.
 fn copy_layers(root: &Path) -> Result<()> {
-    let cache = std::path::absolute("target/testbed-stack/stack")?;
+    let cache = crate::ci::cache::dir().join("layers/stack");
     ensure!(cache.exists(), "there are no stack layers yet: `cargo xtask testbed shell` makes them");
     let copy = root.join(cache.strip_prefix("/")?);
     fs::create_dir_all(&copy)?;

@@ -9,7 +9,7 @@ use crate::{Cluster, Hosts, say};
 const PUBLIC: &str = "198.19.0.1";
 
 pub(super) fn run() {
-    let mut hosts = Hosts::start_with(&[Options { may_encrypt: true, ..options() }]);
+    let mut hosts = Hosts::start_with(&[options()]);
     let joined = join_behind_nat(&hosts);
     hosts.hosts.push(joined);
     hosts.wait_ready();
@@ -28,10 +28,9 @@ pub(super) fn run() {
         assert_eq!(encryption(&hosts.hosts[0], &["on"])["encrypted"], true);
     });
     reboot(&mut hosts);
-    let doctor = hosts.hosts[0].slipway(&["doctor"]).to_string();
-    say(&doctor);
-    // The machine has no uplink, and the power cut has left its traces.
-    assert!(["hosts_cut_off", "encryption_stalled"].iter().all(|code| !doctor.contains(code)));
+    let doctor = || hosts.hosts[0].slipway(&["doctor"]);
+    let has_passed = os::clock::wait_for(super::TIMEOUT, || (doctor().code == 0).then_some(())).is_some();
+    assert!(has_passed, "{}", doctor());
     hosts.purge();
     let _ = hosts.hosts[0].net.at_gateway("nft", &["delete table ip nat"]).ok();
 }

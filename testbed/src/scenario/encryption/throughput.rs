@@ -6,7 +6,6 @@ use serde_json::Value;
 use testkit::wait_until;
 
 use super::{APP, Job, TIMEOUT, deploy, options};
-use crate::cluster::Options;
 use crate::{Cluster, Hosts, say};
 
 /// Rounds after one that warms up.
@@ -19,7 +18,7 @@ const RATIO_MIN: f64 = 0.9;
 const PORT: &str = "5201";
 
 pub(super) fn run() {
-    let mut hosts = Hosts::start_with(&[Options { may_encrypt: true, ..options() }, options()]);
+    let mut hosts = Hosts::start_with(&[options(), options()]);
     deploy(&hosts.hosts);
     assert_eq!(super::encryption(&hosts.hosts[0], &[])["encrypted"], true);
     let _ =
