@@ -100,7 +100,8 @@ cargo xtask testbed VERB
   news [N]                    N instances (200) come and go on 5 hosts: propagation latency, by watch and by DNS
   scan                        find the ports of all test hosts and jobs that a job can reach
   overlay [N]                 N rounds (7) of traffic between jobs of two hosts, beside a VXLAN made by hand (needs iperf3)
-  encryption [PART ...]       encryption between hosts: switch, throughput and nat (needs WireGuard: `cargo xtask vm encryption`)
+  encryption [PART ...]       encryption between hosts: switch, throughput, nat, deploys and failover (needs WireGuard:
+                              `cargo xtask vm encryption`)
   first-url                   seconds from the package file to a static site's URL, under systemd and without stack layers
   machine                     script/up twice and script/down --purge in a clean clone on a test server; nothing may be left behind
   shell                       open a shell in a new cluster, which ends with the shell

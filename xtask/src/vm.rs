@@ -202,7 +202,7 @@ fn boot(kernel: &Path, early: &Path, disk: &Path, processors: &[&str]) -> Result
     let drive = format!("file={},format=raw,if=virtio,cache=unsafe", disk.display());
     let mut machine = Command::new("qemu-system-x86_64")
         .args(processors)
-        .args(["-cpu", "max", "-m", "2048"])
+        .args(["-cpu", "max", "-m", "4096"])
         .args(["-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio", "-net", "none"])
         .args(["-append", "console=ttyS0 quiet panic=-1", "-drive", &drive])
         .arg("-kernel")

@@ -13,6 +13,7 @@ use crate::{Cluster, Hosts, say};
 
 mod capture;
 mod nat;
+mod promises;
 mod throughput;
 
 const APP: &str = "shop";
@@ -27,15 +28,21 @@ const LARGE_BYTES: usize = 100_000;
 /// Requests before a change, and again after it.
 const REQUESTS_AROUND: u64 = 40;
 
-/// Run the named parts, or all: `switch`, `throughput` and `nat`.
+/// Run the named parts, or all: `switch`, `throughput`, `nat`, `deploys` and `failover`.
 ///
 /// # Panics
 /// If a request fails, a payload is seen in the clear, or the tunnel is too slow.
 pub fn run(parts: &[String]) {
-    let all: [(&str, fn()); 3] = [("switch", switch), ("throughput", throughput::run), ("nat", nat::run)];
+    let all: [(&str, fn()); 5] = [
+        ("switch", switch),
+        ("throughput", throughput::run),
+        ("nat", nat::run),
+        ("deploys", promises::deploys),
+        ("failover", promises::failover),
+    ];
     assert!(
         parts.iter().all(|part| all.iter().any(|(name, _)| name == part)),
-        "the parts are switch, throughput and nat"
+        "the parts are switch, throughput, nat, deploys and failover"
     );
     let mut failed = Vec::new();
     for (name, part) in all.into_iter().filter(|(name, _)| parts.is_empty() || parts.iter().any(|part| part == name)) {

@@ -136,7 +136,11 @@ impl Act {
 /// If the hosts or the app do not come up.
 #[must_use]
 pub fn run(options: &Options) -> Report {
-    let mut hosts = Hosts::start(3);
+    run_on(Hosts::start(3), options)
+}
+
+/// The same on these hosts.
+pub(super) fn run_on(mut hosts: Hosts, options: &Options) -> Report {
     prepare(&hosts);
     let routers: Vec<_> = hosts.hosts.iter().map(|host| (id(host), Arc::clone(&host.net))).collect();
     let volume = Volume { rate: options.rate, sockets: options.sockets, slow: 12 };

@@ -9,11 +9,11 @@ use anyhow::{Result, ensure};
 use super::{boot, disk, do_it, early, put};
 
 /// The programs of the test bed, of a host and of the scenario.
-const PACKAGES: &str =
-    "busybox-static,iproute2,nftables,slirp4netns,openssh-client,procps,mmdebstrap,tcpdump,iperf3,wireguard-tools";
+const PACKAGES: &str = "busybox-static,iproute2,nftables,slirp4netns,openssh-client,procps,mmdebstrap,tcpdump,iperf3,\
+    wireguard-tools,git,ca-certificates,postgresql-client,python3-psycopg2";
 
-/// The stack layers of the system apps. The guest has no network to make them.
-const LAYERS: [&str; 2] = ["run-", "git-"];
+/// The stack layers of the system apps, of a Python app and of a database. The guest has no network to make them.
+const LAYERS: [&str; 7] = ["run-", "git-", "python-3.13-", "installer-", "postgresql-18-", "pgbouncer-", "redis-"];
 
 /// The guest's clock advances by a nanosecond per instruction. Leases then do not expire because emulation is slow, and throughput
 /// does not depend on the load of this machine.
@@ -43,7 +43,7 @@ fn build_testbed() -> Result<PathBuf> {
 /// Put the test bed's cached layers at the same path in the guest.
 fn copy_layers(root: &Path) -> Result<()> {
     let cache = crate::ci::cache::dir().join("layers/stack");
-    ensure!(cache.exists(), "there are no stack layers yet: `cargo xtask testbed shell` makes them");
+    ensure!(cache.exists(), "there are no stack layers yet: `cargo xtask test stack_layers` makes them");
     let copy = root.join(cache.strip_prefix("/")?);
     fs::create_dir_all(&copy)?;
     for entry in fs::read_dir(&cache)?.flatten() {
