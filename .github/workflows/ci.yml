@@ -37,7 +37,7 @@ jobs:
       - run: rustup component add clippy rustfmt
       - run: script/test ${{ (inputs.all || github.event_name == 'schedule') && '--all' || '' }}
         env:
-          # Test hosts get stack layers as hard links, so the cache is on their file system.
+          # Stack layers get into the cache as hard links, so it is on the file system of the test hosts.
           SLIPWAY_TEST_CACHE: /tmp/slipway-test
 
   # The release workflow builds for arm64. This finds code that would not compile there, and checks its system call tables.

@@ -20,21 +20,16 @@ use crate::net::Net;
 use crate::shell::{self, Output};
 use crate::{gateway, say};
 
+mod layers;
+
+pub use layers::{COMMON_LAYERS, FEW_LAYERS};
+
 /// The router's port and the receiver's, inside the cluster's own network.
 pub const HTTP_PORT: u16 = 80;
 /// See [`HTTP_PORT`].
 pub const HTTPS_PORT: u16 = 443;
 /// See [`HTTP_PORT`].
 pub const SSH_PORT: u16 = 2222;
-
-/// The stack layers that most tests need.
-const DEFAULT_LAYERS: [&str; 5] = ["run", "git", "static", "python", "installer"];
-
-/// The layers of all languages that several tests use. The first test that builds one leaves it in the cache.
-pub const COMMON_LAYERS: [&str; 8] = ["run", "git", "static", "python", "installer", "build", "nodejs", "go"];
-
-/// The default layers with only the default Python, for hosts whose disks get copies instead of hard links.
-pub const FEW_LAYERS: [&str; 5] = ["run", "git", "static", "python-3.13", "installer"];
 
 /// Timeout for the killed processes of a host to end.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -51,6 +46,8 @@ pub struct Options {
     pub has_reflinks: bool,
     /// The cached stack layers that it starts with; by default those that most tests need.
     pub layers: Option<&'static [&'static str]>,
+    /// Whether those are real directories, which it can send to other hosts, and not links into the cache.
+    pub has_real_layers: bool,
     /// Its store is a cluster of etcd. `TESTBED_STORE=etcd` in the environment says so for all.
     pub on_etcd: bool,
     /// Whether other hosts may come in.
@@ -554,88 +551,6 @@ impl Cluster {
             say(line);
         }
         say(&self.slipway(&["host", "ps", "-A"]).to_string());
-    }
-
-    /// Stack layers take minutes to make and are the same for every cluster: keep them between runs.
-    #[must_use]
-    pub fn stack_cache() -> PathBuf {
-        testkit::cached("layers")
-    }
-
-    /// Take over what other clusters have made of the layers that most tests need.
-    fn load_stack(&self) {
-        self.load_layers(self.options.layers.unwrap_or(&DEFAULT_LAYERS));
-    }
-
-    /// The same for these layers and all versions of these runtimes, by hard links where that can be.
-    ///
-    /// # Panics
-    /// If they cannot be copied.
-    pub fn load_layers(&self, layers: &[&str]) {
-        let to = self.data().join("stack");
-        std::fs::create_dir_all(&to).unwrap();
-        let how = if self.options.disk_bytes.is_some() { "-a" } else { "-al" };
-        for entry in std::fs::read_dir(Cluster::stack_cache().join("stack")).into_iter().flatten().flatten() {
-            let name = entry.file_name().into_string().unwrap();
-            let is_wanted = layers.iter().any(|layer| name.starts_with(&format!("{layer}-")));
-            let is_download = name.starts_with("apt") || name == "conda";
-            if (is_wanted || (is_download && how == "-al")) && !to.join(&name).exists() {
-                let _ = shell::sh("cp", &[how, entry.path().to_str().unwrap(), to.to_str().unwrap()]);
-            }
-        }
-        self.disk.iter().for_each(Device::sync);
-    }
-
-    /// Builds a stack layer of today's distribution, unless the host has it.
-    ///
-    /// # Panics
-    /// If the build fails.
-    pub fn build_layer(&self, layer: &str) {
-        let query = [("distribution", "debian-13")];
-        let steps = self.controller().timeout(None).lines(&api::controller::STACK_LAYER, &[layer], &query, &());
-        steps.unwrap().for_each(|step| drop(step.unwrap()));
-    }
-
-    /// Put the layers that this host has built, and its downloads, into the cache.
-    pub fn save_stack(&self) {
-        self.save_layers(|_| true);
-    }
-
-    fn save_layers(&self, is_wanted: impl Fn(&str) -> bool) {
-        if self.options.disk_bytes.is_some() {
-            return;
-        }
-        let cache = Cluster::stack_cache().join("stack");
-        for entry in std::fs::read_dir(self.path("data/stack")).into_iter().flatten().flatten() {
-            let name = entry.file_name().into_string().unwrap();
-            let from = entry.path();
-            if name.starts_with("work-") || !is_wanted(&name) {
-                continue;
-            }
-            std::fs::create_dir_all(&cache).unwrap();
-            if !from.join("manifest.json").exists() {
-                let _ = shell::sh("cp", &["-aln", from.to_str().unwrap(), cache.to_str().unwrap()]);
-            } else if !cache.join(&name).exists() {
-                // Other tests must not load half a layer.
-                let copy = Cluster::stack_cache().join(&self.instance);
-                if shell::sh("cp", &["-al", from.to_str().unwrap(), copy.to_str().unwrap()]).code == 0 {
-                    let _ = std::fs::rename(&copy, cache.join(&name));
-                }
-                let _ = std::fs::remove_dir_all(copy);
-            }
-        }
-    }
-
-    /// Save the common layers that the cache lacks. Some tests build other variants of those that it has.
-    fn save_missing_layers(&self) {
-        if self.options.earlier_release.is_some() {
-            return;
-        }
-        let without_key = |name: &str| name.rsplit_once('-').map(|(layer, _)| layer.to_owned());
-        let cached = std::fs::read_dir(Cluster::stack_cache().join("stack")).into_iter().flatten().flatten();
-        let cached = Vec::from_iter(cached.map(|entry| without_key(&entry.file_name().to_string_lossy())));
-        let is_common = |name: &str| COMMON_LAYERS.iter().any(|layer| name.starts_with(&format!("{layer}-")));
-        self.save_layers(|name| is_common(name) && !cached.contains(&without_key(name)));
     }
 
     /// The environment of requests that are made by hand, for messages.

@@ -1,6 +1,7 @@
 //! A cluster that the tests of one process use in turn, which saves each of them a start and a stop.
 
 use std::collections::BTreeSet;
+use std::io::Write as _;
 use std::ops::Deref;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -8,8 +9,8 @@ use std::time::Duration;
 use api::objects;
 use store_client::StoreClient;
 
+use crate::Cluster;
 use crate::cluster::{COMMON_LAYERS, Options};
-use crate::{Cluster, say};
 
 /// The clusters that no test uses at the moment. Their janitors remove them when the process ends.
 static IDLE: Mutex<Vec<(Cluster, State)>> = Mutex::new(Vec::new());
@@ -55,7 +56,9 @@ impl Drop for Shared {
         if os::clock::wait_for(RESET_TIMEOUT, || (state(&cluster) == new).then_some(())).is_some() {
             IDLE.lock().unwrap_or_else(PoisonError::into_inner).push((cluster, new));
         } else {
-            say(&format!("the cluster is not shared further: {:?}", state(&cluster).symmetric_difference(&new)));
+            let changed = Vec::from_iter(state(&cluster).symmetric_difference(&new).cloned());
+            // Not with `say`, whose output a test that passes would hide.
+            let _ = writeln!(std::io::stderr(), "testbed: a test changed the shared cluster: {changed:?}");
         }
     }
 }
@@ -93,7 +96,7 @@ fn state(cluster: &Cluster) -> State {
     let store = store(cluster);
     let prefixes = [
         objects::APPS.prefix(),
-        objects::DELETING.prefix(),
+        objects::APP_NAMES.prefix(),
         objects::TRASH.prefix(),
         objects::ROUTES.prefix(),
         objects::TOKENS.prefix(),
@@ -106,5 +109,7 @@ fn state(cluster: &Cluster) -> State {
         objects::SETTINGS.prefix(),
     ];
     let records = prefixes.into_iter().flat_map(|prefix| store.list(prefix).unwrap().records);
+    // This setting counts the events.
+    let records = records.filter(|record| record.key != objects::SETTINGS.key(&["events"]));
     records.map(|record| format!("{} at {}", record.key, record.revision)).chain(images(&store)).collect()
 }

@@ -66,17 +66,30 @@ fn browse(cluster: &Cluster, sources: &Sources, script: &str) {
     let _ = output.ok();
 }
 
+/// A cluster in which a user has done the journey, with the objects that the later scripts need.
+fn after_the_journey() -> (Cluster, Sources) {
+    let cluster = Cluster::start(Options { is_open: true, ..Options::default() });
+    testbed::scenario::pg::prepare(std::slice::from_ref(&cluster));
+    let sources = Sources::start(&cluster);
+    browse(&cluster, &sources, "journey.js");
+    browse(&cluster, &sources, "fixture.js");
+    (cluster, sources)
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn dashboard_pages_are_accessible_and_show_text_as_text() {
+    let (cluster, sources) = after_the_journey();
+    browse(&cluster, &sources, "pages.js");
+}
+
 #[test]
 fn dashboard_works_in_a_browser() {
     if !testkit::root::granted("dashboard_works_in_a_browser") {
         return;
     }
-    let cluster = Cluster::start(Options { is_open: true, ..Options::default() });
-    testbed::scenario::pg::prepare(std::slice::from_ref(&cluster));
-    let sources = Sources::start(&cluster);
-    for script in ["journey.js", "fixture.js", "pages.js", "roles.js"] {
-        browse(&cluster, &sources, script);
-    }
+    let (cluster, sources) = after_the_journey();
+    browse(&cluster, &sources, "roles.js");
 
     let _ = cluster.slipway(&["domain", "set", "apps.test"]).ok();
     let [chain, key] = cluster.certificate(&["dashboard.apps.test", "shop-web.apps.test"]);

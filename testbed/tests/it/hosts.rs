@@ -211,7 +211,7 @@ fn cluster_of_one_host_opens_with_its_first_token() {
     if !testkit::root::granted("cluster_of_one_host_opens_with_its_first_token") {
         return;
     }
-    let first = Cluster::start(Options::default());
+    let first = Cluster::start(Options { has_real_layers: true, ..Options::default() });
     let app = release_app(&first, "web");
     let ports = || first.inside("ss", &["-Hltn"]).ok();
     assert!(!ports().contains(":74"), "a host that is alone listens for nobody: {}", ports());

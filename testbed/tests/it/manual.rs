@@ -27,9 +27,8 @@ fn blocks(page: &str) -> Vec<String> {
 fn cluster_runs_the_readme_and_the_quickstart() {
     let srv = TempDir::new("swt-srv");
     server::stage_releases(&shell::binary(), srv.path());
-    std::fs::create_dir(srv.path().join("stack")).unwrap();
-    let layers = Cluster::stack_cache().join("stack");
-    let _ = shell::sh("cp", &["-al", layers.to_str().unwrap(), srv.path().to_str().unwrap()]);
+    let layers = ["run", "git", "static", "nodejs", "installer", "pgbouncer", "postgresql-18"];
+    Cluster::copy_layers(&layers, &srv.path().join("stack"));
     let server = Container::boot(Path::new("/"), srv.path(), Init::Systemd);
     let laptop = Laptop::default();
     laptop.plug_into(&server.net);

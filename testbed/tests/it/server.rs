@@ -15,11 +15,9 @@ use crate::ANSWER;
 fn cluster_lives_under_systemd_from_install_to_purge() {
     let srv = TempDir::new("swt-srv");
     server::stage_releases(&shell::binary(), srv.path());
-    let stack = srv.path().join("stack");
-    std::fs::create_dir(&stack).unwrap();
-    // Layers that other tests have made; the host makes those that are missing.
-    let _ =
-        shell::sh("cp", &["-al", Cluster::stack_cache().join("stack").to_str().unwrap(), srv.path().to_str().unwrap()]);
+    // The host makes those that are missing.
+    let layers = ["run", "git", "static", "python", "installer", "build", "pgbouncer", "postgresql-18"];
+    Cluster::copy_layers(&layers, &srv.path().join("stack"));
     let mut container = Container::boot(Path::new("/"), srv.path(), Init::Systemd);
     let laptop = Laptop::default();
     laptop.plug_into(&container.net);

@@ -4,12 +4,11 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use testbed::shared::Shared;
 use testbed::shell::{self, Output};
 use testbed::{App, Cluster};
 use types::Fault;
 
-use crate::ANSWER;
+use crate::{ANSWER, single_host};
 
 /// A user without root who reaches the cluster over TLS with a token, and works in their own directory.
 struct User<'a> {
@@ -74,8 +73,8 @@ fn delete(cluster: &Cluster, app: &str) {
 }
 
 #[test]
-fn shared_secret_in_build_output_is_hidden_from_app_read() {
-    let cluster = Shared::take();
+fn cluster_secret_in_build_output_is_hidden_from_app_read() {
+    let cluster = single_host();
     let script = "#!/bin/sh\necho \"whole $API_KEY\"\necho \"-----> step $API_KEY\"\n\
                   printf 'split %.6s' \"$API_KEY\"; /bin/echo \"${API_KEY#??????}\"\n\
                   printf 'wrapped %.6s\\n' \"$API_KEY\"; echo \"${API_KEY#??????}\"\n";
@@ -110,8 +109,8 @@ fn shared_secret_in_build_output_is_hidden_from_app_read() {
 }
 
 #[test]
-fn shared_directory_is_deployed_and_rebuilt_by_a_remote_user() {
-    let cluster = Shared::take();
+fn cluster_directory_is_deployed_and_rebuilt_by_a_remote_user() {
+    let cluster = single_host();
     let _ = cluster.slipway(&["create", "uploaded", "--no-remote"]).ok();
     let user = User::new(&cluster, "uploaded", "app-deploy");
     user.fails("slipway rebuild", Fault::NothingToRun, "no source");
@@ -150,8 +149,8 @@ fn shared_directory_is_deployed_and_rebuilt_by_a_remote_user() {
 }
 
 #[test]
-fn shared_branch_follows_pushes_uploads_and_rebuilds() {
-    let cluster = Shared::take();
+fn cluster_branch_follows_pushes_uploads_and_rebuilds() {
+    let cluster = single_host();
     let app = App::from_files(&cluster, "mixed", &[("index.html", "pushed")]);
     let branch = || app.git(&["ls-remote", "--heads", "slipway"]).ok();
     let head = app.git(&["rev-parse", "HEAD"]).ok().trim().to_owned();
@@ -179,8 +178,8 @@ fn shared_branch_follows_pushes_uploads_and_rebuilds() {
 }
 
 #[test]
-fn shared_invalid_upload_is_rejected_with_its_cause() {
-    let cluster = Shared::take();
+fn cluster_invalid_upload_is_rejected_with_its_cause() {
+    let cluster = single_host();
     let _ = cluster.slipway(&["create", "rejected", "--no-remote"]).ok();
     let user = User::new(&cluster, "rejected", "app-deploy");
     let _ = user.sh("seq 100000 > index.html; mkfifo pipe; ln -s /etc link; echo x > 'git~1'").ok();
@@ -205,8 +204,8 @@ fn shared_invalid_upload_is_rejected_with_its_cause() {
 }
 
 #[test]
-fn shared_upload_holds_the_build_lock_and_a_disconnect_cancels_it() {
-    let cluster = Shared::take();
+fn cluster_upload_holds_the_build_lock_and_a_disconnect_cancels_it() {
+    let cluster = single_host();
     let app = App::from_files(&cluster, "leaving", &[("index.html", "one")]);
     app.deploy(&[]);
     let user = User::new(&cluster, "leaving", "app-deploy");

@@ -19,6 +19,9 @@ const SHARED: &str = "::shared_";
 /// The most tests in such a process. More would save starts, but make a job that is hard to schedule.
 const SHARED_TESTS_MAX: usize = 16;
 
+/// The binary whose root tests are each a job, because they build apps and together take as long as ten cluster tests.
+const BUILDS: &str = "buildpack-runner it";
+
 /// The assumed duration of a job that has no recorded one, in seconds.
 const UNKNOWN_SECONDS: u64 = 60;
 
@@ -77,8 +80,11 @@ impl<B: Clone> Listing<B> {
                 shared.chunks(size).zip(1..).map(|(tests, number)| batch(format!("shared cluster {number}"), tests)),
             );
             single.extend(alone);
-        } else if !self.usual.is_empty() {
-            jobs.push(batch(self.label.clone(), &self.usual));
+        } else {
+            let is_build = |test: &String| self.label == BUILDS && test.contains("::root_");
+            let (builds, rest): (Vec<_>, Vec<_>) = self.usual.iter().cloned().partition(is_build);
+            jobs.extend((!rest.is_empty()).then(|| batch(self.label.clone(), &rest)));
+            single.extend(builds);
         }
         single.retain(|test| ![LAYERS_TEST, CODES_TEST].contains(&test.as_str()));
         jobs.extend(single.iter().map(|test| self.job(test)));

@@ -102,11 +102,9 @@ impl TestBinary {
             .env("SLIPWAY_BIN", &self.slipway)
             // With `RUST_BACKTRACE` set, every command that fails would take ten times as long.
             .env("RUST_LIB_BACKTRACE", "0")
-            .env("SLIPWAY_TEST_CODES", self.record("codes"));
-        if let Ok(xtask) = std::env::current_exe() {
+            .env("SLIPWAY_TEST_CODES", self.record("codes"))
             // `cargo xtask` would wait for the build that runs beside the tests.
-            command.env("SLIPWAY_XTASK", xtask);
-        }
+            .env("SLIPWAY_XTASK", self.slipway.with_file_name("xtask"));
         command
     }
 }
