@@ -1,18 +1,61 @@
-//! A data directory, a backup and an export of an earlier release: how they were written, and the checks that they still open.
+//! The files of earlier releases, and the checks that they still open: a data directory, a backup file, an export and, from
+//! 103bc085 on, scheduled backups. [`write()`] makes them.
 
 use std::fs;
 use std::path::Path;
 use std::slice::from_ref;
 
 use serde_json::Value;
-use testkit::TempDir;
 
+use super::disasters;
 use super::pg::{self, Database, PATIENCE};
-use crate::cluster::{AfterCut, COMMON_LAYERS, Options};
-use crate::{App, Cluster, shell};
+use super::previews::forge;
+use crate::cluster::{COMMON_LAYERS, Options};
+use crate::{Cluster, shell};
+
+mod write;
+
+pub use write::write;
 
 const APP: &str = "shop";
 const DOMAIN: &str = "shop.example.org";
+
+/// The app that is connected to a repository.
+const CONNECTED: &str = "site";
+
+/// The Compose project. Its only service is `idle`.
+const PROJECT: &str = "tools";
+
+/// The destination of the scheduled backups, as a host sees it.
+const BACKUPS: &str = "/mnt/backups";
+
+/// The stack layers of the apps and datastores.
+const LAYERS: [&str; 8] = ["run", "git", "static", "installer", "pgbouncer", "postgresql-18", "redis", "mysql"];
+
+/// The values that a test compares with, and the keys of the test cluster. The files of 075d6b6 have none, and only one app with Redis.
+#[derive(Debug, serde::Deserialize, serde::Serialize)]
+struct Facts {
+    recovery_key: String,
+    /// The file that marks a data directory as the cluster's.
+    mark: String,
+    repository_url: String,
+    commit: String,
+    webhook_secret: String,
+}
+
+impl Facts {
+    fn read(dir: &Path) -> Option<Facts> {
+        fs::read(dir.join("facts.json")).ok().map(|json| serde_json::from_slice(&json).unwrap())
+    }
+}
+
+/// Give a host the directory [`BACKUPS`], filled from an archive if there is one.
+fn mount_backups(host: &Cluster, archive: Option<&Path>) {
+    let mnt = host.path("mnt");
+    fs::create_dir_all(mnt.join("backups")).unwrap();
+    archive.into_iter().for_each(|archive| sh(r#"tar -C "$0" -xJf "$1""#, &[&mnt, archive]));
+    let _ = host.inside("mount", &["--bind", mnt.to_str().unwrap(), "/mnt"]).ok();
+}
 
 /// Runs a command in the app, which must succeed.
 #[track_caller]
@@ -24,61 +67,12 @@ fn sh(script: &str, paths: &[&Path]) {
     let _ = shell::run(std::process::Command::new("sh").args(["-ec", script]).args(paths)).ok();
 }
 
-fn fill(binary: &Path) -> Cluster {
-    let host =
-        Cluster::start(Options { earlier_release: Some(binary.to_owned()), layers: Some(&[]), ..Options::default() });
-    let app = App::from_files(&host, APP, &[("index.html", "first")]);
-    app.deploy(&[]);
-    app.change(&[("index.html", "second")]);
-    app.deploy(&[]);
-    slipway(&host, &["env", "set", "GREETING=kept"]);
-    slipway(&host, &["route", "add", DOMAIN]);
-    slipway(&host, &["meta", "set", "owner=sales"]);
-    slipway(&host, &["task", "set", "nightly", "--at", "0 3 * * *", "--", "true"]);
-    slipway(&host, &["token", "create", "deployer", "--role", "app-deploy"]);
-    slipway(&host, &["volume", "create", "data"]);
-    slipway(&host, &["run", "--volume", "data:/data", "--", "sh", "-c", "echo kept >/data/file"]);
-    slipway(&host, &["resource", "add", "redis"]);
-    slipway(&host, &["redis", "cli", "--", "set", "key", "kept"]);
-    drop(app);
-    host
-}
-
-/// Fills a cluster of the release `binary`, and writes `host.tar.xz`, `backup.tar.xz` and `export.tar.xz` to `out`.
-///
-/// # Panics
-/// If a step fails.
-pub fn write(binary: &Path, out: &Path) {
-    // Job records name the binary's path.
-    let dir = TempDir::new("swt-released");
-    let copy = dir.path().join("slipway");
-    fs::copy(binary, &copy).unwrap();
-    let mut host = fill(&copy);
-    host.power_cut(AfterCut::NothingButDisk);
-    fs::create_dir_all(out).unwrap();
-    // Stack layers and the root file systems of jobs have other projects' files, so only the layers' manifests are kept.
-    let script = r#"cd "$0"; mv data/stack stack; mkdir data/stack
-        (cd stack; cp --parents */manifest.json ../data/stack)
-        tar --numeric-owner --xattrs --exclude 'data/jobs/*/files' --exclude 'data/jobs/*/scratch' \
-            -c host.json data | xz -9 >"$1""#;
-    sh(script, &[&host.path(""), &out.join("host.tar.xz")]);
-
-    let host = fill(&copy);
-    // Only here, because PostgreSQL's files are too large for a repository. `testbed upgrade` covers them.
-    slipway(&host, &["resource", "add", "postgres"]);
-    for (name, command) in [("backup", &["backup"][..]), ("export", &["export", "--with-secrets"])] {
-        let file = host.path(name);
-        slipway(&host, &[command, &["-f", file.to_str().unwrap()]].concat());
-        sh(r#"xz -9 <"$0" >"$1""#, &[&file, &out.join(format!("{name}.tar.xz"))]);
-    }
-}
-
 /// Fills the stack layers of `host`, which have only their manifests, with the files of today's layers of the same names.
 ///
 /// Releases and jobs name layers by digest, and a later build gives another one as soon as Debian changes a package.
 fn fill_layers(host: &Cluster) {
     let source = Cluster::start(Options::default());
-    source.load_layers(&["redis"]);
+    source.load_layers(&LAYERS);
     for entry in fs::read_dir(host.path("data/stack")).unwrap() {
         let dir = entry.unwrap().path();
         let Ok(manifest) = fs::read(dir.join("manifest.json")) else { continue };
@@ -100,22 +94,31 @@ fn fill_layers(host: &Cluster) {
 pub fn open_data_directory(dir: &Path) {
     let mut host = Cluster::make(Options { is_blank: true, layers: Some(&[]), ..Options::default() });
     sh(r#"tar -C "$0" --numeric-owner --xattrs -xpJf "$1""#, &[&host.path(""), &dir.join("host.tar.xz")]);
+    // The daemon expires logs by the age of their files. Other files keep their times, from which it renews certificates.
+    sh(r#"find "$0" -type f -name 'log-[0-9]*' -exec touch {} +"#, &[&host.path("data")]);
     let mut config: Value = serde_json::from_slice(&fs::read(host.path("host.json")).unwrap()).unwrap();
     config["instance"] = host.net.name.clone().into();
     config["data_dir"] = host.path("data").to_str().into();
     config["run_dir"] = host.path("run").to_str().into();
     fs::write(host.path("host.json"), config.to_string()).unwrap();
     fill_layers(&host);
-    host.load_layers(&[&COMMON_LAYERS[..], &["redis"]].concat());
+    host.load_layers(&[&COMMON_LAYERS[..], &LAYERS].concat());
     // A cached layer of the host's distribution can have the digest of a filled one, with other files.
     let remove = r#"for m in "$0"/*/manifest.json; do if grep -q '"distribution": *"host"' "$m"; then rm -r "${m%/*}"; fi; done"#;
     sh(remove, &[&host.path("data/stack")]);
+    let facts = Facts::read(dir);
+    if facts.is_some() {
+        mount_backups(&host, Some(&dir.join("scheduled.tar.xz")));
+    }
     host.boot();
     let _ = host.slipway(&["host", "start", "--wait"]).ok();
     check_app(&host);
-    check_cluster(&host);
-    assert_eq!(redis(&host, &["get", "key"]), "kept\n");
-    assert_eq!(slipway(&host, &["run", "--volume", "data:/data", "--", "cat", "/data/file"]), "kept\n");
+    check_cluster(&host, facts.as_ref());
+    check_data(&host, facts.as_ref());
+    if let Some(facts) = &facts {
+        assert_eq!(host.slipway(&["backups", "key"]).ok().trim(), facts.recovery_key);
+        let _ = host.slipway(&["backups", "create"]).ok();
+    }
     assert!(slipway(&host, &["log"]).contains("[build."), "the logs of ended jobs are readable");
 
     host.make_key();
@@ -144,21 +147,39 @@ pub fn open_data_directory(dir: &Path) {
 pub fn open_backup_and_export(dir: &Path) {
     let host = Cluster::start(Options::default());
     pg::prepare(from_ref(&host));
+    host.load_layers(&LAYERS);
+    let facts = Facts::read(dir);
     for (name, command) in [("backup", "restore"), ("export", "import")] {
         let file = host.path(name);
         sh(r#"xz -d <"$0" >"$1""#, &[&dir.join(format!("{name}.tar.xz")), &file]);
         let _ = host.slipway(&[command, "-f", file.to_str().unwrap()]).ok();
         check_app(&host);
         if name == "backup" {
-            check_cluster(&host);
+            check_cluster(&host, facts.as_ref());
             // The format has no volume data, so datastores start empty.
-            assert_eq!(redis(&host, &["ping"]), "PONG\n");
-            let database = Database::of(&host, APP, "DATABASE_URL");
-            testkit::wait_until("PostgreSQL", PATIENCE, || (database.sql(&host, "select 1").code == 0).then_some(()));
+            assert_eq!(query(&host, &["redis", "cli", "--", "ping"]), "PONG\n");
+            assert_eq!(postgres(&host, "select 1"), "1\n");
+            if facts.is_some() {
+                assert_eq!(query(&host, &["mysql", "console", "--", "-Ne", "select 1"]), "1\n");
+            }
         }
         slipway(&host, &["delete", "--yes", "--purge"]);
     }
     host.save_stack();
+}
+
+/// Builds a new cluster from the scheduled backups in `dir`.
+///
+/// # Panics
+/// If anything is missing.
+pub fn open_scheduled_backups(dir: &Path) {
+    let facts = Facts::read(dir).expect("this release has scheduled backups");
+    let host = disasters::blank_host(facts.mark.as_bytes());
+    mount_backups(&host, Some(&dir.join("scheduled.tar.xz")));
+    let _ = shell::run(&mut disasters::restore_command(&host, BACKUPS, &facts.recovery_key)).ok();
+    check_app(&host);
+    check_cluster(&host, Some(&facts));
+    check_data(&host, Some(&facts));
 }
 
 #[track_caller]
@@ -170,14 +191,52 @@ fn check_app(host: &Cluster) {
     assert!(slipway(host, &["task"]).contains("0 3 * * *"));
 }
 
-/// The response of the app's Redis, once it is up.
-fn redis(host: &Cluster, command: &[&str]) -> String {
-    let args = [&["--app", APP, "redis", "cli", "--"], command].concat();
-    testkit::wait_until("Redis", PATIENCE, || Some(host.slipway(&args)).filter(|output| output.code == 0)).stdout
+/// The output of a command for one of the app's datastores, once that is up.
+fn query(host: &Cluster, command: &[&str]) -> String {
+    let args = [&["--app", APP], command].concat();
+    let answer = os::clock::wait_for(PATIENCE, || Some(host.slipway(&args)).filter(|output| output.code == 0));
+    answer.unwrap_or_else(|| host.slipway(&args)).ok()
+}
+
+/// The same for SQL, with the login that the app has.
+fn postgres(host: &Cluster, sql: &str) -> String {
+    let database = Database::of(host, APP, "DATABASE_URL");
+    testkit::wait_until("PostgreSQL", PATIENCE, || (database.sql(host, "select 1").code == 0).then_some(()));
+    database.sql(host, sql).ok()
 }
 
 #[track_caller]
-fn check_cluster(host: &Cluster) {
+fn check_data(host: &Cluster, facts: Option<&Facts>) {
+    assert_eq!(query(host, &["redis", "cli", "--", "get", "key"]), "kept\n");
+    assert_eq!(slipway(host, &["run", "--volume", "data:/data", "--", "cat", "/data/file"]), "kept\n");
+    if facts.is_some() {
+        assert_eq!(postgres(host, "select note from notes"), "kept\n");
+        assert_eq!(query(host, &["mysql", "console", "--", "-Ne", "select note from notes"]), "kept\n");
+    }
+}
+
+#[track_caller]
+fn check_cluster(host: &Cluster, facts: Option<&Facts>) {
     assert!(host.slipway(&["token"]).ok().contains("deployer"));
     assert!(host.slipway(&["key"]).ok().contains("testbed"));
+    let Some(facts) = facts else { return };
+
+    host.wait_answer(CONNECTED, PATIENCE);
+    assert_eq!(host.get(CONNECTED).unwrap().body, "merged");
+    let connection = forge::connection(host, CONNECTED);
+    assert!(host.slipway(&["repo", "--app", CONNECTED]).to_string().contains(&facts.repository_url));
+    assert!(host.slipway(&["releases", "--app", CONNECTED, "--json"]).ok().contains(&facts.commit));
+    assert_eq!(connection.webhook_secret.as_ref().unwrap().0, facts.webhook_secret);
+    let delivery = br#"{"ref": "refs/heads/main"}"#;
+    let signature = forge::signature(&connection, delivery);
+    // The git receiver learns of a restored connection within a minute.
+    let status = || Some(forge::deliver(host, &connection, &signature, delivery)).filter(|status| *status != 404);
+    assert_eq!(testkit::wait_until("the webhook", PATIENCE, status), 202);
+
+    let service = format!("{PROJECT}-idle");
+    let is_up =
+        || host.json(&["ps", "--app", &service]).as_array()?.iter().any(|job| job["state"] == "up").then_some(());
+    testkit::wait_until("the Compose service", PATIENCE, is_up);
+    assert!(host.slipway(&["compose", "ps", "--project-name", PROJECT]).ok().contains("idle"));
+    assert_eq!(host.slipway(&["env", "get", "GREETING", "--app", &service]).ok(), "kept\n");
 }

@@ -1,19 +1,34 @@
-//! Data that the first release wrote still opens.
+//! Data that earlier releases wrote still opens.
 
 use std::path::PathBuf;
 
 use testbed::scenario::released;
 
-fn files() -> PathBuf {
-    testbed::shell::root().join("testbed/tests/released/075d6b6")
+fn files(commit: &str) -> PathBuf {
+    testbed::shell::root().join("testbed/tests/released").join(commit)
 }
 
 #[test]
-fn cluster_starts_on_the_data_directory_of_the_first_release() {
-    released::open_data_directory(&files());
+fn cluster_starts_on_the_data_directory_of_075d6b6() {
+    released::open_data_directory(&files("075d6b6"));
 }
 
 #[test]
-fn cluster_restores_the_backup_and_imports_the_export_of_the_first_release() {
-    released::open_backup_and_export(&files());
+fn cluster_restores_the_backup_and_imports_the_export_of_075d6b6() {
+    released::open_backup_and_export(&files("075d6b6"));
+}
+
+#[test]
+fn cluster_starts_on_the_data_directory_of_103bc085() {
+    released::open_data_directory(&files("103bc085"));
+}
+
+#[test]
+fn cluster_restores_the_backup_and_imports_the_export_of_103bc085() {
+    released::open_backup_and_export(&files("103bc085"));
+}
+
+#[test]
+fn cluster_comes_back_from_the_scheduled_backups_of_103bc085() {
+    released::open_scheduled_backups(&files("103bc085"));
 }
