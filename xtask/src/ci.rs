@@ -54,9 +54,13 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
         return if status.success() { Ok(()) } else { bail!("ci failed") };
     }
     check_sources()?;
-    cache::expire_layers()?;
+    let _layers = cache::claim_layers()?;
     let listings = list(&suite::build(crate::plain_cargo(), suite::INTEGRATION_TESTS)?)?;
     let clusters = listings.iter().find(|listing| listing.has_cluster_tests).context("the test bed has tests")?;
+    // Tidy reads the tests' files, and cannot tell whether they are compiled.
+    for test in crate::tidy::promises::tests() {
+        ensure!(clusters.usual.contains(&test), "{test} proves a promise, but is not among the usual cluster tests");
+    }
     let _ = std::fs::remove_file(clusters.binary.record("codes"));
     let mut tally = Tally { durations: Durations::recorded(), ..Tally::default() };
     let (sender, queue) = channel();
@@ -98,7 +102,7 @@ fn beside_tests(queued: &[Listing], slow: Slow, sender: Sender<Job>) -> Result<(
 /// `cargo xtask test WORD...`: the cluster tests, slow or not, whose names have one of the words.
 pub(crate) fn test(words: &[String]) -> Result<()> {
     ensure!(!words.is_empty(), "usage: cargo xtask test WORD...");
-    cache::expire_layers()?;
+    let _layers = cache::claim_layers()?;
     let mut listings = list(&suite::build(crate::plain_cargo(), suite::CLUSTER_TESTS)?)?;
     for listing in &mut listings {
         for tests in [&mut listing.usual, &mut listing.slow] {

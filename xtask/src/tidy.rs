@@ -13,7 +13,7 @@ use crate::layers::{CLIENT_MAY, FENCED, LAYERS, TESTBED_MAY, WITHIN, WITHOUT_APP
 mod imports;
 mod links;
 mod names;
-mod promises;
+pub(crate) mod promises;
 
 /// Longer files (tests apart) fail; over 600 lines a review asks why.
 const FILE_LINES_MAX: usize = 1_000;

@@ -81,7 +81,8 @@ pub(crate) fn run(names: &[String]) -> Result<()> {
 /// A minimal Debian with the kernel's modules. It is kept for later runs.
 fn debian(root: &Path, kernel: &Path, suite: &str, packages: &str) -> Result<PathBuf> {
     // Written last, so a root with it is complete.
-    if !root.join("sbin/modprobe").is_symlink() {
+    let stamp = root.join("packages");
+    if !fs::read_to_string(&stamp).is_ok_and(|installed| installed == packages) {
         if root.exists() {
             fs::remove_dir_all(root)?;
         }
@@ -89,6 +90,7 @@ fn debian(root: &Path, kernel: &Path, suite: &str, packages: &str) -> Result<Pat
         do_it(Command::new("cp").arg("-r").arg(kernel.join("lib/modules")).arg(root.join("lib")))?;
         fs::write(root.join("etc/resolv.conf"), "")?;
         symlink("/bin/busybox", root.join("sbin/modprobe"))?;
+        fs::write(stamp, packages)?;
     }
     Ok(root.to_owned())
 }

@@ -1,6 +1,8 @@
 //! The stack layers of test hosts, and their cache.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use super::Cluster;
 use crate::disk::device::Device;
@@ -17,6 +19,9 @@ pub const FEW_LAYERS: [&str; 5] = ["run", "git", "static", "python-3.13", "insta
 
 /// The names and paths of the cache's entries.
 fn cached() -> impl Iterator<Item = (String, PathBuf)> {
+    // Hosts run from the cache, and `cargo xtask` removes old layers only while no process holds this lock.
+    static LOCK: OnceLock<Option<File>> = OnceLock::new();
+    LOCK.get_or_init(|| File::open(testkit::cached("layers.lock")).ok().filter(|lock| lock.lock_shared().is_ok()));
     let entries = std::fs::read_dir(Cluster::stack_cache().join("stack")).into_iter().flatten().flatten();
     entries.map(|entry| (entry.file_name().into_string().unwrap(), entry.path()))
 }

@@ -1,6 +1,6 @@
 //! The directory outside the checkout in which tests keep downloaded programs and stack layers.
 
-use std::fs;
+use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::Path;
 use std::time::Duration;
@@ -18,15 +18,30 @@ pub(crate) fn dir() -> &'static Path {
     Path::new(env!("SLIPWAY_TEST_CACHE"))
 }
 
-/// Remove the cached stack layers if they are old, or other sources have built them.
-pub(super) fn expire_layers() -> Result<()> {
+/// Remove the cached stack layers if they are old, or other sources have built them. Returns a lock that keeps other runs from
+/// removing them.
+pub(super) fn claim_layers() -> Result<File> {
     let mut hasher = DefaultHasher::new();
     let mut files = crate::tidy::source_files()?;
+    files.retain(|file| RECIPES.iter().any(|recipe| file.starts_with(recipe)) && !file.ends_with("/tests.rs"));
     files.sort();
-    for file in files.iter().filter(|file| RECIPES.iter().any(|recipe| file.starts_with(recipe))) {
-        fs::read(file).with_context(|| format!("read {file}"))?.hash(&mut hasher);
+    for file in files {
+        fs::read(&file).with_context(|| format!("read {file}"))?.hash(&mut hasher);
     }
-    expire(&dir().join("layers"), &format!("{:016x}", hasher.finish()), LAYER_AGE_MAX)
+    claim(dir(), &format!("{:016x}", hasher.finish()), LAYER_AGE_MAX)
+}
+
+/// Test hosts run from the cache, so each process that has some holds the same shared lock.
+fn claim(cache: &Path, sources: &str, age_max: Duration) -> Result<File> {
+    let path = cache.join("layers.lock");
+    let lock = fs::create_dir_all(cache).and_then(|()| File::create(&path));
+    let lock = lock.with_context(|| format!("create {}, which needs root", path.display()))?;
+    if lock.try_lock().is_ok() {
+        expire(&cache.join("layers"), sources, age_max)?;
+        lock.unlock()?;
+    }
+    lock.lock_shared()?;
+    Ok(lock)
 }
 
 fn expire(layers: &Path, sources: &str, age_max: Duration) -> Result<()> {
@@ -40,7 +55,7 @@ fn expire(layers: &Path, sources: &str, age_max: Duration) -> Result<()> {
         fs::remove_dir_all(layers).with_context(|| format!("remove {}", layers.display()))?;
     }
     let written = fs::create_dir_all(layers).and_then(|()| fs::write(&stamp, sources));
-    written.with_context(|| format!("write {}, which needs root", stamp.display()))
+    written.with_context(|| format!("write {}", stamp.display()))
 }
 
 #[cfg(test)]
@@ -59,5 +74,14 @@ mod tests {
             expire(&layers, sources, age_max).unwrap();
             assert_eq!(layers.join("layer").exists(), stays, "{sources} {age_max:?}");
         }
+    }
+
+    #[test]
+    fn layers_stay_while_another_run_uses_them() {
+        let dir = testkit::TempDir::new("layers");
+        let _first = claim(dir.path(), "one", LAYER_AGE_MAX).unwrap();
+        fs::write(dir.path().join("layers/layer"), "").unwrap();
+        let _second = claim(dir.path(), "two", Duration::ZERO).unwrap();
+        assert!(dir.path().join("layers/layer").exists());
     }
 }

@@ -53,6 +53,12 @@ pub(super) fn execute(label: &str, command: &mut Command, timeout: Duration) -> 
         }
         if Instant::now() >= deadline {
             child.kill()?;
+            // With one thread, the harness begins a test's line at its start, and that part arrives only now.
+            let begun = lines.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
+            let begun = String::from_utf8_lossy(&begun);
+            progress
+                .slow
+                .extend(begun.strip_prefix("test ").and_then(|rest| rest.split(' ').next()).map(str::to_owned));
             progress.summary.push(format!("killed: no test finished for {timeout:?}; running: {:?}", progress.slow));
             break child.wait()?;
         }

@@ -2,6 +2,7 @@
 //!
 //! Most cluster tests wait for timers, and some keep two cores busy. A fixed number would waste the machine or overload it.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
@@ -33,14 +34,14 @@ pub(super) fn run<T: Send, R: Send>(items: &Receiver<T>, work: impl Fn(T) -> R +
             if let Some(item) = next {
                 let sender = sender.clone();
                 let work = &work;
-                scope.spawn(move || sender.send(work(item)).is_ok());
+                scope.spawn(move || sender.send(catch_unwind(AssertUnwindSafe(|| work(item)))).is_ok());
                 started += 1;
                 idle_percent = 0;
                 continue;
             }
             let before = idle_ticks();
             match finished.recv_timeout(SAMPLE) {
-                Ok(result) => results.push(result),
+                Ok(result) => results.push(result.unwrap_or_else(|panic| resume_unwind(panic))),
                 // A tick is a hundredth of a second.
                 Err(_) => idle_percent = idle_ticks().saturating_sub(before) / SAMPLE.as_secs(),
             }
@@ -87,6 +88,12 @@ mod tests {
         drop(sender);
         let results = run(&items, |item: Later| item.0.map(|sender| sender.send(Later(None)).unwrap()).is_some());
         assert_eq!(results.len(), 2);
+    }
+
+    #[test]
+    #[should_panic(expected = "planted")]
+    fn panic_of_a_job_ends_the_run() {
+        run(&queue([()]), |()| -> u8 { panic!("planted") });
     }
 
     /// An item that adds another.

@@ -5,18 +5,30 @@ const PAGE: &str = "CONTRIBUTING.md";
 /// The promises are P1 to this one.
 const PROMISES: u32 = 9;
 
+fn read(path: &str) -> String {
+    std::fs::read_to_string(path).unwrap_or_default()
+}
+
 pub(super) fn check() -> Vec<String> {
-    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     faults(&read(PAGE), PROMISES, |module| read(&format!("testbed/tests/it/{}.rs", module.replace("::", "/"))))
 }
 
+/// The tests of all promises.
+pub(crate) fn tests() -> Vec<String> {
+    let page = read(PAGE);
+    (1..=PROMISES).flat_map(|number| tests_of(&page, number)).map(str::to_owned).collect()
+}
+
 /// A row begins with the promise's number, and its last column names tests as `module::test`.
+fn tests_of(page: &str, number: u32) -> Vec<&str> {
+    let row = page.lines().find(|line| line.starts_with(&format!("| P{number} |"))).unwrap_or("");
+    row.rsplit('|').nth(1).unwrap_or("").split('`').skip(1).step_by(2).collect()
+}
+
 fn faults(page: &str, promises: u32, source: impl Fn(&str) -> String) -> Vec<String> {
     let mut faults = Vec::new();
     for number in 1..=promises {
-        let row = page.lines().find(|line| line.starts_with(&format!("| P{number} |"))).unwrap_or("");
-        let column = row.rsplit('|').nth(1).unwrap_or("");
-        let tests = Vec::from_iter(column.split('`').skip(1).step_by(2));
+        let tests = tests_of(page, number);
         if tests.is_empty() {
             faults.push(format!("{PAGE}: promise P{number} has no test"));
         }

@@ -45,10 +45,13 @@ fn copy_layers(root: &Path) -> Result<()> {
     let cache = crate::ci::cache::dir().join("layers/stack");
     ensure!(cache.exists(), "there are no stack layers yet: `cargo xtask test stack_layers` makes them");
     let copy = root.join(cache.strip_prefix("/")?);
+    if copy.exists() {
+        fs::remove_dir_all(&copy)?;
+    }
     fs::create_dir_all(&copy)?;
     for entry in fs::read_dir(&cache)?.flatten() {
         if LAYERS.iter().any(|layer| entry.file_name().to_string_lossy().starts_with(layer)) {
-            do_it(Command::new("cp").arg("-aln").arg(entry.path()).arg(&copy))?;
+            do_it(Command::new("cp").arg("-a").arg(entry.path()).arg(&copy))?;
         }
     }
     Ok(())
