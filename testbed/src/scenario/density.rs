@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::idle;
+use super::idle::{self, Usage};
 use crate::{App, Cluster};
 
 /// The figures, in KiB for each job.
@@ -14,6 +14,8 @@ pub struct Report {
     pub beside_kib: f64,
     /// By how much the daemon grew.
     pub daemon_kib: f64,
+    /// The part of both that no file backs, which other hosts on the machine do not affect.
+    pub anonymous_kib: f64,
     /// From the order to the last job.
     pub took: Duration,
 }
@@ -38,15 +40,26 @@ pub fn run(cluster: &Cluster, jobs: u32) -> Report {
     let after = memory(cluster);
     let each =
         |after: u64, before: u64| f64::from(u32::try_from(after.saturating_sub(before)).unwrap()) / f64::from(jobs);
-    Report { jobs, beside_kib: each(after.0, before.0), daemon_kib: each(after.1, before.1), took }
+    let anonymous = |(beside, daemon): (Usage, Usage)| beside.anonymous_kib + daemon.anonymous_kib;
+    Report {
+        jobs,
+        beside_kib: each(after.0.pss_kib, before.0.pss_kib),
+        daemon_kib: each(after.1.pss_kib, before.1.pss_kib),
+        anonymous_kib: each(anonymous(after), anonymous(before)),
+        took,
+    }
 }
 
 /// Of all shims and first processes together, and of the daemon.
-fn memory(cluster: &Cluster) -> (u64, u64) {
+fn memory(cluster: &Cluster) -> (Usage, Usage) {
     os::clock::pause(Duration::from_secs(5));
-    let programs = idle::sample(cluster);
-    let of = |role: &str| {
-        programs.iter().filter(|(name, _)| name.ends_with(role)).map(|(_, used)| used.pss_kib).sum::<u64>()
-    };
-    (of(" shim") + of(" runtime-init"), of(" host"))
+    let (mut beside, mut daemon) = (Usage::default(), Usage::default());
+    for (name, used) in idle::sample(cluster) {
+        match name.rsplit(' ').next() {
+            Some("shim" | "runtime-init") => beside.add(used),
+            Some("host") => daemon.add(used),
+            _ => {}
+        }
+    }
+    (beside, daemon)
 }

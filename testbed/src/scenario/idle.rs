@@ -18,8 +18,19 @@ const OTHER_PROGRAMS: [&str; 9] = ["bash", "sh", "sleep", "sed", "tr", "cut", "c
 pub struct Usage {
     /// Proportional memory.
     pub pss_kib: u64,
+    /// The part of it that no file backs. The rest varies with the number of other hosts that run the same binary.
+    pub anonymous_kib: u64,
     /// CPU time since their start, with that of their finished children.
     pub cpu_ms: u64,
+}
+
+impl Usage {
+    /// Add the use of other processes.
+    pub fn add(&mut self, other: Usage) {
+        self.pss_kib += other.pss_kib;
+        self.anonymous_kib += other.anonymous_kib;
+        self.cpu_ms += other.cpu_ms;
+    }
 }
 
 /// Print the use of each host of a cluster with this many web apps, and with an alert destination and a heartbeat.
@@ -46,7 +57,7 @@ pub fn measure(apps: u32, hosts: usize) {
         let mut total = Usage::default();
         for (name, mut used) in sample(host) {
             used.cpu_ms = used.cpu_ms.saturating_sub(before.get(&name).map_or(0, |before| before.cpu_ms));
-            total = Usage { pss_kib: total.pss_kib + used.pss_kib, cpu_ms: total.cpu_ms + used.cpu_ms };
+            total.add(used);
             show(&format!("  {name}"), used);
         }
         show("the host's total", total);
@@ -64,17 +75,16 @@ pub fn measure(apps: u32, hosts: usize) {
 pub fn sample(cluster: &Cluster) -> BTreeMap<String, Usage> {
     // Fields 14 to 17 of `stat` are in ticks of 10 ms.
     let script = r#"for p in /proc/[0-9]*; do
-        pss=$(sed -n 's/^Pss: *\([0-9]*\).*/\1/p' $p/smaps_rollup 2>/dev/null)
+        pss=$(sed -n 's/^Pss\(_Anon\)\?: *\([0-9]*\).*/\2/p' $p/smaps_rollup 2>/dev/null)
         [ -n "$pss" ] && set -- $(sed 's/.*) //' $p/stat) || continue
-        echo "$pss $(((${12:-0} + ${13:-0} + ${14:-0} + ${15:-0}) * 10)) $(tr '\0\n' '  ' <$p/cmdline | cut -c 1-200)"
+        echo $pss "$(((${12:-0} + ${13:-0} + ${14:-0} + ${15:-0}) * 10)) $(tr '\0\n' '  ' <$p/cmdline | cut -c 1-200)"
     done"#;
     let mut programs: BTreeMap<String, Usage> = BTreeMap::new();
     for line in cluster.inside("bash", &["-c", script]).ok().lines() {
-        let [pss_kib, cpu_ms, words] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { continue };
+        let [pss, anonymous, cpu, words] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else { continue };
         let Some(name) = program(words) else { continue };
-        let used = programs.entry(name).or_default();
-        used.pss_kib += pss_kib.parse::<u64>().unwrap();
-        used.cpu_ms += cpu_ms.parse::<u64>().unwrap();
+        let [pss_kib, anonymous_kib, cpu_ms] = [pss, anonymous, cpu].map(|number| number.parse().unwrap());
+        programs.entry(name).or_default().add(Usage { pss_kib, anonymous_kib, cpu_ms });
     }
     programs
 }

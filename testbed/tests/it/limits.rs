@@ -57,5 +57,6 @@ fn shared_limits_are_reported_in_events_ps_and_log() {
 fn cluster_idle_job_costs_the_platform_little_memory() {
     let cluster = testbed::Cluster::start(testbed::cluster::Options::default());
     let report = testbed::scenario::density::run(&cluster, 40);
-    assert!(report.beside_kib > 0.0 && report.beside_kib + report.daemon_kib < 300.0, "{report:?}");
+    assert!((20.0..300.0).contains(&report.anonymous_kib), "{report:?}");
+    testbed::say(&format!("{report:?}"));
 }

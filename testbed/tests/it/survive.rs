@@ -36,36 +36,45 @@ fn cluster_daemon_killed_jobs_answer_and_are_taken_back() {
     cluster.purge();
 }
 
+/// Gives whether it killed one. There is none while the controller is being started again.
+fn kill_controller(cluster: &Cluster) -> bool {
+    let jobs = cluster.json(&["host", "ps"]);
+    let job = jobs.as_array().unwrap().iter().find(|job| job["spec"]["app_name"] == "controller");
+    let pid = job.and_then(|job| job["status"]["pid"].as_u64());
+    pid.is_some_and(|pid| cluster.inside("kill", &["-KILL", &pid.to_string()]).code == 0)
+}
+
 #[test]
 fn cluster_push_succeeds_while_the_controller_is_killed() {
     let cluster = single_host();
     let app = App::from_example(&cluster, "patient", "static");
-    let pushed = AtomicBool::new(false);
-    let (out, kills) = std::thread::scope(|scope| {
+    let failed = AtomicBool::new(false);
+    let pushes = std::thread::scope(|scope| {
         let killer = scope.spawn(|| {
-            let mut kills = 0;
             // After more, the waits between restarts add up to longer than a push waits for the controller.
-            while kills < 6 && !pushed.load(Ordering::SeqCst) {
-                let jobs = cluster.json(&["host", "ps"]);
-                let of_controller = |job: &&serde_json::Value| job["spec"]["app_name"] == "controller";
-                let pid =
-                    jobs.as_array().unwrap().iter().find(of_controller).and_then(|job| job["status"]["pid"].as_u64());
-                // None while it is being started again.
-                if let Some(pid) = pid {
-                    kills += u32::from(cluster.inside("kill", &["-KILL", &pid.to_string()]).code == 0);
-                }
+            for _ in 0..4 {
+                let has_killed = || (failed.load(Ordering::SeqCst) || kill_controller(&cluster)).then_some(());
+                testkit::wait_until("a controller to kill", ANSWER, has_killed);
                 os::clock::pause(Duration::from_millis(700));
             }
-            kills
         });
-        let out = app.push();
-        pushed.store(true, Ordering::SeqCst);
-        (out, killer.join().unwrap())
+        // One push follows the other until the last kill, however fast they are.
+        let mut pushes = Vec::new();
+        while !killer.is_finished() && !failed.load(Ordering::SeqCst) {
+            app.change(&[("index.html", &format!("{}\n", pushes.len()))]);
+            let out = app.push();
+            failed.store(out.code != 0, Ordering::SeqCst);
+            pushes.push(out);
+        }
+        pushes
     });
-    assert_eq!(out.code, 0, "after {kills} kills: {out}");
-    assert!(kills >= 2, "{kills} kills prove nothing: {out}");
-    let releases = cluster.json(&["releases", "--app", "patient"]);
-    assert_eq!(releases.as_array().unwrap().len(), 1, "one push, one release: {releases}");
+    for out in &pushes {
+        assert_eq!(out.code, 0, "{out}");
+    }
+    let releases = testkit::wait_until("the controller", ANSWER, || {
+        serde_json::from_str::<Vec<serde_json::Value>>(&cluster.slipway(&["releases", "--app", "patient", "--json"]).stdout).ok()
+    });
+    assert_eq!(releases.len(), pushes.len(), "one release for each push: {releases:?}");
     let _ = cluster.wait_answer("patient", ANSWER);
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
 }
