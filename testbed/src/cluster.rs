@@ -465,7 +465,7 @@ impl Cluster {
     pub fn wait_answer(&self, app: &str, limit: Duration) -> Duration {
         let start = os::clock::now();
         let mut last = String::new();
-        let done = os::clock::wait_for(limit, || match self.get(app) {
+        let done = testkit::wait_for(limit, || match self.get(app) {
             Ok(answer) if answer.status == 200 => Some(()),
             Ok(answer) => {
                 last = format!("status {}: {}", answer.status, answer.body);

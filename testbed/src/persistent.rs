@@ -80,7 +80,7 @@ fn up(count: &str, disks: bool) -> Result<()> {
         .stderr(file)
         .process_group(0)
         .spawn()?;
-    let standing = os::clock::wait_for(Duration::from_secs(1_200), || {
+    let standing = testkit::wait_for(Duration::from_secs(1_200), || {
         let ended = keeper.try_wait().ok().flatten();
         (ended.is_some() || socket().exists()).then_some(ended.is_none())
     });

@@ -53,7 +53,7 @@ impl Drop for Shared {
     fn drop(&mut self) {
         let Some((cluster, new)) = self.0.take().filter(|_| !std::thread::panicking()) else { return };
         reset(&cluster);
-        if os::clock::wait_for(RESET_TIMEOUT, || (state(&cluster) == new).then_some(())).is_some() {
+        if testkit::wait_for(RESET_TIMEOUT, || (state(&cluster) == new).then_some(())).is_some() {
             IDLE.lock().unwrap_or_else(PoisonError::into_inner).push((cluster, new));
         } else {
             let changed = Vec::from_iter(state(&cluster).symmetric_difference(&new).cloned());

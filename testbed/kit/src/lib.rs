@@ -28,5 +28,5 @@ pub use cpu::{cpu, thread_cpu};
 pub use program::{cached, program, python};
 pub use sweep::{Verdict, find, seed_count, steps, sweep, sweep_wide};
 pub use temp::TempDir;
-pub use wait::wait_until;
+pub use wait::{wait_for, wait_until};
 pub use world::{Delivery, Faults, World};

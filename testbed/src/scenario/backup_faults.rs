@@ -43,7 +43,7 @@ fn await_recovery(host: &Cluster, since_ms: u64) -> Duration {
     let is_complete = || {
         host.controller().call(&endpoints::BACKUPS, &[], &()).is_ok_and(|state| state.results.complete_ms >= since_ms)
     };
-    let found = os::clock::wait_for(2 * PATIENCE, || (is_complete() && problems(host).is_empty()).then_some(()));
+    let found = testkit::wait_for(2 * PATIENCE, || (is_complete() && problems(host).is_empty()).then_some(()));
     assert!(found.is_some(), "{}", host.slipway(&["backups"]));
     os::clock::now().since(start)
 }
@@ -81,7 +81,7 @@ fn full_disk(host: &Cluster) {
     let backup = start_backup(host);
     os::clock::pause(Duration::from_millis(300));
     disk::fill(&host.data());
-    let failed = os::clock::wait_for(Duration::from_secs(45), || {
+    let failed = testkit::wait_for(Duration::from_secs(45), || {
         host.controller()
             .call(&endpoints::BACKUP_OPERATION, &[&backup.id], &())
             .ok()

@@ -82,7 +82,7 @@ fn time_rollback(cluster: &Cluster, app: &App<'_>, before: &str) -> Duration {
     let start = os::clock::now();
     std::thread::scope(|scope| {
         let command = scope.spawn(|| app.slipway_here(&["rollback"]));
-        let moved = os::clock::wait_for(Duration::from_secs(60), || {
+        let moved = testkit::wait_for(Duration::from_secs(60), || {
             let answer = cluster.get(&app.name).ok()?;
             (answer.status == 200 && answer.body != before).then(|| os::clock::now().since(start))
         });

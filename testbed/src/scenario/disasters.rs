@@ -214,7 +214,7 @@ fn restore(first: Cluster, size: Size, url: &str, key: &str) -> Vec<Cluster> {
         host.boot();
         hosts.push(host);
     }
-    let status = os::clock::wait_for(4 * PATIENCE, || init.try_wait().unwrap());
+    let status = testkit::wait_for(4 * PATIENCE, || init.try_wait().unwrap());
     say(&said());
     if !status.is_some_and(|status| status.success()) {
         hosts[0].show_logs();

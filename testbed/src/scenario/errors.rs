@@ -93,7 +93,7 @@ impl Report {
     fn soon(&mut self, fault: Fault, what: &str, mut ask: impl FnMut() -> Output) {
         let start = os::clock::now();
         let mut last = String::new();
-        let _ = os::clock::wait_for(ANSWER, || {
+        let _ = testkit::wait_for(ANSWER, || {
             let out = ask();
             last = format!("{}{}", out.stdout, out.stderr);
             last.lines().any(|line| names(line, fault)).then_some(())

@@ -227,7 +227,7 @@ fn compare(cluster: &Cluster, before: &(Snapshot, String), depth: Depth, report:
         new.extend(gone.map(|line| format!("gone: {line}")));
         new
     };
-    if os::clock::wait_for(Duration::from_secs(60), || new().is_empty().then_some(())).is_none() {
+    if testkit::wait_for(Duration::from_secs(60), || new().is_empty().then_some(())).is_none() {
         report.broke.push(format!("the host has changed: {:?}", new()));
     }
 }

@@ -23,7 +23,7 @@ const FAULTS: [&str; 5] = ["controller", "source daemon", "target daemon", "sour
 
 fn wait_for_move(host: &Cluster, is_so: impl Fn(&VolumeMove) -> bool) -> VolumeMove {
     let read = || host.controller().call(&VOLUME_MOVE, &[APP, "data"], &());
-    let found = os::clock::wait_for(MOVE_TIMEOUT, || read().ok().filter(&is_so));
+    let found = testkit::wait_for(MOVE_TIMEOUT, || read().ok().filter(&is_so));
     found.unwrap_or_else(|| panic!("the move is {:?}", read()))
 }
 

@@ -128,7 +128,7 @@ fn measure(one: &Cluster, other: &Cluster, rounds: u32) -> Report {
     for round in 0..=rounds {
         let speeds = ways.map(|to| {
             let mut last = String::new();
-            let done = os::clock::wait_for(Duration::from_secs(20), || {
+            let done = testkit::wait_for(Duration::from_secs(20), || {
                 let asked =
                     client.host.inside("nsenter", &client.words(&["iperf3", "-J", "-t", "2", "-c", to, "-p", PORT]));
                 last = asked.to_string();
@@ -147,7 +147,7 @@ fn measure(one: &Cluster, other: &Cluster, rounds: u32) -> Report {
     let serving = server.start(&["python3", "-c", ECHO, "serve", PORT]);
     for round in 0..=rounds {
         let times = ways.map(|to| {
-            let asked = os::clock::wait_for(Duration::from_secs(20), || {
+            let asked = testkit::wait_for(Duration::from_secs(20), || {
                 let asked = client.host.inside("nsenter", &client.words(&["python3", "-c", ECHO, to, PORT]));
                 asked.stdout.trim().parse::<f64>().ok()
             });

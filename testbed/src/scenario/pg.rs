@@ -97,7 +97,7 @@ impl Database {
 
     /// Wait for a view.
     pub fn until(&self, host: &Cluster, is_so: impl Fn(&View) -> bool) -> View {
-        let found = os::clock::wait_for(PATIENCE, || self.view(host).filter(&is_so));
+        let found = testkit::wait_for(PATIENCE, || self.view(host).filter(&is_so));
         found.unwrap_or_else(|| panic!("it does not get there: {:?}\n{}", self.view(host), self.story(host)))
     }
 
@@ -133,16 +133,15 @@ impl Database {
             .ok();
         let way = format!("host=127.0.0.1 port={port} {}", self.login);
         let answers =
-            os::clock::wait_for(Duration::from_secs(20), || (psql(host, &way, "select").code == 0).then_some(()));
+            testkit::wait_for(Duration::from_secs(20), || (psql(host, &way, "select").code == 0).then_some(()));
         assert!(answers.is_some(), "{}\n{}", psql(host, &way, "select"), self.story(host));
         way
     }
 
     /// Wait until there are so many backups.
     pub fn backed_up(&self, host: &Cluster, count: usize) {
-        let made = os::clock::wait_for(PATIENCE, || {
-            (self.pg(host, &["backups"]).stdout.lines().count() > count).then_some(())
-        });
+        let made =
+            testkit::wait_for(PATIENCE, || (self.pg(host, &["backups"]).stdout.lines().count() > count).then_some(()));
         assert!(made.is_some(), "there is no backup\n{}", self.story(host));
     }
 
@@ -232,7 +231,7 @@ impl Bank {
     #[must_use]
     pub fn goes_on(&self) -> bool {
         let before = self.size();
-        os::clock::wait_for(PATIENCE, || (self.size() > before + 1_500).then_some(())).is_some()
+        testkit::wait_for(PATIENCE, || (self.size() > before + 1_500).then_some(())).is_some()
     }
 
     /// The longest time without an acknowledgement that has ended after this one, in milliseconds since 1970.

@@ -125,7 +125,7 @@ impl Inventory {
     /// With the remains, if some stay.
     pub fn wait_until_restored(&self, cluster: &Cluster, ids: &[String]) {
         let mut remains = Vec::new();
-        os::clock::wait_for(LIMIT, || {
+        testkit::wait_for(LIMIT, || {
             remains = self.remains(cluster, ids);
             remains.is_empty().then_some(())
         });

@@ -167,15 +167,15 @@ impl Rig {
             self.apply(problem.inject);
             injected_ms.push(os::clock::wall().unix_millis());
         }
-        let _ = os::clock::wait_for(TIMEOUT, || self.have_all(wave, before, "condition.fired"));
+        let _ = testkit::wait_for(TIMEOUT, || self.have_all(wave, before, "condition.fired"));
         if selection == Selection::Quick {
             self.hosts.restart_daemon(0).unwrap();
         }
         let is_diagnosed =
-            |problem| os::clock::wait_for(TIMEOUT / 4, || self.is_diagnosed(problem).then_some(())).is_some();
+            |problem| testkit::wait_for(TIMEOUT / 4, || self.is_diagnosed(problem).then_some(())).is_some();
         let diagnosed = Vec::from_iter(wave.iter().map(is_diagnosed));
         wave.iter().for_each(|problem| self.apply(problem.repair));
-        let _ = os::clock::wait_for(TIMEOUT, || self.have_all(wave, before, "condition.resolved"));
+        let _ = testkit::wait_for(TIMEOUT, || self.have_all(wave, before, "condition.resolved"));
         let mut rest = self.alerts().split_off(before);
         // A delivery whose acknowledgement was lost with the daemon is repeated under the same id.
         rest.dedup_by(|next, one| selection == Selection::Quick && next["id"] == one["id"]);

@@ -194,7 +194,7 @@ fn check_app(host: &Cluster) {
 /// The output of a command for one of the app's datastores, once that is up.
 fn query(host: &Cluster, command: &[&str]) -> String {
     let args = [&["--app", APP], command].concat();
-    let answer = os::clock::wait_for(PATIENCE, || Some(host.slipway(&args)).filter(|output| output.code == 0));
+    let answer = testkit::wait_for(PATIENCE, || Some(host.slipway(&args)).filter(|output| output.code == 0));
     answer.unwrap_or_else(|| host.slipway(&args)).ok()
 }
 

@@ -387,7 +387,7 @@ impl Soak {
         }
         self.watch(struck, lasts);
         let mut last = String::new();
-        let changed = os::clock::wait_for(GAP_MAX, || {
+        let changed = testkit::wait_for(GAP_MAX, || {
             let made = self.ask(0, &["discover", "data", "soak", &self.known.mark.to_string()]);
             last = made.to_string();
             (made.code == 0).then_some(())
@@ -409,7 +409,7 @@ impl Soak {
             }
         }
         let ended = || self.ask(struck, &["host", "status"]).stderr.contains("removed").then_some(());
-        if os::clock::wait_for(RETURN_MAX, ended).is_none() {
+        if testkit::wait_for(RETURN_MAX, ended).is_none() {
             self.fail(&format!("host {} was removed and goes on", struck + 1));
         }
         self.hosts.replace(struck);
@@ -453,7 +453,7 @@ impl Soak {
                 let answer = self.hosts.hosts[host].get("web");
                 answer.is_ok_and(|answer| answer.status == 200).then_some(())
             };
-            if os::clock::wait_for(RETURN_MAX, answers).is_none() {
+            if testkit::wait_for(RETURN_MAX, answers).is_none() {
                 self.fail(&format!("no answer on host {} {RETURN_MAX:?} after all hosts are back", host + 1));
             }
             self.report.checks += 1;
@@ -465,7 +465,7 @@ impl Soak {
     fn settle(&mut self, wanted: usize) {
         let at = self.rng.index(self.hosts.hosts.len());
         let mut last = String::new();
-        let settled = os::clock::wait_for(SETTLE_MAX, || {
+        let settled = testkit::wait_for(SETTLE_MAX, || {
             os::clock::pause(Duration::from_millis(50));
             let jobs = self.ask(at, &["ps", "--app", "web", "--json"]);
             let hosts = self.ask(at, &["host", "list", "--json"]);
@@ -506,7 +506,7 @@ impl Soak {
                 // The answer of the other app ends this in any case.
                 said.is_ok_and(|said| said.starts_with(wanted) || said.starts_with("release ")).then_some(())
             };
-            if os::clock::wait_for(RETURN_MAX, is_so).is_none() || (app == "stranger" && last.contains("release ")) {
+            if testkit::wait_for(RETURN_MAX, is_so).is_none() || (app == "stranger" && last.contains("release ")) {
                 self.fail(&format!("{app} is told {last} on host {}, not {wanted}", at + 1));
             }
             self.report.checks += 1;
@@ -528,7 +528,7 @@ impl Soak {
                 last = format!("{:?}", answer.as_ref().map(|answer| answer.status));
                 answer.is_ok_and(|answer| answer.status == 200).then_some(())
             };
-            if os::clock::wait_for(RETURN_MAX, answers).is_none() {
+            if testkit::wait_for(RETURN_MAX, answers).is_none() {
                 self.fail(&format!("port {PUBLISHED} of host {} does not lead to the app: {last}", host + 1));
             }
             self.report.checks += 1;
@@ -544,7 +544,7 @@ impl Soak {
                 last = resolver.ask("web-web");
                 last.as_ref().is_some_and(|found| found.len() == wanted).then_some(())
             };
-            if os::clock::wait_for(RETURN_MAX, knows).is_none() {
+            if testkit::wait_for(RETURN_MAX, knows).is_none() {
                 self.fail(&format!("DNS of host {} knows {last:?} of {wanted} jobs", host + 1));
             }
             self.report.checks += 1;
@@ -557,7 +557,7 @@ impl Soak {
             return;
         }
         let mut last = String::new();
-        let ended = os::clock::wait_for(SETTLE_MAX, || {
+        let ended = testkit::wait_for(SETTLE_MAX, || {
             last = self.ask(at, &["task", "--app", "web", "show", "parts", "--json"]).stdout;
             let task: serde_json::Value = serde_json::from_str(&last).ok()?;
             let round = task["ended"].as_array()?.iter().find(|round| round["number"] == self.known.rounds)?;

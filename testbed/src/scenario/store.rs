@@ -256,7 +256,7 @@ impl Torture {
         };
         let until = operations.iter().filter_map(told).max().unwrap_or(0);
         let all_seen = || (ledger.story().seen_by_all() >= until).then_some(());
-        if os::clock::wait_for(CATCH_UP_MAX, all_seen).is_none() {
+        if testkit::wait_for(CATCH_UP_MAX, all_seen).is_none() {
             let what = format!("the store is at {until}, and a watcher still at {}", ledger.story().seen_by_all());
             ledger.accuse(Promise::Watched, what);
         }
@@ -280,7 +280,7 @@ impl Torture {
         let ledger = Arc::clone(&self.workload.ledger);
         let request = Request { freshness, ..Request::plain(Step::Read(Span { from: ALL.from, to: Key(u32::MAX) })) };
         let found =
-            os::clock::wait_for(CATCH_UP_MAX, || match ledger.ask(&mut self.asker, "last list", request.clone()) {
+            testkit::wait_for(CATCH_UP_MAX, || match ledger.ask(&mut self.asker, "last list", request.clone()) {
                 Outcome::Done(reply) if reply.revision >= least => Some(reply.revision),
                 _ => None,
             });

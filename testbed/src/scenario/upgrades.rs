@@ -167,7 +167,7 @@ impl Rig {
         for host in &self.hosts.hosts {
             // Replaced jobs finish their requests first.
             let mut found = String::new();
-            let is_done = os::clock::wait_for(PATIENCE, || {
+            let is_done = testkit::wait_for(PATIENCE, || {
                 found = host.inside("sh", &["-c", script, binary.to_str().unwrap()]).ok();
                 (found.lines().count() >= 4 && found.lines().all(|line| line == "same")).then_some(())
             });

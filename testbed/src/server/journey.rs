@@ -359,7 +359,7 @@ impl Journey<'_> {
         let _ = self.developer("slipway restart");
         // The kill for memory is a condition until the next evaluation sees the new release.
         let is_healthy = || self.root("slipway doctor 2>&1 || true").contains("nothing is wrong").then_some(());
-        let _ = os::clock::wait_for(TIMEOUT, is_healthy);
+        let _ = testkit::wait_for(TIMEOUT, is_healthy);
         let _ = self.root("slipway doctor");
     }
 

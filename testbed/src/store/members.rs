@@ -251,7 +251,7 @@ impl Members {
     pub fn end(&mut self, place: usize) -> Option<ExitStatus> {
         self.signal(place, Signal::SIGTERM);
         let child = self.list[place].child.as_mut()?;
-        let status = os::clock::wait_for(END_MAX, || child.try_wait().ok().flatten());
+        let status = testkit::wait_for(END_MAX, || child.try_wait().ok().flatten());
         self.kill(place);
         status
     }

@@ -63,7 +63,7 @@ fn order(host: &Cluster, database: &Database, count: u32) {
 fn until_doctor(host: &Cluster, what: &str, is_so: impl Fn(&str) -> bool) -> String {
     let status = || host.slipway(&["status"]).stdout;
     assert!(
-        os::clock::wait_for(PATIENCE, || is_so(&status()).then_some(())).is_some(),
+        testkit::wait_for(PATIENCE, || is_so(&status()).then_some(())).is_some(),
         "{what}: {}",
         ok(host, &["backups"])
     );
@@ -333,7 +333,7 @@ fn cluster_drill_from_a_file_does_not_poison_the_bucket_of_a_database() {
     testkit::wait_until("the purge", PATIENCE, || shop.view(drill).is_none().then_some(()));
 
     // The copy has written last, so the file alone does not say which data is meant.
-    let again = os::clock::wait_for(PATIENCE, || {
+    let again = testkit::wait_for(PATIENCE, || {
         Some(drill.slipway(&["restore", "-f", &file]))
             .filter(|out| !out.stderr.contains("cluster_not_empty") && !out.stderr.contains("being deleted"))
     });

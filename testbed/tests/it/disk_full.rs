@@ -31,7 +31,7 @@ fn cluster_full_disk_is_told_and_passes() {
         format!("{}{}", found.stdout, found.stderr).contains("(disk_low)").then_some(())
     });
     let _ = cluster.inside("rm", &[filler.to_str().unwrap()]).ok();
-    let pushed = os::clock::wait_for(ANSWER, || {
+    let pushed = testkit::wait_for(ANSWER, || {
         let out = app.push();
         (out.code == 0).then_some(())
     });
@@ -67,7 +67,7 @@ fn cluster_full_disk_is_freed_by_deleting_an_app() {
         df.lines().last().unwrap().trim().parse::<u64>().unwrap()
     };
     // The app goes to the trash, which the host purges for lack of space.
-    let freed = os::clock::wait_for(ANSWER * 5, || (free() >= 300).then_some(()));
+    let freed = testkit::wait_for(ANSWER * 5, || (free() >= 300).then_some(()));
     if freed.is_none() {
         cluster.show_logs();
         let state =
@@ -78,7 +78,7 @@ fn cluster_full_disk_is_freed_by_deleting_an_app() {
     assert!(status.contains("the trash was purged early, most recently: app large"), "{status}");
     assert!(status.contains(&format!("({})", testkit::codes::record(types::Fault::TrashPurged))), "{status}");
     let create = ["create", "--no-remote", "next"];
-    let again = os::clock::wait_for(ANSWER, || (cluster.slipway(&create).code == 0).then_some(()));
+    let again = testkit::wait_for(ANSWER, || (cluster.slipway(&create).code == 0).then_some(()));
     assert!(again.is_some(), "{}", cluster.slipway(&create));
     drop(large);
     cluster.purge();
@@ -102,7 +102,7 @@ fn cluster_tenant_who_fills_the_disk_stops_only_himself() {
     let out = greedy.slipway_here(&["scale", "fill=1"]);
     assert_eq!(out.code, 0, "{out}");
 
-    let told = os::clock::wait_for(ANSWER, || {
+    let told = testkit::wait_for(ANSWER, || {
         let ps = greedy.slipway_here(&["ps", "-A"]).ok();
         ps.contains("this app's volumes grew by").then_some(ps)
     });
@@ -121,7 +121,7 @@ fn cluster_tenant_who_fills_the_disk_stops_only_himself() {
     let out = greedy.slipway_here(&tidy);
     assert_eq!(out.code, 0, "who was stopped can make room: {out}");
     // The last wait after crashes is as long as an answer may take.
-    let again = os::clock::wait_for(ANSWER * 2, || {
+    let again = testkit::wait_for(ANSWER * 2, || {
         let jobs = cluster.json(&["ps", "--app", "greedy"]);
         jobs.as_array().unwrap().iter().any(|job| job["state"] == "up").then_some(())
     });

@@ -149,7 +149,7 @@ pub(crate) fn assert_layer_cache_is_shared(hosts: &Hosts) {
     let first = build_hosts().pop_first().unwrap();
     let _ = cluster.slipway(&["host", "drain", &first]).ok();
     app.change(&[("Dockerfile", &dockerfile("two"))]);
-    os::clock::wait_for(ANSWER, || (app.git(&["ls-remote", "slipway"]).code == 0).then_some(())).unwrap();
+    testkit::wait_for(ANSWER, || (app.git(&["ls-remote", "slipway"]).code == 0).then_some(())).unwrap();
     assert_has(app.push(), true, &["Cache hit", " first"]);
     assert_eq!(build_hosts().len(), 2);
     let _ = cluster.slipway(&["host", "undrain", &first]).ok();

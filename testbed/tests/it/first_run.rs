@@ -74,7 +74,7 @@ fn cluster_init_and_join_check_the_machine_before_they_create_anything() {
 /// Ask this machine until curl prints `wanted`.
 fn curl(machine: &Cluster, args: &str, wanted: &str) -> String {
     let ask = || sh(machine, &format!("curl -sS -m 10 --noproxy '*' --connect-to ::127.0.0.1: {args} 2>&1")).stdout;
-    let said = os::clock::wait_for(ANSWER, || Some(ask()).filter(|said| said.contains(wanted)));
+    let said = testkit::wait_for(ANSWER, || Some(ask()).filter(|said| said.contains(wanted)));
     said.unwrap_or_else(|| panic!("{wanted:?} is not in {}", ask()))
 }
 

@@ -61,7 +61,7 @@ impl<'a> Trial<'a> {
     }
 
     fn wait(&self, event: &str, has_happened: impl Fn() -> bool) {
-        let seen = os::clock::wait_for(ANSWER, || has_happened().then_some(()));
+        let seen = testkit::wait_for(ANSWER, || has_happened().then_some(()));
         assert!(seen.is_some(), "waited for {event}:\n{}\n{}", self.slipway(&["ps"]), self.slipway(&["log"]));
     }
 

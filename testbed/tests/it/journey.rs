@@ -120,7 +120,7 @@ fn cluster_system_apps_are_apps_like_others() {
     let jobs = cluster.json(&["ps", "--app", "scheduler"]);
     let first = jobs[0]["id"].as_str().unwrap().to_owned();
     let _ = cluster.slipway(&["kill", "--app", "scheduler", &first]).ok();
-    let back = os::clock::wait_for(ANSWER, || {
+    let back = testkit::wait_for(ANSWER, || {
         let jobs = cluster.json(&["ps", "--app", "scheduler"]);
         let up: Vec<&str> =
             jobs.as_array()?.iter().filter(|j| j["state"] == "up").filter_map(|j| j["id"].as_str()).collect();
@@ -136,8 +136,7 @@ fn cluster_system_apps_are_apps_like_others() {
         let _ = cluster.slipway(&["rollback", "--app", name]).ok();
         // A deployment is over while its old jobs may still be stopping.
         let jobs = || cluster.json(&["ps", "--app", name]);
-        let gone =
-            os::clock::wait_for(ANSWER, || jobs().as_array()?.iter().all(|job| job["id"] != before).then_some(()));
+        let gone = testkit::wait_for(ANSWER, || jobs().as_array()?.iter().all(|job| job["id"] != before).then_some(()));
         assert!(gone.is_some(), "{}", jobs());
     }
     let refused = cluster.slipway(&["scale", "--app", "scheduler", "app=0"]).failed();

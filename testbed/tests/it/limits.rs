@@ -34,7 +34,7 @@ fn shared_limits_are_reported_in_events_ps_and_log() {
     assert!(ps.contains("short of CPU time: the limit is 0.1 CPUs"), "{ps}");
     let jobs = cluster.json(&["ps", "--app", "limits"]);
     assert_eq!(jobs[0]["limits"][0]["kind"], "cpu", "{jobs}");
-    let told = os::clock::wait_for(ANSWER, || {
+    let told = testkit::wait_for(ANSWER, || {
         let log = app.slipway_here(&["log", "-i", "--json"]).ok();
         log.lines().find(|line| line.contains("short of CPU time")).map(str::to_owned)
     });
@@ -44,7 +44,7 @@ fn shared_limits_are_reported_in_events_ps_and_log() {
     let out =
         app.slipway_here(&["run", "--limit", "disk=50M", "--", "sh", "-c", "cat /dev/zero > /tmp/full; sleep 100"]);
     assert_eq!(out.code, 137, "{out}");
-    let ended = os::clock::wait_for(ANSWER, || {
+    let ended = testkit::wait_for(ANSWER, || {
         let ps = app.slipway_here(&["ps", "-A"]).ok();
         ps.contains("out of disk").then_some(ps)
     });
@@ -52,11 +52,10 @@ fn shared_limits_are_reported_in_events_ps_and_log() {
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
 }
 
-/// The short form of `cargo xtask testbed density`. A development build needs about 170 KiB for each of so few jobs.
+/// The short form of `cargo xtask testbed density`.
 #[test]
 fn cluster_idle_job_costs_the_platform_little_memory() {
     let cluster = testbed::Cluster::start(testbed::cluster::Options::default());
     let report = testbed::scenario::density::run(&cluster, 40);
     assert!((20.0..300.0).contains(&report.anonymous_kib), "{report:?}");
-    testbed::say(&format!("{report:?}"));
 }

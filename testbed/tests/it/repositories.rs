@@ -13,7 +13,7 @@ const APP: &str = "site";
 /// Waits until a commit of the branch, or of a pull request, has this status.
 fn wait(cluster: &Cluster, number: Option<u64>, commit: &str, status: HeadStatus) -> Head {
     let mut state = ConnectionState::default();
-    let found = os::clock::wait_for(LIMIT, || {
+    let found = testkit::wait_for(LIMIT, || {
         state = connection(cluster, APP).state;
         let head = number.map_or(state.branch.as_ref(), |number| state.pull_requests.get(&number));
         head.filter(|head| head.commit == commit && head.status == status).cloned()

@@ -18,7 +18,7 @@ fn curl(cluster: &Cluster, args: &[&str], wanted: &str) -> String {
         let output = cluster.inside("curl", &args);
         if output.code == 0 { output.ok() } else { output.failed() }
     };
-    let said = os::clock::wait_for(ANSWER, || Some(ask()).filter(|said| said.contains(wanted)));
+    let said = testkit::wait_for(ANSWER, || Some(ask()).filter(|said| said.contains(wanted)));
     said.unwrap_or_else(|| panic!("{wanted:?} is not in {}", ask()))
 }
 
@@ -152,7 +152,7 @@ fn every_listener_answers(host: &Cluster, address: &str, token: &serde_json::Val
     let connect_to = format!("::{literal}:");
     let answers = |args: &[&str], wanted: &str| {
         let args = [&["-sSk", "-m", "10", "--noproxy", "*", "--connect-to", &connect_to], args].concat();
-        let said = os::clock::wait_for(ANSWER, || host.inside("curl", &args).stdout.contains(wanted).then_some(()));
+        let said = testkit::wait_for(ANSWER, || host.inside("curl", &args).stdout.contains(wanted).then_some(()));
         assert!(said.is_some(), "{wanted:?} is not in {}", host.inside("curl", &args));
     };
     answers(&["http://six.slipway.localhost/"], &format!("client={address};"));

@@ -53,7 +53,7 @@ fn files_with(cluster: &Cluster, text: &str) -> Vec<String> {
 
 fn wait_body(cluster: &Cluster, wanted: &str) {
     let mut last = String::new();
-    let done = os::clock::wait_for(SOON, || {
+    let done = testkit::wait_for(SOON, || {
         last = cluster.get("vault").map_or_else(|error| error, |answer| answer.body);
         (last == wanted).then_some(())
     });

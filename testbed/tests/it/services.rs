@@ -52,7 +52,7 @@ impl Registry {
 
     fn wait(&self, args: &[&str], is_so: impl Fn(&str) -> bool) {
         let mut last = String::new();
-        let done = os::clock::wait_for(SOON, || {
+        let done = testkit::wait_for(SOON, || {
             last = self.ask(args).to_string();
             is_so(&last).then_some(())
         });

@@ -22,7 +22,7 @@ fn cluster_daemon_killed_jobs_answer_and_are_taken_back() {
     for _ in 0..3 {
         cluster.kill_daemon();
         let until = load.sent() + 50;
-        let went_on = os::clock::wait_for(ANSWER, || (load.sent() > until).then_some(()));
+        let went_on = testkit::wait_for(ANSWER, || (load.sent() > until).then_some(()));
         assert!(went_on.is_some(), "requests go on without the daemon");
         cluster.boot();
         let _ = cluster.slipway(&["host", "start", "--wait"]).ok();
@@ -72,7 +72,10 @@ fn cluster_push_succeeds_while_the_controller_is_killed() {
         assert_eq!(out.code, 0, "{out}");
     }
     let releases = testkit::wait_until("the controller", ANSWER, || {
-        serde_json::from_str::<Vec<serde_json::Value>>(&cluster.slipway(&["releases", "--app", "patient", "--json"]).stdout).ok()
+        serde_json::from_str::<Vec<serde_json::Value>>(
+            &cluster.slipway(&["releases", "--app", "patient", "--json"]).stdout,
+        )
+        .ok()
     });
     assert_eq!(releases.len(), pushes.len(), "one release for each push: {releases:?}");
     let _ = cluster.wait_answer("patient", ANSWER);

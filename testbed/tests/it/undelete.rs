@@ -27,7 +27,7 @@ fn delete_volume(cluster: &Cluster, volume: &str) -> String {
 fn await_row(cluster: &Cluster, variable: &str) {
     let database = Database::of(cluster, "shop", variable);
     let read = || database.sql(cluster, "select note from notes");
-    let found = os::clock::wait_for(ANSWER * 4, || (read().stdout == "kept\n").then_some(()));
+    let found = testkit::wait_for(ANSWER * 4, || (read().stdout == "kept\n").then_some(()));
     assert!(found.is_some(), "{}\n{}", read(), cluster.slipway(&["ps", "--all-apps", "-A"]));
 }
 
@@ -96,7 +96,7 @@ fn full_disk_takes_the_trash(cluster: &Cluster) {
     let leave = r#"free=$(df --output=avail -B1M "$0" | tail -1); fallocate -l $((free - 1350))M "$0/filler""#;
     let _ = cluster.inside("sh", &["-c", leave, cluster.path("data").to_str().unwrap()]).ok();
     let status = || format!("{}", cluster.slipway(&["status"]));
-    let warned = os::clock::wait_for(ANSWER, || status().contains("volume shop/old").then_some(()));
+    let warned = testkit::wait_for(ANSWER, || status().contains("volume shop/old").then_some(()));
     assert!(warned.is_some(), "{}", status());
     testkit::wait_until("the event", ANSWER, || {
         let json = cluster.controller().header("Accept", "application/json".into());

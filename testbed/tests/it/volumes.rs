@@ -19,7 +19,7 @@ fn shared_volume_outlives_its_jobs_and_goes_back_to_a_snapshot() {
     let kept = app.slipway_here(&["volume", "snapshot", "notes"]).ok();
     assert!(kept.contains("Created snapshot notes@1"), "{kept}");
     assert_eq!(run("cat /notes/file; echo two > /notes/file"), "one\n");
-    let restored = os::clock::wait_for(ANSWER, || {
+    let restored = testkit::wait_for(ANSWER, || {
         // The last command's job may not be put away yet.
         (app.slipway_here(&["volume", "restore", "notes@1"]).code == 0).then_some(())
     });
@@ -44,7 +44,7 @@ fn shared_volume_outlives_its_jobs_and_goes_back_to_a_snapshot() {
 /// Wait until a command's output has all of `words`.
 fn shows(cluster: &Cluster, args: &[&str], words: &[&str]) {
     let has_all = |text: String| words.iter().all(|word| text.contains(word)).then_some(());
-    let found = os::clock::wait_for(ANSWER * 2, || has_all(cluster.slipway(args).to_string()));
+    let found = testkit::wait_for(ANSWER * 2, || has_all(cluster.slipway(args).to_string()));
     assert!(found.is_some(), "no {words:?} in {}", cluster.slipway(args));
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 const SAMPLE: Duration = Duration::from_secs(3);
 
 /// The idle time, in percent of one core, from which one more job starts.
-const IDLE_PERCENT_MIN: u64 = 100;
+const IDLE_PERCENT_MIN: u64 = 60;
 
 /// Runs `work` on the items in the order in which they arrive, until their senders are gone. Returns the results in the order in
 /// which they were finished.
@@ -58,7 +58,7 @@ pub(super) fn queue<T>(items: impl IntoIterator<Item = T>) -> Receiver<T> {
 }
 
 fn admits(running: usize, cores: usize, idle_percent: u64) -> bool {
-    running < cores || (running < 2 * cores && idle_percent >= IDLE_PERCENT_MIN)
+    running < cores || (running < 3 * cores && idle_percent >= IDLE_PERCENT_MIN)
 }
 
 /// The idle time of all processors, with the time of programs that yield to others, such as the build beside the tests. Time spent
@@ -100,10 +100,10 @@ mod tests {
     struct Later(Option<std::sync::mpsc::Sender<Later>>);
 
     #[test]
-    fn more_jobs_than_cores_need_an_idle_core_and_have_a_limit() {
+    fn more_jobs_than_cores_need_idle_time_and_have_a_limit() {
         assert!(admits(1, 2, 0));
-        assert!(!admits(2, 2, 99));
-        assert!(admits(3, 2, 100));
-        assert!(!admits(4, 2, 200));
+        assert!(!admits(2, 2, 59));
+        assert!(admits(5, 2, 60));
+        assert!(!admits(6, 2, 200));
     }
 }

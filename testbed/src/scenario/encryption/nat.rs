@@ -29,7 +29,7 @@ pub(super) fn run() {
     });
     reboot(&mut hosts);
     let doctor = || hosts.hosts[0].slipway(&["doctor"]);
-    let has_passed = os::clock::wait_for(super::TIMEOUT, || (doctor().code == 0).then_some(())).is_some();
+    let has_passed = testkit::wait_for(super::TIMEOUT, || (doctor().code == 0).then_some(())).is_some();
     assert!(has_passed, "{}", doctor());
     hosts.purge();
     let _ = hosts.hosts[0].net.at_gateway("nft", &["delete table ip nat"]).ok();

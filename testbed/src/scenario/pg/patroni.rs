@@ -74,7 +74,7 @@ impl Subject for Patroni {
                 psql(host, &ways[places[0]], "select count(*) from pg_stat_replication where state = 'streaming'");
             (streams.stdout == "2\n").then(|| places.map(|at| (at, ways[at].clone())).into())
         };
-        os::clock::wait_for(PATIENCE / 2, look).ok_or("not all members follow")
+        testkit::wait_for(PATIENCE / 2, look).ok_or("not all members follow")
     }
 
     fn ways(&self) -> Vec<String> {

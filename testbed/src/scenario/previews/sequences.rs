@@ -212,7 +212,7 @@ impl Run<'_> {
 
     fn settle(&self) {
         let mut difference = None;
-        os::clock::wait_for(LIMIT, || {
+        testkit::wait_for(LIMIT, || {
             os::clock::pause(Duration::from_millis(100));
             difference = self.difference();
             difference.is_none().then_some(())

@@ -183,7 +183,7 @@ impl Torture {
         if self.options.maker != Maker::Slipway {
             return;
         }
-        let all_vote = os::clock::wait_for(REJOIN_MAX, || {
+        let all_vote = testkit::wait_for(REJOIN_MAX, || {
             let list: Value = self.asker.call("/v3/cluster/member/list", &json!({})).ok()?;
             let members = list["members"].as_array()?;
             let votes = |member: &&Value| member["isLearner"] != true;
@@ -324,7 +324,7 @@ impl Torture {
         for key in 0..10 {
             let request = Request::plain(Step::Delete(Span::one(Key(key))));
             let ledger = std::sync::Arc::clone(&self.workload.ledger);
-            let done = os::clock::wait_for(PROGRESS_MAX, || {
+            let done = testkit::wait_for(PROGRESS_MAX, || {
                 let address = ledger.pick(&mut self.rng);
                 self.asker.go(address);
                 let outcome = ledger.ask(&mut self.asker, "delete on full disks", request.clone());
@@ -369,7 +369,7 @@ impl Torture {
     fn replace(&mut self, old: usize, name: &str) -> String {
         let Some(free) = self.members.free_place() else { return "no place is free".to_owned() };
         let others: Vec<usize> = self.members.places().into_iter().filter(|place| *place != old).collect();
-        let removed = os::clock::wait_for(REJOIN_MAX, || {
+        let removed = testkit::wait_for(REJOIN_MAX, || {
             self.asker.go(Members::address(others[self.rng.index(others.len())]));
             let list: Value = self.asker.call("/v3/cluster/member/list", &json!({})).ok()?;
             let Some(member) = list["members"].as_array()?.iter().find(|member| member["name"] == name) else {
@@ -396,7 +396,7 @@ impl Torture {
     /// etcd's members must be told of a new one before it starts.
     fn announce(&mut self, free: usize, others: &[usize]) -> bool {
         let url = Members::peer_url(free);
-        let known = os::clock::wait_for(REJOIN_MAX, || {
+        let known = testkit::wait_for(REJOIN_MAX, || {
             self.asker.go(Members::address(others[self.rng.index(others.len())]));
             let list: Value = self.asker.call("/v3/cluster/member/list", &json!({})).ok()?;
             if list["members"].as_array()?.iter().any(|member| member["peerURLs"][0] == url.as_str()) {

@@ -18,7 +18,7 @@ const SOON: Duration = Duration::from_secs(120);
 /// Wait until the volume's move is in a state.
 fn move_is(host: &Cluster, is_so: impl Fn(&VolumeMove) -> bool) -> VolumeMove {
     let read = || host.controller().call(&VOLUME_MOVE, &[APP, "data"], &());
-    os::clock::wait_for(SOON, || read().ok().filter(&is_so)).unwrap_or_else(|| panic!("the move is {:?}", read()))
+    testkit::wait_for(SOON, || read().ok().filter(&is_so)).unwrap_or_else(|| panic!("the move is {:?}", read()))
 }
 
 fn place_of(hosts: &Hosts, host: &str) -> usize {
