@@ -81,6 +81,7 @@ fn root_streamlit_answers() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_next_answers() {
     let files = [
         (

@@ -49,6 +49,7 @@ fn root_django_project_has_its_own_files_its_static_ones_and_herokus_variables()
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_yarn_and_pnpm_of_every_generation_run_what_they_have_installed() {
     if !testkit::root::granted("root_yarn_and_pnpm_of_every_generation_run_what_they_have_installed") {
         return;

@@ -8,6 +8,7 @@ use crate::root::request;
 type File<'a> = (&'a str, &'a str);
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_python_projects_are_installed_by_their_own_tools() {
     if !testkit::root::granted("root_python_projects_are_installed_by_their_own_tools") {
         return;
@@ -115,6 +116,7 @@ fn pnpm_lock(importers: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_packages_of_a_pnpm_workspace_keep_their_dependencies() {
     if !testkit::root::granted("root_packages_of_a_pnpm_workspace_keep_their_dependencies") {
         return;
@@ -138,6 +140,7 @@ fn root_packages_of_a_pnpm_workspace_keep_their_dependencies() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_node_lock_files_choose_the_tool_and_the_versions() {
     if !testkit::root::granted("root_node_lock_files_choose_the_tool_and_the_versions") {
         return;

@@ -32,6 +32,7 @@ fn root_python_has_its_version_and_what_wheels_and_apps_take_for_granted() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_version_or_package_that_does_not_exist_is_refused() {
     if !testkit::root::granted("root_version_or_package_that_does_not_exist_is_refused") {
         return;

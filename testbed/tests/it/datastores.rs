@@ -227,6 +227,7 @@ fn cluster_commit_does_not_wait_for_ever_for_a_copy_that_waits_for_it() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_datastores_come_back_from_a_bucket() {
     let (old, elsewhere) = (host(), Cluster::make(Options::default()));
     let mut bucket = pg::beside(&elsewhere, testkit::cached("python/bin/python").to_str().unwrap());

@@ -71,6 +71,7 @@ fn every_engine_is_forked(has_reflinks: bool) {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_preview_forks_every_engine_with_reflinks() {
     every_engine_is_forked(true);
 }

@@ -99,6 +99,7 @@ fn cluster_branches_get_previews_that_leave_nothing() {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_preview_has_scrubbed_data_and_cannot_reach_its_parent() {
     let cluster = previews::cluster(Options::default());
     let app = notes_app(&cluster, "notes");

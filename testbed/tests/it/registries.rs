@@ -100,6 +100,7 @@ impl Site<'_> {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_images_are_deployed_from_anywhere() {
     let mut hosts = Hosts::start(1);
     let host = &hosts.hosts[0];

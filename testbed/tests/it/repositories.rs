@@ -30,6 +30,7 @@ fn wait_for_text(forge: &Forge, path: &str, text: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_gitea_deploys_its_branch_and_pull_requests() {
     let cluster = single_host();
     let forge = Forge::start(&cluster, &[("index.html", "first")]);

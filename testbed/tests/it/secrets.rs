@@ -141,6 +141,7 @@ fn keys(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_hosts_keep_their_keys_together() {
     if !testkit::root::granted("cluster_hosts_keep_their_keys_together") {
         return;
