@@ -212,7 +212,8 @@ impl Bank {
 
     fn script(&self, host: &Cluster, verb: &str, ways: &[String]) -> Command {
         let mut command = beside(host, "/usr/bin/python3");
-        command.arg(shell::root().join("testbed/src/scenario/pg/bank.py")).arg(verb).arg(&self.history).args(ways);
+        // As text, because a virtual machine has no source tree.
+        command.args(["-c", include_str!("pg/bank.py"), verb]).arg(&self.history).args(ways);
         command
     }
 

@@ -29,6 +29,7 @@ pub(super) fn run() {
     });
     reboot(&mut hosts);
     let doctor = || hosts.hosts[0].slipway(&["doctor"]);
+    // The host behind the NAT still warns of `hosts_cut_off`, until its own periodic check has run again.
     let has_passed = testkit::wait_for(super::TIMEOUT, || (doctor().code == 0).then_some(())).is_some();
     assert!(has_passed, "{}", doctor());
     hosts.purge();

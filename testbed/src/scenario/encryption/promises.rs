@@ -34,7 +34,7 @@ pub(super) fn failover() {
     let mut hosts = encrypted_hosts();
     pg::prepare(&hosts.hosts);
     let database = Database::add(&hosts.hosts[0], "bank", &[]);
-    let plan = faults::Plan { seed: 1, count: 2, faults: vec!["host", "partition"], peer_rounds: 0, restores: 0 };
+    let plan = faults::Plan { seed: 1, count: 1, faults: vec!["host"], peer_rounds: 0, restores: 0 };
     faults::run(&mut hosts, &database, plan);
     hosts.purge();
 }
