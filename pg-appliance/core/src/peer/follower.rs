@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use host_types::datastore::{Cause, ClusterState, Member, Phase, Source, Status, Topology, View};
+use host_types::datastore::{Action, Cause, ClusterState, Member, Phase, Source, Status, Topology, View};
 use host_types::host::LEASE_S;
 
 use super::primary::next_generation;
@@ -112,10 +112,11 @@ impl Peer {
             is_final.then_some((report.position, !state.released.contains(seat), report.id))
         };
         let best = view.wanted.seats.keys().try_fold(None, |best, seat| Some(best.max(Some(offer(seat)?)))).flatten();
-        let source = match (self.health.epoch, state.source) {
-            (Some(_), _) => Source::Copy,
-            (None, Some(first @ (Source::Empty | Source::Fork(_)))) => first,
-            (None, _) => Source::Backup(None),
+        let source = match (self.health.epoch, view.open_request().map(|request| request.action), state.source) {
+            (Some(_), ..) => Source::Copy,
+            (None, Some(Action::Renew(asked @ Source::Backup(_))), _) => asked,
+            (None, _, Some(first @ (Source::Empty | Source::Fork(_)))) => first,
+            (None, ..) => Source::Backup(None),
         };
         let wins = !view.wanted.frozen && best.is_some_and(|(.., id)| id == self.me);
         let next = next_generation(state, Cause::Rescue, self.wall_ms.max(state.epoch + 1), Some(source));

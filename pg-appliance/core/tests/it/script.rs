@@ -81,6 +81,7 @@ fn command(cluster: &mut Cluster, line: &str) {
         "chain" => cluster.view.wanted.topology = Topology::Chain,
         "freeze" | "thaw" => cluster.view.wanted.frozen = verb == "freeze",
         "switchover" => cluster.ask(Action::Switchover(first)),
+        "restore" => cluster.ask(Action::Renew(Source::Backup(Some(first.into())))),
         "upgrade" | "upgrade-badly" => {
             cluster.upgrades_fail = verb != "upgrade";
             cluster.ask(Action::Renew(Source::Upgrade));
