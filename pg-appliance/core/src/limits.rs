@@ -14,6 +14,10 @@ pub const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an async standby may receive nothing before it leaves the chain and follows the primary directly.
 pub const ASYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a streaming standby that is given another upstream still counts as streaming. Every new datastore has such a move, and
+/// commands that need all members would be refused during it.
+pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// How long a sync may receive nothing before it takes over. A primary that could reach any member has replaced it by
 /// then.
 pub const STRANDED_AFTER: Duration = Duration::from_secs(15);

@@ -12,7 +12,7 @@ use stdx::{Instant, Machine};
 use crate::event::{Commits, Config, Effect, Event, Health, Outcome};
 use crate::limits::{
     DOUBLINGS_MAX, FAILURES_MAX, HANDOVER_TIMEOUT, LEASE_MARGIN, PAUSE_TIMEOUT, POSITION_EVERY, PROPOSAL_TIMEOUT,
-    REPAIR_AGAIN, RETRY_FIRST, SYNC_TIMEOUT, TICK,
+    RECONNECT_TIMEOUT, REPAIR_AGAIN, RETRY_FIRST, SYNC_TIMEOUT, TICK,
 };
 
 mod follower;
@@ -59,6 +59,8 @@ pub struct Peer {
     attached_until: Instant,
     /// No rewind or copy begins before this, after one has failed.
     repair_at: Instant,
+    /// The timeline that it streamed when it was given another upstream, and until when it reports that one while it connects.
+    reconnecting: Option<(u32, Instant)>,
     pool: Option<String>,
     paused: bool,
     leaving: bool,
@@ -89,6 +91,7 @@ impl Peer {
             held_at: None,
             attached_until: Instant::START,
             repair_at: Instant::START,
+            reconnecting: None,
             pool: None,
             paused: true,
             leaving: false,
@@ -197,6 +200,9 @@ impl Peer {
             return;
         }
         let was = (self.is_primary(), matches!(self.ordered, Config::Standby(_)));
+        let moves = matches!((&self.ordered, &config), (Config::Standby(Some(_)), Config::Standby(Some(_))));
+        self.reconnecting =
+            self.health.streams.filter(|_| moves).map(|timeline| (timeline, self.now.after(RECONNECT_TIMEOUT)));
         (self.order, self.ordered, self.outcome, self.held_at) = (self.order + 1, config.clone(), None, None);
         if was != (self.is_primary(), matches!(config, Config::Standby(_))) {
             self.health = Health { epoch: self.health.epoch, full: self.health.full, ..Health::default() };
@@ -224,12 +230,13 @@ impl Peer {
     fn announce(&mut self, effects: &mut Vec<Effect>) {
         let state = self.view.as_ref().and_then(|view| view.state.as_ref());
         let (told, at) = &self.announced;
+        let reconnecting = self.reconnecting.filter(|(_, until)| self.now < *until && self.failures == 0);
         let mut report = Report {
             id: self.me,
             generation: state.map_or(0, |state| state.generation),
             status: state.map_or(Status::Starting, |state| self.status(state)),
             position: told.position,
-            streams: self.health.streams,
+            streams: self.health.streams.or(reconnecting.map(|(timeline, _)| timeline)),
             forks: self.health.forks.clone(),
             paused: self.paused,
             leaving: self.leaving,

@@ -470,6 +470,8 @@ impl Cluster {
                 }
                 postgres.disk.as_mut()?.is_standby = true;
                 postgres.mode = Mode::Standby(upstream.as_ref().map(|address| address.parse().unwrap()));
+                // It connects again.
+                postgres.streams = None;
             }
         }
         Some(())

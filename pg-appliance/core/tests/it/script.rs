@@ -32,6 +32,23 @@ fn scripts() {
     });
 }
 
+/// The second standby first follows the primary, and then the sync. A command that needs all members must not fail meanwhile.
+#[test]
+fn new_cluster_stays_settled_while_a_standby_changes_its_upstream() {
+    for seed in 0..20 {
+        let mut cluster = Cluster::new(seed);
+        cluster.order_ms_max = 400;
+        cluster.scale(3);
+        let mut was_settled = false;
+        for _ in 0..2000 {
+            cluster.run(Duration::from_millis(10)).unwrap();
+            assert!(cluster.view.is_settled() || !was_settled, "seed {seed}: {:?}", cluster.view);
+            was_settled = cluster.view.is_settled();
+        }
+        assert!(was_settled, "seed {seed}");
+    }
+}
+
 pub(crate) fn describe(state: &ClusterState) -> String {
     let mut text = format!("{} {:?}: primary m{}", state.generation, state.cause, state.primary.seat);
     let lists: [(&str, &[MemberId]); 3] =
