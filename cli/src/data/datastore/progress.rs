@@ -44,7 +44,8 @@ pub(super) fn members(view: &View) -> Vec<Vec<String>> {
 }
 
 pub(super) fn failed(view: &View, why: &str) -> anyhow::Error {
-    Fault::DatastoreFailed.error(format!("{}: {}", view.wanted.name, os::text::plain(why))).into()
+    let hint = format!("`slipway {} logs` shows the database's log", view.wanted.kind.engine().command);
+    Fault::DatastoreFailed.error(format!("{}: {}", view.wanted.name, os::text::plain(why))).hint(hint).into()
 }
 
 pub(super) fn follow(

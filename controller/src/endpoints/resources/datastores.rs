@@ -173,7 +173,8 @@ fn try_bucket(controller: &Controller, call: &Call, view: &View, url: &str) -> R
 
 fn is_idle(controller: &Controller, view: &View) -> Result<(), ApiError> {
     if view.wanted.frozen {
-        return Err(datastores::not_now(view, "is frozen").hint("`slipway pg set frozen=off` unfreezes it"));
+        let hint = format!("`slipway {} set frozen=off` unfreezes it", view.wanted.kind.engine().command);
+        return Err(datastores::not_now(view, "is frozen").hint(hint));
     }
     let is_busy = view.open_request().is_some()
         || ACTIVE_DEPLOYMENTS.get(&controller.store, &[view.wanted.app.as_str()])?.is_some();

@@ -127,7 +127,8 @@ pub(crate) fn remove_rest(store: &StoreClient, app: &App) -> Result<(), ApiError
 }
 
 pub(crate) fn not_now(view: &View, why: &str) -> ApiError {
-    Fault::DatastoreNotReady.error(format!("{} {why}", view.wanted.name))
+    let hint = format!("`slipway {} info` shows the state of each member", view.wanted.kind.engine().command);
+    Fault::DatastoreNotReady.error(format!("{} {why}", view.wanted.name)).hint(hint)
 }
 
 pub(crate) fn serving(view: &View) -> Result<&Member, ApiError> {
