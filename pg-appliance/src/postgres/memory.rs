@@ -22,8 +22,11 @@ use crate::site::Site;
 /// Maximum interval between measurements.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Interval between checks of the whole host's memory, which is one cheap read. A core fills 20 MB in that time.
+/// Shortest interval between checks of the whole host's memory, which is one cheap read.
 const CHECK_INTERVAL: Duration = Duration::from_millis(15);
+
+/// The memory that one core fills in [`CHECK_INTERVAL`].
+const FILLED_BYTES: u64 = 20 << 20;
 
 /// Change of the host's anonymous memory that starts a measurement early.
 const GROWTH_BYTES: u64 = 8 << 20;
@@ -81,6 +84,7 @@ impl Drop for Guard {
 fn watch(budget_bytes: &AtomicU64) {
     let mut ending = Vec::new();
     let mut inherited = BTreeMap::new();
+    let cores = std::thread::available_parallelism().map_or(u64::MAX, |cores| cores.get() as u64);
     while let budget @ 1.. = budget_bytes.load(Ordering::SeqCst) {
         let before = host_bytes();
         let mut usage = usage();
@@ -100,11 +104,18 @@ fn watch(budget_bytes: &AtomicU64) {
             }
         }
         let due = os::clock::now().after(MEASURE_INTERVAL);
-        os::clock::pause(CHECK_INTERVAL);
+        let interval = check_interval(budget.saturating_sub(usage.values().sum()), cores);
+        os::clock::pause(interval);
         while os::clock::now() < due && host_bytes().abs_diff(before) < GROWTH_BYTES {
-            os::clock::pause(CHECK_INTERVAL);
+            os::clock::pause(interval);
         }
     }
+}
+
+/// The time in which all cores together fill half of the room that is left. On a busy host every check starts a measurement.
+fn check_interval(room_bytes: u64, cores: u64) -> Duration {
+    let checks = u32::try_from(room_bytes / 2 / FILLED_BYTES / cores).unwrap_or(u32::MAX);
+    CHECK_INTERVAL.saturating_mul(checks).clamp(CHECK_INTERVAL, MEASURE_INTERVAL)
 }
 
 fn host_bytes() -> u64 {
@@ -186,6 +197,12 @@ mod tests {
         let one_large = [182, 181, 130].map(|budget| ended([120, 50, 10, 2], budget));
         assert_eq!(one_large, [vec![], vec![2], vec![2, 3]]);
         assert_eq!([273, 270].map(|budget| ended([90, 50, 40, 2], budget)), [vec![], vec![2]]);
+    }
+
+    #[test]
+    fn checks_are_rarer_while_much_room_is_left() {
+        let intervals = [(0, 1), (320, 2), (320, 64), (8000, 2)].map(|(mib, cores)| check_interval(mib << 20, cores));
+        assert_eq!(intervals.map(|interval| interval.as_millis()), [15, 60, 15, 200]);
     }
 
     #[test]
