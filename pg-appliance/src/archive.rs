@@ -13,6 +13,7 @@ use api::keyring::Confidential;
 use bucket::Bucket;
 use pg_appliance_core::archive::{BACKUPS, Backup, expired};
 use pg_appliance_core::lineage::{self, Lineage};
+use pg_appliance_core::packing;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use rpc::Client;
@@ -62,9 +63,7 @@ pub(crate) fn buffer() -> Vec<u8> {
 
 fn seal(key: &LessSafeKey, name: &str, content: &[u8]) -> Vec<u8> {
     let (mut sealed, mut nonce) = (buffer(), [0; NONCE_LEN]);
-    sealed.resize(lz4_flex::block::get_maximum_output_size(content.len()), 0);
-    let length = lz4_flex::compress_into(content, &mut sealed).expect("the buffer fits the worst case");
-    sealed.truncate(length);
+    packing::pack(content, &mut sealed);
     sealed.extend(u32::try_from(content.len()).expect("objects are small").to_le_bytes());
     os::entropy::fill(&mut nonce);
     key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(name), &mut sealed)
@@ -77,8 +76,7 @@ fn unseal(key: &LessSafeKey, name: &str, sealed: &mut [u8], content: &mut Vec<u8
     let (sealed, nonce) = sealed.split_last_chunk_mut()?;
     let (packed, length) =
         key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(name), sealed).ok()?.split_last_chunk()?;
-    content.resize((u32::from_le_bytes(*length) as usize).min(PART_BYTES), 0);
-    (lz4_flex::decompress_into(packed, content).ok()? == content.len()).then_some(())
+    packing::unpack(packed, (u32::from_le_bytes(*length) as usize).min(PART_BYTES), content)
 }
 
 fn key_of(text: &str) -> LessSafeKey {

@@ -37,6 +37,7 @@ pub mod archive;
 mod event;
 pub mod limits;
 pub mod lineage;
+pub mod packing;
 mod peer;
 
 pub use event::{Commits, Config, Effect, Event, Follower, Health, Outcome, Spare};
