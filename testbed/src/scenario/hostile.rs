@@ -150,13 +150,14 @@ fn greed(cluster: &Cluster, depth: Depth, is_due: impl Fn(&str) -> bool, report:
     for (what, line, told) in GREEDY.into_iter().filter(|(what, _, told)| is_due(told) && fits(what)) {
         app.change(&[("pack/bin/compile", &format!("#!/bin/bash\n{line}\n"))]);
         let end = os::clock::now().after(Duration::from_secs(if depth == Depth::Full { 5 } else { 0 }));
-        let quiet = p99(cluster, || os::clock::now() >= end);
+        let quiet = p99(cluster, depth, || os::clock::now() >= end);
         std::thread::scope(|scope| {
-            // The pusher has a machine of their own, and takes nothing from apps.
-            let push = scope.spawn(|| {
-                app.inside("chrt", &["--idle", "0", "sh", "-c", "git push slipway main 2>&1 | tail -n 40"]).stdout
-            });
-            report.waits.push((what, quiet, p99(cluster, || push.is_finished())));
+            // For figures, the pusher has a machine of their own, and takes nothing from apps. Beside other tests it would starve.
+            let policy = if depth == Depth::Full { "--idle" } else { "--other" };
+            let words = [policy, "0", "sh", "-c", "git push slipway main 2>&1 | tail -n 40"];
+            let app = &app;
+            let push = scope.spawn(move || app.inside("chrt", &words).stdout);
+            report.waits.push((what, quiet, p99(cluster, depth, || push.is_finished())));
             let said = push.join().unwrap();
             report.note("greed", what, (said.contains(told) && said.contains("rejected")).then_some(()).ok_or(&said));
         });
@@ -232,15 +233,15 @@ fn compare(cluster: &Cluster, before: &(Snapshot, String), depth: Depth, report:
     }
 }
 
-/// Ask the victim some hundred times a second.
-fn p99(cluster: &Cluster, is_over: impl Fn() -> bool) -> Duration {
+/// Ask the victim again and again: some hundred times a second for figures.
+fn p99(cluster: &Cluster, depth: Depth, is_over: impl Fn() -> bool) -> Duration {
     let (mut connection, mut waits) =
         (Connection::open(&cluster.net, HTTP_PORT, Duration::from_secs(30)).unwrap(), Vec::new());
     while !is_over() {
         let start = os::clock::now();
         assert_eq!(connection.get("victim.slipway.localhost", "/").unwrap().status, 200);
         waits.push(os::clock::now().since(start));
-        os::clock::pause(Duration::from_millis(2));
+        os::clock::pause(Duration::from_millis(if depth == Depth::Full { 2 } else { 100 }));
     }
     percentile(waits, 99)
 }
