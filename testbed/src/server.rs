@@ -35,11 +35,9 @@ pub trait Server {
 /// # Panics
 /// If the package cannot be made.
 pub fn stage_releases(binary: &Path, dir: &Path) {
-    // Debug information is most of a development binary, and would be compressed four times.
+    // Symbols are half of a development binary, and would be compressed four times.
     let small = dir.join("binary");
-    let _ =
-        crate::shell::run(std::process::Command::new("strip").args(["--strip-debug", "-o"]).arg(&small).arg(binary))
-            .ok();
+    let _ = crate::shell::run(std::process::Command::new("strip").arg("-o").arg(&small).arg(binary)).ok();
     for revision in ["1", "2"] {
         // `slipway upgrade` tells builds apart by their digests.
         std::fs::File::options().append(true).open(&small).unwrap().write_all(revision.as_bytes()).unwrap();

@@ -53,9 +53,13 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
         let status = Command::new(std::env::current_exe()?).arg("ci").args(args).env("CI", "true").status()?;
         return if status.success() { Ok(()) } else { bail!("ci failed") };
     }
-    check_sources()?;
     let _layers = cache::claim_layers()?;
-    let listings = list(&suite::build(crate::plain_cargo(), suite::INTEGRATION_TESTS)?)?;
+    let listings = std::thread::scope(|scope| {
+        let checked = scope.spawn(check_sources);
+        let built = suite::build(crate::plain_cargo(), suite::INTEGRATION_TESTS);
+        checked.join().expect("the checks do not panic")?;
+        list(&built?)
+    })?;
     let clusters = listings.iter().find(|listing| listing.has_cluster_tests).context("the test bed has tests")?;
     // Tidy reads the tests' files, and cannot tell whether they are compiled.
     for test in crate::tidy::promises::tests() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// The number of shares of the slow tests. A run takes one, so a slow test runs for one commit in this many.
-pub(super) const SHARES: usize = 8;
+pub(super) const SHARES: usize = 12;
 
 /// The test that fills the cache of stack layers. It runs before all that use the cache.
 pub(super) const LAYERS_TEST: &str = "stack_layers_are_built_and_cached";

@@ -20,7 +20,7 @@ pub(super) fn run<T: Send, R: Send>(items: &Receiver<T>, work: impl Fn(T) -> R +
     let mut results = Vec::new();
     std::thread::scope(|scope| {
         let mut started = 0;
-        let mut idle_percent = 0;
+        let mut spare = Spare::default();
         loop {
             let running = started - results.len();
             let next = match running {
@@ -28,7 +28,7 @@ pub(super) fn run<T: Send, R: Send>(items: &Receiver<T>, work: impl Fn(T) -> R +
                     Ok(item) => Some(item),
                     Err(_) => return,
                 },
-                _ if admits(running, cores, idle_percent) => items.try_recv().ok(),
+                _ if admits(running, cores, spare) => items.try_recv().ok(),
                 _ => None,
             };
             if let Some(item) = next {
@@ -36,14 +36,13 @@ pub(super) fn run<T: Send, R: Send>(items: &Receiver<T>, work: impl Fn(T) -> R +
                 let work = &work;
                 scope.spawn(move || sender.send(catch_unwind(AssertUnwindSafe(|| work(item)))).is_ok());
                 started += 1;
-                idle_percent = 0;
+                spare = Spare::default();
                 continue;
             }
-            let before = idle_ticks();
+            let before = Spare::ticks();
             match finished.recv_timeout(SAMPLE) {
                 Ok(result) => results.push(result.unwrap_or_else(|panic| resume_unwind(panic))),
-                // A tick is a hundredth of a second.
-                Err(_) => idle_percent = idle_ticks().saturating_sub(before) / SAMPLE.as_secs(),
+                Err(_) => spare = Spare::ticks().percent_since(before),
             }
         }
     });
@@ -57,16 +56,34 @@ pub(super) fn queue<T>(items: impl IntoIterator<Item = T>) -> Receiver<T> {
     queue
 }
 
-fn admits(running: usize, cores: usize, idle_percent: u64) -> bool {
-    running < cores || (running < 3 * cores && idle_percent >= IDLE_PERCENT_MIN)
+/// A cluster uses the processors also while it waits, so many at once are started only if nothing else wants the time.
+fn admits(running: usize, cores: usize, spare: Spare) -> bool {
+    running < cores
+        || (running < 2 * cores && spare.idle + spare.yielding >= IDLE_PERCENT_MIN)
+        || (running < 3 * cores && spare.idle >= IDLE_PERCENT_MIN)
 }
 
-/// The idle time of all processors, with the time of programs that yield to others, such as the build beside the tests. Time spent
-/// waiting for a disk does not count.
-fn idle_ticks() -> u64 {
-    let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    let field = |index| stat.split_whitespace().nth(index).and_then(|ticks| ticks.parse::<u64>().ok()).unwrap_or(0);
-    field(2) + field(4)
+/// Time of all processors that a job could have. Time spent waiting for a disk does not count.
+#[derive(Clone, Copy, Debug, Default)]
+struct Spare {
+    idle: u64,
+    /// The time of programs that yield to others, such as the build beside the tests.
+    yielding: u64,
+}
+
+impl Spare {
+    /// Hundredths of a second since the machine started.
+    fn ticks() -> Spare {
+        let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+        let field = |index| stat.split_whitespace().nth(index).and_then(|ticks| ticks.parse().ok()).unwrap_or(0);
+        Spare { idle: field(4), yielding: field(2) }
+    }
+
+    /// Percent of one core, if `before` was taken one [`SAMPLE`] earlier.
+    fn percent_since(self, before: Spare) -> Spare {
+        let percent = |now: u64, before| now.saturating_sub(before) / SAMPLE.as_secs();
+        Spare { idle: percent(self.idle, before.idle), yielding: percent(self.yielding, before.yielding) }
+    }
 }
 
 #[cfg(test)]
@@ -101,9 +118,12 @@ mod tests {
 
     #[test]
     fn more_jobs_than_cores_need_idle_time_and_have_a_limit() {
-        assert!(admits(1, 2, 0));
-        assert!(!admits(2, 2, 59));
-        assert!(admits(5, 2, 60));
-        assert!(!admits(6, 2, 200));
+        let admits = |running, idle, yielding| admits(running, 2, Spare { idle, yielding });
+        assert!(admits(1, 0, 0));
+        assert!(!admits(2, 30, 29));
+        assert!(admits(3, 30, 30));
+        assert!(!admits(4, 59, 100));
+        assert!(admits(5, 60, 0));
+        assert!(!admits(6, 200, 0));
     }
 }

@@ -44,10 +44,8 @@ fn real_binary() -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn root_real_package_passes_lintian_and_purge_leaves_nothing() {
-    if !testkit::root::granted("root_real_package") {
-        return;
-    }
     let dir = TempDir::new("lifecycle");
     // As the release profile does.
     let binary = dir.path().join("slipway");
