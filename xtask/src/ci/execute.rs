@@ -1,9 +1,9 @@
 //! Runs one test binary, reads its progress, and stops it if it hangs.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
-use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::mpsc::channel;
 use std::time::Duration;
 #[expect(clippy::disallowed_types, reason = "the chores link nothing of the platform")]
 use std::time::Instant;
@@ -16,6 +16,9 @@ pub(super) const PROGRESS_TIMEOUT: Duration = Duration::from_mins(25);
 /// Lines of a failure's message that are repeated at the end.
 const MESSAGE_LINES_MAX: usize = 6;
 
+/// The line that the runner adds to a binary's output when the binary has exited.
+const END: &[u8] = b"\0end";
+
 /// A run in which no test failed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Passed {
@@ -27,42 +30,38 @@ pub(super) struct Passed {
 #[expect(clippy::disallowed_types, reason = "the chores link nothing of the platform")]
 pub(super) fn execute(label: &str, command: &mut Command, timeout: Duration) -> Result<Passed> {
     let start = Instant::now();
-    let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context("start a test binary")?;
-    let stdout = BufReader::new(child.stdout.take().context("a test binary has an output")?);
+    let (reader, mut writer) = std::io::pipe()?;
+    let mut child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).spawn().context("start a test binary")?;
     let (sender, lines) = channel();
-    // Not joined: a process that a test left behind may hold the pipe open.
-    std::thread::Builder::new()
-        .name("test-output".to_owned())
-        .spawn(move || stdout.split(b'\n').map_while(Result::ok).try_for_each(|line| sender.send(line)))?;
+    // A process that a test left behind may hold the pipe open, so the output ends with a mark.
+    std::thread::Builder::new().name("test-output".to_owned()).spawn(move || {
+        BufReader::new(reader).split(b'\n').map_while(Result::ok).try_for_each(|line| sender.send(line))
+    })?;
     let mut progress = Progress::default();
     let mut deadline = start + timeout;
+    let mut is_killed = false;
     let status = loop {
-        match lines.recv_timeout(Duration::from_millis(100)) {
-            Ok(line) => {
-                if progress.take(&String::from_utf8_lossy(&line)) {
-                    deadline = Instant::now() + timeout;
-                }
-            }
-            Err(RecvTimeoutError::Disconnected) => break child.wait()?,
-            Err(RecvTimeoutError::Timeout) => {
-                if let Some(status) = child.try_wait()? {
-                    lines.try_iter().for_each(|line| _ = progress.take(&String::from_utf8_lossy(&line)));
-                    break status;
-                }
-            }
+        let line = lines.recv_timeout(Duration::from_millis(100));
+        if line.is_ok_and(|line| progress.take(&String::from_utf8_lossy(&line))) {
+            deadline = Instant::now() + timeout;
+        }
+        if let Some(status) = child.try_wait()? {
+            break status;
         }
         if Instant::now() >= deadline {
             child.kill()?;
-            // With one thread, the harness begins a test's line at its start, and that part arrives only now.
-            let begun = lines.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
-            let begun = String::from_utf8_lossy(&begun);
-            progress
-                .slow
-                .extend(begun.strip_prefix("test ").and_then(|rest| rest.split(' ').next()).map(str::to_owned));
-            progress.summary.push(format!("killed: no test finished for {timeout:?}; running: {:?}", progress.slow));
+            is_killed = true;
             break child.wait()?;
         }
     };
+    writer.write_all(&[b"\n", END, b"\n"].concat())?;
+    lines.iter().take_while(|line| line != END).for_each(|line| _ = progress.take(&String::from_utf8_lossy(&line)));
+    if is_killed {
+        // With one thread, the harness begins a test's line at its start.
+        let begun = progress.output.lines().last().and_then(|line| line.strip_prefix("test ")?.split(' ').next());
+        progress.slow.extend(begun.map(str::to_owned));
+        progress.summary.push(format!("killed: no test finished for {timeout:?}; running: {:?}", progress.slow));
+    }
     if !status.success() {
         eprintln!("{}\n{:>6.1} s     FAILED  {label}", progress.output, start.elapsed().as_secs_f64());
         bail!("{label}: {status}\n{}", progress.summary.join("\n"));
@@ -144,6 +143,12 @@ mod tests {
         assert_eq!(run("echo 'test result: ok. 3 passed; 0 failed'", PROGRESS_TIMEOUT).unwrap(), 3);
         let error = run("echo 'test a::b ... FAILED'; exit 101", PROGRESS_TIMEOUT).unwrap_err().to_string();
         assert!(error.contains("a::b ... FAILED"), "{error}");
+    }
+
+    #[test]
+    fn all_output_counts_although_the_binary_has_long_exited() {
+        let script = "seq 100000; echo 'test result: ok. 2 passed; 0 failed'";
+        assert!((0..5).all(|_| run(script, PROGRESS_TIMEOUT).unwrap() == 2));
     }
 
     #[test]
