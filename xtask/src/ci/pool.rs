@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 /// The period over which the load is measured. A cluster that has just been started shows in it.
-const SAMPLE: Duration = Duration::from_secs(3);
+const SAMPLE: Duration = Duration::from_secs(2);
 
 /// The idle time, in percent of one core, from which one more job starts.
 const IDLE_PERCENT_MIN: u64 = 60;
