@@ -40,11 +40,15 @@ const isSame = (old, next) => old.nodeName === next.nodeName && old.id === next.
 
 // Makes the children of `parent` equal those of `source`. Nodes stay where possible, and with them focus, input and open dialogs.
 function update(parent, source) {
+  const dialog = parent.querySelector(":popover-open");
+  const hasDialog = (node) => dialog && node.querySelector?.(`#${CSS.escape(dialog.id)}`);
   let old = parent.firstChild;
   for (const next of [...source.childNodes]) {
     let match = old;
-    // The nodes before an element with the same id have been removed, or have moved further down.
-    while (next.id && match && match.id !== next.id) match = match.nextSibling;
+    // The nodes before an element with the same id, or with the open dialog, have been removed, or have moved further down.
+    if (next.id) while (match && match.id !== next.id) match = match.nextSibling;
+    else if (hasDialog(next)) while (match && !hasDialog(match)) match = match.nextSibling;
+    else if (next.nodeType === Node.ELEMENT_NODE && match?.nodeType === Node.TEXT_NODE) match = match.nextSibling;
     if (!match || !(next.id ? match.nodeName === next.nodeName : isSame(match, next))) {
       parent.insertBefore(next, old);
       continue;

@@ -19,9 +19,21 @@ run(async (browser) => {
   await page.goto("/hosts");
   assert.equal(await page.locator("[id^=host-] .state.good").count(), 3);
   assert(hostsOfShop().includes(HOST));
+  // The page's first update comes while its dialog is open, and removes nodes in front of it.
+  let letUpdate;
+  const mayUpdate = new Promise((resolve) => (letUpdate = resolve));
+  await page.route(`**/hosts/${HOST}`, async (route) => {
+    if (route.request().resourceType() === "eventsource") await mayUpdate;
+    await route.continue().catch(() => {});
+  });
   await page.getByRole("link", { name: HOST, exact: true }).click();
   await page.getByRole("button", { name: "Drain", exact: true }).first().click();
   await dialog.locator("[name=confirm]").fill(HOST);
+  await page.locator("h1").evaluate((title) => title.parentElement.insertAdjacentHTML("beforebegin", "<p class=outdated></p>"));
+  letUpdate();
+  await page.locator(".outdated").waitFor({ state: "detached" });
+  assert.equal(await dialog.count(), 1, "an update has closed the dialog");
+  assert.equal(await dialog.locator("[name=confirm]").inputValue(), HOST);
   await page.keyboard.press("Enter");
   await state("Drained");
   assert.equal(hostsOfShop().filter((host) => host !== HOST).length, 3);
