@@ -56,13 +56,11 @@ fn root_sealed_values_reach_their_program_alone() {
         args: ["/bin/sh", "-c", "test ${#PASSWORD} = 28"].map(str::to_owned).into(),
         ..endpoints::Exec::default()
     };
-    let (mut stream, _) = bench
+    let (mut stream, early) = bench
         .client()
         .upgrade(&endpoints::EXEC, &["sealed"], &[], rpc::attach::PROTOCOL, &exec)
         .expect("run a program");
-    let ended =
-        std::iter::from_fn(|| read_frame(&mut stream).ok().flatten()).find(|frame| matches!(frame, Frame::Exit(_)));
-    assert_eq!(ended, Some(Frame::Exit(0)));
+    assert_eq!(read_all(&early, &mut stream), (String::new(), 0));
     // The cluster has a new key: what is kept of the job changes, and the job does not notice.
     let before = bench.status(&job);
     let row = CLAIMS.get(&bench.store.client, &["h", job.as_str()]).expect("read the claim").expect("a claim");
