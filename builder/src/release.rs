@@ -42,8 +42,10 @@ impl Pipeline<'_> {
             self.output.warn(&format!("web listens on port {port}, not on $PORT: routing requests to port {port}"));
             return self.release(&ReleaseSpec { web_port: Some(port), ..*spec }, build);
         }
-        self.output.detail("rolled back");
-        let error = rollout::failure(reason, &release, &self.context.app.name);
+        if !deployment.was_left_running() {
+            self.output.detail("rolled back");
+        }
+        let error = rollout::failure(&deployment, &release, &self.context.app.name);
         let advice = &deployment.progress.advice;
         Err(if advice.is_empty() { error } else { error.hint(spec.changes.adapt(&advice.join("\n"))) })
     }

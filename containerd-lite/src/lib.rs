@@ -40,6 +40,7 @@ pub mod container_spec;
 pub mod core;
 pub mod disk;
 mod effects;
+mod first_request;
 mod follow;
 mod health;
 pub mod jobdir;

@@ -336,3 +336,23 @@ pub(crate) const PORT_SETTLE: Duration = Duration::from_secs(2);
 /// Maximum number of ports that one scan connects to, and the timeout of each step of a connection.
 pub(crate) const PORT_PROBES_MAX: usize = 8;
 pub(crate) const PORT_PROBE_WAIT: Duration = Duration::from_secs(1);
+
+/// Timeout of a web job's first request, which doubles with each one that expires. A job that is silent and idle for as long is taken
+/// to speak another protocol.
+pub(crate) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The first and the longest pause between the first requests to a job.
+pub(crate) const FIRST_REQUEST_PAUSE_FIRST: Duration = Duration::from_millis(20);
+pub(crate) const FIRST_REQUEST_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Bytes of the response to a first request that are read.
+pub(crate) const FIRST_RESPONSE_BYTES_MAX: usize = 16 << 10;
+
+/// Time for which a new job may answer with a server error. Its first requests may fail while it connects to its database.
+pub(crate) const ERROR_GRACE: Duration = Duration::from_secs(3);
+
+/// Time for which a host remembers the last answer of a job that was stopped before its replacement started.
+pub(crate) const LAST_ANSWER_KEPT: Duration = Duration::from_mins(30);
+
+/// Timeout of the request for that answer, which delays the stop.
+pub(crate) const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);

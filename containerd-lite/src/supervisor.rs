@@ -16,6 +16,7 @@ use host_api::discovery::{Instance, InstanceState};
 use host_types::host::Claim;
 use host_types::job::{CheckKind, DownReason, HealthCheck, JobSpec, JobState, JobStatus, Lifecycle, NetworkMode};
 use host_types::limit::AtLimit;
+use host_types::readiness::NO_PORT;
 use host_types::{AppId, Digest, Fault, HostId, JobId, VolumeName};
 use os::file::Durability;
 use os::signal::Shutdown;
@@ -48,6 +49,7 @@ use crate::workers::Workers;
 mod monitoring;
 mod pausing;
 mod port_scan;
+mod readiness;
 mod recover;
 mod suspend;
 
@@ -148,6 +150,7 @@ pub(crate) struct Supervisor {
     /// Alive as long as a collection is under way.
     collecting: Weak<()>,
     look_at: Instant,
+    last_answers: readiness::LastAnswers,
     rest: Rest,
 }
 
@@ -193,6 +196,7 @@ impl Supervisor {
             collect_at: os::clock::now().after(limits::COLLECT_FIRST),
             collecting: Weak::new(),
             look_at: os::clock::now().after(limits::LOOK_PERIOD),
+            last_answers: Arc::default(),
             rest: Rest::Busy,
             parts,
         }
@@ -335,6 +339,8 @@ impl Supervisor {
                 started_ms: 0,
                 ended_ms: now,
                 chosen_port: None,
+                first_answer: None,
+                overdue: None,
                 paused: false,
                 limits: Vec::new(),
             });
@@ -460,14 +466,18 @@ impl Supervisor {
             Health::StartFailed { reason } => {
                 let sockets = entry.port().zip(entry.pid).map(|(port, pid)| (port, ports::listening(pid)));
                 let reason = said(reason);
-                let why = match sockets.map(|(port, sockets)| (port, host_types::listening::advice(port, &sockets), sockets.is_empty())) {
+                let why = match sockets
+                    .map(|(port, sockets)| (port, host_types::listening::advice(port, &sockets), sockets.is_empty()))
+                {
                     Some((_, Some(advice), _)) => Fault::WrongPort.stamp(&format!("{reason}{advice}")),
                     Some((port, None, true)) => Fault::HealthCheckFailed.stamp(&format!(
-                        "{reason}; it has opened no port in that time: listen on 0.0.0.0:{port}, or allow a slow start a longer start timeout"
+                        "{reason}{NO_PORT}: listen on 0.0.0.0:{port}, or allow a slow start a longer start timeout"
                     )),
                     Some((port, None, false)) if has_image_check(&entry.claim.spec) => {
                         let JobSpec { process_type, app_name, .. } = &entry.claim.spec;
-                        format!("{reason}; to replace the image's HEALTHCHECK: `slipway port set {process_type} {port} --check tcp --app {app_name}`")
+                        format!(
+                            "{reason}; to replace the image's HEALTHCHECK: `slipway port set {process_type} {port} --check tcp --app {app_name}`"
+                        )
                     }
                     _ => reason,
                 };
@@ -538,14 +548,12 @@ impl Supervisor {
                 let claim = Arc::clone(&entry.claim);
                 self.have_done(job, Pace::Slow, move |tools| tools.clean(&claim, run).into());
             }
-            Effect::Signal { signal, .. } => {
-                let (claim, tools) = (Arc::clone(&entry.claim), Arc::clone(&self.tools));
-                self.parts.quick.push(move || tools.signal(&claim, signal));
-            }
+            Effect::Signal { signal, .. } => self.signal(job, signal),
             Effect::Freeze { .. } => self.set_still(job, Hold::Pause),
             Effect::Thaw { .. } => self.set_still(job, Hold::Resume),
             Effect::WatchHealth { run } => self.watch_health(job, run),
             Effect::ScanPorts { run, probe } => self.scan_ports(job, run, probe),
+            Effect::Request { run, timeout, compares } => self.request(job, run, timeout, compares),
             Effect::StopHealth => self.parts.checks.uncheck(job),
             Effect::Register { run } => {
                 let order = self.instance(job).map(|instance| Order::Register { run, instance: Box::new(instance) });
@@ -804,6 +812,8 @@ fn status(entry: &Entry) -> JobStatus {
         started_ms: entry.started_ms,
         ended_ms: if entry.state.is_down() { entry.ended_ms } else { 0 },
         chosen_port: record.port,
+        first_answer: entry.job.first_answer(),
+        overdue: entry.job.overdue().map(str::to_owned),
         paused: entry.job.is_paused(),
         limits: entry.limits.clone(),
     }

@@ -25,10 +25,8 @@ pub(crate) const LOG_WAIT: Duration = Duration::from_secs(10);
 /// Time that a failed deployment waits for its job's log tail. The old release already serves again.
 pub(crate) const LAST_WORDS_WAIT: Duration = Duration::from_secs(5);
 
-/// Lines of the failed job's log in the error of a deployment, and their bytes together.
-pub(crate) const LAST_WORDS_LINES: usize = 10;
-/// See [`LAST_WORDS_LINES`].
-pub(crate) const LAST_WORDS_BYTES_MAX: usize = 4_000;
+/// The last lines of a failed job's log, from which those for the error of its deployment are chosen.
+pub(crate) const LAST_WORDS_LINES: usize = 1_000;
 
 /// Interval between garbage collections.
 pub(crate) const GARBAGE_EVERY: Duration = Duration::from_secs(600);

@@ -128,6 +128,7 @@ fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, u
     let has_own_timer = progress.paused_by.is_some() || progress.share.is_some() || progress.command.is_some();
     let last = LastDeployment {
         status,
+        undone: progress.undoes.as_ref().map(|_| os::text::printable(&progress.notes.join("; "), 500)),
         changed_ms: time(finished_at).or(changed_ms).or_else(recorded_ms)?,
         timeout_ms: (!has_own_timer).then_some(u64::from(deploy_timeout) * 1_000),
         detail: os::text::printable(

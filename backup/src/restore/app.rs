@@ -7,7 +7,7 @@ use api::controller::{self as endpoints, BackupObject, DatastoreChange, HowToDep
 use api::objects::{APPS, DEPLOYMENTS, RESOURCES};
 use os::clock::WallTime;
 use stdx::IntoTree as _;
-use types::app::{App, DeploymentStatus};
+use types::app::App;
 use types::datastore::Kind;
 use types::{ApiError, AppId, Code, Fault, ReleaseId};
 
@@ -254,9 +254,9 @@ fn deploy(task: &Task<'_>, app: &App, objects: &[BackupObject]) -> Result<()> {
     let ended = task.wait(|| {
         Ok(DEPLOYMENTS.get(store, &[id.as_str()])?.map(|row| row.value).filter(|one| one.status.is_final()))
     })?;
-    match ended.status {
-        DeploymentStatus::Complete => Ok(()),
-        _ => Err(ApiError::new(
+    match ended.took_effect() {
+        true => Ok(()),
+        false => Err(ApiError::new(
             Code::DeployFailed,
             format!("the data is restored, but the release is not: {}", ended.error.unwrap_or_default()),
         )),

@@ -9,11 +9,6 @@ const MILLIS_MAX: u64 = 86_400_000;
 /// Runs each of its arguments as a command, with the app's profile.
 const ALL: &str = r#"for check; do bash -c "$check" || exit; done"#;
 
-/// The check for a process type that declares none.
-pub(crate) fn default() -> HealthCheck {
-    HealthCheck { interval_ms: 1_000, ..HealthCheck::new(CheckKind::Tcp) }
-}
-
 fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
@@ -54,7 +49,7 @@ pub(crate) fn combine(checks: &[Check], launcher: &[&str]) -> HealthCheck {
         checks.iter().filter(|check| !check.path.is_empty() || !check.command.is_empty()).collect();
     let is_plain = |check: &Check| check.command.is_empty() && check.content.is_empty() && check.httpheaders.is_empty();
     let kind = match checks.first() {
-        None => return default(),
+        None => return HealthCheck::unconfigured(),
         Some(first) if checks.iter().all(|check| is_plain(check) && path(check) == path(first)) => {
             CheckKind::Http { path: path(first) }
         }
@@ -79,7 +74,7 @@ pub(crate) fn combine(checks: &[Check], launcher: &[&str]) -> HealthCheck {
         timeout_ms: millis(timeout),
         threshold: u32::try_from(if is_lasting { attempts.clamp(1, MILLIS_MAX) } else { MILLIS_MAX })
             .unwrap_or(u32::MAX),
-        start_timeout_ms: start.max(default().start_timeout_ms),
+        start_timeout_ms: start.max(HealthCheck::unconfigured().start_timeout_ms),
     }
 }
 
@@ -102,6 +97,6 @@ mod tests {
             HealthCheck { kind, interval_ms: 7_000, timeout_ms: 5_000, threshold: 10, start_timeout_ms: 150_000 }
         );
         assert!(of(r#"{"type": "startup", "path": "/"}"#).threshold > 1_000_000);
-        assert_eq!(of(r#"{"type": "startup", "uptime": 10}"#), default());
+        assert_eq!(of(r#"{"type": "startup", "uptime": 10}"#), HealthCheck::unconfigured());
     }
 }

@@ -8,6 +8,7 @@ use api::controller::{Build, NewRelease};
 use appspec::next_release::{META_COMMIT, META_DECLARED_CHECKS, Processes, carry_over};
 use stdx::IntoTree as _;
 use types::app::{ArtifactKind, Image, Map, Port, ProcessSpec, Release};
+use types::job::HealthCheck;
 use types::manifest::Check;
 use types::{ApiError, AppName, ArtifactId, Code, Fault, ProcessType, ServiceName};
 
@@ -176,7 +177,12 @@ impl ReleaseSpec<'_> {
         if spec.ports.is_empty() && (image.is_none() || has_checks || self.start_timeout_ms.is_some()) {
             let port =
                 image.and_then(|image| types::listening::ranked_ports(image).first().copied()).unwrap_or(WEB_PORT);
-            spec.ports.push(Port { port, proto: "tcp".to_owned(), host_port: None, check: Some(checks::default()) });
+            spec.ports.push(Port {
+                port,
+                proto: "tcp".to_owned(),
+                host_port: None,
+                check: Some(HealthCheck::unconfigured()),
+            });
             if image.is_some_and(|image| image.healthcheck.is_some()) {
                 spec.image_check.get_or_insert(true);
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::app::Release;
+use types::app::{Deployment, Release};
 use types::manifest::Check;
 use types::stack::START_COMMAND;
 use types::{ApiError, AppName, Code, Fault, ProcessType};
@@ -53,8 +53,9 @@ pub(crate) fn port_to_follow(reason: &str, release: &Release, previous: Option<&
     (has_one_port && is_about_web(reason) && (is_open || is_first)).then_some(port)
 }
 
-/// The error for a deployment that was rolled back.
-pub(crate) fn failure(reason: &str, release: &Release, app: &AppName) -> ApiError {
+/// The error for a deployment that failed.
+pub(crate) fn failure(deployment: &Deployment, release: &Release, app: &AppName) -> ApiError {
+    let reason = deployment.error.as_deref().unwrap_or_default();
     let mut hints = Vec::new();
     if reason.contains("start timeout") {
         hints.push(format!("a slow start needs more time: slipway env set {START_TIMEOUT}=5m"));
@@ -63,7 +64,7 @@ pub(crate) fn failure(reason: &str, release: &Release, app: &AppName) -> ApiErro
         hints.push(format!("the command of web is the value of {START_COMMAND}"));
     }
     hints.push(format!("`slipway log --app {app}` shows more"));
-    ApiError::new(Code::DeployFailed, format!("v{} was not deployed: {reason}", release.version)).hint(hints.join("\n"))
+    ApiError::new(Code::DeployFailed, deployment.failure(release.version)).hint(hints.join("\n"))
 }
 
 /// The state of an app after a deployment.

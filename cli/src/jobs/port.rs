@@ -97,7 +97,7 @@ pub(crate) fn port(context: &Context, args: Ports) -> Result<()> {
             }
         }
         if let Some((port, millis)) = ports.iter_mut().find(|one| one.port == number).zip(timeout) {
-            port.check.get_or_insert_with(|| HealthCheck::new(CheckKind::Tcp)).start_timeout_ms = millis;
+            port.check.get_or_insert_with(HealthCheck::unconfigured).start_timeout_ms = millis;
         }
         if is_primary {
             ports.sort_by_key(|one| one.port != number);

@@ -144,7 +144,7 @@ enum Verb {
         /// Deployment id or a prefix of it; default: the running one
         id: Option<String>,
     },
-    /// Show or change the app's deployment settings: strategy=in-batches batch=2 timeout=120s settle=10s limit=1h canary=10%:60s,50%:5m volumes=shared
+    /// Show or change the app's deployment settings: strategy=in-batches batch=2 timeout=120s settle=10s warmup=5s watch=5m limit=1h canary=10%:60s,50%:5m volumes=shared
     Set {
         /// NAME=VALUE; the value `off` removes a setting
         #[arg(value_name = "NAME=VALUE")]
@@ -318,6 +318,14 @@ fn described(strategy: Strategy, rollout: &types::rollout::Rollout, batch: u32, 
     if rollout.settle_s > 0 {
         text.push_str(&format!("; new jobs stay up for {} s first", rollout.settle_s));
     }
+    if let Some(seconds) = rollout.warmup_s {
+        text.push_str(&format!("; workers must run for {seconds} s"));
+    }
+    match rollout.watch_s {
+        Some(0) => text.push_str("; later crashes roll nothing back"),
+        Some(seconds) => text.push_str(&format!("; crashes within {seconds} s roll it back")),
+        None => {}
+    }
     if rollout.share_volumes {
         text.push_str("; old and new jobs share volumes");
     }
@@ -363,6 +371,8 @@ fn apply(new: &mut NewApp, rollout: &mut RolloutChange, pair: &str) -> Result<()
             rollout.batch_size = Some(value.map_or(Ok(0), str::parse).map_err(|_| wrong())?);
         }
         ("settle", value) => rollout.settle_s = Some(or_zero(value)?),
+        ("warmup", value) => rollout.warmup_s = Some(or_zero(value)?),
+        ("watch", value) => rollout.watch_s = Some(or_zero(value)?),
         ("limit", value) => rollout.limit_s = Some(or_zero(value)?),
         ("canary", value) => {
             let steps = value.into_iter().flat_map(|text| text.split(','));
@@ -373,7 +383,7 @@ fn apply(new: &mut NewApp, rollout: &mut RolloutChange, pair: &str) -> Result<()
         ("volumes", Some(other)) => bail!(invalid(format!("volumes: {other:?} is neither shared nor exclusive"))),
         (other, _) => {
             bail!(Fault::Validation.error(format!(
-                "there is no setting {other:?}; the settings are strategy, batch, timeout, settle, limit, canary and volumes"
+                "there is no setting {other:?}; the settings are strategy, batch, timeout, settle, warmup, watch, limit, canary and volumes"
             )))
         }
     }
@@ -387,9 +397,9 @@ pub(crate) fn failure(release: &Release, ended: &Deployment) -> Option<ApiError>
     }
     let why = ended.error.as_deref().unwrap_or("it did not come up");
     let fault = Fault::stamped(why).unwrap_or(Fault::DeployFailed);
-    let error = fault.error(format!("v{} was not deployed: {why}", release.version));
+    let error = fault.error(ended.failure(release.version));
     let error = if ended.progress.advice.is_empty() { error } else { error.hint(ended.progress.advice.join("\n")) };
-    let has_jobs = ended.old_processes.values().any(|count| *count > 0);
+    let has_jobs = ended.old_processes.values().any(|count| *count > 0) && !ended.was_left_running();
     Some(if has_jobs { error.also("the old release still serves") } else { error })
 }
 
@@ -412,6 +422,7 @@ pub(crate) fn end(
         term::json(&ended)?;
     }
     if let Some(error) = failure(release, &ended) {
+        ended.warnings().flat_map(str::lines).for_each(term::note);
         return Err(error.into());
     }
     if !options.is_step {

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use host_types::host::StopOrder;
 use host_types::job::{DownReason, JobSpec, JobState, Lifecycle, Stdio};
+use host_types::readiness::FirstAnswer;
 use stdx::{Backoff, Instant, Machine, Rng};
 
 use crate::limits;
@@ -26,9 +27,11 @@ mod end;
 mod event;
 mod pause;
 mod port_search;
+mod readiness;
 mod wrong_port;
 
-pub use event::{Effect, EndSignal, Event, Found, Hold, Protocol, Retry};
+pub use event::{Effect, EndSignal, Event, Found, Hold, Protocol, Response, Retry};
+pub use readiness::Peer;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
@@ -70,6 +73,10 @@ struct Facts {
     is_service: bool,
     check: Option<Duration>,
     candidates: Option<port_search::Candidates>,
+    /// The request that it must answer, for messages.
+    first_request: Option<String>,
+    /// Whether a slow start may be loading or recovering data, which must not be interrupted.
+    keeps_data: bool,
     grace: Duration,
     drain: Duration,
 }
@@ -88,6 +95,10 @@ pub struct Job {
     last_check: String,
     wrong_port: Option<wrong_port::WrongPort>,
     search: Option<port_search::Search>,
+    requests: Option<readiness::Requests>,
+    first_answer: Option<FirstAnswer>,
+    /// Why it is still starting after its start timeout.
+    overdue: Option<String>,
     preparing_since: Option<Instant>,
     started: Option<Instant>,
     backoff: Backoff,
@@ -107,6 +118,8 @@ impl Job {
                 is_service: spec.service.is_some(),
                 check: spec.health_check().map(|check| Duration::from_millis(check.start_timeout_ms)),
                 candidates: port_search::Candidates::of(spec),
+                first_request: spec.service.as_ref().and_then(|one| Some(one.first_request.as_ref()?.to_string())),
+                keeps_data: spec.lifecycle == Lifecycle::Service && !spec.volumes.is_empty(),
                 grace: Duration::from_millis(spec.grace_ms),
                 drain: Duration::from_millis(spec.drain_ms),
             },
@@ -119,6 +132,9 @@ impl Job {
             last_check: String::new(),
             wrong_port: None,
             search: None,
+            requests: None,
+            first_answer: None,
+            overdue: None,
             preparing_since: None,
             started: None,
             backoff: Backoff::new(limits::RESTART_FIRST, limits::RESTART_LONGEST),
@@ -167,6 +183,12 @@ impl Job {
     #[must_use]
     pub fn is_checked(&self) -> bool {
         matches!(self.phase, Phase::Checking { .. })
+    }
+
+    /// Why the job is still starting after its start timeout.
+    #[must_use]
+    pub fn overdue(&self) -> Option<&str> {
+        self.overdue.as_deref().filter(|_| self.is_checked())
     }
 
     /// The phase's name, for display and traces.
@@ -236,6 +258,7 @@ impl Job {
         self.record.stopping = false;
         self.record.port = None;
         self.search = None;
+        (self.requests, self.first_answer, self.overdue) = (None, None, None);
         self.doomed = None;
         self.last_check.clear();
         self.wrong_port = None;
@@ -265,14 +288,14 @@ impl Job {
     }
 
     fn started(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        self.started = Some(now);
+        (self.started, self.requests) = (Some(now), None);
         match self.facts.check {
             Some(limit) => {
                 self.phase = Phase::Checking { until: now.after(limit + limits::CHECK_SLACK) };
                 self.begin_search(now, limit);
                 self.watch_health(effects);
             }
-            None => self.healthy(effects),
+            None => self.healthy(now, effects),
         }
     }
 
@@ -289,8 +312,10 @@ impl Job {
         }
     }
 
-    fn healthy(&mut self, effects: &mut Vec<Effect>) {
-        if self.facts.is_service {
+    fn healthy(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        if self.must_answer() {
+            self.begin_requests(now, effects);
+        } else if self.facts.is_service {
             self.phase = Phase::Registering;
             self.register(effects);
         } else {
@@ -299,7 +324,7 @@ impl Job {
     }
 
     fn up(&mut self, effects: &mut Vec<Effect>) {
-        self.phase = Phase::Up;
+        (self.phase, self.overdue) = (Phase::Up, None);
         if !self.record.announced {
             self.record.announced = true;
             self.persist(effects);
@@ -354,7 +379,7 @@ impl Job {
                     self.stop(now, order, effects);
                 }
             }
-            (Event::Healthy { .. }, Phase::Checking { .. }) => self.check_passed(effects),
+            (Event::Healthy { .. }, Phase::Checking { .. }) => self.check_passed(now, effects),
             (Event::Unhealthy { why, .. }, _) => self.unhealthy(now, why, effects),
             (Event::NeverHealthy { why, .. }, Phase::Checking { .. }) => {
                 self.last_check = why;
@@ -362,6 +387,7 @@ impl Job {
             }
             (Event::Looked { fault, cpu, .. }, _) => self.looked(now, fault, cpu, effects),
             (Event::Scanned { found, cpu, .. }, _) => self.scanned(now, found, cpu, effects),
+            (Event::Responded { response, .. }, _) => self.responded(now, response, effects),
             (Event::Registered { .. }, Phase::Registering) => {
                 self.phase = Phase::Announcing { until: now.after(limits::SEEN_WAIT) };
             }
@@ -395,6 +421,7 @@ impl Job {
                 let reason = format!("no client attached within {} s", limits::ATTACH_WAIT.as_secs());
                 self.clean(Outcome::Ended(DownReason::Failed { reason }), effects);
             }
+            Phase::Checking { until } if now < until && self.requests.is_some() => self.request(now, effects),
             Phase::Checking { until } if now < until => self.scan(effects),
             Phase::Checking { .. } => self.never_healthy(now, effects),
             Phase::Announcing { .. } => self.up(effects),
@@ -423,7 +450,9 @@ impl Machine for Job {
 
     fn deadline(&self) -> Option<Instant> {
         match self.phase {
-            Phase::Checking { until } => Some(self.scan_due().map_or(until, |due| due.min(until))),
+            Phase::Checking { until } => {
+                Some(self.scan_due().or(self.request_due()).map_or(until, |due| due.min(until)))
+            }
             Phase::Waiting { until }
             | Phase::AwaitingClient { until }
             | Phase::Announcing { until }

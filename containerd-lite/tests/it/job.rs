@@ -93,7 +93,12 @@ fn spec(words: &[&str]) -> JobSpec {
         r#"{"app":"a","app_name":"blog","process_type":"web","lifecycle":"service","args":["/bin/web"]}"#,
     )
     .expect("a minimal specification");
-    let service = |check| ServiceSpec { name: ServiceName::parse("blog-web").expect("a name"), port: 8080, check };
+    let service = |check| ServiceSpec {
+        name: ServiceName::parse("blog-web").expect("a name"),
+        port: 8080,
+        check,
+        first_request: None,
+    };
     for word in words {
         match *word {
             "system" => spec.lifecycle = Lifecycle::System,

@@ -6,6 +6,7 @@ mod bench;
 mod job;
 mod limit_monitor;
 mod port_search;
+mod readiness;
 mod root_agent;
 mod root_shim;
 mod store;

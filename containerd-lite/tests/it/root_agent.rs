@@ -273,7 +273,12 @@ fn root_death_of_the_daemon_is_noticed_by_no_job() {
         Lifecycle::Service,
         "trap 'echo bye; exit 0' TERM; n=0; while true; do n=$((n+1)); echo $n; sleep 0.05; done",
     );
-    spec.service = Some(ServiceSpec { name: ServiceName::parse("blog-web").expect("a name"), port: 8080, check: None });
+    spec.service = Some(ServiceSpec {
+        name: ServiceName::parse("blog-web").expect("a name"),
+        port: 8080,
+        check: None,
+        first_request: None,
+    });
     let job = bench.claim("two", spec);
     let before = bench.wait_up(&job);
     for _ in 0..3 {
@@ -426,7 +431,12 @@ fn root_routers_are_waited_for_at_both_ends_of_a_service() {
     // Images may name another signal than SIGTERM.
     let mut spec = script(Lifecycle::Service, "trap 'exit 0' QUIT; while true; do sleep 0.05; done");
     spec.stop_signal = Some(3);
-    spec.service = Some(ServiceSpec { name: ServiceName::parse("blog-web").expect("a name"), port: 8080, check: None });
+    spec.service = Some(ServiceSpec {
+        name: ServiceName::parse("blog-web").expect("a name"),
+        port: 8080,
+        check: None,
+        first_request: None,
+    });
     let job = bench.claim("barrier", spec);
     let registered = testkit::wait_until("the instance is registered", PATIENCE, &instance);
     assert_eq!(bench.status(&job).expect("a status").state, JobState::Starting);
@@ -556,8 +566,12 @@ fn web(port: u16, text: &str) -> JobSpec {
     let mut check = HealthCheck::new(CheckKind::Tcp);
     check.interval_ms = 50;
     check.start_timeout_ms = 3_000;
-    spec.service =
-        Some(ServiceSpec { name: ServiceName::parse("blog-web").expect("a name"), port, check: Some(check) });
+    spec.service = Some(ServiceSpec {
+        name: ServiceName::parse("blog-web").expect("a name"),
+        port,
+        check: Some(check),
+        first_request: None,
+    });
     spec
 }
 

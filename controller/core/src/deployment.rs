@@ -6,6 +6,7 @@ pub mod in_batches;
 mod machine;
 pub mod one_by_one;
 pub mod one_down_one_up;
+pub mod output;
 mod phase;
 mod reason;
 mod rehearsal;
@@ -25,7 +26,7 @@ use types::{JobId, ProcessType};
 
 use crate::barrier::Pace;
 
-pub use machine::Deployer;
+pub use machine::{Deployer, keeps_crashing};
 pub use reason::{Reason, Waiting};
 pub use rehearsal::{Stage, rehearse};
 pub use report::Report;
@@ -48,6 +49,12 @@ pub struct Order {
     pub limit: Duration,
     /// Time that new jobs must stay up before old jobs are stopped.
     pub settle: Duration,
+    /// Time that the new jobs of `warms_up` must run before old jobs are stopped, and before the deployment ends.
+    pub warmup: Duration,
+    /// Process types whose jobs are up as soon as they run.
+    pub warms_up: BTreeSet<ProcessType>,
+    /// Process types whose new jobs are left running if they do not come up in time.
+    pub may_be_late: BTreeSet<ProcessType>,
     /// Canary steps: the shares of requests that the new release receives first.
     pub canary: Vec<Trial>,
     /// Process types whose requests can be split between the releases.
@@ -164,6 +171,8 @@ pub struct Observed {
     pub new: Side,
     /// The failures, oldest first.
     pub failures: Vec<Failure>,
+    /// New jobs that still run, but have not started properly within their start timeout.
+    pub late: Vec<Failure>,
     /// State of the release command, which runs before any job of the new release serves.
     pub command: Command,
     /// Percentage of new requests sent to the new release; `None` when traffic is not split.
@@ -249,6 +258,8 @@ pub enum Effect {
     Rollback(Reason),
     /// The new release has taken over: make it the app's current release, remove the old formation, and record completion.
     Finish,
+    /// As `Finish`, but record a failure: a job is not up yet, and must not be interrupted.
+    LeaveRunning(Reason),
     /// The old formation is restored: remove the new one and record the failure.
     Fail(Reason),
 }

@@ -8,7 +8,7 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use stdx::IntoTree as _;
-use types::app::{Deployment, DeploymentStatus, Map, Release};
+use types::app::{Deployment, Map, Release};
 use types::retention::{ClusterRetention, EffectiveRetention};
 pub use types::retention::{META_BUILDS, of_app, rollback_target};
 use types::{ArtifactId, DeploymentId, ReleaseId};
@@ -100,7 +100,7 @@ pub fn surplus(past: &Past<'_>) -> Surplus {
     let mut deployments = Vec::new();
     for (nth, deployment) in past.deployments.iter().enumerate() {
         // That a release has run is known from the last deployment that brought it.
-        let complete = deployment.status == DeploymentStatus::Complete;
+        let complete = deployment.took_effect();
         let says = complete && kept.contains(&deployment.new_release) && told.insert(&deployment.new_release);
         if nth >= DEPLOYMENTS_MAX && !says && deployment.status.is_final() {
             deployments.push(deployment.id.clone());

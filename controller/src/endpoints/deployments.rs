@@ -62,7 +62,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewDeployment) 
             app,
             &release,
             id.clone(),
-            DeployRequest { how: &new.how, by: &call.by().name, made_from: None },
+            DeployRequest { how: &new.how, by: &call.by().name, made_from: None, undoes: None },
         )
     })?;
     log::info!(app:% = deployment.app, deployment:% = deployment.id, release:% = deployment.new_release;

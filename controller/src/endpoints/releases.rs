@@ -160,7 +160,7 @@ fn create_from(controller: &Controller, call: &Call, new: &NewRelease, origin: O
         if !new.deploy {
             return Ok((change, (app, release)));
         }
-        let asked = DeployRequest { how: &new.how, by: &call.by().name, made_from };
+        let asked = DeployRequest { how: &new.how, by: &call.by().name, made_from, undoes: None };
         let (change, _) = deployments::begin(controller, change, app.clone(), &release, deployment.clone(), asked)?;
         Ok((change, (app, release)))
     })?;

@@ -9,6 +9,7 @@ mod log_tail;
 mod mirror;
 mod routers;
 mod running;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use api::cell::{LEADERS, Leader};
 use api::controller::{ScaleRequest, ScaleState};
-use api::objects::{ACTIVE_DEPLOYMENTS, QUEUED_DEPLOYMENTS, QUEUED_SCALES, QueuedScale, SCALES};
+use api::objects::{ACTIVE_DEPLOYMENTS, QUEUED_DEPLOYMENTS, QUEUED_SCALES, QueuedScale, SCALES, WATCHED_DEPLOYMENTS};
 use stdx::Instant;
 use store_client::table::{Row, TableEvent};
 use store_client::{LeaseKeeper, Repeat, Txn, WatchEvent};
@@ -26,8 +27,9 @@ use types::{ApiError, Code, DeploymentId};
 use self::mirror::Mirror;
 use self::routers::Routers;
 use self::running::Running;
+use self::watch::Watches;
 use crate::limits::{INBOX_MAX, LEADER_TTL};
-use crate::loops::watch;
+use crate::loops::watch::forward;
 use crate::operations::formations;
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::cluster::leader::LEADER;
@@ -47,7 +49,8 @@ enum Message {
     Queued(TableEvent<DeploymentId>),
     Scales(TableEvent<ScaleRequest>),
     Waiting(TableEvent<QueuedScale>),
-    /// The last lines of the job that a deployment goes back for.
+    Watched(TableEvent<types::rollout::Watch>),
+    /// The error of a deployment, with the last lines of the job that it goes back for.
     LogTail(DeploymentId, String),
     LeaseLost,
 }
@@ -63,6 +66,7 @@ struct Deployer {
     /// Changes of counts that wait for the end of an app's deployments.
     waiting: BTreeMap<String, Row<QueuedScale>>,
     running: BTreeMap<String, Running>,
+    watches: Watches,
     tell: SyncSender<Message>,
     /// The revision at which our leader's key was made, while we lead.
     leads: Option<u64>,
@@ -79,7 +83,7 @@ pub(crate) fn run(controller: &Arc<Controller>) -> Result<(), ApiError> {
         Ok(())
     };
     let lease = LeaseKeeper::start(&controller.store, LEADER_TTL, &controller.shutdown, renewed)?;
-    watch(controller, &tell)?;
+    follow(controller, &tell)?;
     let mut deployer = Deployer {
         controller: Arc::clone(controller),
         lease,
@@ -90,6 +94,7 @@ pub(crate) fn run(controller: &Arc<Controller>) -> Result<(), ApiError> {
         scales: BTreeMap::new(),
         waiting: BTreeMap::new(),
         running: BTreeMap::new(),
+        watches: Watches::default(),
         tell,
         leads: None,
         lead_at: Instant::START,
@@ -98,7 +103,7 @@ pub(crate) fn run(controller: &Arc<Controller>) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn watch(controller: &Arc<Controller>, tell: &SyncSender<Message>) -> Result<(), ApiError> {
+fn follow(controller: &Arc<Controller>, tell: &SyncSender<Message>) -> Result<(), ApiError> {
     let (store, shutdown) = (&controller.store, &controller.shutdown);
     let cell = store.watch("cell/", shutdown);
     let discovery = store.watch(routers::PREFIX, shutdown);
@@ -106,13 +111,15 @@ fn watch(controller: &Arc<Controller>, tell: &SyncSender<Message>) -> Result<(),
     let queued = QUEUED_DEPLOYMENTS.watch(store, &[], shutdown);
     let scales = SCALES.watch(store, &[], shutdown);
     let waiting = QUEUED_SCALES.watch(store, &[], shutdown);
+    let watched = WATCHED_DEPLOYMENTS.watch(store, &[], shutdown);
     let threads = [
-        watch::forward("watch-cell", cell.map(Message::Cell), tell.clone(), shutdown),
-        watch::forward("watch-routers", discovery.map(Message::Discovery), tell.clone(), shutdown),
-        watch::forward("watch-deploys", active.map(Message::Active), tell.clone(), shutdown),
-        watch::forward("watch-queues", queued.map(Message::Queued), tell.clone(), shutdown),
-        watch::forward("watch-scales", scales.map(Message::Scales), tell.clone(), shutdown),
-        watch::forward("watch-waiting", waiting.map(Message::Waiting), tell.clone(), shutdown),
+        forward("watch-watched", watched.map(Message::Watched), tell.clone(), shutdown),
+        forward("watch-cell", cell.map(Message::Cell), tell.clone(), shutdown),
+        forward("watch-routers", discovery.map(Message::Discovery), tell.clone(), shutdown),
+        forward("watch-deploys", active.map(Message::Active), tell.clone(), shutdown),
+        forward("watch-queues", queued.map(Message::Queued), tell.clone(), shutdown),
+        forward("watch-scales", scales.map(Message::Scales), tell.clone(), shutdown),
+        forward("watch-waiting", waiting.map(Message::Waiting), tell.clone(), shutdown),
     ];
     threads
         .into_iter()
@@ -139,12 +146,13 @@ impl Deployer {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             self.lead();
-            if self.leads.is_some() {
+            if let Some(term) = self.leads {
                 self.advance();
                 self.adopt();
                 self.step_all();
                 self.rescale();
                 self.complete_scales();
+                self.watches.look(&self.controller, &self.mirror, term);
             }
         }
     }
@@ -169,6 +177,7 @@ impl Deployer {
             Message::Queued(event) => drop(event.apply(&mut self.queued)),
             Message::Scales(event) => drop(event.apply(&mut self.scales)),
             Message::Waiting(event) => drop(event.apply(&mut self.waiting)),
+            Message::Watched(event) => self.watches.apply(event),
             Message::LogTail(id, text) => {
                 // One that has ended meanwhile has waited for them long enough.
                 if let Some(running) = self.running.values_mut().find(|running| running.record.id == id) {

@@ -30,6 +30,8 @@ pub(crate) struct DeployRequest<'a> {
     pub(crate) by: &'a str,
     /// The release on its way that this one was made from.
     pub(crate) made_from: Option<ReleaseId>,
+    /// The deployment that it undoes automatically, with the notes that say why.
+    pub(crate) undoes: Option<(DeploymentId, Vec<String>)>,
 }
 
 /// Add the deployment of a release to a change: now, or when others have ended.
@@ -163,7 +165,7 @@ fn command(
     if !has_one || release.artifacts.is_empty() || app.release.as_ref() == Some(&release.id) {
         return Ok(None);
     }
-    let brought = |one: &Deployment| one.new_release == release.id && one.status == DeploymentStatus::Complete;
+    let brought = |one: &Deployment| one.new_release == release.id && one.took_effect();
     let has_run = deployments::of_app(controller, app)?.iter().any(brought);
     let command = ReleaseCommand { job: uuid_of(&format!("{id}/{COMMAND_TYPE}")), state: CommandState::Wanted };
     Ok((!has_run).then_some(command))
@@ -204,6 +206,10 @@ fn plan(
         finished_at: None,
     };
     goal::set(controller, app, release, &mut deployment)?;
+    if let Some((undone, notes)) = asked.undoes.clone() {
+        deployment.progress.undoes = Some(undone);
+        deployment.progress.notes.splice(0..0, notes);
+    }
     Ok(deployment)
 }
 

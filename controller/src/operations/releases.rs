@@ -44,7 +44,7 @@ pub(crate) fn deploy_env(
     check_size(controller, app, &release)?;
     let change = services::claim(&controller.store, Change::new(), app, services::of_release(app, &release))?;
     let id = DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id");
-    let asked = DeployRequest { how: &HowToDeploy::default(), by, made_from: None };
+    let asked = DeployRequest { how: &HowToDeploy::default(), by, made_from: None, undoes: None };
     deployments::begin(controller, releases::add(change, &release), app.clone(), &release, id, asked)
 }
 

@@ -11,12 +11,14 @@ use store_client::table::Row;
 use store_client::{StoreClient, Txn};
 use types::app::{App, Artifact, Formation, Release};
 use types::cell::FormationSpec;
+use types::readiness::FirstRequest;
+use types::route::{Route, RouteKind};
 use types::{ApiError, ProcessType, ServiceName};
 
 use crate::records::change::{Change, json, now_text};
-use crate::records::flynn;
 use crate::records::jobs::template;
 use crate::records::state::Controller;
+use crate::records::{flynn, routes};
 
 pub(crate) type Counts = BTreeMap<ProcessType, u32>;
 
@@ -42,6 +44,7 @@ pub(crate) fn put_spec(
     spec: &FormationSpec,
 ) -> Result<Change, ApiError> {
     let id = [app.id.as_str(), release.id.as_str()];
+    let spec = &with_routes(store, app, spec.clone())?;
     let before = FORMATIONS.get(store, &id)?.and_then(|row| row.value.created_at.or(row.value.updated_at));
     let formation = Formation {
         app: app.id.clone(),
@@ -59,6 +62,26 @@ pub(crate) fn put_spec(
     let asleep = release.processes.keys().filter(is_asleep).filter_map(|kind| service_of(app, release, kind));
     let wanted = services.chain(asleep).into_set();
     Ok(change.with(|txn| WANTED.put_in(cell::FORMATIONS.put_in(txn, &id, spec), &id, &wanted)))
+}
+
+/// Address the first requests of new jobs as visitors do. The app's own domains come first, since it may accept no other name.
+fn with_routes(store: &StoreClient, app: &App, mut spec: FormationSpec) -> Result<FormationSpec, ApiError> {
+    let services = spec.processes.values_mut().filter_map(|want| want.template.spec.service.as_mut());
+    let services = Vec::from_iter(services.filter(|service| service.first_request.is_some()));
+    let routes = if services.is_empty() { Vec::new() } else { routes::of_app(store, app)? };
+    for service in services {
+        let http = routes.iter().filter(|route| route.service == service.name && route.kind == RouteKind::Http);
+        let is_generated = |route: &Route| route.domain.starts_with(&format!("{}.", app.name));
+        let named = http.filter(|route| route.domain != "*");
+        if let Some(route) =
+            named.min_by_key(|route| (route.path != "/", is_generated(route), route.domain.starts_with('*')))
+        {
+            let host = route.domain.replacen('*', "www", 1);
+            service.first_request =
+                Some(FirstRequest { host, path: route.path.clone(), https: route.policy.https_only });
+        }
+    }
+    Ok(spec)
 }
 
 /// Keep sleeping process types asleep in another release.

@@ -151,6 +151,8 @@ fn say(store: &StoreClient, job: &str, state: JobState) {
         started_ms: wall - lived,
         ended_ms: if state.is_down() { wall } else { 0 },
         chosen_port: None,
+        first_answer: None,
+        overdue: None,
         paused: false,
         limits: Vec::new(),
         state,

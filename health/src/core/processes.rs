@@ -41,7 +41,7 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
             let is_explained =
                 report.has("controller") || report.has(SCHEDULER) || report.has(&format!("datastore/{id}"));
             report.add(found.effect_if(is_explained));
-        } else if deployment.status == DeploymentStatus::Failed
+        } else if (deployment.status == DeploymentStatus::Failed || deployment.undone.is_some())
             && Fault::stamped(&deployment.detail) != Some(Fault::DeployAborted)
         {
             report.expire(format!("deployment/{id}"));
@@ -173,9 +173,18 @@ fn of_deployment(objects: &Objects, id: &AppId, deployment: &LastDeployment, now
     let age_ms = now_ms.saturating_sub(deployment.changed_ms);
     let detail = &deployment.detail;
     let (code, evidence, next) = match deployment.status {
-        DeploymentStatus::Complete => return None,
+        DeploymentStatus::Complete => {
+            let cause = deployment.undone.as_ref().filter(|_| age_ms <= FAILED_DEPLOYMENT_MS)?;
+            (
+                Fault::ReleaseRolledBack,
+                format!("{app}: {cause}"),
+                "has the output of its job; fix the cause and deploy again",
+            )
+        }
         DeploymentStatus::Failed => {
-            if age_ms > FAILED_DEPLOYMENT_MS || Fault::stamped(detail) == Some(Fault::DeployAborted) {
+            // A job that never comes up has a condition of its own.
+            let is_harmless = matches!(Fault::stamped(detail), Some(Fault::DeployAborted | Fault::StillStarting));
+            if age_ms > FAILED_DEPLOYMENT_MS || is_harmless {
                 return None;
             }
             let cause = detail.lines().next().unwrap_or_default();

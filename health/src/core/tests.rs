@@ -130,8 +130,13 @@ fn crash(seen: &mut Observation, reason: &DownReason, seconds_ago: &[u64]) {
 }
 
 fn deploy(seen: &mut Observation, status: DeploymentStatus, detail: &str, ago_ms: u64) {
-    let last =
-        LastDeployment { status, detail: detail.to_owned(), timeout_ms: Some(2 * MINUTE), changed_ms: NOW_MS - ago_ms };
+    let last = LastDeployment {
+        status,
+        undone: None,
+        detail: detail.to_owned(),
+        timeout_ms: Some(2 * MINUTE),
+        changed_ms: NOW_MS - ago_ms,
+    };
     seen.deployments = Some([(id(SHOP), last)].into());
 }
 

@@ -41,6 +41,8 @@ pub const DEPLOYMENTS: Table<Deployment> = Table::new("objects/deployments/");
 pub const APP_DEPLOYMENTS: Table<()> = Table::new("objects/app-deployments/");
 /// The deployment in progress, by app id. The transaction that starts one requires the row to be absent.
 pub const ACTIVE_DEPLOYMENTS: Table<DeploymentId> = Table::new("objects/active-deployments/");
+/// The last deployment of each app, by app id, for as long as crashes roll it back.
+pub const WATCHED_DEPLOYMENTS: Table<types::rollout::Watch> = Table::new("objects/watched-deployments/");
 /// Queued deployments, by app id and sequence number.
 pub const QUEUED_DEPLOYMENTS: Table<DeploymentId> = Table::new("objects/queued-deployments/");
 /// Scale requests that wait for an app's deployments to finish, by app id.

@@ -398,8 +398,12 @@ impl ProcessSettings {
                 return Err(error.hint("add --port PORT"));
             }
         };
-        let check = check.get_or_insert_with(|| HealthCheck::new(CheckKind::Tcp));
-        check.kind = self.check.clone().unwrap_or_else(|| check.kind.clone());
+        let check = check.get_or_insert_with(HealthCheck::unconfigured);
+        if let Some(kind) = self.check.clone() {
+            let configured =
+                HealthCheck { start_timeout_ms: check.start_timeout_ms, ..HealthCheck::new(CheckKind::Tcp) };
+            *check = HealthCheck { kind, ..if check.is_configured() { check.clone() } else { configured } };
+        }
         check.start_timeout_ms = self.start_timeout_ms.unwrap_or(check.start_timeout_ms);
         Ok(())
     }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::fault::Fault;
 use crate::id::{AppId, AppName, Digest, JobId, ProcessType, ReleaseId, ServiceName, VolumeName};
 use crate::limit::AtLimit;
+use crate::readiness::{FirstAnswer, FirstRequest};
 use crate::step::BuildStep;
 
 /// The complete, self-contained specification that a host needs to run a job.
@@ -317,6 +318,9 @@ pub struct ServiceSpec {
     /// The health check. Without one, the job is up as soon as it runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<HealthCheck>,
+    /// The request that a starting job must answer after its check has passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_request: Option<FirstRequest>,
 }
 
 /// A TCP port of the host that is forwarded to a job.
@@ -422,6 +426,18 @@ impl HealthCheck {
             threshold: default_threshold(),
             start_timeout_ms: default_start_timeout_ms(),
         }
+    }
+
+    /// The check of a port for which nobody chose one. Its interval distinguishes it from a configured TCP check.
+    #[must_use]
+    pub fn unconfigured() -> HealthCheck {
+        HealthCheck { interval_ms: 1_000, ..HealthCheck::new(CheckKind::Tcp) }
+    }
+
+    /// Whether more than its start timeout was chosen.
+    #[must_use]
+    pub fn is_configured(&self) -> bool {
+        *self != HealthCheck { start_timeout_ms: self.start_timeout_ms, ..HealthCheck::unconfigured() }
     }
 }
 
@@ -601,6 +617,12 @@ pub struct JobStatus {
     /// The port that the host chose for the service of an image's job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chosen_port: Option<u16>,
+    /// The answer to its service's first request, once the job is up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_answer: Option<FirstAnswer>,
+    /// Why the job is still starting after its start timeout. Only a job with a volume is left running then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdue: Option<String>,
     /// Whether the job's processes are frozen.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub paused: bool,

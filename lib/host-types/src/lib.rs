@@ -24,6 +24,7 @@ pub mod job;
 pub mod limit;
 pub mod listening;
 pub mod network;
+pub mod readiness;
 pub mod secret;
 pub mod stack;
 pub mod step;

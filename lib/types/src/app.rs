@@ -474,6 +474,32 @@ pub struct Deployment {
     pub finished_at: Option<String>,
 }
 
+impl Deployment {
+    /// Whether it failed, but its release is the app's current one, and its jobs go on starting.
+    #[must_use]
+    pub fn was_left_running(&self) -> bool {
+        self.error.as_deref().and_then(crate::Fault::stamped) == Some(crate::Fault::StillStarting)
+    }
+
+    /// Whether it made its release the app's current one, and was not undone.
+    #[must_use]
+    pub fn took_effect(&self) -> bool {
+        self.status == DeploymentStatus::Complete || self.was_left_running()
+    }
+
+    /// The message about its failure. `version` is that of its release.
+    #[must_use]
+    pub fn failure(&self, version: u64) -> String {
+        let outcome = if self.was_left_running() { "is not up yet" } else { "was not deployed" };
+        alloc::format!("v{version} {outcome}: {}", self.error.as_deref().unwrap_or("it did not come up"))
+    }
+
+    /// The notes that matter also after a failure.
+    pub fn warnings(&self) -> impl Iterator<Item = &str> {
+        self.progress.notes.iter().map(String::as_str).filter(|note| note.starts_with("warning"))
+    }
+}
+
 /// The status of a deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ReleaseId;
-use crate::app::{App, Deployment, DeploymentStatus, Release};
+use crate::app::{App, Deployment, Release};
 
 /// An app's retention settings. Absent fields use the cluster's settings. In an update, 0 resets a field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -125,8 +125,7 @@ pub fn rollback_target<'a>(
     current: Option<&ReleaseId>,
 ) -> Option<&'a Release> {
     let current = releases.iter().find(|release| Some(&release.id) == current)?;
-    let brought =
-        |to: &ReleaseId, one: &&Deployment| one.new_release == *to && one.status == DeploymentStatus::Complete;
+    let brought = |to: &ReleaseId, one: &&Deployment| one.new_release == *to && one.took_effect();
     // The first release of a system app is set without a deployment.
     let was_there = |release: &ReleaseId, one: &Deployment| one.old_release.as_ref() == Some(release);
     let ran = |release: &&Release| {

@@ -9,7 +9,13 @@ use core::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::id::{ProcessType, ReleaseId};
+use crate::id::{DeploymentId, ProcessType, ReleaseId};
+
+/// The default of [`Rollout::warmup_s`].
+pub const WARMUP_SECS: u32 = 5;
+
+/// The default of [`Rollout::watch_s`].
+pub const WATCH_SECS: u32 = 300;
 
 /// Deployment settings that supplement the strategy. A zero or empty value disables a setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -31,6 +37,12 @@ pub struct Rollout {
     /// Whether an old and a new job may mount a volume at the same time. By default, a volume's only job stops before the next starts.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub share_volumes: bool,
+    /// Seconds that a new job without a port and a health check must run before it counts as started. Default: 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warmup_s: Option<u32>,
+    /// Seconds after a deployment in which repeated crashes roll its release back. Default: 300.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watch_s: Option<u32>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
@@ -39,7 +51,7 @@ fn is_zero(number: &u32) -> bool {
 }
 
 impl Rollout {
-    /// Whether all settings are disabled.
+    /// Whether no setting was changed.
     #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Rollout::default()
@@ -65,6 +77,12 @@ pub struct RolloutChange {
     /// Whether an old and a new job may mount a volume at the same time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share_volumes: Option<bool>,
+    /// Seconds that a new job without a port and a health check must run before it counts as started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warmup_s: Option<u32>,
+    /// Seconds after a deployment in which repeated crashes roll its release back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watch_s: Option<u32>,
 }
 
 impl RolloutChange {
@@ -77,6 +95,8 @@ impl RolloutChange {
             limit_s: self.limit_s.unwrap_or(before.limit_s),
             canary: self.canary.clone().unwrap_or_else(|| before.canary.clone()),
             share_volumes: self.share_volumes.unwrap_or(before.share_volumes),
+            warmup_s: self.warmup_s.or(before.warmup_s),
+            watch_s: self.watch_s.or(before.watch_s),
         }
     }
 }
@@ -158,6 +178,15 @@ pub struct Progress {
     /// The process types whose old job stops before the new one starts, because it is the only job of a volume.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub exclusive: BTreeSet<ProcessType>,
+    /// The process types whose new jobs must run for the warm-up time, because nothing else shows that they have started.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub warms_up: BTreeSet<ProcessType>,
+    /// The process types whose new jobs are left running if they start slowly: they have a volume, and no old job is up.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub may_be_late: BTreeSet<ProcessType>,
+    /// The deployment that this one undoes, because its release crashed soon afterwards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<DeploymentId>,
     /// Human-readable warnings and choices, such as directories whose data is not persistent. A note may have several lines.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
@@ -182,6 +211,15 @@ impl Progress {
             last.took_ms = Some(now_ms.saturating_sub(last.began_ms));
         }
     }
+}
+
+/// A complete deployment that is rolled back if its jobs keep crashing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Watch {
+    /// The deployment.
+    pub deployment: DeploymentId,
+    /// The end of the watch, in Unix milliseconds.
+    pub until_ms: u64,
 }
 
 /// A phase of a deployment, for display.

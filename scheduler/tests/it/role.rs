@@ -129,6 +129,8 @@ impl Cell {
             started_ms: 1,
             ended_ms: 2,
             chosen_port: None,
+            first_answer: None,
+            overdue: None,
             paused: false,
             limits: Vec::new(),
         };

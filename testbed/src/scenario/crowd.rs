@@ -337,6 +337,8 @@ fn up(claim: &Claim) -> JobStatus {
         started_ms: os::clock::wall().unix_millis(),
         ended_ms: 0,
         chosen_port: None,
+        first_answer: None,
+        overdue: None,
         paused: false,
         limits: Vec::new(),
     }

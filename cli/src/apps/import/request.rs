@@ -79,6 +79,8 @@ fn settings(contents: &Contents, name: &AppName) -> NewApp {
             limit_s: Some(old.rollout.limit_s),
             canary: Some(old.rollout.canary.clone()),
             share_volumes: Some(old.rollout.share_volumes),
+            warmup_s: old.rollout.warmup_s,
+            watch_s: old.rollout.watch_s,
         }),
         keep: Some(old.keep),
     }

@@ -94,12 +94,22 @@ impl Job {
         self.phase = Phase::Killing { until: now.after(limits::KILL_AGAIN) };
     }
 
-    /// End a job whose first health check never passed, or that stayed unhealthy.
+    /// End a job whose first health check never passed, or that stayed unhealthy. A slow start with a volume goes on: the next job
+    /// would find half of the data, or begin the same recovery again.
     pub(super) fn never_healthy(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let limit = self.facts.check.unwrap_or_default();
         let why = if self.last_check.is_empty() { "no answer yet" } else { &self.last_check };
         let reason = format!("did not pass its health check within {} s: {why}", limit.as_secs());
-        self.doom(now, Fault::HealthCheckFailed.stamp(&reason), effects);
+        let reason = Fault::HealthCheckFailed.stamp(&reason);
+        if !self.facts.keeps_data || self.record.announced {
+            return self.doom(now, reason, effects);
+        }
+        self.phase = Phase::Checking { until: now.after(limit + limits::CHECK_SLACK) };
+        self.requests = None;
+        self.watch_health(effects);
+        if self.overdue.replace(reason).is_none() {
+            effects.push(Effect::Report(JobState::Starting));
+        }
     }
 
     /// End the job and record `reason`.

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use host_types::host::StopOrder;
 use host_types::job::{DownReason, JobState};
+use host_types::readiness::Answer;
 
+use super::Peer;
 use crate::stored::Record;
 
 /// An input to the job state machine.
@@ -93,6 +95,13 @@ pub enum Event {
         /// The CPU time that the job has used.
         cpu: Duration,
     },
+    /// A first request has ended.
+    Responded {
+        /// The run number.
+        run: u32,
+        /// Its outcome.
+        response: Response,
+    },
     /// The instance is registered in service discovery.
     Registered {
         /// The run number.
@@ -153,6 +162,19 @@ pub enum Found {
     Running,
     /// The program ended while no daemon was running.
     Ended(DownReason),
+}
+
+/// The outcome of an [`Effect::Request`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Response {
+    /// The job's answer.
+    pub answer: Answer,
+    /// The answer of another job of its service, if one was wanted and found.
+    pub peer: Option<Peer>,
+    /// The duration of the request to this job.
+    pub took: Duration,
+    /// The CPU time that the job had used before and after it.
+    pub cpu: [Duration; 2],
 }
 
 /// The protocol in which a port responded to an HTTP request.
@@ -225,6 +247,15 @@ pub enum Effect {
         /// The ports to send an HTTP request to.
         probe: Vec<u16>,
     },
+    /// Send the service's first request to the job.
+    Request {
+        /// The run number.
+        run: u32,
+        /// The time to wait for the response.
+        timeout: Duration,
+        /// Whether to send it to another job of the service too, unless this job's answer is good.
+        compares: bool,
+    },
     /// Stop health checking.
     StopHealth,
     /// Register the instance in discovery and report when observers have seen it.
@@ -282,6 +313,7 @@ impl Event {
             | Event::NeverHealthy { run, .. }
             | Event::Looked { run, .. }
             | Event::Scanned { run, .. }
+            | Event::Responded { run, .. }
             | Event::Registered { run }
             | Event::Seen { run }
             | Event::Marked { run }

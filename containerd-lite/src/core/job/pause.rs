@@ -31,7 +31,7 @@ impl Job {
                 self.persist(effects);
                 if self.record.announced {
                     self.watch_health(effects);
-                    self.healthy(effects);
+                    self.healthy(now, effects);
                 } else {
                     self.started(now, effects);
                 }

@@ -143,16 +143,16 @@ impl Job {
         if let Some((port, wait)) = search.best()
             && (now.since(search.quiet_since.0) >= wait || now >= search.last_call)
         {
-            self.choose(port, effects);
+            self.choose(now, port, effects);
         }
     }
 
     /// The health check passes. That is enough only if no port is left to choose.
-    pub(super) fn check_passed(&mut self, effects: &mut Vec<Effect>) {
-        let Some(search) = &mut self.search else { return self.healthy(effects) };
+    pub(super) fn check_passed(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        let Some(search) = &mut self.search else { return self.healthy(now, effects) };
         search.has_passed_check = true;
         match (search.candidates.ranked.as_slice(), search.candidates.checked) {
-            (&[only], Some(checked)) if only == checked => self.choose(only, effects),
+            (&[only], Some(checked)) if only == checked => self.choose(now, only, effects),
             (ranked, _) => {
                 self.last_check = format!("the check passes, but the job does not listen on 0.0.0.0:{}", ranked[0])
             }
@@ -165,14 +165,14 @@ impl Job {
         }
     }
 
-    fn choose(&mut self, port: u16, effects: &mut Vec<Effect>) {
+    fn choose(&mut self, now: Instant, port: u16, effects: &mut Vec<Effect>) {
         let Some(search) = self.search.take() else { return };
         self.record.port = Some(port);
         self.persist(effects);
         if search.candidates.checked.is_some_and(|checked| checked != port) {
             self.watch_health(effects);
         } else if search.has_passed_check {
-            self.healthy(effects);
+            self.healthy(now, effects);
         }
     }
 }

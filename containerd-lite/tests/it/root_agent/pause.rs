@@ -11,7 +11,12 @@ fn root_paused_job_does_nothing_until_it_may_also_for_the_next_daemon() {
     }
     let mut bench = Bench::start("agent-pause");
     let mut spec = script(Lifecycle::Service, "n=0; while true; do n=$((n+1)); echo $n; sleep 0.02; done");
-    spec.service = Some(ServiceSpec { name: ServiceName::parse("blog-web").expect("a name"), port: 8080, check: None });
+    spec.service = Some(ServiceSpec {
+        name: ServiceName::parse("blog-web").expect("a name"),
+        port: 8080,
+        check: None,
+        first_request: None,
+    });
     let job = bench.claim("paused", spec);
     let before = bench.wait_up(&job);
     let instances = |bench: &Bench| INSTANCES.list(&bench.store.client, &["blog-web"]).expect("list").0.len();

@@ -72,6 +72,8 @@ pub struct ServicePlan {
     pub after: BTreeMap<String, bool>,
     /// Whether a deployment or a resource operation of its app is in progress.
     pub is_busy: bool,
+    /// Whether its job is still starting after its deployment has ended.
+    pub is_late: bool,
     /// Whether its jobs must exit before any service starts, because another takes over its volume.
     pub hands_over: bool,
 }
@@ -148,6 +150,7 @@ impl Plan {
             let is_blocked = service.after.iter().any(|(other, is_required)| *is_required && has_ended_badly(other));
             match service.first(Phase::Start) {
                 _ if service.is_busy => pending.push(name),
+                None if service.is_late => failed.push(name),
                 None => {}
                 Some(step) if step.is_attempt() && tried.contains(name) => failed.push(name),
                 Some(_) if is_blocked => skipped.push(name),

@@ -52,6 +52,8 @@ pub struct Member {
     pub counts: BTreeMap<ProcessType, u32>,
     /// Whether a deployment or a resource operation is in progress.
     pub is_busy: bool,
+    /// Whether its last deployment left its job running, and that is still not up.
+    pub is_late: bool,
     /// Whether a job of the service is on a host and has not exited.
     pub has_jobs: bool,
     /// The apps that it is linked to.

@@ -73,6 +73,7 @@ pub fn plan(name: &str, project: &ComposeProject, cluster: &Cluster) -> Result<P
             own.change.action = ComposeAction::Orphan;
             own.change.notes.push("is not in the files, and stays as it is; --remove-orphans removes it".into());
         }
+        own.is_late &= !own.steps.is_empty();
         own.is_busy &= own.hands_over || !own.steps.is_empty();
         plan.services.push(own);
     }
@@ -151,6 +152,7 @@ impl ServicePlan {
             steps: Vec::new(),
             after: BTreeMap::new(),
             is_busy: member.is_some_and(|member| member.is_busy),
+            is_late: member.is_some_and(|member| member.is_late),
             hands_over: false,
         }
     }

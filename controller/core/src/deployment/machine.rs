@@ -1,13 +1,17 @@
 //! The deployment state machine: takes observed state and emits the next actions.
 
-use alloc::string::String;
+use alloc::format;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use stdx::{Instant, Machine};
 use types::job::DownReason;
+use types::{Fault, ProcessType};
 
-use super::{Command, Counts, Effect, Event, Observed, Order, Pause, Plan, Reason, Waiting, canary, plan, roll};
+use super::{
+    Command, Counts, Effect, Event, Failure, Observed, Order, Pause, Plan, Reason, Waiting, canary, plan, roll,
+};
 use crate::barrier::Overlap;
 use crate::limits::{
     COMMAND_TIME_MAX, CRASHES_COUNTED_MAX, CRASHES_MAX, LET_GO_WAIT, ROLLBACK_STEP, START_SLACK, VERDICT_WAIT,
@@ -17,13 +21,15 @@ use crate::limits::{
 enum Phase {
     Forward,
     Back(Reason),
+    /// A slow job is left running, and the other jobs are started without waiting for it.
+    Leaving(Reason),
     Ended,
 }
 
 /// A deployment in progress.
 ///
-/// Another controller can rebuild all of its state, except the time since which the new jobs have been healthy. That timer
-/// restarts.
+/// Another controller can rebuild all of its state, except the times since which the new jobs have been up. Those timers
+/// restart.
 #[derive(Clone, Debug)]
 pub struct Deployer {
     order: Order,
@@ -31,6 +37,8 @@ pub struct Deployer {
     waiting: Option<Waiting>,
     /// Time since which all desired new jobs have been up without a failure.
     healthy_since: Option<Instant>,
+    /// The number of new jobs that must warm up, and the time since which they have all been up without a failure.
+    warm_since: Option<(u32, Instant)>,
     failures: usize,
     /// The last observation and its time, if no action was taken since.
     last: Option<(Instant, Observed)>,
@@ -47,6 +55,7 @@ impl Deployer {
             phase: Phase::Forward,
             waiting: None,
             healthy_since: None,
+            warm_since: None,
             failures: 0,
             last: None,
             due: None,
@@ -88,6 +97,7 @@ impl Deployer {
         match self.phase.clone() {
             Phase::Forward => self.forward(now, &observed, effects),
             Phase::Back(reason) => self.back(now, &observed, reason, effects),
+            Phase::Leaving(reason) => self.leave_running(&observed, reason, effects),
             Phase::Ended => {}
         }
         let acted = effects[known..].iter().any(Effect::acts);
@@ -109,12 +119,27 @@ impl Deployer {
         if roll::missing(observed).is_none() {
             self.healthy_since.get_or_insert(now);
         }
+        let (new, mut types) = (&observed.new, self.order.warms_up.iter());
+        let wanted = types.clone().map(|one| new.expected(one)).sum();
+        let is_up = types.all(|one| new.seen(one).up >= new.expected(one));
+        let unbroken = self.warm_since.filter(|(before, _)| *before == wanted && !failed);
+        self.warm_since = is_up.then(|| unbroken.unwrap_or((wanted, now)));
     }
 
     fn forward(&mut self, now: Instant, observed: &Observed, effects: &mut Vec<Effect>) {
         if let Some(reason) = self.broken(observed) {
             self.go_back(reason, effects);
             return;
+        }
+        if let Some(Failure { job, process_type, reason, .. }) = observed.late.first() {
+            let why = match reason {
+                DownReason::Failed { reason } => {
+                    reason.rsplit_once(" (").map_or(reason.as_str(), |(text, _)| text).into()
+                }
+                other => other.to_string(),
+            };
+            let reason = Reason::StillStarting { process_type: process_type.clone(), job: Some(job.clone()), why };
+            return self.leave_running(observed, reason, effects);
         }
         if observed.pause == Pause::Paused {
             self.wait(Waiting::Resume, effects);
@@ -124,7 +149,11 @@ impl Deployer {
         let ends = matches!(next, Plan::Done | Plan::LetGo(_));
         if !self.order.limit.is_zero() && !ends {
             if observed.all >= self.order.limit {
-                self.go_back(Reason::Limit { waiting: self.waiting.clone(), after: self.order.limit }, effects);
+                self.time_out(
+                    observed,
+                    Reason::Limit { waiting: self.waiting.clone(), after: self.order.limit },
+                    effects,
+                );
                 return;
             }
             self.due_in(now, self.order.limit - observed.all);
@@ -132,6 +161,11 @@ impl Deployer {
         if let Some(left) = self.unsettled(now, observed, &next) {
             self.due_in(now, left);
             self.wait(Waiting::Settle { after: self.order.settle }, effects);
+            return;
+        }
+        if let Some(left) = self.cold(now, observed, &next) {
+            self.due_in(now, left);
+            self.wait(Waiting::Settle { after: self.order.warmup }, effects);
             return;
         }
         match next {
@@ -158,22 +192,53 @@ impl Deployer {
         };
         if observed.step >= after {
             let last = observed.failures.last().map(|failure| failure.reason.clone());
-            self.go_back(Reason::StepTimeout { waiting, after, last }, effects);
+            self.time_out(observed, Reason::StepTimeout { waiting, after, last }, effects);
         } else {
             self.due_in(now, after - observed.step);
             self.wait(waiting, effects);
         }
     }
 
+    /// Roll back after a timeout, unless a job that may be late is still starting.
+    fn time_out(&mut self, observed: &Observed, reason: Reason, effects: &mut Vec<Effect>) {
+        let is_starting = |one: &&ProcessType| observed.new.seen(one).starting > 0 && observed.failures.is_empty();
+        match (self.order.may_be_late.iter().find(is_starting).cloned(), &reason) {
+            (Some(process_type), Reason::StepTimeout { after, .. } | Reason::Limit { after, .. }) => {
+                let why = format!("did not come up within {} s", after.as_secs());
+                self.leave_running(observed, Reason::StillStarting { process_type, job: None, why }, effects);
+            }
+            _ => self.go_back(reason, effects),
+        }
+    }
+
+    fn leave_running(&mut self, observed: &Observed, reason: Reason, effects: &mut Vec<Effect>) {
+        if roll::same(&observed.new.wanted, &self.order.target) {
+            self.phase = Phase::Ended;
+            effects.push(Effect::LeaveRunning(reason));
+        } else {
+            self.phase = Phase::Leaving(reason);
+            effects.push(Effect::SetFormations { old: observed.old.wanted.clone(), new: self.order.target.clone() });
+        }
+    }
+
+    /// Remaining warm-up time before `next`, if `next` stops old jobs or ends the deployment.
+    fn cold(&self, now: Instant, observed: &Observed, next: &Plan) -> Option<Duration> {
+        let (_, since) = self.warm_since.filter(|(jobs, _)| *jobs > 0)?;
+        let matters = matches!(next, Plan::Done | Plan::LetGo(_)) || stops_old_jobs(observed, next);
+        // A program that does its work and exits relies on being started again.
+        let exits_cleanly = observed.failures.iter().any(|failure| failure.reason == DownReason::Exited { code: 0 });
+        let left = self.order.warmup.saturating_sub(now.since(since));
+        (matters && !exits_cleanly && !left.is_zero()).then_some(left)
+    }
+
     /// Remaining settle time before `next`, if `next` stops old jobs or ends the deployment.
     fn unsettled(&self, now: Instant, observed: &Observed, next: &Plan) -> Option<Duration> {
         let retires = match next {
-            Plan::Set { old, .. } => observed.old.wanted.iter().any(|(one, count)| old.get(one) < Some(count)),
             // The last new job came after the last old one went.
             Plan::Done | Plan::LetGo(_) => {
                 self.order.pace().overlap == Overlap::Forbidden || !self.order.exclusive.is_empty()
             }
-            _ => false,
+            _ => stops_old_jobs(observed, next),
         };
         let comes = observed.new.wanted.values().any(|count| *count > 0);
         let healthy_since = self.healthy_since.map_or(Duration::ZERO, |since| now.since(since));
@@ -269,29 +334,47 @@ impl Deployer {
         if let Command::Failed { job, reason } = &observed.command {
             return Some(Reason::Command { job: job.clone(), reason: reason.clone() });
         }
-        let failures = &observed.failures;
-        // Each job may fail once, for example while a dependency is starting: ten simultaneous failures are one incident.
-        let others = observed.new.wanted.values().sum::<u32>().saturating_sub(1);
-        let most = CRASHES_MAX.saturating_add(others).min(CRASHES_COUNTED_MAX);
-        let last = failures.last()?;
         // A job that used its whole start timeout without responding will not respond next time either. The same holds for a job
-        // that its host failed early because it was idle on the wrong port.
+        // that its host failed early, for its port or its response.
         let enough = self.order.start_timeout.min(VERDICT_WAIT);
-        let hopeless =
-            failures.iter().find(|f| matches!(f.reason, DownReason::Failed { .. }) && f.lived + START_SLACK >= enough);
-        let count = u32::try_from(failures.len()).unwrap_or(u32::MAX);
-        let failure = match hopeless {
-            Some(failure) => failure,
-            None if count >= most => last,
-            None => return None,
+        let is_hopeless = |failure: &&Failure| {
+            let has_waited =
+                matches!(failure.reason, DownReason::Failed { .. }) && failure.lived + START_SLACK >= enough;
+            has_waited || failure.reason.fault() == Some(Fault::BadResponse)
         };
-        Some(Reason::Crashed {
-            process_type: failure.process_type.clone(),
-            job: failure.job.clone(),
-            count,
-            reason: failure.reason.clone(),
-        })
+        let late = observed.late.iter().find(|late| !self.order.may_be_late.contains(&late.process_type));
+        match observed.failures.iter().find(is_hopeless).or(late) {
+            Some(failure) => Some(crashed(failure, observed.failures.len().max(1))),
+            None => too_many(&observed.new.wanted, &Vec::from_iter(&observed.failures)),
+        }
     }
+}
+
+fn stops_old_jobs(observed: &Observed, next: &Plan) -> bool {
+    matches!(next, Plan::Set { old, .. } if observed.old.wanted.iter().any(|(one, count)| old.get(one) < Some(count)))
+}
+
+fn crashed(failure: &Failure, count: usize) -> Reason {
+    let Failure { job, process_type, reason, .. } = failure.clone();
+    Reason::Crashed { process_type, job, count: u32::try_from(count).unwrap_or(u32::MAX), reason }
+}
+
+fn too_many(wanted: &Counts, failures: &[&Failure]) -> Option<Reason> {
+    // Each job may fail once, for example while a dependency is starting: ten simultaneous failures are one incident.
+    let others = wanted.values().sum::<u32>().saturating_sub(1);
+    let most = CRASHES_MAX.saturating_add(others).min(CRASHES_COUNTED_MAX);
+    failures.last().filter(|_| failures.len() >= most as usize).map(|last| crashed(last, failures.len()))
+}
+
+/// Returns the reason to undo a complete deployment, given the jobs that have ended unexpectedly since. Those that exited cleanly, or
+/// through a fault of their host, say nothing about the release.
+#[must_use]
+pub fn keeps_crashing(wanted: &Counts, failures: &[Failure]) -> Option<Reason> {
+    let is_crash = |failure: &&Failure| {
+        let is_hosts_fault = matches!(failure.reason.fault(), Some(Fault::HostLost | Fault::HostOutOfMemory));
+        failure.reason.fault().is_some() && !is_hosts_fault && !failure.lived.is_zero()
+    };
+    too_many(wanted, &Vec::from_iter(failures.iter().filter(is_crash)))
 }
 
 impl Machine for Deployer {

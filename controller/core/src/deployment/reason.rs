@@ -92,6 +92,15 @@ pub enum Reason {
         /// How that job ended.
         reason: DownReason,
     },
+    /// A job with a volume is not up yet, and is left running.
+    StillStarting {
+        /// The process type.
+        process_type: ProcessType,
+        /// The job, if its host has reported it.
+        job: Option<JobId>,
+        /// Its last health check or request, or the timeout that has passed.
+        why: String,
+    },
     /// A step timed out.
     StepTimeout {
         /// The unmet condition.
@@ -134,6 +143,7 @@ impl Reason {
         match self {
             Reason::Crashed { reason, .. } => reason.fault().unwrap_or(Fault::DeployFailed),
             Reason::StepTimeout { .. } | Reason::Limit { .. } => Fault::DeployTimeout,
+            Reason::StillStarting { .. } => Fault::StillStarting,
             Reason::Command { .. } => Fault::ReleaseCommandFailed,
             Reason::Aborted { .. } => Fault::DeployAborted,
             Reason::Recorded { text } => Fault::stamped(text).unwrap_or(Fault::DeployFailed),
@@ -145,6 +155,7 @@ impl Reason {
     pub fn job(&self) -> Option<&JobId> {
         match self {
             Reason::Crashed { job, .. } | Reason::Command { job, .. } => Some(job),
+            Reason::StillStarting { job, .. } => job.as_ref(),
             Reason::StepTimeout { .. } | Reason::Limit { .. } | Reason::Aborted { .. } | Reason::Recorded { .. } => {
                 None
             }
@@ -160,6 +171,10 @@ impl fmt::Display for Reason {
             }
             Reason::Crashed { process_type, count, reason, .. } => {
                 write!(f, "{process_type} ended {count} times, the last time: {reason}")
+            }
+            Reason::StillStarting { process_type, why, .. } => {
+                // The code comes last, where it is looked for.
+                write!(f, "{process_type} {why}; it writes to a volume, so it is left running ({})", self.fault())
             }
             Reason::StepTimeout { waiting, after, last } => {
                 write!(f, "{waiting} after {} s", after.as_secs())?;

@@ -10,6 +10,8 @@ use stdx::IntoTree as _;
 use types::app::{Deployment, Image, ProcessSpec, Release};
 use types::job::DownReason;
 use types::process::{quoted, volume_name};
+use types::readiness::{Answer, FirstAnswer, FirstRequest};
+use types::rollout::CommandState;
 use types::{AppName, Fault, ProcessType, units};
 
 use super::roll::{count, zero};
@@ -110,6 +112,54 @@ impl Report<'_> {
         )
     }
 
+    /// Returns the note about a new job's answer to its first request. A good answer is mentioned only for new code.
+    #[must_use]
+    pub fn first_answer(
+        &self,
+        kind: &ProcessType,
+        port: u16,
+        request: &FirstRequest,
+        first: FirstAnswer,
+    ) -> Option<String> {
+        let FirstAnswer { answer, other_release } = first;
+        let set = |check: &str| format!("`slipway port set {kind} {port} --check {check} --app {}`", self.app);
+        let got = format!("{request} got {answer}");
+        let is_new_code = self.old.is_none_or(|old| old.artifacts.first() != self.new.artifacts.first());
+        Some(match answer {
+            Answer::Status(..500) if !is_new_code => return None,
+            Answer::Status(..500) => format!("{kind} is ready: {got}; to check another path: {}", set("http:/PATH")),
+            Answer::Maintenance => format!("{kind} is in its own maintenance mode: {got}"),
+            Answer::NotHttp => format!("{kind} does not speak HTTP, so only its port was checked"),
+            Answer::Nothing => format!(
+                "warning: {got}, so only the port of {kind} was checked; if it does not speak HTTP, skip this wait: {}",
+                set("tcp")
+            ),
+            Answer::Status(_) | Answer::Gateway(_) => {
+                let why = match other_release {
+                    Some(other) if !other.is_good() => format!("the previous release gave {other}"),
+                    Some(_) => "that may be its maintenance mode".into(),
+                    None => "there is no running release to compare with".into(),
+                };
+                format!(
+                    "warning: {got}, and {kind} was deployed because {why}; `slipway log --app {}` shows its output",
+                    self.app
+                )
+            }
+        })
+    }
+
+    /// Returns the warning that a rollback leaves the work of the release command in place, if that has run.
+    #[must_use]
+    pub fn command_has_run(&self) -> Option<String> {
+        let command = self.deployment.progress.command.as_ref()?;
+        (command.state == CommandState::Done && self.old.is_some_and(can_run)).then(|| {
+            let version = self.new.version;
+            format!(
+                "warning: the release command of v{version} had already run, and its changes, such as migrations, stay"
+            )
+        })
+    }
+
     fn ephemeral_volumes(&self, kind: &ProcessType, spec: &ProcessSpec) -> Option<String> {
         let app = self.app;
         let mut paths = spec.ephemeral_volumes(self.image?);
@@ -137,11 +187,15 @@ impl Report<'_> {
     pub fn advice(&self, reason: &Reason) -> Vec<String> {
         let (kind, end) = match reason {
             Reason::Crashed { process_type, reason, .. } => (process_type, Some(reason)),
+            Reason::StillStarting { process_type, .. } => return self.still_starting(process_type),
             Reason::StepTimeout { waiting: Waiting::Up { process_type, blocked: 0, .. }, last, .. } => {
                 (process_type, last.as_ref())
             }
             _ => return Vec::new(),
         };
+        if end.and_then(DownReason::fault) == Some(Fault::BadResponse) {
+            return self.bad_response(kind);
+        }
         let is_deploy = self.image.is_some() && self.new.description.starts_with("deploy ");
         let Some(spec) = self.new.processes.get(kind).filter(|spec| is_deploy && spec.container.is_none()) else {
             return Vec::new();
@@ -186,6 +240,37 @@ impl Report<'_> {
             lines.push(format!("`slipway log --app {}` shows its output", self.app));
         }
         lines
+    }
+
+    fn port(&self, kind: &ProcessType) -> u16 {
+        let own = self.new.processes.get(kind).and_then(|spec| spec.ports.first()).map(|port| port.port);
+        own.or_else(|| types::listening::ranked_ports(self.image?).first().copied()).unwrap_or(WEB_PORT)
+    }
+
+    fn bad_response(&self, kind: &ProcessType) -> Vec<String> {
+        let (app, port) = (self.app, self.port(kind));
+        Vec::from([
+            format!("`slipway log --app {app}` shows its output"),
+            format!("to check another path: `slipway port set {kind} {port} --check http:/PATH --app {app}`"),
+            format!("to check only the port: `slipway port set {kind} {port} --check tcp --app {app}`"),
+        ])
+    }
+
+    fn still_starting(&self, kind: &ProcessType) -> Vec<String> {
+        let app = self.app;
+        let longer = match self.new.processes.get(kind).is_some_and(|spec| spec.container.is_some()) {
+            true => "set `start_period` in the service's `healthcheck`".into(),
+            false => format!(
+                "add `--start-timeout 10m` to `slipway deploy`, or to `slipway port set {kind} {}`",
+                self.port(kind)
+            ),
+        };
+        Vec::from([
+            format!(
+                "`slipway log --follow --app {app}` shows its progress; it comes up by itself, and a new release would interrupt it"
+            ),
+            format!("to wait longer next time: {longer}"),
+        ])
     }
 
     /// The remedies for a program that cannot be run. `replace` is the advice to run another one.

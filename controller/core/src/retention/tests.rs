@@ -2,7 +2,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
-use types::app::{Map, Strategy};
+use types::app::{DeploymentStatus, Map, Strategy};
 
 use super::*;
 

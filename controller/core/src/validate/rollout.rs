@@ -19,6 +19,8 @@ pub fn rollout(rollout: &Rollout, strategy: Strategy) -> Result<(), Invalid> {
     };
     at_most("batch_size", rollout.batch_size, PROCESS_COUNT_MAX)?;
     at_most("settle_s", rollout.settle_s, SETTLE_SECS_MAX)?;
+    at_most("warmup_s", rollout.warmup_s.unwrap_or(0), SETTLE_SECS_MAX)?;
+    at_most("watch_s", rollout.watch_s.unwrap_or(0), DEPLOY_LIMIT_SECS_MAX)?;
     at_most("limit_s", rollout.limit_s, DEPLOY_LIMIT_SECS_MAX)?;
     let wrong = |why: &str| Err(Invalid::new("rollout.canary", why));
     if rollout.canary.len() > TRIALS_MAX {

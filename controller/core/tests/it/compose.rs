@@ -42,6 +42,7 @@ impl World {
                 release: None,
                 counts: [].into(),
                 is_busy: false,
+                is_late: false,
                 has_jobs: false,
                 links: [].into(),
                 volumes: [].into(),

@@ -2,11 +2,11 @@
 //!
 //! `begin STRATEGY OLD -> NEW [batch=N] [timeout=S] [limit=S] [settle=S] [canary=10%:60s,..] [command] [old-hosts=TYPE=N,..]
 //! [new-hosts=TYPE=N,..]` (what runs on every host, and on how many), `up`, `let go` (by routers), `gone`, `settle`, `crash N`,
-//! `unhealthy`, `blocked on|off`, `after S`, `abort WHO`, `pause`, `resume`, `command CODE` (it ends), `die` (another controller goes on), `run` (settle to the end).
+//! `exit` (with 0), `late TYPE` (`warms-up=TYPE` and `may-be-late=TYPE` are options of `begin`), `unhealthy`, `blocked on|off`, `after S`, `abort WHO`, `pause`, `resume`, `command CODE` (it ends), `die` (another controller goes on), `run` (settle to the end).
 
 use std::time::Duration;
 
-use controller_core::deployment::{Command, Deployer, Effect, Event, Order, Pause};
+use controller_core::deployment::{Command, Deployer, Effect, Event, Failure, Order, Pause};
 use stdx::{Instant, Machine};
 use types::app::Strategy;
 use types::job::DownReason;
@@ -92,6 +92,13 @@ impl Session {
                 DownReason::Failed { reason: "nothing listens on port 8080 after 60 s".into() },
                 Duration::from_secs(60),
             ),
+            ["exit"] => self.crash(DownReason::Exited { code: 0 }, Duration::from_millis(50)),
+            ["late", kind] => self.cell.late.push(Failure {
+                job: "h-1".parse().unwrap(),
+                process_type: kind.parse().unwrap(),
+                reason: DownReason::Failed { reason: "did not pass its health check within 60 s (health_check_failed)".into() },
+                lived: Duration::ZERO,
+            }),
             ["blocked", word] => self.cell.blocked = *word == "on",
             ["after", seconds] => {
                 self.now = self.now.after(Duration::from_secs(seconds.parse().unwrap()));
@@ -117,6 +124,7 @@ impl Session {
             let found = options.iter().find_map(|text| text.strip_prefix(key)?.strip_prefix('='));
             found.map_or(default, |text| text.parse().unwrap())
         };
+        let types = |key: &str| options.iter().filter_map(|text| text.strip_prefix(key)?.parse().ok()).collect();
         let order = Order {
             strategy: strategy(name),
             batch: option("batch", 1),
@@ -126,6 +134,9 @@ impl Session {
             target: counts(new),
             limit: Duration::from_secs(u64::from(option("limit", 0))),
             settle: Duration::from_secs(u64::from(option("settle", 0))),
+            warmup: Duration::from_secs(5),
+            warms_up: types("warms-up="),
+            may_be_late: types("may-be-late="),
             canary: trials(options),
             shared: ["web".parse().unwrap()].into(),
             ..Order::default()
@@ -196,6 +207,7 @@ impl Session {
                     format!("rollback: {reason}")
                 }
                 Effect::Finish => "finish".into(),
+                Effect::LeaveRunning(reason) => format!("leave running: {reason}"),
                 Effect::Fail(reason) => format!("fail: {reason}"),
             };
             self.out.push_str(&line);

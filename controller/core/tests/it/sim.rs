@@ -139,6 +139,7 @@ impl Sim {
             }
             Effect::Rollback(_) => (self.record, self.cell.record.step) = (Record::GoingBack, self.now),
             Effect::Finish => self.record = Record::Complete,
+            Effect::LeaveRunning(reason) => return Err(format!("no job may be late: {reason}")),
             Effect::Fail(_) => self.record = Record::Failed,
         }
         Ok(self.record == Record::Running || self.record == Record::GoingBack)

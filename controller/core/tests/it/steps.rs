@@ -131,6 +131,7 @@ impl<'a> Run<'a> {
             Effect::Rollback(_) => (self.status, record.step) = (Status::GoingBack, self.now),
             Effect::Finish => self.status = Status::Complete,
             Effect::Fail(_) => self.status = Status::Failed,
+            Effect::LeaveRunning(reason) => return Err(format!("no job may be late: {reason}")),
             Effect::Wait(_) => {}
             Effect::GiveUp(waiting) => return Err(format!("gave up: {waiting}")),
         }

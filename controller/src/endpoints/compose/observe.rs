@@ -6,6 +6,7 @@ use controller_core::compose::{self, Cluster, Member, is_member};
 use rpc_server::serve::Call;
 use stdx::IntoTree as _;
 use types::app::App;
+use types::app::Deployment;
 use types::compose::{ComposeAddress, ComposeProject, ComposeStatus};
 use types::host::EndCause;
 use types::job::DownReason;
@@ -14,6 +15,7 @@ use types::{ApiError, ReleaseId, VolumeName};
 
 use crate::endpoints::routes;
 use crate::operations::deployments::queue;
+use crate::records::deployments;
 use crate::records::lookup::find_app_by_id;
 use crate::records::resources::{self, operation};
 use crate::records::state::Controller;
@@ -65,7 +67,7 @@ pub(super) fn cluster(
         let own = volumes.iter().filter(|(volume, _)| volume.is_of(&id) && Some(volume) != cache.as_ref());
         let found = own.clone().filter(|(_, home)| !home.missing);
         cluster.homes.extend(found.map(|(volume, home)| (volume.clone(), home.host.clone())));
-        let member = Member {
+        let mut member = Member {
             counts: formation.map(|row| row.value.processes).unwrap_or_default(),
             links: LINKS.get(store, &[id.as_str()])?.map(|row| row.value).unwrap_or_default(),
             volumes: own
@@ -76,8 +78,10 @@ pub(super) fn cluster(
             app,
             release,
             is_busy,
+            is_late: false,
             resources,
         };
+        member.is_late = !member.volumes.is_empty() && left_running(controller, &member)?.is_some();
         cluster.members.insert(service, member);
     }
     let current = cluster.members.values().flat_map(|member| &member.release).flat_map(|release| &release.artifacts);
@@ -100,6 +104,14 @@ pub(super) fn has_exited_cleanly(
     let mut own =
         ended.filter(|job| job.release.as_ref() == Some(release) && job.cause == EndCause::Unasked).peekable();
     Ok(own.peek().is_some() && own.all(|job| job.reason == DownReason::Exited { code: 0 }))
+}
+
+/// The last deployment of a service, if it left a job running that is still not up.
+pub(super) fn left_running(controller: &Controller, member: &Member) -> Result<Option<Deployment>, ApiError> {
+    if member.is_busy || jobs_up(controller, member)? >= member.jobs() {
+        return Ok(None);
+    }
+    Ok(deployments::of_app(controller, &member.app)?.into_iter().next().filter(Deployment::was_left_running))
 }
 
 /// The number of a service's jobs that are up.

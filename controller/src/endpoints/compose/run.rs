@@ -275,6 +275,12 @@ impl Run<'_> {
     /// Returns the error of the run, unless a service gets a second attempt. Many files leave out `depends_on` and count on restarts, so
     /// a service that has never run may only have failed because another one was not up yet.
     fn fail(&mut self, cluster: &Cluster, failed: &[&str], skipped: &[&str]) -> Result<(), ApiError> {
+        for (service, member) in cluster.members.iter().filter(|(service, _)| failed.contains(&service.as_str())) {
+            let late = observe::left_running(self.controller, member)?.zip(member.release.as_ref());
+            if let Some(((deployment, release), spec)) = late.zip(self.project.services.get(service)) {
+                self.errors.insert(service.clone(), not_deployed(member, spec, &deployment, release.version));
+            }
+        }
         let is_new = |service: &str| cluster.members.get(service).is_some_and(|member| member.process().is_none());
         let has_others = self.overlapped.iter().any(|other| !self.errors.contains_key(other));
         for service in failed.iter().filter(|service| has_others && is_new(service)) {
@@ -331,7 +337,10 @@ fn changed_meanwhile(service: &str) -> ApiError {
 
 fn not_deployed(member: &Member, spec: &ComposeService, deployment: &Deployment, version: u64) -> ApiError {
     let why = deployment.error.as_deref().unwrap_or("its deployment has not ended");
-    let error = Fault::stamped(why).unwrap_or(Fault::DeployFailed).error(format!("v{version} was not deployed: {why}"));
+    let error = Fault::stamped(why).unwrap_or(Fault::DeployFailed).error(deployment.failure(version));
+    if deployment.was_left_running() {
+        return error.hint(deployment.progress.advice.join("\n"));
+    }
     let on_file = spec.volumes.iter().find(|volume| why.contains(&format!("bind {}: Not a directory", volume.path)));
     let error = error.hint(match on_file.map(|volume| (&volume.path, volume.source.as_deref())) {
         Some((path, Some(source))) if source.starts_with("./") => {

@@ -243,7 +243,7 @@ fn restart(
         app,
         &new,
         id,
-        DeployRequest { how: &how, by: &call.by().name, made_from: None },
+        DeployRequest { how: &how, by: &call.by().name, made_from: None, undoes: None },
     )?
     .0)
 }

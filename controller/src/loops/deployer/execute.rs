@@ -4,14 +4,14 @@ use std::cell::Cell;
 
 use api::cell::{self, ENDED, LEADERS, ONEOFFS};
 use api::discovery::{SHARES, WANTED};
-use api::objects::{ACTIVE_DEPLOYMENTS, APPS, DEPLOYMENTS, RELEASES};
+use api::objects::{ACTIVE_DEPLOYMENTS, APPS, DEPLOYMENTS, RELEASES, WATCHED_DEPLOYMENTS};
 use controller_core::deployment::{Counts, Report};
 use stdx::IntoTree as _;
 use store_client::table::Row;
 use types::app::{App, Artifact, Deployment, DeploymentStatus, Release, Share, Strategy};
 use types::cell::{OneOff, OneOffState};
 use types::host::StopOrder;
-use types::rollout::{CommandState, ReleaseCommand};
+use types::rollout::{CommandState, ReleaseCommand, WATCH_SECS, Watch};
 use types::{ApiError, Code, DeploymentId, ProcessType, ReleaseId, ServiceName};
 
 use super::leaders;
@@ -36,7 +36,7 @@ pub(super) fn still_leads(controller: &Controller, term: u64) -> Result<(), ApiE
     }
 }
 
-fn guarded(change: Change, term: u64) -> Change {
+pub(super) fn guarded(change: Change, term: u64) -> Change {
     change.with(|txn| txn.if_created(&LEADERS.key(&[LEADER]), term))
 }
 
@@ -291,8 +291,10 @@ impl Act<'_> {
     }
 
     /// The new release is the app's; nothing is asked for of the old one any more.
-    pub(super) fn finish(&self, after: Deployment) -> Result<Deployment, ApiError> {
-        let after = Deployment { error: None, ..Act::ended(after, DeploymentStatus::Complete) };
+    /// With an `error`, one of its jobs is still starting, and the deployment is recorded as failed.
+    pub(super) fn finish(&self, after: Deployment, error: Option<String>) -> Result<Deployment, ApiError> {
+        let status = if error.is_some() { DeploymentStatus::Failed } else { DeploymentStatus::Complete };
+        let after = Deployment { error, ..Act::ended(after, status) };
         let release = &self.subject.new.0;
         self.tell(&after, |change| {
             // Its settings may have changed meanwhile.
@@ -309,11 +311,27 @@ impl Act<'_> {
             } else if let Some(old) = old {
                 change = change.with(|txn| formations::remove(txn, &app, old));
             }
+            if let Some(watch) = self.watch(&after) {
+                change = change.with(|txn| WATCHED_DEPLOYMENTS.put_in(txn, &[app.id.as_str()], &watch));
+            }
             let shown = json(&flynn::app_release(release, after.old_release.as_ref()));
             Ok(change.tell(Some(&app.id), "app_release", release.id.as_str(), shown))
         })?;
         log::info!(deployment:% = after.id, app:% = after.app; "deployment complete");
         Ok(after)
+    }
+
+    /// The watch over a deployment that has replaced a running, older release. The platform's own apps and Compose services have
+    /// their releases chosen elsewhere.
+    fn watch(&self, ended: &Deployment) -> Option<Watch> {
+        let Subject { app, new: (new, _), old, .. } = self.subject;
+        let (old, _) = old.as_ref().filter(|_| ended.old_processes.values().any(|count| *count > 0))?;
+        let is_managed =
+            app.is_system() || app.datastore().is_some() || new.processes.values().any(|spec| spec.container.is_some());
+        let seconds = ended.rollout.watch_s.unwrap_or(WATCH_SECS);
+        let is_watched = ended.error.is_none() && seconds > 0 && old.version < new.version && !is_managed;
+        let until_ms = os::clock::wall().unix_millis() + u64::from(seconds) * 1_000;
+        is_watched.then(|| Watch { deployment: ended.id.clone(), until_ms })
     }
 
     /// The old formation is as it was; nothing is asked for of the new release any more.

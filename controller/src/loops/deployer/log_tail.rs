@@ -10,7 +10,6 @@ use super::Message;
 use super::running::Context;
 use crate::limits::LAST_WORDS_WAIT;
 use crate::operations::log_tail;
-use crate::records::secrets;
 
 /// The state of the log tail request.
 #[derive(Debug, Default)]
@@ -20,7 +19,7 @@ pub(super) enum LogTail {
     None,
     /// The job's host is asked, and has until then.
     Awaited(Instant),
-    /// The record does not have them yet.
+    /// The error with them, which the record does not have yet.
     Received(String),
 }
 
@@ -37,16 +36,11 @@ impl LogTail {
 /// Ask the job's host on a thread of its own: one that does not answer must not hold up other deployments.
 pub(super) fn ask(context: &Context<'_>, record: &Deployment, job: JobId) -> LogTail {
     let (controller, tell) = (Arc::clone(context.controller), context.tell.clone());
-    let (id, app, release) = (record.id.clone(), record.app.clone(), record.new_release.clone());
+    let failed = record.clone();
     let listen = move || {
-        let said = log_tail::last_words(&controller, &app, &job);
-        let lines = secrets::masked(&controller, release.as_str(), said);
-        let text = match lines.is_empty() {
-            true => String::new(),
-            false => format!("\nlast output of job {}:\n  {}", job.short(), lines.join("\n  ")),
-        };
+        let text = log_tail::explained(&controller, &failed, &job);
         // A deployer that is gone has no use for them.
-        let _ = tell.send(Message::LogTail(id, text));
+        let _ = tell.send(Message::LogTail(failed.id, text));
     };
     match os::thread::spawn("last-words", listen) {
         Ok(_) => LogTail::Awaited(os::clock::now().after(LAST_WORDS_WAIT)),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::cell::{CLAIMS, ENDED, FORMATIONS, HOSTS, LEADERS, Leader, ONEOFFS, PRESENCE, Presence, STATUS, TROUBLE};
 use api::controller::{Job, ScaleRequest};
-use controller_core::deployment::{Command, Failure, Observed, Pause, Seen, Side};
+use controller_core::deployment::{Command, Counts, Failure, Observed, Pause, Seen, Side};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stdx::IntoTree as _;
@@ -16,8 +16,9 @@ use types::cell::{FormationCondition, FormationSpec, JobTemplate, OneOff, OneOff
 use types::host::{Claim, EndCause, EndedJob, Host, HostState};
 use types::job::{DownReason, JobState, JobStatus, Lifecycle};
 use types::limit::AtLimit;
+use types::readiness::{FirstAnswer, FirstRequest};
 use types::rollout::CommandState;
-use types::{AppId, JobId, ProcessType, ReleaseId};
+use types::{AppId, Fault, JobId, ProcessType, ReleaseId};
 
 use super::routers::Routers;
 use crate::records::deployments::COMMAND_TYPE;
@@ -185,6 +186,7 @@ impl Mirror {
             old: record.old_release.as_ref().map(side).unwrap_or_default(),
             new: side(&record.new_release),
             failures: self.failures(record, since),
+            late: self.late(record),
             command: self.command(record),
             share: progress.share,
             pause: if progress.paused_by.is_some() { Pause::Paused } else { Pause::None },
@@ -317,15 +319,8 @@ impl Mirror {
                 found.insert(claim.value.job.clone(), (row.revision, failure));
             }
         }
-        for row in self.ended_of(&record.app) {
-            let end = &row.value;
-            let ours =
-                end.release.as_ref() == Some(&record.new_release) && record.processes.contains_key(&end.process_type);
-            if ours && end.cause == EndCause::Unasked && row.created > since && !found.contains_key(&end.job) {
-                let lived = end.ended_ms.saturating_sub(end.started_ms);
-                let failure = failure(&end.job, &end.process_type, &end.reason, end.started_ms, lived);
-                found.insert(end.job.clone(), (row.revision, failure));
-            }
+        for (revision, failure) in self.ended_unasked(record, since) {
+            found.entry(failure.job.clone()).or_insert((revision, failure));
         }
         // A job that an unfit host could not start says nothing about its release, and its replacement goes elsewhere.
         let is_hosts_fault = |failure: &Failure| {
@@ -338,6 +333,59 @@ impl Mirror {
             found.into_values().filter(|(_, failure)| !is_hosts_fault(failure)).collect();
         found.sort_by_key(|(revision, _)| *revision);
         found.into_iter().map(|(_, failure)| failure).collect()
+    }
+
+    /// The jobs of the new release that the scheduler has recorded as ended unexpectedly after the revision `since`, each with the
+    /// revision of that record.
+    pub(super) fn ended_unasked(&self, record: &Deployment, since: u64) -> impl Iterator<Item = (u64, Failure)> {
+        self.ended_of(&record.app).filter_map(move |row| {
+            let end = &row.value;
+            let ours =
+                end.release.as_ref() == Some(&record.new_release) && record.processes.contains_key(&end.process_type);
+            let lived = end.ended_ms.saturating_sub(end.started_ms);
+            (ours && end.cause == EndCause::Unasked && row.created > since)
+                .then(|| (row.revision, failure(&end.job, &end.process_type, &end.reason, end.started_ms, lived)))
+        })
+    }
+
+    /// The desired counts of a deployment's new release.
+    pub(super) fn wanted(&self, record: &Deployment) -> Counts {
+        let processes =
+            self.formation(&record.app, &record.new_release).into_iter().flat_map(|row| &row.value.processes);
+        processes.map(|(kind, want)| (kind.clone(), want.count)).into_map()
+    }
+
+    /// The jobs of the new release that have not been told to stop, with their status.
+    fn new_jobs<'a>(&'a self, record: &'a Deployment) -> impl Iterator<Item = (&'a Claim, &'a JobStatus)> {
+        let claims = self.claims_of(&record.app, &record.new_release).filter(|(_, row)| row.value.stop.is_none());
+        claims.filter_map(|(id, claim)| Some((&claim.value, &self.status.get(id)?.value)))
+    }
+
+    /// The new jobs that their hosts left running at the end of their start timeout.
+    fn late(&self, record: &Deployment) -> Vec<Failure> {
+        let late = |(claim, status): (&Claim, &JobStatus)| {
+            let without_app = || {
+                let request = claim.spec.service.as_ref()?.first_request.as_ref()?;
+                let answer = status.first_answer.filter(|first| first.lacks_app())?.answer;
+                Some(Fault::BadResponse.stamp(&format!("gave only {answer} to {request} within its start timeout")))
+            };
+            let reason = DownReason::Failed { reason: status.overdue.clone().or_else(without_app)? };
+            (!status.state.is_down()).then(|| failure(&claim.job, &claim.spec.process_type, &reason, 0, 0))
+        };
+        self.new_jobs(record).filter_map(late).collect()
+    }
+
+    /// For each web process type of the new release: its port, its first request, and a job's answer.
+    pub(super) fn first_answers<'a>(
+        &'a self,
+        record: &'a Deployment,
+    ) -> BTreeMap<&'a ProcessType, (u16, &'a FirstRequest, FirstAnswer)> {
+        let answer = |(claim, status): (&'a Claim, &JobStatus)| {
+            let service = claim.spec.service.as_ref()?;
+            let port = status.chosen_port.unwrap_or(service.port);
+            Some((&claim.spec.process_type, (port, service.first_request.as_ref()?, status.first_answer?)))
+        };
+        self.new_jobs(record).filter_map(answer).into_map()
     }
 
     /// The ports that hosts chose for the process types of the new release.

@@ -99,7 +99,7 @@ impl Running {
 
     /// Take note of the last lines of the job that it goes back for.
     pub(super) fn hear(&mut self, text: String) {
-        self.words = if text.is_empty() { LogTail::None } else { LogTail::Received(text) };
+        self.words = if self.record.error.as_ref() == Some(&text) { LogTail::None } else { LogTail::Received(text) };
         self.retry_at = None;
     }
 
@@ -147,7 +147,11 @@ impl Running {
     fn step(&mut self, context: &Context<'_>) -> Result<(), ApiError> {
         if let LogTail::Received(text) = &self.words {
             let mut after = self.record.clone();
-            after.error.get_or_insert_default().push_str(text);
+            // A job that reports an error has no problem with its port.
+            if self.record.error.as_ref().is_some_and(|before| !text.starts_with(before)) {
+                after.progress.advice.clear();
+            }
+            after.error = Some(text.clone());
             self.act(context).note(&after)?;
             (self.record, self.words) = (after, LogTail::None);
         }
@@ -216,7 +220,8 @@ impl Running {
                 self.words = job.map_or(LogTail::None, |job| log_tail::ask(context, &after, job));
                 after
             }
-            Effect::Finish => act.finish(self.with_chosen_ports(context, after))?,
+            Effect::Finish => act.finish(self.with_notes(context, after), None)?,
+            Effect::LeaveRunning(reason) => act.finish(after, Some(reason.to_string()))?,
             Effect::Fail(_) if self.words.awaited().is_some() => {
                 // Who hears that it failed is to read why. Its machine comes to the same end again.
                 self.retry_at = self.words.awaited();
@@ -232,10 +237,14 @@ impl Running {
         Ok(())
     }
 
-    fn with_chosen_ports(&self, context: &Context<'_>, mut after: Deployment) -> Deployment {
+    fn with_notes(&self, context: &Context<'_>, mut after: Deployment) -> Deployment {
         let report = self.subject.report(&self.record);
         let ports = context.mirror.chosen_ports(&self.record);
         after.progress.notes.extend(ports.into_iter().map(|(kind, port)| report.chosen_port(kind, port)));
+        let answers = context.mirror.first_answers(&self.record).into_iter();
+        let notes =
+            answers.filter_map(|(kind, (port, request, first))| report.first_answer(kind, port, request, first));
+        after.progress.notes.extend(notes);
         after
     }
 
@@ -243,7 +252,7 @@ impl Running {
     fn stepped(&self, observed: &Observed, effect: &Effect) -> Deployment {
         let mut after = self.record.clone();
         let progress = &mut after.progress;
-        if let Effect::Rollback(reason) = effect {
+        if let Effect::Rollback(reason) | Effect::LeaveRunning(reason) = effect {
             progress.advice = self.subject.report(&self.record).advice(reason);
         }
         (progress.step_ms, progress.all_ms, progress.waiting) = (0, millis(observed.all), None);
@@ -253,6 +262,10 @@ impl Running {
         }
         if let Some(phase) = self.machine.phase(observed, effect) {
             progress.begin(&phase, os::clock::wall().unix_millis());
+        }
+        if matches!(effect, Effect::Fail(_)) {
+            let warning = self.subject.report(&after).command_has_run();
+            after.progress.notes.extend(warning);
         }
         after
     }

@@ -5,8 +5,10 @@ use controller_core::validate;
 use stdx::IntoTree as _;
 use types::ApiError;
 use types::app::{App, Deployment, Release};
+use types::job::JobSpec;
 
 use crate::records::deployments::{self, COMMAND_TYPE};
+use crate::records::jobs::{self, template};
 use crate::records::state::Controller;
 
 /// Sets the goal of a deployment that starts now. A queued deployment gets it again when its turn comes.
@@ -36,6 +38,22 @@ pub(super) fn set(
     deployment.progress.exclusive =
         replaced.map(|old| exclusive_types((old, &before), (release, &after))).unwrap_or_default();
     let artifacts = controller.artifacts(release)?;
+    let is_rollback = old.as_ref().is_some_and(|old| old.version > release.version);
+    let specs = template::formation(app, release, &artifacts, &deployment.processes).processes;
+    let specs = specs.iter().filter(|(_, want)| want.count > 0).map(|(kind, want)| (kind, &want.template.spec));
+    // A Compose service has a settle time, and may be meant to exit.
+    let is_unchecked = |spec: &JobSpec| spec.health_check().is_none() && spec.container.is_none();
+    let unchecked = specs.clone().filter(|(_, spec)| is_unchecked(spec) && !is_rollback);
+    deployment.progress.warms_up = unchecked.map(|(kind, _)| kind.clone()).into_set();
+    let mut with_data = specs.filter(|(_, spec)| !spec.volumes.is_empty()).map(|(kind, _)| kind.clone()).into_set();
+    if !with_data.is_empty()
+        && jobs::of_app(controller, app, false)?
+            .iter()
+            .any(|job| job.state == "up" && deployment.old_processes.contains_key(&job.process_type))
+    {
+        with_data.clear();
+    }
+    deployment.progress.may_be_late = with_data;
     let image = artifacts.iter().find_map(|artifact| artifact.image.as_ref());
     let awake = Deployment { processes: after, ..deployment.clone() };
     deployment.progress.notes =

@@ -13,6 +13,7 @@ use types::job::{
     CheckKind, FileMount, FileSource, HealthCheck, Isolation, JobSpec, LayerForm, Lifecycle, NetworkMode,
     PlatformAccess, PublishedPort, ServiceSpec, Stdio, VolumeMount,
 };
+use types::readiness::FirstRequest;
 use types::stack::{APP_DIR, APP_UID, META_RUNTIMES};
 use types::{ProcessType, ServiceName, VolumeName};
 
@@ -83,6 +84,10 @@ fn template(
     job.published = ports.collect();
     image_run::adapt_to_formation(&mut job, image(artifacts), spec);
     job.args = command_line(artifacts, process_type, spec);
+    if let Some(service) = job.service.as_mut().filter(|service| must_answer(app, process_type, spec, service)) {
+        // The formation's record gives it the name of a route, if there is one.
+        service.first_request = Some(FirstRequest { host: "localhost".to_owned(), path: "/".to_owned(), https: false });
+    }
     if let Some(kind) = app.datastore() {
         // Still a tenant. Its host restarts it, since it can run nowhere else; an image gives it programs and nothing more.
         (job.lifecycle, job.platform) = (Lifecycle::System, PlatformAccess::MemberApi);
@@ -94,6 +99,13 @@ fn template(
         job.files.extend(files.map(|(path, source)| FileMount { path: path.to_owned(), source, private: false }));
     }
     JobTemplate { spec: job, omni: spec.omni, tags: app.tags_for(release, process_type) }
+}
+
+/// Whether a job is up only when it has answered a request: it serves HTTP by its name, and neither it nor its image has a check.
+fn must_answer(app: &App, process_type: &ProcessType, spec: &ProcessSpec, service: &ServiceSpec) -> bool {
+    let is_configured = image_run::own_check(spec).is_some_and(HealthCheck::is_configured)
+        || service.check.as_ref().is_none_or(|check| check.kind != CheckKind::Tcp);
+    is_web(process_type) && !is_configured && !is_system(app) && spec.container.is_none()
 }
 
 /// The layers of a job's root, lowest first. The artifacts of a datastore share some, and an overlay takes each once.
@@ -383,7 +395,7 @@ pub(crate) fn service(app: &App, process_type: &ProcessType, spec: &ProcessSpec)
     let port = spec.ports.first();
     let check = port.and_then(|port| port.check.clone());
     let check = if web { check.or_else(|| Some(HealthCheck::new(CheckKind::Tcp))) } else { check };
-    Some(ServiceSpec { name, port: port.map_or(WEB_PORT, |port| port.port), check })
+    Some(ServiceSpec { name, port: port.map_or(WEB_PORT, |port| port.port), check, first_request: None })
 }
 
 /// How long the slowest process type of a release may take to answer its health check for the first time.

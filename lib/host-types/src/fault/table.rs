@@ -223,6 +223,16 @@ faults! {
             ["`slipway port` shows the check, and `slipway log` the job's output",
              "for a slow start: `slipway port set TYPE PORT --start-timeout 5m`, also before the first deployment",
              "for an image that listens on no port: `slipway deploy IMAGE --worker`"];
+        /// A new web job does not answer its first request properly.
+        BadResponse = "bad_response", StartFailed,
+            "Without a configured health check, a new web job must answer one request. It gave a server error or no response where the running release gives a proper one, or only its proxy has started.",
+            ["`slipway log` shows the job's output",
+             "to check another path: `slipway port set TYPE PORT --check http:/PATH`; to check only the port: `--check tcp`"];
+        /// A job with a volume has not come up in time, and is left running.
+        StillStarting = "still_starting", DeployFailed,
+            "The job may be loading or recovering its data, and there is no earlier release to return to. It receives requests as soon as it is healthy.",
+            ["`slipway log --follow` shows its progress, and `slipway ps` its state",
+             "to wait longer: `slipway port set TYPE PORT --start-timeout 10m`, or `start_period` in the `healthcheck` of a Compose service"];
         /// The job is listening on the wrong port or address.
         WrongPort = "wrong_port", StartFailed,
             "Requests are sent to the job's network address, on the port in the PORT variable. The job listens on another port, or only on loopback.",
@@ -620,6 +630,11 @@ faults! {
         DeploymentStuck = "deployment_stuck", DeployFailed,
             "Its timeout has passed without ending it: no controller runs, or its rollback cannot finish.",
             ["`slipway deployments` shows its step, and `slipway ps --app controller` the controllers"];
+        /// A new release crashed repeatedly, and was rolled back.
+        ReleaseRolledBack = "release_rolled_back", DeployFailed,
+            "For some minutes after a deployment, the previous release is deployed again if the jobs of the new one keep crashing.",
+            ["`slipway deployments show` has the cause and the job's output; fix it and deploy again",
+             "`slipway deployments set watch=TIME` changes that time, and `watch=off` turns this off"];
         /// The last run of a scheduled task failed.
         TaskFailing = "task_failing", StartFailed,
             "Its command exited with an error, or its job could not start.",

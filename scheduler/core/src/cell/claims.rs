@@ -144,6 +144,8 @@ impl ClaimEntry {
             started_ms: self.started_ms,
             ended_ms: self.ended_ms,
             chosen_port: None,
+            first_answer: None,
+            overdue: None,
             paused: false,
             limits: Vec::new(),
         })

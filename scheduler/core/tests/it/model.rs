@@ -301,6 +301,8 @@ pub(crate) fn status(job: &JobId, state: JobState, started_ms: u64, ended_ms: u6
         started_ms,
         ended_ms,
         chosen_port: None,
+        first_answer: None,
+        overdue: None,
         paused: false,
         limits: Vec::new(),
     }

@@ -365,7 +365,12 @@ fn refine<'a>(spec: &mut JobSpec, flag: &dyn Fn(&str) -> Option<&'a str>) {
     spec.resources.cpu_milli = flag("cpu").map(|text| text.parse().unwrap());
     if let Some(port) = flag("port") {
         spec.network = NetworkMode::Host;
-        spec.service = Some(ServiceSpec { name: "svc".parse().unwrap(), port: port.parse().unwrap(), check: None });
+        spec.service = Some(ServiceSpec {
+            name: "svc".parse().unwrap(),
+            port: port.parse().unwrap(),
+            check: None,
+            first_request: None,
+        });
     }
     if let Some(volume) = flag("volume") {
         spec.volumes.push(VolumeMount { volume: volume.parse().unwrap(), path: "/data".into(), each_host: false });

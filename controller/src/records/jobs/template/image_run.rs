@@ -72,7 +72,7 @@ pub(super) fn adapt_to_formation(job: &mut JobSpec, image: Option<&Image>, spec:
     }
 }
 
-fn own_check(spec: &ProcessSpec) -> Option<&HealthCheck> {
+pub(super) fn own_check(spec: &ProcessSpec) -> Option<&HealthCheck> {
     spec.ports.first().and_then(|port| port.check.as_ref()).or(spec.check.as_ref())
 }
 

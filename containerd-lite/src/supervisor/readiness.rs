@@ -1,0 +1,98 @@
+//! Sends first requests to starting web jobs, and to the jobs that they are compared with.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use host_api::discovery::{INSTANCES, InstanceState};
+use host_types::job::JobSpec;
+use host_types::readiness::{Answer, FirstRequest, STOPPED_WHILE_STARTING};
+use host_types::{JobId, ReleaseId, ServiceName};
+use runtime::cgroup::Cgroup;
+use stdx::Instant;
+use store_client::StoreClient;
+
+use super::{Event, Message, Supervisor};
+use crate::core::job::{EndSignal, Peer, Response};
+use crate::limits::{FIRST_REQUEST_TIMEOUT, LAST_ANSWER_KEPT, LAST_ANSWER_TIMEOUT};
+use crate::shim::call;
+use crate::{container_spec, first_request};
+
+/// The last answers of stopped jobs with volumes. Their replacements start on the same host, and may have no job to be compared with.
+pub(super) type LastAnswers = Arc<Mutex<BTreeMap<ServiceName, (Option<ReleaseId>, Answer, Instant)>>>;
+
+fn request_of(spec: &JobSpec) -> Option<(&ServiceName, &FirstRequest)> {
+    let service = spec.service.as_ref()?;
+    Some((&service.name, service.first_request.as_ref()?))
+}
+
+impl Supervisor {
+    pub(super) fn request(&mut self, job: &JobId, run: u32, timeout: Duration, compares: bool) {
+        let Some(entry) = self.entries.get(job) else { return };
+        let (id, claim, address) = (job.clone(), Arc::clone(&entry.claim), self.socket(entry));
+        let group = container_spec::cgroup(&self.tools.cgroup_root, job, &claim.spec);
+        let (sender, store, last) =
+            (self.parts.sender.clone(), self.parts.store.clone(), Arc::clone(&self.last_answers));
+        let send = move || {
+            let (Some(address), Some((_, request))) = (address, request_of(&claim.spec)) else { return };
+            let cpu =
+                || Duration::from_micros(Cgroup::open(&group).ok().and_then(|one| one.stats().cpu_us).unwrap_or(0));
+            let (start, cpu_before) = (os::clock::now(), cpu());
+            let answer = first_request::send(address, request, timeout);
+            let (took, cpu) = (os::clock::now().since(start), [cpu_before, cpu()]);
+            let peer = (compares && !answer.is_good()).then(|| peer(&store, &last, &claim.spec)).flatten();
+            let _ = sender
+                .send(Message::Event(id, Event::Responded { run, response: Response { answer, peer, took, cpu } }));
+        };
+        // The job decides how long this takes, so it must not hold a shared worker. A job has one request at a time.
+        if let Err(error) = os::thread::spawn("first-request", send) {
+            let why = format!("cannot send it a request: {error}");
+            self.events.push_back((job.clone(), Event::NeverHealthy { run, why }));
+        }
+    }
+
+    /// Send a signal. Before a graceful stop, mark the log of a job that is not up, or keep the answer of one that has a volume.
+    pub(super) fn signal(&self, job: &JobId, signal: EndSignal) {
+        let Some(entry) = self.entries.get(job) else { return };
+        let (claim, tools, last) = (Arc::clone(&entry.claim), Arc::clone(&self.tools), Arc::clone(&self.last_answers));
+        let (is_graceful, was_up) = (signal == EndSignal::Term, entry.job.record().announced);
+        let is_compared = is_graceful && was_up && !claim.spec.volumes.is_empty() && request_of(&claim.spec).is_some();
+        let address = self.socket(entry).filter(|_| is_compared);
+        let compare_and_signal = move || {
+            if let Some((address, (service, request))) = address.zip(request_of(&claim.spec)) {
+                let (answer, now) = (first_request::send(address, request, LAST_ANSWER_TIMEOUT), os::clock::now());
+                let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+                last.retain(|_, (.., at)| now.since(*at) < LAST_ANSWER_KEPT);
+                last.insert(service.clone(), (claim.spec.release.clone(), answer, now));
+            }
+            tools.signal(&claim, signal);
+        };
+        if address.is_some() && os::thread::spawn("last-request", compare_and_signal).is_ok() {
+            return;
+        }
+        let (claim, tools) = (Arc::clone(&entry.claim), Arc::clone(&self.tools));
+        self.parts.quick.push(move || {
+            if is_graceful && !was_up {
+                // A job that is gone has no later output.
+                let _ = call::note(tools.dir(&claim.job).path(), STOPPED_WHILE_STARTING);
+            }
+            tools.signal(&claim, signal);
+        });
+    }
+}
+
+/// The answer of another job of the service, preferably of another release.
+fn peer(store: &StoreClient, last: &LastAnswers, spec: &JobSpec) -> Option<Peer> {
+    let (service, request) = request_of(spec)?;
+    let rows = INSTANCES.list(&store.clone().retry_timeout(LAST_ANSWER_TIMEOUT), &[service.as_str()]);
+    let instances = rows.into_iter().flat_map(|(rows, _)| rows).map(|row| row.value);
+    let serving = instances.filter(|one| one.state == InstanceState::Up && one.app.as_ref() == Some(&spec.app));
+    let Some(instance) = serving.max_by_key(|one| one.release != spec.release) else {
+        let last = last.lock().unwrap_or_else(PoisonError::into_inner);
+        let (release, answer, at) = last.get(service)?;
+        let is_recent = os::clock::now().since(*at) < LAST_ANSWER_KEPT;
+        return is_recent.then(|| Peer { answer: *answer, is_other_release: *release != spec.release });
+    };
+    let answer = first_request::send(instance.address.parse().ok()?, request, FIRST_REQUEST_TIMEOUT);
+    Some(Peer { answer, is_other_release: instance.release != spec.release })
+}
