@@ -27,10 +27,8 @@ impl Pipeline<'_> {
         for warning in spec.checks.into_iter().flat_map(|checks| rollout::check_warnings(checks, &release)) {
             self.output.warn(&warning);
         }
-        let deployment = self.follow(&release)?;
-        for note in deployment.progress.notes.iter().map(|note| spec.changes.adapt(note)) {
-            if note.starts_with("warning") { self.output.warn(&note) } else { self.output.detail(&note) }
-        }
+        let deployment = self.follow(&release, spec)?;
+        deployment.remarks().for_each(|note| self.output.detail(&spec.changes.adapt(note)));
         if deployment.status == DeploymentStatus::Complete {
             return Ok(release);
         }
@@ -80,7 +78,7 @@ impl Pipeline<'_> {
     }
 
     /// Follows the deployment until it ends, which its own timeouts guarantee. Aborts it if the client disconnects.
-    fn follow(&self, release: &Release) -> Result<Deployment, ApiError> {
+    fn follow(&self, release: &Release, spec: &ReleaseSpec<'_>) -> Result<Deployment, ApiError> {
         let Context { builder, app, user, user_controller, cancel } = self.context;
         let mut all = builder.controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?.into_iter();
         let deployment = all.find(|deployment| deployment.new_release == release.id);
@@ -95,7 +93,7 @@ impl Pipeline<'_> {
                 let _ = user_controller.call(&endpoints::DEPLOYMENT_ABORT, &[id.as_str()], &abort);
             }
             match following.poll() {
-                Ok(events) => events.into_iter().for_each(|event| print(event, self.output)),
+                Ok(events) => events.into_iter().for_each(|event| print(event, spec, self.output)),
                 Err(error) if error.is_not_found() => {
                     let message = format!("app {} was deleted while v{} was deployed", app.name, release.version);
                     return Err(ApiError::new(Code::DeployFailed, message));
@@ -131,7 +129,7 @@ impl Pipeline<'_> {
     }
 }
 
-fn print(event: DeploymentEvent, output: &Output<'_>) {
+fn print(event: DeploymentEvent, spec: &ReleaseSpec<'_>, output: &Output<'_>) {
     match event {
         DeploymentEvent::Command => output.step("Running the release command"),
         DeploymentEvent::Line(line) => output.text(format!("{}\n", line.msg).as_bytes()),
@@ -139,6 +137,7 @@ fn print(event: DeploymentEvent, output: &Output<'_>) {
             let took = Duration::from_millis(phase.took_ms.unwrap_or(0));
             output.detail(&format!("{} ({})", phase.what, seconds(took)));
         }
+        DeploymentEvent::Warning(warning) => output.warn(&spec.changes.adapt(&warning)),
         DeploymentEvent::Waits(reason) => output.detail(&format!("waiting: {reason}")),
     }
 }

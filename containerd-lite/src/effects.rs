@@ -11,7 +11,7 @@ use host_types::host::Claim;
 use host_types::job::{
     DownReason, FileSource, Isolation, JobSpec, LayerForm, Lifecycle, NetworkMode, PlatformAccess, PublishedPort,
 };
-use host_types::{ApiError, AppName, Code, Digest, Fault, JobId};
+use host_types::{ApiError, AppName, Code, Digest, Fault, JobId, VolumeName};
 use net::Network;
 use nix::unistd::Pid;
 use os::file::Durability;
@@ -176,6 +176,9 @@ impl Tools {
         self.stopped.check(spec, &self.jobs).map_err(Failure::from)?;
         let mut volumes = Vec::with_capacity(spec.volumes.len());
         for mount in &spec.volumes {
+            if !mount.each_host && spec.platform != PlatformAccess::MemberApi {
+                self.copy_into(&mount.volume, claim)?;
+            }
             volumes.push((mount.path.clone(), self.volumes.for_job(&self.store, (claim, run), mount)?));
         }
         // Checked here so that a key that has not arrived yet causes a retry.
@@ -221,6 +224,28 @@ impl Tools {
             ring: self.ring.clone(),
             daemon_env: self.stack.operator_env.clone(),
         })
+    }
+
+    /// Create a volume that is to start with the files of another job of the app.
+    fn copy_into(&self, volume: &VolumeName, claim: &Claim) -> Result<(), Failure> {
+        let Some(source) = self.volumes.pending_copy(&self.store, volume)? else { return Ok(()) };
+        let (dir, job, name) = (self.dir(&source.job), source.job.short(), volume.within(&claim.spec.app));
+        let old = dir.claim().ok().flatten().filter(|old| old.spec.app == claim.spec.app);
+        // A job's files move from the one place to the other, so this is looked at first.
+        let is_running = old.is_some() && dir.scratch().join("upper").exists();
+        let Some(old) = old.filter(|_| dir.kept().exists()) else {
+            let reason = match is_running {
+                true => format!("volume {name} is to get the files of job {job}, which has not stopped"),
+                false => format!(
+                    "volume {name} is to get the files of job {job}, which are gone; after `slipway volume delete {name}` it starts empty"
+                ),
+            };
+            return Err(Failure { reason, retry: if is_running { Retry::Later } else { Retry::Never } });
+        };
+        let mut layers = self.layers_of(&old.spec.layers, old.spec.layer_form)?;
+        layers.push(dir.kept());
+        let user_base = self.users.base(&claim.spec.app).map_err(|error| Failure::never(&error))?;
+        Ok(self.volumes.create_from_job(&self.store, claim, volume, (&layers, user_base), &source.path)?)
     }
 
     fn files(&self, claim: &Claim, dir: &JobDir) -> Result<Vec<(String, PathBuf)>, Failure> {
@@ -381,6 +406,10 @@ impl Tools {
             && let Err(error) = steps::changes::keep(&dir, &self.changes, job)
         {
             warn("changes of a build step", &error);
+        } else if is_replaced(claim, &dir)
+            && let Err(error) = fs::rename(dir.scratch().join("upper"), dir.kept())
+        {
+            warn("files of a replaced job", &error);
         }
         if claim.spec.network == NetworkMode::Bridge
             && let Some(net) = &self.net
@@ -419,6 +448,12 @@ impl Tools {
             }
         }
     }
+}
+
+/// Whether a tenant's service job was up, and was told to stop.
+fn is_replaced(claim: &Claim, dir: &JobDir) -> bool {
+    let was_up = || dir.state().ok().flatten().is_some_and(|state| state.record.announced);
+    claim.spec.lifecycle == Lifecycle::Service && claim.stop.is_some() && was_up() && dir.scratch().exists()
 }
 
 /// Ensure that no shim blocks the next run, or remains from a run without an exit record.

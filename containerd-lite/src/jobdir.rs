@@ -9,6 +9,7 @@
 //!                     log/        the log         (shim)
 //!                     files/      resolv.conf, hosts, ... of the run
 //!                     scratch/    the writable layer of the run
+//!                     kept/       that layer, for a while after the job was replaced
 //! ```
 
 use std::fs::{self, File, OpenOptions};
@@ -28,6 +29,8 @@ use serde::de::DeserializeOwned;
 use crate::shim::names;
 use crate::stored::{Counts, StoredClaim, StoredCounts, StoredExit, StoredShim, StoredState, VERSION};
 use crate::{disk, process};
+
+const KEPT: &str = "kept";
 
 /// Failure to use a job's directory.
 #[derive(Debug, thiserror::Error)]
@@ -130,6 +133,12 @@ impl JobDir {
     #[must_use]
     pub fn files(&self) -> PathBuf {
         self.path.join("files")
+    }
+
+    /// The writable layer of a replaced job, while it is kept.
+    #[must_use]
+    pub(crate) fn kept(&self) -> PathBuf {
+        self.path.join(KEPT)
     }
 
     /// The files that describe the job's network. The job of an image may write to them.
@@ -300,7 +309,7 @@ impl JobDir {
         };
         for found in fs::read_dir(&self.path).map_err(entry(&self.path))?.flatten() {
             let name = found.file_name();
-            if [names::SPEC, names::STATE, names::LOG].iter().any(|kept| name == *kept) {
+            if [names::SPEC, names::STATE, names::LOG, KEPT].iter().any(|kept| name == *kept) {
                 continue;
             }
             disk::remove_tree(&found.path()).map_err(entry(&found.path()))?;

@@ -63,6 +63,7 @@ pub mod shim;
 pub mod stack;
 mod steps;
 pub mod stored;
+mod stray;
 mod supervisor;
 mod sweep;
 pub mod tree;

@@ -356,3 +356,10 @@ pub(crate) const LAST_ANSWER_KEPT: Duration = Duration::from_mins(30);
 
 /// Timeout of the request for that answer, which delays the stop.
 pub(crate) const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Names that a search for stray data looks at, and the paths that it reports.
+pub(crate) const STRAY_NAMES_MAX: usize = 20_000;
+pub(crate) const STRAY_PATHS_MAX: usize = 8;
+
+/// Time for which the files of any replaced job are kept, so that its replacement can copy them into a new volume.
+pub(crate) const REPLACED_FILES_KEPT: Duration = Duration::from_mins(10);

@@ -153,6 +153,9 @@ fn is_short(agent: &Agent) -> bool {
 fn reclaim(agent: &Agent) -> Result<Attempt, ApiError> {
     let options = &agent.shared.options;
     let tools = &agent.shared.tools;
+    if crate::stray::remove_kept(&tools.jobs, true) {
+        return Ok(Attempt::Progress);
+    }
     let store = options.store.clone().retry_timeout(STORE_TIMEOUT);
     let jobs = agent.jobs()?;
     let used: BTreeSet<VolumeName> =

@@ -45,6 +45,13 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .on(&endpoints::STATUS, |agent, _, ()| status(agent))
         .on(&endpoints::JOBS, |agent, call, ()| jobs(agent, call))
         .on(&endpoints::JOB, |agent, call, ()| Ok(host_job(agent, find(agent, call.param(0))?)))
+        .on(&endpoints::STRAY_DATA, |agent, call, ()| {
+            let job = find(agent, call.param(0))?;
+            Ok(crate::stray::find(
+                &agent.shared.tools.dir(&job.claim.job).scratch().join("upper"),
+                job.status.started_ms,
+            ))
+        })
         .on(&endpoints::SIGNAL, signal)
         .on(&endpoints::PAUSE, |agent, call, ()| hold(agent, call, Hold::Pause))
         .on(&endpoints::RESUME, |agent, call, ()| hold(agent, call, Hold::Resume))

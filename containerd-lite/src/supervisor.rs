@@ -776,6 +776,7 @@ impl Supervisor {
                 Ok(_) => {}
                 Err(error) => log::warn!(error:% = os::text::chain(&error); "layers not collected"),
             }
+            crate::stray::remove_kept(&tools.jobs, false);
             retain::ended_jobs(&tools.jobs, &live, os::clock::wall().unix_millis());
             if let Err(error) = tools.users.free_unnamed(&apps) {
                 log::warn!(error:% = os::text::chain(&error); "ranges of user ids not freed");

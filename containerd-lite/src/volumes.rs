@@ -16,6 +16,7 @@ use crate::disk;
 
 pub mod copy;
 mod fork;
+mod from_job;
 pub(crate) mod homes;
 pub(crate) mod maintenance;
 mod moves;

@@ -275,3 +275,6 @@ pub(crate) const OIDC_RULES_MAX: usize = 200;
 
 /// The requests to the OpenID provider at one time. Unauthenticated clients can cause them.
 pub(crate) const OIDC_REQUESTS_MAX: usize = 16;
+
+/// Time that a deployment waits for hosts to report the data that old jobs have outside their volumes, before it stops those jobs.
+pub(crate) const STRAY_DATA_WAIT: Duration = Duration::from_secs(1);

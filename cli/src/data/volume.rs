@@ -56,6 +56,9 @@ enum Verb {
         kind: ProcessType,
         /// Mount path
         path: String,
+        /// Start a new volume with the files that the running job has at the mount path, or that JOB had at PATH
+        #[arg(long, value_name = "JOB[:PATH]", num_args = 0..=1, default_missing_value = "")]
+        copy: Option<String>,
         #[command(flatten)]
         options: DeployOptions,
     },
@@ -110,14 +113,20 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
         Verb::List => list(context, &patient, &app),
         Verb::Create { name, from, host } => {
             let (from, host) = (from.unwrap_or_default(), host.unwrap_or_default());
-            create(&patient, &app, &name, &NewAppVolume { from, host, replace: false })?;
+            create(&patient, &app, &name, &NewAppVolume { from, host, ..NewAppVolume::default() })?;
             term::out(&format!("Created {name}"));
             term::note(&format!(
                 "next: `slipway volume attach {name} TYPE PATH`, or `slipway run --volume {name}:PATH -- COMMAND`"
             ));
             Ok(())
         }
-        Verb::Attach { name, kind, path, options } => attach(context, &controller, &app, &options, &name, &kind, path),
+        Verb::Attach { name, kind, path, copy, options } => {
+            if let Some(source) = copy.filter(|_| !options.dry_run) {
+                let from_job = job_and_path(&controller, &app, &kind, &source, &path)?;
+                create(&patient, &app, &name, &NewAppVolume { from_job, ..NewAppVolume::default() })?;
+            }
+            attach(context, &controller, &app, &options, &name, &kind, path)
+        }
         Verb::Detach { name, kind, options } => detach(context, &controller, &app, &options, &name, &kind),
         Verb::Snapshot { name, snapshot } => snapshot_of(context, &patient, &app, &name, snapshot),
         Verb::Restore { snapshot, from_backup: true, at } => {
@@ -260,6 +269,22 @@ fn delete(controller: &Client, app: &App, typed: &str, purge: crate::data::trash
     term::out(&format!("Deleted {typed}"));
     purge.explain(controller, |entry| entry.name == format!("{}/{typed}", app.name));
     Ok(())
+}
+
+/// The value of `--copy` as `JOB:PATH`. It defaults to the only job of the process type, and to the mount path.
+fn job_and_path(controller: &Client, app: &App, kind: &ProcessType, typed: &str, mount_path: &str) -> Result<String> {
+    let (job, path) = typed.split_once(':').unwrap_or((typed, mount_path));
+    if !job.is_empty() {
+        return Ok(format!("{job}:{path}"));
+    }
+    let mut jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &())?;
+    jobs.retain(|job| job.process_type == *kind && job.state == "up");
+    let [job] = jobs.as_slice() else {
+        let error =
+            Fault::Validation.error(format!("{kind} has {} jobs up, and --copy takes the files of one", jobs.len()));
+        bail!(error.hint(format!("name it with `--copy JOB`; `slipway ps -A --app {}` lists them", app.name)));
+    };
+    Ok(format!("{}:{path}", job.id))
 }
 
 fn attach(

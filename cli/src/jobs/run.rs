@@ -13,7 +13,10 @@ use image::Reference;
 use os::stream::LocalStream;
 use rpc::Client;
 use rpc::attach::{Frame, PROTOCOL, Stream, read_frame, write_bytes, write_frame};
+use stdx::IntoTree as _;
+use types::app::Release;
 use types::job::Resources;
+use types::process::quoted;
 use types::{ApiError, Fault, ProcessType};
 
 use crate::data::volume;
@@ -63,13 +66,27 @@ pub(crate) struct Run {
     command: Vec<String>,
 }
 
+/// The note about an app's volumes, which a one-off job does not get unless it asks.
+fn unmounted(release: &Release) -> Option<String> {
+    let volumes = release.processes.values().flat_map(|spec| &spec.volumes);
+    let flags =
+        volumes.filter_map(|volume| Some(quoted(&["-v", &format!("{}:{}", volume.name.as_ref()?, volume.path)])));
+    let flags = Vec::from_iter(flags.into_set()).join(" ");
+    (!flags.is_empty()).then(|| {
+        format!("the app's volumes are not mounted, and what this job writes is discarded; to mount them: {flags}")
+    })
+}
+
 pub(crate) fn run(context: &Context, args: &Run) -> Result<ExitCode> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let artifacts = match &args.image {
         Some(name) => vec![image_artifact(context, &controller, name)?],
         None => {
-            context.deployed(&controller, &app)?;
+            let release = context.deployed(&controller, &app)?;
+            if let Some(note) = unmounted(&release).filter(|_| args.volumes.is_empty()) {
+                term::note(&note);
+            }
             Vec::new()
         }
     };

@@ -422,11 +422,10 @@ pub(crate) fn end(
         term::json(&ended)?;
     }
     if let Some(error) = failure(release, &ended) {
-        ended.warnings().flat_map(str::lines).for_each(term::note);
         return Err(error.into());
     }
     if !options.is_step {
-        ended.progress.notes.iter().flat_map(|note| note.lines()).for_each(term::note);
+        ended.warnings().filter(|_| options.no_wait).chain(ended.remarks()).flat_map(str::lines).for_each(term::note);
     }
     match ended.status {
         DeploymentStatus::Complete
@@ -482,6 +481,7 @@ fn tell(news: DeploymentEvent) {
         DeploymentEvent::Phase(phase) => {
             term::note(&format!("       {} ({})", phase.what, millis(phase.took_ms.unwrap_or(0))));
         }
+        DeploymentEvent::Warning(warning) => warning.lines().for_each(term::note),
         DeploymentEvent::Waits(why) => term::note(&format!("       waiting: {why}")),
     }
 }

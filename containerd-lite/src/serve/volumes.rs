@@ -80,6 +80,7 @@ pub(super) fn delete(agent: &Agent, call: &Call) -> Result<(), ApiError> {
     let before = homes::update(&agent.shared.options.store, &agent.shared.options.host, &name, |home| {
         home.blank = true;
         home.missing = false;
+        home.copy_of = None;
     })?;
     match had_directory || before.is_some_and(|home| !home.blank) {
         true => Ok(()),

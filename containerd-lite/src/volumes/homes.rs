@@ -45,6 +45,7 @@ pub(crate) fn update(
 pub(crate) fn set_present(home: &mut VolumeHome) {
     home.blank = false;
     home.missing = false;
+    home.copy_of = None;
 }
 
 /// The error for a volume that has lost its directory. `name` is its name within its app.

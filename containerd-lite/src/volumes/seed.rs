@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use super::Volumes;
 use crate::disk;
 use crate::layers::copy;
-use crate::layers::view::{Directory, LastLink, View};
+use crate::layers::view::{Directory, LastLink, Node, View};
 
 /// Jobs can neither read nor write attributes in the `trusted` namespace.
 const MARK: &str = "trusted.slipway.seed";
@@ -45,7 +45,7 @@ impl Volumes {
             return adopt_empty(&volume, &metadata).map_err(failed);
         }
         let staged = self.stage(0)?;
-        copy_tree(&view, directory, &staged.tree())
+        copy_tree(&view, directory, &staged.tree(), &|_, _| Ok(()))
             .and_then(|()| disk::sync_filesystem(staged.path()))
             .map_err(failed)?;
         let _nobody_new = self.still.lock().unwrap_or_else(PoisonError::into_inner);
@@ -96,7 +96,13 @@ fn move_in(tree: &Path, volume: &Path, source: &Metadata) -> io::Result<()> {
     mark(volume, DONE)
 }
 
-fn copy_tree(view: &View, top: Directory, target: &Path) -> io::Result<()> {
+/// Copy a directory of layers. `finish` is called for each copy, with its source.
+pub(super) fn copy_tree(
+    view: &View,
+    top: Directory,
+    target: &Path,
+    finish: &dyn Fn(&Node, &Path) -> io::Result<()>,
+) -> io::Result<()> {
     fs::create_dir(target)?;
     let mut pending = vec![(top, target.to_path_buf())];
     let mut linked: BTreeMap<(u64, u64), PathBuf> = BTreeMap::new();
@@ -106,14 +112,16 @@ fn copy_tree(view: &View, top: Directory, target: &Path) -> io::Result<()> {
             let Some(node) = view.child(&directory, &name)? else { continue };
             let target = target.join(name);
             let inode = (node.metadata.dev(), node.metadata.ino());
-            if let Some(directory) = node.directory {
+            if let Some(directory) = node.directory.clone() {
                 fs::create_dir(&target)?;
                 copy::attributes(&node.metadata, &target)?;
+                finish(&node, &target)?;
                 pending.push((directory, target));
             } else if let Some(first) = linked.get(&inode) {
                 fs::hard_link(first, &target)?;
-            } else {
+            } else if node.metadata.is_file() || node.metadata.is_symlink() {
                 copy::file(&node.path, &node.metadata, &target)?;
+                finish(&node, &target)?;
                 linked.extend((node.metadata.nlink() > 1).then_some((inode, target)));
             }
         }

@@ -1,5 +1,6 @@
 //! Volumes in Flynn's format, and decommissioning. Other volume operations are in the hosts' API.
 
+mod from_job;
 pub(crate) mod moves;
 pub(crate) mod storage;
 

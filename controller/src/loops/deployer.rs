@@ -9,6 +9,7 @@ mod log_tail;
 mod mirror;
 mod routers;
 mod running;
+mod stray_data;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +53,8 @@ enum Message {
     Watched(TableEvent<types::rollout::Watch>),
     /// The error of a deployment, with the last lines of the job that it goes back for.
     LogTail(DeploymentId, String),
+    /// The warnings about the data of a deployment's old jobs.
+    StrayData(DeploymentId, Vec<String>),
     LeaseLost,
 }
 
@@ -182,6 +185,11 @@ impl Deployer {
                 // One that has ended meanwhile has waited for them long enough.
                 if let Some(running) = self.running.values_mut().find(|running| running.record.id == id) {
                     running.hear(text);
+                }
+            }
+            Message::StrayData(id, warnings) => {
+                if let Some(running) = self.running.values_mut().find(|running| running.record.id == id) {
+                    (running.search, running.retry_at) = (stray_data::Search::Done(warnings), None);
                 }
             }
             Message::LeaseLost => self.step_down(),

@@ -28,6 +28,8 @@ pub enum DeploymentEvent {
     Phase(Phase),
     /// The deployment has been waiting for this reason.
     Waits(String),
+    /// The deployment has this warning, which may have several lines.
+    Warning(String),
 }
 
 /// A deployment that is followed.
@@ -36,6 +38,7 @@ pub struct Following {
     controller: Client,
     now: Deployment,
     phases: usize,
+    warnings: usize,
     waiting: Option<String>,
     command: Command,
     /// The number of the command's lines already returned.
@@ -55,7 +58,7 @@ impl Following {
     #[must_use]
     pub fn new(controller: &Client, deployment: Deployment) -> Following {
         let (command, controller) = (Command::NotStarted, controller.clone());
-        Following { controller, now: deployment, phases: 0, waiting: None, command, lines: 0, log: None }
+        Following { controller, now: deployment, phases: 0, warnings: 0, waiting: None, command, lines: 0, log: None }
     }
 
     /// The last polled state of the deployment.
@@ -67,7 +70,7 @@ impl Following {
     /// Whether the deployment has ended and all its events were returned.
     #[must_use]
     pub fn ended(&self) -> bool {
-        self.now.status.is_final() && self.log.is_none()
+        self.now.status.is_final() && self.log.is_none() && self.now.warnings().count() <= self.warnings
     }
 
     /// Return the events since the last call, waiting briefly if there are none.
@@ -90,6 +93,9 @@ impl Following {
             self.phases += ended.len();
             events.extend(ended);
         }
+        let warnings = Vec::from_iter(self.now.warnings().skip(self.warnings).map(str::to_owned));
+        self.warnings += warnings.len();
+        events.extend(warnings.into_iter().map(DeploymentEvent::Warning));
         let waiting = match self.now.progress.queued {
             true => Some("queued behind other deployments of the app".to_owned()),
             false => self.now.progress.waiting.clone(),

@@ -22,6 +22,8 @@ pub const JOBS: Endpoint<(), Vec<HostJob>> = Endpoint::get("/host/jobs");
 pub const JOB: Endpoint<(), HostJob> = Endpoint::get("/host/jobs/:job");
 /// Send a signal to a job.
 pub const SIGNAL: Endpoint<Signal, ()> = Endpoint::post("/host/jobs/:job/signal");
+/// The databases and uploads that a job has written outside its volumes.
+pub const STRAY_DATA: Endpoint<(), Vec<host_types::cell::StrayData>> = Endpoint::get("/host/jobs/:job/stray-data");
 /// Freeze a job's processes and stop routing requests to it. Responds once the job is frozen.
 pub const PAUSE: Endpoint<(), HostJob> = Endpoint::post("/host/jobs/:job/pause");
 /// Resume a paused job.

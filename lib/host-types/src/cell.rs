@@ -422,7 +422,31 @@ pub struct VolumeHome {
     /// Other hosts on which a move may have left a copy. Each removes its copy, and then itself from this list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale_copies: Vec<HostId>,
+    /// The files with which a blank volume starts, when a job first mounts it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<JobPath>,
 }
+
+/// A directory or a file in the file system of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JobPath {
+    /// The job.
+    pub job: JobId,
+    /// The absolute path in the job.
+    pub path: String,
+}
+
+/// Data that a job has written outside its volumes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct StrayData {
+    /// The absolute path of a database's file, or of a directory of uploads.
+    pub path: String,
+    /// Whether it is a database.
+    pub is_database: bool,
+}
+
+/// The hours for which a host keeps the files of a replaced job that has [`StrayData`].
+pub const STRAY_DATA_HOURS: u64 = 24;
 
 impl VolumeHome {
     /// The record of a volume whose directory exists on `host`.
@@ -436,6 +460,7 @@ impl VolumeHome {
             blank: false,
             missing: false,
             stale_copies: Vec::new(),
+            copy_of: None,
         }
     }
 

@@ -494,7 +494,12 @@ impl Deployment {
         alloc::format!("v{version} {outcome}: {}", self.error.as_deref().unwrap_or("it did not come up"))
     }
 
-    /// The notes that matter also after a failure.
+    /// The notes that are no warnings, and are shown when it has completed.
+    pub fn remarks(&self) -> impl Iterator<Item = &str> {
+        self.progress.notes.iter().map(String::as_str).filter(|note| !note.starts_with("warning"))
+    }
+
+    /// The notes that are shown as soon as it has them.
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         self.progress.notes.iter().map(String::as_str).filter(|note| note.starts_with("warning"))
     }

@@ -1,6 +1,6 @@
 //! Notes about a deployment, and advice after the failure of an image. The commands in them work as printed.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,11 +8,13 @@ use core::net::SocketAddr;
 
 use stdx::IntoTree as _;
 use types::app::{Deployment, Image, ProcessSpec, Release};
+use types::cell::{STRAY_DATA_HOURS, StrayData};
 use types::job::DownReason;
-use types::process::{quoted, volume_name};
+use types::process::{normal_path, quoted, volume_name};
 use types::readiness::{Answer, FirstAnswer, FirstRequest};
 use types::rollout::CommandState;
-use types::{AppName, Fault, ProcessType, units};
+use types::stack::APP_DIR;
+use types::{AppName, Fault, JobId, ProcessType, units};
 
 use super::roll::{count, zero};
 use super::target::can_run;
@@ -85,6 +87,7 @@ impl Report<'_> {
                 notes.push(format!("{kind} runs the command that was set for it: {}", self.command(spec)));
             }
         }
+        notes.extend(self.command_lacks_volumes());
         let configured = old.filter(|_| running.is_none()).into_iter().flat_map(|old| &old.processes);
         for (kind, _) in configured.filter(|(kind, _)| !new.processes.contains_key(*kind) && kind.as_str() != "web") {
             notes.push(format!(
@@ -93,7 +96,8 @@ impl Report<'_> {
             ));
         }
         let stopped = deployment.progress.exclusive.iter().filter(|kind| count(&deployment.old_processes, kind) > 0);
-        notes.extend(stopped.map(|kind| {
+        // Without an image, a job stops first only so that its files can be copied.
+        notes.extend(stopped.filter(|_| image.is_some()).map(|kind| {
             format!(
                 "{kind} mounts a volume, so its old job stops before the new one starts; to let them overlap: \
                  `slipway deployments set volumes=shared --app {app}`"
@@ -101,6 +105,57 @@ impl Report<'_> {
         }));
         notes.truncate(NOTES_MAX);
         notes
+    }
+
+    /// The warning about a release command that cannot see the volumes of the other process types.
+    fn command_lacks_volumes(&self) -> Option<String> {
+        let (_, command) = self.new.processes.iter().find(|(kind, _)| kind.as_str() == "release")?;
+        let mut mounted =
+            self.new.processes.iter().flat_map(|(kind, spec)| spec.volumes.iter().map(move |one| (kind, one)));
+        let (kind, volume) = mounted.find(|(_, volume)| volume.name.is_some() && command.volumes.is_empty())?;
+        let (name, path) = (volume.name.as_deref()?, quoted(&[&volume.path]));
+        Some(format!(
+            "warning: the release command does not have the volume {name} of {kind}, so what it writes to {path} is lost; \
+             to mount it: `slipway volume attach {name} release {path} --app {}`",
+            self.app
+        ))
+    }
+
+    /// Returns the warnings about the data that an old job has written outside its volumes. `copied` are the paths that new volumes
+    /// start with.
+    #[must_use]
+    pub fn stray_data(&self, kind: &ProcessType, job: &JobId, found: &[StrayData], copied: &[&str]) -> Vec<String> {
+        let is_below = |path: &str, top: &str| {
+            path.strip_prefix(normal_path(top).as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        let mounts = self.new.processes.get(kind).map(|spec| spec.volumes.as_slice()).unwrap_or_default();
+        let home = self.image.map_or(APP_DIR, |image| image.working_dir.as_str());
+        let mut warnings = BTreeMap::new();
+        for StrayData { path, is_database } in
+            found.iter().filter(|data| !copied.iter().any(|top| is_below(&data.path, top)))
+        {
+            let directory =
+                if *is_database { path.rsplit_once('/').map_or("", |(directory, _)| directory) } else { path };
+            // A volume there would hide the app's code.
+            let has_code = directory.is_empty() || is_below(home, directory);
+            let is_mounted = mounts.iter().any(|mount| is_below(directory, &mount.path));
+            let (source, target, then) = match (has_code, is_mounted) {
+                (true, _) => (path.as_str(), "/data".into(), ", and point the app to that directory"),
+                (false, true) => (directory, format!("{directory}-old"), ", and move them into the volume"),
+                (false, false) => (directory, directory.into(), ""),
+            };
+            let (name, target) = (volume_name(kind, &target), quoted(&[&target]));
+            let copy = quoted(&[format!("{}:{source}", job.short())]);
+            let what = if *is_database { "a database" } else { "uploads" };
+            warnings.entry(source).or_insert(format!(
+                "warning: {kind} has written {what} to {}, outside any volume, and its new job starts without these files\n  \
+                 they are kept for {STRAY_DATA_HOURS} hours; to keep them for good: \
+                 `slipway volume attach {name} {kind} {target} --copy {copy} --app {}`{then}",
+                quoted(&[path]),
+                self.app
+            ));
+        }
+        warnings.into_values().collect()
     }
 
     /// Returns the note about the port that a host chose.

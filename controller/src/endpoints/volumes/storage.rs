@@ -17,6 +17,7 @@ use types::app::App;
 use types::host::HostState;
 use types::{ApiError, Code, Fault, HostId, SnapshotName, VolumeName};
 
+use super::from_job;
 use crate::limits::{COPY_QUIET_MAX, SNAPSHOTS_MAX, STORAGE_WAIT, VOLUMES_MAX};
 use crate::operations::shared_volumes;
 use crate::operations::volume_moves::check_not_moving;
@@ -114,6 +115,11 @@ pub(crate) fn create(
     if there.is_none() && homes(controller, &app)?.len() >= VOLUMES_MAX {
         let text = format!("{} has {VOLUMES_MAX} volumes, and no app may have more", app.name);
         return Err(Fault::OverLimit.error(text).hint("use an existing one: `slipway volume` lists them"));
+    }
+    if !new.from_job.is_empty() {
+        let made = from_job::reserve(controller, &app, &volume, new)?;
+        audit::note(controller, call, Some(&app.id), format!("volume {name} from job {}", new.from_job));
+        return out.send(&made);
     }
     if let Some(host) = &there
         && is_removed(controller, host)?

@@ -70,6 +70,7 @@ pub(super) fn advance(controller: &Controller, term: u64, row: &Row<DeploymentId
 }
 
 /// The app and releases of a deployment. Only the app's settings and the sealing key can change while it is in progress.
+#[derive(Clone)]
 pub(super) struct Subject {
     pub(super) app: App,
     pub(super) new: (Release, Vec<Artifact>),

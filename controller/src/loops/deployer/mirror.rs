@@ -361,6 +361,20 @@ impl Mirror {
         claims.filter_map(|(id, claim)| Some((&claim.value, &self.status.get(id)?.value)))
     }
 
+    /// The jobs of the old release that are up on a host that is present, by process type.
+    pub(super) fn old_jobs(&self, record: &Deployment) -> BTreeMap<ProcessType, Vec<JobId>> {
+        let mut jobs: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (id, row) in record.old_release.iter().flat_map(|old| self.claims_of(&record.app, old)) {
+            let Claim { job, host, spec, .. } = &row.value;
+            if self.presence.contains_key(host.as_str())
+                && self.status.get(id).is_some_and(|row| row.value.state == JobState::Up)
+            {
+                jobs.entry(spec.process_type.clone()).or_default().push(job.clone());
+            }
+        }
+        jobs
+    }
+
     /// The new jobs that their hosts left running at the end of their start timeout.
     fn late(&self, record: &Deployment) -> Vec<Failure> {
         let late = |(claim, status): (&Claim, &JobStatus)| {

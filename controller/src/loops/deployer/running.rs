@@ -1,5 +1,6 @@
 //! One deployment in progress: feeds observations to its state machine and executes the effects.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use types::{ApiError, Code, DeploymentId};
 use super::log_tail::{self, LogTail};
 use super::mirror::Mirror;
 use super::routers::Routers;
+use super::stray_data::{self, Search};
 use super::{AGAIN, Message, execute};
 use crate::records::deployments;
 use crate::records::state::Controller;
@@ -37,6 +39,8 @@ pub(super) struct Running {
     pub(super) active: Row<DeploymentId>,
     /// The last lines of the job that it goes back for.
     words: LogTail,
+    /// The search for data that the old jobs would take with them.
+    pub(super) search: Search,
     /// The cell's revision that the machine must see before it is asked again.
     blind_until: u64,
     pub(super) retry_at: Option<Instant>,
@@ -81,6 +85,7 @@ impl Running {
             machine,
             active: active.clone(),
             words: LogTail::None,
+            search: Search::NotBegun,
             retry_at: None,
             timed_at: now,
             note_at: now.after(NOTE_FIRST),
@@ -122,7 +127,7 @@ impl Running {
         log::debug!(deployment:% = self.record.id, error:% = error; "deployment step failed; retrying");
         // The machine assumed that its effect succeeded, so reload it from the store.
         match Running::load(context.controller, &self.active) {
-            Ok(fresh) => *self = Running { words: std::mem::take(&mut self.words), ..fresh },
+            Ok(fresh) => *self = Running { words: take(&mut self.words), search: take(&mut self.search), ..fresh },
             Err(error) => log::warn!(error:% = error; "deployment not read"),
         }
         if !error.retryable && error.code != Code::Conflict {
@@ -159,6 +164,9 @@ impl Running {
             if !context.mirror.caught_up(self.blind_until) {
                 return Ok(());
             }
+            if matches!(self.search, Search::NotBegun) {
+                self.search = stray_data::begin(context, &self.subject, &self.record);
+            }
             let now = os::clock::now();
             let observed = self.observe(context, now);
             let mut effects = Vec::new();
@@ -180,7 +188,23 @@ impl Running {
     }
 
     fn execute(&mut self, context: &Context<'_>, observed: &Observed, effect: Effect) -> Result<(), ApiError> {
-        let after = self.stepped(observed, &effect);
+        let mut after = self.stepped(observed, &effect);
+        if let Effect::SetFormations { old, .. } = &effect
+            && observed.old.wanted.iter().any(|(kind, count)| old.get(kind) < Some(count))
+        {
+            match &self.search {
+                // The machine derives the same step again.
+                Search::Awaited(until) if os::clock::now() < *until => {
+                    self.retry_at = Some(*until);
+                    return Ok(());
+                }
+                Search::Done(warnings) => {
+                    let new = warnings.iter().filter(|warning| !self.record.progress.notes.contains(warning));
+                    after.progress.notes.extend(new.cloned());
+                }
+                Search::NotBegun | Search::Awaited(_) => {}
+            }
+        }
         let act = self.act(context);
         let after = match effect {
             Effect::Wait(waiting) => {

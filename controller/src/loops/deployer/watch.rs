@@ -135,7 +135,12 @@ fn undo(
 }
 
 /// Whether the old release lacks the credentials of one of the app's resources. It would fail, or write to another database.
-fn loses_resource(controller: &Controller, failed: &Deployment, new: &Release, old: &Release) -> Result<bool, ApiError> {
+fn loses_resource(
+    controller: &Controller,
+    failed: &Deployment,
+    new: &Release,
+    old: &Release,
+) -> Result<bool, ApiError> {
     let own = resources::rows(&controller.store)?.into_iter().filter(|row| row.value.apps.contains(&failed.app));
     let own = own.map(|row| secrets::open_resource(controller, row.value)).collect::<Result<Vec<_>, _>>()?;
     let (new, old) = (secrets::open(controller, new.clone())?, secrets::open(controller, old.clone())?);

@@ -1,10 +1,11 @@
 //! Completes a deployment's record from the app's current state: job counts, exclusive process types and notes.
 
+use api::cell::VOLUMES;
 use controller_core::deployment::{Counts, Report, exclusive_types};
 use controller_core::validate;
 use stdx::IntoTree as _;
 use types::ApiError;
-use types::app::{App, Deployment, Release};
+use types::app::{App, Artifact, Deployment, Release};
 use types::job::JobSpec;
 
 use crate::records::deployments::{self, COMMAND_TYPE};
@@ -38,26 +39,44 @@ pub(super) fn set(
     deployment.progress.exclusive =
         replaced.map(|old| exclusive_types((old, &before), (release, &after))).unwrap_or_default();
     let artifacts = controller.artifacts(release)?;
-    let is_rollback = old.as_ref().is_some_and(|old| old.version > release.version);
-    let specs = template::formation(app, release, &artifacts, &deployment.processes).processes;
-    let specs = specs.iter().filter(|(_, want)| want.count > 0).map(|(kind, want)| (kind, &want.template.spec));
-    // A Compose service has a settle time, and may be meant to exit.
-    let is_unchecked = |spec: &JobSpec| spec.health_check().is_none() && spec.container.is_none();
-    let unchecked = specs.clone().filter(|(_, spec)| is_unchecked(spec) && !is_rollback);
-    deployment.progress.warms_up = unchecked.map(|(kind, _)| kind.clone()).into_set();
-    let mut with_data = specs.filter(|(_, spec)| !spec.volumes.is_empty()).map(|(kind, _)| kind.clone()).into_set();
-    if !with_data.is_empty()
-        && jobs::of_app(controller, app, false)?
-            .iter()
-            .any(|job| job.state == "up" && deployment.old_processes.contains_key(&job.process_type))
-    {
-        with_data.clear();
-    }
-    deployment.progress.may_be_late = with_data;
+    set_job_rules(controller, app, (old.as_ref(), release), &artifacts, deployment)?;
     let image = artifacts.iter().find_map(|artifact| artifact.image.as_ref());
     let awake = Deployment { processes: after, ..deployment.clone() };
     deployment.progress.notes =
         Report { app: &app.name, deployment: &awake, old: old.as_ref(), new: release, image }.notes();
+    Ok(())
+}
+
+/// Sets the process types that must warm up, that may be late, and that wait for the files of an old job.
+fn set_job_rules(
+    controller: &Controller,
+    app: &App,
+    (old, release): (Option<&Release>, &Release),
+    artifacts: &[Artifact],
+    deployment: &mut Deployment,
+) -> Result<(), ApiError> {
+    let is_rollback = old.is_some_and(|old| old.version > release.version);
+    let specs = template::formation(app, release, artifacts, &deployment.processes).processes;
+    let specs = specs.iter().filter(|(_, want)| want.count > 0).map(|(kind, want)| (kind, &want.template.spec));
+    let has_volumes = specs.clone().any(|(_, spec)| !spec.volumes.is_empty());
+    let running = if has_volumes { jobs::of_app(controller, app, false)? } else { Vec::new() };
+    // A Compose service has a settle time, and may be meant to exit.
+    let is_unchecked = |spec: &JobSpec| spec.health_check().is_none() && spec.container.is_none();
+    let unchecked = specs.clone().filter(|(_, spec)| is_unchecked(spec) && !is_rollback);
+    deployment.progress.warms_up = unchecked.map(|(kind, _)| kind.clone()).into_set();
+    for (kind, spec) in specs.clone() {
+        for mount in &spec.volumes {
+            let home = VOLUMES.get(&controller.store, &[mount.volume.as_str()])?;
+            // The files are copied once their job has stopped.
+            let source = home.and_then(|row| row.value.copy_of);
+            let of_source = running.iter().filter(|job| source.as_ref().is_some_and(|source| source.job == job.id));
+            deployment.progress.exclusive.extend(of_source.flat_map(|job| [job.process_type.clone(), kind.clone()]));
+        }
+    }
+    let has_fallback =
+        running.iter().any(|job| job.state == "up" && deployment.old_processes.contains_key(&job.process_type));
+    let with_data = specs.filter(|(_, spec)| !spec.volumes.is_empty() && !has_fallback);
+    deployment.progress.may_be_late = with_data.map(|(kind, _)| kind.clone()).into_set();
     Ok(())
 }
 

@@ -145,8 +145,6 @@ pub(crate) fn once(
 pub(crate) fn command(app: &App, release: &Release, artifacts: &[Artifact], process_type: &ProcessType) -> JobSpec {
     let spec = release.processes.get(process_type);
     let mut job = base(app, release, artifacts, process_type, spec);
-    // As with `run`, volumes belong to jobs that serve. A one-shot Compose service has no other job.
-    job.volumes.retain(|_| spec.is_some_and(|spec| spec.container.is_some()));
     job.priority = job.priority.max(PRIORITY_BATCH);
     job.args = command_line(artifacts, process_type, spec.unwrap_or(&ProcessSpec::default()));
     job

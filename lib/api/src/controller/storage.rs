@@ -32,6 +32,10 @@ pub struct NewAppVolume {
     /// The snapshot to copy, as `VOLUME@SNAPSHOT`. If empty, the volume starts empty.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_null")]
     pub from: String,
+    /// A job of the app and a path in it, as `JOB:/PATH`. The volume gets those files when it is first mounted, after that job has
+    /// been replaced.
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_null")]
+    pub from_job: String,
     /// Whether to replace an existing volume that no job uses.
     pub replace: bool,
     /// The host to create it on. Default: the snapshot's host, or else the host with the most free space.

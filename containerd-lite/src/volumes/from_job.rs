@@ -1,0 +1,98 @@
+//! Creates a volume with the files that a replaced job had in a directory.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
+use std::path::{Path, PathBuf};
+use std::sync::PoisonError;
+
+use host_api::cell::VOLUMES;
+use host_types::cell::JobPath;
+use host_types::host::Claim;
+use host_types::{ApiError, Code, VolumeName};
+use store_client::StoreClient;
+
+use super::seed::copy_tree;
+use super::{Volumes, homes};
+use crate::disk;
+use crate::layers::copy;
+use crate::layers::view::{Directory, LastLink, Node, View};
+use crate::limits::USER_RANGE;
+
+/// The endings of the names of a database's file, and of those that SQLite keeps beside it.
+const COMPANIONS: [&str; 3] = ["", "-wal", "-journal"];
+
+impl Volumes {
+    /// The files with which a volume without a directory is to start.
+    pub(crate) fn pending_copy(&self, store: &StoreClient, name: &VolumeName) -> Result<Option<JobPath>, ApiError> {
+        if self.path(name).is_dir() || name.as_str().starts_with("build-cache-") {
+            return Ok(None);
+        }
+        Ok(VOLUMES.get(store, &[name.as_str()])?.filter(|row| row.value.blank).and_then(|row| row.value.copy_of))
+    }
+
+    /// Create the volume from `path` in the layers of an ended job. The last layer is the job's own, whose owners are shifted by
+    /// `user_base`.
+    pub(crate) fn create_from_job(
+        &self,
+        store: &StoreClient,
+        claim: &Claim,
+        name: &VolumeName,
+        (layers, user_base): (&[PathBuf], u32),
+        path: &str,
+    ) -> Result<(), ApiError> {
+        let failed = |error: io::Error| {
+            let code = if error.kind() == io::ErrorKind::StorageFull { Code::DiskFull } else { Code::StartFailed };
+            ApiError::new(code, format!("copy the previous job's {path} into the new volume: {error}"))
+        };
+        let staged = self.stage(0)?;
+        let tree = staged.tree();
+        copy_path(layers, Path::new(path), &tree, user_base)
+            .and_then(|()| lchown(&tree, Some(claim.spec.uid), Some(claim.spec.gid)))
+            .and_then(|()| disk::sync_filesystem(staged.path()))
+            .map_err(failed)?;
+        let nobody_new = self.still.lock().unwrap_or_else(PoisonError::into_inner);
+        // Another job may have been faster.
+        if !self.path(name).is_dir() {
+            fs::rename(&tree, self.path(name)).and_then(|()| fs::File::open(&self.dir)?.sync_all()).map_err(failed)?;
+        }
+        drop(nobody_new);
+        homes::update(store, &claim.host, name, homes::set_present).map(drop)
+    }
+}
+
+/// Copy a directory to `tree`, or a file into it. A path that the job did not have gives an empty tree.
+fn copy_path(layers: &[PathBuf], path: &Path, tree: &Path, user_base: u32) -> io::Result<()> {
+    let (view, root) = (View::new(), Directory::root(layers));
+    let finish = |node: &Node, target: &Path| unshift(node, target, user_base);
+    let (path, node) = view.resolve(&root, path, LastLink::Follow)?;
+    if let Some(directory) = node.and_then(|node| node.directory) {
+        return copy_tree(&view, directory, tree, &finish);
+    }
+    fs::create_dir(tree)?;
+    for ending in COMPANIONS {
+        let name = format!("{}{ending}", path.file_name().unwrap_or_default().to_string_lossy());
+        let (_, node) = view.resolve(&root, &path.with_file_name(&name), LastLink::Keep)?;
+        if let Some(node) = node.filter(|node| node.metadata.is_file()) {
+            copy::file(&node.path, &node.metadata, &tree.join(&name))?;
+            finish(&node, &tree.join(name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Give a copy the owner that the job saw.
+fn unshift(node: &Node, target: &Path, user_base: u32) -> io::Result<()> {
+    // With these options of overlayfs, the content is in a lower layer, perhaps under another name.
+    let has = |name| rustix::fs::lgetxattr(&node.path, name, &mut [0_u8; 0][..]).is_ok();
+    if has("trusted.overlay.metacopy") || has("trusted.overlay.redirect") {
+        return Err(io::Error::other("this host's overlayfs has `metacopy` or `redirect_dir` turned on"));
+    }
+    let inside = |id: u32| id.checked_sub(user_base).filter(|id| *id < USER_RANGE).unwrap_or(id);
+    lchown(target, Some(inside(node.metadata.uid())), Some(inside(node.metadata.gid())))?;
+    // A change of the owner clears the set-id bits.
+    match node.metadata.is_symlink() {
+        true => Ok(()),
+        false => fs::set_permissions(target, fs::Permissions::from_mode(node.metadata.mode() & 0o7777)),
+    }
+}
