@@ -11,7 +11,7 @@ run(async (browser) => {
 
   await act(page, "/new/image", { name: LONG_NAME, image, env: "A=1\nPORT=80" });
   const preview = (env) => post(page, "/apps/blog/config/preview", { env });
-  assert.match((await preview("PORT=80\nA=1")).html, /PORT is left out/);
+  assert.match((await preview("PORT=80\nA=1")).html, /Left out: PORT/);
   assert.match((await preview("# a comment")).error, /no variables/);
   assert.match((await post(page, "/apps/blog/run", { command: "exit 3" })).html, /status 3/);
   const file = `services:\n  web:\n    image: ${image}\n    ports: [8080]\n    volumes: [files:/files]\nvolumes:\n  files:\n`;

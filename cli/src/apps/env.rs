@@ -133,7 +133,9 @@ pub(crate) fn env(context: &Context, args: Env) -> Result<()> {
         Verb::Import(import) => import.run(context, &controller, &app, &scope),
         Verb::Unset { names, options } => {
             let what = format!("unset {}{}", names.join(", "), scope.words());
-            release::change(context, &controller, &app, &options, &what, |new| unset(&scope, new, &names))
+            release::change(context, &controller, &app, &options, &what, |new| unset(&scope, new, &names))?;
+            mind_resources(&controller, &app, &Vec::from_iter(names.iter().map(String::as_str)));
+            Ok(())
         }
     }
 }
@@ -152,10 +154,18 @@ fn set(
         scope.of(new)?.extend(given.clone());
         Ok(())
     })?;
+    mind_resources(controller, app, &names);
     for name in names.iter().filter(|name| types::stack::is_build_setting(name)) {
         term::note(&format!("{name} takes effect with the next build"));
     }
     Ok(())
+}
+
+/// Warn if any of the changed variables belongs to a resource.
+fn mind_resources(controller: &Client, app: &App, names: &[&str]) {
+    // Only a warning depends on it.
+    let resources = controller.call(&api::controller::RESOURCES, &[app.id.as_str()], &()).unwrap_or_default();
+    appspec::next_release::managed_warnings(names, &resources).for_each(|warning| term::note(&warning));
 }
 
 /// The variables of typed `NAME=VALUE` pairs. The value `-` is read from standard input.

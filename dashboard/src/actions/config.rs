@@ -4,6 +4,7 @@ use api::controller::{self as endpoints, NewPlan, NewRelease};
 use appspec::next_release;
 use serde_json::json;
 use types::app::Map;
+use types::provider::Resource;
 use types::{ApiError, Code, ProcessType};
 
 use crate::core::form::Form;
@@ -23,8 +24,8 @@ pub(super) fn deploy(request: &Request<'_>, new: &NewRelease) -> Result<Outcome,
     Ok(Outcome::Done(format!("{verb} v{}: {}", release.version, release.description)))
 }
 
-/// The variables of a pasted `.env` file, and a note about one that is left out.
-pub(super) fn pasted(form: &Form) -> Result<(Map, Option<&'static str>), ApiError> {
+/// The variables of a pasted `.env` file, and a note about those that are left out.
+pub(super) fn pasted(form: &Form, resources: &[Resource]) -> Result<(Map, Option<String>), ApiError> {
     let file = types::text::decode(form.raw("env").as_bytes()).and_then(|text| types::dotenv::parse(&text));
     let invalid = |error: types::text::LineError| {
         ApiError::new(Code::Validation, format!("line {} of the variables: {}", error.line, error.cause))
@@ -34,26 +35,30 @@ pub(super) fn pasted(form: &Form) -> Result<(Map, Option<&'static str>), ApiErro
     if let Some((name, _)) = variables.iter().find(|(_, value)| *value == types::secret::HIDDEN) {
         return Err(ApiError::invalid(name, "has a mask instead of its value"));
     }
-    let note = variables.remove("PORT").map(|_| "PORT is left out, because the platform sets it.");
+    let left_out = next_release::leave_out_managed(&mut variables, resources).join("; ");
+    let note = (!left_out.is_empty()).then(|| format!("Left out: {left_out}."));
     Ok((variables, note))
 }
 
-/// The release with the variables of a form, which has a name and a value, or a pasted file.
-fn edited(request: &Request<'_>, form: &Form) -> Result<NewRelease, ApiError> {
-    let mut variables = pasted(form)?.0;
+/// The release with the variables of a form, which has a name and a value, or a pasted file; and the notes about it.
+fn edited(request: &Request<'_>, form: &Form) -> Result<(NewRelease, Vec<String>), ApiError> {
+    let resources = request.api.call(&endpoints::RESOURCES, &[request.param(0)], &())?;
+    let (mut variables, left_out) = pasted(form, &resources)?;
     if form.raw("env").is_empty() {
         variables.insert(form.required("name")?.to_owned(), form.raw("value").to_owned());
     } else if variables.is_empty() {
-        return Err(ApiError::invalid("the file", "has no variables to set"));
+        let error = ApiError::invalid("the file", "has no variables to set");
+        return Err(left_out.into_iter().fold(error, ApiError::hint));
     }
-    let names = Vec::from_iter(variables.keys().map(String::as_str)).join(", ");
-    let mut new = next_release(request, request.param(0), &format!("set {names}"))?;
+    let names = Vec::from_iter(variables.keys().map(String::as_str));
+    let notes = left_out.into_iter().chain(next_release::managed_warnings(&names, &resources)).collect();
+    let mut new = next_release(request, request.param(0), &format!("set {}", names.join(", ")))?;
     new.env.extend(variables);
-    Ok(new)
+    Ok((new, notes))
 }
 
 pub(super) fn preview(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
-    let new = edited(request, form)?;
+    let (new, notes) = edited(request, form)?;
     let base = new.expects.clone();
     let plan = request.api.call(
         &endpoints::PLAN,
@@ -63,12 +68,12 @@ pub(super) fn preview(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
     let fields = json!({ "name": form.raw("name"), "value": form.raw("value"), "env": form.raw("env"), "base": base });
     Ok(Outcome::Show(
         "config-preview",
-        json!({ "name": request.param(0), "plan": plan, "fields": fields, "left_out": pasted(form)?.1 }),
+        json!({ "name": request.param(0), "plan": plan, "fields": fields, "notes": notes }),
     ))
 }
 
 pub(super) fn apply(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
-    let new = edited(request, form)?;
+    let (new, _) = edited(request, form)?;
     if new.expects.as_deref() != Some(form.raw("base")) {
         let error =
             ApiError::new(Code::Conflict, "the app got another release after the preview, so nothing was changed");

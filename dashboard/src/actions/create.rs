@@ -34,7 +34,7 @@ fn create_with(
     form: &Form,
     start: impl FnOnce(&str) -> Result<Outcome, ApiError>,
 ) -> Result<Outcome, ApiError> {
-    let (variables, note) = config::pasted(form)?;
+    let (variables, note) = config::pasted(form, &[])?;
     let app = create(request, form)?;
     let noted = |outcome| match (outcome, note) {
         (Outcome::Go(message, page), Some(note)) => Outcome::Go(format!("{message}. {note}"), page),

@@ -119,6 +119,30 @@ pub fn lost_resources<'a>(resources: &'a [Resource], from: &'a Map, to: &'a Map)
     })
 }
 
+/// Removes the variables of an imported file that the platform or one of the app's resources sets, and returns a note about each kind.
+/// A file from a laptop has the address of the laptop's database.
+pub fn leave_out_managed(variables: &mut Map, resources: &[Resource]) -> Vec<String> {
+    let mut notes = Vec::from_iter(variables.remove("PORT").map(|_| "PORT, which the platform sets".to_owned()));
+    for resource in resources {
+        let names =
+            Vec::from_iter(resource.env.keys().filter(|name| variables.remove(*name).is_some()).map(String::as_str));
+        let note = || format!("{}, which the resource {:.8} sets", names.join(", "), resource.id.as_str());
+        notes.extend((!names.is_empty()).then(note));
+    }
+    notes
+}
+
+/// A warning for each of the variables that belongs to a resource, for a user who changes or removes them.
+pub fn managed_warnings<'a>(names: &'a [&str], resources: &'a [Resource]) -> impl Iterator<Item = String> + 'a {
+    resources.iter().filter_map(|resource| {
+        let own = Vec::from_iter(names.iter().copied().filter(|name| resource.env.contains_key(*name))).join(", ");
+        let id = resource.id.as_str();
+        (!own.is_empty()).then(|| {
+            format!("warning: {own} came from the resource {id:.8}, which the app may no longer reach; `slipway resource attach {id:.8}` restores it")
+        })
+    })
+}
+
 /// The process type that receives an app's requests.
 #[must_use]
 pub fn web() -> ProcessType {

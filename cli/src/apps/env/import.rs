@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
+use api::controller as endpoints;
+use appspec::next_release::leave_out_managed;
 use appspec::settings_json;
 use clap::Args;
 use rpc::Client;
@@ -20,6 +22,9 @@ pub(crate) struct Import {
     /// A .env file or a JSON object of names and values; `-` is standard input
     #[arg(default_value = ".env")]
     file: PathBuf,
+    /// Also import variables that a resource of the app sets, such as DATABASE_URL
+    #[arg(long)]
+    replace_resource_variables: bool,
     #[command(flatten)]
     options: DeployOptions,
 }
@@ -28,8 +33,16 @@ impl Import {
     pub(crate) fn run(&self, context: &Context, controller: &Client, app: &App, scope: &Scope) -> Result<()> {
         let mut variables = read(&self.file)?;
         let file = input::name(&self.file);
-        if variables.remove("PORT").is_some() {
-            term::note("not imported: PORT, which the platform sets");
+        let resources = match self.replace_resource_variables {
+            true => Vec::new(),
+            false => controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?,
+        };
+        let has_resources = resources.iter().any(|one| one.env.keys().any(|name| variables.contains_key(name)));
+        leave_out_managed(&mut variables, &resources)
+            .iter()
+            .for_each(|note| term::note(&format!("not imported: {note}")));
+        if has_resources {
+            term::note("--replace-resource-variables imports the variables of resources too");
         }
         if let Some((name, _)) = variables.iter().find(|(_, value)| *value == HIDDEN) {
             bail!(Fault::Validation.error(format!("{file} has a placeholder instead of the value of {name}")));
