@@ -137,7 +137,7 @@ fn slow_start_is_killed_only_without_a_volume() {
 #[test]
 fn job_that_opens_its_port_is_up_in_the_end_unless_a_release_does_better() {
     let answers = [Status(200), Status(500), Status(503), Gateway(502), Maintenance, NotHttp, Nothing];
-    testkit::seeds::sweep(200, |seed| {
+    testkit::sweep("readiness", |seed| {
         let mut rng = Rng::new(seed);
         let [early, late, other] = [(); 3].map(|()| answers[usize::try_from(rng.below(7)).unwrap()]);
         let [opens_s, ready_s, busy_s] = [60, 90, 90].map(|most| rng.below(most));

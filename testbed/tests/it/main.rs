@@ -3,8 +3,10 @@
 
 mod afar;
 mod alerts;
+mod app_files;
 mod backups;
 mod bad_input;
+mod broken_releases;
 mod builds;
 mod client;
 mod clients;

@@ -96,7 +96,9 @@ impl Session {
             ["late", kind] => self.cell.late.push(Failure {
                 job: "h-1".parse().unwrap(),
                 process_type: kind.parse().unwrap(),
-                reason: DownReason::Failed { reason: "did not pass its health check within 60 s (health_check_failed)".into() },
+                reason: DownReason::Failed {
+                    reason: "did not pass its health check within 60 s (health_check_failed)".into(),
+                },
                 lived: Duration::ZERO,
             }),
             ["blocked", word] => self.cell.blocked = *word == "on",
