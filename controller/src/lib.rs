@@ -28,7 +28,7 @@ mod run;
 pub use endpoints::routes::acme::check_acme;
 pub use limits::GRACE_MS;
 pub use operations::system::{
-    InstallError, SystemApp, install_dashboard_route, install_system_app, install_system_route,
+    InstallError, SystemApp, install_dashboard_route, install_receiver_route, install_system_app,
 };
 pub use records::apps::system::META_CRITICAL;
 pub use records::jobs::template::formation;

@@ -109,7 +109,7 @@ fn execute(config: &Config, store: &StoreClient, step: &Step, observed: &mut Obs
             let formation = controller::install_system_app(store, &app)?;
             if *name == receiver::SERVICE {
                 let domain = chosen_domain(store)?.unwrap_or_else(|| config.domain.clone());
-                controller::install_system_route(store, &name.parse()?, &format!("{}.{domain}", receiver::HOST))?;
+                controller::install_receiver_route(store, &domain)?;
             }
             observed.formations.insert(name, formation);
         }

@@ -11,14 +11,14 @@ use types::app::{
 };
 use types::cell::FormationSpec;
 use types::rollout::Progress;
-use types::{ApiError, AppId, AppName, ArtifactId, DeploymentId, Digest, ProcessType, ReleaseId, ServiceName};
+use types::{ApiError, AppId, AppName, ArtifactId, DeploymentId, Digest, ProcessType, ReleaseId};
 
 use crate::records::apps::system::{ID, META_CRITICAL, META_INSTALLED};
 use crate::records::apps::{self, services};
 use crate::records::change::{By, Change, Writer, json, now_text};
 use crate::records::formations::{self, Counts};
 use crate::records::jobs::template;
-use crate::records::routes::{self, acme};
+use crate::records::routes;
 use crate::records::{dashboard, deployments, flynn, lookup, releases};
 
 /// The bootstrap's specification of a system app.
@@ -66,23 +66,14 @@ pub fn install_system_app(store: &StoreClient, wanted: &SystemApp) -> Result<For
     installed.map(|(spec, _)| spec).map_err(|source| InstallError { app: wanted.name.clone(), source })
 }
 
-/// Create a route for `domain` for a system app that has none, unless the domain is taken. Its responses are client-specific, so they
-/// are marked as not cacheable.
+/// Give the git receiver its route below `domain`, unless that name is taken.
 ///
 /// # Errors
-/// When the app does not exist, or the store write fails.
-pub fn install_system_route(store: &StoreClient, service: &ServiceName, domain: &str) -> Result<(), ApiError> {
-    let installed = Writer::new(store.clone()).commit(By::Platform, || {
-        let app = lookup::find_app(store, service.as_str())?.value;
-        if !routes::of_app(store, &app)?.is_empty() || !routes::of_domain(store, domain)?.is_empty() {
-            return Ok((Change::new(), ()));
-        }
-        let mut route = routes::new_route(&app, service.clone(), domain);
-        route.policy.https_only = acme::current(store)?.redirects(domain);
-        route.policy.response_headers.insert("Cache-Control".to_owned(), "no-store".to_owned());
-        Ok((routes::put(Change::new(), &app, &route), ()))
-    });
-    installed.map(drop)
+/// When the store write fails.
+pub fn install_receiver_route(store: &StoreClient, domain: &str) -> Result<(), ApiError> {
+    let host = format!("{}.{domain}", api::receiver::HOST);
+    let add = || Ok((routes::receiver::add(store, &host)?.unwrap_or_default(), ()));
+    Writer::new(store.clone()).commit(By::Platform, add).map(drop)
 }
 
 /// Give the dashboard a route below `domain`, unless it has one. An app that has its usual name keeps it.

@@ -3,6 +3,7 @@
 pub(crate) mod acme;
 mod domain;
 pub(crate) mod ports;
+pub(crate) mod receiver;
 
 use api::certificates::CERTIFICATES;
 use api::objects::{ROUTE_NAMES, ROUTES};

@@ -127,3 +127,31 @@ fn only_a_new_link_needs_a_role_on_its_target() {
     assert_eq!(set(&admin, &["two"]).unwrap(), 1);
     assert_eq!(refusal(set(&admin, &["theirs", "two"])).fault(), Fault::AppNotFound);
 }
+
+#[test]
+fn git_receiver_follows_the_domain_with_its_policy() {
+    let world = World::new();
+    let gitd = controller::SystemApp {
+        name: "gitd".parse().unwrap(),
+        critical: true,
+        strategy: types::app::Strategy::OneByOne,
+        layers: Vec::new(),
+        env: [].into(),
+        processes: [].into(),
+        counts: [].into(),
+        description: String::new(),
+    };
+    controller::install_system_app(&world.store, &gitd).unwrap();
+    // The route of a cluster whose domain has changed since, and the next start of a daemon.
+    for name in ["slipway.localhost", "example.org", "example.org"] {
+        controller::install_receiver_route(&world.store, name).unwrap();
+    }
+    let migration = DomainMigration { domain: "new.test".into(), ..DomainMigration::default() };
+    for _ in 0..2 {
+        world.client.call(&endpoints::DOMAIN_SET, &[], &migration).unwrap();
+    }
+    let routes = world.client.call(&endpoints::ROUTES, &["gitd"], &()).unwrap();
+    let names = Vec::from_iter(routes.iter().map(|route| route.domain.as_str()));
+    assert_eq!(names, ["git.example.org", "git.new.test", "git.slipway.localhost"]);
+    assert!(routes.iter().all(|route| route.policy.response_headers.contains_key("Cache-Control")));
+}

@@ -70,6 +70,12 @@ fn tell(change: Change, migration: &DomainMigration) -> Change {
 
 /// Give some routes below the old domain a twin below the new one; whether there are more.
 pub(crate) fn some_routes(controller: &Controller, migration: &DomainMigration) -> Result<(Change, bool), ApiError> {
+    // Its name is reserved, so it gets no twin below.
+    if let Some(change) =
+        routes::receiver::add(&controller.store, &format!("{}.{}", api::receiver::HOST, migration.domain))?
+    {
+        return Ok((change, true));
+    }
     let below = format!(".{}", migration.old_domain);
     if migration.old_domain.is_empty() || migration.old_domain == migration.domain {
         return Ok((Change::new(), false));
