@@ -99,7 +99,7 @@ enum Command {
     LogRetention(log::retention::LogRetention),
     /// Forward logs to syslog or HTTP services
     Sink(sink::Sinks),
-    /// Send alerts about problems and deployments to webhooks, Slack, ntfy or e-mail
+    /// Send alerts about problems and deployments to webhooks, chat services, ntfy or e-mail
     #[command(alias = "alerts")]
     Alert(alert::Alerts),
     /// Show or change config variables

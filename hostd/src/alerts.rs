@@ -19,9 +19,9 @@ use store_client::{StoreClient, Txn};
 
 use self::records::{Entry, Records};
 use self::send::{Attempt, Purpose, Sender};
-use self::watch::Wake;
+use self::watch::{Event, Wake};
 use crate::config::Config;
-use crate::core::alerts::message::{self, DeploymentEvent};
+use crate::core::alerts::message;
 use crate::core::alerts::outbox::Outcome;
 use crate::health::Term;
 use crate::network::tenant::TenantNetwork;
@@ -82,7 +82,7 @@ struct Dispatcher<'a> {
     wake: SyncSender<Wake>,
     /// Whether destinations, tests or transitions may have changed.
     has_changes: bool,
-    events: VecDeque<DeploymentEvent>,
+    events: VecDeque<Event>,
     /// The start of each destination's attempt, until its outcome is recorded.
     running: BTreeMap<String, Instant>,
     /// Outcomes that are not recorded yet; `None` if nothing was sent.
@@ -128,12 +128,12 @@ impl Dispatcher<'_> {
             Wake::Changed => self.has_changes = true,
             Wake::Written { key, revision } => self.records.notice(&key, revision),
             Wake::Missed => self.records.invalidate(),
-            Wake::Deployment(event) => {
+            Wake::Event(event) => {
                 if self.events.len() >= EVENTS_MAX {
                     log::warn!("too many deployment events wait; the oldest causes no alert");
                     self.events.pop_front();
                 }
-                self.events.push_back(*event);
+                self.events.push_back(event);
             }
             Wake::Finished(attempt, outcome) => self.finished.push_back((*attempt, outcome)),
         }
@@ -155,7 +155,11 @@ impl Dispatcher<'_> {
             intake::transition(&mut self.records, &guard, record).context("queue the alerts of a condition")?;
         }
         while let Some(event) = self.events.front() {
-            intake::deployment(&mut self.records, &guard, event).context("queue the alerts of a deployment")?;
+            let queued = match event {
+                Event::Deployment(event) => intake::deployment(&mut self.records, &guard, event),
+                Event::Build(event) => intake::build(&mut self.records, &guard, event),
+            };
+            queued.context("queue the alerts of a deployment")?;
             self.events.pop_front();
         }
         intake::catch_up(&mut self.records, &guard).context("queue the open conditions")?;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use api::alerts::{
-    AlertDelivery, AlertDestination, AlertKind, AlertSettings, DeliveryStatus, DeploymentStage, HEARTBEAT_INTERVAL_S,
-    NewAlertDestination,
+    AlertDelivery, AlertDestination, AlertKind, AlertSettings, AlertTarget, DeliveryStatus, DeploymentStage,
+    HEARTBEAT_INTERVAL_S, NewAlertDestination,
 };
 use api::controller as endpoints;
 use api::keyring::Confidential;
@@ -91,6 +91,8 @@ struct Add {
 enum Kind {
     Webhook,
     Slack,
+    Discord,
+    Teams,
     Ntfy,
     Email,
     Heartbeat,
@@ -135,6 +137,8 @@ fn settings(args: Add) -> Result<AlertSettings> {
     let kind = match args.kind {
         Kind::Webhook => AlertKind::Webhook,
         Kind::Slack => AlertKind::Slack,
+        Kind::Discord => AlertKind::Discord,
+        Kind::Teams => AlertKind::Teams,
         Kind::Ntfy => AlertKind::Ntfy,
         Kind::Email => AlertKind::Email,
         Kind::Heartbeat => AlertKind::Heartbeat,
@@ -188,6 +192,9 @@ fn add(context: &Context, controller: &Client, args: Add) -> Result<()> {
     }
     if !new.password.0.is_empty() && added.address.starts_with("http://") {
         term::note("with HTTP, the password crosses the network unencrypted");
+    }
+    if new.settings.kind == AlertKind::Webhook && AlertTarget::required_kind(&new.url.0) == Some(AlertKind::Teams) {
+        term::note("warning: if this is the URL of a Teams workflow, it discards these requests; use the kind teams");
     }
     term::note(&format!("check it with `slipway alert test {}`", short(&added.id)));
     Ok(())

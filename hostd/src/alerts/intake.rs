@@ -1,13 +1,13 @@
 //! Queues alerts, each in one transaction with the consumption of its cause.
 
 use anyhow::Result;
-use api::alerts::CURSOR;
+use api::alerts::{CURSOR, DeploymentStage, EventCursor};
 use api::health::TRANSITIONS;
 use api::objects::{APPS, LATEST, RELEASES, TRASH};
 use store_client::{Record, Txn};
 
 use super::records::{Entry, Records};
-use crate::core::alerts::message::{self, DeploymentEvent, DeploymentNames};
+use crate::core::alerts::message::{self, DeploymentEvent, DeploymentNames, FailedBuild};
 use crate::core::alerts::outbox::{Coverage, wants_deployment};
 
 /// Makes a transaction depend on this host's leadership.
@@ -58,6 +58,30 @@ pub(super) fn deployment(records: &mut Records, guard: Guard<'_>, event: &Deploy
                 outbox.offer(&entry.record, message::deployment(&entry.record.id, stage, event, &names), now_ms);
                 changed.push((key.clone(), outbox));
             }
+            records.commit(CURSOR.put_in(guard(Txn::new()), &[LATEST], &cursor), changed)?;
+        }
+    }
+    records.cursor = cursor;
+    Ok(())
+}
+
+/// Processes a failed build in the same way. The destinations of failed deployments receive it.
+pub(super) fn build(records: &mut Records, guard: Guard<'_>, event: &FailedBuild) -> Result<()> {
+    if event.number <= records.cursor.event {
+        return Ok(());
+    }
+    let cursor = EventCursor { event: event.number, ..records.cursor.clone() };
+    if let Some(app) = APPS.get(&records.store, &[event.app.as_str()])?.map(|row| row.value) {
+        let now_ms = os::clock::wall().unix_millis();
+        let mut changed = Vec::new();
+        for (key, entry) in records.entries.iter().filter(|(_, entry)| entry.created < event.revision) {
+            if wants_deployment(&entry.record, &app.id, app.preview.as_deref(), DeploymentStage::Failed) {
+                let mut outbox = entry.outbox.clone();
+                outbox.offer(&entry.record, message::failed_build(&entry.record.id, event, app.name.as_str()), now_ms);
+                changed.push((key.clone(), outbox));
+            }
+        }
+        if !changed.is_empty() {
             records.commit(CURSOR.put_in(guard(Txn::new()), &[LATEST], &cursor), changed)?;
         }
     }

@@ -115,7 +115,7 @@ fn by_http(destination: &DestinationRecord, trust: &Trust, attempt: &Attempt) ->
     let request = http::request(destination, &attempt.alert, &attempt.cluster, os::clock::wall().unix_millis());
     let headers: Vec<(&str, &str)> = request.headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let response =
-        client.send_until_throttled(request.method, &destination.url.0, &headers, request.body.as_bytes())?;
+        client.send_until_throttled(request.method, &http::url(destination), &headers, request.body.as_bytes())?;
     Ok(http::outcome(&destination.address, response.status, response.retry_after()))
 }
 

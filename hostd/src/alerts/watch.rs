@@ -4,6 +4,7 @@ use std::io;
 use std::sync::mpsc::SyncSender;
 
 use api::alerts::{DESTINATIONS, PREFIX, STATES, TESTS};
+use api::controller::Build;
 use api::health::TRANSITIONS;
 use api::objects::EVENTS;
 use os::clock::WallTime;
@@ -12,7 +13,7 @@ use store_client::{Change, Record, StoreClient, WatchEvent};
 use types::app::Deployment;
 
 use super::send::Attempt;
-use crate::core::alerts::message::DeploymentEvent;
+use crate::core::alerts::message::{DeploymentEvent, FailedBuild, is_failed_build};
 use crate::core::alerts::outbox::Outcome;
 
 /// A reason for the dispatcher to take a step.
@@ -26,9 +27,15 @@ pub(super) enum Wake {
     },
     /// Changes of the alert tables may have been missed.
     Missed,
-    Deployment(Box<DeploymentEvent>),
+    Event(Event),
     /// An attempt has ended; without an outcome if nothing was sent.
     Finished(Box<Attempt>, Option<Outcome>),
+}
+
+/// An event of the controller that may cause alerts.
+pub(super) enum Event {
+    Deployment(Box<DeploymentEvent>),
+    Build(Box<FailedBuild>),
 }
 
 /// Starts the threads. They end with the term or with the receiver.
@@ -77,26 +84,29 @@ fn of_transitions(event: WatchEvent) -> Vec<Wake> {
 
 fn of_events(event: WatchEvent) -> Vec<Wake> {
     let translate = |record: &Record| {
-        let found = deployment_event(record).inspect_err(|error| {
+        let found = decode(record).inspect_err(|error| {
             log::error!(key:% = record.key, error:% = format!("{error:#}"); "an unreadable event causes no alert");
         });
-        found.ok().flatten().map(|event| Wake::Deployment(Box::new(event)))
+        found.ok().flatten().map(Wake::Event)
     };
     written(event).iter().filter_map(translate).collect()
 }
 
-fn deployment_event(record: &Record) -> anyhow::Result<Option<DeploymentEvent>> {
+fn decode(record: &Record) -> anyhow::Result<Option<Event>> {
     let event = EVENTS.decode(record)?.value;
-    if event.object_type != "deployment" {
-        return Ok(None);
-    }
-    let deployment: Deployment = serde_json::from_slice(event.data.as_bytes())?;
     let millis = |text: Option<&str>| text.and_then(WallTime::parse).map(WallTime::unix_millis);
-    Ok(Some(DeploymentEvent {
-        number: event.id,
-        revision: record.created,
-        at_ms: millis(event.created_at.as_deref()).unwrap_or_else(|| os::clock::wall().unix_millis()),
-        finished_ms: millis(deployment.finished_at.as_deref()),
-        deployment,
-    }))
+    let (number, revision) = (event.id, record.created);
+    let at_ms = millis(event.created_at.as_deref()).unwrap_or_else(|| os::clock::wall().unix_millis());
+    Ok(match (event.object_type.as_str(), event.app) {
+        ("deployment", _) => {
+            let deployment: Deployment = serde_json::from_slice(event.data.as_bytes())?;
+            let finished_ms = millis(deployment.finished_at.as_deref());
+            Some(Event::Deployment(Box::new(DeploymentEvent { number, revision, at_ms, finished_ms, deployment })))
+        }
+        ("build", Some(app)) => {
+            let build: Build = serde_json::from_slice(event.data.as_bytes())?;
+            is_failed_build(&build).then(|| Event::Build(Box::new(FailedBuild { number, revision, at_ms, app, build })))
+        }
+        _ => None,
+    })
 }

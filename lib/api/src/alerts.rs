@@ -46,6 +46,10 @@ pub enum AlertKind {
     Webhook,
     /// An incoming webhook of Slack or of a compatible service.
     Slack,
+    /// A webhook of a Discord channel.
+    Discord,
+    /// A webhook of a Microsoft Teams workflow.
+    Teams,
     /// A topic of an ntfy server.
     Ntfy,
     /// E-mail through an SMTP server.
@@ -61,6 +65,8 @@ impl AlertKind {
         match self {
             AlertKind::Webhook => "webhook",
             AlertKind::Slack => "slack",
+            AlertKind::Discord => "discord",
+            AlertKind::Teams => "teams",
             AlertKind::Ntfy => "ntfy",
             AlertKind::Email => "email",
             AlertKind::Heartbeat => "heartbeat",
@@ -76,7 +82,7 @@ pub enum DeploymentStage {
     Started,
     /// The new release is serving.
     Succeeded,
-    /// The deployment failed or was aborted.
+    /// The deployment failed or was aborted, or a build failed.
     Failed,
 }
 

@@ -36,6 +36,19 @@ class Web(http.server.BaseHTTPRequestHandler):
                 return self.respond(401)
         title = str(email.header.make_header(email.header.decode_header(self.headers.get('X-Title', ''))))
         fields = json.loads(body) if 'json' in self.headers.get('Content-Type', '') else {'title': title, 'text': body.decode()}
+        if name.startswith('discord'):
+            texts = [(fields.get('content', ''), 2000)] + [(embed['description'], 4096) for embed in fields.get('embeds', [])]
+            if not any(text for text, _ in texts) or any(len(text) > most for text, most in texts):
+                return self.respond(400)
+            fields.update(title=fields['content'], text=texts[-1][0])
+        if name == 'teams':
+            # A workflow accepts any body, and posts only cards.
+            kind = 'application/vnd.microsoft.card.adaptive'
+            cards = [one['content'] for one in fields.get('attachments', []) if one['contentType'] == kind]
+            for card in [card for card in cards if card['type'] == 'AdaptiveCard' and len(body) <= 28000]:
+                runs = [run['text'] for block in card['body'] for run in block['inlines']]
+                keep(to=name, title=runs[0], text='\n'.join(runs[1:]))
+            return self.respond(202)
         keep(to=name, login=self.headers['Authorization'], **fields)
         self.respond(200)
     do_GET = do_POST
@@ -176,7 +189,7 @@ impl Site {
             TRANSITIONS.put_in(txn, &[key], &Transition { change, at_ms, condition })
         });
         StoreClient::new(&api::paths::store_socket(&self.cluster.path("run"))).txn(txn, Repeat::Harmless).unwrap();
-        for name in ["hook", "ntfy", "smtp", "smtps"] {
+        for name in ["hook", "ntfy", "teams", "smtp", "smtps"] {
             let firing = &self.wait_for(name, "hostile", 2)[0];
             assert!(
                 firing["title"].as_str().unwrap().starts_with("CRITICAL: host hostile Bcc: é@example.com: disk_low"),
@@ -194,6 +207,9 @@ impl Site {
             );
             assert_eq!(mails[1]["resolves"], mails[0]["id"]);
         }
+        let discord = &self.wait_for("discord?wait=true", "hostile", 2)[0];
+        assert_eq!(discord["allowed_mentions"], json!({ "parse": [] }));
+        assert_eq!(discord["text"].as_str().unwrap().matches("```").count(), 2, "{discord}");
         let slack = self.wait_for("slack", "hostile", 2)[0]["text"].to_string();
         assert!(slack.contains("&lt;!channel&gt; &amp;") && slack.matches("```").count() == 2, "{slack}");
     }
@@ -224,6 +240,8 @@ fn cluster_alerts_fire_once_and_resolve_once_in_every_format() {
     let late = site.add_web("webhook", "late", " --deployments succeeded");
     site.add_web("heartbeat", "beat", " --every 5s");
     site.add_web("slack", "slack", " --severity critical");
+    site.add_web("discord", "discord", " --severity critical");
+    site.add_web("teams", "teams", " --severity critical");
     site.add_web("ntfy", "ntfy", " --password-stdin");
     site.assert_mail_errors();
     let ca = format!(" --ca {}", site.ca);
@@ -244,6 +262,10 @@ fn cluster_alerts_fire_once_and_resolve_once_in_every_format() {
         Vec::from_iter(stages),
         ["started", "succeeded", "started", "failed"].map(|stage| format!("deployment.{stage}"))
     );
+
+    app.change(&[("Procfile", ""), ("Dockerfile", "NONSENSE\n")]);
+    let _ = app.slipway_here(&["deploy", ".", "--builder", "dockerfile"]).failed();
+    assert_eq!(site.wait_for("hook", "Build of shop failed", 1)[0]["type"], "build.failed");
 
     site.wait_for("hook", DOMAIN, 1);
     site.add_web("webhook", "new", "");
@@ -279,6 +301,8 @@ fn cluster_alerts_fire_once_and_resolve_once_in_every_format() {
     for (name, word, count) in [
         ("hook", "Deployment of shop", 4),
         ("late", "Deployment of shop", 1),
+        ("hook", "Build of shop", 1),
+        ("late", "Build of shop", 0),
         ("late", "hostile", 2),
         ("new", "Deployment", 0),
         ("app", "hostile", 0),

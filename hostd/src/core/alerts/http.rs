@@ -1,16 +1,22 @@
-//! The requests for webhooks, Slack, ntfy and heartbeats, and the meaning of their responses.
+//! The requests for webhooks, chat services, ntfy and heartbeats, and the meaning of their responses.
 
 use std::time::Duration;
 
-use api::alerts::{Alert, AlertKind, DestinationRecord};
+use api::alerts::{Alert, AlertKind, AlertTarget, DestinationRecord};
 use data_encoding::BASE64;
 use ring::hmac;
-use serde_json::json;
+use serde_json::{Value, json};
 use types::condition::Severity;
 
 use super::mail::header_words;
 use super::message::timestamp;
 use super::outbox::Outcome;
+
+/// The length of an embed's description on Discord, in UTF-16 units, less the code block around it.
+const DISCORD_UNITS_MAX: usize = 4_096 - 8;
+
+/// Each line is an element of a card, and Teams takes about 28 KB.
+const TEAMS_LINES_MAX: usize = 40;
 
 /// A request to a destination's URL.
 pub(crate) struct Request {
@@ -21,9 +27,17 @@ pub(crate) struct Request {
 
 /// The request for a destination whose secrets are open. `cluster` is the cluster's domain.
 pub(crate) fn request(destination: &DestinationRecord, alert: &Alert, cluster: &str, now_ms: u64) -> Request {
-    let mut request = match destination.settings.kind {
+    let mut request = match format_of(destination) {
         AlertKind::Webhook => webhook(alert, cluster, &destination.signing_key().unwrap_or_default(), now_ms),
-        AlertKind::Slack => slack(alert, cluster),
+        AlertKind::Slack if AlertTarget::required_kind(&destination.url.0) == Some(AlertKind::Teams) => {
+            // A workflow of the user's own may read Slack's field.
+            let mut body = teams(alert, cluster);
+            body["text"] = slack(alert, cluster)["text"].take();
+            post(&body)
+        }
+        AlertKind::Slack => post(&slack(alert, cluster)),
+        AlertKind::Discord => post(&discord(alert, cluster)),
+        AlertKind::Teams => post(&teams(alert, cluster)),
         AlertKind::Ntfy => ntfy(alert, cluster),
         AlertKind::Heartbeat | AlertKind::Email => Request { method: "GET", headers: Vec::new(), body: String::new() },
     };
@@ -34,6 +48,32 @@ pub(crate) fn request(destination: &DestinationRecord, alert: &Alert, cluster: &
     };
     request.headers.extend(authorization.map(|value| ("authorization", value)));
     request
+}
+
+/// The kind whose format is sent. Each of Discord's URLs takes one format, and refuses all others.
+fn format_of(destination: &DestinationRecord) -> AlertKind {
+    match (destination.settings.kind, AlertTarget::required_kind(&destination.url.0)) {
+        (
+            AlertKind::Webhook | AlertKind::Slack | AlertKind::Discord,
+            Some(kind @ (AlertKind::Discord | AlertKind::Slack)),
+        ) => kind,
+        (kind, _) => kind,
+    }
+}
+
+/// The URL for a destination's requests. Unless it is asked to wait, Discord reports success for a message that it drops.
+pub(crate) fn url(destination: &DestinationRecord) -> String {
+    let url = &destination.url.0;
+    match url.split_once('?') {
+        _ if format_of(destination) != AlertKind::Discord => url.clone(),
+        Some((_, query)) if query.split('&').any(|pair| pair.starts_with("wait=")) => url.clone(),
+        Some(_) => format!("{url}&wait=true"),
+        None => format!("{url}?wait=true"),
+    }
+}
+
+fn post(body: &Value) -> Request {
+    Request { method: "POST", headers: vec![("content-type", "application/json".to_owned())], body: body.to_string() }
 }
 
 /// A request signed as the Standard Webhooks specification defines.
@@ -63,7 +103,7 @@ fn webhook(alert: &Alert, cluster: &str, key: &[u8], now_ms: u64) -> Request {
 
 /// Compatible services render Markdown and mentions whatever the request's options are. All text that could hold either is therefore
 /// in a code block.
-fn slack(alert: &Alert, cluster: &str) -> Request {
+fn slack(alert: &Alert, cluster: &str) -> Value {
     let title = format!("{} ({cluster})", alert.title);
     // An underscore within a word starts no emphasis.
     let is_plain_word = |word: &str| {
@@ -87,8 +127,54 @@ fn slack(alert: &Alert, cluster: &str) -> Request {
             _ => escaped.push(c),
         }
     }
-    let body = json!({ "text": format!("{head}```\n{escaped}\n```"), "unfurl_links": false, "unfurl_media": false });
-    Request { method: "POST", headers: vec![("content-type", "application/json".to_owned())], body: body.to_string() }
+    json!({ "text": format!("{head}```\n{escaped}\n```"), "unfurl_links": false, "unfurl_media": false })
+}
+
+/// The title is the message, which notifications show. The details are in an embed, since they may exceed a message's 2,000
+/// characters. Both are code, so that no Markdown applies.
+fn discord(alert: &Alert, cluster: &str) -> Value {
+    let mut units = 0;
+    let fits = |c: &char| {
+        units += c.len_utf16();
+        units <= DISCORD_UNITS_MAX
+    };
+    let block: String = alert.text.replace("``", "`\u{200b}`\u{200b}").chars().take_while(fits).collect();
+    let color = match alert.severity {
+        Some(Severity::Critical) => 0xd9_2d20,
+        Some(Severity::Warning) => 0xf7_9009,
+        None if alert.resolves.is_some() => 0x12_b76a,
+        Some(Severity::Info) | None => 0x66_7085,
+    };
+    json!({
+        "content": format!("`{} ({cluster})`", alert.title.replace('`', "'")),
+        "embeds": [{ "description": format!("```\n{block}\n```"), "color": color }],
+        "allowed_mentions": { "parse": [] },
+    })
+}
+
+/// An Adaptive Card, which is all that a Teams workflow posts. Text runs, unlike text blocks, have no Markdown.
+fn teams(alert: &Alert, cluster: &str) -> Value {
+    let color = match alert.severity {
+        Some(Severity::Critical) => "attention",
+        Some(Severity::Warning) => "warning",
+        None if alert.resolves.is_some() => "good",
+        Some(Severity::Info) | None => "default",
+    };
+    let title = format!("{} ({cluster})", alert.title);
+    let head = json!({ "type": "TextRun", "text": title, "weight": "bolder", "color": color });
+    let lines = alert.text.splitn(TEAMS_LINES_MAX, '\n').filter(|line| !line.trim().is_empty());
+    let runs = lines.map(|line| json!({ "type": "TextRun", "text": line.replace('\n', " ") }));
+    let block = |run: Value| json!({ "type": "RichTextBlock", "spacing": "small", "inlines": [run] });
+    let card = json!({
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        "version": "1.2",
+        "msteams": { "width": "Full" },
+        "body": Vec::from_iter([head].into_iter().chain(runs).map(block)),
+    });
+    let attachment =
+        json!({ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card });
+    json!({ "type": "message", "attachments": [attachment] })
 }
 
 fn ntfy(alert: &Alert, cluster: &str) -> Request {

@@ -1,6 +1,7 @@
 //! Turns conditions and deployment events into alerts.
 
 use api::alerts::{Alert, AlertDelivery, DeploymentStage, EventCursor};
+use api::controller::{Build, BuildStatus};
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
@@ -10,6 +11,9 @@ use types::{AppId, DeploymentId};
 
 /// The start of the type of every alert about a deployment.
 pub(crate) const DEPLOYMENT_PREFIX: &str = "deployment.";
+
+/// The type of the alert about a failed build. It has no deployment, so its data differs from theirs.
+pub(crate) const BUILD_FAILED: &str = "build.failed";
 
 /// The lengths of a title, of the evidence or error, and of other text. Their sum keeps a message below the 4,096 bytes at which
 /// ntfy turns it into an attachment.
@@ -218,6 +222,44 @@ pub(crate) fn deployment(
         data: json!({ "deployment": {
             "id": id, "app": app, "app_name": names.app, "release": new_release, "version": names.version,
             "description": description, "created_by": created_by, "error": error,
+        }}),
+        ..Alert::default()
+    }
+}
+
+/// The event of a build that has failed before it had a release. A later failure is reported by its deployment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FailedBuild {
+    /// The event's number.
+    pub(crate) number: u64,
+    /// The store revision that wrote it.
+    pub(crate) revision: u64,
+    pub(crate) at_ms: u64,
+    pub(crate) app: AppId,
+    pub(crate) build: Build,
+}
+
+pub(crate) fn is_failed_build(build: &Build) -> bool {
+    build.status == BuildStatus::Failed && build.version.is_none()
+}
+
+pub(crate) fn failed_build(destination: &str, event: &FailedBuild, app_name: &str) -> Alert {
+    let Build { id, commit, subject, created_by, error, .. } = &event.build;
+    let (subject, created_by) = (line(subject, NOTE_BYTES_MAX), line(created_by, TITLE_BYTES_MAX));
+    let error = clean(error.as_deref().unwrap_or_default(), DETAIL_BYTES_MAX);
+    Alert {
+        id: delivery_id(&[destination, BUILD_FAILED, id.as_str()]),
+        event: BUILD_FAILED.to_owned(),
+        at_ms: event.at_ms,
+        severity: Some(Severity::Warning),
+        title: line(&format!("Build of {app_name} failed"), TITLE_BYTES_MAX),
+        text: format!(
+            "Commit: {commit:.7} {subject}\nStarted by: {created_by}\nError: {error}\n\
+             Next: `slipway builds log {id:.8} --app {app_name}`"
+        ),
+        data: json!({ "build": {
+            "id": id, "app": event.app, "app_name": app_name, "commit": commit, "subject": subject,
+            "created_by": created_by, "error": error,
         }}),
         ..Alert::default()
     }

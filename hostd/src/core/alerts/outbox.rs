@@ -18,7 +18,7 @@ use types::AppId;
 use types::condition::Condition;
 use types::preview::Preview;
 
-use super::message::{self, DEPLOYMENT_PREFIX};
+use super::message::{self, BUILD_FAILED, DEPLOYMENT_PREFIX};
 
 /// Queued alerts of a destination of the cluster, and of one of an app. They bound the space that alerts take in the store.
 const CLUSTER_QUEUE_MAX: usize = 500;
@@ -299,8 +299,8 @@ impl Outbox {
     /// sequels. Returns whether there was one.
     fn drop_outdated(&mut self, before_ms: u64, why: &str, now_ms: u64) -> bool {
         let old = || self.queue.iter().skip(1).filter(|(_, alert)| alert.at_ms < before_ms);
-        let deployment =
-            old().find(|(_, alert)| alert.event.starts_with(DEPLOYMENT_PREFIX)).map(|(position, _)| vec![*position]);
+        let is_event = |alert: &Alert| alert.event.starts_with(DEPLOYMENT_PREFIX) || alert.event == BUILD_FAILED;
+        let deployment = old().find(|(_, alert)| is_event(alert)).map(|(position, _)| vec![*position]);
         let positions = deployment.or_else(|| {
             let waiting: BTreeMap<&str, u64> =
                 self.queue.iter().skip(1).map(|(position, alert)| (alert.id.as_str(), *position)).into_map();

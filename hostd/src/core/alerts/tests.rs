@@ -278,3 +278,53 @@ fn fuzz_smtp_replies() {
         }
     });
 }
+
+#[test]
+fn discord_and_teams_get_plain_text_within_their_limits() {
+    for evidence in [HOSTILE.to_owned(), "`".repeat(3_000), "a\n".repeat(3_000), "😀".repeat(3_000)] {
+        let alert = firing("`one` @everyone", &evidence);
+        let body: Value = serde_json::from_str(&request("discord", &alert).body).unwrap();
+        let (title, details) = (body["content"].as_str().unwrap(), body["embeds"][0]["description"].as_str().unwrap());
+        assert_eq!((title.matches('`').count(), details.matches("``").count()), (2, 2), "{body}");
+        assert!(details.encode_utf16().count() <= 4_096 && body["allowed_mentions"]["parse"] == json!([]));
+
+        let text = request("teams", &alert).body;
+        let body: Value = serde_json::from_str(&text).unwrap();
+        let card = &body["attachments"][0]["content"];
+        assert!(text.len() < 20_000 && card["type"] == "AdaptiveCard" && text.contains("Next: run"), "{text}");
+        assert!(card["body"].as_array().unwrap().iter().all(|block| block["inlines"][0]["type"] == "TextRun"));
+    }
+}
+
+#[test]
+fn urls_of_discord_and_teams_get_their_format_whatever_the_kind() {
+    let discord = "https://discord.com/api/webhooks/1/key";
+    let teams =
+        "https://a.b.environment.api.powerplatform.com:443/powerautomate/automations/direct/workflows/1/run?sig=a";
+    for (kind, url, field, suffix) in [
+        ("slack", discord.to_owned(), "embeds", "?wait=true"),
+        ("webhook", format!("{discord}?thread_id=2"), "embeds", "&wait=true"),
+        ("discord", format!("{discord}/slack"), "text", ""),
+        ("slack", teams.to_owned(), "attachments", ""),
+        ("slack", teams.to_owned(), "text", ""),
+        ("webhook", teams.to_owned(), "data", ""),
+        ("slack", "https://notdiscord.com/api/webhooks/1/key".to_owned(), "text", ""),
+    ] {
+        let mut record = destination(None, "", &json!({ "kind": kind }));
+        record.url.0.clone_from(&url);
+        let body: Value = serde_json::from_str(&http::request(&record, &firing("one", "full"), "c", 0).body).unwrap();
+        assert!(!body[field].is_null(), "{kind} {url}: {body}");
+        assert_eq!(http::url(&record), url + suffix);
+    }
+}
+
+#[test]
+fn failed_build_is_reported_unless_its_deployment_is() {
+    let build = |fields: Value| serde_json::from_value::<api::controller::Build>(fields).unwrap();
+    let failed = build(json!({ "id": "0a1b2c3d-4", "status": "failed", "error": "no module" }));
+    let others = [json!({ "status": "failed", "version": 2 }), json!({ "status": "cancelled" })];
+    assert!(message::is_failed_build(&failed) && !others.map(build).iter().any(message::is_failed_build));
+    let event = message::FailedBuild { number: 1, revision: 1, at_ms: 1, app: "a1".parse().unwrap(), build: failed };
+    let alert = message::failed_build("d", &event, "blog");
+    assert!(alert.text.contains("no module") && alert.text.contains("builds log 0a1b2c3d --app blog"), "{alert:?}");
+}

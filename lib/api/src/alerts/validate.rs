@@ -86,6 +86,20 @@ impl<'a> AlertTarget<'a> {
         }
         Ok(AlertTarget { address: &url[..url.len() - path.len()], host, port, mail })
     }
+
+    /// The kind that the service at an HTTP URL needs, if it is one that discards or refuses other formats.
+    #[must_use]
+    pub fn required_kind(url: &str) -> Option<AlertKind> {
+        let target = AlertTarget::parse(AlertKind::Webhook, url).ok()?;
+        let host = format!(".{}", target.host.trim_end_matches('.').to_ascii_lowercase());
+        let is_below = |domains: &[&str]| domains.iter().any(|domain| host.ends_with(domain));
+        let path = url[target.address.len()..].split('?').next().unwrap_or_default().trim_end_matches('/');
+        if is_below(&[".discord.com", ".discordapp.com"]) && path.contains("/webhooks/") {
+            return Some(if path.ends_with("/slack") { AlertKind::Slack } else { AlertKind::Discord });
+        }
+        let is_workflow = is_below(&[".logic.azure.com", ".logic.azure.us", ".api.powerplatform.com"]);
+        (is_workflow && path.contains("/workflows/")).then_some(AlertKind::Teams)
+    }
 }
 
 fn split_authority(authority: &str, default_port: u16) -> Option<(&str, u16)> {
