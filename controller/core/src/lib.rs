@@ -27,6 +27,7 @@ extern crate alloc;
 
 pub mod autoscale;
 pub mod barrier;
+pub mod build_variables;
 pub mod compose;
 pub mod datastore;
 pub mod deployment;

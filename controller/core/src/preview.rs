@@ -13,6 +13,7 @@ use types::process::Overrides;
 use types::stack::{APP_DIR_SETTING, BUILD_CONTEXT, BUILD_TARGET, BUILDER, DOCKERFILE, NO_PROCFILE};
 use types::{AppName, ProcessType};
 
+use crate::build_variables::{affects_build, is_instruction, may_hold_secret};
 use crate::validate::{self, Invalid};
 
 /// The most that an app's `max` can be. Each preview takes about 30 rows of the store.
@@ -32,8 +33,7 @@ const BRANCH_BYTES_MAX: usize = 200;
 pub const CERTIFICATES_PER_WEEK_MAX: usize = 20;
 const WEEK_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
-/// The variables that choose how the source is built and started. Every preview gets them. Those that hold a command or a URL may
-/// have a secret, and must be marked.
+/// The variables that choose how the source is built and started. Every preview gets them, since none holds a command or a URL.
 const BUILD_SETTINGS: [&str; 12] = [
     APP_DIR_SETTING,
     BUILDER,
@@ -48,6 +48,11 @@ const BUILD_SETTINGS: [&str; 12] = [
     "SLIPWAY_STACK",
     "SLIPWAY_START_TIMEOUT",
 ];
+
+/// Whether a variable says how the source is built and started.
+pub(crate) fn is_setting(name: &str) -> bool {
+    BUILD_SETTINGS.contains(&name) || is_instruction(name)
+}
 
 /// A name for a preview: the parent's name, the branch in lower case, and a hash that keeps branches apart. Each `attempt` gives
 /// another hash.
@@ -98,7 +103,7 @@ pub fn check(settings: &PreviewSettings) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// The settings of a new preview. Code from a fork of the repository gets no variables and no data.
+/// The settings of a new preview. Code from a fork or a bot gets no variables and no data.
 #[must_use]
 pub fn settings_of(parent: &PreviewSettings, is_untrusted: bool) -> PreviewSettings {
     match is_untrusted {
@@ -114,11 +119,15 @@ pub fn follow(own: &PreviewSettings, parent: &PreviewSettings) -> PreviewSetting
     PreviewSettings { inherit, source, scrub, domain, ..parent.clone() }
 }
 
-/// The variables that a preview inherits from `parent`, with a note for each marked one that it does not get. `resources` has the
-/// variables of the parent's resources, which would lead to its data.
+/// The variables that a preview inherits from `parent`, with notes on those that it does not get although they are marked or
+/// affect the build. `resources` has the variables of the parent's resources, which would lead to its data.
 #[must_use]
-pub fn inherited(settings: &PreviewSettings, parent: &Map, resources: &Map) -> (Map, Vec<String>) {
-    let is_wanted = |name: &String| settings.inherit.contains(name) || BUILD_SETTINGS.contains(&name.as_str());
+pub fn inherited(settings: &PreviewSettings, is_untrusted: bool, parent: &Map, resources: &Map) -> (Map, Vec<String>) {
+    let is_wanted = |name: &String| {
+        settings.inherit.contains(name)
+            || BUILD_SETTINGS.contains(&name.as_str())
+            || (is_instruction(name) && !is_untrusted && !may_hold_secret(&parent[name], parent))
+    };
     let passwords = Vec::from_iter(resources.values().filter_map(|value| types::secret::password(value)));
     let mut env = Map::new();
     let mut notes = Vec::new();
@@ -133,7 +142,23 @@ pub fn inherited(settings: &PreviewSettings, parent: &Map, resources: &Map) -> (
     }
     let unset = settings.inherit.iter().filter(|name| !parent.contains_key(*name));
     notes.extend(unset.map(|name| format!("{name} is not inherited, because the parent does not have it")));
+    let lacking =
+        parent.keys().filter(|name| affects_build(name) && !is_wanted(name) && !resources.contains_key(*name));
+    notes.extend(note_on_build(settings, is_untrusted, &Vec::from_iter(lacking.map(String::as_str))));
     (env, notes)
+}
+
+fn note_on_build(settings: &PreviewSettings, is_untrusted: bool, lacking: &[&str]) -> Option<String> {
+    let lacking = Some(&lacking[..lacking.len().min(INHERITED_MAX)]).filter(|names| !names.is_empty())?;
+    let start = format!("it is built without the parent's {}", lacking.join(", "));
+    if is_untrusted {
+        return Some(format!("{start}, because its code is from a fork or a bot"));
+    }
+    // The flag replaces the whole list.
+    let all = Vec::from_iter(settings.inherit.iter().map(String::as_str).chain(lacking.iter().copied())).join(",");
+    Some(format!(
+        "{start}, which may be secret or specific to the parent; `slipway previews on --inherit {all}` passes them to new previews"
+    ))
 }
 
 /// The variables for a preview's copy of a resource: the copy's own, and every variable of `app` that repeats a URL of the original.

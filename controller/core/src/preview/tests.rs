@@ -33,9 +33,26 @@ fn only_marked_variables_are_inherited_and_none_of_a_resource() {
     parent.extend(resources.clone());
     let inherit = ["MARKED", "DSN", "DATABASE_URL", "UNSET"].map(String::from).into();
     let settings = PreviewSettings { inherit, ..PreviewSettings::default() };
-    let (env, notes) = inherited(&settings, &parent, &resources);
+    let (env, notes) = inherited(&settings, false, &parent, &resources);
     assert_eq!((env, notes.len()), (map(&[("MARKED", "b"), ("SLIPWAY_STACK", "c")]), 3));
-    assert_eq!(inherited(&settings_of(&settings, true), &parent, &resources).0, map(&[("SLIPWAY_STACK", "c")]));
+    assert_eq!(inherited(&settings_of(&settings, true), true, &parent, &resources).0, map(&[("SLIPWAY_STACK", "c")]));
+}
+
+#[test]
+fn trusted_preview_is_built_like_its_parent_and_names_what_it_lacks() {
+    let given = map(&[("NODE_VERSION", "22"), ("SLIPWAY_BUILD_COMMAND", "npm run build && npm run minify")]);
+    let mut parent =
+        map(&[("BUILDPACK_URL", "https://t0ken@example.com/a.git"), ("VITE_API", "live"), ("LOCALE", "de")]);
+    parent.extend(given.clone());
+    let settings = PreviewSettings { inherit: ["LOCALE".to_string()].into(), ..PreviewSettings::default() };
+    let (mut env, notes) = inherited(&settings, false, &parent, &Map::new());
+    assert!(env.remove("LOCALE").is_some() && env == given, "{env:?}");
+    assert!(matches!(&notes[..], [note] if note.contains("--inherit LOCALE,BUILDPACK_URL,VITE_API`")), "{notes:?}");
+    let (env, notes) = inherited(&settings_of(&settings, true), true, &parent, &Map::new());
+    assert!(
+        env.is_empty() && notes[0].contains("SLIPWAY_BUILD_COMMAND") && !notes[0].contains("--inherit"),
+        "{notes:?}"
+    );
 }
 
 #[test]

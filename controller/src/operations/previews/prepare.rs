@@ -105,7 +105,7 @@ pub(crate) fn finish(
 fn configure(controller: &Controller, app: &App, preview: &Preview, source: Option<&Model>) -> Result<(), ApiError> {
     let parent = Model::read(controller, &preview.parent)?;
     let of_resources = parent.resources.iter().flat_map(|resource| resource.env.clone()).into_map();
-    let (mut env, mut notes) = core::inherited(&preview.settings, &parent.env(), &of_resources);
+    let (mut env, mut notes) = core::inherited(&preview.settings, preview.is_untrusted, &parent.env(), &of_resources);
     let (model, content) = source.map_or((&parent, Content::Empty), |source| (source, Content::Fork));
     for resource in &model.resources {
         let provider = PROVIDERS.get(&controller.store, &[resource.provider.as_str()])?.map(|row| row.value);
