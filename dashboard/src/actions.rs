@@ -37,7 +37,7 @@ pub(crate) const TABLE: &[Action] = &[
     action("/new/compose", AppAdmin, compose::up),
     action("/apps/:app/deploy/git", AppDeploy, create::deploy_git),
     action("/apps/:app/deploy/image", AppDeploy, create::deploy_image),
-    action("/apps/:app/rebuild", AppDeploy, |request, _, progress| create::rebuild(request, progress)),
+    action("/apps/:app/rebuild", AppDeploy, create::rebuild),
     action("/apps/:app/builds/:build/cancel", AppDeploy, |request, _, _| app::cancel_build(request)),
     action("/apps/:app/scale/:type", AppDeploy, |request, form, _| app::scale(request, form)),
     action("/apps/:app/restart", AppDeploy, |request, _, _| app::restart(request)),

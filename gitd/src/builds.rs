@@ -27,7 +27,7 @@ use crate::receiver::Receiver;
 use crate::repository::Workspace;
 use crate::session::Session;
 use crate::source::{Commit, Started};
-use crate::{events, gate, takeover};
+use crate::{events, gate, promoted, takeover};
 
 /// Serves [`api::receiver::UPLOAD`].
 pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
@@ -109,9 +109,12 @@ pub(crate) fn rebuild(receiver: &Receiver, call: &Call, exchange: &mut Exchange<
         }
         options.insert(BuildOption::Rebuild);
         let (record, current) = session.repository()?;
-        let workspace = Workspace::open(session, record)?;
+        let mut workspace = Workspace::open(session, record)?;
         let running = current.as_ref().and_then(builder::source_of);
-        let id = find_commit(&workspace, new.commit.as_deref(), running.map(|(commit, _)| commit))?;
+        let id = match promoted::origin(&workspace, &new, current.as_ref())? {
+            Some((app, commit)) => promoted::copy(session, &mut workspace, app, commit, output)?,
+            None => find_commit(&workspace, new.commit.as_deref(), running.map(|(commit, _)| commit))?,
+        };
         let branch = if workspace.git.head(&["log", "-1", "--format=%ce", &id])?.trim() == upload::COMMITTER {
             workspace.git.disable_conversions()?;
             None

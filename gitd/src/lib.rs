@@ -31,6 +31,7 @@ mod mailbox;
 mod options;
 mod port;
 mod previews;
+mod promoted;
 mod protocol;
 mod receive;
 mod receiver;

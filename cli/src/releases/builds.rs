@@ -6,8 +6,10 @@ use std::time::Duration;
 use anyhow::Result;
 use api::controller::{self as endpoints, Build, BuildEvent, NewBuild};
 use clap::{Args, Subcommand};
+use rpc::Client;
 use rpc::client::Body;
 use serde::Deserialize;
+use types::app::App;
 use types::{ApiError, Fault};
 
 use crate::support::context::Context;
@@ -61,7 +63,11 @@ pub(crate) fn rebuild(context: &Context, args: Rebuild) -> Result<()> {
 /// Starts a build of source that the cluster has or fetches, and follows it.
 pub(crate) fn start(context: &Context, new: &NewBuild) -> Result<()> {
     let controller = context.controller()?;
-    let app = context.app(&controller)?;
+    start_for(context, &controller, &context.app(&controller)?, new)
+}
+
+/// The same for another app than the selected one.
+pub(super) fn start_for(context: &Context, controller: &Client, app: &App, new: &NewBuild) -> Result<()> {
     let new = serde_json::to_vec(new)?;
     let create = &endpoints::BUILD_CREATE;
     let headers = [("Content-Type", "application/json")];

@@ -1,8 +1,9 @@
 //! `promote`: deploys the code of one app to another, with the config of that other.
 
-use anyhow::Result;
-use api::controller::{self as endpoints, CommitSummary, NewPromotion, Promotion};
+use anyhow::{Result, bail};
+use api::controller::{self as endpoints, CommitSummary, NewBuild, NewPromotion, Promotion};
 use clap::Args;
+use types::Fault;
 use types::app::App;
 
 use super::deployments::{DeployOptions, RolloutOptions};
@@ -20,6 +21,9 @@ pub(crate) struct Promote {
     /// App to deploy to; default: the selected app
     #[arg(long, value_name = "APP")]
     to: Option<String>,
+    /// Build the same commit with the target's config, instead of deploying the source's build
+    #[arg(long, conflicts_with_all = ["queue", "replace", "no_wait", "strategy", "batch", "canary", "settle", "share_volumes"])]
+    build: bool,
     /// Skip the confirmation
     #[arg(short, long)]
     yes: bool,
@@ -40,25 +44,38 @@ pub(crate) fn promote(context: &Context, args: &Promote) -> Result<()> {
     let id = [target.id.as_str()];
     let plan = controller.call_query(&endpoints::PROMOTION, &id, &[("from", source.name.as_str())], &());
     let plan = plan.map_err(|error| explain_old_controller(error, "promote"))?;
-    if context.format == Format::Json && (args.options.dry_run || plan.is_current) {
+    if args.build && plan.commit.is_none() {
+        let error = Fault::NothingToRun.error(format!("{} v{} has no commit to build", plan.from, plan.version));
+        bail!(error.hint("promote it without --build"));
+    }
+    let is_done = plan.is_current && !args.build;
+    if context.format == Format::Json && (args.options.dry_run || is_done) {
         return term::json(&plan);
     }
-    if plan.is_current {
+    if is_done {
         term::note(&format!(
             "nothing to change: {} has the code of {} v{} already",
             target.name, plan.from, plan.version
         ));
+        offer_build(&target, &plan);
         return Ok(());
     }
     describe(&target, &plan)
         .iter()
         .for_each(|line| if context.format == Format::Json { term::note(line) } else { term::out(line) });
     plan.warnings.iter().for_each(|warning| term::note(&format!("warning: {warning}")));
+    if !args.build {
+        offer_build(&target, &plan);
+    }
     if args.options.dry_run {
         return Ok(());
     }
     if !args.yes {
         confirm(&format!("promoting {} to {}", plan.from, target.name), target.name.as_str())?;
+    }
+    if args.build {
+        let new = NewBuild { from: Some(source.id.to_string()), commit: plan.commit, ..NewBuild::default() };
+        return super::builds::start_for(context, &controller, &target, &new);
     }
     let options = args.options.with(&args.rollout);
     // The release that was shown, even if the source has had another deployment since.
@@ -70,6 +87,24 @@ pub(crate) fn promote(context: &Context, args: &Promote) -> Result<()> {
     };
     let release = controller.clone().repeating().call(&endpoints::PROMOTE, &id, &new)?;
     made(context, &controller, &target, &release, &options)
+}
+
+/// Warns of values that are built into the code, with the command that avoids them.
+fn offer_build(target: &App, plan: &Promotion) {
+    if plan.embedded.is_empty() {
+        return;
+    }
+    let (from, to) = (&plan.from, &target.name);
+    term::note(&format!(
+        "warning: the build of {from} has probably written these variables into the code, so {to} does not get its own values: {}",
+        plan.embedded.join(", ")
+    ));
+    if plan.commit.is_some() {
+        term::note(&format!(
+            "`slipway promote --from {from} --to {to} --build` builds {} with the config of {to}",
+            plan.code
+        ));
+    }
 }
 
 fn describe(target: &App, plan: &Promotion) -> Vec<String> {

@@ -108,3 +108,30 @@ fn previews_get_twenty_automatic_certificates_a_week() {
     let is_noted = |one: &&PreviewSummary| one.preview.notes.iter().any(|note| note.contains("20 automatic ones"));
     assert_eq!(all.iter().filter(is_noted).count(), 2);
 }
+
+#[test]
+fn promotion_names_the_values_of_the_build_that_differ() {
+    let cluster = Gallery::new();
+    let world = &cluster.world;
+    let deploy = |app: &str, artifact: &serde_json::Value, stage: &str| {
+        let url = |name: &str| format!("https://{name}.{stage}.example.com");
+        let env = json!({ "VITE_API_URL": url("api"), "CDN": url("cdn"), "MAIL": url("mail"), "VITE_SAME": "1" });
+        let new = json!({ "app_id": app, "artifacts": [artifact["id"]], "env": env, "meta": { "git.commit": "a".repeat(40) },
+            "processes": { "web": {} } });
+        let release: Release = serde_json::from_value(ask(world, Method::Post, "/releases", new)).unwrap();
+        world.ended(&world.deploy(app, &release).unwrap());
+    };
+    let [slug, _] = ["staging", "live"].map(|app| {
+        world.app(app);
+        let layer = cluster.store(&format!("const CDN = 'https://cdn.{app}.example.com';"));
+        let artifact =
+            ask(world, Method::Post, "/artifacts", json!({ "type": "slug", "layers": [digest('a'), layer] }));
+        deploy(app, &artifact, app);
+        artifact
+    });
+    // The same config afterwards does not change the code.
+    deploy("staging", &slug, "live");
+    let plan = world.client.call_query(&endpoints::PROMOTION, &["live"], &[("from", "staging")], &()).unwrap();
+    assert_eq!(plan.embedded, ["CDN", "VITE_API_URL"]);
+    assert!(plan.commit.is_some() && !json!(plan).to_string().contains("example.com"));
+}

@@ -87,8 +87,15 @@ pub(super) fn deploy_git(
     build(request, request.param(0), git_build(form)?, progress)
 }
 
-pub(super) fn rebuild(request: &Request<'_>, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {
-    build(request, request.param(0), NewBuild::default(), progress)
+/// Builds the app's source again, or the commit of another app in place of a promotion.
+pub(super) fn rebuild(
+    request: &Request<'_>,
+    form: &Form,
+    progress: &mut Progress<'_, '_>,
+) -> Result<Outcome, ApiError> {
+    let given = |name| Some(form.text(name).to_owned()).filter(|text| !text.is_empty());
+    let new = NewBuild { from: given("from"), commit: given("commit"), ..NewBuild::default() };
+    build(request, request.param(0), new, progress)
 }
 
 /// Starts a build that continues by itself, and shows its output until it has a page.

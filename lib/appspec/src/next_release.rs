@@ -23,6 +23,9 @@ pub const META_IMAGE: &str = "image";
 /// The metadata key for the commit that a release was built from.
 pub const META_COMMIT: &str = "git.commit";
 
+/// The metadata key of a promoted release, for the id of the app whose repository has its commit.
+pub const META_PROMOTED_FROM: &str = "git.promoted-from";
+
 /// The metadata key for the process types whose health checks came from `app.json`.
 pub const META_DECLARED_CHECKS: &str = "app-json.healthchecks";
 
@@ -242,6 +245,9 @@ pub fn promote(new: &mut NewRelease, before: Option<ArtifactKind>, source: &Rele
     new.processes.extend(own.into_iter().filter(|(_, spec)| is_same_kind && is_added(spec)));
     new.artifacts = source.artifacts.iter().map(ToString::to_string).collect();
     new.meta.clone_from(&source.meta);
+    if new.meta.contains_key(META_COMMIT) {
+        new.meta.insert(META_PROMOTED_FROM.to_owned(), source.app_id.to_string());
+    }
 }
 
 /// Adds `web` to an app that has no process type.

@@ -1,10 +1,11 @@
 //! Promotion of one app's code to another.
 
 use api::blobs::BlobClient;
-use api::controller::{self as endpoints, NewPromotion};
+use api::controller::{self as endpoints, NewBuild, NewPromotion};
 use testbed::App;
 use testbed::cluster::HTTP_PORT;
 use testbed::load::Load;
+use testbed::scenario::previews;
 use testbed::shared::Shared;
 
 use crate::ANSWER;
@@ -60,4 +61,57 @@ fn shared_promotion_builds_nothing_and_drops_no_request() {
     };
     assert!(!try_as("app-admin", Some("live")) && !try_as("app-admin", Some("staging")) && !try_as("app-read", None));
     assert!(try_as("app-deploy", None));
+}
+
+#[test]
+fn shared_promotion_offers_to_build_with_the_config_of_the_target() {
+    let cluster = Shared::take();
+    let source = App::from_files(&cluster, "site-staging", &[("index.html", "unbuilt")]);
+    let _ = cluster.slipway(&["create", "site-live", "--no-remote"]).ok();
+    for app in ["site-staging", "site-live"] {
+        let url = format!("API_URL=https://{app}.example.com");
+        let command = "SLIPWAY_BUILD_COMMAND=printf %s $API_URL >index.html";
+        let _ = cluster.slipway(&["env", "set", &url, command, "--app", app]).ok();
+    }
+    source.deploy(&[]);
+    let promote = |flags: &[&str]| {
+        cluster.slipway(&[&["promote", "--from", "site-staging", "--to", "site-live", "--yes"], flags].concat())
+    };
+    let served = || {
+        let _ = cluster.wait_answer("site-live", ANSWER);
+        cluster.get("site-live").unwrap().body
+    };
+    let promoted = promote(&[]);
+    assert!(promoted.stderr.contains("own values: API_URL") && promoted.stderr.contains("--build"), "{promoted}");
+    assert_eq!(served(), "https://site-staging.example.com");
+    let _ = cluster.slipway(&["rebuild", "--app", "site-live"]).ok();
+    assert_eq!(served(), "https://site-live.example.com");
+
+    source.change(&[("about.html", "two")]);
+    source.deploy(&[]);
+    let _ = promote(&["--build"]).ok();
+    let commit =
+        |app| cluster.controller().call(&endpoints::APP_RELEASE, &[app], &()).unwrap().meta["git.commit"].clone();
+    assert_eq!((served().as_str(), commit("site-live")), ("https://site-live.example.com", commit("site-staging")));
+
+    // A role for the target alone does not reach the source's code.
+    let token = format!("Bearer {}", cluster.token("app-admin", Some("site-live")));
+    let client = rpc::Client::service(&cluster.path("run"), endpoints::OUTSIDE).header("Authorization", token);
+    let new = NewBuild { from: Some("site-staging".to_owned()), ..NewBuild::default() };
+    let events = client.lines(&endpoints::BUILD_CREATE, &["site-live"], &[], &new);
+    let error = events.and_then(|events| events.collect::<Result<Vec<_>, _>>()).unwrap_err();
+    assert!(types::ApiError::from(error).message.contains("may not read it"));
+}
+
+#[test]
+fn shared_preview_is_built_like_its_parent() {
+    let cluster = Shared::take();
+    let app = App::from_files(&cluster, "minified", &[("index.html", "unbuilt")]);
+    let _ = app.slipway_here(&["env", "set", "SLIPWAY_BUILD_COMMAND=printf built >index.html", "VITE_API=live"]).ok();
+    app.deploy(&[]);
+    let _ = app.slipway_here(&["previews", "on"]).ok();
+    let (output, preview) = previews::push_branch(&cluster, &app, "fix", &[("about.html", "new")]);
+    assert!(output.stderr.contains("--inherit VITE_API"), "{output}");
+    assert_eq!(previews::get(&cluster, &preview, "/").body, "built");
+    let _ = app.slipway_here(&["previews", "off", "--yes"]).ok();
 }

@@ -1,5 +1,7 @@
 //! Promotion: a release of one app with the artifacts of another's, and its own config.
 
+mod embedded;
+
 use api::controller::{CURRENT, NewPromotion, NewRelease, Promotion};
 use api::receiver;
 use appspec::next_release::{self, META_COMMIT, META_IMAGE};
@@ -87,6 +89,9 @@ pub(crate) fn plan(controller: &Controller, call: &Call) -> Result<Promotion, Ap
         let shown = names[..names.len().min(NAMES_SHOWN_MAX)].join(", ");
         warnings.extend((!names.is_empty()).then(|| format!("{text}: {shown}{more}")));
     };
+    // `base` has only the names of the variables.
+    let sealed = base.as_ref().map(|base| controller.release(base.id.as_str())).transpose()?;
+    let embedded = embedded::find(controller, &source, &release, sealed.map(|row| row.value))?;
     let unset = release.env.keys().filter(|name| !new.env.contains_key(*name));
     warn(unset.map(String::as_str).collect(), &format!("{} has variables that {} lacks", source.name, target.name));
     let differs = |(kind, spec): &(&ProcessType, &ProcessSpec)| {
@@ -100,6 +105,9 @@ pub(crate) fn plan(controller: &Controller, call: &Call) -> Result<Promotion, Ap
         warn(added.map(|kind| kind.as_str()).collect(), "new process types, without jobs until they are scaled");
         let removed = deployed.processes.keys().filter(|kind| !new.processes.contains_key(*kind));
         warn(removed.map(|kind| kind.as_str()).collect(), "process types that are removed");
+    }
+    if embedded.is_partial {
+        warnings.push(format!("not all of the code could be searched for the values of {}", source.name));
     }
     let mut commits = None;
     if let Some((old, new)) = deployed.and_then(|base| base.meta.get(META_COMMIT)).zip(release.meta.get(META_COMMIT)) {
@@ -115,6 +123,8 @@ pub(crate) fn plan(controller: &Controller, call: &Call) -> Result<Promotion, Ap
         code: code(&release),
         replaces: deployed.map(code),
         is_current: deployed.is_some_and(|base| base.artifacts == release.artifacts),
+        commit: release.meta.get(META_COMMIT).cloned(),
+        embedded: embedded.names,
         release: release.id,
         commits,
         warnings,

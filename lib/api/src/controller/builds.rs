@@ -67,6 +67,10 @@ pub struct NewBuild {
     /// A repository to fetch instead, as an `https`, `http` or `git` URL. `#NAME` selects a branch, tag or commit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub git_url: Option<Confidential>,
+    /// The name or id of another app whose repository has the commit. The caller must be able to read that app. The
+    /// default of `commit` is then the source of that app's current release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
     /// Continue if the client disconnects.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub detach: bool,

@@ -116,6 +116,12 @@ pub struct Promotion {
     pub commits: Option<CommitRange>,
     /// Differences between the two apps that the user should know of.
     pub warnings: Vec<String>,
+    /// The variables that the source's build has probably written into the code, and that differ in the target.
+    #[serde(default)]
+    pub embedded: Vec<String>,
+    /// The whole ID of the source's commit, which the target can build with its own config. Null for a pulled image.
+    #[serde(default)]
+    pub commit: Option<String>,
 }
 
 /// The difference between the histories of two commits. Each list is newest first, and has at most 100 entries.

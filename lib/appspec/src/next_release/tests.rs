@@ -145,6 +145,7 @@ fn promotion_takes_the_code_and_keeps_the_settings() {
         ..NewRelease::default()
     };
     promote(&mut new, Some(ArtifactKind::Slug), &source, ArtifactKind::Slug);
+    assert_eq!(new.meta.remove(META_PROMOTED_FROM).as_deref(), Some("staging"));
     assert_eq!((&new.artifacts[..], &new.meta, &new.env["STAGE"][..]), (&["new".to_owned()][..], &source.meta, "live"));
     assert_eq!(
         new.processes,

@@ -21,6 +21,9 @@ const DISCARDED_BYTES_MAX: u64 = 1 << 30;
 pub(crate) fn from_commit(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let new: NewBuild = exchange.json_body()?;
     let app = controller.app(call.param(0))?.value;
+    if new.from.is_some() && new.git_url.is_some() {
+        return Err(ApiError::invalid("from", "must be absent with git_url"));
+    }
     let source = match (&new.git_url, &new.commit) {
         (Some(_), Some(_)) => {
             return Err(ApiError::invalid("commit", "must be absent with git_url, which takes #COMMIT"));
@@ -29,6 +32,8 @@ pub(crate) fn from_commit(controller: &Controller, call: &Call, exchange: &mut E
         (None, Some(name)) => os::text::printable(name, 200),
         (None, None) => "the current source".to_owned(),
     };
+    let origin = new.from.as_ref().map(|from| format!(" of app {}", os::text::printable(from, 64)));
+    let source = source + &origin.unwrap_or_default();
     let json = serde_json::to_vec(&new).expect("a request is plain JSON");
     let response = forward(controller, call, &receiver::BUILD.fill(&[app.name.as_str()]), Body::Bytes(&json))?;
     relay(controller, call, &app, &source, response, exchange)
