@@ -52,6 +52,8 @@ pub(crate) const TABLE: &[Action] = &[
     action("/apps/:app/repository/connect", AppAdmin, |request, form, _| repository::connect(request, form)),
     action("/apps/:app/repository/secret", AppAdmin, |request, _, _| repository::reveal(request)),
     action("/apps/:app/repository/sync", AppDeploy, |request, form, _| repository::sync(request, form)),
+    action("/apps/:app/repository/pause", AppDeploy, |request, _, _| repository::pause(request)),
+    action("/apps/:app/repository/resume", AppDeploy, |request, _, _| repository::resume(request)),
     action("/apps/:app/repository/approve", AppDeploy, |request, form, _| repository::approve(request, form)),
     action("/apps/:app/repository/disconnect", AppAdmin, |request, form, _| repository::disconnect(request, form)),
     action("/apps/:app/config/preview", AppDeploy, |request, form, _| config::preview(request, form)),

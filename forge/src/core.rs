@@ -1,6 +1,9 @@
 //! The decisions, as pure code.
 
+pub(crate) mod checks;
 pub(crate) mod dialect;
+pub(crate) mod gitlab;
+pub(crate) mod hold;
 pub mod messages;
 pub(crate) mod remote;
 pub(crate) mod settings;

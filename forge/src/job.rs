@@ -1,8 +1,10 @@
 //! The job that contacts a connected repository. It has the app's network policy, and no access to the platform.
 
 mod api;
+mod checks;
 mod fetch;
 mod git;
+mod gitlab;
 mod poll;
 mod report;
 

@@ -11,6 +11,7 @@
 //! Invariants:
 //! - A webhook's payload is never parsed. It only causes a poll, so the order of deliveries does not matter.
 //! - The commit of a branch comes from git, because a forge's API may lag behind a push.
+//! - After other code has replaced the branch's, no commit is deployed unless it changes a matching file or a user resumes.
 //! - Only [`job`] contacts the repository, with the app's network policy.
 //!
 //! `core` has table tests, fuzz tests and a seeded simulation. The job is tested against mocks in `tests/it`, and against Gitea in
@@ -23,6 +24,7 @@ mod core;
 pub mod job;
 mod secrets;
 
+pub use crate::core::hold::held_since;
 pub use crate::core::messages;
 pub use crate::core::remote::Remote;
 pub use crate::core::settings::{approve, check};

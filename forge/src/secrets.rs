@@ -30,6 +30,8 @@ pub fn configure(
         webhook_secret: Confidential(String::new()),
         known_hosts: String::new(),
         approved: [].into(),
+        paused_by: None,
+        resumes: 0,
     });
     let mut new = settings::apply(&old, change)?;
     if new.settings.url != old.settings.url || change.known_hosts.as_ref().is_some_and(|keys| keys.trim().is_empty()) {

@@ -69,6 +69,7 @@ pub(crate) fn sync(receiver: &Arc<Receiver>, call: &Call) -> Result<(), ApiError
         return Ok(());
     };
     let mailbox = follow(receiver, &record)?;
+    mailbox.post(|mail| mail.is_from_user = true);
     let request = mailbox.ask(call.flag("retry"));
     if call.flag("wait")
         && clock::wait_for(SYNC_TIMEOUT, || (lock(&mailbox.mail).answered >= request).then_some(())).is_none()

@@ -36,6 +36,8 @@ pub(crate) struct Mail {
     pub(crate) asked: u64,
     pub(crate) answered: u64,
     pub(crate) wants_retry: bool,
+    /// Whether a user is among those who asked, and may have corrected the cause of a failed report.
+    pub(crate) is_from_user: bool,
     pub(crate) finished: Vec<Finished>,
     pub(crate) is_stopping: bool,
 }

@@ -75,6 +75,8 @@ function actions(root, database) {
     [`${BLOG}/repository/connect`, ADMIN, { url, branch: "missing" }],
     [`${BLOG}/repository/secret`, ADMIN],
     [`${BLOG}/repository/sync`, DEPLOY],
+    [`${BLOG}/repository/pause`, DEPLOY],
+    [`${BLOG}/repository/resume`, DEPLOY],
     [`${BLOG}/repository/approve`, DEPLOY, { number: "1", commit: "0".repeat(40) }, /not found/],
     [`${BLOG}/repository/disconnect`, ADMIN, { confirm: "blog" }],
     // These tokens cannot read another app, so root makes the promotion.

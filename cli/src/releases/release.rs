@@ -187,7 +187,9 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
     let request = NewDeployment { id: target.id.to_string(), deployment: os::entropy::uuid(), how: options.how() };
     let start = os::clock::now();
     let deployment = controller.clone().repeating().call(&endpoints::DEPLOY, &[app.id.as_str()], &request)?;
-    end(context, &controller, &app, target, deployment, &options, start)
+    end(context, &controller, &app, target, deployment, &options, start)?;
+    super::repo::note_rollback(&controller, &app);
+    Ok(())
 }
 
 /// The release with this id, or this number as `v3`.

@@ -4,7 +4,9 @@ use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
-use api::controller::{self as endpoints, Approval, Connection, ConnectionChange, ForgeKind, Head};
+use api::controller::{
+    self as endpoints, Approval, BotPolicy, Connection, ConnectionChange, ForgeKind, Head, HeadStatus,
+};
 use api::keyring::Confidential;
 use clap::{Args, Subcommand};
 use rpc::Client;
@@ -55,7 +57,11 @@ enum Verb {
         #[arg(long)]
         retry: bool,
     },
-    /// Let one commit of a pull request from a fork have a preview, without variables or forked data
+    /// Stop deploying the branch's commits; pull requests keep their previews
+    Pause,
+    /// Deploy the branch's latest commit and those that follow, after a pause or a rollback
+    Resume,
+    /// Let one commit of a pull request from a fork or a bot have a preview, without variables or forked data
     Approve {
         /// Number of the pull request
         number: u64,
@@ -86,6 +92,12 @@ struct Settings {
     /// Deploy a commit only after its checks have passed; =off undoes it
     #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = units::switch)]
     wait_for_checks: Option<bool>,
+    /// Pull requests of bots: approve, as for forks, which is the default; trust; or ignore
+    #[arg(long, value_name = "POLICY", value_parser = bots)]
+    bots: Option<BotPolicy>,
+    /// Post a status on each commit, which is the default; =off stops it
+    #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = units::switch)]
+    statuses: Option<bool>,
     /// Time between polls; default: 1m, or 10m for a forge, which has webhooks
     #[arg(long, value_name = "TIME", value_parser = units::seconds)]
     poll: Option<u32>,
@@ -106,6 +118,10 @@ struct Settings {
 fn forge(name: &str) -> Result<ForgeKind, String> {
     serde_json::from_value(name.to_ascii_lowercase().into())
         .map_err(|_| "use github, gitlab, gitea, forgejo or git".to_owned())
+}
+
+fn bots(name: &str) -> Result<BotPolicy, String> {
+    serde_json::from_value(name.into()).map_err(|_| "use approve, trust or ignore".to_owned())
 }
 
 fn word(value: impl serde::Serialize) -> String {
@@ -133,6 +149,13 @@ pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
         }
         Some(Verb::Sync { retry }) => {
             controller.call_query(&endpoints::CONNECTION_SYNC, &id, &[("retry", "1")][..usize::from(retry)], &())?
+        }
+        Some(Verb::Pause) => controller
+            .call(&endpoints::CONNECTION_PAUSE, &id, &())
+            .map_err(|error| explain_old_controller(error, "repo pause"))?,
+        Some(Verb::Resume) => {
+            let resumed = controller.call(&endpoints::CONNECTION_RESUME, &id, &());
+            poll(&controller, &app, resumed.map_err(|error| explain_old_controller(error, "repo resume"))?)
         }
         Some(Verb::Approve { number, commit }) => {
             let commit = commit.map_or_else(|| ask_for_commit(&get()?, number), Ok)?;
@@ -191,6 +214,8 @@ fn change(url: Option<String>, settings: Settings) -> Result<ConnectionChange> {
         ca: file(settings.ca)?,
         known_hosts: file(settings.known_hosts)?,
         rotate: settings.rotate,
+        bots: settings.bots,
+        no_statuses: settings.statuses.map(|is_on| !is_on),
     })
 }
 
@@ -227,7 +252,7 @@ fn poll(controller: &Client, app: &App, changed: Connection) -> Connection {
 
 fn ask_for_commit(connection: &Connection, number: u64) -> Result<String> {
     // The controller explains why this one needs no approval.
-    let Some(head) = connection.state.pull_requests.get(&number).filter(|head| head.is_fork) else {
+    let Some(head) = connection.state.pull_requests.get(&number).filter(|head| head.is_untrusted()) else {
         return Ok(String::new());
     };
     if !std::io::stdin().is_terminal() {
@@ -238,9 +263,39 @@ fn ask_for_commit(connection: &Connection, number: u64) -> Result<String> {
     Ok(head.commit.clone())
 }
 
+fn note_hold(app: &App, connection: &Connection) {
+    let Some(hold) = &connection.hold else { return };
+    let flag = format!("--app {}", app.name);
+    term::note(&hold.message);
+    term::note(&format!("`slipway repo resume {flag}` deploys the latest commit of the branch"));
+    if hold.paused_by.is_none() {
+        term::note(&format!("`slipway repo pause {flag}` holds all commits"));
+    }
+}
+
+/// After a rollback, says what a connected repository will do next.
+pub(super) fn note_rollback(controller: &Client, app: &App) {
+    // Only a note depends on it.
+    let Ok(connection) = controller.call(&endpoints::CONNECTION, &[app.id.as_str()], &()) else { return };
+    let is_pending =
+        |head: &&Head| matches!(head.status, HeadStatus::Queued | HeadStatus::Waiting | HeadStatus::Building);
+    let is_paused = connection.hold.as_ref().is_some_and(|hold| hold.paused_by.is_some());
+    note_hold(app, &connection);
+    if let Some(head) = connection.state.branch.as_ref().filter(is_pending).filter(|_| !is_paused) {
+        term::note(&format!(
+            "warning: commit {:.7} of {} is {}, and may replace this release; `slipway repo pause --app {}` stops it",
+            head.commit,
+            head.branch,
+            word(head.status),
+            app.name
+        ));
+    }
+}
+
 fn show(app: &App, connection: &Connection) {
     let Connection { settings, state, .. } = connection;
     let token = if connection.has_token { "with a token" } else { "without a token" };
+    let has_api = connection.has_token && settings.forge != ForgeKind::Git;
     let poll = limit::time(u64::from(settings.poll_s) * 1_000);
     let lines = [
         ("Repository", format!("{}  ({}, {token})", settings.url, word(settings.forge))),
@@ -248,6 +303,8 @@ fn show(app: &App, connection: &Connection) {
         ("Branch", if settings.branch.is_empty() { "the default branch".to_owned() } else { settings.branch.clone() }),
         ("Paths", settings.paths.join(", ")),
         ("Checks", if settings.wait_for_checks { "must pass".to_owned() } else { String::new() }),
+        ("Statuses", if settings.no_statuses { "off".to_owned() } else { String::new() }),
+        ("Bots", if has_api { word(settings.bots.unwrap_or(BotPolicy::Trust)) } else { String::new() }),
         ("Poll", format!("every {poll}, and after each webhook")),
         ("Webhook", connection.webhook_url.clone()),
         ("Secret", connection.webhook_secret.clone().map(|secret| secret.0).unwrap_or_default()),
@@ -260,17 +317,28 @@ fn show(app: &App, connection: &Connection) {
     let row = |number: String, head: &Head| {
         let detail =
             Some(head.message.clone()).filter(|text| !text.is_empty()).or(head.url.clone()).unwrap_or_default();
-        vec![number + &head.branch, format!("{:.7}", head.commit), word(head.status), detail]
+        let is_held = number.is_empty() && connection.hold.as_ref().is_some_and(|hold| hold.replaced.is_some());
+        let (status, detail) = match head.status {
+            HeadStatus::Deployed | HeadStatus::Skipped if is_held => ("held".to_owned(), "other code runs".to_owned()),
+            status => (word(status), detail),
+        };
+        vec![number + &head.branch, format!("{:.7}", head.commit), status, detail]
     };
-    let open = state.pull_requests.iter().rev().filter(|(_, head)| head.status != endpoints::HeadStatus::Closed);
+    let open = state.pull_requests.iter().rev().filter(|(_, head)| head.status != HeadStatus::Closed);
     let rows = state.branch.iter().map(|head| row(String::new(), head));
     let rows = Vec::from_iter(rows.chain(open.map(|(number, head)| row(format!("#{number} "), head))));
     if !rows.is_empty() {
         term::out("");
     }
     term::table(&["BRANCH", "COMMIT", "STATUS", ""], &rows);
-    if connection.has_token && settings.forge != ForgeKind::Git && app.previews.is_none() {
+    note_hold(app, connection);
+    if has_api && app.previews.is_none() {
         term::note("`slipway previews on` gives each pull request a preview");
+    } else if has_api && settings.bots.is_none() {
+        term::note(
+            "warning: the previews of bots' pull requests get variables and data without a review; \
+             choose with `slipway repo set --bots approve`, or trust or ignore",
+        );
     }
     state
         .report_error

@@ -1,10 +1,11 @@
 //! Endpoints for an app's connection to a git repository. The git receiver polls it, and deploys.
 
 use api::controller::{
-    self as endpoints, Approval, Connection, ConnectionChange, ConnectionRecord, ConnectionState, Deleted,
+    self as endpoints, Approval, Connection, ConnectionChange, ConnectionRecord, ConnectionState, Deleted, Hold,
 };
 use api::objects::{APPS, CONNECTION_STATES, CONNECTIONS};
 use api::receiver;
+use appspec::next_release::META_COMMIT;
 use rpc_server::Service;
 use rpc_server::serve::Call;
 use types::access::Role;
@@ -12,6 +13,7 @@ use types::app::App;
 use types::{ApiError, Code};
 
 use crate::endpoints::routes::certificates;
+use crate::operations::deployments::queue;
 use crate::records::change::{By, Change, json};
 use crate::records::state::Controller;
 use crate::records::{audit, connections, routes};
@@ -22,6 +24,8 @@ pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller
         .on(&endpoints::CONNECTION_SET, |c, call, body| set(c, call, &body))
         .on(&endpoints::CONNECTION_DELETE, |c, call, ()| delete(c, call))
         .on(&endpoints::CONNECTION_SYNC, |c, call, ()| sync(c, call))
+        .on(&endpoints::CONNECTION_PAUSE, |c, call, ()| pause(c, call))
+        .on(&endpoints::CONNECTION_RESUME, |c, call, ()| resume(c, call))
         .on(&endpoints::CONNECTION_APPROVE, |c, call, body| approve(c, call, &body))
         .on(&endpoints::CONNECTION_STATE_SET, |c, call, body| set_state(c, call, &body))
         .on(&endpoints::CONNECTION_RECORDS, |c, call, ()| records(c, call))
@@ -41,8 +45,9 @@ fn show(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
     let (app, record) = find(controller, call)?;
     let is_admin = call.by().grant.allows(Role::AppAdmin, &app);
     let opened = is_admin.then(|| connections::opened(controller, record.clone())).transpose()?;
+    let state = connections::state(&controller.store, &record)?;
     let host = format!("{}.{}", receiver::HOST, controller.domain()?);
-    let route = routes::of_domain(&controller.store, &host)?.into_iter().next();
+    let route = routes::receiver::for_webhooks(&controller.store, &host)?;
     let route = route.map(|route| certificates::show(&controller.store, route)).transpose()?;
     let origin =
         route.map_or_else(|| format!("http://{host}"), |route| route.url(controller.http_port, controller.https_port));
@@ -51,9 +56,55 @@ fn show(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
         deploy_key: forge::Remote::parse(&record.settings.url)?.is_ssh().then(|| record.public_key.clone()),
         webhook_url: origin + &receiver::WEBHOOK.fill(&[app.id.as_str()]),
         webhook_secret: opened.map(|record| record.webhook_secret),
-        state: connections::state(&controller.store, &record)?,
+        hold: hold(controller, &app, &record, &state)?,
+        state,
         settings: record.settings,
     })
+}
+
+/// The hold follows from the app's code, so it covers every way in which that can be replaced.
+fn hold(
+    controller: &Controller,
+    app: &App,
+    record: &ConnectionRecord,
+    state: &ConnectionState,
+) -> Result<Option<Hold>, ApiError> {
+    let coming = queue::of(controller, app)?.coming().or(app.release.as_ref()).cloned();
+    let release = coming.map(|id| controller.release(id.as_str())).transpose()?;
+    let commit = release.and_then(|mut row| row.value.meta.remove(META_COMMIT));
+    Ok(record.hold(state, commit.as_deref()))
+}
+
+fn pause(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
+    update(controller, call, |_, record| {
+        record.paused_by.get_or_insert_with(|| call.by().name.clone());
+        Ok(())
+    })
+}
+
+fn resume(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
+    update(controller, call, |app, record| {
+        let state = connections::state(&controller.store, record)?;
+        let is_replaced = hold(controller, app, record, &state)?.is_some_and(|hold| hold.replaced.is_some());
+        record.resumes += u64::from(is_replaced);
+        record.paused_by = None;
+        Ok(())
+    })
+}
+
+fn update(
+    controller: &Controller,
+    call: &Call,
+    edit: impl Fn(&App, &mut ConnectionRecord) -> Result<(), ApiError>,
+) -> Result<Connection, ApiError> {
+    let (app, _) = controller.writer.commit(call, || {
+        let (app, record) = find(controller, call)?;
+        let mut record = connections::opened(controller, record)?;
+        edit(&app, &mut record)?;
+        Ok((connections::put(controller, record)?, app))
+    })?;
+    connections::announce(controller, &app);
+    show(controller, call)
 }
 
 fn set(controller: &Controller, call: &Call, change: &ConnectionChange) -> Result<Connection, ApiError> {

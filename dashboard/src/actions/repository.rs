@@ -15,6 +15,7 @@ pub(super) fn connect(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
     let had_token = optional(request.api.call(&endpoints::CONNECTION, &app, &()))?.is_some_and(|old| old.has_token);
     let given = |name| Some(form.text(name).to_owned()).filter(|text| !text.is_empty());
     let forge = given("forge").map(|name| serde_json::from_value(name.into())).transpose();
+    let bots = given("bots").map(|name| serde_json::from_value(name.into())).transpose();
     let change = ConnectionChange {
         url: Some(Confidential(form.required("url")?.to_owned())),
         branch: Some(form.text("branch").to_owned()),
@@ -25,6 +26,8 @@ pub(super) fn connect(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
             form.text("paths").split(',').map(str::trim).filter(|path| !path.is_empty()).map(str::to_owned).collect(),
         ),
         wait_for_checks: form.switch("checks"),
+        bots: bots.map_err(|_| ApiError::invalid("bots", "must be approve, trust or ignore"))?,
+        no_statuses: form.switch("statuses").map(|is_on| !is_on),
         poll_s: form.seconds("poll")?,
         ..ConnectionChange::default()
     };
@@ -44,6 +47,16 @@ pub(super) fn sync(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiErr
     Ok(Outcome::Done(
         if connection.state.error.is_some() { "The poll failed" } else { "Polled the repository" }.to_owned(),
     ))
+}
+
+pub(super) fn pause(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    request.api.call(&endpoints::CONNECTION_PAUSE, &[request.param(0)], &())?;
+    Ok(Outcome::Done("Paused automatic deployments".to_owned()))
+}
+
+pub(super) fn resume(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    request.api.call(&endpoints::CONNECTION_RESUME, &[request.param(0)], &())?;
+    Ok(Outcome::Done("Resumed automatic deployments".to_owned()))
 }
 
 pub(super) fn approve(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {

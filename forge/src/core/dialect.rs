@@ -1,13 +1,19 @@
 //! The differences between the APIs of GitHub, GitLab and Gitea: paths, bodies, and the meaning of their fields.
 
-use api::controller::{ForgeKind, HeadStatus};
+use api::controller::{BotPolicy, ForgeKind, HeadStatus};
 use rpc::endpoint::percent_encode;
 use serde_json::{Value, json};
 
-use super::messages::{BRANCH, Checks, Report, Target, is_branch, is_commit};
+use super::messages::{BRANCH, Report, Target, is_branch, is_commit};
 
 /// The start of the names of our own statuses, which are not checks.
-const CONTEXT: &str = "slipway/";
+pub(crate) const CONTEXT: &str = "slipway/";
+
+/// The starts of the branches that dependency bots create. A self-hosted bot often uses a person's token.
+const BOT_BRANCHES: [&str; 5] = ["dependabot/", "renovate/", "depfu/", "snyk-fix-", "snyk-upgrade-"];
+
+/// Words in the names of bots' accounts, as in `renovate[bot]` and GitLab's `project_7_bot_1a2b`.
+const BOT_WORDS: [&str; 3] = ["bot", "dependabot", "renovate"];
 
 /// The pause after a rate limit that names none.
 const DEFAULT_PAUSE_S: u64 = 60;
@@ -18,11 +24,23 @@ pub(crate) struct PullRequest {
     pub(crate) number: Target,
     pub(crate) is_open: bool,
     pub(crate) is_fork: bool,
+    pub(crate) is_bot: bool,
     pub(crate) branch: String,
     pub(crate) base: Option<String>,
     pub(crate) commit: Option<String>,
     /// The time of its last update, in Unix seconds.
     pub(crate) updated_s: Option<u64>,
+}
+
+impl PullRequest {
+    /// The pull request as a connection with this policy sees it. A trusted bot is a person, and an ignored one has none open.
+    pub(crate) fn under(self, bots: Option<BotPolicy>) -> PullRequest {
+        match bots {
+            None | Some(BotPolicy::Trust) => PullRequest { is_bot: false, ..self },
+            Some(BotPolicy::Approve) => self,
+            Some(BotPolicy::Ignore) => PullRequest { is_open: self.is_open && !self.is_bot, ..self },
+        }
+    }
 }
 
 /// A request with a body. Its path is below the repository's.
@@ -81,23 +99,12 @@ impl Dialect {
             number,
             is_open: !matches!(value["state"].as_str()?, "closed" | "merged"),
             is_fork: branch.is_none() || from.as_u64().is_none_or(|from| to.as_u64() != Some(from)),
+            is_bot: is_bot(&value[if self.is_gitlab() { "author" } else { "user" }], branch.unwrap_or_default()),
             branch: branch.map_or_else(|| format!("pull/{number}"), str::to_owned),
             base: base.as_str().filter(|name| is_branch(name)).map(str::to_owned),
             commit: commit.as_str().filter(|id| is_commit(id)).map(str::to_owned),
             updated_s: value["updated_at"].as_str().and_then(parse_time),
         })
-    }
-
-    /// The lists of a commit's latest checks, each with the JSON pointer to its array.
-    pub(crate) fn checks(self, commit: &str) -> Vec<(String, &'static str)> {
-        match self.0 {
-            ForgeKind::Gitlab => vec![(format!("/repository/commits/{commit}/statuses?per_page=100"), "")],
-            ForgeKind::Gitea => vec![(format!("/commits/{commit}/status?limit=50"), "/statuses")],
-            ForgeKind::Github | ForgeKind::Git => vec![
-                (format!("/commits/{commit}/status?per_page=100"), "/statuses"),
-                (format!("/commits/{commit}/check-runs?per_page=100"), "/check_runs"),
-            ],
-        }
     }
 
     /// The status of a commit, unless the report is only for the comment.
@@ -108,12 +115,15 @@ impl Dialect {
             HeadStatus::Deployed => ("success", "success", "Deployed"),
             HeadStatus::Skipped => ("success", "success", "Skipped: there is nothing new to deploy"),
             HeadStatus::Failed => ("failure", "failed", "The build or the deployment failed"),
+            HeadStatus::Closed if report.target == BRANCH => {
+                ("error", "canceled", "Cancelled: automatic deployments were paused")
+            }
             HeadStatus::Closed if !report.has_comment => {
                 ("error", "canceled", "Cancelled: the pull request was closed")
             }
             HeadStatus::Queued | HeadStatus::Waiting | HeadStatus::Ended | HeadStatus::Closed => return None,
         };
-        let name = format!("{CONTEXT}{app}{}", if report.target == BRANCH { "" } else { "/preview" });
+        let name = status_name(app, report.target);
         let mut body = match self.is_gitlab() {
             true => json!({ "state": gitlab, "name": name, "description": description }),
             false => json!({ "state": state, "context": name, "description": description }),
@@ -147,28 +157,26 @@ impl Dialect {
     }
 }
 
+/// The name of our status on a target's commits.
+pub(crate) fn status_name(app: &str, target: Target) -> String {
+    format!("{CONTEXT}{app}{}", if target == BRANCH { "" } else { "/preview" })
+}
+
+/// Only GitHub marks all its bots, so names count too.
+fn is_bot(author: &Value, branch: &str) -> bool {
+    let name = ["login", "username"].iter().find_map(|field| author[field].as_str()).unwrap_or_default();
+    let name = name.to_ascii_lowercase();
+    author["type"] == "Bot"
+        || author["bot"] == true
+        || name.split(|c: char| !c.is_ascii_alphanumeric()).any(|word| BOT_WORDS.contains(&word))
+        || name.starts_with("service_account_")
+        || ["gitea-actions", "forgejo-actions"].contains(&name.as_str())
+        || BOT_BRANCHES.iter().any(|start| branch.starts_with(start))
+}
+
 /// Gitea's times have the offset of its server.
 fn parse_time(text: &str) -> Option<u64> {
     text.parse::<jiff::Timestamp>().ok()?.as_second().try_into().ok()
-}
-
-/// Combines the checks in the lists of [`Dialect::checks`]. An unknown state is pending.
-pub(crate) fn combine(checks: &[Value]) -> Checks {
-    let one = |check: &Value| {
-        let text = |names: &[&str]| names.iter().find_map(|name| check[name].as_str()).unwrap_or_default();
-        let name = text(&["context", "name"]);
-        let shown = os::text::printable(name, 80);
-        match text(&["conclusion", "state", "status"]) {
-            _ if name.starts_with(CONTEXT) => Checks::Absent,
-            "success" | "neutral" | "skipped" => Checks::Passed,
-            // GitLab's optional jobs.
-            "failed" | "canceled" | "manual" if check["allow_failure"] == true => Checks::Passed,
-            "failure" | "failed" | "error" | "warning" | "canceled" | "cancelled" | "timed_out" | "action_required"
-            | "stale" | "startup_failure" => Checks::Failed(shown),
-            _ => Checks::Pending(shown),
-        }
-    };
-    checks.iter().map(one).max().unwrap_or(Checks::Absent)
 }
 
 /// The seconds to wait, if a response is a rate limit. GitHub also uses the status 403 for one.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::controller::{ConnectionRecord, HeadStatus};
 use serde::{Deserialize, Serialize};
-use types::AppName;
+use types::{AppName, Fault};
 
 /// A followed line of commits: the number of a pull request, or [`BRANCH`].
 pub type Target = u64;
@@ -61,6 +61,9 @@ pub struct Poll {
     pub known: BTreeSet<Target>,
     /// Whether checks are read.
     pub reads_checks: bool,
+    /// Whether the API is requested even if nothing is needed from it, to notice a revoked token or a renamed repository.
+    #[serde(default)]
+    pub probes_api: bool,
     /// The commits whose checks are not needed.
     pub settled: BTreeMap<Target, String>,
 }
@@ -91,6 +94,45 @@ pub struct Failure {
     pub retry_after_s: Option<u64>,
 }
 
+impl Failure {
+    /// Whether the token may not use the endpoint, as opposed to a rate limit.
+    pub(crate) fn is_forbidden(&self) -> bool {
+        self.status == Some(403) && self.retry_after_s.is_none()
+    }
+
+    /// The code of its condition. git has only its text to tell the causes apart.
+    pub(crate) fn code(&self) -> Fault {
+        const DENIED: [&str; 6] = [
+            "authentication failed",
+            "permission denied",
+            "access denied",
+            "terminal prompts disabled",
+            "returned error: 401",
+            "returned error: 403",
+        ];
+        const MOVED: [&str; 7] = [
+            "not found",
+            "could not be found",
+            "cannot find repository",
+            "does not exist",
+            "does not appear to be a git repository",
+            "has no branch",
+            "has no default branch",
+        ];
+        let text = self.message.to_ascii_lowercase();
+        let is_from_git = text.starts_with("git ") || text.starts_with("the repository ");
+        let has = |signs: &[&str]| is_from_git && signs.iter().any(|sign| text.contains(sign));
+        match self.status {
+            _ if self.retry_after_s.is_some() => Fault::RepositoryUnavailable,
+            Some(401 | 403) => Fault::RepositoryAccessDenied,
+            Some(300..=399 | 404 | 405 | 410) => Fault::RepositoryMoved,
+            None if has(&MOVED) => Fault::RepositoryMoved,
+            None if has(&DENIED) => Fault::RepositoryAccessDenied,
+            _ => Fault::RepositoryUnavailable,
+        }
+    }
+}
+
 impl From<String> for Failure {
     fn from(message: String) -> Failure {
         Failure { message, ..Failure::default() }
@@ -110,8 +152,19 @@ pub struct Tip {
     pub commit: String,
     /// Whether somebody without write access could have made it.
     pub is_fork: bool,
+    /// Whether a bot that the connection does not trust has opened its pull request.
+    #[serde(default)]
+    pub is_bot: bool,
     /// The result of its checks, if they were read.
     pub checks: Option<Checks>,
+}
+
+impl Tip {
+    /// Whether it needs an approval, and its preview gets no variables or data.
+    #[must_use]
+    pub fn is_untrusted(&self) -> bool {
+        self.is_fork || self.is_bot
+    }
 }
 
 /// The combined result of a commit's checks.
@@ -134,6 +187,9 @@ pub struct Fetch {
     pub tip: Tip,
     /// The base of the comparison for the path filters. If absent, they are not applied.
     pub since: Option<Since>,
+    /// The commit that was rolled back. The fetched one is held unless a matching file differs from it.
+    #[serde(default)]
+    pub held_since: Option<String>,
 }
 
 /// The older side of a comparison.
@@ -152,6 +208,8 @@ pub enum Fetched {
     Pack(BTreeSet<String>),
     /// No path filter matches a changed file.
     Unchanged,
+    /// No matching file differs from the commit that was rolled back.
+    Held,
     /// The cause of a failure.
     Failed(String),
 }
@@ -161,6 +219,9 @@ pub enum Fetched {
 pub struct Report {
     /// The target.
     pub target: Target,
+    /// The name of the commit's branch.
+    #[serde(default)]
+    pub branch: String,
     /// The commit ID.
     pub commit: String,
     /// The status. Its reason is not posted, since the repository may be public.

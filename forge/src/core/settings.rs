@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use api::controller::{Approval, ConnectionChange, ConnectionRecord, ConnectionState, ForgeKind, HeadStatus};
+use api::controller::{
+    Approval, BotPolicy, ConnectionChange, ConnectionRecord, ConnectionState, ForgeKind, HeadStatus,
+};
 use api::keyring::Confidential;
 use stdx::IntoTree as _;
 use types::{ApiError, Fault};
@@ -51,6 +53,8 @@ pub(crate) fn apply(old: &ConnectionRecord, change: &ConnectionChange) -> Result
     settings.branch = change.branch.unwrap_or_else(|| old.settings.branch.clone());
     settings.paths = change.paths.unwrap_or_else(|| old.settings.paths.clone());
     settings.wait_for_checks = change.wait_for_checks.unwrap_or(settings.wait_for_checks);
+    settings.bots = change.bots.or(if before.is_none() { Some(BotPolicy::Approve) } else { settings.bots });
+    settings.no_statuses = change.no_statuses.unwrap_or(settings.no_statuses);
     settings.ca = change.ca.unwrap_or_else(|| old.settings.ca.clone());
     // Otherwise an admin could send a token, which the API never shows, to a server of their own.
     if (&settings.url, &settings.api_url, &settings.ca) != (&old.settings.url, &old.settings.api_url, &old.settings.ca)
@@ -133,7 +137,7 @@ pub fn check(record: &ConnectionRecord) -> Result<(), ApiError> {
 /// The approvals with a new one, and without those of closed pull requests.
 ///
 /// # Errors
-/// If it is not for the latest commit of an open pull request from a fork.
+/// If it is not for the latest commit of an open pull request from a fork or an untrusted bot.
 pub fn approve(
     approved: &BTreeMap<u64, String>,
     state: &ConnectionState,
@@ -145,9 +149,9 @@ pub fn approve(
         ApiError::not_found("open pull request", &format!("#{number}"))
             .hint("`slipway repo sync` polls the repository, and lists them")
     })?;
-    if !head.is_fork {
+    if !head.is_untrusted() {
         return Err(Fault::Conflict
-            .error(format!("#{number} is not from a fork, and needs no approval"))
+            .error(format!("#{number} is not from a fork or an untrusted bot, and needs no approval"))
             .hint("`slipway repo` shows its status"));
     }
     // An author can give a second commit the same abbreviated ID.

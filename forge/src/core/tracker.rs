@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::controller::{ConnectionRecord, ConnectionState, Head, HeadStatus};
+use api::controller::{Baseline, ConnectionRecord, ConnectionState, FailedCommit, Head, HeadStatus};
 use stdx::Instant;
 use stdx::IntoTree as _;
 use types::AppName;
@@ -56,6 +56,8 @@ pub enum Action {
         tip: Tip,
         /// Whether a user asked for it.
         is_forced: bool,
+        /// For the branch, the commit that holds it back if other code has replaced it.
+        baseline: Option<Baseline>,
     },
     /// Cancel the target's build.
     Cancel(Target),
@@ -68,10 +70,16 @@ pub enum Action {
 pub enum Ending {
     /// The commit runs.
     Deployed,
-    /// The reason why it need not be deployed.
-    Skipped(&'static str),
+    /// No matching file differs from the running commit, which is given, or from the base of a new pull request.
+    Unchanged(Option<String>),
+    /// No matching file differs from the commit that was rolled back.
+    Held,
+    /// A user has deployed a descendant of the commit.
+    Overtaken,
     /// Another attempt would fail too.
     Failed(String),
+    /// The commit was built, and its deployment failed.
+    Refused(String),
     /// Another attempt may succeed.
     Interrupted(String),
 }
@@ -128,6 +136,14 @@ impl Tracker {
         for head in heads.values_mut().filter(|head| head.status == HeadStatus::Building) {
             interrupt(head, "the git receiver was restarted");
         }
+        // The state may predate these two fields.
+        match heads.get(&BRANCH) {
+            Some(head) if head.status == HeadStatus::Deployed => state.baseline = Some(baseline(&head.commit, None)),
+            Some(head) if head.status == HeadStatus::Failed => {
+                state.failed = state.failed.filter(|one| one.commit == head.commit).or(Some(failed(head, false)));
+            }
+            _ => {}
+        }
         Tracker { heads, rest: state, ..Tracker::default() }
     }
 
@@ -151,6 +167,7 @@ impl Tracker {
             pull_request_age_s: facts.limits.filter(|_| has_api).map(|(_, lifetime_s)| lifetime_s),
             known: open.map(|(target, _)| *target).chain(facts.previews.iter().copied()).into_set(),
             reads_checks: has_api && facts.record.settings.wait_for_checks,
+            probes_api: has_api && facts.record.has_api(),
             settled: settled.map(|(target, head)| (*target, head.commit.clone())).into_map(),
         }
     }
@@ -160,6 +177,7 @@ impl Tracker {
         // During a rate limit the poll asks only git, and the limit's message stays.
         if snapshot.failure.is_some() || now >= self.api_at {
             self.rest.error = snapshot.failure.as_ref().map(|failure| failure.message.clone());
+            self.rest.error_code = snapshot.failure.as_ref().map(Failure::code);
         }
         self.pause(now, snapshot.failure.as_ref());
         self.bad_polls = if snapshot.failure.is_some() || snapshot.is_unsettled { self.bad_polls + 1 } else { 0 };
@@ -194,9 +212,9 @@ impl Tracker {
         }
         self.retries.remove(&target);
         self.forced.remove(&target);
-        let Tip { branch, commit, is_fork, .. } = tip.clone();
+        let Tip { branch, commit, is_fork, is_bot, .. } = tip.clone();
         let Head { app, url, comment, .. } = old;
-        self.heads.insert(target, Head { branch, commit, is_fork, app, url, comment, ..Head::default() });
+        self.heads.insert(target, Head { branch, commit, is_fork, is_bot, app, url, comment, ..Head::default() });
     }
 
     fn report_late(&mut self, target: Target, head: &Head) {
@@ -216,6 +234,34 @@ impl Tracker {
         }
     }
 
+    /// Ends the hold after a rollback, if a user has asked for that since the last call. Call it before a poll.
+    pub fn resume(&mut self, record: &ConnectionRecord) {
+        if std::mem::replace(&mut self.rest.resumes, record.resumes) == record.resumes {
+            return;
+        }
+        self.rest.baseline = None;
+        if let Some(head) = self.heads.get_mut(&BRANCH).filter(|head| head.status != HeadStatus::Building) {
+            set(head, HeadStatus::Queued, "");
+            head.interruptions = 0;
+            self.forced.insert(BRANCH);
+        }
+    }
+
+    /// After a failed report, posts the branch's status again without delay, since the cause may have been corrected.
+    /// Returns whether a report is due.
+    pub fn report_again(&mut self, record: &ConnectionRecord) -> bool {
+        if self.rest.report_error.is_none() {
+            return false;
+        }
+        self.heads.get_mut(&BRANCH).into_iter().for_each(|head| head.reported = None);
+        self.report_at = Instant::START;
+        let is_due = record.has_api() && self.next_report().is_some();
+        if !is_due {
+            (self.rest.report_error, self.rest.report_error_code) = (None, None);
+        }
+        is_due
+    }
+
     /// Takes the result of a build, with the name and the URL of the app that it was for, if that exists.
     pub fn finish(&mut self, now: Instant, target: Target, ending: &Ending, app: Option<(AppName, Option<String>)>) {
         let Some(running) = self.running.remove(&target) else { return };
@@ -224,29 +270,64 @@ impl Tracker {
             (head.app, head.url) = (Some(name), url);
         }
         let is_current = head.status == HeadStatus::Building;
-        let mut replaced = Head { commit: running.tip.commit, ..head.clone() };
-        let subject = if is_current { &mut *head } else { &mut replaced };
+        let mut built = Head { commit: running.tip.commit, ..head.clone() };
+        let is_failure = matches!(ending, Ending::Failed(_) | Ending::Refused(_) | Ending::Interrupted(_));
+        let is_paused = target == BRANCH && running.is_cancelled && is_failure;
         match ending {
-            Ending::Deployed => set(subject, HeadStatus::Deployed, ""),
-            Ending::Skipped(why) => set(subject, HeadStatus::Skipped, why),
-            Ending::Failed(why) | Ending::Interrupted(why) if !is_current => set(subject, HeadStatus::Failed, why),
-            Ending::Failed(why) => set(subject, HeadStatus::Failed, why),
+            _ if is_paused => set(&mut built, HeadStatus::Queued, ""),
+            Ending::Deployed => set(&mut built, HeadStatus::Deployed, ""),
+            Ending::Unchanged(_) => {
+                set(&mut built, HeadStatus::Skipped, "it changes no file that the path filters match")
+            }
+            Ending::Held => set(&mut built, HeadStatus::Skipped, "it has the code that was rolled back or replaced"),
+            Ending::Overtaken => set(&mut built, HeadStatus::Skipped, "a user has deployed a later commit"),
+            Ending::Failed(why) | Ending::Refused(why) => set(&mut built, HeadStatus::Failed, why),
+            Ending::Interrupted(why) if !is_current => set(&mut built, HeadStatus::Failed, why),
             Ending::Interrupted(why) => {
-                interrupt(subject, why);
-                self.retries.insert(target, now.after(backoff(subject.interruptions)));
+                interrupt(&mut built, why);
+                self.retries.insert(target, now.after(backoff(built.interruptions)));
                 // The commit may be gone after a force push, so the next attempt follows a poll.
                 self.snapshot.open.remove(&target);
             }
         }
-        if !is_current && replaced.commit != head.commit {
-            replaced.status = if running.is_cancelled { HeadStatus::Closed } else { replaced.status };
-            self.report_late(target, &replaced);
+        let is_replaced = built.commit != head.commit;
+        if is_current {
+            head.clone_from(&built);
+        }
+        if target == BRANCH {
+            self.note_result(&built, ending);
+        }
+        if is_paused || is_replaced {
+            let is_cancelled = is_paused || (running.is_cancelled && target != BRANCH);
+            self.report_late(
+                target,
+                &Head { status: if is_cancelled { HeadStatus::Closed } else { built.status }, ..built },
+            );
+        }
+    }
+
+    /// Updates the baseline and the failure of the branch, after a build of one of its commits.
+    fn note_result(&mut self, built: &Head, ending: &Ending) {
+        match ending {
+            Ending::Deployed | Ending::Overtaken => self.rest.baseline = Some(baseline(&built.commit, None)),
+            Ending::Unchanged(running) => self.rest.baseline = Some(baseline(&built.commit, running.as_deref())),
+            _ => {}
+        }
+        match built.status {
+            HeadStatus::Deployed | HeadStatus::Skipped => self.rest.failed = None,
+            HeadStatus::Failed => self.rest.failed = Some(failed(built, matches!(ending, Ending::Refused(_)))),
+            _ => {}
         }
     }
 
     /// The next actions.
     pub fn plan(&mut self, now: Instant, facts: &Facts<'_>) -> Vec<Action> {
         let mut actions = self.close(facts);
+        if let Some(running) = self.running.get_mut(&BRANCH).filter(|_| facts.record.paused_by.is_some())
+            && !std::mem::replace(&mut running.is_cancelled, true)
+        {
+            actions.push(Action::Cancel(BRANCH));
+        }
         let mut taken = &facts.previews | &self.running.keys().copied().filter(|target| *target != BRANCH).into_set();
         // The branch, and then the newest pull requests.
         let order =
@@ -258,8 +339,11 @@ impl Tracker {
             }
             let max = facts.limits.map_or(0, |(max, _)| max);
             let builds = self.running.keys().filter(|target| **target != BRANCH).count();
-            if !is_approved(facts.record, target, head) {
-                set(head, HeadStatus::Unapproved, "it is from a fork, and needs an approval");
+            if target == BRANCH && facts.record.paused_by.is_some() {
+                set(head, HeadStatus::Queued, "automatic deployments are paused");
+            } else if !is_approved(facts.record, target, head) {
+                let origin = if head.is_fork { "a fork" } else { "a bot" };
+                set(head, HeadStatus::Unapproved, &format!("it is from {origin}, and needs an approval"));
             } else if let Some(reason) = unpassed(tip.checks.as_ref()).filter(|_| facts.record.settings.wait_for_checks)
             {
                 if tip.checks.is_some() || head.status != HeadStatus::Waiting {
@@ -274,7 +358,9 @@ impl Tracker {
                 taken.extend(Some(target).filter(|target| *target != BRANCH));
                 self.retries.remove(&target);
                 self.running.insert(target, Running { tip: tip.clone(), is_cancelled: false });
-                actions.push(Action::Build { target, tip: tip.clone(), is_forced: self.forced.contains(&target) });
+                let baseline = self.rest.baseline.clone().filter(|_| target == BRANCH);
+                let is_forced = self.forced.contains(&target);
+                actions.push(Action::Build { target, tip: tip.clone(), is_forced, baseline });
             }
         }
         actions
@@ -344,6 +430,7 @@ impl Tracker {
             }
         }
         self.rest.report_error = result.failure.as_ref().map(|failure| failure.message.clone());
+        self.rest.report_error_code = result.failure.as_ref().map(Failure::code);
         self.pause(now, result.failure.as_ref());
         self.bad_reports = if result.failure.is_some() { self.bad_reports + 1 } else { 0 };
         self.report_at = if result.failure.is_some() { now.after(backoff(self.bad_reports.min(9))) } else { now };
@@ -371,11 +458,20 @@ impl Tracker {
 }
 
 fn is_at(head: &Head, tip: &Tip) -> bool {
-    head.commit == tip.commit && head.is_fork == tip.is_fork
+    head.commit == tip.commit && head.is_fork == tip.is_fork && head.is_bot == tip.is_bot
 }
 
 fn is_approved(record: &ConnectionRecord, target: Target, head: &Head) -> bool {
-    !head.is_fork || record.approved.get(&target) == Some(&head.commit)
+    !head.is_untrusted() || record.approved.get(&target) == Some(&head.commit)
+}
+
+/// The baseline for a commit. `deployed` is the commit that runs in its place, if it was skipped.
+fn baseline(commit: &str, deployed: Option<&str>) -> Baseline {
+    Baseline { commit: commit.to_owned(), deployed: deployed.unwrap_or(commit).to_owned() }
+}
+
+fn failed(head: &Head, was_built: bool) -> FailedCommit {
+    FailedCommit { commit: head.commit.clone(), message: head.message.clone(), was_built }
 }
 
 fn interrupt(head: &mut Head, why: &str) {
@@ -398,10 +494,10 @@ fn unpassed(checks: Option<&Checks>) -> Option<String> {
 }
 
 fn report(target: Target, head: &Head) -> Report {
-    let Head { commit, status, url, comment, .. } = head.clone();
+    let Head { branch, commit, status, url, comment, .. } = head.clone();
     let has_comment =
         target != BRANCH && (comment.is_some() || matches!(status, HeadStatus::Deployed | HeadStatus::Failed));
-    Report { target, commit, status, url, has_comment, comment }
+    Report { target, branch, commit, status, url, has_comment, comment }
 }
 
 #[cfg(test)]

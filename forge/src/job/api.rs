@@ -16,6 +16,9 @@ const BODY_BYTES_MAX: u64 = 16 << 20;
 /// The pages of one list.
 const PAGES_MAX: u32 = 20;
 
+/// The large fields of checks, which no decision needs.
+const BULKY_FIELDS: [&str; 5] = ["repository", "head_repository", "head_commit", "pull_requests", "output"];
+
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Api {
@@ -80,6 +83,22 @@ impl Api {
         Ok(false)
     }
 
+    /// All items of a list that is of no use unless it is complete.
+    pub(super) fn all(&self, path: &str, pointer: &str) -> Result<Vec<Value>, Failure> {
+        let mut items = Vec::new();
+        let is_whole = self.list(path, pointer, |page| {
+            items.extend(page.iter().cloned().map(|mut item| {
+                if let Some(fields) = item.as_object_mut() {
+                    fields.retain(|name, _| !BULKY_FIELDS.contains(&name.as_str()));
+                }
+                item
+            }));
+            Ok(true)
+        })?;
+        let path = path.split('?').next().unwrap_or_default();
+        if is_whole { Ok(items) } else { Err(format!("{}{path} has too many entries to read", self.base).into()) }
+    }
+
     pub(super) fn unexpected(&self) -> Failure {
         format!("{} does not respond as this kind of forge does; check the API's URL", self.base).into()
     }
@@ -112,7 +131,7 @@ impl Api {
             rate_limit(status, |name| response.header(name), &said, os::clock::wall().unix_millis() / 1_000);
         let advice = match (retry_after_s, status) {
             (Some(seconds), _) => format!("its rate limit ends in {seconds} s"),
-            (_, 300..=399) => "the repository has moved, or the API's URL is wrong".to_owned(),
+            (_, 300..=399) => "the repository was renamed or has moved, or the API's URL is wrong".to_owned(),
             (_, 401) => "the token is wrong or has expired".to_owned(),
             (_, 403 | 404) => "check the token's permissions, and the API's URL".to_owned(),
             _ => "see the forge's own logs".to_owned(),

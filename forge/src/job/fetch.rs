@@ -16,10 +16,14 @@ const DEPTH: &str = "--depth=50";
 /// Returns the reply, and the clone if a pack must follow.
 pub(super) fn run(connection: &ConnectionRecord, asked: &Fetch) -> (Fetched, Option<Git>) {
     let paths = &connection.settings.paths;
+    // If a comparison fails, the commit is deployed.
+    let equals = |git: &Git, since: Option<Since>| {
+        since.is_some_and(|since| is_unchanged(git, &asked.tip.commit, &since, paths) == Ok(true))
+    };
     match Git::new(connection).and_then(|git| fetch(&git, asked).and(Ok(git))) {
         Err(message) => (Fetched::Failed(message), None),
-        // If the comparison fails, the commit is deployed.
-        Ok(git) if !paths.is_empty() && is_unchanged(&git, asked, paths) == Ok(true) => (Fetched::Unchanged, None),
+        Ok(git) if !paths.is_empty() && equals(&git, asked.since.clone()) => (Fetched::Unchanged, None),
+        Ok(git) if equals(&git, asked.held_since.clone().map(Since::Commit)) => (Fetched::Held, None),
         Ok(git) => (Fetched::Pack(git.file("shallow").lines().map(str::to_owned).into_set()), Some(git)),
     }
 }
@@ -39,15 +43,14 @@ fn fetch(git: &Git, asked: &Fetch) -> Result<(), String> {
     found.map(drop).map_err(|_| format!("the branch no longer has commit {commit:.7}"))
 }
 
-fn is_unchanged(git: &Git, asked: &Fetch, paths: &[String]) -> Result<bool, String> {
-    let commit = &asked.tip.commit;
-    let old = match &asked.since {
-        None => return Ok(false),
-        Some(Since::Commit(old)) => {
+/// Without patterns, all files are compared.
+fn is_unchanged(git: &Git, commit: &str, since: &Since, paths: &[String]) -> Result<bool, String> {
+    let old = match since {
+        Since::Commit(old) => {
             git.run(&["cat-file", "-e", old]).or_else(|_| get(git, Some("--depth=1"), old))?;
             old.clone()
         }
-        Some(Since::Branch(base)) => {
+        Since::Branch(base) => {
             get(git, Some(DEPTH), &format!("refs/heads/{base}"))?;
             git.run(&["merge-base", "FETCH_HEAD", commit])?.trim().to_owned()
         }

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use api::controller::ConnectionRecord;
+use api::controller::{BotPolicy, ConnectionRecord};
 use stdx::IntoTree as _;
 use stdx::Rng;
 
 use super::api::Api;
+use super::checks;
 use super::git::Git;
-use crate::core::dialect::{self, Dialect, PullRequest};
-use crate::core::messages::{BRANCH, Checks, Failure, Poll, Snapshot, Target, Tip};
+use crate::core::dialect::{Dialect, PullRequest};
+use crate::core::messages::{BRANCH, Failure, Poll, Snapshot, Target, Tip};
 
 /// The pull requests that are followed. All of them are in one stored row.
 const PULL_REQUESTS_MAX: usize = 300;
@@ -23,7 +24,11 @@ pub(super) fn run(connection: &ConnectionRecord, poll: &Poll) -> Snapshot {
     let mut pulls = BTreeMap::new();
     let api = Api::new(connection);
     let api = || api.as_ref().map_err(Failure::clone);
-    let listed = poll.pull_request_age_s.map_or(Ok(()), |age_s| list(api()?, poll, age_s, &mut pulls));
+    let listed = match poll.pull_request_age_s {
+        Some(age_s) => api().and_then(|api| list(api, poll, (age_s, connection.settings.bots), &mut pulls)),
+        None if poll.probes_api => api().and_then(probe),
+        None => Ok(()),
+    };
     snapshot.closed = pulls.iter().filter(|(_, pull)| pull.is_none()).map(|(number, _)| *number).into_set();
     let read =
         read_tips(connection, &Vec::from_iter(pulls.into_values().flatten()), &mut snapshot).map_err(Failure::from);
@@ -39,14 +44,19 @@ pub(super) fn run(connection: &ConnectionRecord, poll: &Poll) -> Snapshot {
     snapshot
 }
 
-/// Adds the open pull requests, and `None` for the known ones that are closed.
-fn list(api: &Api, poll: &Poll, age_s: u32, pulls: &mut BTreeMap<Target, Option<PullRequest>>) -> Result<(), Failure> {
+/// Adds the open pull requests, and `None` for the known ones that are closed or ignored.
+fn list(
+    api: &Api,
+    poll: &Poll,
+    (age_s, bots): (u32, Option<BotPolicy>),
+    pulls: &mut BTreeMap<Target, Option<PullRequest>>,
+) -> Result<(), Failure> {
     let oldest_s = (os::clock::wall().unix_millis() / 1_000).saturating_sub(age_s.into());
     let mut room = PULL_REQUESTS_MAX.saturating_sub(poll.known.len());
     api.list(api.dialect.pull_requests(), "", |page| {
         let mut is_recent = true;
         for value in page {
-            let pull = parse(api, value)?;
+            let pull = parse(api, value, bots)?;
             is_recent = pull.updated_s.is_none_or(|time| time >= oldest_s);
             let is_known = poll.known.contains(&pull.number);
             if pull.is_open && (is_known || (is_recent && room > 0)) {
@@ -65,13 +75,13 @@ fn list(api: &Api, poll: &Poll, age_s: u32, pulls: &mut BTreeMap<Target, Option<
             Err(Failure { status: Some(404 | 410), .. }) => None,
             value => Some(value?),
         };
-        pulls.insert(number, value.map(|value| parse(api, &value)).transpose()?.filter(|pull| pull.is_open));
+        pulls.insert(number, value.map(|value| parse(api, &value, bots)).transpose()?.filter(|pull| pull.is_open));
     }
     Ok(())
 }
 
-fn parse(api: &Api, value: &serde_json::Value) -> Result<PullRequest, Failure> {
-    api.dialect.parse_pull_request(value).ok_or_else(|| api.unexpected())
+fn parse(api: &Api, value: &serde_json::Value, bots: Option<BotPolicy>) -> Result<PullRequest, Failure> {
+    Ok(api.dialect.parse_pull_request(value).ok_or_else(|| api.unexpected())?.under(bots))
 }
 
 fn read_tips(connection: &ConnectionRecord, pulls: &[PullRequest], snapshot: &mut Snapshot) -> Result<(), String> {
@@ -84,10 +94,10 @@ fn read_tips(connection: &ConnectionRecord, pulls: &[PullRequest], snapshot: &mu
         let reference = dialect.reference(pull);
         let commit = refs.commits.get(&reference).cloned();
         snapshot.is_unsettled |= pull.is_fork && commit != pull.commit;
-        let PullRequest { branch, base, is_fork, .. } = pull.clone();
-        snapshot
-            .open
-            .extend(commit.map(|commit| (pull.number, Tip { branch, reference, base, commit, is_fork, checks: None })));
+        let PullRequest { branch, base, is_fork, is_bot, .. } = pull.clone();
+        snapshot.open.extend(
+            commit.map(|commit| (pull.number, Tip { branch, reference, base, commit, is_fork, is_bot, checks: None })),
+        );
     }
     let branch = Some(connection.settings.branch.clone()).filter(|name| !name.is_empty()).or(refs.default);
     let branch = branch
@@ -109,18 +119,17 @@ fn read_checks(api: &Api, poll: &Poll, snapshot: &mut Snapshot) -> Result<(), Fa
         Vec::from_iter(snapshot.open.iter_mut().filter(|(target, tip)| poll.settled.get(target) != Some(&tip.commit)));
     Rng::new(os::entropy::seed()).shuffle(&mut due);
     due.sort_by_key(|(target, _)| **target != BRANCH);
-    for (_, tip) in due.into_iter().take(LOOKUPS_MAX) {
-        let mut result = Checks::Absent;
-        for (path, pointer) in api.dialect.checks(&tip.commit) {
-            let is_whole = api.list(&path, pointer, |page| {
-                result = dialect::combine(page).max(result.clone());
-                Ok(true)
-            })?;
-            if !is_whole {
-                return Err(format!("commit {:.7} has too many checks to read", tip.commit).into());
-            }
-        }
-        tip.checks = Some(result);
+    for (target, tip) in due.into_iter().take(LOOKUPS_MAX) {
+        tip.checks = Some(checks::read(api, *target, tip)?);
     }
     Ok(())
+}
+
+/// git works on with a deploy key after the token is revoked, and follows the redirect of a renamed repository. Other
+/// failures do not matter until a status is due.
+fn probe(api: &Api) -> Result<(), Failure> {
+    match api.get("") {
+        Err(failure) if matches!(failure.status, Some(300..=399 | 401)) => Err(failure),
+        _ => Ok(()),
+    }
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use stdx::Instant;
 
 use super::api::Api;
+use super::gitlab;
 use crate::core::dialect::Change;
 use crate::core::messages::{Failure, Report, Reported};
 
@@ -16,13 +17,15 @@ const GITHUB_INTERVAL: Duration = Duration::from_secs(1);
 struct Reporter<'a> {
     api: Api,
     app: &'a str,
+    posts_statuses: bool,
     next_at: Instant,
 }
 
 pub(super) fn run(connection: &ConnectionRecord, app: &str, reports: &[Report]) -> Reported {
     let mut result = Reported::default();
     let posted = Api::new(connection).and_then(|api| {
-        let mut reporter = Reporter { api, app, next_at: Instant::START };
+        let mut reporter =
+            Reporter { api, app, posts_statuses: !connection.settings.no_statuses, next_at: Instant::START };
         reports.iter().try_for_each(|report| reporter.post(report, &mut result))
     });
     Reported { failure: posted.err().or(result.failure), ..result }
@@ -43,6 +46,14 @@ impl Reporter<'_> {
         result
     }
 
+    fn post_status(&mut self, report: &Report, status: Change) -> Result<Value, Failure> {
+        let status = match self.api.dialect.0 {
+            ForgeKind::Gitlab => gitlab::place(&self.api, self.app, report, status)?,
+            _ => Some(status),
+        };
+        status.map_or(Ok(Value::Null), |status| self.send(&status))
+    }
+
     fn post(&mut self, report: &Report, result: &mut Reported) -> Result<(), Failure> {
         let mut tolerate = |sent: Result<Value, Failure>| match sent {
             // GitLab's response to a repeated status.
@@ -54,8 +65,8 @@ impl Reporter<'_> {
             sent => sent,
         };
         let dialect = self.api.dialect;
-        if let Some(status) = dialect.status(self.app, report) {
-            tolerate(self.send(&status))?;
+        if let Some(status) = dialect.status(self.app, report).filter(|_| self.posts_statuses) {
+            tolerate(self.post_status(report, status))?;
         }
         let mut comment = report.comment;
         if report.has_comment {

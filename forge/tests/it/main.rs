@@ -1,6 +1,8 @@
 //! The job against mocks of GitHub and GitLab on loopback, which also serve a real repository as a plain web server does.
 #![expect(clippy::unwrap_used, reason = "a test stops at what it did not expect")]
 
+mod github;
+mod gitlab;
 mod mock;
 
 use api::controller::{ForgeKind, HeadStatus};
@@ -22,6 +24,7 @@ fn report(commit: &str, comment: Option<u64>) -> Work {
     let url = Some("https://preview.test".to_owned());
     Work::Report(vec![Report {
         target: 2,
+        branch: "fix".to_owned(),
         commit: commit.to_owned(),
         status: HeadStatus::Deployed,
         url,
@@ -95,41 +98,6 @@ fn github_gets_a_status_and_a_deleted_comment_again() {
 }
 
 #[test]
-fn gitlab_is_polled_and_told() {
-    let mock = Mock::start(ForgeKind::Gitlab);
-    let [main, outside] = ["refs/heads/main", "refs/merge-requests/2/head"].map(|name| mock.commit(name, "a"));
-    let at = "/api/v4/projects/team%2Fapp";
-    let list = format!("GET {at}/merge_requests?state=opened&order_by=updated_at&sort=desc&per_page=100&page=");
-    let merge = json!({ "id": 90, "iid": 2, "state": "opened", "source_branch": "main", "sha": main, "source_project_id": 5, "target_project_id": 1 });
-    mock.on(&format!("{list}1"), Reply(200, "X-Next-Page: ", json!([merge])));
-    mock.on(&format!("GET {at}/merge_requests/1"), Reply(200, "", json!({ "iid": 1, "state": "merged" })));
-    for commit in [&main, &outside] {
-        let statuses = format!("GET {at}/repository/commits/{commit}/statuses?per_page=100&page=");
-        mock.on(
-            &format!("{statuses}1"),
-            Reply(200, "X-Next-Page: 2", json!([{ "name": "lint", "status": "failed", "allow_failure": true }])),
-        );
-        mock.on(
-            &format!("{statuses}2"),
-            Reply(200, "", json!([{ "name": "tests", "status": "running", "allow_failure": false }])),
-        );
-    }
-    let snapshot: Snapshot = mock.run(poll(&[1])).0;
-    assert_eq!((snapshot.failure, snapshot.closed, snapshot.is_unsettled), (None, [1].into(), true));
-    let tip = &snapshot.open[&2];
-    assert_eq!((&tip.commit, tip.is_fork, &tip.checks), (&outside, true, &Some(Checks::Pending("tests".into()))));
-
-    mock.on(
-        &format!("POST {at}/statuses/abc"),
-        Reply(400, "", json!({ "message": "Cannot transition status via :run from :running" })),
-    );
-    mock.on(&format!("PUT {at}/merge_requests/2/notes/5"), Reply(200, "", json!({ "id": 5 })));
-    let reported: Reported = mock.run(report("abc", Some(5))).0;
-    assert_eq!((reported.failure, reported.done.len()), (None, 1));
-    assert_eq!(mock.changes()[0].1["name"], "slipway/blog/preview");
-}
-
-#[test]
 fn fetch_applies_path_filters_and_sends_a_pack() {
     let mut mock = Mock::start(ForgeKind::Git);
     mock.connection.settings.paths = ["web/", "*.toml", "!**/*.md"].map(str::to_owned).into();
@@ -140,7 +108,7 @@ fn fetch_applies_path_filters_and_sends_a_pack() {
         let mut tip = snapshot.open[&BRANCH].clone();
         (tip.reference, tip.commit) = ("refs/heads/other".to_owned(), mock.git(&["rev-parse", "other"]));
         let (fetched, rest): (Fetched, _) =
-            mock.run(Work::Fetch(Fetch { tip, since: Some(Since::Commit(first.clone())) }));
+            mock.run(Work::Fetch(Fetch { tip, since: Some(Since::Commit(first.clone())), held_since: None }));
         let mut pack = Vec::new();
         assert_eq!(
             api::build::copy_part(&mut &rest[..], &mut pack).is_ok(),
@@ -155,4 +123,23 @@ fn fetch_applies_path_filters_and_sends_a_pack() {
     mock.connection.token = None;
     let snapshot: Snapshot = mock.run(Work::Poll(Poll::default())).0;
     assert!(snapshot.failure.unwrap().message.contains("needs a token"));
+}
+
+#[test]
+fn fetch_holds_a_commit_with_the_code_that_was_rolled_back() {
+    let mut mock = Mock::start(ForgeKind::Git);
+    let good = mock.commit("refs/heads/main", "web/good.html");
+    let faulty = mock.commit("refs/heads/main", "web/faulty.html");
+    let fetch = |mock: &Mock| {
+        let snapshot: Snapshot = mock.run(Work::Poll(Poll::default())).0;
+        let (tip, since) = (snapshot.open[&BRANCH].clone(), Some(Since::Commit(good.clone())));
+        mock.run::<Fetched>(Work::Fetch(Fetch { tip, since, held_since: Some(faulty.clone()) })).0
+    };
+    assert_eq!(fetch(&mock), Fetched::Held);
+    mock.commit("refs/heads/main", "README.md");
+    assert!(matches!(fetch(&mock), Fetched::Pack(_)), "without filters, every file matches");
+    mock.connection.settings.paths = vec!["web/**".to_owned()];
+    assert_eq!(fetch(&mock), Fetched::Held);
+    mock.commit("refs/heads/main", "web/fix.html");
+    assert!(matches!(fetch(&mock), Fetched::Pack(_)));
 }

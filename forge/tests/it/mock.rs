@@ -1,5 +1,7 @@
 //! A forge on loopback with scripted responses, and the private repository `team/app`.
 
+pub(crate) mod gitlab;
+
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -23,7 +25,26 @@ pub(crate) struct Reply(pub(crate) u16, pub(crate) &'static str, pub(crate) Valu
 struct Script {
     replies: BTreeMap<String, Reply>,
     changes: Vec<(String, Value)>,
+    /// Parts of the paths for which GitHub refuses the token.
+    forbidden: &'static [&'static str],
+    project: Option<gitlab::Project>,
 }
+
+impl Script {
+    fn reply(&mut self, request: &str, body: &Value) -> Reply {
+        if self.forbidden.iter().any(|part| request.contains(part)) {
+            return Reply(403, "", json!({ "message": "Resource not accessible by personal access token" }));
+        }
+        let scripted = self.replies.get(request).cloned();
+        let reply = scripted.or_else(|| self.project.as_mut()?.reply(request, body));
+        reply.unwrap_or(Reply(404, "", json!({ "message": "Not Found" })))
+    }
+}
+
+/// The endpoints that GitHub's tokens cannot use in a private repository. No permission opens the Checks API to a fine-grained one.
+pub(crate) const FINE_GRAINED: &[&str] = &["/check-runs", "/check-suites"];
+pub(crate) const FINE_GRAINED_WITHOUT_ACTIONS: &[&str] = &["/check-runs", "/check-suites", "/actions/"];
+pub(crate) const APP_WITHOUT_ACTIONS: &[&str] = &["/actions/"];
 
 pub(crate) struct Mock {
     pub(crate) connection: ConnectionRecord,
@@ -89,6 +110,15 @@ impl Mock {
         self.script.lock().unwrap().replies.insert(request.to_owned(), reply);
     }
 
+    pub(crate) fn use_token(&self, forbidden: &'static [&'static str]) {
+        self.script.lock().unwrap().forbidden = forbidden;
+    }
+
+    /// Reads or changes GitLab's pipelines, which answer the requests that have no scripted response.
+    pub(crate) fn project<T>(&self, access: impl FnOnce(&mut gitlab::Project) -> T) -> T {
+        access(self.script.lock().unwrap().project.get_or_insert_default())
+    }
+
     /// The requests that had a body.
     pub(crate) fn changes(&self) -> Vec<(String, Value)> {
         self.script.lock().unwrap().changes.clone()
@@ -138,8 +168,7 @@ fn respond(mut stream: &TcpStream, repository: &Path, script: &Mutex<Script>) ->
             (401, "", Vec::new())
         }
         None => {
-            let Reply(status, extra, body) =
-                script.replies.get(request).cloned().unwrap_or(Reply(404, "", json!({ "message": "Not Found" })));
+            let Reply(status, extra, body) = script.reply(request, &serde_json::from_slice(&body).unwrap_or_default());
             (status, extra, body.to_string().into_bytes())
         }
     };

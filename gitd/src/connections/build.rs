@@ -1,6 +1,6 @@
 //! Fetches a commit of a connected repository, and deploys it to the app or to a preview.
 
-use api::controller::{self as endpoints, NewPreview, Repository};
+use api::controller::{self as endpoints, Baseline, NewPreview, Repository};
 use api::phases::Phases;
 use builder::cancel::Cancel;
 use builder::{Changes, Goal, Output};
@@ -26,12 +26,16 @@ use crate::source::{Commit, Started};
 /// The length of the reason for a failure, in the connection's state.
 const REASON_CHARS_MAX: usize = 500;
 
+/// The part of it for a build's error, which leaves space for the command that shows the log.
+const CAUSE_CHARS_MAX: usize = 380;
+
 /// A build of one commit.
 pub(super) struct Build {
     pub(super) parent: App,
     pub(super) target: Target,
     pub(super) tip: Tip,
     pub(super) is_forced: bool,
+    pub(super) baseline: Option<Baseline>,
     pub(super) cancel: Cancel,
 }
 
@@ -65,13 +69,25 @@ impl Build {
         let Some(app) = self.app(receiver)? else { return Ok(self.tip.base.clone().map(Since::Branch)) };
         let is_busy =
             controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?.iter().any(|one| !one.status.is_final());
-        let is_void = app.preview.as_ref().is_some_and(|preview| preview.is_untrusted != self.tip.is_fork);
+        let is_void = app.preview.as_ref().is_some_and(|preview| preview.is_untrusted != self.tip.is_untrusted());
         if is_busy || is_void || app.release.is_none() {
             return Ok(None);
         }
         let release = controller.call(&endpoints::APP_RELEASE, &[app.id.as_str()], &())?;
         let commit = builder::source_of(&release).map(|(commit, _)| commit).filter(|commit| refs::is_id(commit));
         Ok(commit.map(|commit| Since::Commit(commit.to_owned())))
+    }
+
+    /// The commit of the branch that other code has replaced, or is about to.
+    fn held_since(&self, session: &Session<'_>) -> Result<Option<String>, ApiError> {
+        let context = &session.context;
+        let Some(baseline) = self.baseline.as_ref().filter(|_| context.app.release.is_some()) else { return Ok(None) };
+        let (controller, id) = (&context.builder.controller, [context.app.id.as_str()]);
+        let release = controller.call_query(&endpoints::APP_RELEASE, &id, &[("coming", "1")], &())?;
+        let running = builder::source_of(&release).map(|(commit, _)| commit);
+        let builds = controller.call(&endpoints::BUILDS, &id, &())?;
+        let held = forge::held_since(baseline, running, &builds, &context.user);
+        Ok(held.filter(|commit| refs::is_id(commit)).map(str::to_owned))
     }
 
     fn attempt(&self, jobs: Jobs<'_>) -> Result<Ending, ApiError> {
@@ -86,8 +102,10 @@ impl Build {
         let output = &Output::new(&Unwatched);
         let mut phases = Phases::begin(parent.began, "Fetching");
         output.step(&format!("Fetching {} from {}", self.tip.reference, jobs.record.settings.url));
-        let Some(pack) = jobs.fetch(&parent.context, output, Fetch { tip: self.tip.clone(), since })? else {
-            return Ok(Ending::Skipped("it changes no file that the path filters match"));
+        let fetch = Fetch { tip: self.tip.clone(), since, held_since: self.held_since(&parent)? };
+        let pack = match jobs.fetch(&parent.context, output, fetch)? {
+            Ok(pack) => pack,
+            Err(ending) => return Ok(ending),
         };
         if self.target == BRANCH {
             return self.deploy(&parent, pack, output, phases);
@@ -95,13 +113,13 @@ impl Build {
         let new = NewPreview {
             branch: self.tip.branch.clone(),
             pull_request: Some(self.target),
-            is_untrusted: self.tip.is_fork,
+            is_untrusted: self.tip.is_untrusted(),
         };
         // A pushed branch may have taken the last free preview.
         let app = previews::open(&parent, &new, output, &mut phases)
             .map_err(|error| ApiError { retryable: error.retryable || error.fault() == Fault::OverLimit, ..error })?;
-        // The code of a fork must not use its parent's registry logins or images.
-        let principal = if self.tip.is_fork { &app.id } else { &self.parent.id };
+        // Untrusted code must not use its parent's registry logins or images.
+        let principal = if new.is_untrusted { &app.id } else { &self.parent.id };
         self.deploy(&parent.switch_to(app.name.clone(), controller_for(receiver, principal))?, pack, output, phases)
     }
 
@@ -144,7 +162,7 @@ impl Build {
         if !self.is_forced
             && running.map(|running| self.is_overtaken(session, &workspace, running)).transpose()? == Some(true)
         {
-            return Ok(Ending::Skipped("a user has deployed a later commit"));
+            return Ok(Ending::Overtaken);
         }
         let commit = Commit::keep(workspace, pack, (&[], id), refs)?;
         let goal = Goal::Deploy(Box::new(Changes { is_detached: true, ..Changes::default() }));
@@ -154,7 +172,11 @@ impl Build {
         let log =
             format!("`slipway builds log {:.8} --app {}` has its output", result.build.id, session.context.app.name);
         // The record's text has no secrets.
-        Ok(ending(&error, &format!("{}; {log}", result.build.error.unwrap_or_default())))
+        let cause = os::text::printable(&result.build.error.unwrap_or_default(), CAUSE_CHARS_MAX);
+        Ok(match ending(&error, &format!("{cause}; {log}")) {
+            Ending::Failed(reason) if result.build.version.is_some() => Ending::Refused(reason),
+            ending => ending,
+        })
     }
 }
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 use api::controller::ConnectionRecord;
 use builder::error::failed;
 use builder::{Context, ForgeJobs, Output, Sink, spool};
-use forge::messages::{Fetch, Fetched, Request, Work};
+use forge::Ending;
+use forge::messages::{Fetch, Fetched, Request, Since, Work};
 use serde::de::DeserializeOwned;
 use stdx::IntoTree as _;
 use types::{ApiError, Code, Fault};
@@ -67,16 +68,18 @@ impl Jobs<'_> {
         self.run((context, &Output::new(&Unwatched)), (work, SHORT_TIMEOUT), reply)
     }
 
-    /// Fetches a commit, unless no path filter matches its changes.
+    /// Fetches a commit. If it is not to be deployed, the result is the end of its build.
     pub(super) fn fetch(
         self,
         context: &Context<'_>,
         output: &Output<'_>,
         fetch: Fetch,
-    ) -> Result<Option<Pack>, ApiError> {
+    ) -> Result<Result<Pack, Ending>, ApiError> {
+        let running = if let Some(Since::Commit(commit)) = &fetch.since { Some(commit.clone()) } else { None };
         let options = &self.receiver.options;
         self.run((context, output), (Work::Fetch(fetch), FETCH_TIMEOUT), |input| match reply(input)? {
-            Fetched::Unchanged => Ok(None),
+            Fetched::Unchanged => Ok(Err(Ending::Unchanged(running))),
+            Fetched::Held => Ok(Err(Ending::Held)),
             Fetched::Failed(message) => Err(ApiError::retryable(Code::Unavailable, message)),
             Fetched::Pack(shallow) => {
                 let mut file = spool::temp_file(&options.spool())?;
@@ -88,7 +91,7 @@ impl Jobs<'_> {
                     copied => copied.map_err(interrupted),
                 }?;
                 file.rewind().map_err(failed("read the pack"))?;
-                Ok(Some((file, shallow.into_iter().filter(|id| crate::core::refs::is_id(id)).into_set())))
+                Ok(Ok((file, shallow.into_iter().filter(|id| crate::core::refs::is_id(id)).into_set())))
             }
         })
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::thread::Scope;
 use std::time::Duration;
 
-use api::controller::{self as endpoints, ConnectionRecord, ConnectionState, ForgeKind, Previews};
+use api::controller::{self as endpoints, ConnectionRecord, ConnectionState, Previews};
 use builder::cancel::Cancel;
 use builder::{Context, ForgeJobs};
 use forge::messages::{Reported, Snapshot, Target, Work};
@@ -115,6 +115,7 @@ impl<'a> Worker<'a> {
         }
         let (asked, is_asked, wants_retry) =
             self.mailbox.post(|mail| (mail.asked, mail.asked > mail.answered, std::mem::take(&mut mail.wants_retry)));
+        let is_from_user = is_asked && self.mailbox.post(|mail| std::mem::take(&mut mail.is_from_user));
         self.collect();
         if wants_retry {
             self.tracker.retry();
@@ -132,6 +133,7 @@ impl<'a> Worker<'a> {
             user_controller,
             cancel: Cancel::default(),
         };
+        self.tracker.resume(&record);
         self.add_learned_keys(&mut record);
         if is_asked || clock::now() >= self.tracker.next_poll(&record) {
             self.poll_at = clock::now().after(POLL_GAP);
@@ -140,6 +142,10 @@ impl<'a> Worker<'a> {
             let snapshot = self.jobs(&record).ask(&context, work).unwrap_or_else(failed);
             self.tracker.observe(clock::now(), snapshot);
             self.add_learned_keys(&mut record);
+        }
+        // Before the answer, so that the user sees the result.
+        if is_from_user && self.tracker.report_again(&record) {
+            self.report(&context, &record)?;
         }
         let mut planned = self.tracker.clone();
         let actions = planned.plan(clock::now(), &facts(&record, &previews));
@@ -182,8 +188,9 @@ impl<'a> Worker<'a> {
                     previews::delete(&context.user_controller, self.app.as_str(), one.id.as_str())?;
                 }
             }
-            Action::Build { target, tip, is_forced } => {
-                let build = Build { parent: context.app.clone(), target, tip, is_forced, cancel: Cancel::default() };
+            Action::Build { target, tip, is_forced, baseline } => {
+                let parent = context.app.clone();
+                let build = Build { parent, target, tip, is_forced, baseline, cancel: Cancel::default() };
                 self.builds.insert(target, build.cancel.clone());
                 let (Worker { receiver, mailbox, specs, .. }, record) = (&*self, record.clone());
                 let (receiver, mailbox, specs) = (*receiver, *mailbox, *specs);
@@ -201,7 +208,7 @@ impl<'a> Worker<'a> {
 
     /// Posts pending reports, and returns the time for the next ones.
     fn report(&mut self, context: &Context<'_>, record: &ConnectionRecord) -> Result<Option<Instant>, ApiError> {
-        if !has_api(record) {
+        if !record.has_api() {
             return Ok(None);
         }
         let reports = self.tracker.reports(clock::now());
@@ -215,13 +222,9 @@ impl<'a> Worker<'a> {
     }
 }
 
-fn has_api(record: &ConnectionRecord) -> bool {
-    record.settings.forge != ForgeKind::Git && record.token.is_some()
-}
-
 fn facts<'a>(record: &'a ConnectionRecord, previews: &Previews) -> Facts<'a> {
     let numbers = || previews.previews.iter().map(|one| one.preview.pull_request);
-    let settings = previews.settings.as_ref().filter(|_| has_api(record));
+    let settings = previews.settings.as_ref().filter(|_| record.has_api());
     Facts {
         record,
         limits: settings.map(|settings| (settings.max as usize, settings.lifetime_s)),

@@ -64,8 +64,8 @@ pub use builds::{
 };
 pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
 pub use connections::{
-    Approval, Connection, ConnectionChange, ConnectionRecord, ConnectionSettings, ConnectionState, FORGE_JOB_ARGS,
-    ForgeKind, Head, HeadStatus,
+    Approval, Baseline, BotPolicy, Connection, ConnectionChange, ConnectionRecord, ConnectionSettings, ConnectionState,
+    FORGE_JOB_ARGS, FailedCommit, ForgeKind, Head, HeadStatus, Hold,
 };
 pub use datastores::{DatastoreChange, DatastoreLogin, DatastoreStatus, NewDatastore, Rows, Tool};
 pub use events::Event;
@@ -637,7 +637,11 @@ endpoints! {
     CONNECTION_DELETE: delete "/apps/:app/connection", Needs::App(Role::AppAdmin), () => Deleted;
     /// Poll the repository now, and return when that is done; builds continue. The query `retry` builds failed, skipped and ended commits again.
     CONNECTION_SYNC: post "/apps/:app/connection/sync" ["retry"], Needs::App(Role::AppDeploy), () => Connection;
-    /// Let one commit of a pull request from a fork have a preview.
+    /// Stop deploying the branch's commits, and cancel its running build. Pull requests keep their previews.
+    CONNECTION_PAUSE: post "/apps/:app/connection/pause", Needs::App(Role::AppDeploy), () => Connection;
+    /// End a pause, or the hold after a rollback. The branch's latest commit is then deployed.
+    CONNECTION_RESUME: post "/apps/:app/connection/resume", Needs::App(Role::AppDeploy), () => Connection;
+    /// Let one commit of a pull request from a fork or a bot have a preview.
     CONNECTION_APPROVE: post "/apps/:app/connection/approvals", Needs::App(Role::AppDeploy), Approval => Connection;
     /// Store the progress of a connection, for the git receiver.
     CONNECTION_STATE_SET: put "/apps/:app/connection/state", Needs::Cluster, ConnectionState => ();

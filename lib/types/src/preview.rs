@@ -69,7 +69,7 @@ pub struct Preview {
     /// The number of the pull request. A preview of a pushed branch has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pull_request: Option<u64>,
-    /// Whether its code is from a fork of the repository. It then gets no variables, data or build cache of its parent.
+    /// Whether its code is from a fork of the repository or a bot. It then gets no variables, data or build cache of its parent.
     #[serde(default)]
     pub is_untrusted: bool,
     /// Its host name.

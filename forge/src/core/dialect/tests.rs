@@ -21,21 +21,23 @@ fn pull_request_is_from_a_fork_unless_it_is_clearly_not() {
 }
 
 #[test]
-fn worst_check_decides_and_our_own_do_not_count() {
-    let ours = json!({ "context": "slipway/app", "state": "failure" });
-    let passed = json!({ "name": "lint", "status": "completed", "conclusion": "neutral" });
-    let optional = json!({ "name": "deploy", "status": "manual", "allow_failure": true });
-    let running = json!({ "name": "tests", "status": "in_progress", "conclusion": null });
-    let failed = json!({ "context": "audit", "status": "error" });
-    let all = [ours, passed, optional, running, failed];
-    let expected = [
-        Checks::Absent,
-        Checks::Passed,
-        Checks::Passed,
-        Checks::Pending("tests".into()),
-        Checks::Failed("audit".into()),
-    ];
-    assert_eq!([1, 2, 3, 4, 5].map(|count| combine(&all[..count])), expected);
+fn bots_are_known_by_their_mark_their_name_or_their_branch() {
+    for (author, branch, expected) in [
+        (json!({ "login": "updater", "type": "Bot" }), "fix", true),
+        (json!({ "login": "renovate[bot]" }), "fix", true),
+        (json!({ "username": "project_7_bot_1a2b" }), "fix", true),
+        (json!({ "username": "service_account_group_7_1a2b" }), "fix", true),
+        (json!({ "login": "forgejo-actions" }), "fix", true),
+        (json!({ "login": "ann", "type": "User" }), "renovate/react-19.x", true),
+        (json!({ "login": "abbott", "type": "User" }), "renovate-the-kitchen", false),
+        (Value::Null, "fix", false),
+    ] {
+        let github = json!({ "number": 7, "state": "open", "user": author, "head": { "ref": branch } });
+        let gitlab = json!({ "iid": 7, "state": "opened", "author": author, "source_branch": branch });
+        for (forge, pull) in [(ForgeKind::Github, github), (ForgeKind::Gitlab, gitlab)] {
+            assert_eq!(Dialect(forge).parse_pull_request(&pull).unwrap().is_bot, expected, "{pull}");
+        }
+    }
 }
 
 #[test]

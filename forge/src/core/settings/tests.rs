@@ -20,6 +20,8 @@ pub(crate) fn connected() -> ConnectionRecord {
         webhook_secret: secret(),
         known_hosts: String::new(),
         approved: BTreeMap::new(),
+        paused_by: None,
+        resumes: 0,
     };
     change(&blank, json!({ "url": "https://me:secret@github.com/team/app" })).unwrap()
 }
@@ -74,4 +76,14 @@ fn approval_is_for_one_whole_commit_of_a_fork() {
         |pull_request, commit| approve(&[(3, "c".to_owned())].into(), &state, &Approval { pull_request, commit }).ok();
     assert_eq!(try_it(1, "a".repeat(40)), Some([(1, "a".repeat(40))].into()));
     assert_eq!([try_it(1, "a".repeat(7)), try_it(2, "a".repeat(40)), try_it(3, "a".repeat(40))], [None, None, None]);
+}
+
+#[test]
+fn only_new_connections_distrust_bots_by_default() {
+    let mut old = connected();
+    assert_eq!(old.settings.bots, Some(BotPolicy::Approve));
+    old.settings.bots = None;
+    let bots = |fields| change(&old, fields).unwrap().settings.bots;
+    assert_eq!(bots(json!({ "url": "https://github.com/team/renamed" })), None);
+    assert_eq!(bots(json!({ "bots": "ignore" })), Some(BotPolicy::Ignore));
 }

@@ -77,3 +77,120 @@ fn rate_limit_stops_the_api_but_not_the_branch() {
         |now| (tracker.poll(now, &facts(&record, &[])).pull_request_age_s.is_some(), tracker.reports(now).len());
     assert_eq!([99_999, 100_000].map(|millis| uses_api(Instant::from_millis(millis))), [(false, 0), (true, 1)]);
 }
+
+/// Polls a new commit of the branch, and ends its build in this way. Returns the baseline that the build was given.
+fn land(tracker: &mut Tracker, record: &ConnectionRecord, commit: &str, ending: &Ending) -> Option<Baseline> {
+    tracker.observe(START, snapshot(&[(BRANCH, commit)]));
+    let actions = tracker.plan(START, &facts(record, &[]));
+    let [Action::Build { baseline, .. }] = &actions[..] else { panic!("{actions:?}") };
+    tracker.finish(START, BRANCH, ending, None);
+    baseline.clone()
+}
+
+#[test]
+fn rollback_holds_the_branch_until_a_change_or_a_resume() {
+    let (mut record, mut tracker) = (connected(), Tracker::default());
+    land(&mut tracker, &record, "faulty", &Ending::Deployed);
+    land(&mut tracker, &record, "docs", &Ending::Unchanged(Some("faulty".into())));
+    assert_eq!(record.hold(&tracker.state(), Some("faulty")), None);
+    let replaced = |record: &ConnectionRecord, tracker: &Tracker| record.hold(&tracker.state(), Some("good"))?.replaced;
+    assert_eq!(replaced(&record, &tracker).as_deref(), Some("docs"));
+
+    tracker = Tracker::new(tracker.state());
+    assert_eq!(land(&mut tracker, &record, "readme", &Ending::Held), Some(baseline("docs", Some("faulty"))));
+    // A retry is often meant for a pull request.
+    tracker.retry();
+    assert!(land(&mut tracker, &record, "readme", &Ending::Held).is_some());
+
+    record.resumes += 1;
+    assert_eq!(replaced(&record, &tracker), None);
+    tracker.resume(&record);
+    assert_eq!(land(&mut tracker, &record, "readme", &Ending::Deployed), None);
+    tracker.resume(&record);
+    assert_eq!(tracker.plan(START, &facts(&record, &[])), []);
+    assert_eq!(replaced(&record, &tracker).as_deref(), Some("readme"));
+}
+
+#[test]
+fn state_without_a_baseline_gets_one_from_its_deployed_commit() {
+    let head = Head { commit: "m".into(), status: HeadStatus::Deployed, ..Head::default() };
+    let tracker = Tracker::new(ConnectionState { branch: Some(head), ..ConnectionState::default() });
+    assert_eq!(tracker.state().baseline, Some(baseline("m", None)));
+}
+
+#[test]
+fn pause_cancels_the_branch_and_leaves_pull_requests_alone() {
+    let (mut record, mut tracker) = (connected(), Tracker::default());
+    tracker.observe(START, snapshot(&[(BRANCH, "m")]));
+    tracker.plan(START, &facts(&record, &[]));
+    record.paused_by = Some("ann".into());
+    assert_eq!(tracker.plan(START, &facts(&record, &[])), [Action::Cancel(BRANCH)]);
+    tracker.finish(START, BRANCH, &Ending::Failed("cancelled".into()), None);
+    assert_eq!((tracker.state().failed, tracker.reports(START)[0].status), (None, HeadStatus::Closed));
+    tracker.observe(START, snapshot(&[(BRANCH, "m"), (1, "a")]));
+    assert_eq!(builds(&tracker.plan(START, &facts(&record, &[]))), [1]);
+    record.paused_by = None;
+    assert_eq!(builds(&tracker.plan(START, &facts(&record, &[]))), [BRANCH]);
+}
+
+#[test]
+fn failure_of_the_branch_lasts_until_a_commit_succeeds() {
+    let (record, mut tracker) = (connected(), Tracker::default());
+    let failed = |tracker: &Tracker| tracker.state().failed.map(|one| (one.commit, one.was_built));
+    land(&mut tracker, &record, "a", &Ending::Failed("no module".into()));
+    land(&mut tracker, &record, "b", &Ending::Interrupted("host lost".into()));
+    assert_eq!(failed(&tracker), Some(("a".into(), false)));
+    land(&mut tracker, &record, "c", &Ending::Refused("crashed".into()));
+    assert_eq!(failed(&Tracker::new(tracker.state())), Some(("c".into(), true)));
+    land(&mut tracker, &record, "d", &Ending::Deployed);
+    assert_eq!(failed(&tracker), None);
+}
+
+#[test]
+fn failures_get_the_code_of_their_cause() {
+    use types::Fault::{RepositoryAccessDenied, RepositoryMoved, RepositoryUnavailable};
+    for (message, status, retry_after_s, code) in [
+        ("git ls-remote: fatal: Authentication failed for 'https://h/a'", None, None, RepositoryAccessDenied),
+        ("git ls-remote: git@h: Permission denied (publickey).", None, None, RepositoryAccessDenied),
+        ("git ls-remote: remote: Repository not found.", None, None, RepositoryMoved),
+        ("the repository has no branch main", None, None, RepositoryMoved),
+        ("git ls-remote: fatal: unable to access 'https://h/a': Failed to connect", None, None, RepositoryUnavailable),
+        ("artifact 1a2b not found", None, None, RepositoryUnavailable),
+        ("", Some(401), None, RepositoryAccessDenied),
+        ("", Some(301), None, RepositoryMoved),
+        ("", Some(403), Some(60), RepositoryUnavailable),
+    ] {
+        let mut tracker = Tracker::default();
+        let failure = Some(Failure { message: message.to_owned(), status, retry_after_s });
+        tracker.observe(START, Snapshot { failure, ..Snapshot::default() });
+        assert_eq!(tracker.state().error_code, Some(code), "{message} {status:?}");
+    }
+}
+
+#[test]
+fn refused_status_is_posted_again_when_a_user_asks() {
+    let (record, mut tracker) = (connected(), Tracker::default());
+    land(&mut tracker, &record, "m", &Ending::Deployed);
+    assert!(!tracker.report_again(&record));
+    let failure = Some(Failure { status: Some(403), ..Failure::default() });
+    tracker.reported(START, &Reported { done: tracker.reports(START), failure });
+    assert_eq!(tracker.next_report(), None);
+    assert!(tracker.report_again(&record));
+    assert_eq!(tracker.reports(START).len(), 1);
+    assert!(!tracker.report_again(&ConnectionRecord { token: None, ..record }));
+    assert_eq!(tracker.state().report_error, None);
+}
+
+#[test]
+fn bot_needs_an_approval_and_takes_no_preview_meanwhile() {
+    let (mut record, mut tracker) = (connected(), Tracker::default());
+    let mut polled = snapshot(&[(1, "a")]);
+    polled.open.values_mut().for_each(|tip| tip.is_bot = true);
+    tracker.observe(START, polled);
+    assert_eq!(tracker.plan(START, &facts(&record, &[])), []);
+    assert_eq!(tracker.heads[&1].message, "it is from a bot, and needs an approval");
+    record.approved.insert(1, "a".into());
+    assert!(
+        matches!(&tracker.plan(START, &facts(&record, &[]))[..], [Action::Build { tip, .. }] if tip.is_untrusted())
+    );
+}

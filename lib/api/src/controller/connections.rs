@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use types::{AppId, AppName};
+use types::{AppId, AppName, Fault};
 
 use crate::keyring::Confidential;
 
@@ -27,6 +27,18 @@ pub enum ForgeKind {
     Gitea,
 }
 
+/// The treatment of pull requests that a bot has opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum BotPolicy {
+    /// As those from forks: each commit needs an approval, and its preview gets no variables or data.
+    Approve,
+    /// As those of people.
+    Trust,
+    /// They get no preview and no status.
+    Ignore,
+}
+
 /// The public settings of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -47,6 +59,10 @@ pub struct ConnectionSettings {
     pub poll_s: u32,
     /// Extra CA certificates to trust, in PEM.
     pub ca: String,
+    /// The treatment of bots' pull requests. Null acts as `trust`; only connections that predate the setting have it.
+    pub bots: Option<BotPolicy>,
+    /// Whether commits get no status. Pull requests still get their comment.
+    pub no_statuses: bool,
 }
 
 /// A request to connect an app, or to change its connection. Absent fields keep their values.
@@ -75,6 +91,12 @@ pub struct ConnectionChange {
     pub known_hosts: Option<String>,
     /// Whether to replace the deploy key and the webhook's secret.
     pub rotate: bool,
+    /// The treatment of bots' pull requests. Default: `approve`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bots: Option<BotPolicy>,
+    /// Whether commits get no status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub no_statuses: Option<bool>,
 }
 
 /// An app's connection.
@@ -92,6 +114,20 @@ pub struct Connection {
     pub webhook_secret: Option<Confidential>,
     /// The progress.
     pub state: ConnectionState,
+    /// The reason why commits of the branch are held back; null while they are deployed as usual.
+    #[serde(default)]
+    pub hold: Option<Hold>,
+}
+
+/// A state in which commits of the branch are not deployed automatically.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Hold {
+    /// The caller that paused automatic deployments. If null, the hold ends when a matching file changes on the branch.
+    pub paused_by: Option<String>,
+    /// The branch's commit that a rollback or a manual deployment has replaced, if any.
+    pub replaced: Option<String>,
+    /// The cause, and the end of the hold.
+    pub message: String,
 }
 
 /// A connection with its secrets, which are sealed in the store.
@@ -115,9 +151,43 @@ pub struct ConnectionRecord {
     pub known_hosts: String,
     /// The approved commit of each pull request from a fork.
     pub approved: BTreeMap<u64, String>,
+    /// The caller that paused automatic deployments of the branch.
+    #[serde(default)]
+    pub paused_by: Option<String>,
+    /// The number of times that a user has asked for the branch's code back, after it was replaced.
+    #[serde(default)]
+    pub resumes: u64,
 }
 
 impl ConnectionRecord {
+    /// The hold on the branch. `running` is the commit of the release that the app has after its pending deployments.
+    #[must_use]
+    pub fn hold(&self, state: &ConnectionState, running: Option<&str>) -> Option<Hold> {
+        // The receiver notes the end of a build, and a request to resume, a moment after they take effect.
+        let head = state.branch.as_ref().filter(|head| head.status != HeadStatus::Building);
+        let is_settled = state.resumes == self.resumes && head.is_some_and(|head| running != Some(&head.commit));
+        let replaced = state.baseline.as_ref().filter(|baseline| is_settled && baseline.is_replaced(running));
+        let message = match (&self.paused_by, replaced) {
+            (Some(user), _) => format!("automatic deployments were paused by {user}"),
+            (None, Some(Baseline { commit, .. })) => {
+                let code = running.map_or_else(|| "other code".to_owned(), |running| format!("{running:.7}"));
+                let file = if self.settings.paths.is_empty() { "a file" } else { "a file that the path filters match" };
+                format!(
+                    "a rollback or a manual deployment has replaced {commit:.7} with {code}, so automatic deployments \
+                     are held until {file} changes on the branch"
+                )
+            }
+            (None, None) => return None,
+        };
+        Some(Hold { paused_by: self.paused_by.clone(), replaced: replaced.map(|one| one.commit.clone()), message })
+    }
+
+    /// Whether the forge's API can be used, for statuses, checks and pull requests.
+    #[must_use]
+    pub fn has_api(&self) -> bool {
+        self.settings.forge != ForgeKind::Git && self.token.is_some()
+    }
+
     /// The owner for which its secrets are sealed. It is not the app, whose users can have values opened for their jobs.
     #[must_use]
     pub fn owner(&self) -> String {
@@ -144,8 +214,50 @@ pub struct ConnectionState {
     pub error: Option<String>,
     /// The reason why the last status or comment was not posted.
     pub report_error: Option<String>,
+    /// The error code of `error`.
+    #[schemars(with = "Option<String>")]
+    pub error_code: Option<Fault>,
+    /// The error code of `report_error`.
+    #[schemars(with = "Option<String>")]
+    pub report_error_code: Option<Fault>,
+    /// The branch's last failed commit, until a later one is deployed or skipped.
+    pub failed: Option<FailedCommit>,
+    /// The branch's last commit that needs no deployment. A hold is measured from it.
+    pub baseline: Option<Baseline>,
+    /// The number of requests to resume that the receiver has acted on.
+    pub resumes: u64,
     /// The SSH host keys that are trusted since the first contact.
     pub known_hosts: String,
+}
+
+/// A commit of the branch that could not be deployed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FailedCommit {
+    /// The commit ID.
+    pub commit: String,
+    /// The cause.
+    pub message: String,
+    /// Whether it was built, and its deployment failed.
+    pub was_built: bool,
+}
+
+/// A commit of the branch whose code the app has run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Baseline {
+    /// The commit ID.
+    pub commit: String,
+    /// The commit that was deployed: the same one, or one that differs in no file that the path filters match.
+    pub deployed: String,
+}
+
+impl Baseline {
+    /// Whether an app that runs this commit, or an image, has other code.
+    #[must_use]
+    pub fn is_replaced(&self, running: Option<&str>) -> bool {
+        running != Some(&self.deployed) && running != Some(&self.commit)
+    }
 }
 
 /// The latest commit of a branch or a pull request, and its fate.
@@ -158,6 +270,8 @@ pub struct Head {
     pub commit: String,
     /// Whether the pull request is from a fork.
     pub is_fork: bool,
+    /// Whether the pull request is from a bot that the connection does not trust.
+    pub is_bot: bool,
     /// The status.
     pub status: HeadStatus,
     /// The reason for that status.
@@ -174,14 +288,22 @@ pub struct Head {
     pub comment: Option<u64>,
 }
 
+impl Head {
+    /// Whether each commit needs an approval, and its preview gets no variables or data.
+    #[must_use]
+    pub fn is_untrusted(&self) -> bool {
+        self.is_fork || self.is_bot
+    }
+}
+
 /// The status of a branch's or a pull request's latest commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum HeadStatus {
-    /// It waits for its turn, for a free preview, or for another attempt.
+    /// It waits for its turn, for a free preview, for another attempt, or for the end of a pause.
     #[default]
     Queued,
-    /// It is from a fork, and waits for an approval.
+    /// It is from a fork or a bot, and waits for an approval.
     Unapproved,
     /// Its checks have not passed.
     Waiting,
@@ -199,7 +321,7 @@ pub enum HeadStatus {
     Closed,
 }
 
-/// The approval of a pull request from a fork.
+/// The approval of a pull request from a fork or a bot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Approval {
     /// The number of the pull request.

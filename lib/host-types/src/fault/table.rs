@@ -874,4 +874,26 @@ faults! {
             "The error comes from a newer version of Slipway, for example during an upgrade.",
             ["the message is still accurate; a newer `slipway` can explain the code"];
     }
+    "Connected repositories" {
+        /// The latest commit of the connected branch was not deployed.
+        RepositoryDeployFailed = "repository_deploy_failed", DeployFailed,
+            "Its build or its deployment failed. The app still runs older code.",
+            ["`slipway builds log` has the output; push a fix, or build the commit again with `slipway repo sync --retry`"];
+        /// The repository refuses the token or the deploy key.
+        RepositoryAccessDenied = "repository_access_denied", Unavailable,
+            "The token has expired, was revoked or lacks a permission, or the deploy key was removed.",
+            ["store a working token with `slipway repo set --token`, or add the deploy key that `slipway repo` shows"];
+        /// The repository or its branch is no longer at the connected address.
+        RepositoryMoved = "repository_moved", Unavailable,
+            "It was renamed, transferred or deleted. Forges also hide a private repository from a token without access to it.",
+            ["`slipway repo connect URL --token` stores a new address, and `slipway repo set --branch NAME` another branch"];
+        /// The repository cannot be polled, or statuses cannot be posted.
+        RepositoryUnavailable = "repository_unavailable", Unavailable,
+            "The server is down or limits the rate, or the app's jobs cannot reach or verify it.",
+            ["fix the cause in the message; polls are retried, and `slipway repo sync` polls now"];
+        /// Automatic deployments are paused or held.
+        RepositoryHeld = "repository_held", Conflict,
+            "A user has paused them, or the branch's code was replaced by a rollback or a manual deployment.",
+            ["`slipway repo resume` deploys the latest commit of the branch"];
+    }
 }
