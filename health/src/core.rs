@@ -7,6 +7,7 @@ mod deliveries;
 pub mod observation;
 mod processes;
 pub mod report;
+mod repositories;
 mod tasks;
 pub mod tracker;
 mod traffic;
@@ -27,6 +28,7 @@ pub fn check(seen: &Observation) -> Report {
     datastores::check(seen, &mut report);
     processes::check(seen, &mut report);
     traffic::check(seen, &mut report);
+    repositories::check(seen, &mut report);
     tasks::check(seen, &mut report);
     certificates::check(seen, &mut report);
     deliveries::check(seen, &mut report);

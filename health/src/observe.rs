@@ -1,5 +1,7 @@
 //! Reads the cluster for the checks.
 
+mod repositories;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -29,6 +31,7 @@ const OF_APPS: &[&str] = &[
     "deployment/",
     "errors/",
     "task/",
+    "repository/",
     "datastore/",
     "certificate/",
     "router/",
@@ -112,6 +115,7 @@ fn objects(
         traffic: traffic(run_dir, &hosts, &routes),
         sinks: gaps.allow(&["sink/"], sinks(store))?,
         alerts: alerts.map(FailingDelivery::of_alerts).collect(),
+        repositories: gaps.allow(&["repository/"], repositories::read(store))?,
     })
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::controller::{ConnectionState, Hold};
 use api::health::EVALUATION_AGE_MS_MAX;
 use api::overview::ClusterStatus;
 use api::probes::HostProbes;
@@ -102,6 +103,21 @@ pub struct Objects {
     pub sinks: Vec<FailingDelivery>,
     /// The alert destinations that fail.
     pub alerts: Vec<FailingDelivery>,
+    /// The connected repositories.
+    pub repositories: Vec<Repository>,
+}
+
+/// An app's connection to a git repository.
+#[derive(Clone, Debug)]
+pub struct Repository {
+    /// Its app.
+    pub app: AppId,
+    /// Its progress, without the pull requests.
+    pub state: ConnectionState,
+    /// The commit of the app's current release.
+    pub running: Option<String>,
+    /// The reason why its branch is held back.
+    pub hold: Option<Hold>,
 }
 
 impl Objects {

@@ -19,6 +19,7 @@ use crate::limits::{DAY, HOUR, MINUTE, SECOND};
 
 mod causes;
 mod coverage;
+mod repositories;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const SHOP: &str = "00000000-0000-4000-8000-000000000001";

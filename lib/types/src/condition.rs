@@ -45,8 +45,8 @@ impl fmt::Display for Severity {
 /// The object that a condition is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Subject {
-    /// The type of the object: `cluster`, `host`, `app`, `process`, `task`, `certificate`, `datastore`, `backup`, `sink`
-    /// or `alert`. Later versions may add types.
+    /// The type of the object: `cluster`, `host`, `app`, `process`, `task`, `certificate`, `datastore`, `backup`, `sink`,
+    /// `alert` or `repository`. Later versions may add types.
     pub kind: String,
     /// The name of the object, such as `host1`, `blog/web` or `shop.example.com`.
     pub name: String,

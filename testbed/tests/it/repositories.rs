@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use testbed::scenario::previews::forge::{Forge, REPOSITORY, connection, deliver, signature};
 use testbed::scenario::previews::{Inventory, LIMIT, get, list, sequences};
 use testbed::{Cluster, gitea};
+use types::Fault;
 
 use crate::single_host;
 
@@ -43,6 +44,7 @@ fn cluster_gitea_deploys_its_branch_and_pull_requests() {
     let inventory = Inventory::of(&cluster);
     preview_pull_requests(&cluster, &forge);
     approve_a_fork(&cluster, &forge);
+    approve_a_bot(&cluster, &forge);
     let ids = inventory.newer_apps(&cluster);
     let _ = forge.repo(&cluster, APP, &["disconnect"]).ok();
     inventory.wait_until_restored(&cluster, &ids);
@@ -165,6 +167,93 @@ fn approve_a_fork(cluster: &Cluster, forge: &Forge) {
     assert!(env(APP).contains("SHARED=marked") && !env(preview.as_str()).contains("SHARED"));
     wait(cluster, Some(number), &push("unreviewed"), HeadStatus::Unapproved);
     assert_eq!([preview.as_str(), APP].map(|app| get(cluster, app, "/").body), ["reviewed", "third"]);
+}
+
+fn approve_a_bot(cluster: &Cluster, forge: &Forge) {
+    let commit = forge.push("renovate/page", &[("index.html", "updated")]);
+    let number = forge.open("owner", "renovate/page");
+    assert!(wait(cluster, Some(number), &commit, HeadStatus::Unapproved).message.contains("from a bot"));
+    let _ = forge.repo(cluster, APP, &["approve", &number.to_string(), &commit]).ok();
+    let preview = wait(cluster, Some(number), &commit, HeadStatus::Deployed).app.unwrap();
+    assert!(!cluster.slipway(&["run", "--app", preview.as_str(), "--", "env"]).ok().contains("SHARED"));
+}
+
+/// Waits until these are the codes of the repository's conditions.
+fn wait_for_conditions(cluster: &Cluster, expected: &[Fault]) {
+    let mut codes = Vec::new();
+    let found = testkit::wait_for(LIMIT, || {
+        let all = cluster.controller().call(&api::controller::APP_CONDITIONS, &[APP], &()).ok()?;
+        codes = all.into_iter().filter(|one| one.subject.kind == "repository").map(|one| one.code).collect();
+        (codes == expected).then_some(())
+    });
+    assert!(found.is_some(), "{codes:?} instead of {expected:?}");
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_repository_holds_after_a_rollback_and_reports_its_failures() {
+    let cluster = &single_host();
+    let forge = Forge::start(cluster, &[("index.html", "good")]);
+    let _ = cluster.slipway(&["create", APP, "--no-remote"]).ok();
+    let (url, api) = (format!("{}/owner/site.git", forge.url), format!("{}/api/v1", forge.url));
+    let repo = |args: &[&str]| forge.repo(cluster, APP, args);
+    let _ = repo(&[
+        "connect",
+        &url,
+        "--forge",
+        "gitea",
+        "--api-url",
+        &api,
+        "--token",
+        "--poll",
+        "10s",
+        "--paths",
+        "*.html,Dockerfile",
+    ])
+    .ok();
+    wait(cluster, None, &forge.git(&["rev-parse", "HEAD"]), HeadStatus::Deployed);
+    let land = |file: &str, text: &str, status| {
+        let commit = forge.push("main", &[(file, text)]);
+        let _ = repo(&["sync"]).ok();
+        wait(cluster, None, &commit, status).commit
+    };
+    let served = || get(cluster, APP, "/").body;
+
+    land("index.html", "faulty", HeadStatus::Deployed);
+    let rollback = cluster.slipway(&["rollback", "--app", APP]);
+    assert!(rollback.stderr.contains("are held until") && repo(&[]).ok().contains(" held "), "{rollback}");
+    let _ = cluster.slipway(&["env", "set", "AFTER=rollback", "--app", APP]).ok();
+    let readme = land("README.md", "notes", HeadStatus::Skipped);
+    assert_eq!(served(), "good");
+    wait_for_conditions(cluster, &[Fault::RepositoryHeld]);
+    let _ = repo(&["resume"]).ok();
+    wait(cluster, None, &readme, HeadStatus::Deployed);
+    assert_eq!(served(), "faulty");
+
+    let _ = repo(&["pause"]).ok();
+    let fix = land("index.html", "fixed", HeadStatus::Queued);
+    assert_eq!(served(), "faulty");
+    let _ = repo(&["resume"]).ok();
+    wait(cluster, None, &fix, HeadStatus::Deployed);
+
+    let _ = cluster.slipway(&["env", "set", "SLIPWAY_BUILDER=dockerfile", "--app", APP]).ok();
+    land("Dockerfile", "NONSENSE\n", HeadStatus::Failed);
+    wait_for_conditions(cluster, &[Fault::RepositoryDeployFailed]);
+    let _ = cluster.slipway(&["env", "set", "SLIPWAY_BUILDER=buildpacks", "--app", APP]).ok();
+    let _ = repo(&["sync", "--retry"]).ok();
+    wait_for_conditions(cluster, &[]);
+
+    let expect = |code| {
+        let _ = repo(&["sync"]).failed();
+        wait_for_conditions(cluster, &[code]);
+    };
+    forge.api("PATCH", REPOSITORY, &json!({ "name": "renamed" }));
+    expect(Fault::RepositoryMoved);
+    forge.api("PATCH", "/repos/owner/renamed", &json!({ "name": "site" }));
+    forge.api("DELETE", "/users/owner/tokens/slipway", &Value::Null);
+    expect(Fault::RepositoryAccessDenied);
+    drop(forge);
+    wait_for_conditions(cluster, &[Fault::RepositoryUnavailable]);
 }
 
 #[test]
