@@ -82,11 +82,12 @@ pub(crate) struct Failure {
     /// The suggested fix; may be empty.
     pub(crate) todo: String,
     pub(crate) wants: Vec<Layer>,
+    pub(crate) optional: Vec<Layer>,
 }
 
 impl Failure {
     pub(crate) fn new(code: FailureCode, what: impl Into<String>, todo: impl Into<String>) -> Failure {
-        Failure { code, what: what.into(), todo: todo.into(), wants: Vec::new() }
+        Failure { code, what: what.into(), todo: todo.into(), wants: Vec::new(), optional: Vec::new() }
     }
 
     /// A file that cannot be used.
@@ -120,7 +121,12 @@ impl Failure {
 
     pub(crate) fn reply(&self) -> BuildFailure {
         let message = if self.todo.is_empty() { self.what.clone() } else { format!("{}\n{}", self.what, self.todo) };
-        BuildFailure { code: self.code.as_str().to_owned(), message, wants: self.wants.clone() }
+        BuildFailure {
+            code: self.code.as_str().to_owned(),
+            message,
+            wants: self.wants.clone(),
+            optional: self.optional.clone(),
+        }
     }
 }
 

@@ -43,6 +43,9 @@ pub const META_LAYERS: &str = "stack.layers";
 /// The metadata key of a slug that lists the [`SlugLayer::content`] of each of its own layers, separated by commas.
 pub const META_CONTENTS: &str = "slug.contents";
 
+/// The metadata key of a slug whose build read the [`version_settings`].
+pub const META_VERSION_SETTINGS: &str = "stack.version-settings";
+
 /// The maximum number of a slug's own layers.
 pub const SLUG_LAYERS_MAX: usize = 4;
 
@@ -73,17 +76,42 @@ pub const NO_PROCFILE: &str = "SLIPWAY_NO_PROCFILE";
 /// The start of the config variables that are build arguments. The rest is the argument's name.
 pub const BUILD_ARG_PREFIX: &str = "SLIPWAY_BUILD_ARG_";
 
+/// The config variable that lists Debian packages.
+pub const PACKAGES: &str = "SLIPWAY_PACKAGES";
+
+/// The config variable with logins for private git servers, each as `USER:TOKEN@HOST`.
+pub const GIT_LOGINS: &str = "SLIPWAY_GIT_LOGINS";
+
+/// The config variable with the repository's URL, from which the relative URLs of submodules start.
+pub const GIT_ORIGIN: &str = "SLIPWAY_GIT_ORIGIN";
+
+/// The config variables that choose a language's version, in order of precedence. Messages name the first.
+#[must_use]
+pub const fn version_settings(language: Language) -> &'static [&'static str] {
+    match language {
+        Language::Python => &["PYTHON_VERSION"],
+        Language::Nodejs => &["NODE_VERSION"],
+        Language::Ruby => &["RUBY_VERSION"],
+        Language::Go => &["GO_VERSION", "GOVERSION"],
+        Language::Java => &["JAVA_VERSION"],
+        Language::Rust => &["RUST_VERSION"],
+        Language::Bun => &["BUN_VERSION"],
+        Language::Deno => &["DENO_VERSION"],
+    }
+}
+
 /// Whether only a build reads this config variable.
 #[must_use]
 pub fn is_build_setting(name: &str) -> bool {
-    let of_buildpacks = [BUILD_COMMAND, "SLIPWAY_PACKAGES", "SLIPWAY_LOCALES", "SLIPWAY_STACK"];
+    let of_buildpacks = [BUILD_COMMAND, PACKAGES, "SLIPWAY_LOCALES", "SLIPWAY_STACK"];
     let of_dockerfiles = [DOCKERFILE, BUILD_CONTEXT, BUILD_TARGET, NO_PROCFILE];
-    [APP_DIR_SETTING, BUILDER, "SLIPWAY_START_TIMEOUT"]
+    [APP_DIR_SETTING, BUILDER, GIT_LOGINS, GIT_ORIGIN, "SLIPWAY_START_TIMEOUT"]
         .iter()
         .chain(&of_buildpacks)
         .chain(&of_dockerfiles)
         .any(|one| *one == name)
         || name.starts_with(BUILD_ARG_PREFIX)
+        || Language::ALL.into_iter().flat_map(version_settings).any(|one| *one == name)
 }
 
 /// The files that make a buildpack build an app, the most telling first.
@@ -111,6 +139,78 @@ pub fn app_dir(env: &Map) -> Result<String, String> {
 #[must_use]
 pub fn may_lack_web(env: &Map) -> bool {
     env.get("SLIPWAY_NO_WEB").is_some_and(|value| !value.is_empty() && crate::units::switch(value) != Ok(false))
+}
+
+/// The program that a line of output reports as missing, in the words of a shell or of a language's library. Some of those
+/// words also fit a missing data file.
+#[must_use]
+pub fn missing_program(line: &str) -> Option<&str> {
+    const AFTER_NAME: [&str; 5] =
+        [": command not found", ": not found", ": executable file not found", " enoent", " was not found"];
+    const BEFORE_NAME: [&str; 4] =
+        ["cannot run program ", "no such file or directory: ", "no such file or directory - ", "can't find "];
+    fn name(word: &str) -> Option<&str> {
+        let word = word.trim_matches(|c: char| !c.is_ascii_alphanumeric() && !"+/_".contains(c));
+        let word = ["/usr/bin/", "/bin/"].iter().find_map(|dir| word.strip_prefix(dir)).unwrap_or(word);
+        let is_name = word.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && word.len() <= 40
+            && word.chars().all(|c| c.is_ascii_alphanumeric() || "+-._".contains(c));
+        is_name.then_some(word)
+    }
+    let lower = line.to_ascii_lowercase();
+    let next = |text: &&str| name(line[lower.find(text)? + text.len()..].split_whitespace().next()?);
+    let previous = |text: &&str| name(line[..lower.find(text)?].split_whitespace().next_back()?);
+    let of_runner =
+        || previous(&": no such file or directory").filter(|_| lower.contains("env: ") || lower.contains("make"));
+    let found =
+        BEFORE_NAME.iter().find_map(next).or_else(|| AFTER_NAME.iter().find_map(previous)).or_else(of_runner)?;
+    // That word is seldom the program.
+    (found != "file" || [": file: ", "'file'", "\"file\""].iter().any(|text| lower.contains(text))).then_some(found)
+}
+
+/// The production databases of a Rails app whose `config/database.yml` still has the login that the generator wrote. Rails applies
+/// `DATABASE_URL` to the primary database only, so the others cannot connect without variables of their own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RailsDatabases {
+    /// The variable with the password of that login. An app that sets it does use the login.
+    pub password_variable: String,
+    /// The names of the databases besides the primary, such as `cache`.
+    pub secondary: Vec<String>,
+}
+
+impl RailsDatabases {
+    /// The path of the file in the app.
+    pub const FILE: &'static str = "config/database.yml";
+
+    /// Parse the file. It is a template, so it is read by lines, and not as YAML. `None` if it has another login.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<RailsDatabases> {
+        let lines = text.lines().map(|line| crate::text::uncommented(line).trim_end());
+        let lines = lines.filter(|line| !line.is_empty() && !line.trim_start().starts_with('#'));
+        let section = lines.skip_while(|line| !line.starts_with("production:")).skip(1);
+        let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        let mut password_variable = None;
+        let mut secondary = Vec::new();
+        for line in section.take_while(|line| line.starts_with(' ')) {
+            let (key, value) = line.trim_start().split_once(':').unwrap_or_default();
+            let value = value.trim();
+            match key {
+                "url" | "host" | "socket" | "replica" => return None,
+                "username" if value.contains("<%") => return None,
+                "password" => {
+                    let variable = value.split(|c| !is_name(c)).find(|word| word.ends_with("_DATABASE_PASSWORD"));
+                    password_variable = Some(variable?.into());
+                }
+                "" | "primary" | "variables" => {}
+                _ if line.starts_with("   ") || !key.chars().all(is_name) => {}
+                _ if value.is_empty() || value.starts_with('&') => secondary.push(key.into()),
+                _ => {}
+            }
+        }
+        let has_primary = text.lines().any(|line| line.starts_with("  primary:"));
+        secondary.retain(|_| has_primary);
+        Some(RailsDatabases { password_variable: password_variable?, secondary })
+    }
 }
 
 macro_rules! layers {
@@ -222,6 +322,9 @@ pub struct BuildRequest {
     /// The commit of each submodule, by path.
     #[serde(default)]
     pub submodules: Map,
+    /// The URL of the connected repository, from which the relative URLs of submodules start. [`GIT_ORIGIN`] overrides it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
     /// Whether to build nothing, and only fetch the submodules. The reply is followed by one tar with the source and them.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub only_submodules: bool,
@@ -247,6 +350,9 @@ pub struct BuildRequest {
     /// The layers of the job's root, lowest first.
     #[serde(default)]
     pub layers: Vec<Layer>,
+    /// The [optional](BuildFailure::optional) layers that an earlier job of this build requested, and that could not be created.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unavailable: Vec<Layer>,
     /// The release that is deployed, if any.
     #[serde(default)]
     pub deployed: Deployed,
@@ -263,6 +369,8 @@ pub struct Deployed {
     pub runtimes: Vec<Runtime>,
     /// Whether it was built with the distribution's languages, regardless of the versions it requested.
     pub ignored_versions: bool,
+    /// The [`version_settings`] that had their present values when it was built without regard to them.
+    pub ignored_settings: Vec<String>,
     /// Whether it has a process type `web`; absent before the first push.
     pub has_web: Option<bool>,
     /// Whether a version that this build requested is unavailable.
@@ -378,6 +486,10 @@ pub struct BuildFailure {
     /// All layers that the build needs, if it ran on different ones. Retry the build on these.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wants: Vec<Layer>,
+    /// Those of the layers that the build chose without a request of the app. If one cannot be created, retry the build with it
+    /// in [`BuildRequest::unavailable`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub optional: Vec<Layer>,
 }
 
 impl From<BuildFailure> for crate::ApiError {
