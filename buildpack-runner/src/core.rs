@@ -1,5 +1,6 @@
 //! The pure decision logic of a build: no files, clocks or child processes.
 
+pub mod git;
 pub mod ignore;
 pub mod line;
 pub mod offline;

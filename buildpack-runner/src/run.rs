@@ -81,6 +81,7 @@ fn build(input: &mut dyn BufRead, output: &mut Output<'_>) -> Result<Done, Failu
     become_app_user()?;
     let mut workspace = Workspace::create()?;
     let request = source::request(input)?;
+    source::write_logins(&workspace, &request)?;
     let deadline = os::clock::now().after(Duration::from_secs(request.limits.seconds));
     let cache = Cache::open(CACHE_DIR.as_ref(), request.cache, input)?;
     if request.only_submodules || request.only_fetch.is_some() {

@@ -2,17 +2,20 @@
 
 use std::fs;
 use std::io::{BufRead, Read};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Component, Path};
 
 use types::git_url::GitUrl;
-use types::stack::BuildRequest;
+use types::stack::{BuildRequest, GIT_LOGINS, GIT_ORIGIN};
 
 use crate::buildpack::Surroundings;
+use crate::core::git;
 use crate::core::ignore::Kind;
 use crate::core::reference::shown;
 use crate::failure::{Failure, FailureCode, at};
 use crate::limits::{FILES_MAX, REQUEST_BYTES_MAX, SOURCE_BYTES_MAX};
 use crate::output::Output;
+use crate::workspace::Workspace;
 use crate::{app_files, fetch, files};
 use types::units::format_size;
 
@@ -102,14 +105,30 @@ pub(crate) fn ignore(build: &Path) -> Result<usize, Failure> {
     Ok(gone.len())
 }
 
+/// Give git and the package managers the logins in the config variables.
+pub(crate) fn write_logins(workspace: &Workspace, request: &BuildRequest) -> Result<(), Failure> {
+    let text = git::netrc(&request.env).map_err(|what| Failure::new(FailureCode::SourceInvalid, what, ""))?;
+    if text.is_empty() {
+        return Ok(());
+    }
+    // Beside the config variables, which are kept off the disk.
+    let file = workspace.env.join(".netrc");
+    fs::write(&file, text)
+        .and_then(|()| fs::set_permissions(&file, fs::Permissions::from_mode(0o600)))
+        .and_then(|()| symlink(&file, Path::new(workspace.home()).join(".netrc")))
+        .map_err(at("write", &file))
+}
+
 /// Fetch the submodules that `.slugignore` has left.
 pub(crate) fn submodules(around: &Surroundings<'_>, output: &mut Output<'_>) -> Result<(), Failure> {
     let build = around.workspace.top();
     for (path, commit) in around.request.submodules.iter().filter(|(path, _)| build.join(path).is_dir()) {
         output.step("Fetching submodule", &format!("Fetching submodule {path} at {commit:.7}"));
         submodule(path, commit, around).map_err(|why| {
-            let todo =
-                "give it an https URL in .gitmodules, commit its files, or add it to .slugignore or .dockerignore";
+            let todo = format!(
+                "give it an https URL in .gitmodules, commit its files, or add it to .slugignore or .dockerignore\n\
+                 for a private repository: slipway env set {GIT_LOGINS}=USER:TOKEN@HOST"
+            );
             Failure::new(FailureCode::SourceIncomplete, format!("could not fetch the submodule {path}: {why}"), todo)
         })?;
     }
@@ -160,11 +179,21 @@ fn submodule(path: &str, commit: &str, around: &Surroundings<'_>) -> Result<(), 
     let name = settings.clone().find_map(|(key, value)| key.strip_suffix(".path").filter(|_| value == path));
     let url = name.and_then(|name| settings.find(|(key, _)| key.strip_suffix(".url") == Some(name)));
     let (_, url) = url.ok_or(".gitmodules has no URL for it")?;
+    let url = &if git::is_relative(url) { absolute(url, around.request)? } else { url.to_owned() };
     if !matches!(url.split_once("://"), Some(("https" | "http" | "git", _))) {
         return Err(format!("{} is not an https, http or git URL", shown(url)));
     }
     fetch::clone(url, Some(commit), &build.join(path), around)?;
     files::remove_tree(&build.join(path).join(".git")).map_err(|error| error.to_string())
+}
+
+fn absolute(relative: &str, request: &BuildRequest) -> Result<String, String> {
+    let setting = request.env.get(GIT_ORIGIN).map(|url| url.trim()).filter(|url| !url.is_empty());
+    let advice = format!("set the URL that it starts from: slipway env set {GIT_ORIGIN}=https://HOST/TEAM/APP.git");
+    let origin = setting.or(request.origin.as_deref());
+    let origin =
+        origin.ok_or_else(|| format!("{relative} is relative, and the app has no connected repository\n{advice}"))?;
+    git::resolve(origin, relative).ok_or_else(|| format!("{relative} leads to no URL from {}\n{advice}", shown(origin)))
 }
 
 /// Refuse an app that would run with the pointers of Git LFS in place of its files.

@@ -197,3 +197,24 @@ fn root_submodules_are_fetched_and_pointers_refused() {
     refused(&build("git@a.test:b", "lib"), "source-incomplete", 77, &["Git LFS", "logo.psd"]);
     let _ = build("git@a.test:b", "lib\n*.psd").built();
 }
+
+#[test]
+fn root_private_submodule_is_fetched_by_its_relative_url() {
+    if !testkit::root::granted("root_private_submodule_is_fetched_by_its_relative_url") {
+        return;
+    }
+    let (bench, root) = (Bench::new(), TempDir::new("web"));
+    let submodules = types::app::Map::from([("lib".to_owned(), repositories(root.path()))]);
+    let web = Web::new(root.path());
+    let app = app(&[("index.html", ""), (".gitmodules", "[submodule \"a\"]\npath = lib\nurl = ../pack.git\n")]);
+    fs::create_dir(app.path().join("lib")).unwrap();
+    let build = |origin: Option<String>, env: &[(&str, &str)]| {
+        bench.build(app.path(), &BuildRequest { submodules: submodules.clone(), origin, ..request(env) })
+    };
+    let (origin, login) = (web.url("private/blog.git"), format!("{}@127.0.0.1", crate::web::LOGIN));
+    refused(&build(None, &[]), "source-incomplete", 77, &["is relative", "SLIPWAY_GIT_ORIGIN"]);
+    refused(&build(Some(origin.clone()), &[]), "source-incomplete", 77, &["SLIPWAY_GIT_LOGINS"]);
+    let whole =
+        build(Some(web.url("elsewhere/blog")), &[("SLIPWAY_GIT_ORIGIN", &origin), ("SLIPWAY_GIT_LOGINS", &login)]);
+    assert!(bench.command(&whole, &["[ ! -e .netrc ] && cat lib/bin/compile"]).0.contains("the commit"));
+}

@@ -1,14 +1,17 @@
-//! A web server on loopback: plain files below `/files`, and git's own server below `/git`.
+//! A web server on loopback: plain files below `/files`, and git's own server below `/git`. Below `/private`, that server
+//! requires the login [`LOGIN`].
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
+
+pub(crate) const LOGIN: &str = "ann:token";
 
 /// Serves until it is dropped.
 pub(crate) struct Web {
@@ -65,17 +68,25 @@ fn answer(mut stream: TcpStream, root: &Path) -> std::io::Result<()> {
     let mut words = first.split(' ');
     let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let reply = match path.strip_prefix("/git/") {
+    let is_logged_in =
+        headers.get("authorization") == Some(&format!("Basic {}", data_encoding::BASE64.encode(LOGIN.as_bytes())));
+    let reply = match path.strip_prefix("/git/").or(path.strip_prefix("/private/")) {
+        Some(_) if path.starts_with("/private/") && !is_logged_in => {
+            b"HTTP/1.1 401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"git\"\r\nConnection: close\r\nContent-Length: 0\r\n\r\n".to_vec()
+        }
         Some(path) => git(root, method, path, query, &headers, &body),
         None => file(&root.join(path.trim_start_matches('/'))),
     };
     stream.write_all(&reply)
 }
 
-fn file(path: &PathBuf) -> Vec<u8> {
+fn file(path: &Path) -> Vec<u8> {
+    let (path, kind) =
+        if path.is_dir() { (path.join("index.html"), "Content-Type: text/html\r\n") } else { (path.into(), "") };
     match fs::read(path) {
         Ok(content) => {
-            let head = format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", content.len());
+            let head =
+                format!("HTTP/1.1 200 OK\r\nConnection: close\r\n{kind}Content-Length: {}\r\n\r\n", content.len());
             [head.into_bytes(), content].concat()
         }
         Err(_) => b"HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Length: 0\r\n\r\n".to_vec(),
