@@ -1,8 +1,11 @@
 //! The pure decision logic of a build: no files, clocks or child processes.
 
+pub mod dependencies;
 pub mod git;
 pub mod ignore;
+pub mod implied;
 pub mod line;
+pub mod lock_age;
 pub mod offline;
 pub mod pack;
 pub mod packages;

@@ -38,6 +38,7 @@ mod output;
 mod packs;
 mod planning;
 mod processes;
+mod published;
 mod relay;
 mod run;
 mod slug;

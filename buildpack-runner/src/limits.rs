@@ -34,3 +34,12 @@ pub const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
 /// The maximum number of buildpacks for one app.
 pub const BUILDPACKS_MAX: usize = 20;
+
+/// Timeout for the records of a Python app's pinned releases. They only improve the choice of a version.
+pub const INDEX_TIME_MAX: Duration = Duration::from_secs(45);
+
+/// The maximum number of those records. Large apps have a few hundred dependencies.
+pub const INDEX_PINS_MAX: usize = 500;
+
+/// The maximum size of those records, which are read into memory.
+pub const INDEX_BYTES_MAX: u64 = 1 << 20;

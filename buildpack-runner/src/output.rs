@@ -109,6 +109,11 @@ impl<'a> Output<'a> {
         }
     }
 
+    /// The last lines of the current step, so far.
+    pub(crate) fn tail(&self) -> &Tail {
+        &self.tail
+    }
+
     /// The last lines of the current step.
     pub(crate) fn into_tail(self) -> Tail {
         self.tail

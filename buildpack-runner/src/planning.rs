@@ -4,17 +4,18 @@ use std::fs;
 
 use stdx::IntoTree as _;
 use types::manifest::Manifest;
-use types::stack::{APP_DIR_SETTING, BuildRequest, Layer};
+use types::stack::{APP_DIR_SETTING, BuildRequest, Language, Layer, version_settings};
 
 use crate::buildpack::Surroundings;
 use crate::core::ignore::Kind;
 use crate::core::plan::{self, Context, Plan};
 use crate::core::project::{PlanError, Project};
+use crate::core::python_pins;
 use crate::failure::{Failure, FailureCode, at};
 use crate::limits::RULES_BYTES_MAX;
 use crate::output::Output;
 use crate::workspace::Workspace;
-use crate::{app_files, files, processes};
+use crate::{app_files, files, processes, published};
 
 /// Set the app's directory, which must be a real one of the repository.
 pub(crate) fn locate(workspace: &mut Workspace, request: &BuildRequest) -> Result<(), Failure> {
@@ -74,8 +75,17 @@ pub(crate) fn plan(
         pins: &request.pins,
         has_node_mirror,
         progress,
+        layers: &request.layers,
+        unavailable: &request.unavailable,
+        published: &[],
     };
-    plan::plan(&project, &context).map_err(|error| match error {
+    let with_index = |plan: Plan| {
+        if !plan.is_python_open || !plan.variables.contains_key("PYTHON_TOOL") {
+            return Ok(plan);
+        }
+        plan::plan(&project, &Context { published: &published::fetch(&plan.python_requirements, request), ..context })
+    };
+    plan::plan(&project, &context).and_then(with_index).map_err(|error| match error {
         PlanError::Undetected(what) => Failure::new(FailureCode::NoBuildpack, what, ""),
         PlanError::Invalid(what) => Failure::new(FailureCode::SourceInvalid, what, ""),
         PlanError::Broken(what) => Failure::new(FailureCode::CompileFailed, what, ""),
@@ -113,7 +123,40 @@ pub(crate) fn wants(plan: &Plan, layers: Vec<Layer>) -> Failure {
         .iter()
         .map(|choice| format!("{} {}: {}", choice.runtime.language.title(), choice.runtime.version, choice.reason))
         .chain(plan.package_sources.iter().cloned());
-    Failure { wants: layers, ..Failure::new(FailureCode::WantsLayers, reasons.collect::<Vec<_>>().join("\n"), "") }
+    let failure = Failure::new(FailureCode::WantsLayers, reasons.collect::<Vec<_>>().join("\n"), "");
+    Failure { wants: layers, optional: plan.optional.clone(), ..failure }
+}
+
+/// The request for more layers, if a step has failed for lack of a program that the platform provides. Otherwise the failure.
+pub(crate) fn or_restart(failure: Failure, around: &mut Surroundings<'_>, output: &mut Output<'_>) -> Failure {
+    let Surroundings { plan, request, .. } = around;
+    let programs = output.tail().missing_programs().filter(|_| failure.code == FailureCode::CompileFailed);
+    for program in Vec::from_iter(programs.map(str::to_owned)) {
+        if let Some(layers) = plan.with_program(&program, &request.layers, &request.unavailable) {
+            output.detail(&format!("{program} is missing: restarting the build with it"));
+            return wants(plan, layers);
+        }
+    }
+    failure
+}
+
+/// Add a version to try to the failure of this language's buildpack, if its dependencies suit another.
+pub(crate) fn suggest_version(failure: Failure, language: Language, around: &Surroundings<'_>, step: &str) -> Failure {
+    let Surroundings { plan, request, .. } = around;
+    let Some(used) = plan.runtimes().find(|runtime| runtime.language == language) else { return failure };
+    let is_installing = step == "Installing dependencies";
+    // The later steps of a deployed app have worked with its version.
+    if failure.code != FailureCode::CompileFailed || (!is_installing && request.deployed.runtimes.contains(&used)) {
+        return failure;
+    }
+    let by_index = (language == Language::Python && is_installing)
+        .then(|| python_pins::better_than(used.version, &published::fetch(&plan.python_requirements, request)));
+    let planned = plan.alternatives.iter().find(|(runtime, _)| runtime.language == language);
+    let planned = planned.map(|(runtime, reason)| (runtime.version, reason.clone()));
+    let Some((version, reason)) = by_index.flatten().or(planned) else { return failure };
+    let (title, setting) = (language.title(), version_settings(language)[0]);
+    let advice = format!("try {title} {version} ({reason}): slipway env set {setting}={version}");
+    Failure { what: format!("{}\n{advice}", failure.what), ..failure }
 }
 
 /// Print the versions that the layers really have.
@@ -138,5 +181,6 @@ pub(crate) fn report(plan: &Plan, output: &mut Output<'_>) {
             ));
         }
     }
+    plan.notes.iter().for_each(|note| output.detail(note));
     plan.warnings.iter().for_each(|warning| output.warn(warning));
 }

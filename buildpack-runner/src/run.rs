@@ -16,7 +16,7 @@ use types::units::format_size;
 use crate::buildpack::{self, Buildpack, Surroundings};
 use crate::cache::{self, Cache};
 use crate::core::pack::Pack;
-use crate::core::plan::{BUILD_COMMAND, Plan};
+use crate::core::plan::{Assets, BUILD_COMMAND, Plan};
 use crate::core::reference;
 use crate::failure::{Failure, FailureCode, at};
 use crate::limits::{BUILDPACKS_MAX, SOURCE_BYTES_MAX};
@@ -111,10 +111,12 @@ fn build(input: &mut dyn BufRead, output: &mut Output<'_>) -> Result<Done, Failu
         cache.discard()
     }
     let cache_bytes = cache.trim(request.limits, output)?;
-    let buildpacks = compiled?;
-    if let Some(line) = &manifest.scripts.dokku.predeploy {
-        around.script("predeploy", line, "it is set in app.json", output)?;
-    }
+    let predeploy = |buildpacks| match &manifest.scripts.dokku.predeploy {
+        Some(line) => around.script("predeploy", line, "it is set in app.json", output).and(Ok(buildpacks)),
+        None => Ok(buildpacks),
+    };
+    let built = compiled.and_then(predeploy);
+    let buildpacks = built.map_err(|failure| planning::or_restart(failure, &mut around, output))?;
 
     let plan = &around.plan;
     let (process_types, default_env) = processes::discover(plan, &buildpacks, &around, output)?;
@@ -264,10 +266,34 @@ fn compile(
             output.step(&buildpack.title, &format!("{} app detected", buildpack.title));
         }
         let folder = if buildpack.first_party.is_some() { cache.first_party() } else { cache.copy()? };
-        buildpack.compile(around, &folder, output)?;
+        compile_one(&buildpack, around, &folder, output)?;
         buildpacks.push(buildpack);
     }
     around.workspace.enter_app_dir()?;
     run_build_command(around, output)?;
     Ok(buildpacks)
+}
+
+/// Run a buildpack. The build goes on without assets that are optional.
+fn compile_one(
+    buildpack: &Buildpack,
+    around: &mut Surroundings<'_>,
+    cache: &Path,
+    output: &mut Output<'_>,
+) -> Result<(), Failure> {
+    let modules = around.workspace.build().join("node_modules");
+    let had_modules = modules.exists();
+    let Err(failure) = buildpack.compile(around, cache, output) else { return Ok(()) };
+    let mut failure = planning::or_restart(failure, around, output);
+    if let Some(language) = buildpack.first_party.and_then(Pack::language) {
+        failure = planning::suggest_version(failure, language, around, output.current());
+    }
+    let is_optional = buildpack.first_party == Some(Pack::Nodejs) && around.plan.assets == Some(Assets::Optional);
+    if !is_optional || !matches!(failure.code, FailureCode::CompileFailed | FailureCode::VersionUnavailable) {
+        return Err(failure);
+    }
+    output.warn(&failure.what);
+    output.warn("continuing without the assets of package.json, because no earlier build of the app had them");
+    around.plan.record_missing_assets();
+    if had_modules { Ok(()) } else { files::remove_tree(&modules).map_err(at("remove", &modules)) }
 }

@@ -23,7 +23,7 @@ const ELSEWHERE: &str = "/build/source";
 const SET_ASIDE: &str = "/build/set-aside";
 
 /// The home directory of our buildpacks, so that the files of tools stay out of the slug.
-const HOME: &str = "/build/home";
+pub(crate) const HOME: &str = "/build/home";
 
 /// Directories that our buildpacks install with `/app` in their paths.
 const INSTALLED: [&str; 3] = [".slipway", "node_modules", "vendor"];

@@ -20,7 +20,7 @@ run() {
         fail "the lock file is out of sync with the project's dependencies" "run \`$PLAN_PYTHON_TOOL lock\`, commit the result, and push again"
     fi
     wants_compilers "$log" 'gcc|cc1|g\+\+|cargo|rustc|make|pg_config|[Ff]ailed (to build|building)|subprocess-exited-with-error|command .git|Git executable'
-    local version="set the app's Python version in .python-version" missing
+    local version="set another Python version in .python-version or in PYTHON_VERSION" missing
     missing=$(sed -n 's/^ERROR: No matching distribution found for //p' "$log")
     if grep -qiE 'requires? a different python' "$log"; then
         fail "${missing:-a package} is not available for Python $have" "$version"

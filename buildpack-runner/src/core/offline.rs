@@ -1,4 +1,4 @@
-//! Detects network failures in the output of package managers.
+//! Detects network failures and missing programs in the output of package managers.
 
 use std::collections::VecDeque;
 
@@ -44,6 +44,11 @@ impl Tail {
     #[must_use]
     pub fn sign(&self) -> Option<&'static str> {
         SIGNS.into_iter().find(|sign| self.0.iter().any(|line| line.contains(sign)))
+    }
+
+    /// The programs that recent lines report as missing, the latest first.
+    pub fn missing_programs(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().rev().filter_map(|line| types::stack::missing_program(line))
     }
 
     /// A name that a recent line failed to resolve, for an unknown reason.

@@ -174,7 +174,11 @@ pub fn choose(project: &Project<'_>, manifest: &Manifest) -> Result<Vec<String>,
     Ok(packs.into_iter().map(|pack| pack.as_str().to_owned()).collect())
 }
 
-fn named(project: &Project<'_>, manifest: &Manifest) -> Result<Vec<String>, PlanError> {
+/// The buildpacks that the app names.
+///
+/// # Errors
+/// If `.buildpacks` cannot be read.
+pub fn named(project: &Project<'_>, manifest: &Manifest) -> Result<Vec<String>, PlanError> {
     // All that the multi buildpack does is to run those of `.buildpacks`.
     let is_multi = |url: &str| url.trim_end_matches(".git").ends_with("/heroku-buildpack-multi");
     let urls = project.setting("BUILDPACK_URL").unwrap_or_default().split_whitespace().filter(|url| !is_multi(url));

@@ -5,19 +5,25 @@ use std::collections::BTreeMap;
 use sha2::{Digest as _, Sha256};
 use types::app::Map;
 use types::manifest::Manifest;
-use types::stack::{Deployed, Language, Layer, LayerName, Packages, Runtime};
+use types::stack::{Deployed, Language, Layer, LayerName, Packages, Runtime, version_settings};
 
+use super::dependencies::{self, Requirement};
 use super::pack::{self, Pack};
-use super::packages;
 use super::project::{PlanError, Project, string};
+use super::python_pins::{self, Published};
 use super::start::{self, Start, Web};
-use super::version_files::{self, Asks};
+use super::version_files::{self, Ask, Asks};
 use super::versions::{self, Choice};
+use super::{lock_age, packages};
 
+mod assets;
+mod frameworks;
+mod system;
 #[cfg(test)]
 mod tests;
 mod tools;
 
+pub use assets::Assets;
 pub use types::stack::{BUILD_COMMAND, START_COMMAND};
 
 /// The inputs of a plan besides the app's files.
@@ -35,6 +41,12 @@ pub struct Context<'a> {
     pub has_node_mirror: bool,
     /// The buildpacks of an earlier plan of this build, and how many of them have run.
     pub progress: Option<(&'a [String], usize)>,
+    /// The layers of this job.
+    pub layers: &'a [Layer],
+    /// The optional layers that could not be created.
+    pub unavailable: &'a [Layer],
+    /// The package index's records of [`Plan::python_requirements`], if they have been fetched.
+    pub published: &'a [Published],
 }
 
 /// The decisions for one build.
@@ -51,6 +63,16 @@ pub struct Plan {
     pub layers_build: Vec<Layer>,
     /// Layers below the slug, lowest first.
     pub layers_run: Vec<Layer>,
+    /// The layers that the build can do without, because the app did not request them.
+    pub optional: Vec<Layer>,
+    /// Present if Node.js was added to the app's language, for its assets.
+    pub assets: Option<Assets>,
+    /// The dependencies of a Python app.
+    pub python_requirements: Vec<Requirement>,
+    /// Whether those dependencies decide the version of Python.
+    pub is_python_open: bool,
+    /// Versions to suggest if the build fails, each with the reason.
+    pub alternatives: Vec<(Runtime, String)>,
     /// The default start command for `web`.
     pub start: Option<Start>,
     /// Whether the default of the last buildpack's `bin/release` is left out, because the app has only workers.
@@ -61,6 +83,8 @@ pub struct Plan {
     pub pins: Map,
     /// The file or setting that names each Debian package.
     pub package_sources: Vec<String>,
+    /// Remarks for the build output.
+    pub notes: Vec<String>,
     /// Warnings for the build output.
     pub warnings: Vec<String>,
 }
@@ -73,6 +97,20 @@ pub fn plan(project: &Project<'_>, context: &Context<'_>) -> Result<Plan, PlanEr
     let buildpacks =
         context.progress.map_or_else(|| pack::choose(project, context.manifest), |(names, _)| Ok(names.to_vec()))?;
     let mut plan = Plan { buildpacks, ..Plan::default() };
+    if context.progress.is_none() && pack::named(project, context.manifest)?.is_empty() {
+        plan.note_other_languages(project);
+        match plan.add_assets(project, context).map(|both| complete(both, project, context)) {
+            Some(Ok(both)) => return Ok(both),
+            Some(Err(error)) if assets::were_built(context) => return Err(error),
+            Some(Err(error)) => plan.warnings.push(format!("package.json is not used: {error}")),
+            None => {}
+        }
+    }
+    complete(plan, project, context)
+}
+
+/// Make the decisions that follow from the buildpacks.
+fn complete(mut plan: Plan, project: &Project<'_>, context: &Context<'_>) -> Result<Plan, PlanError> {
     let is_apt = |name: &String| name.contains("heroku-buildpack-apt") || name == "heroku-community/apt";
     let is_aptfile_left = plan.leaves_aptfile(project, context);
     let has_apt_buildpack = plan.buildpacks.iter().any(is_apt)
@@ -110,6 +148,8 @@ pub fn plan(project: &Project<'_>, context: &Context<'_>) -> Result<Plan, PlanEr
         plan.set_if("PHP_TOLERATED", is_tolerated);
         plan.set_if("PHP_NEW_APP", context.deployed.has_web.is_none());
     }
+    plan.configure_frameworks(project, context, &named);
+    plan.note_unused_procfile(project, context);
     let mut wanted =
         if packs.contains(&Pack::Php) { packages::php_extensions(project)? } else { Packages::on(LayerName::Run) };
     if !has_apt_buildpack && !is_aptfile_left {
@@ -117,7 +157,11 @@ pub fn plan(project: &Project<'_>, context: &Context<'_>) -> Result<Plan, PlanEr
     }
     packages::add_settings(project, &mut wanted)?;
     plan.package_sources = packages::sources(project);
-    plan.choose_layers(&packs, has_foreign, has_apt_buildpack, wanted.into_layer());
+    let (of_build, of_jobs) = plan.add_implied_packages(project, context, &packs, wanted);
+    // The apt buildpack omits packages that the build already has from the slug.
+    let of_jobs = if has_apt_buildpack { of_build.clone() } else { of_jobs };
+    let needs_tools = has_foreign || (packs.contains(&Pack::Php) && frameworks::composer_needs_tools(project));
+    plan.choose_layers(&packs, needs_tools, has_apt_buildpack, [of_build, of_jobs]);
     Ok(plan)
 }
 
@@ -134,7 +178,11 @@ impl Plan {
     /// the next build.
     fn tolerates(&mut self, context: &Context<'_>, wish: &str, asked: &str) -> bool {
         let (key, asked) = (format!("tolerated:{wish}"), data_encoding::HEXLOWER.encode(&Sha256::digest(asked)));
-        let is_tolerated = context.deployed.ignored_versions || context.pins.get(&key) == Some(&asked);
+        let was_ignored = match wish.ends_with("VERSION") {
+            true => context.deployed.ignored_settings.iter().any(|name| name == wish),
+            false => context.deployed.ignored_versions,
+        };
+        let is_tolerated = was_ignored || context.pins.get(&key) == Some(&asked);
         self.pins.extend(is_tolerated.then_some((key, asked)));
         is_tolerated
     }
@@ -194,7 +242,7 @@ impl Plan {
             return Ok(());
         }
         let mut packs: Vec<Option<Pack>> = self.buildpacks.iter().map(|name| Pack::parse(name)).collect();
-        if packs == [Some(Pack::Php), Some(Pack::Nodejs)] && project.has("artisan") {
+        if packs == [Some(Pack::Php), Some(Pack::Nodejs)] && (project.has("artisan") || self.assets.is_some()) {
             packs.pop();
         }
         // Only a foreign buildpack itself knows its default, and a missing file is for `bin/detect` to report.
@@ -239,6 +287,44 @@ impl Plan {
         Ok(())
     }
 
+    /// The version in a config variable. An app may have such a variable for another purpose, so an unusable one is no error.
+    fn version_setting(&mut self, project: &Project<'_>, context: &Context<'_>, language: Language) -> Option<Ask> {
+        let (name, text) = version_settings(language).iter().find_map(|name| Some((*name, project.setting(name)?)))?;
+        if self.tolerates(context, name, text) {
+            self.warnings.push(format!(
+                "{name} is ignored until its value changes, because the app was deployed while it had no effect"
+            ));
+            return None;
+        }
+        let asks = Asks { pin: Some(Ask { source: name.to_owned(), text: text.to_owned() }), ..Asks::default() };
+        if versions::choose(language, &asks, context.deployed).is_err() {
+            self.warnings.push(format!("{name} is ignored, because it is not a version of {}", language.title()));
+            return None;
+        }
+        asks.pin
+    }
+
+    /// The versions that the app's files and variables request, and the one that suits its dependencies.
+    fn asks(&mut self, project: &Project<'_>, context: &Context<'_>, language: Language) -> Result<Asks, PlanError> {
+        let mut asks = version_files::read(project, language)?;
+        asks.pin = self.version_setting(project, context, language).or(asks.pin);
+        let suited = match language {
+            Language::Python => {
+                let is_deployed = context.deployed.runtimes.iter().any(|runtime| runtime.language == language);
+                self.python_requirements = dependencies::python(project);
+                self.is_python_open = asks.pin.is_none() && !is_deployed;
+                python_pins::suited(&self.python_requirements, context.published)
+            }
+            Language::Nodejs => lock_age::nodejs(project),
+            Language::Ruby => lock_age::ruby(project),
+            _ => None,
+        };
+        let is_lacking =
+            context.unavailable.iter().any(|layer| matches!(layer, Layer::Runtime(one) if one.language == language));
+        asks.suited = suited.filter(|_| !is_lacking);
+        Ok(asks)
+    }
+
     fn choose_version(
         &mut self,
         project: &Project<'_>,
@@ -246,7 +332,7 @@ impl Plan {
         language: Language,
         named: &[Pack],
     ) -> Result<(), PlanError> {
-        let asks = version_files::read(project, language)?;
+        let asks = self.asks(project, context, language)?;
         let deployed = context.deployed;
         let mut chosen = versions::choose(language, &asks, context.deployed);
         let unasked = || versions::choose(language, &Asks::default(), context.deployed);
@@ -282,20 +368,39 @@ impl Plan {
             }
             _ => {}
         }
-        self.choices.push(chosen?);
+        let chosen = chosen?;
+        let runtime = chosen.runtime;
+        let is_for_assets =
+            self.assets == Some(Assets::Optional) && matches!(language, Language::Nodejs | Language::Bun);
+        if is_for_assets || (asks.suited.is_some() && asks.pin.is_none()) {
+            self.optional.push(Layer::Runtime(runtime));
+        }
+        if is_ours {
+            self.warnings.extend(versions::security_warning(runtime, &asks));
+            let other = asks.suited.filter(|(version, _)| *version != runtime.series().version);
+            self.alternatives.extend(other.map(|(version, reason)| (Runtime { language, version }, reason)));
+        }
+        self.choices.push(chosen);
         Ok(())
     }
 
-    fn choose_layers(&mut self, packs: &[Pack], has_foreign: bool, has_apt_buildpack: bool, packages: Option<Layer>) {
+    fn choose_layers(
+        &mut self,
+        packs: &[Pack],
+        needs_tools: bool,
+        has_apt_buildpack: bool,
+        packages: [Option<Layer>; 2],
+    ) {
+        let [of_build, of_jobs] = packages;
         let has = |pack| packs.contains(&pack);
         let servers = [
             (LayerName::Static, has(Pack::Static) || has(Pack::Php) || self.site().is_some()),
             (LayerName::Php, has(Pack::Php)),
         ];
-        let layers = |with_compilers: bool, runtimes: Vec<Runtime>| {
+        let layers = |with_compilers: bool, runtimes: Vec<Runtime>, packages: Option<Layer>| {
             let named = [(LayerName::Run, true), (LayerName::Build, with_compilers)].into_iter().chain(servers);
             let named = named.filter(|(_, is_needed)| *is_needed).map(|(name, _)| Layer::from(name));
-            named.chain(runtimes.into_iter().map(Layer::Runtime)).chain(packages.clone()).collect()
+            named.chain(runtimes.into_iter().map(Layer::Runtime)).chain(packages).collect()
         };
         let is_discarded = self.variables.get("NODE_DISCARD").is_some_and(|value| !value.is_empty());
         let runs = |runtime: &Runtime| match runtime.language {
@@ -304,8 +409,9 @@ impl Plan {
             _ => true,
         };
         // Hardly any Ruby app does without gems in C.
-        self.layers_build = layers(has_foreign || has(Pack::Rust) || has(Pack::Ruby), self.runtimes().collect());
+        self.layers_build =
+            layers(needs_tools || has(Pack::Rust) || has(Pack::Ruby), self.runtimes().collect(), of_build);
         // The apt buildpack omits packages that the build already has from the slug.
-        self.layers_run = layers(has_apt_buildpack, self.runtimes().filter(runs).collect());
+        self.layers_run = layers(has_apt_buildpack, self.runtimes().filter(runs).collect(), of_jobs);
     }
 }

@@ -22,7 +22,7 @@ pub struct Asks {
     pub pin: Option<Ask>,
     /// The version constraint that the project's own tool enforces.
     pub constraint: Option<Ask>,
-    /// An older version than the default that its pinned dependencies need, and the reason.
+    /// Another version than the default that suits its pinned dependencies, and the reason.
     pub suited: Option<(Version, String)>,
 }
 
@@ -33,8 +33,7 @@ type Found = Result<Option<Ask>, PlanError>;
 /// # Errors
 /// If a file cannot be read.
 pub fn read(project: &Project<'_>, language: Language) -> Result<Asks, PlanError> {
-    let suited = (language == Language::Python).then(|| super::python_pins::newest_python(project)).flatten();
-    let mut asks = Asks { suited, ..Asks::default() };
+    let mut asks = Asks::default();
     for dir in project.upwards() {
         asks.pin = or(asks.pin, || pin(&dir, language))?;
         asks.constraint = or(asks.constraint, || constraint(&dir, language))?;

@@ -1,6 +1,6 @@
 //! Chooses a language version: the one that the app requests, else the one that it currently uses, else the default.
 
-use types::stack::{Deployed, Language, Runtime, Version};
+use types::stack::{Deployed, Language, Runtime, Version, version_settings};
 
 use super::project::PlanError;
 use super::range::{Dialect, Range};
@@ -95,16 +95,16 @@ fn deployed_version(language: Language, deployed: &Deployed) -> Option<Version> 
 /// If the requested version is not a release.
 pub fn choose(language: Language, asks: &Asks, deployed: &Deployed) -> Result<Choice, PlanError> {
     let kept = deployed_version(language, deployed);
-    let suited = asks.suited.as_ref().filter(|_| kept.is_none());
+    let suited = asks.suited.as_ref().filter(|_| kept.is_none() && asks.pin.is_none());
     let best = |range: &Range| {
-        kept.or(suited.map(|(version, _)| *version))
-            .into_iter()
-            .chain(series(language))
-            .find(|version| range.admits(*version))
+        let nearest = suited.and_then(|(suited, _)| {
+            series(language).chain([*suited]).filter(|version| version >= suited && range.admits(*version)).min()
+        });
+        kept.or(nearest).into_iter().chain(series(language)).find(|version| range.admits(*version))
     };
     let choice = |version, reason, warning| {
         let reason = match suited {
-            Some((older, why)) if *older == version && asks.pin.is_none() => why.clone(),
+            Some((other, why)) if *other == version => format!("{why}, now pinned for this app"),
             _ => reason,
         };
         Choice { runtime: Runtime { language, version }, reason, warning }
@@ -137,6 +137,27 @@ pub fn choose(language: Language, asks: &Asks, deployed: &Deployed) -> Result<Ch
 #[must_use]
 pub fn newest(language: Language) -> Version {
     series(language).max().expect("every language has a default")
+}
+
+/// A warning for a series whose security releases the stack does not get. An app that names an old Python or Node.js gets none,
+/// because the end of those is public.
+#[must_use]
+pub fn security_warning(runtime: Runtime, asks: &Asks) -> Option<String> {
+    let is_requested = asks.pin.is_some() || asks.constraint.is_some();
+    let Runtime { language, version } = runtime.series();
+    let (oldest, cause) = match language {
+        Language::Ruby => (
+            newest(language),
+            "gets no more security releases in the stack, whose source updates only the newest series",
+        ),
+        Language::Python if !is_requested => (Version::new(&[3, 11]), "gets no more security releases"),
+        Language::Nodejs if !is_requested => (Version::new(&[22]), "gets no more security releases"),
+        _ => return None,
+    };
+    let setting = version_settings(language)[0];
+    (version < oldest).then(|| {
+        format!("{} {version} {cause}\nto move to {oldest}: slipway env set {setting}={oldest}", language.title())
+    })
 }
 
 /// For an app that was deployed when its version files were ignored: its current version, if the files request an unusual version or

@@ -3,10 +3,21 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::core::procfile;
 
+mod inferred;
+
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
 /// Names in capitals without a dot are config variables; the others are files.
 fn plan_with(entries: Pairs<'_>, deployed: &Deployed, pins: &Map) -> Result<Plan, PlanError> {
+    plan_on(entries, deployed, pins, (&[], &[]))
+}
+
+fn plan_on(
+    entries: Pairs<'_>,
+    deployed: &Deployed,
+    pins: &Map,
+    (layers, unavailable): (&[Layer], &[Layer]),
+) -> Result<Plan, PlanError> {
     let is_variable = |name: &str| name.chars().all(|c| c.is_ascii_uppercase() || c == '_');
     let owned = entries.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
     let (env, files): (Map, Map) = owned.partition(|(name, _)| is_variable(name));
@@ -24,6 +35,9 @@ fn plan_with(entries: Pairs<'_>, deployed: &Deployed, pins: &Map) -> Result<Plan
             pins,
             has_node_mirror,
             progress: None,
+            layers,
+            unavailable,
+            published: &[],
         },
     )
 }

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use types::app::Map;
 use types::stack::Language;
 
-use super::{BUILD_COMMAND, Context, Plan, START_COMMAND};
+use super::{BUILD_COMMAND, Context, Plan, START_COMMAND, assets, system};
 use crate::core::pack::{NODE_LOCKS, Pack};
 use crate::core::project::{PlanError, Project, has_word, string};
 use crate::core::start::{Start, Web, javascript, python};
 
 impl Plan {
     /// All commands that the app's jobs may run.
-    fn commands(&self, project: &Project<'_>, context: &Context<'_>) -> String {
+    pub(super) fn commands(&self, project: &Project<'_>, context: &Context<'_>) -> String {
         let default = self
             .start
             .iter()
@@ -87,6 +87,7 @@ impl Plan {
             .flatten()
             .map(|(name, _)| name.as_str())
             .filter(is_development);
+        self.set_if("NODE_KEEP", self.assets.is_some() && assets::runs_nodejs(&system::build_commands(project)));
         self.set("NODE_KEEP_FOR", needed.find(|name| is_program(name)).unwrap_or_default());
         self.set_if(
             "NODE_DISCARD",
@@ -97,7 +98,7 @@ impl Plan {
             matches!(&self.start, Some(Start { web: Web::Command(line), .. }) if line == "npm start"),
         );
         // With another language after it, the build command runs when that is installed too.
-        let is_last = named.iter().rfind(|pack| **pack != Pack::Static) == Some(&Pack::Nodejs);
+        let is_last = named.iter().rfind(|pack| **pack != Pack::Static) == Some(&Pack::Nodejs) && self.assets.is_none();
         self.set("BUILD_COMMAND", project.setting(BUILD_COMMAND).filter(|_| is_last).unwrap_or_default());
         Ok(())
     }
