@@ -1,5 +1,5 @@
 //! A small app for each framework, without a Procfile. Those of Rails, Laravel and Spring Boot stand in for the framework, whose
-//! registry the tests do not reach.
+//! registry the tests do not reach. The test bed runs Debian's copies of Rails, Laravel and Symfony.
 
 use crate::job::Bench;
 use crate::refusals::app;
@@ -215,6 +215,29 @@ fn root_laravel_answers() {
         ("public/index.php", r#"<?php echo "it works";"#),
     ];
     serves("Laravel", &files);
+}
+
+#[test]
+fn root_symfony_runs_in_production_behind_either_server() {
+    if !testkit::root::granted("root_symfony_runs_in_production_behind_either_server") {
+        return;
+    }
+    let bench = Bench::new();
+    let composer = r#"{"require": {"symfony/framework-bundle": "*"}, "repositories": {"packagist.org": false,
+        "own": {"type": "package", "package": {"name": "symfony/framework-bundle", "version": "7.0", "type": "metapackage"}}},
+        "scripts": {"post-install-cmd": "test $APP_ENV = prod"}}"#;
+    for procfile in ["", "web: heroku-php-nginx public"] {
+        let files = [
+            ("composer.json", composer),
+            ("config/bundles.php", ""),
+            (".env", "APP_ENV=dev\nAPP_SECRET=\n"),
+            ("public/index.php", "<?php echo getenv('APP_ENV'), ' at ', $_SERVER['REQUEST_URI'];"),
+            ("Procfile", procfile),
+        ];
+        let outcome = bench.build(app(&files).path(), &request(&[]));
+        assert_eq!(outcome.built().default_env["APP_SECRET"].len(), 64);
+        answers(&bench.start(&outcome), "/posts/1?a=b", "", 200, &["prod at /posts/1?a=b"]);
+    }
 }
 
 #[test]

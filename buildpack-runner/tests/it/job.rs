@@ -83,7 +83,7 @@ impl Bench {
     /// Build `app`; again on other layers, if it asks for them.
     pub(crate) fn build(&self, app: &Path, request: &BuildRequest) -> Outcome {
         let tar = Command::new("tar").arg("-C").arg(app).args(["-cf", "-", "."]).output().unwrap();
-        for _ in 0..3 {
+        for _ in 0..6 {
             let layers = self.last.borrow().clone();
             let line = serde_json::to_vec(&BuildRequest { layers: layers.clone(), ..request.clone() }).unwrap();
             let outcome = self.once(&[&line[..], b"\n", &tar.stdout].concat(), &layers);

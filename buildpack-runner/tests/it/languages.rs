@@ -11,7 +11,7 @@ use crate::static_site::answers;
 use crate::web::Web;
 
 /// A server for the files that a script writes to its directory.
-fn mirror(script: &str) -> (Web, TempDir) {
+pub(crate) fn mirror(script: &str) -> (Web, TempDir) {
     let dir = TempDir::new("mirror");
     assert!(Command::new("bash").args(["-ec", script]).current_dir(dir.path()).status().unwrap().success());
     (Web::new(dir.path()), dir)
@@ -47,6 +47,9 @@ fn root_java_is_built_by_maven_or_by_its_wrapper() {
     );
     let told = "DATABASE_URL=postgres://me:word@db/app; . .profile.d/*java.sh; echo $JDBC_DATABASE_URL $SPRING_DATASOURCE_USERNAME";
     assert_eq!(bench.command(&built, &[told]).0, "jdbc:postgresql://db/app?user=me&password=word& me\n");
+    let own =
+        "DATABASE_URL=mysql://me:word@leader.a.internal:3306/app; . .profile.d/*java.sh; echo $SPRING_DATASOURCE_URL";
+    assert!(bench.command(&built, &[own]).0.ends_with("3306/app?user=me&password=word&useInformationSchema=false\n"));
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod fetched;
 mod frameworks;
 mod fuzz;
 mod habits;
+mod implied;
 mod job;
 mod languages;
 mod locks;
