@@ -12,7 +12,7 @@ use types::app::{ArtifactKind, Map};
 use types::job::{PlatformAccess, Resources, VolumeMount};
 use types::stack::{
     self, BuildReply, BuildRequest, Built, CacheStart, Layer, LayerName, META_CONTENTS, META_DISTRIBUTION, META_LAYERS,
-    META_RUNTIMES,
+    META_RUNTIMES, META_VERSION_SETTINGS,
 };
 use types::units::format_size;
 use types::{ApiError, ArtifactId, Code, Digest, VolumeName};
@@ -121,7 +121,7 @@ impl<'a> Pipeline<'a> {
                 self.state.pins.clone()
             },
             known_layers: known.iter().map(|(content, _)| content.clone()).collect(),
-            deployed: self.deployed(current.as_ref())?,
+            deployed: self.deployed(current.as_ref(), env)?,
             limits: context.builder.options.limits,
             is_preview: context.app.preview.is_some(),
             ..BuildRequest::default()
@@ -161,12 +161,20 @@ impl<'a> Pipeline<'a> {
                     if !layers::is_retried(&failure.wants) {
                         return Err(failure.into());
                     }
-                    match self.stack_layers(&failure.wants, stack) {
+                    let create = |layer: &Layer| {
+                        stack
+                            .layer(layer, context, output, &mut self.phases)
+                            .map_err(|error| Box::new((layer.clone(), error)))
+                    };
+                    match failure.wants.iter().map(create).collect::<Result<Vec<_>, _>>() {
                         Ok(digests) => {
                             layers = digests;
                             self.state.layers = failure.wants;
                         }
-                        Err(error) => output.warn(&layers::fall_back(error, &failure.message, &mut request.deployed)?),
+                        Err(refusal) => {
+                            let (layer, error) = *refusal;
+                            output.warn(&layers::go_without(layer, error, &failure, &mut request)?);
+                        }
                     }
                 }
             }
@@ -254,6 +262,7 @@ impl<'a> Pipeline<'a> {
             (META_RUNTIMES, Layer::join(&built.runtimes)),
             (META_DISTRIBUTION, stack.distribution.as_str().to_owned()),
             (META_CONTENTS, contents.join(",")),
+            (META_VERSION_SETTINGS, "read".to_owned()),
         ];
         self.context.artifact(
             ArtifactKind::Slug,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// Jobs of one build: on the previous build's layers, on the layers that the source needs, with compilers, and without a
-/// version or a package that an earlier deployment also lacked.
-pub(crate) const ATTEMPTS_MAX: usize = 6;
+/// Jobs of one build: on the previous build's layers, on the layers that the source needs, on the Python that its pins suit,
+/// with compilers, with a few missing programs, and without the layers that it can lack.
+pub(crate) const ATTEMPTS_MAX: usize = 12;
 
 /// Stack layers of a build or a slug. A build job's reply is untrusted.
 pub(crate) const STACK_LAYERS_MAX: usize = 16;

@@ -2,12 +2,15 @@
 
 use std::sync::mpsc::SyncSender;
 
-use api::controller as endpoints;
+use api::controller::{self as endpoints, BuiltTree};
 use api::host::{self as host_api, StackProgress};
 use api::phases::Phases;
 use os::clock;
 use types::app::{Artifact, Map, Release};
-use types::stack::{Deployed, Distribution, Layer, META_LAYERS, META_RUNTIMES, Runtime};
+use types::stack::{
+    Deployed, Distribution, Language, Layer, META_LAYERS, META_RUNTIMES, META_VERSION_SETTINGS, Runtime,
+    version_settings,
+};
 use types::{ApiError, Code, Digest};
 
 use crate::context::Context;
@@ -54,14 +57,34 @@ impl Pipeline<'_> {
         Ok(distribution)
     }
 
+    /// The version settings that a slug's build had, and did not read.
+    fn ignored_settings(&self, slug: &Artifact, env: &Map) -> Vec<String> {
+        let names = Language::ALL.into_iter().flat_map(version_settings).filter(|name| env.contains_key(**name));
+        let mut names = Vec::from_iter(names.map(|name| (*name).to_owned()));
+        if names.is_empty() || slug.meta.contains_key(META_VERSION_SETTINGS) {
+            return Vec::new();
+        }
+        // Without the release of that build, every one of them may be as old as the slug.
+        let controller = &self.context.builder.controller;
+        let release = |built: &BuiltTree| controller.call(&endpoints::RELEASE, &[built.release.as_str()], &()).ok();
+        if let Some(release) = self.state.built.as_ref().and_then(release) {
+            names.retain(|name| release.env.get(name) == env.get(name));
+        }
+        names
+    }
+
     /// Describes the running slug to the build job.
-    pub(crate) fn deployed(&self, slug: Option<&Artifact>) -> Result<Deployed, ApiError> {
+    pub(crate) fn deployed(&self, slug: Option<&Artifact>, env: &Map) -> Result<Deployed, ApiError> {
         let Some(slug) = slug.filter(|slug| slug.meta.contains_key(META_LAYERS)) else {
             return Ok(Deployed::default());
         };
         let has_web =
             self.current.iter().flat_map(|release| release.processes.keys()).any(|kind| kind.as_str() == "web");
-        let deployed = Deployed { has_web: Some(has_web), ..Deployed::default() };
+        let deployed = Deployed {
+            has_web: Some(has_web),
+            ignored_settings: self.ignored_settings(slug, env),
+            ..Deployed::default()
+        };
         if let Some(names) = slug.meta.get(META_RUNTIMES) {
             return Ok(Deployed { runtimes: names.split(',').filter_map(Runtime::parse).collect(), ..deployed });
         }

@@ -3,7 +3,7 @@
 //! A job that lacks a layer fails with the list of layers that it needs, and the next job runs on them.
 
 use types::app::Artifact;
-use types::stack::{Built, Deployed, Layer, META_CONTENTS, SLUG_LAYERS_MAX};
+use types::stack::{BuildFailure, BuildRequest, Built, Deployed, Layer, META_CONTENTS, SLUG_LAYERS_MAX};
 use types::{ApiError, Code, Digest, Fault};
 
 use crate::limits::{BUILD_MEMORY_BYTES_MAX, BUILD_MEMORY_BYTES_MIN, STACK_LAYERS_MAX};
@@ -18,9 +18,26 @@ pub(crate) fn is_retried(requested: &[Layer]) -> bool {
     (1..=STACK_LAYERS_MAX).contains(&requested.len())
 }
 
-/// Handles a requested layer that cannot be created. An app that was deployed while version requests were ignored
-/// continues without the version or package, once for each. Returns the warning for that case.
-pub(crate) fn fall_back(error: ApiError, sources: &str, deployed: &mut Deployed) -> Result<String, ApiError> {
+/// Handles a requested layer that cannot be created. The next job goes without it if it is optional. Returns the warning.
+pub(crate) fn go_without(
+    layer: Layer,
+    error: ApiError,
+    failure: &BuildFailure,
+    request: &mut BuildRequest,
+) -> Result<String, ApiError> {
+    let is_of_layer = matches!(
+        error.fault(),
+        Fault::VersionUnavailable | Fault::PackageUnavailable | Fault::LayerFailed | Fault::NoNetwork
+    );
+    if !is_of_layer || !failure.optional.contains(&layer) || request.unavailable.contains(&layer) {
+        return fall_back(error, &failure.message, &mut request.deployed);
+    }
+    request.unavailable.push(layer);
+    Ok(format!("{}\ncontinuing with only the packages and versions that the app requests", error.message))
+}
+
+/// An app that was deployed while version requests were ignored continues without the version or package, once for each.
+fn fall_back(error: ApiError, sources: &str, deployed: &mut Deployed) -> Result<String, ApiError> {
     let lacks = match error.fault() {
         Fault::VersionUnavailable => &mut deployed.lacks_version,
         Fault::PackageUnavailable => &mut deployed.lacks_package,
@@ -85,6 +102,18 @@ mod tests {
         assert!(deployed.lacks_version && !deployed.lacks_package);
         assert!(fall_back(missing(), "", &mut deployed).is_err());
         assert!(fall_back(Fault::NoNetwork.error("offline"), "", &mut deployed).is_err());
+    }
+
+    #[test]
+    fn build_goes_without_an_optional_layer_once() {
+        let layer = Layer::parse("run:gettext").unwrap();
+        let wants = vec![layer.clone()];
+        let failure = BuildFailure { code: String::new(), message: String::new(), optional: wants.clone(), wants };
+        let mut request = BuildRequest::default();
+        let mut goes_on =
+            |layer: &Layer, fault: Fault| go_without(layer.clone(), fault.error("x"), &failure, &mut request).is_ok();
+        assert!(!goes_on(&LayerName::Run.into(), Fault::NoNetwork) && !goes_on(&layer, Fault::DiskFull));
+        assert!(goes_on(&layer, Fault::NoNetwork) && !goes_on(&layer, Fault::NoNetwork));
     }
 
     #[test]
