@@ -83,6 +83,11 @@ impl<'a> BuildContext<'a> {
         self.archive.entry(&path).filter(|_| !self.hidden.contains(&path))
     }
 
+    /// Whether a file of the source exists, and is not excluded.
+    pub(crate) fn has(&self, path: &Path) -> bool {
+        self.archive.entry(path).is_some() && !self.hidden.contains(path)
+    }
+
     /// Whether a directory of the source is in the context, or has the context in it.
     pub(crate) fn overlaps(&self, directory: &Path) -> bool {
         self.top.starts_with(directory) || (directory.starts_with(&self.top) && !self.hidden.contains(directory))

@@ -115,6 +115,7 @@ impl<'a> Pipeline<'a> {
             source_version: self.revision.commit.clone(),
             build: id.to_owned(),
             submodules: self.revision.submodules.clone(),
+            origin: self.origin()?,
             pins: if self.options.contains(&BuildOption::UpdateBuildpacks) {
                 Map::new()
             } else {

@@ -3,12 +3,12 @@
 use std::fs::File;
 use std::io::{BufReader, Seek};
 
-use api::controller::NewJob;
+use api::controller::{self as endpoints, NewJob};
 use api::phases::Phases;
 use rpc::attach::{Stream, write_bytes};
 use types::app::Map;
 use types::git_url::GitUrl;
-use types::stack::{BuildReply, BuildRequest, Built, LayerName};
+use types::stack::{BuildReply, BuildRequest, Built, GIT_LOGINS, GIT_ORIGIN, LayerName};
 use types::{ApiError, Digest};
 
 use crate::archive::Archive;
@@ -40,8 +40,27 @@ pub fn fetch_repository<'a>(
 }
 
 impl Pipeline<'_> {
+    /// The URL of the repository that the app or its parent is connected to, if the source has submodules.
+    pub(crate) fn origin(&self) -> Result<Option<String>, ApiError> {
+        let Context { builder, app, .. } = self.context;
+        if self.revision.submodules.is_empty() {
+            return Ok(None);
+        }
+        let owner = app.preview.as_ref().map_or(&app.id, |preview| &preview.parent);
+        match builder.controller.call(&endpoints::CONNECTION, &[owner.as_str()], &()) {
+            Ok(connection) => Ok(Some(connection.settings.url)),
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Adds the files of these submodules to the archive.
-    pub(crate) fn fetch_submodules(&mut self, archive: &mut Archive, submodules: Map) -> Result<(), ApiError> {
+    pub(crate) fn fetch_submodules(
+        &mut self,
+        archive: &mut Archive,
+        submodules: Map,
+        env: &Map,
+    ) -> Result<(), ApiError> {
         let Pipeline { context, output, .. } = *self;
         let stack = Stack::current(context)?;
         let layers = self.stack_layers(&[LayerName::Run.into(), LayerName::Build.into()], stack)?;
@@ -53,7 +72,17 @@ impl Pipeline<'_> {
         header.set_mode(0o644);
         let source = tar.append_data(&mut header, ".gitmodules", list.as_slice()).and_then(|()| tar.into_inner());
         let source = source.map_err(failed("pack .gitmodules"))?;
-        let request = BuildRequest { submodules: submodules.clone(), only_submodules: true, ..BuildRequest::default() };
+        let request = BuildRequest {
+            env: env
+                .clone()
+                .into_iter()
+                .filter(|(name, _)| [GIT_LOGINS, GIT_ORIGIN].contains(&name.as_str()))
+                .collect(),
+            submodules: submodules.clone(),
+            origin: self.origin()?,
+            only_submodules: true,
+            ..BuildRequest::default()
+        };
         let mut file = BufReader::new(run(context, output, (layers, stack), request, &source)?.1);
         let mut tar = image::decode::decoded(&mut file).map_err(failed("read the submodules"))?;
         archive.add_submodules(&context.builder.options.spool_dir, &mut tar, &submodules)

@@ -8,7 +8,7 @@ use image::{Platform, Reference};
 use stdx::IntoTree as _;
 use types::app::{Artifact, ArtifactKind, Image, ImageOrigin, ImageScope, META_DOCKERFILE, Map};
 use types::manifest::{META_IMPORTED, Manifest};
-use types::stack::{BUILD_ARG_PREFIX, DOCKERFILE, NO_PROCFILE};
+use types::stack::{BUILD_ARG_PREFIX, DOCKERFILE, NO_PROCFILE, RailsDatabases};
 use types::units::format_size;
 use types::{ApiError, Code, Fault};
 
@@ -19,6 +19,7 @@ use crate::core::heroku_yml::{self, HerokuYml};
 use crate::core::image_settings::{self, Settings};
 use crate::core::release::Product;
 use crate::core::step_cache::StepCache;
+use crate::core::{rails, unused_files};
 use crate::deadline::Deadline;
 use crate::pipeline::Pipeline;
 use crate::pull::{self, Freshness};
@@ -28,9 +29,18 @@ use crate::stages::{Inputs, Root, Stages};
 /// The build argument with the commit, as buildpacks have it.
 const SOURCE_VERSION: &str = "SOURCE_VERSION";
 
+/// The use of an image.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// The app's next release runs it.
+    Release,
+    /// The caller decides, and chooses the config variables.
+    ImageOnly,
+}
+
 impl Pipeline<'_> {
-    /// Chooses the builder, and prints the one that is passed over.
-    pub(crate) fn method(&self, env: &Map, manifest: Option<&Manifest>) -> Result<Method, ApiError> {
+    /// Chooses the builder, and prints the builder and the files that are passed over.
+    pub(crate) fn method(&mut self, env: &Map, manifest: Option<&Manifest>) -> Result<Method, ApiError> {
         let directory = types::stack::app_dir(env).unwrap_or_default();
         let mut names = self.source.names(&directory);
         if names.iter().any(|name| name == "public")
@@ -52,10 +62,13 @@ impl Pipeline<'_> {
             before,
         })?;
         note.iter().for_each(|note| self.output.detail(&os::text::plain(note)));
+        let above = if directory.is_empty() { Vec::new() } else { self.source.names("") };
+        unused_files::notes(&names, &above, method, env).iter().for_each(|note| self.output.detail(note));
+        self.chosen = Some((method, env.clone()));
         Ok(method)
     }
 
-    pub(crate) fn build_image(&mut self, env: &Map) -> Result<Product, ApiError> {
+    pub(crate) fn build_image(&mut self, env: &Map, purpose: Purpose) -> Result<Product, ApiError> {
         let Pipeline { context, output, .. } = *self;
         self.enter("Reading the Dockerfile");
         let deadline = &Deadline::start(context);
@@ -73,7 +86,7 @@ impl Pipeline<'_> {
             submodules.retain(|path, _| files.as_ref().is_none_or(|files| files.overlaps(path.as_ref())));
         }
         if !submodules.is_empty() {
-            self.fetch_submodules(&mut archive, submodules)?;
+            self.fetch_submodules(&mut archive, submodules, env)?;
         }
         let files = BuildContext::open(&archive, &settings, deadline)?;
         let (plan, images) = self.plan(&archive, &settings)?;
@@ -105,13 +118,41 @@ impl Pipeline<'_> {
         let image = artifact.image.expect("an image's artifact has its configuration");
         let commands = image_settings::process_types(&image, &declared);
         let overrides_command = heroku.commands.is_empty() && declared.contains_key("web") && !image.args().is_empty();
+        let default_env = match purpose {
+            Purpose::Release => self.rails_defaults(&archive, &files, env, &image),
+            Purpose::ImageOnly => Map::new(),
+        };
         Ok(Product {
             artifacts: vec![artifact.id],
+            default_env,
             commands,
             overrides_command,
             image: Some(image),
             ..Product::default()
         })
+    }
+
+    /// The default config variables of a Rails app. Other apps have none.
+    fn rails_defaults(&self, archive: &Archive, files: &BuildContext<'_>, env: &Map, image: &Image) -> Map {
+        let directory = types::stack::app_dir(env).unwrap_or_default();
+        let has = |name: &str| files.has(format!("{directory}{name}").as_ref());
+        if !has("config/application.rb") || !has("Gemfile") {
+            return Map::new();
+        }
+        let databases = archive.text(&format!("{directory}{}", RailsDatabases::FILE)).ok().flatten();
+        let facts = rails::Facts {
+            env: &image.env.clone().into_iter().chain(env.clone()).into_map(),
+            databases: databases.as_deref().unwrap_or_default(),
+            has_key_file: rails::KEY_FILES.into_iter().any(has),
+            is_deployed: !self.is_first(),
+        };
+        let (defaults, warnings) = rails::defaults(&facts, os::entropy::secret);
+        if !defaults.is_empty() {
+            let names = Vec::from_iter(defaults.keys().map(String::as_str)).join(", ");
+            self.output.detail(&format!("New config variables for Rails: {names}"));
+        }
+        warnings.iter().for_each(|warning| self.output.warn(warning));
+        defaults
     }
 
     /// The commands of `heroku.yml` if it has any, otherwise those of the Procfile.

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use api::phases::Phases;
 use os::clock;
-use types::app::Release;
+use types::app::{Map, Release};
 use types::manifest::META_IMPORTED;
 
 use crate::context::Context;
+use crate::core::choice::Method;
 use crate::core::secrets::Secrets;
 use crate::output::Output;
 use crate::source::{BuildOption, BuildState, Revision, Source};
@@ -23,6 +24,8 @@ pub(crate) struct Pipeline<'a> {
     pub(crate) current: Option<Release>,
     pub(crate) phases: Phases,
     pub(crate) secrets: Secrets,
+    /// The builder and the config variables, once they are known.
+    pub(crate) chosen: Option<(Method, Map)>,
 }
 
 impl Pipeline<'_> {

@@ -10,7 +10,7 @@ use os::clock;
 use types::app::Release;
 use types::manifest::{self, Manifest};
 use types::stack::{Distribution, NO_PROCFILE};
-use types::{ApiError, ArtifactId};
+use types::{ApiError, ArtifactId, Code, Fault};
 
 use crate::cancel;
 use crate::compile::{JOB_ARGS, PendingCache};
@@ -19,8 +19,9 @@ use crate::core::changes::{Base, Changes};
 use crate::core::choice::Method;
 use crate::core::release::{self, Product, ReleaseSpec};
 use crate::core::secrets::Secrets;
-use crate::core::{failure, rollout};
+use crate::core::{failure, missing, rollout};
 use crate::error::failed;
+use crate::image_build::Purpose;
 use crate::limits::{ERROR_CHARS_MAX, SUBJECT_CHARS_MAX};
 use crate::lock::BuildLock;
 use crate::output::{Output, seconds};
@@ -72,7 +73,7 @@ pub fn run<'a>(
     let Input { lock: _lock, revision, state, options, goal, current, phases } = input;
     let mut secrets = Secrets::default();
     current.iter().for_each(|release| secrets.add_release(release));
-    Pipeline { context, output, source, revision, state, options, current, phases, secrets }.run(&goal)
+    Pipeline { context, output, source, revision, state, options, current, phases, secrets, chosen: None }.run(&goal)
 }
 
 /// Stops the build jobs that an earlier process left running. Call it before the first build.
@@ -157,7 +158,7 @@ impl Pipeline<'_> {
         self.record(build)?;
         let env = self.release_of_app(release)?.env;
         self.secrets.add("", &env);
-        let product = self.build_image(&env)?;
+        let product = self.build_image(&env, Purpose::ImageOnly)?;
         build.status = BuildStatus::Deployed;
         Ok(product.artifacts.into_iter().next())
     }
@@ -200,7 +201,7 @@ impl Pipeline<'_> {
                     if manifest.is_none() {
                         output.warn("app.json is not used, because it is not valid");
                     }
-                    (self.build_image(env)?, None)
+                    (self.build_image(env, Purpose::Release)?, None)
                 }
             },
         };
@@ -270,6 +271,11 @@ impl Pipeline<'_> {
         let cause = self.secrets.mask(&error.message);
         let cause = cause.lines().next().unwrap_or_default();
         build.error = Some(format!("{}; {state}", os::text::printable(cause, ERROR_CHARS_MAX)));
-        failure::with_state(error, &state, &build.id)
+        let has_output =
+            error.code == Code::DeployFailed || matches!(error.fault(), Fault::CompileFailed | Fault::StepFailed);
+        let chosen = self.chosen.as_ref().filter(|_| has_output);
+        let advice =
+            chosen.and_then(|(method, env)| missing::advice(&self.output.log.text(), &error.message, *method, env));
+        failure::with_state(failure::with_advice(error, advice), &state, &build.id)
     }
 }

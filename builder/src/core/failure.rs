@@ -14,6 +14,14 @@ pub(crate) fn app_state(current: &Result<Option<Release>, ApiError>) -> String {
     }
 }
 
+/// Puts advice that follows from the output before the hint, or in place of a generic one.
+pub(crate) fn with_advice(error: ApiError, advice: Option<String>) -> ApiError {
+    let Some(advice) = advice else { return error };
+    let is_generic = error.fault().entry().todo.first() == Some(&error.advice());
+    let hint = if is_generic { advice } else { format!("{advice}\n{}", error.advice()) };
+    error.hint(hint)
+}
+
 /// Adds the app's state to the hint. It replaces a generic hint if the message or the build output has better advice.
 pub(crate) fn with_state(error: ApiError, state: &str, build: &str) -> ApiError {
     let state = format!("{state}; build log: slipway builds log {build:.8}");
