@@ -25,6 +25,7 @@ mod explained;
 mod firewalls;
 mod first_run;
 mod first_settings;
+mod frameworks;
 mod heroku_apps;
 mod host_health;
 mod hosts;

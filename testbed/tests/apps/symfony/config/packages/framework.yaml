@@ -1,0 +1,1 @@
+framework: { secret: '%env(APP_SECRET)%' }

@@ -1,0 +1,1 @@
+post: { path: '/posts/{id}', controller: 'kernel::post' }
