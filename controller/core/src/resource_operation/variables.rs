@@ -15,7 +15,7 @@ pub enum Edit<'a> {
     Set(&'a Map),
     /// Unset the variables, except those that a user has changed.
     Unset(&'a Map),
-    /// Replace old values with new ones, including values that a user has copied to another name.
+    /// Replace old values with new ones, including values that were copied to another name, and URLs with the same login and server.
     Replace {
         /// The variables before the rotation.
         old: &'a Map,
@@ -36,6 +36,8 @@ impl Edit<'_> {
                 for (name, value) in &mut env {
                     if let Some(replacement) = replacement(old, new, name, value) {
                         value.clone_from(replacement);
+                    } else if let Some(derived) = with_new_login(old, new, value) {
+                        *value = derived;
                     }
                 }
             }
@@ -73,6 +75,16 @@ fn replacement<'a>(old: &Map, new: &'a Map, name: &String, value: &String) -> Op
     }
 }
 
+/// A URL that has the login and the server of an old one, such as that of another database there, with the new login.
+fn with_new_login(old: &Map, new: &Map, url: &str) -> Option<String> {
+    fn authority(url: &str) -> Option<&str> {
+        url.split_once("://")?.1.split(['/', '?']).next().filter(|authority| authority.contains('@'))
+    }
+    let own = authority(url)?;
+    let (source, _) = old.iter().find(|(_, old)| authority(old) == Some(own))?;
+    Some(url.replacen(own, authority(new.get(source)?)?, 1))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -89,6 +101,16 @@ mod tests {
         let after = edit.apply(&map(&[("COPY", "old"), ("DB", "u1"), ("PLAN", "mine"), ("USER", "u1")]));
         assert_eq!(after, map(&[("COPY", "new"), ("DB", "u1"), ("PLAN", "mine"), ("USER", "u2")]));
         assert_eq!(edit.apply(&after), after);
+    }
+
+    #[test]
+    fn replace_follows_urls_with_the_same_login_and_server() {
+        let old = map(&[("URL", "postgres://u1:a@db:5432/app")]);
+        let new = map(&[("URL", "postgres://u2:b@db:5432/app")]);
+        let other = ("OTHER", "postgres://u1:a@other:5432/app");
+        let before = map(&[("QUEUE", "postgresql+x://u1:a@db:5432/app_queue?pool=2"), other]);
+        let after = map(&[("QUEUE", "postgresql+x://u2:b@db:5432/app_queue?pool=2"), other]);
+        assert_eq!(Edit::Replace { old: &old, new: &new }.apply(&before), after);
     }
 
     #[test]
