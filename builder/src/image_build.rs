@@ -49,7 +49,8 @@ impl Pipeline<'_> {
             names.extend(self.source.names(&format!("{directory}public/")).iter().map(|name| format!("public/{name}")));
         }
         let heroku = self.source.file(&format!("{directory}{}", heroku_yml::FILE))?;
-        let before = self.current_slug()?.and_then(|artifact| match artifact.kind {
+        let running = self.current_slug()?.map_or_else(|| self.parent_slug(), |own| Ok(Some(own)))?;
+        let before = running.and_then(|artifact| match artifact.kind {
             ArtifactKind::Slug => Some(Method::Buildpacks),
             _ => artifact.meta.contains_key(META_DOCKERFILE).then_some(Method::Dockerfile),
         });
