@@ -118,7 +118,7 @@ pub fn lost_resources<'a>(resources: &'a [Resource], from: &'a Map, to: &'a Map)
         let names = Vec::from_iter(lost.map(|(name, _)| name.as_str())).join(", ");
         let id = one.id.as_str();
         (!names.is_empty())
-            .then(|| format!("that release has no working {names}: run `slipway resource attach {id:.8}`"))
+            .then(|| format!("warning: that release has no working {names}: run `slipway resource attach {id:.8}`"))
     })
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use testbed::load::Load;
 use testbed::shared::Shared;
-use testbed::{App, Cluster};
+use testbed::{App, Cluster, images};
 use testkit::wait_until;
 
 use crate::{ANSWER, single_host};
@@ -234,6 +234,26 @@ fn shared_unusual_apps_are_deployed_with_a_note() {
     let advice = refusal.split('`').find(|part| part.contains("--check tcp")).unwrap_or_else(|| panic!("{refusal}"));
     let _ = cluster.slipway(&Vec::from_iter(advice.split(' ').skip(1))).ok();
     let _ = set("HTTP/1.0 500 X||").ok();
+}
+
+/// The port is open at once, and answers 502 until the app behind it has booted, as in Rails' default image.
+#[test]
+fn shared_image_behind_a_proxy_is_up_when_its_app_answers() {
+    const FRONT: &str = "while read -r line && [ ${#line} -gt 1 ]; do :; done\n[ -e /tmp/booted ] && status=200 || status=502\n\
+        printf 'HTTP/1.1 %s X\\r\\nContent-Length: 2\\r\\nConnection: close\\r\\n\\r\\n%s' $status $V\n";
+    const START: &str = "nc -ll -p 80 -e sh /front &\nsleep 2\n[ -z \"$CRASH\" ] || { echo boot failed; exit 1; }\ntouch /tmp/booted\nwait\n";
+    let cluster = Shared::take();
+    images::import(&cluster, "front-base:1", &[images::busybox()], &serde_json::json!({}));
+    let dockerfile = "FROM front-base:1\nENV V=v1\nCOPY front start /\nEXPOSE 80\nSTOPSIGNAL KILL\nCMD [\"sh\", \"/start\"]\n";
+    let app = App::from_files(&cluster, "front", &[("Dockerfile", dockerfile), ("front", FRONT), ("start", START)]);
+    app.deploy(&[]);
+    let load = Load::start(&cluster.net, 80, "front.slipway.localhost", 1, 10);
+    let _ = app.slipway_here(&["env", "set", "V=v2"]).ok();
+    let refusal = app.slipway_here(&["env", "set", "V=v3", "CRASH=1"]).failed();
+    let seen = load.stop();
+    assert!(refusal.contains("boot failed"), "{refusal}");
+    assert!(seen.requests > 0 && seen.failed() == 0, "{seen:?}");
+    assert_eq!(cluster.get("front").unwrap().body, "v2");
 }
 
 #[test]

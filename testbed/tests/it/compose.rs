@@ -331,3 +331,32 @@ fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource(
     drop(laptop);
     hosts.purge();
 }
+
+/// It loads until the file `go` is in its volume, and counts its starts.
+const LOADING: &str = r#"
+services:
+  db:
+    image: "box:1"
+    command: [sh, -c, "echo start >> /data/starts; until [ -e /data/go ]; do sleep 1; done; exec httpd -f -p 7000"]
+    healthcheck: {test: "nc -z 127.0.0.1 7000", interval: 1s}
+    volumes: ["data:/data"]
+    stop_grace_period: 0s
+volumes: {data: {}}
+"#;
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_compose_service_that_loads_its_data_outlasts_its_health_check() {
+    let mut hosts = Hosts::start(1);
+    images::import(&hosts.hosts[0], "box:1", &[images::busybox()], &json!({}));
+    let laptop = Laptop::new(&hosts.hosts[0], "slow", "app-admin");
+    laptop.write("compose.yaml", LOADING);
+    has(&laptop.sh("slipway compose up").failed(), &["is not up yet", "start_period", "still_starting"]);
+    let job = laptop.host.json(&["ps", "--app", "slow-db"])[0]["id"].as_str().unwrap().to_owned();
+    let _ = laptop.sh(&format!("slipway exec -a slow-db {job} -- touch /data/go")).ok();
+    testkit::wait_until("the service", ANSWER, || (laptop.jobs("slow-db") == [job.clone()]).then_some(()));
+    laptop.said("compose up");
+    assert_eq!(laptop.inside("slow-db", "cat /data/starts").ok(), "start\n");
+    drop(laptop);
+    hosts.purge();
+}

@@ -191,7 +191,12 @@ fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
     lose_volumes(from_ref(host), &shop);
     assert_eq!(sum(&shop), "7\n");
 
-    let _ = host.slipway(&["--app", "shop", "env", "set", "UNRELATED=1"]).ok();
+    let (file, url) = (host.path("local.env"), host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok());
+    std::fs::write(&file, "DATABASE_URL=postgres://localhost/shop\nUNRELATED=1\n").unwrap();
+    let imported = host.slipway(&["--app", "shop", "env", "import", file.to_str().unwrap()]);
+    has(&imported.stderr, "not imported: DATABASE_URL, which the resource");
+    assert_eq!(host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), url);
+    assert_eq!(host.slipway(&["--app", "shop", "env", "get", "UNRELATED"]).ok(), "1\n");
     let rolled_back = host.slipway(&["--app", "shop", "rollback"]);
     assert!(rolled_back.code == 0 && !rolled_back.stderr.contains("has no working"), "{rolled_back}");
 
