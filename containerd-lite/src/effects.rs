@@ -198,7 +198,8 @@ impl Tools {
         }
         let files = [self.files(claim, &dir)?, crate::mounted_files::sources(spec, &layers)?].concat();
         let layers = if spec.layer_form == LayerForm::Image { self.patched(&claim.job, layers)? } else { layers };
-        for mount in spec.volumes.iter().filter(|_| spec.image.is_some()) {
+        // Elsewhere than in a slug, the stack's files belong to root, and would make the volume useless to the job.
+        for mount in spec.volumes.iter().filter(|mount| spec.image.is_some() || mount.path.starts_with("/app/")) {
             self.volumes.seed(&mount.volume, &layers, &mount.path)?;
         }
         let sight = (self.sight)(&spec.app_name);
