@@ -75,7 +75,8 @@ fn shared_database_outside_a_volume_is_named_and_can_be_kept() {
 #[test]
 fn shared_new_volume_does_not_hide_the_files_of_the_repository() {
     let cluster = Shared::take();
-    let app = App::from_files(&cluster, "seeded", &[&FILES[..], &[("data/.htaccess", "Require all denied\n")]].concat());
+    let app =
+        App::from_files(&cluster, "seeded", &[&FILES[..], &[("data/.htaccess", "Require all denied\n")]].concat());
     let _ = app.slipway_here(&["volume", "attach", "data", "web", "/app/data"]).ok();
     app.deploy(&[]);
     assert_eq!(app.slipway_here(&["exec", "web", "--", "cat", "/app/data/.htaccess"]).ok(), "Require all denied\n");

@@ -244,7 +244,8 @@ fn shared_image_behind_a_proxy_is_up_when_its_app_answers() {
     const START: &str = "nc -ll -p 80 -e sh /front &\nsleep 2\n[ -z \"$CRASH\" ] || { echo boot failed; exit 1; }\ntouch /tmp/booted\nwait\n";
     let cluster = Shared::take();
     images::import(&cluster, "front-base:1", &[images::busybox()], &serde_json::json!({}));
-    let dockerfile = "FROM front-base:1\nENV V=v1\nCOPY front start /\nEXPOSE 80\nSTOPSIGNAL KILL\nCMD [\"sh\", \"/start\"]\n";
+    let dockerfile =
+        "FROM front-base:1\nENV V=v1\nCOPY front start /\nEXPOSE 80\nSTOPSIGNAL KILL\nCMD [\"sh\", \"/start\"]\n";
     let app = App::from_files(&cluster, "front", &[("Dockerfile", dockerfile), ("front", FRONT), ("start", START)]);
     app.deploy(&[]);
     let load = Load::start(&cluster.net, 80, "front.slipway.localhost", 1, 10);
