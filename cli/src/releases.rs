@@ -4,6 +4,7 @@ pub(crate) mod builds;
 pub(crate) mod deploy;
 pub(crate) mod deployments;
 pub(crate) mod history;
+mod hold;
 pub(crate) mod images;
 pub(crate) mod patch;
 pub(crate) mod previews;

@@ -12,7 +12,7 @@ use types::retention::rollback_target;
 use types::{ApiError, Code, Fault, ProcessType};
 
 use crate::releases::deployments::{DeployOptions, RolloutOptions, end};
-use crate::releases::{history, patch};
+use crate::releases::{history, hold, patch};
 use crate::support::context::Context;
 use crate::support::plan;
 use crate::support::term::{self, Format};
@@ -188,7 +188,7 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
     let start = os::clock::now();
     let deployment = controller.clone().repeating().call(&endpoints::DEPLOY, &[app.id.as_str()], &request)?;
     end(context, &controller, &app, target, deployment, &options, start)?;
-    super::repo::note_rollback(&controller, &app);
+    hold::note_rollback(&controller, &app);
     Ok(())
 }
 

@@ -15,6 +15,7 @@ use types::{Fault, units};
 
 use crate::data::resource::explain_old_controller;
 use crate::jobs::limit;
+use crate::releases::hold::{note_hold, word};
 use crate::support::context::Context;
 use crate::support::failure::name_flag;
 use crate::support::input;
@@ -122,10 +123,6 @@ fn forge(name: &str) -> Result<ForgeKind, String> {
 
 fn bots(name: &str) -> Result<BotPolicy, String> {
     serde_json::from_value(name.into()).map_err(|_| "use approve, trust or ignore".to_owned())
-}
-
-fn word(value: impl serde::Serialize) -> String {
-    serde_json::json!(value).as_str().unwrap_or_default().to_owned()
 }
 
 pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
@@ -261,35 +258,6 @@ fn ask_for_commit(connection: &Connection, number: u64) -> Result<String> {
     }
     input::confirm(&format!("letting commit {} of #{number} run on this cluster", head.commit), &number.to_string())?;
     Ok(head.commit.clone())
-}
-
-fn note_hold(app: &App, connection: &Connection) {
-    let Some(hold) = &connection.hold else { return };
-    let flag = format!("--app {}", app.name);
-    term::note(&hold.message);
-    term::note(&format!("`slipway repo resume {flag}` deploys the latest commit of the branch"));
-    if hold.paused_by.is_none() {
-        term::note(&format!("`slipway repo pause {flag}` holds all commits"));
-    }
-}
-
-/// After a rollback, says what a connected repository will do next.
-pub(super) fn note_rollback(controller: &Client, app: &App) {
-    // Only a note depends on it.
-    let Ok(connection) = controller.call(&endpoints::CONNECTION, &[app.id.as_str()], &()) else { return };
-    let is_pending =
-        |head: &&Head| matches!(head.status, HeadStatus::Queued | HeadStatus::Waiting | HeadStatus::Building);
-    let is_paused = connection.hold.as_ref().is_some_and(|hold| hold.paused_by.is_some());
-    note_hold(app, &connection);
-    if let Some(head) = connection.state.branch.as_ref().filter(is_pending).filter(|_| !is_paused) {
-        term::note(&format!(
-            "warning: commit {:.7} of {} is {}, and may replace this release; `slipway repo pause --app {}` stops it",
-            head.commit,
-            head.branch,
-            word(head.status),
-            app.name
-        ));
-    }
 }
 
 fn show(app: &App, connection: &Connection) {

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_common_languages_are_recognised() {
+    fn errors_of_each_language_are_recognised() {
         for line in [
             "ImportError: cannot import name 'x' from 'flask'",
             "django.core.exceptions.ImproperlyConfigured: The SECRET_KEY setting must not be empty.",
