@@ -1,7 +1,7 @@
 //! Heroku behaviour that apps rely on implicitly.
 
 use crate::job::{Bench, Outcome};
-use crate::refusals::app;
+use crate::refusals::{app, refused};
 use crate::root::request;
 use crate::static_site::answers;
 
@@ -110,6 +110,25 @@ fn root_php_servers_are_where_composer_has_its_programs() {
     ];
     let built = bench.build(app(&files).path(), &request(&[]));
     answers(&bench.start(&built), "/", "X-Forwarded-Proto: https\r\n", 200, &["sum 3 at 443"]);
+}
+
+#[test]
+fn root_php_falls_back_on_committed_packages() {
+    if !testkit::root::granted("root_php_falls_back_on_committed_packages") {
+        return;
+    }
+    let bench = Bench::new();
+    let settings =
+        r#"{"require": {"a/b": "1.0"}, "config": {"vendor-dir": "lib"}, "repositories": {"packagist.org": false}}"#;
+    let files = [
+        ("composer.json", settings),
+        ("index.php", "<?php require 'lib/autoload.php';"),
+        ("lib/autoload.php", "<?php echo 'committed';"),
+    ];
+    let built = bench.build(app(&files).path(), &request(&[]));
+    assert!(built.told.contains("continuing with the packages that are committed in lib"), "{}", built.told);
+    answers(&bench.start(&built), "/", "", 200, &["committed"]);
+    refused(&bench.build(app(&files[..2]).path(), &request(&[])), "compile-failed", 69, &["composer install failed"]);
 }
 
 #[test]
