@@ -28,7 +28,7 @@ pub(crate) const LACKS_VERSION: i32 = 81;
 /// Write a buildpack's files to a directory.
 pub(crate) fn unpack(pack: Pack, into: &Path) -> io::Result<()> {
     let files: &[(&str, &str)] = match pack {
-        Pack::Python => pack!("python", "install.sh"),
+        Pack::Python => pack!("python", "install.sh", "manifests.py"),
         Pack::Go => pack!("go"),
         Pack::Rust => pack!("rust"),
         Pack::Ruby => pack!("ruby", "databases.sh"),

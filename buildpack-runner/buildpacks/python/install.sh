@@ -20,6 +20,9 @@ run() {
         fail "the lock file is out of sync with the project's dependencies" "run \`$PLAN_PYTHON_TOOL lock\`, commit the result, and push again"
     fi
     wants_compilers "$log" 'gcc|cc1|g\+\+|cargo|rustc|make|pg_config|[Ff]ailed (to build|building)|subprocess-exited-with-error|command .git|Git executable'
+    if grep -qE "^ *fatal: (unable to access|could not read|repository .* not found|Authentication failed)" "$log"; then
+        fail "a dependency could not be fetched from its git repository" "for a private one: slipway env set SLIPWAY_GIT_LOGINS=USER:TOKEN@HOST"
+    fi
     local version="set another Python version in .python-version or in PYTHON_VERSION" missing
     missing=$(sed -n 's/^ERROR: No matching distribution found for //p' "$log")
     if grep -qiE 'requires? a different python' "$log"; then

@@ -36,12 +36,24 @@ fn root_django_project_has_its_own_files_its_static_ones_and_herokus_variables()
             ("src/blog/__init__.py", ""),
             ("src/blog/settings.py", &format!("{settings}{more}")),
             ("src/blog/static/a.css", "a {}"),
+            (
+                "collected/staticfiles.json",
+                r#"{"version": "1.1", "paths": {"built.js": "built.1.js", "gone.js": "gone.1.js"}}"#,
+            ),
+            ("collected/built.1.js", ""),
         ];
         build(&bench, &files)
     };
-    let outcome = with("STATIC_ROOT = 'collected'\n");
+    let storage = "django.contrib.staticfiles.storage.ManifestStaticFilesStorage";
+    let outcome = with(&format!("STATIC_ROOT = 'collected'\nSTATICFILES_STORAGE = '{storage}'\n"));
+    says(
+        &bench,
+        &outcome,
+        r#"grep -oE '"(a.css|built.js|gone.js)"' collected/staticfiles.json | xargs"#,
+        "a.css built.js",
+    );
     says(&bench, &outcome, "python tools/show.py", "a {}");
-    says(&bench, &outcome, "ls collected", "a.css");
+    says(&bench, &outcome, "ls collected/a.css", "collected/a.css");
     says(&bench, &outcome, "echo \"$FORWARDED_ALLOW_IPS $WEB_CONCURRENCY\"", "* 1");
     let outcome = with("");
     let _ = outcome.built();
@@ -125,10 +137,43 @@ fn root_php_falls_back_on_committed_packages() {
         ("index.php", "<?php require 'lib/autoload.php';"),
         ("lib/autoload.php", "<?php echo 'committed';"),
     ];
+    let list = |version| format!(r#"{{"packages": [{{"name": "a/b", "version": "{version}"}}]}}"#);
+    let (lock, installed) = (list("2.0"), list("1.0"));
+    let stale = [&files[..], &[("composer.lock", &lock), ("lib/composer/installed.json", &installed)]].concat();
+    refused(&bench.build(app(&stale).path(), &request(&[])), "compile-failed", 69, &["composer install failed"]);
     let built = bench.build(app(&files).path(), &request(&[]));
     assert!(built.told.contains("continuing with the packages that are committed in lib"), "{}", built.told);
     answers(&bench.start(&built), "/", "", 200, &["committed"]);
     refused(&bench.build(app(&files[..2]).path(), &request(&[])), "compile-failed", 69, &["composer install failed"]);
+}
+
+#[test]
+fn root_doctrine_is_told_the_version_of_an_attached_postgres() {
+    if !testkit::root::granted("root_doctrine_is_told_the_version_of_an_attached_postgres") {
+        return;
+    }
+    let bench = Bench::new();
+    let files = [
+        (
+            "composer.json",
+            r#"{"provide": {"doctrine/doctrine-bundle": "3.0"}, "repositories": {"packagist.org": false}}"#,
+        ),
+        ("config/packages/doctrine.yaml", "doctrine:\n    dbal:\n        #server_version: '16'\n"),
+        (".env", "DATABASE_URL=\"postgresql://app@127.0.0.1/app?serverVersion=16&charset=utf8\"\n"),
+    ];
+    let outcome = build(&bench, &files);
+    for (url, derived) in [
+        ("postgres://db/app", "postgres://db/app?serverVersion=16"),
+        ("postgres://db/app?sslmode=disable", "postgres://db/app?sslmode=disable&serverVersion=16"),
+        ("postgres://db/app?serverVersion=18", "postgres://db/app?serverVersion=18"),
+    ] {
+        says(
+            &bench,
+            &outcome,
+            &format!("DATABASE_URL='{url}'; . .profile.d/*doctrine.sh; echo \"$DATABASE_URL\""),
+            derived,
+        );
+    }
 }
 
 #[test]
