@@ -1,13 +1,15 @@
 //! The config variables of a restored release, whose resources may have been given new credentials since its backup.
 
 use types::app::Map;
-use types::provider::Resource;
+use types::provider::{Resource, with_new_login};
 
 /// Replace each value of a resource as it was `saved` by the value that it has in `current`. The app may use it under any name.
 pub(crate) fn renewed<'a>(env: &Map, saved: impl IntoIterator<Item = &'a Resource>, current: &[Resource]) -> Map {
     let mut renewed = env.clone();
     for old in saved {
         let Some(new) = current.iter().find(|new| new.id == old.id) else { continue };
+        let derived = |(name, url): (&String, &String)| Some((name.clone(), with_new_login(&old.env, &new.env, url)?));
+        renewed.extend(env.iter().filter_map(derived));
         for (name, old_value) in &old.env {
             let Some(new_value) = new.env.get(name) else { continue };
             // A short value, such as a user name, may equal an unrelated variable by chance.
@@ -41,5 +43,9 @@ mod tests {
         let own = [("POOL_URL", "pool://elsewhere"), ("CACHE_URL", "cache://1"), ("UNRELATED", "u1")];
         let env = |url, user| map(&[&[("URL", url), ("ALIAS", url), ("USER", user)], &own[..]].concat());
         assert_eq!(renewed(&env("db://u1", "u1"), &saved, &current), env("db://u2", "u2"));
+
+        let login = |user| [resource("a", &[("URL", &format!("db://{user}:p@host/app"))])];
+        let cache = |user| map(&[("CACHE_URL", &format!("db://{user}:p@host/app_cache"))]);
+        assert_eq!(renewed(&cache("u1"), &login("u1"), &login("u2")), cache("u2"));
     }
 }

@@ -63,3 +63,14 @@ impl Provider {
         crate::datastore::Kind::parse(self.url.strip_prefix(Provider::BUILT_IN)?)
     }
 }
+
+/// A URL that has the login and the server of one in a resource's `old` variables, such as that of another database there, with the new login.
+#[must_use]
+pub fn with_new_login(old: &Map, new: &Map, url: &str) -> Option<String> {
+    fn authority(url: &str) -> Option<&str> {
+        url.split_once("://")?.1.split(['/', '?']).next().filter(|authority| authority.contains('@'))
+    }
+    let own = authority(url)?;
+    let (source, _) = old.iter().find(|(_, old)| authority(old) == Some(own))?;
+    Some(url.replacen(own, authority(new.get(source)?)?, 1))
+}

@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use types::app::Map;
+use types::provider::with_new_login;
 
 use crate::limits::DESCRIPTION_BYTES_MAX;
 
@@ -73,16 +74,6 @@ fn replacement<'a>(old: &Map, new: &'a Map, name: &String, value: &String) -> Op
         None if old == new => new.get(name),
         None => None,
     }
-}
-
-/// A URL that has the login and the server of an old one, such as that of another database there, with the new login.
-fn with_new_login(old: &Map, new: &Map, url: &str) -> Option<String> {
-    fn authority(url: &str) -> Option<&str> {
-        url.split_once("://")?.1.split(['/', '?']).next().filter(|authority| authority.contains('@'))
-    }
-    let own = authority(url)?;
-    let (source, _) = old.iter().find(|(_, old)| authority(old) == Some(own))?;
-    Some(url.replacen(own, authority(new.get(source)?)?, 1))
 }
 
 #[cfg(test)]
