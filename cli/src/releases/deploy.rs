@@ -62,14 +62,15 @@ pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
     match &args.image {
         Target::Image(image) => {
             args.source_flags.reject("a directory or an archive")?;
-            let (settings, variables) = args.settings.read()?;
+            let (settings, variables) = args.settings.read(context)?;
             deploy_image(context, image, None, args, &settings, &variables)
         }
         Target::Git(url) => {
             args.image_flags.reject("an image")?;
             let given = &args.source_flags.given;
             let is_known = |flag: &String| flag == "--no-cache" || flag == "--update-buildpacks";
-            if args.from.is_some() || args.settings.read()? != Default::default() || !given.iter().all(is_known) {
+            if args.from.is_some() || args.settings.read(context)? != Default::default() || !given.iter().all(is_known)
+            {
                 let error = crate::support::failure::invalid("a git URL takes only --no-cache and --update-buildpacks");
                 return Err(error.hint("change the settings first, as with `slipway env set NAME=VALUE`").into());
             }
@@ -83,7 +84,7 @@ pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
         }
         Target::Path(path) if target::is_compose_file(path) && !path.is_dir() => {
             let mut given = args.image_flags.given.iter().chain(&args.source_flags.given);
-            let has_settings = args.from.is_some() || args.settings.read()? != Default::default();
+            let has_settings = args.from.is_some() || args.settings.read(context)? != Default::default();
             if given.any(|flag| flag != "--dry-run") || has_settings {
                 let error = crate::support::failure::invalid("a Compose file takes no flags here but --dry-run");
                 return Err(error
@@ -93,7 +94,7 @@ pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
             crate::apps::compose::deploy(context, path, args.image_flags.flags.options.dry_run)
         }
         Target::Path(path) => {
-            let (settings, variables) = args.settings.read()?;
+            let (settings, variables) = args.settings.read(context)?;
             if let Some(file) = ImageFile::open(path)? {
                 args.source_flags.reject("source code")?;
                 let flags = &args.image_flags.flags;

@@ -108,5 +108,9 @@ pub(super) fn unset(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiEr
     if let Some(files) = new.files.as_mut().filter(|_| !is_left) {
         files.remove(name);
     }
-    deploy(request, &new)
+    let resources = request.api.call(&endpoints::RESOURCES, &[request.param(0)], &())?;
+    Ok(match (deploy(request, &new)?, next_release::managed_warnings(&[name], &resources).next()) {
+        (Outcome::Done(text), Some(warning)) => Outcome::Done(format!("{text}; {warning}")),
+        (outcome, _) => outcome,
+    })
 }

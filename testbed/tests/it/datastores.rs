@@ -195,6 +195,11 @@ fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
     std::fs::write(&file, "DATABASE_URL=postgres://localhost/shop\nUNRELATED=1\n").unwrap();
     let imported = host.slipway(&["--app", "shop", "env", "import", file.to_str().unwrap()]);
     has(&imported.stderr, "not imported: DATABASE_URL, which the resource");
+    let empty = host.path("empty");
+    std::fs::create_dir(&empty).unwrap();
+    let deployed =
+        host.slipway(&["--app", "shop", "deploy", empty.to_str().unwrap(), "--env-file", file.to_str().unwrap()]);
+    has(&deployed.stderr, "not imported: DATABASE_URL, which the resource");
     assert_eq!(host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), url);
     assert_eq!(host.slipway(&["--app", "shop", "env", "get", "UNRELATED"]).ok(), "1\n");
     let rolled_back = host.slipway(&["--app", "shop", "rollback"]);

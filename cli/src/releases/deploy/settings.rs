@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use appspec::next_release::{ProcessSettings, Settings};
+use appspec::next_release::{ProcessSettings, Settings, leave_out_managed};
 use clap::Args;
 use compose::shell_split::{self, Split};
 use stdx::IntoTree as _;
@@ -15,7 +15,9 @@ use types::{ApiError, ProcessType, VolumeName, units};
 use crate::apps::env;
 use crate::jobs::process::CommandFlags;
 use crate::jobs::{limit, port, ps};
+use crate::support::context::Context;
 use crate::support::failure::invalid;
+use crate::support::term;
 
 /// The lowest port of a host that an app can have.
 const HOST_PORT_MIN: u16 = 1024;
@@ -71,7 +73,7 @@ pub(super) struct SettingsFlags {
 
 impl SettingsFlags {
     /// The settings of the process types, and the config variables.
-    pub(super) fn read(&self) -> Result<(Settings, Map)> {
+    pub(super) fn read(&self, context: &Context) -> Result<(Settings, Map)> {
         let mut main = ProcessSettings {
             ports: self.ports.clone(),
             check: self.check.clone(),
@@ -92,6 +94,9 @@ impl SettingsFlags {
         let mut variables = Map::new();
         for file in &self.env_file {
             variables.extend(env::read_file(file)?);
+        }
+        if !variables.is_empty() {
+            leave_out_resources(context, &mut variables)?;
         }
         variables.extend(self::variables("--env", &self.env)?);
         if let Some(port) = variables.remove("PORT") {
@@ -116,6 +121,22 @@ impl SettingsFlags {
         };
         Ok((settings, variables))
     }
+}
+
+/// Remove the variables of an `--env-file` that one of the app's resources sets.
+fn leave_out_resources(context: &Context, variables: &mut Map) -> Result<()> {
+    let Some(app) = context.app_if_named() else { return Ok(()) };
+    let resources = match context.controller()?.call(&api::controller::RESOURCES, &[&app], &()) {
+        // `deploy` creates the app.
+        Err(error) if error.is_not_found() => return Ok(()),
+        resources => resources?,
+    };
+    let port = variables.remove_entry("PORT");
+    for note in leave_out_managed(variables, &resources) {
+        term::note(&format!("not imported: {note}; --env NAME=VALUE replaces such a variable"));
+    }
+    variables.extend(port);
+    Ok(())
 }
 
 /// The values of a repeated flag by their keys, of which none may occur twice.
