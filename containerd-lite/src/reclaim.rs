@@ -153,10 +153,10 @@ fn is_short(agent: &Agent) -> bool {
 fn reclaim(agent: &Agent) -> Result<Attempt, ApiError> {
     let options = &agent.shared.options;
     let tools = &agent.shared.tools;
-    if crate::stray::remove_kept(&tools.jobs, true) {
+    let store = options.store.clone().retry_timeout(STORE_TIMEOUT);
+    if crate::stray::remove_kept(&store, &tools.jobs, true) {
         return Ok(Attempt::Progress);
     }
-    let store = options.store.clone().retry_timeout(STORE_TIMEOUT);
     let jobs = agent.jobs()?;
     let used: BTreeSet<VolumeName> =
         jobs.iter().flat_map(|job| &job.claim.spec.volumes).map(|mount| mount.volume.clone()).into_set();

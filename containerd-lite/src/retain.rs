@@ -25,6 +25,7 @@ pub(crate) fn ran(jobs: &Path) -> Vec<Ran> {
 }
 
 /// Remove the directories of unclaimed jobs beyond the per-app, total and age limits. Their logs move to the archive.
+/// A job whose files are still kept does not count.
 pub(crate) fn ended_jobs(jobs: &Path, live: &BTreeSet<JobId>, now_ms: u64) {
     let Ok(ids) = jobdir::all(jobs) else { return };
     let mut ended: Vec<(u64, AppId, JobId)> = ids
@@ -34,7 +35,7 @@ pub(crate) fn ended_jobs(jobs: &Path, live: &BTreeSet<JobId>, now_ms: u64) {
             let dir = JobDir::of(jobs, &id);
             let state = dir.state().ok()??;
             let claim = dir.claim().ok()??;
-            state.forgotten.then_some((state.ended_ms, claim.spec.app, id))
+            (state.forgotten && !dir.kept().exists()).then_some((state.ended_ms, claim.spec.app, id))
         })
         .collect();
     // The newest first.

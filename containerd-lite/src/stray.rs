@@ -3,6 +3,7 @@
 //! A job's writable layer ends with the job. That of a replaced job is kept for some minutes, and for a day if it has such data, so
 //! that a new volume can start with its files. It goes first when the disk runs low.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -11,10 +12,12 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use host_api::cell::VOLUMES;
 use host_types::cell::{STRAY_DATA_HOURS, StrayData};
 use nix::dir::Dir;
 use nix::fcntl::{AtFlags, OFlag, openat};
 use nix::sys::stat::{Mode, SFlag, fstatat};
+use store_client::StoreClient;
 
 use crate::jobdir::{self, JobDir};
 use crate::limits::{REPLACED_FILES_KEPT, STRAY_NAMES_MAX, STRAY_PATHS_MAX};
@@ -103,9 +106,15 @@ fn has_database_header(dir: &Dir, name: &CString) -> bool {
         && DATABASE_HEADERS.iter().any(|known| header.starts_with(known))
 }
 
-/// Remove the kept files of replaced jobs whose time is over, or all of them. Returns whether there were any.
-pub(crate) fn remove_kept(jobs: &Path, all: bool) -> bool {
+/// Remove the kept files of replaced jobs whose time is over, or all of them, except those that a new volume is waiting for. Returns
+/// whether there were any.
+pub(crate) fn remove_kept(store: &StoreClient, jobs: &Path, all: bool) -> bool {
     let mut has_removed = false;
+    let sources = LazyCell::new(|| {
+        let (rows, _) = VOLUMES.list(store, &[]).ok()?;
+        let waiting = rows.into_iter().filter(|row| row.value.blank && !row.value.unwanted);
+        Some(Vec::from_iter(waiting.filter_map(|row| Some(row.value.copy_of?.job))))
+    });
     for id in jobdir::all(jobs).unwrap_or_default() {
         let dir = JobDir::of(jobs, &id);
         let kept = dir.kept();
@@ -113,7 +122,7 @@ pub(crate) fn remove_kept(jobs: &Path, all: bool) -> bool {
         let age = Duration::from_millis(os::clock::wall().unix_millis().saturating_sub(state.ended_ms));
         let is_recent = state.ended_ms == 0 || age < REPLACED_FILES_KEPT;
         let has_data = || age < Duration::from_hours(STRAY_DATA_HOURS) && !find(&kept, state.started_ms).is_empty();
-        if all || !(is_recent || has_data()) {
+        if (all || !(is_recent || has_data())) && sources.as_ref().is_some_and(|sources| !sources.contains(&id)) {
             let removed = disk::remove_tree(&kept);
             has_removed |= removed
                 .inspect_err(|error| log::warn!(job:% = id, error:% = error; "cannot remove a job's files"))

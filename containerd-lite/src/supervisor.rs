@@ -529,6 +529,9 @@ impl Supervisor {
             Effect::Persist(_) | Effect::Report(_) if is_suspended => {}
             Effect::Persist(record) => self.persist(job, record),
             Effect::Report(state) => {
+                if state == JobState::Up {
+                    Self::forget_last_answer(&self.last_answers, &entry.claim.spec);
+                }
                 entry.state = state;
                 self.parts.reporter.report(status(entry));
             }
@@ -776,7 +779,7 @@ impl Supervisor {
                 Ok(_) => {}
                 Err(error) => log::warn!(error:% = os::text::chain(&error); "layers not collected"),
             }
-            crate::stray::remove_kept(&tools.jobs, false);
+            crate::stray::remove_kept(&store, &tools.jobs, false);
             retain::ended_jobs(&tools.jobs, &live, os::clock::wall().unix_millis());
             if let Err(error) = tools.users.free_unnamed(&apps) {
                 log::warn!(error:% = os::text::chain(&error); "ranges of user ids not freed");

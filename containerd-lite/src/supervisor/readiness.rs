@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use host_api::discovery::{INSTANCES, InstanceState};
+use host_api::discovery::{INSTANCES, Instance, InstanceState};
 use host_types::job::JobSpec;
 use host_types::readiness::{Answer, FirstRequest, STOPPED_WHILE_STARTING};
 use host_types::{JobId, ReleaseId, ServiceName};
@@ -18,7 +18,8 @@ use crate::limits::{FIRST_REQUEST_TIMEOUT, LAST_ANSWER_KEPT, LAST_ANSWER_TIMEOUT
 use crate::shim::call;
 use crate::{container_spec, first_request};
 
-/// The last answers of stopped jobs with volumes. Their replacements start on the same host, and may have no job to be compared with.
+/// The answers of the last jobs of services, from just before their stop. A replacement that starts afterwards has no job to be compared
+/// with. Each answer is used once, so that it cannot keep failing the jobs of a release that has become the current one.
 pub(super) type LastAnswers = Arc<Mutex<BTreeMap<ServiceName, (Option<ReleaseId>, Answer, Instant)>>>;
 
 fn request_of(spec: &JobSpec) -> Option<(&ServiceName, &FirstRequest)> {
@@ -51,15 +52,24 @@ impl Supervisor {
         }
     }
 
-    /// Send a signal. Before a graceful stop, mark the log of a job that is not up, or keep the answer of one that has a volume.
+    /// Forget the last answer of the service of a job that is up.
+    pub(super) fn forget_last_answer(last: &LastAnswers, spec: &JobSpec) {
+        if let Some((service, _)) = request_of(spec) {
+            last.lock().unwrap_or_else(PoisonError::into_inner).remove(service);
+        }
+    }
+
+    /// Send a signal. Before a graceful stop, mark the log of a job that is not up, or keep the answer of a service's last job.
     pub(super) fn signal(&self, job: &JobId, signal: EndSignal) {
         let Some(entry) = self.entries.get(job) else { return };
         let (claim, tools, last) = (Arc::clone(&entry.claim), Arc::clone(&self.tools), Arc::clone(&self.last_answers));
         let (is_graceful, was_up) = (signal == EndSignal::Term, entry.job.record().announced);
-        let is_compared = is_graceful && was_up && !claim.spec.volumes.is_empty() && request_of(&claim.spec).is_some();
-        let address = self.socket(entry).filter(|_| is_compared);
+        let address = self.socket(entry).filter(|_| is_graceful && was_up && request_of(&claim.spec).is_some());
+        let store = self.parts.store.clone();
         let compare_and_signal = move || {
-            if let Some((address, (service, request))) = address.zip(request_of(&claim.spec)) {
+            if let Some((address, (service, request))) = address.zip(request_of(&claim.spec))
+                && serving(&store, service, &claim.spec).is_none()
+            {
                 let (answer, now) = (first_request::send(address, request, LAST_ANSWER_TIMEOUT), os::clock::now());
                 let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
                 last.retain(|_, (.., at)| now.since(*at) < LAST_ANSWER_KEPT);
@@ -81,17 +91,21 @@ impl Supervisor {
     }
 }
 
-/// The answer of another job of the service, preferably of another release.
-fn peer(store: &StoreClient, last: &LastAnswers, spec: &JobSpec) -> Option<Peer> {
-    let (service, request) = request_of(spec)?;
+/// An instance of the service that is up, preferably of another release.
+fn serving(store: &StoreClient, service: &ServiceName, spec: &JobSpec) -> Option<Instance> {
     let rows = INSTANCES.list(&store.clone().retry_timeout(LAST_ANSWER_TIMEOUT), &[service.as_str()]);
     let instances = rows.into_iter().flat_map(|(rows, _)| rows).map(|row| row.value);
     let serving = instances.filter(|one| one.state == InstanceState::Up && one.app.as_ref() == Some(&spec.app));
-    let Some(instance) = serving.max_by_key(|one| one.release != spec.release) else {
-        let last = last.lock().unwrap_or_else(PoisonError::into_inner);
-        let (release, answer, at) = last.get(service)?;
-        let is_recent = os::clock::now().since(*at) < LAST_ANSWER_KEPT;
-        return is_recent.then(|| Peer { answer: *answer, is_other_release: *release != spec.release });
+    serving.max_by_key(|one| one.release != spec.release)
+}
+
+/// The answer of another job of the service, preferably of another release.
+fn peer(store: &StoreClient, last: &LastAnswers, spec: &JobSpec) -> Option<Peer> {
+    let (service, request) = request_of(spec)?;
+    let Some(instance) = serving(store, service, spec) else {
+        let (release, answer, at) = last.lock().unwrap_or_else(PoisonError::into_inner).remove(service)?;
+        let is_recent = os::clock::now().since(at) < LAST_ANSWER_KEPT;
+        return is_recent.then(|| Peer { answer, is_other_release: release != spec.release });
     };
     let answer = first_request::send(instance.address.parse().ok()?, request, FIRST_REQUEST_TIMEOUT);
     Some(Peer { answer, is_other_release: instance.release != spec.release })

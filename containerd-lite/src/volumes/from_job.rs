@@ -47,7 +47,9 @@ impl Volumes {
         };
         let staged = self.stage(0)?;
         let tree = staged.tree();
-        copy_path(layers, Path::new(path), &tree, user_base)
+        // An app may not have created its directory yet. Any other path that is missing was mistyped.
+        let is_required = !claim.spec.volumes.iter().any(|mount| Path::new(&mount.path) == Path::new(path));
+        copy_path(layers, (Path::new(path), is_required), &tree, user_base)
             .and_then(|()| lchown(&tree, Some(claim.spec.uid), Some(claim.spec.gid)))
             .and_then(|()| disk::sync_filesystem(staged.path()))
             .map_err(failed)?;
@@ -61,11 +63,14 @@ impl Volumes {
     }
 }
 
-/// Copy a directory to `tree`, or a file into it. A path that the job did not have gives an empty tree.
-fn copy_path(layers: &[PathBuf], path: &Path, tree: &Path, user_base: u32) -> io::Result<()> {
+/// Copy a directory to `tree`, or a file into it. A path that the job did not have gives an empty tree, unless it is required.
+fn copy_path(layers: &[PathBuf], (path, is_required): (&Path, bool), tree: &Path, user_base: u32) -> io::Result<()> {
     let (view, root) = (View::new(), Directory::root(layers));
     let finish = |node: &Node, target: &Path| unshift(node, target, user_base);
     let (path, node) = view.resolve(&root, path, LastLink::Follow)?;
+    if node.is_none() && is_required {
+        return Err(io::Error::new(io::ErrorKind::NotFound, "the job has no such file outside its volumes"));
+    }
     if let Some(directory) = node.and_then(|node| node.directory) {
         return copy_tree(&view, directory, tree, &finish);
     }

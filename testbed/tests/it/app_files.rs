@@ -58,6 +58,10 @@ fn shared_database_outside_a_volume_is_named_and_can_be_kept() {
     let said = app.slipway_here(&["env", "set", "A=1"]).stderr;
     assert!(said.contains("a database to /app/data/notes.db"), "{said}");
     assert_eq!(page(), "no table");
+    let job = said.split("--copy ").nth(1).and_then(|rest| rest.split(':').next()).unwrap();
+    let mistyped =
+        app.slipway_here(&["volume", "attach", "typo", "web", "/app/data", "--copy", &format!("{job}:/app/dta")]);
+    assert!(mistyped.failed().contains("no such file"));
     follow(&app, &said, "--copy");
     let _ = app.slipway_here(&ADD).ok();
     assert_eq!(page(), "2", "the copy has the note, and the app can write to it");

@@ -2,13 +2,14 @@
 
 use api::cell::VOLUMES;
 use api::controller::NewAppVolume;
-use api::host::{Volume, VolumeProgress};
+use api::host::{STRAY_DATA, Volume, VolumeProgress};
 use store_client::{Repeat, Txn};
 use types::app::App;
 use types::cell::{JobPath, VolumeHome};
 use types::process::normal_path;
 use types::{ApiError, Code, VolumeName};
 
+use crate::records::cluster::hosts;
 use crate::records::jobs;
 use crate::records::state::Controller;
 
@@ -27,6 +28,12 @@ pub(super) fn reserve(
     let (job, path) = parts.ok_or_else(|| invalid("must be JOB:/PATH, with a path below the root"))?;
     let job = jobs::find(controller, app, job)?;
     let host = job.host_id.clone().ok_or_else(|| invalid("names a job that has never run"))?;
+    // A host of an earlier version keeps no files, and would create an empty volume.
+    let probe = hosts::client(controller, &host).call(&STRAY_DATA, &[job.id.as_str()], &());
+    if job.state == "up" && probe.is_err_and(|error| error.is_not_found()) {
+        let error = ApiError::new(Code::Conflict, format!("host {host} is too old to copy a job's files"));
+        return Err(error.hint("finish the upgrade of the cluster first"));
+    }
     let home = VolumeHome {
         blank: true,
         copy_of: Some(JobPath { job: job.id, path: path.to_owned() }),
