@@ -216,6 +216,14 @@ impl Pipeline<'_> {
                 let spec = ReleaseSpec { product: &product, changes, base, checks, start_timeout_ms, web_port: None };
                 self.release(&spec, build)?
             }
+            // The release is the current one, and no later build is the app's first.
+            Err(error) if error.fault() == Fault::StillStarting => {
+                if let Ok(Some(release)) = self.context.release() {
+                    self.state.pins.clone_from(&product.pins);
+                    build.setup_error = self.apply_manifest(manifest.as_ref(), &release, &product);
+                }
+                return Err(error);
+            }
             release => release?,
         };
         build.status = BuildStatus::Deployed;
@@ -267,7 +275,7 @@ impl Pipeline<'_> {
             build.status = BuildStatus::Cancelled;
             error = cancel::error();
         }
-        let state = failure::app_state(&self.context.release());
+        let state = failure::app_state(&error, &self.context.release());
         let cause = self.secrets.mask(&error.message);
         let cause = cause.lines().next().unwrap_or_default();
         build.error = Some(format!("{}; {state}", os::text::printable(cause, ERROR_CHARS_MAX)));

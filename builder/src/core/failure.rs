@@ -4,8 +4,11 @@ use types::app::Release;
 use types::{ApiError, Fault};
 
 /// Describes the app after a failed build, from the lookup of its current release.
-pub(crate) fn app_state(current: &Result<Option<Release>, ApiError>) -> String {
+pub(crate) fn app_state(error: &ApiError, current: &Result<Option<Release>, ApiError>) -> String {
     match current {
+        Ok(Some(release)) if error.fault() == Fault::StillStarting => {
+            format!("v{} is the current release, and serves once it is up", release.version)
+        }
         Ok(Some(release)) if !release.artifacts.is_empty() => {
             format!("nothing was deployed; v{} still serves", release.version)
         }

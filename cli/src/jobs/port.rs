@@ -30,7 +30,7 @@ enum Verb {
         kind: ProcessType,
         /// The port
         port: u16,
-        /// Health check: tcp, http:/PATH, or exec:COMMAND to run inside the job
+        /// Health check: tcp, http:/PATH, or exec:COMMAND to run inside the job; default removes it
         #[arg(long, value_name = "CHECK")]
         check: Option<String>,
         /// Time that a new job has to pass its check for the first time: 5m. Default: 60s
@@ -71,7 +71,10 @@ pub(crate) fn port(context: &Context, args: Ports) -> Result<()> {
         Verb::Set { kind, port, check, start_timeout, host_port, primary, options } => {
             timeout = start_timeout;
             is_primary = primary;
-            let check = check.map(|text| read(&text).map(HealthCheck::new)).transpose()?;
+            let check = match check.as_deref() {
+                Some("default") => Some(HealthCheck::unconfigured()),
+                text => text.map(|text| read(text).map(HealthCheck::new)).transpose()?,
+            };
             (kind, port, options, Some((check, host_port)))
         }
         Verb::Remove { kind, port, options } => (kind, port, options, None),
@@ -129,6 +132,7 @@ pub(crate) fn read(text: &str) -> Result<CheckKind> {
 
 fn written(check: &HealthCheck) -> String {
     match &check.kind {
+        _ if !check.is_configured() => "default".to_owned(),
         CheckKind::Tcp => "tcp".to_owned(),
         CheckKind::Http { path } => format!("http:{path}"),
         CheckKind::Exec { args } => match args.as_slice() {

@@ -2,6 +2,7 @@
 
 pub mod all_at_once;
 pub mod canary;
+mod conflict;
 pub mod in_batches;
 mod machine;
 pub mod one_by_one;
@@ -173,6 +174,8 @@ pub struct Observed {
     pub failures: Vec<Failure>,
     /// New jobs that still run, but have not started properly within their start timeout.
     pub late: Vec<Failure>,
+    /// Whether the output of a failed job [suggests](output::suggests_conflict) that it cannot run beside an old one.
+    pub suspects_conflict: bool,
     /// State of the release command, which runs before any job of the new release serves.
     pub command: Command,
     /// Percentage of new requests sent to the new release; `None` when traffic is not split.

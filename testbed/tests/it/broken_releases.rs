@@ -234,6 +234,9 @@ fn shared_unusual_apps_are_deployed_with_a_note() {
     let advice = refusal.split('`').find(|part| part.contains("--check tcp")).unwrap_or_else(|| panic!("{refusal}"));
     let _ = cluster.slipway(&Vec::from_iter(advice.split(' ').skip(1))).ok();
     let _ = set("HTTP/1.0 500 X||").ok();
+    let _ = set("HTTP/1.0 200 X||").ok();
+    let _ = app.slipway_here(&["port", "set", "web", "8080", "--check", "default"]).ok();
+    let _ = set("HTTP/1.0 500 X||").failed();
 }
 
 /// The port is open at once, and answers 502 until the app behind it has booted, as in Rails' default image.
@@ -261,12 +264,83 @@ fn shared_image_behind_a_proxy_is_up_when_its_app_answers() {
 fn shared_slow_start_with_a_volume_is_left_running() {
     let cluster = Shared::take();
     let start = "web: echo begun >> /data/starts; until [ -e /data/go ]; do sleep 0.1; done; cd /data; exec python3 -m http.server $PORT\n";
-    let app = App::from_files(&cluster, "loading", &[("requirements.txt", ""), ("Procfile", start)]);
+    let manifest = ("app.json", r#"{"scripts": {"postdeploy": "echo set up once"}}"#);
+    let app = App::from_files(&cluster, "loading", &[("requirements.txt", ""), ("Procfile", start), manifest]);
     let _ = app.slipway_here(&["volume", "attach", "data", "web", "/data"]).ok();
     let _ = app.slipway_here(&["env", "set", "SLIPWAY_START_TIMEOUT=2s"]).ok();
     let said = app.push().failed();
     assert!(said.contains("is left running") && !said.contains("rolled back"), "{said}");
+    assert!(said.contains("set up once") && said.contains("is the current release"), "{said}");
     let _ = app.slipway_here(&["run", "-v", "data:/data", "--", "touch", "/data/go"]).ok();
     let _ = cluster.wait_answer("loading", ANSWER);
     assert_eq!(app.slipway_here(&["run", "-v", "data:/data", "--", "cat", "/data/starts"]).ok(), "begun\n");
+}
+
+#[test]
+fn shared_worker_with_a_lock_is_deployed_and_a_broken_one_leaves_it_running() {
+    let cluster = Shared::take();
+    let work = "import fcntl, time\nfile = open('/data/lock', 'w')\nfcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)\ntime.sleep(9999)\n";
+    let files = [("work.py", work), ("requirements.txt", ""), ("Procfile", "worker: python3 work.py\n")];
+    let app = App::from_files(&cluster, "single", &files);
+    app.deploy(&[]);
+    let _ = app.slipway_here(&["volume", "attach", "data", "worker", "/data"]).ok();
+    let _ = app.slipway_here(&["scale", "worker=1"]).ok();
+    let out = app.slipway_here(&["env", "set", "A=1"]);
+    assert!(out.code == 0 && out.stderr.contains("the old one was stopped first"), "{out}");
+
+    let up = || {
+        let jobs = cluster.json(&["ps", "--app", "single"]);
+        jobs.as_array().unwrap().iter().find(|job| job["state"] == "up").unwrap()["id"].clone()
+    };
+    let before = up();
+    app.change(&[("work.py", "import absent\n")]);
+    assert!(app.push().failed().contains("No module named 'absent'"));
+    assert_eq!(up(), before);
+}
+
+/// Neither a sleeping app nor one whose job stops first has a running release to compare with.
+#[test]
+fn shared_broken_release_is_refused_while_no_old_job_runs() {
+    let cluster = Shared::take();
+    let app = App::from_files(&cluster, "gapped", GUNICORN.files);
+    let push = |line: &str| {
+        GUNICORN.plant(&app, line);
+        app.push()
+    };
+    assert_eq!(push("").code, 0);
+    let _ = app.slipway_here(&["scale", "web=0", "--wake"]).ok();
+    assert!(push("import absent").failed().contains("No module named 'absent'"));
+    assert_eq!(cluster.get("gapped").unwrap().status, 200);
+
+    let _ = app.slipway_here(&["deployments", "set", "strategy=one-down-one-up"]).ok();
+    assert!(push("STATUS = 500").failed().contains("but status 200 from the previous release"));
+    let _ = cluster.wait_answer("gapped", ANSWER);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_watch_outlasts_its_controller_and_can_be_turned_off() {
+    let cluster = single_host();
+    let start = "web: python3 -m http.server $PORT & until [ -e /data/$CRASH ] && [ -n \"$CRASH\" ]; do sleep 0.1; done; exit 1\n";
+    let app = App::from_files(&cluster, "watched", &[("requirements.txt", ""), ("Procfile", start)]);
+    let run = |args: &[&str]| app.slipway_here(args).ok();
+    run(&["volume", "attach", "data", "web", "/data"]);
+    app.deploy(&[]);
+    let release = || cluster.json(&["info", "--app", "watched"])["app"]["release"].clone();
+    let good = release();
+    run(&["env", "set", "CRASH=first"]);
+    let _ = cluster.slipway(&["restart", "--app", "controller"]).ok();
+    run(&["run", "-v", "data:/data", "--", "touch", "/data/first"]);
+    wait_until("the rollback", ROLLBACK, || (release() == good).then_some(()));
+
+    run(&["deployments", "set", "watch=off"]);
+    run(&["env", "set", "CRASH=second"]);
+    let bad = release();
+    run(&["run", "-v", "data:/data", "--", "touch", "/data/second"]);
+    wait_until("more crashes than a watch allows", ROLLBACK, || {
+        let jobs = cluster.json(&["ps", "--all", "--app", "watched"]);
+        let is_crash = |job: &&serde_json::Value| job["release"] == bad && job["exit_status"] == 1;
+        (jobs.as_array()?.iter().filter(is_crash).count() > 3).then_some(())
+    });
+    assert_eq!(release(), bad);
 }

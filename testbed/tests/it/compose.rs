@@ -338,7 +338,7 @@ services:
   db:
     image: "box:1"
     command: [sh, -c, "echo start >> /data/starts; until [ -e /data/go ]; do sleep 1; done; exec httpd -f -p 7000"]
-    healthcheck: {test: "nc -z 127.0.0.1 7000", interval: 1s}
+    healthcheck: {test: "test -e /data/go", interval: 1s}
     volumes: ["data:/data"]
     stop_grace_period: 0s
 volumes: {data: {}}

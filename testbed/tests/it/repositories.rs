@@ -187,6 +187,9 @@ fn wait_for_conditions(cluster: &Cluster, expected: &[Fault]) {
         (codes == expected).then_some(())
     });
     assert!(found.is_some(), "{codes:?} instead of {expected:?}");
+    for code in codes {
+        testkit::codes::record(code);
+    }
 }
 
 #[test]

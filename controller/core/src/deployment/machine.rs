@@ -9,6 +9,7 @@ use stdx::{Instant, Machine};
 use types::job::DownReason;
 use types::{Fault, ProcessType};
 
+use super::conflict::Conflict;
 use super::{
     Command, Counts, Effect, Event, Failure, Observed, Order, Pause, Plan, Reason, Waiting, canary, plan, roll,
 };
@@ -40,6 +41,7 @@ pub struct Deployer {
     /// The number of new jobs that must warm up, and the time since which they have all been up without a failure.
     warm_since: Option<(u32, Instant)>,
     failures: usize,
+    conflict: Conflict,
     /// The last observation and its time, if no action was taken since.
     last: Option<(Instant, Observed)>,
     /// The next deadline.
@@ -57,6 +59,7 @@ impl Deployer {
             healthy_since: None,
             warm_since: None,
             failures: 0,
+            conflict: Conflict::default(),
             last: None,
             due: None,
         }
@@ -82,6 +85,11 @@ impl Deployer {
     #[must_use]
     pub fn waiting(&self) -> Option<&Waiting> {
         self.waiting.as_ref()
+    }
+
+    /// Returns the process types whose old jobs were stopped early, because new ones failed beside them.
+    pub fn gave_way(&self) -> impl Iterator<Item = &ProcessType> {
+        self.conflict.gave_way.iter()
     }
 
     /// Whether the deployment has ended.
@@ -111,6 +119,7 @@ impl Deployer {
 
     /// Tracks how long the new jobs have been healthy.
     fn track_health(&mut self, now: Instant, observed: &Observed) {
+        self.conflict.observe(now, observed, self.failures);
         let failed = observed.failures.len() != self.failures;
         self.failures = observed.failures.len();
         if failed || roll::missing(observed).is_some() {
@@ -127,9 +136,14 @@ impl Deployer {
     }
 
     fn forward(&mut self, now: Instant, observed: &Observed, effects: &mut Vec<Effect>) {
-        if let Some(reason) = self.broken(observed) {
-            self.go_back(reason, effects);
-            return;
+        match self.broken(observed) {
+            Some(Reason::Crashed { .. }) if self.conflict.excuses(&self.order, observed) => {
+                if let Some(old) = self.conflict.give_way(observed) {
+                    return effects.push(Effect::SetFormations { old, new: observed.new.wanted.clone() });
+                }
+            }
+            Some(reason) => return self.go_back(reason, effects),
+            None => {}
         }
         if let Some(Failure { job, process_type, reason, .. }) = observed.late.first() {
             let why = match reason {

@@ -76,6 +76,15 @@ pub fn excerpt(log: &[String]) -> Excerpt {
     Excerpt { lines: shown, has_error: error.is_some() }
 }
 
+/// Whether a job's output is that of a program which allows only one instance. `flock -n` and its kin end without a word.
+#[must_use]
+pub fn suggests_conflict(log: &[String]) -> bool {
+    const WORDS: [&str; 7] = ["lock", "locked", "lockfile", "pidfile", "conflict", "already", "another"];
+    let lines = Vec::from_iter(excerpt(log).lines.iter().map(|line| line.to_lowercase()));
+    let has_word = |line: &String| line.split(|c: char| !c.is_alphabetic()).any(|word| WORDS.contains(&word));
+    lines.is_empty() || lines.iter().any(|line| has_word(line) || line.contains("temporarily unavailable"))
+}
+
 /// Returns a failure's message without its advice about the port, which misleads if the job's output reports an error.
 #[must_use]
 pub fn without_port_advice(message: &str) -> String {
@@ -110,6 +119,19 @@ mod tests {
         let long = "é".repeat(5_000);
         let lines = excerpt(&log(&[("TypeError: x", 1), (&long, 30)])).lines;
         assert!(lines[0] == "TypeError: x" && lines.concat().len() <= BYTES_MAX);
+    }
+
+    #[test]
+    fn conflict_is_told_from_a_broken_program() {
+        for (line, is_conflict) in [
+            ("BlockingIOError: [Errno 11] Resource temporarily unavailable", true),
+            ("ERROR: Pidfile (celerybeat.pid) already exists.", true),
+            ("409: Conflict: terminated by other getUpdates request", true),
+            ("IndentationError: expected an indented block", false),
+        ] {
+            assert_eq!(suggests_conflict(&log(&[(line, 1)])), is_conflict, "{line}");
+        }
+        assert!(suggests_conflict(&[]));
     }
 
     #[test]

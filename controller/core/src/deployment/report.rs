@@ -9,7 +9,7 @@ use core::net::SocketAddr;
 use stdx::IntoTree as _;
 use types::app::{Deployment, Image, ProcessSpec, Release};
 use types::cell::{STRAY_DATA_HOURS, StrayData};
-use types::job::DownReason;
+use types::job::{CheckKind, DownReason, HealthCheck};
 use types::process::{normal_path, quoted, volume_name};
 use types::readiness::{Answer, FirstAnswer, FirstRequest};
 use types::rollout::CommandState;
@@ -83,6 +83,7 @@ impl Report<'_> {
             } else if is_added && image.is_some() && spec.initial_count.is_none() {
                 notes.push(format!("{kind} has no jobs; to start one: `slipway scale {kind}=1 --app {app}`"));
             }
+            notes.extend(self.only_port_is_checked(kind, spec).filter(|_| is_new_code));
             if is_new_code && spec.args.is_empty() && !spec.overrides.is_empty() {
                 notes.push(format!("{kind} runs the command that was set for it: {}", self.command(spec)));
             }
@@ -105,6 +106,24 @@ impl Report<'_> {
         }));
         notes.truncate(NOTES_MAX);
         notes
+    }
+
+    /// The note about a TCP check of `web` that a longer start timeout may have brought along, as it did in 0.1.0.
+    fn only_port_is_checked(&self, kind: &ProcessType, spec: &ProcessSpec) -> Option<String> {
+        let port = spec.ports.first().filter(|_| kind.as_str() == "web" && spec.container.is_none())?;
+        let (check, plain) = (port.check.as_ref()?, HealthCheck::new(CheckKind::Tcp));
+        (*check != plain && *check == HealthCheck { start_timeout_ms: check.start_timeout_ms, ..plain }).then(|| {
+            format!(
+                "only the port of web is checked; to wait for an answer too: `slipway port set web {} --check default --app {}`",
+                port.port, self.app
+            )
+        })
+    }
+
+    /// Returns the note about process types that came up only after their old jobs had been stopped.
+    #[must_use]
+    pub fn gave_way(kind: &ProcessType) -> String {
+        format!("the new {kind} seemed unable to run beside the old one, so the old one was stopped first")
     }
 
     /// The warning about a release command that cannot see the volumes of the other process types.

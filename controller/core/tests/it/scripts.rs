@@ -2,7 +2,7 @@
 //!
 //! `begin STRATEGY OLD -> NEW [batch=N] [timeout=S] [limit=S] [settle=S] [canary=10%:60s,..] [command] [old-hosts=TYPE=N,..]
 //! [new-hosts=TYPE=N,..]` (what runs on every host, and on how many), `up`, `let go` (by routers), `gone`, `settle`, `crash N`,
-//! `exit` (with 0), `late TYPE` (`warms-up=TYPE` and `may-be-late=TYPE` are options of `begin`), `unhealthy`, `blocked on|off`, `after S`, `abort WHO`, `pause`, `resume`, `command CODE` (it ends), `die` (another controller goes on), `run` (settle to the end).
+//! `exit` (with 0), `conflict` (the output of a failed job suggests one), `late TYPE` (`warms-up=TYPE` and `may-be-late=TYPE` are options of `begin`), `unhealthy`, `blocked on|off`, `after S`, `abort WHO`, `pause`, `resume`, `command CODE` (it ends), `die` (another controller goes on), `run` (settle to the end).
 
 use std::time::Duration;
 
@@ -101,6 +101,7 @@ impl Session {
                 },
                 lived: Duration::ZERO,
             }),
+            ["conflict"] => self.cell.suspects_conflict = true,
             ["blocked", word] => self.cell.blocked = *word == "on",
             ["after", seconds] => {
                 self.now = self.now.after(Duration::from_secs(seconds.parse().unwrap()));

@@ -1,7 +1,8 @@
 //! The log tail of the job that caused a rollback, for the deployment's error.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use controller_core::deployment::output::suggests_conflict;
 use stdx::Instant;
 use types::JobId;
 use types::app::Deployment;
@@ -49,4 +50,17 @@ pub(super) fn ask(context: &Context<'_>, record: &Deployment, job: JobId) -> Log
             LogTail::None
         }
     }
+}
+
+/// Find out on another thread whether a failed job's output suggests that it cannot run beside an old job.
+pub(super) fn look_for_conflict(context: &Context<'_>, record: &Deployment, job: JobId) -> Arc<OnceLock<bool>> {
+    let result = Arc::new(OnceLock::new());
+    let (controller, record, found) = (Arc::clone(context.controller), record.clone(), Arc::clone(&result));
+    let look = move || {
+        found.get_or_init(|| log_tail::read(&controller, &record, &job).is_some_and(|log| suggests_conflict(&log)));
+    };
+    if let Err(error) = os::thread::spawn("conflict", look) {
+        log::warn!(error:% = error; "failed to start a log reader thread");
+    }
+    result
 }

@@ -187,6 +187,7 @@ impl Mirror {
             new: side(&record.new_release),
             failures: self.failures(record, since),
             late: self.late(record),
+            suspects_conflict: false,
             command: self.command(record),
             share: progress.share,
             pause: if progress.paused_by.is_some() { Pause::Paused } else { Pause::None },

@@ -1,11 +1,11 @@
 //! One deployment in progress: feeds observations to its state machine and executes the effects.
 
 use std::mem::take;
-use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use controller_core::deployment::{Command, Counts, Deployer as Moves, Effect, Event, Observed, Side};
+use controller_core::deployment::{Command, Counts, Deployer as Moves, Effect, Event, Observed, Report, Side};
 use stdx::{Instant, Machine};
 use store_client::table::Row;
 use types::app::{Deployment, DeploymentStatus};
@@ -39,6 +39,8 @@ pub(super) struct Running {
     pub(super) active: Row<DeploymentId>,
     /// The last lines of the job that it goes back for.
     words: LogTail,
+    /// Whether the first job that failed in its warm-up seems to have met an old one. The answer is there before the last failure.
+    conflict: Option<Arc<OnceLock<bool>>>,
     /// The search for data that the old jobs would take with them.
     pub(super) search: Search,
     /// The cell's revision that the machine must see before it is asked again.
@@ -85,6 +87,7 @@ impl Running {
             machine,
             active: active.clone(),
             words: LogTail::None,
+            conflict: None,
             search: Search::NotBegun,
             retry_at: None,
             timed_at: now,
@@ -118,6 +121,7 @@ impl Running {
     fn observe(&self, context: &Context<'_>, now: Instant) -> Observed {
         let mut observed = context.mirror.observe(context.routers, &self.record, self.active.created);
         (observed.step, observed.all) = self.ages(now);
+        observed.suspects_conflict = self.conflict.as_ref().is_some_and(|found| found.get() == Some(&true));
         observed
     }
 
@@ -127,7 +131,10 @@ impl Running {
         log::debug!(deployment:% = self.record.id, error:% = error; "deployment step failed; retrying");
         // The machine assumed that its effect succeeded, so reload it from the store.
         match Running::load(context.controller, &self.active) {
-            Ok(fresh) => *self = Running { words: take(&mut self.words), search: take(&mut self.search), ..fresh },
+            Ok(fresh) => {
+                let (words, search) = (take(&mut self.words), take(&mut self.search));
+                *self = Running { words, search, conflict: self.conflict.take(), ..fresh };
+            }
             Err(error) => log::warn!(error:% = error; "deployment not read"),
         }
         if !error.retryable && error.code != Code::Conflict {
@@ -169,6 +176,11 @@ impl Running {
             }
             let now = os::clock::now();
             let observed = self.observe(context, now);
+            let warms_up = &self.record.progress.warms_up;
+            if let Some(failure) = observed.failures.iter().find(|one| warms_up.contains(&one.process_type)) {
+                self.conflict
+                    .get_or_insert_with(|| log_tail::look_for_conflict(context, &self.record, failure.job.clone()));
+            }
             let mut effects = Vec::new();
             self.machine.handle(now, Event::Observed(observed.clone()), &mut effects);
             let acts = effects.iter().any(Effect::acts);
@@ -268,7 +280,7 @@ impl Running {
         let answers = context.mirror.first_answers(&self.record).into_iter();
         let notes =
             answers.filter_map(|(kind, (port, request, first))| report.first_answer(kind, port, request, first));
-        after.progress.notes.extend(notes);
+        after.progress.notes.extend(notes.chain(self.machine.gave_way().map(Report::gave_way)));
         after
     }
 

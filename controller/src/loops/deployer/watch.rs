@@ -120,7 +120,7 @@ fn undo(
     let Some(old) = report.old.filter(|_| subject.app.release.as_ref() == Some(&failed.new_release)) else {
         return Ok(change);
     };
-    if loses_resource(controller, failed, report.new, old)? {
+    if loses_volume(report.new, old) || loses_resource(controller, failed, report.new, old)? {
         return Ok(change);
     }
     let mut failed = failed.clone();
@@ -132,6 +132,14 @@ fn undo(
     let id = DeploymentId::parse(&uuid_of(&format!("{}/undo", failed.id))).expect("a UUID is an id");
     let request = DeployRequest { how: &how, by: BY, made_from: None, undoes: Some((failed.id.clone(), notes)) };
     Ok(begin(controller, tell(change, &failed), subject.app.clone(), old, id, request)?.0)
+}
+
+/// Whether the old release lacks a volume of the new one. It would start without the data, and write beside it.
+fn loses_volume(new: &Release, old: &Release) -> bool {
+    new.processes.iter().any(|(kind, spec)| {
+        let before = old.processes.get(kind);
+        before.is_some_and(|before| spec.volumes.iter().any(|volume| !before.volumes.contains(volume)))
+    })
 }
 
 /// Whether the old release lacks the credentials of one of the app's resources. It would fail, or write to another database.
