@@ -187,7 +187,7 @@ fn root_node_addon_is_compiled_without_a_download() {
         ("binding.gyp", r#"{"targets": [{"target_name": "fast", "sources": ["fast.c"]}]}"#),
         (
             "fast.c",
-            "#include <node_api.h>\nNAPI_MODULE_INIT() { napi_create_int32(env, 7, &exports); return exports; }\n",
+            "#include <uv.h>\n#include <node_api.h>\nNAPI_MODULE_INIT() { napi_create_int32(env, 7, &exports); return exports; }\n",
         ),
     ];
     let bench = Bench::new();
