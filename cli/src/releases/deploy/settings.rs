@@ -74,6 +74,11 @@ pub(super) struct SettingsFlags {
 impl SettingsFlags {
     /// The settings of the process types, and the config variables.
     pub(super) fn read(&self, context: &Context) -> Result<(Settings, Map)> {
+        self.read_with(|variables| leave_out_resources(context, variables))
+    }
+
+    /// The same, with a filter for the variables of files.
+    fn read_with(&self, filter: impl FnOnce(&mut Map) -> Result<()>) -> Result<(Settings, Map)> {
         let mut main = ProcessSettings {
             ports: self.ports.clone(),
             check: self.check.clone(),
@@ -96,7 +101,7 @@ impl SettingsFlags {
             variables.extend(env::read_file(file)?);
         }
         if !variables.is_empty() {
-            leave_out_resources(context, &mut variables)?;
+            filter(&mut variables)?;
         }
         variables.extend(self::variables("--env", &self.env)?);
         if let Some(port) = variables.remove("PORT") {

@@ -10,7 +10,7 @@ struct Line {
 }
 
 fn read(line: &str) -> Result<(Settings, Map)> {
-    Line::try_parse_from(shell_split::split(&format!("deploy {line}")).unwrap().words)?.flags.read()
+    Line::try_parse_from(shell_split::split(&format!("deploy {line}")).unwrap().words)?.flags.read_with(|_| Ok(()))
 }
 
 #[test]
