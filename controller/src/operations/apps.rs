@@ -5,7 +5,7 @@ use api::controller::Deleted;
 use api::discovery::SHARES;
 use api::objects::{
     ACTIVE_DEPLOYMENTS, APP_NAMES, APP_RELEASES, APPS, BUILDS, DELETING, DEPLOYMENTS, FORMATIONS, QUEUED_DEPLOYMENTS,
-    QUEUED_SCALES, RELEASES, REPOSITORIES, SCALES, SERVICES, TRASH,
+    QUEUED_SCALES, RELEASES, REPOSITORIES, SCALES, SERVICES, TRASH, WATCHED_DEPLOYMENTS,
 };
 use store_client::{Repeat, StoreClient, Txn};
 use types::app::App;
@@ -70,6 +70,7 @@ pub(crate) fn hide(store: &StoreClient, change: Change, app: &App) -> Result<(Ch
     let change = change.with(|txn| {
         txn.delete(&APPS.key(&[id]))
             .delete(&ACTIVE_DEPLOYMENTS.key(&[id]))
+            .delete(&WATCHED_DEPLOYMENTS.key(&[id]))
             .delete(&cell::LINKS.key(&[id]))
             .delete(&api::objects::APP_NETWORKS.key(&[id]))
             .delete_prefix(&FORMATIONS.key(&[id, ""]))
