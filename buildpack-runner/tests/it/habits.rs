@@ -61,6 +61,21 @@ fn root_django_project_has_its_own_files_its_static_ones_and_herokus_variables()
 }
 
 #[test]
+fn root_build_command_may_prepare_for_collectstatic() {
+    if !testkit::root::granted("root_build_command_may_prepare_for_collectstatic") {
+        return;
+    }
+    let files = [
+        ("requirements.txt", "django==4.2.*\n"),
+        ("manage.py", "open('data/collected', 'w')\n"),
+        ("Procfile", "web: true\n"),
+    ];
+    let command = [("SLIPWAY_BUILD_COMMAND", "mkdir data && python manage.py collectstatic")];
+    let bench = Bench::new();
+    says(&bench, &bench.build(app(&files).path(), &request(&command)), "ls data", "collected");
+}
+
+#[test]
 #[ignore = "slow: `script/test --all` runs it"]
 fn root_yarn_and_pnpm_of_every_generation_run_what_they_have_installed() {
     if !testkit::root::granted("root_yarn_and_pnpm_of_every_generation_run_what_they_have_installed") {
