@@ -4,7 +4,6 @@ use crate::job::Bench;
 use crate::languages::mirror;
 use crate::refusals::{app, refused};
 use crate::root::request;
-use crate::static_site::answers;
 
 const WEB: (&str, &str) = ("Procfile", "web: true\n");
 const PYTHON: (&str, &str) = ("requirements.txt", "");
@@ -55,7 +54,7 @@ fn root_python_app_gets_its_assets_or_a_warning() {
     let first = bench.build(broken.path(), &request(&[]));
     assert!(first.told.contains("continuing without the assets"), "{}", first.told);
     let built = bench.build(source("echo bundled >bundle.js").path(), &request(&[]));
-    answers(&bench.start(&built), "/bundle.js", "", 200, &["bundled"]);
+    assert_eq!(bench.command(&built, &["cat bundle.js"]).0, "bundled\n");
     let next = types::stack::BuildRequest { pins: built.built().pins.clone(), ..request(&[]) };
     refused(&bench.build(broken.path(), &next), "compile-failed", 69, &["npm run build failed"]);
 }

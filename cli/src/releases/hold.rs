@@ -14,11 +14,11 @@ pub(super) fn word(value: impl serde::Serialize) -> String {
 /// Says why automatic deployments are held, if they are.
 pub(super) fn note_hold(app: &App, connection: &Connection) {
     let Some(hold) = &connection.hold else { return };
-    let flag = format!("--app {}", app.name);
+    let app = &app.name;
     term::note(&hold.message);
-    term::note(&format!("`slipway repo resume {flag}` deploys the latest commit of the branch"));
+    term::note(&format!("`slipway repo resume --app {app}` deploys the latest commit of the branch"));
     if hold.paused_by.is_none() {
-        term::note(&format!("`slipway repo pause {flag}` holds all commits"));
+        term::note(&format!("`slipway repo pause --app {app}` holds all commits"));
     }
 }
 

@@ -165,7 +165,8 @@ fn shared_procfile_of_a_buildpack_yields_to_the_command_of_the_image() {
         let app = App::from_files(&cluster, name, &[("Dockerfile", &dockerfile), ("page", "one"), ("Procfile", line)]);
         assert_has(app.push(), true, &["setting SLIPWAY_NO_PROCFILE=1"]);
         app.change(&[("page", "two")]);
-        assert!(!assert_has(app.push(), true, &[]).contains("Procfile"));
+        let said = assert_has(app.push(), true, &["The Procfile is not used"]);
+        assert!(!said.contains("was not found in the image"), "{said}");
         assert_eq!(page(&cluster, name), "two");
     }
 }

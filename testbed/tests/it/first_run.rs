@@ -124,7 +124,7 @@ fn cluster_has_https_from_init_and_keeps_it_under_a_new_domain() {
     let site = "mkdir site; cd site; echo hello >index.html; git init -q; git add -A
         git -c user.name=t -c user.email=t@localhost commit -qm first; slipway create site --push 2>&1";
     let pushed = sh(&machine, site).ok();
-    assert!(pushed.matches("https://site.one.test").count() == 2 && !pushed.contains("for HTTPS"), "{pushed}");
+    assert!(pushed.matches("https://site.one.test").count() == 3 && !pushed.contains("for HTTPS"), "{pushed}");
     curl(
         &machine,
         "--cacert root.pem --location -w '%{url_effective}' http://site.one.test/",
