@@ -16,6 +16,7 @@ pub(crate) mod releases;
 pub(crate) mod resources;
 pub(crate) mod shared_volumes;
 pub(crate) mod stack;
+pub(crate) mod stray_data;
 pub(crate) mod system;
 pub(crate) mod trash;
 pub(crate) mod volume_moves;

@@ -128,7 +128,12 @@ fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, u
     let has_own_timer = progress.paused_by.is_some() || progress.share.is_some() || progress.command.is_some();
     let last = LastDeployment {
         status,
-        undone: progress.undoes.as_ref().map(|_| os::text::printable(&progress.notes.join("; "), 500)),
+        undone: progress.undoes.as_ref().map(|failed| {
+            // The first note is the cause. Of the others, only warnings are about the release that failed.
+            let notes = progress.notes.iter().enumerate().filter(|(at, note)| *at == 0 || note.starts_with("warning"));
+            let cause = os::text::printable(&Vec::from_iter(notes.map(|(_, note)| note.as_str())).join("; "), 500);
+            format!("{cause}; the failed deployment is {:.8}", failed.as_str())
+        }),
         changed_ms: time(finished_at).or(changed_ms).or_else(recorded_ms)?,
         timeout_ms: (!has_own_timer).then_some(u64::from(deploy_timeout) * 1_000),
         detail: os::text::printable(

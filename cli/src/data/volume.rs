@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use rpc::Client;
 use types::app::{App, ProcessVolume};
 use types::job::VolumeMount;
-use types::process::normal_path;
+use types::process::{normal_path, quoted};
 use types::units::format_size;
 use types::{ApiError, AppId, Fault, ProcessType, SnapshotName, VolumeName};
 
@@ -121,11 +121,21 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
             Ok(())
         }
         Verb::Attach { name, kind, path, copy, options } => {
-            if let Some(source) = copy.filter(|_| !options.dry_run) {
-                let from_job = job_and_path(&controller, &app, &kind, &source, &path)?;
-                create(&patient, &app, &name, &NewAppVolume { from_job, ..NewAppVolume::default() })?;
-            }
-            attach(context, &controller, &app, &options, &name, &kind, path)
+            let command = format!("slipway volume attach {name} {kind} {} --app {}", quoted(&[&path]), app.name);
+            let Some(source) = copy.filter(|_| !options.dry_run) else {
+                let offer = offer_to_copy(&controller, &app, (&name, &kind, &path)).filter(|_| !options.dry_run);
+                attach(context, &controller, &app, &options, &name, &kind, path)?;
+                offer.iter().for_each(|offer| term::note(offer));
+                return Ok(());
+            };
+            let from_job = job_and_path(&controller, &app, &kind, &source, &path)?;
+            create(&patient, &app, &name, &NewAppVolume { from_job, ..NewAppVolume::default() })?;
+            attach(context, &controller, &app, &options, &name, &kind, path).inspect_err(|_| {
+                term::note(&format!(
+                    "warning: a job that was restarted lacks the files; the volume {name} has them, or gets them at its \
+                     first use: `{command}` tries again"
+                ));
+            })
         }
         Verb::Detach { name, kind, options } => detach(context, &controller, &app, &options, &name, &kind),
         Verb::Snapshot { name, snapshot } => snapshot_of(context, &patient, &app, &name, snapshot),
@@ -285,6 +295,19 @@ fn job_and_path(controller: &Client, app: &App, kind: &ProcessType, typed: &str,
         bail!(error.hint(format!("name it with `--copy JOB`; `slipway ps -A --app {}` lists them", app.name)));
     };
     Ok(format!("{}:{path}", job.id))
+}
+
+/// The note for a volume that is about to hide a directory of a running job. Only a note depends on it, so errors give none.
+fn offer_to_copy(controller: &Client, app: &App, (name, kind, path): (&str, &ProcessType, &str)) -> Option<String> {
+    let jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &()).ok()?;
+    let job = jobs.iter().find(|job| job.process_type == *kind && job.state == "up")?;
+    let (source, aside) =
+        (quoted(&[format!("{}:{path}", job.id.short())]), quoted(&[format!("{}-old", normal_path(path))]));
+    Some(format!(
+        "files that the previous job wrote to {path} were not copied; to get them within 10 minutes: \
+         `slipway volume attach {name}-old {kind} {aside} --copy {source} --app {}`",
+        app.name
+    ))
 }
 
 fn attach(

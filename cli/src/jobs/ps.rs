@@ -173,6 +173,7 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
             term::note(&format!("scaling {kind}: {old} -> {count}"));
         }
     }
+    scale.notes.iter().for_each(|note| term::note(note));
     if !args.no_wait {
         wait_for_counts(&controller, &app, &scale.release, &scale.new_processes, Duration::from_secs(args.timeout))?;
         let took = os::clock::now().since(start);

@@ -14,8 +14,8 @@ use types::rollout::WhenBusy;
 
 use crate::endpoints::releases::none_yet;
 use crate::operations::deployments::queue;
-use crate::operations::formations;
 use crate::operations::previews::sleep::need_awake;
+use crate::operations::{formations, stray_data};
 use crate::records::change::{Change, json, now_text};
 use crate::records::formations::Counts;
 use crate::records::lookup::deployment_under_way;
@@ -71,7 +71,8 @@ pub(crate) fn scale(controller: &Controller, call: &Call, new: &NewScale) -> Res
             return Err(error.hint("`slipway deployments abort` aborts the one in progress"));
         }
     }
-    formations::rescale(controller, call.into(), call.param(0), call.param(1), new)
+    let notes = stray_data::before_scaling(controller, call.param(0), new).unwrap_or_default();
+    Ok(ScaleRequest { notes, ..formations::rescale(controller, call.into(), call.param(0), call.param(1), new)? })
 }
 
 /// Let a change of counts wait for the end of the app's deployments, if there are any.
@@ -106,6 +107,7 @@ fn queue(controller: &Controller, call: &Call, new: &NewScale) -> Result<Option<
             app: app.id.clone(),
             old_tags: flynn::tags(&app, &release),
             new_tags: flynn::tags(&after, &release),
+            notes: Vec::new(),
             release: release.id,
             state: ScaleState::Pending,
             old_processes: Counts::new(),
@@ -144,6 +146,7 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
             old_processes: old,
             old_tags: flynn::tags(&app, &release),
             new_tags: flynn::tags(&app, &release),
+            notes: Vec::new(),
             created_at: now.clone(),
             updated_at: now,
         };

@@ -138,6 +138,7 @@ pub(crate) fn change(
             new_processes: new,
             old_tags: flynn::tags(&before, &release),
             new_tags: flynn::tags(&app, &release),
+            notes: Vec::new(),
             created_at: now.clone(),
             updated_at: now,
         };

@@ -38,22 +38,15 @@ fn process_type_that_sleeps_wakes_for_whoever_waits_in_its_newest_release() {
     assert_eq!(app.wake.values().copied().collect::<Vec<_>>(), [Wake { count: 2, idle_s: 60 }]);
     assert_eq!(wanted(&world).len(), 1, "requests for it are to wait");
 
-    // New code must show that it starts.
+    // A new release must show that it starts.
     let code = world.release("blog", &["web", "worker"], &[]);
     world.ended(&world.deploy("blog", &code).unwrap());
     world.wait_up("blog", &code, 2);
     scale(&world, &code, "web", 0, 60).unwrap();
     wait_until("nothing runs", LIMIT, || world.jobs("blog").is_empty().then_some(()));
 
-    // Another deployment wakes nobody.
-    let second = NewRelease {
-        app_id: "blog".into(),
-        artifacts: code.artifacts.iter().map(ToString::to_string).collect(),
-        processes: code.processes.clone(),
-        env: [("NEW".into(), "1".into())].into(),
-        ..NewRelease::default()
-    };
-    let second = world.client.call(&endpoints::RELEASE_CREATE, &[], &second).unwrap();
+    // A rollback wakes nobody.
+    let second = first;
     world.ended(&world.deploy("blog", &second).unwrap());
     assert_eq!((world.jobs("blog").len(), wanted(&world).len()), (0, 1));
 

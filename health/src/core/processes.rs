@@ -178,7 +178,7 @@ fn of_deployment(objects: &Objects, id: &AppId, deployment: &LastDeployment, now
             (
                 Fault::ReleaseRolledBack,
                 format!("{app}: {cause}"),
-                "has the output of its job; fix the cause and deploy again",
+                "lists it, and its verb `show` has the output of its job; fix the cause and deploy again",
             )
         }
         DeploymentStatus::Failed => {

@@ -42,6 +42,7 @@ fn shared_release_command_gets_its_volume_and_run_says_that_it_has_none() {
     assert_eq!(app.push().code, 0);
     let said = app.slipway_here(&["volume", "attach", "data", "web", "/app/data"]).stderr;
     assert_eq!(cluster.get("migrated").unwrap().body, "no table");
+    assert!(said.contains("were not copied"), "{said}");
     follow(&app, &said, "attach data release");
     assert_eq!(cluster.get("migrated").unwrap().body, "0");
     let said = app.slipway_here(&["run", "--", "python3", "notes.py", "add"]).stderr;
@@ -69,6 +70,8 @@ fn shared_database_outside_a_volume_is_named_and_can_be_kept() {
     // The files of the running job.
     let _ = app.slipway_here(&["volume", "detach", "web-app-data", "web"]).ok();
     let _ = app.slipway_here(&ADD).ok();
+    let said = app.slipway_here(&["scale", "web=1", "--wake"]).stderr;
+    assert!(said.contains("a database to /app/data/notes.db"), "{said}");
     let attach = |name| app.slipway_here(&["volume", "attach", name, "web", "/app/data", "--copy"]);
     assert!(attach("web-app-data").failed().contains("exists"));
     let out = attach("fresh");

@@ -65,6 +65,46 @@ pub struct Report<'a> {
     pub image: Option<&'a Image>,
 }
 
+/// Returns the warnings about the data that a job has written outside its volumes, if `release` runs next. `copied` are the paths that new volumes
+/// start with.
+#[must_use]
+pub fn stray_data(
+    (app, release, image): (&AppName, &Release, Option<&Image>),
+    (kind, job): (&ProcessType, &JobId),
+    found: &[StrayData],
+    copied: &[&str],
+) -> Vec<String> {
+    let is_below = |path: &str, top: &str| {
+        path.strip_prefix(normal_path(top).as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    let mounts = release.processes.get(kind).map(|spec| spec.volumes.as_slice()).unwrap_or_default();
+    let home = image.map_or(APP_DIR, |image| image.working_dir.as_str());
+    let mut warnings = BTreeMap::new();
+    for StrayData { path, is_database } in
+        found.iter().filter(|data| !copied.iter().any(|top| is_below(&data.path, top)))
+    {
+        let directory = if *is_database { path.rsplit_once('/').map_or("", |(directory, _)| directory) } else { path };
+        // A volume there would hide the app's code.
+        let has_code = directory.is_empty() || is_below(home, directory);
+        let is_mounted = mounts.iter().any(|mount| is_below(directory, &mount.path));
+        let (source, target, then) = match (has_code, is_mounted) {
+            (true, _) => (path.as_str(), "/data".into(), ", and point the app to that directory"),
+            (false, true) => (directory, format!("{directory}-old"), ", and move them into the volume"),
+            (false, false) => (directory, directory.into(), ""),
+        };
+        let (name, target) = (volume_name(kind, &target), quoted(&[&target]));
+        let copy = quoted(&[format!("{}:{source}", job.short())]);
+        let what = if *is_database { "a database" } else { "uploads" };
+        warnings.entry(source).or_insert(format!(
+            "warning: {kind} has written {what} to {}, outside any volume, and its new job starts without these files\n  \
+             they are kept for {STRAY_DATA_HOURS} hours; to keep them for good: \
+             `slipway volume attach {name} {kind} {target} --copy {copy} --app {app}`{then}",
+            quoted(&[path])
+        ));
+    }
+    warnings.into_values().collect()
+}
+
 impl Report<'_> {
     /// Returns the warnings and choices that are known before the deployment starts.
     #[must_use]
@@ -138,43 +178,6 @@ impl Report<'_> {
              to mount it: `slipway volume attach {name} release {path} --app {}`",
             self.app
         ))
-    }
-
-    /// Returns the warnings about the data that an old job has written outside its volumes. `copied` are the paths that new volumes
-    /// start with.
-    #[must_use]
-    pub fn stray_data(&self, kind: &ProcessType, job: &JobId, found: &[StrayData], copied: &[&str]) -> Vec<String> {
-        let is_below = |path: &str, top: &str| {
-            path.strip_prefix(normal_path(top).as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        let mounts = self.new.processes.get(kind).map(|spec| spec.volumes.as_slice()).unwrap_or_default();
-        let home = self.image.map_or(APP_DIR, |image| image.working_dir.as_str());
-        let mut warnings = BTreeMap::new();
-        for StrayData { path, is_database } in
-            found.iter().filter(|data| !copied.iter().any(|top| is_below(&data.path, top)))
-        {
-            let directory =
-                if *is_database { path.rsplit_once('/').map_or("", |(directory, _)| directory) } else { path };
-            // A volume there would hide the app's code.
-            let has_code = directory.is_empty() || is_below(home, directory);
-            let is_mounted = mounts.iter().any(|mount| is_below(directory, &mount.path));
-            let (source, target, then) = match (has_code, is_mounted) {
-                (true, _) => (path.as_str(), "/data".into(), ", and point the app to that directory"),
-                (false, true) => (directory, format!("{directory}-old"), ", and move them into the volume"),
-                (false, false) => (directory, directory.into(), ""),
-            };
-            let (name, target) = (volume_name(kind, &target), quoted(&[&target]));
-            let copy = quoted(&[format!("{}:{source}", job.short())]);
-            let what = if *is_database { "a database" } else { "uploads" };
-            warnings.entry(source).or_insert(format!(
-                "warning: {kind} has written {what} to {}, outside any volume, and its new job starts without these files\n  \
-                 they are kept for {STRAY_DATA_HOURS} hours; to keep them for good: \
-                 `slipway volume attach {name} {kind} {target} --copy {copy} --app {}`{then}",
-                quoted(&[path]),
-                self.app
-            ));
-        }
-        warnings.into_values().collect()
     }
 
     /// Returns the note about the port that a host chose.

@@ -49,7 +49,7 @@ pub(super) fn reserve(
     if !is_free || !controller.store.txn(VOLUMES.put_in(txn, &id, &home), Repeat::Harmless)?.succeeded {
         let error =
             ApiError::new(Code::ObjectExists, format!("volume {name} exists, and only a new one gets a job's files"));
-        return Err(error.hint("choose another name"));
+        return Err(error.hint("leave out --copy to mount it with the files that it has, or choose another name"));
     }
     Ok(VolumeProgress::Volume(Volume {
         name: volume.clone(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::cell::VOLUMES;
-use api::host::STRAY_DATA;
+use controller_core::deployment::{self, Report};
 use stdx::Instant;
 use types::app::Deployment;
 use types::{ApiError, JobId, ProcessType};
@@ -12,16 +12,9 @@ use super::Message;
 use super::execute::Subject;
 use super::running::Context;
 use crate::limits::STRAY_DATA_WAIT;
-use crate::records::cluster::hosts;
+use crate::operations::stray_data::{self, JOBS_MAX, WARNINGS_MAX};
 use crate::records::jobs::template;
 use crate::records::state::Controller;
-
-/// The jobs of each process type that are asked, and the warnings that are kept. Jobs of one type seldom differ.
-const JOBS_MAX: usize = 3;
-const WARNINGS_MAX: usize = 6;
-
-/// The longest path that a warning names.
-const PATH_BYTES_MAX: usize = 300;
 
 /// The state of the question.
 #[derive(Debug, Default)]
@@ -64,9 +57,7 @@ fn warnings(
     kind: &ProcessType,
     job: &JobId,
 ) -> Result<Vec<String>, ApiError> {
-    let Some(host) = job.host() else { return Ok(Vec::new()) };
-    let found =
-        hosts::client(controller, &host).timeout(Some(STRAY_DATA_WAIT)).call(&STRAY_DATA, &[job.as_str()], &())?;
+    let found = stray_data::of_job(controller, job);
     let specs = subject.new.0.processes.iter().filter(|_| !found.is_empty());
     let mut copied = Vec::new();
     for mount in specs.flat_map(|(kind, spec)| template::volumes(&subject.app, kind, spec)) {
@@ -74,9 +65,6 @@ fn warnings(
         copied.extend(source.filter(|source| source.job == *job).map(|source| source.path));
     }
     let copied = Vec::from_iter(copied.iter().map(String::as_str));
-    // The job has chosen these names.
-    let found = Vec::from_iter(
-        found.into_iter().filter(|data| data.path.len() <= PATH_BYTES_MAX && !data.path.contains(char::is_control)),
-    );
-    Ok(subject.report(record).stray_data(kind, job, &found, &copied))
+    let Report { app, new, image, .. } = subject.report(record);
+    Ok(deployment::stray_data((app, new, image), (kind, job), &found, &copied))
 }

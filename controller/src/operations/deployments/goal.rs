@@ -27,10 +27,10 @@ pub(super) fn set(
     }
     let old = deployment.old_release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
     let old = old.map(|row| row.value);
-    // New code must show that it starts. The app falls asleep again after its idle time.
-    let is_new_code =
-        |old: &Release| old.version < release.version && old.artifacts.first() != release.artifacts.first();
-    if old.as_ref().is_some_and(|old| !old.artifacts.is_empty() && is_new_code(old)) && app.preview.is_none() {
+    // A new release must show that it starts. The app falls asleep again after its idle time.
+    if old.as_ref().is_some_and(|old| !old.artifacts.is_empty() && old.version < release.version)
+        && app.preview.is_none()
+    {
         let woken = awake(app, &deployment.processes).into_iter();
         deployment.processes.extend(woken.filter(|(kind, _)| release.processes.contains_key(kind)));
     }

@@ -347,6 +347,9 @@ pub struct ScaleRequest {
     /// The new required host tags, by process type.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub new_tags: BTreeMap<ProcessType, Map>,
+    /// Warnings for the caller. Only the response to the request has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// Creation time (RFC 3339).
     #[serde(default)]
     pub created_at: Option<String>,
