@@ -151,7 +151,7 @@ fn cluster_three_hosts_fail_nothing_while_daemons_and_system_apps_restart() {
 
     let requests = finish(loads, host);
     let rows: u64 = database.sql(host, "select count(*) from requests").ok().trim().parse().unwrap();
-    assert_eq!(rows, requests + 3, "each load began after one request of its own");
+    assert_eq!(rows, requests + 6, "each job and each load began with one request of its own");
     assert_eq!(jobs(host, "names"), before);
     let generation = |view: View| view.state.unwrap().generation;
     assert_eq!(generation(database.until(host, View::is_settled)), generation(view), "no failover");
