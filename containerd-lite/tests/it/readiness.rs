@@ -47,7 +47,7 @@ fn spec(has_volume: bool) -> JobSpec {
     serde_json::from_value(spec).unwrap()
 }
 
-/// What happens to the job in ten minutes, each with its second.
+/// The job's outcomes in ten minutes, each with its second.
 fn outcomes(program: Program, peer: Option<Peer>) -> Vec<(Outcome, u64)> {
     let mut job = Job::new(&spec(program.has_volume), Record::default(), Rng::new(1));
     let mut events = vec![Event::Started { run: 1 }, Event::Created { run: 1 }, Event::Prepared { run: 1 }];

@@ -11,7 +11,7 @@ use types::ProcessType;
 use super::roll::count;
 use super::{Counts, Observed, Order, Pause};
 
-/// What is known about the failures of new jobs with and without old ones.
+/// Failures of new jobs so far, with and without old ones.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Conflict {
     /// The time since which the process types that fail have no old jobs.
