@@ -182,6 +182,12 @@ pub const COPY_STEP_BYTES: u64 = 64 << 20;
 /// Maximum time that jobs are frozen for a snapshot: less than a health check takes to fail.
 pub const FREEZE_MAX: Duration = Duration::from_secs(2);
 
+/// Time that a copy of a volume waits for jobs that are starting or stopping.
+pub const SETTLE_MAX: Duration = Duration::from_secs(30);
+
+/// Poll interval of that wait.
+pub const SETTLE_POLL: Duration = Duration::from_millis(100);
+
 /// Maximum copy passes over a volume that its jobs keep changing.
 pub const COPY_ROUNDS: u32 = 8;
 

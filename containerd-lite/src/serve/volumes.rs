@@ -115,6 +115,17 @@ pub(super) struct FrozenJobs<'a> {
     paused: Vec<Cgroup>,
 }
 
+impl FrozenJobs<'_> {
+    /// Drop the groups of jobs that have exited. Only before the copy: a job that exits during it may have written.
+    fn forget_exited(&mut self) {
+        for group in self.groups.extract_if(.., |group| group.pids().is_empty()) {
+            // The group may be gone already.
+            let _ = group.thaw();
+        }
+        self.paused.retain(|group| !group.pids().is_empty());
+    }
+}
+
 impl Frozen for FrozenJobs<'_> {
     fn holds(&self) -> bool {
         // Stopping a job thaws it, so that it can exit.
@@ -125,7 +136,9 @@ impl Frozen for FrozenJobs<'_> {
 impl Drop for FrozenJobs<'_> {
     fn drop(&mut self) {
         for group in &self.groups {
-            if let Err(error) = group.thaw() {
+            if let Err(error) = group.thaw()
+                && !group.pids().is_empty()
+            {
                 log::error!(error:% = os::text::chain(&error); "cannot thaw a frozen job");
             }
         }
@@ -148,10 +161,17 @@ pub(super) fn hold<'a>(agent: &'a Agent, name: &VolumeName) -> Result<FrozenJobs
             continue;
         }
         let frozen = group.freeze();
+        // The group of a job that has just exited is empty or gone, before its status says so.
+        if frozen.is_err() && group.pids().is_empty() {
+            continue;
+        }
         still.groups.push(group);
         frozen.map_err(|error| internal(&error))?;
     }
-    let stands = || still.holds().then_some(());
+    let stands = || {
+        still.forget_exited();
+        still.holds().then_some(())
+    };
     match os::clock::wait_for(FREEZE_MAX, stands) {
         Some(()) => Ok(still),
         None => Err(ApiError::retryable(Code::Timeout, format!("the jobs that use volume {name} cannot be frozen"))),

@@ -25,7 +25,7 @@ use os::file::{Durability, FileError};
 use super::Volumes;
 use super::copy::{Copied, CopyError, Rounds, copy};
 use crate::disk::{self, DiskError};
-use crate::limits::{COPY_ROUNDS, COPY_STEP_BYTES, FREEZE_MAX};
+use crate::limits::{COPY_ROUNDS, COPY_STEP_BYTES, FREEZE_MAX, SETTLE_MAX, SETTLE_POLL};
 use crate::stored::{StoredSnapshot, VERSION};
 use crate::tree::{self, TreeError};
 
@@ -209,8 +209,7 @@ impl Volumes {
                 // Much may have changed meanwhile: do another pass before freezing.
                 continue;
             }
-            let _nobody_new = self.still.lock().unwrap_or_else(PoisonError::into_inner);
-            let held = hold().map_err(SnapshotError::Refused)?;
+            let (_nobody_new, held) = self.hold_users(hold)?;
             let begun = os::clock::now();
             let until = begun.after(FREEZE_MAX);
             let last = copy(tree::open(source)?, &tree::open(tree)?, &mut rounds, &mut |_| os::clock::now() < until);
@@ -224,6 +223,20 @@ impl Volumes {
             }
         }
         Err(SnapshotError::Restless(volume.clone()))
+    }
+
+    /// Freeze a volume's users and keep new ones out. A user that is starting or stopping cannot be frozen, so it is waited for.
+    fn hold_users<H>(&self, hold: &dyn Fn() -> Result<H, ApiError>) -> Result<(MutexGuard<'_, ()>, H), SnapshotError> {
+        let until = os::clock::now().after(SETTLE_MAX);
+        loop {
+            let nobody_new = self.still.lock().unwrap_or_else(PoisonError::into_inner);
+            match hold() {
+                Ok(held) => return Ok((nobody_new, held)),
+                Err(error) if error.code == Code::Conflict && os::clock::now() < until => drop(nobody_new),
+                Err(error) => return Err(SnapshotError::Refused(error)),
+            }
+            os::clock::pause(SETTLE_POLL);
+        }
     }
 
     /// Create a volume, empty or from a snapshot. An existing volume is replaced only if `may_replace` allows it; no

@@ -160,6 +160,20 @@ fn a_copy_during_which_somebody_was_let_go_is_made_again() {
 }
 
 #[test]
+fn a_copy_waits_for_a_job_that_is_starting() {
+    let dir = testkit::TempDir::new("starting");
+    let volumes = Volumes::open(dir.path()).unwrap();
+    fs::create_dir(dir.path().join("data")).unwrap();
+    let attempts = Cell::new(0);
+    let hold = || match attempts.replace(attempts.get() + 1) {
+        0 | 1 => Err(ApiError::retryable(Code::Conflict, "a job is starting")),
+        _ => Ok(Nobody),
+    };
+    volumes.snapshot(&name("data"), None, &hold, &mut always).unwrap();
+    assert_eq!(attempts.get(), 3);
+}
+
+#[test]
 fn a_second_copy_at_the_same_time_is_told_to_wait() {
     let dir = testkit::TempDir::new("turns");
     let volumes = Volumes::open(dir.path()).unwrap();
