@@ -225,8 +225,6 @@ fn check_folders(faults: &mut Vec<String>) {
         "net",
         "gitd",
         "buildpack-runner",
-        "dockerfile",
-        "compose",
         "dashboard",
         "pg-appliance",
         "testbed",
