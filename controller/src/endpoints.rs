@@ -1,6 +1,6 @@
 //! The HTTP and gRPC API, in one directory per subject. [`table`] registers every endpoint.
 //!
-//! This layer imports `records` and `operations`, and nothing from `loops`.
+//! This layer imports `records` and `changes`, and nothing from `loops`.
 
 pub(crate) mod access;
 mod apps;

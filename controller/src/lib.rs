@@ -9,7 +9,7 @@
 //! cell watch -> mirror -> controller_core::deployment -> transactions     (the leader among controllers)
 //! events watch -> buffer in memory -> streams
 //! ```
-//! Layers, each importing only those below it: `endpoints` and `loops`, then `operations`, then `records`.
+//! Layers, each importing only those below it: `endpoints` and `loops`, then `changes`, then `records`.
 //!
 //! Invariants: every change is one transaction with its events, numbered without gaps; one active deployment per app; env values never
 //! enter events or logs; an object is deleted with all its dependents or not at all. Failure model: crash-only; the next leader resumes
@@ -18,18 +18,18 @@
 //! `controller-core`.
 #![forbid(unsafe_code)]
 
+mod changes;
 mod endpoints;
 mod limits;
 mod loops;
-mod operations;
 mod records;
 mod run;
 
-pub use endpoints::routes::acme::check_acme;
-pub use limits::GRACE_MS;
-pub use operations::system::{
+pub use changes::system::{
     InstallError, SystemApp, install_dashboard_route, install_receiver_route, install_system_app,
 };
+pub use endpoints::routes::acme::check_acme;
+pub use limits::GRACE_MS;
 pub use records::apps::system::META_CRITICAL;
 pub use records::jobs::template::formation;
 pub use records::resources::datastores::install_providers;

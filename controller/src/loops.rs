@@ -1,6 +1,6 @@
 //! Background loops. Every controller runs them, and most act only while their controller is the leader.
 //!
-//! This layer imports `records` and `operations`, and nothing from `endpoints`.
+//! This layer imports `records` and `changes`, and nothing from `endpoints`.
 
 mod autoscale;
 pub(crate) mod datastores;

@@ -1,6 +1,6 @@
 //! Typed access to the store: lookups, the change transaction, and the views that are kept in memory.
 //!
-//! This is the lowest layer. It imports nothing from `operations`, `endpoints` or `loops`.
+//! This is the lowest layer. It imports nothing from `changes`, `endpoints` or `loops`.
 
 pub(crate) mod apps;
 pub(crate) mod audit;

@@ -19,8 +19,8 @@ use types::retention::ClusterRetention;
 use types::rollout::Rollout;
 use types::{ApiError, AppId, AppName, Fault, ServiceName};
 
-use crate::operations;
-use crate::operations::container::META_PREFIX;
+use crate::changes;
+use crate::changes::container::META_PREFIX;
 use crate::records::apps::{self, services, system};
 use crate::records::change::{Change, json, now_text};
 use crate::records::jobs::template::{is_system, service_name};
@@ -227,12 +227,12 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
         datastores::refuse(&app, "resource remove")?;
     }
     if app.preview.is_some() {
-        return operations::previews::end(controller, call.into(), &app, "it was deleted");
+        return changes::previews::end(controller, call.into(), &app, "it was deleted");
     }
     if !call.flag("purge") {
-        return operations::trash::delete::unshared_app(controller, call.into(), &app);
+        return changes::trash::delete::unshared_app(controller, call.into(), &app);
     }
-    let deleted = operations::apps::remove(controller, call.into(), &app)?;
-    operations::trash::purge::belongings(controller, call.into(), &app.id)?;
+    let deleted = changes::apps::remove(controller, call.into(), &app)?;
+    changes::trash::purge::belongings(controller, call.into(), &app.id)?;
     Ok(deleted)
 }

@@ -19,7 +19,7 @@ use types::route::RouteKind;
 use types::{ApiError, Fault};
 
 use self::execute::Executor;
-use crate::operations::deployments::queue;
+use crate::changes::deployments::queue;
 use crate::records::lookup::deployment_under_way;
 use crate::records::routes;
 use crate::records::state::Controller;

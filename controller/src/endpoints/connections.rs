@@ -12,8 +12,8 @@ use types::access::Role;
 use types::app::App;
 use types::{ApiError, Code};
 
+use crate::changes::deployments::queue;
 use crate::endpoints::routes::certificates;
-use crate::operations::deployments::queue;
 use crate::records::change::{By, Change, json};
 use crate::records::state::Controller;
 use crate::records::{audit, connections, routes};

@@ -7,8 +7,8 @@ use types::access::Role;
 use types::app::{Deployment, DeploymentStatus};
 use types::{ApiError, DeploymentId, Fault};
 
-use crate::operations;
-use crate::operations::deployments::{DeployRequest, queue};
+use crate::changes;
+use crate::changes::deployments::{DeployRequest, queue};
 use crate::records::apps::services;
 use crate::records::change::Change;
 use crate::records::ids::{id_taken, new_id};
@@ -43,7 +43,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewDeployment) 
     if new.id.is_empty() {
         return Err(ApiError::invalid("id", "is required: the release to deploy"));
     }
-    crate::operations::previews::sleep::need_awake(controller, &controller.app(call.param(0))?.value)?;
+    crate::changes::previews::sleep::need_awake(controller, &controller.app(call.param(0))?.value)?;
     let id = DeploymentId::parse(&new_id(&new.deployment)?).expect("a UUID is an id");
     let (deployment, _) = controller.writer.commit(call, || {
         let app = controller.app(call.param(0))?.value;
@@ -53,10 +53,10 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewDeployment) 
             return if is_same { Ok((Change::new(), known)) } else { Err(id_taken("deployment", id.as_str())) };
         }
         let release = controller.release_of(&app, &new.id)?.value;
-        operations::shared_volumes::check_start(controller, call.by(), &app, &release)?;
+        changes::shared_volumes::check_start(controller, call.by(), &app, &release)?;
         // A release of a time before names were claimed.
         let change = services::claim(&controller.store, Change::new(), &app, services::of_release(&app, &release))?;
-        operations::deployments::begin(
+        changes::deployments::begin(
             controller,
             change,
             app,
@@ -105,7 +105,7 @@ fn change(
 pub(crate) fn abort(controller: &Controller, call: &Call, by: &AbortDeployment) -> Result<Deployment, ApiError> {
     let why = Fault::DeployAborted.stamp(&format!("aborted by {}", named(call, by)));
     change(controller, call, |deployment| {
-        operations::deployments::turn_back(deployment, &why);
+        changes::deployments::turn_back(deployment, &why);
         Ok(())
     })
 }

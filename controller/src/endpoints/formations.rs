@@ -12,10 +12,10 @@ use types::ApiError;
 use types::app::Formation;
 use types::rollout::WhenBusy;
 
+use crate::changes::deployments::queue;
+use crate::changes::previews::sleep::need_awake;
+use crate::changes::{formations, stray_data};
 use crate::endpoints::releases::none_yet;
-use crate::operations::deployments::queue;
-use crate::operations::previews::sleep::need_awake;
-use crate::operations::{formations, stray_data};
 use crate::records::change::{Change, json, now_text};
 use crate::records::formations::Counts;
 use crate::records::lookup::deployment_under_way;

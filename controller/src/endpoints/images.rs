@@ -11,7 +11,7 @@ use rpc_server::serve::Call;
 use types::access::Role;
 use types::{ApiError, ArtifactId};
 
-use crate::operations::images::{self, Needs};
+use crate::changes::images::{self, Needs};
 use crate::records::state::Controller;
 
 /// `GET /images`. Which apps have or need one is for those alone who may see all apps.

@@ -10,9 +10,9 @@ use rpc_server::serve::Call;
 use types::ApiError;
 
 use self::attempt::Attempt;
+use crate::changes::imports::{self, core};
 use crate::endpoints::apps;
 use crate::endpoints::images::artifacts;
-use crate::operations::imports::{self, core};
 use crate::records::change;
 use crate::records::ids::{id_taken, new_id};
 use crate::records::state::Controller;

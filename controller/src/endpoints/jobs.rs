@@ -24,9 +24,9 @@ use types::job::{FORGE_TYPE, JobSpec, PlatformAccess, Stdio};
 use types::preview::PreviewPhase;
 use types::{ApiError, AppId, ArtifactId, Code, Fault, ProcessType};
 
+use crate::changes::images;
+use crate::changes::previews::sleep::need_awake;
 use crate::limits::{COMMIT_TRIES_MAX, PLACEMENT_WAIT, PLACEMENT_WAIT_MAX, WAITING_MAX};
-use crate::operations::images;
-use crate::operations::previews::sleep::need_awake;
 use crate::records::ids::{id_taken, new_id};
 use crate::records::jobs::{self, convert, template, view};
 use crate::records::lookup::find_app_by_id;

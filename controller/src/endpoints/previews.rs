@@ -15,9 +15,9 @@ use types::preview::{Preview, PreviewPhase, PreviewSettings};
 use types::route::RouteKind;
 use types::{ApiError, Fault};
 
+use crate::changes::previews::{self as changes, route};
 use crate::endpoints::apps::change_app;
 use crate::endpoints::routes::certificates;
-use crate::operations::previews::{self as operations, route};
 use crate::records::change::Change;
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
@@ -32,7 +32,7 @@ pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller
         .on(&endpoints::PREVIEW_SETTINGS_SET, |c, call, body| set(c, call, &body))
         .on(&endpoints::PREVIEW_SETTINGS_DELETE, |c, call, ()| turn_off(c, call))
         .on(&endpoints::PREVIEW_CREATE, |c, call, body| {
-            operations::open(c, call.into(), &c.app(call.param(0))?.value.id, &body)
+            changes::open(c, call.into(), &c.app(call.param(0))?.value.id, &body)
         })
         .on(&endpoints::PREVIEW_DELETE, |c, call, ()| end(c, call))
         .on(&endpoints::PREVIEW_BRANCHES, |c, call, ()| branches(c, call))
@@ -93,7 +93,7 @@ fn set(controller: &Controller, call: &Call, change: &PreviewSettingsChange) -> 
     let password = change.password.filter(|is_on| *is_on).map(|_| os::entropy::secret()[..PASSWORD_DIGITS].to_owned());
     let parent = change_app(controller, call, |parent| {
         check_ordinary(parent, "have previews")?;
-        operations::check_hosts(controller)?;
+        changes::check_hosts(controller)?;
         let old = parent.previews.as_deref().cloned().unwrap_or_default();
         let change = change.clone();
         let domain = change.domain.map(|domain| if domain.is_empty() { Ok(domain) } else { validate::domain(&domain) });
@@ -172,7 +172,7 @@ fn turn_off(controller: &Controller, call: &Call) -> Result<Previews, ApiError> 
     })?;
     for (app, _) in previews::of_app(&controller.store, &parent.id)? {
         // The leader may be ending it too.
-        match operations::end(controller, call.into(), &app, "previews were turned off") {
+        match changes::end(controller, call.into(), &app, "previews were turned off") {
             Err(error) if error.code != types::Code::NotFound => return Err(error),
             _ => {}
         }
@@ -195,7 +195,7 @@ fn end(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
     let mut all = previews::of_app(&controller.store, &parent.id)?.into_iter().map(|(app, _)| app);
     let app = all.find(|app| app.name.as_str() == name || app.id.as_str() == name);
     let app = app.ok_or_else(|| ApiError::not_found("preview", name).hint("`slipway previews` lists them"))?;
-    let deleted = operations::end(controller, call.into(), &app, "a user or the forge requested it")?;
+    let deleted = changes::end(controller, call.into(), &app, "a user or the forge requested it")?;
     if call.header(endpoints::FOR_APP).is_none() {
         announce(controller, &parent)?;
     }

@@ -20,10 +20,10 @@ use types::app::{App, Map, Release};
 use types::rollout::WhenBusy;
 use types::{ApiError, AppId, ArtifactId, Code, DeploymentId, ReleaseId};
 
-use crate::operations::deployments::queue::{self, Queue};
-use crate::operations::deployments::{self, DeployRequest};
-use crate::operations::releases::{check_services, check_size, default_init};
-use crate::operations::{self, garbage, images};
+use crate::changes::deployments::queue::{self, Queue};
+use crate::changes::deployments::{self, DeployRequest};
+use crate::changes::releases::{check_services, check_size, default_init};
+use crate::changes::{self, garbage, images};
 use crate::records::apps::services;
 use crate::records::change::{Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
@@ -85,7 +85,7 @@ fn draft_from(
         release.artifacts.push(artifact(&controller.store, text)?);
     }
     images::check_use(controller, call, &release.artifacts)?;
-    operations::container::check(controller, call.by(), &app, &mut release, before.as_ref())?;
+    changes::container::check(controller, call.by(), &app, &mut release, before.as_ref())?;
     let artifacts = controller.artifacts(&release)?;
     flynn::leave_port_out(&mut release, &artifacts);
     let source = complete(controller, &app, new, &mut release)?;
@@ -146,7 +146,7 @@ fn create_from(controller: &Controller, call: &Call, new: &NewRelease, origin: O
     let app = controller.app(&new.app_id)?.value;
     if app.preview.is_some() {
         permissions::check(call.by(), Role::AppDeploy, &app, &new.app_id)?;
-        operations::previews::sleep::need_awake(controller, &app)?;
+        changes::previews::sleep::need_awake(controller, &app)?;
     }
     let ((app, release), _) = controller.writer.commit(call, || {
         if let Some(row) = RELEASES.get(&controller.store, &[id.as_str()])? {
@@ -262,7 +262,7 @@ pub(crate) fn choose(controller: &Controller, call: &Call, choice: &ReleaseChoic
     let ((app, release), _) = controller.writer.commit(call, || {
         let mut app = controller.app(call.param(0))?.value;
         let release = controller.release_of(&app, &choice.id)?.value;
-        operations::shared_volumes::check_start(controller, call.by(), &app, &release)?;
+        changes::shared_volumes::check_start(controller, call.by(), &app, &release)?;
         if let Some(active) = ACTIVE_DEPLOYMENTS.get(&controller.store, &[app.id.as_str()])? {
             return Err(deployment_under_way(&app, active.value.as_str()));
         }
@@ -296,7 +296,7 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
         if formation.is_some_and(|row| row.value.processes.values().any(|count| *count > 0)) {
             return in_use("scaled: scale it to zero first");
         }
-        Ok((operations::releases::remove(Change::new(), &app, &release), release.id))
+        Ok((changes::releases::remove(Change::new(), &app, &release), release.id))
     })?;
     garbage::mark(controller)?;
     Ok(Deleted { id: id.to_string(), releases: 1, ..Deleted::default() })

@@ -17,8 +17,8 @@ use types::app::App;
 use types::provider::{Provider, Resource};
 use types::{ApiError, AppId, Code, Fault, ProviderId, ResourceId};
 
-use crate::operations;
-use crate::operations::resources::provider::{self, Rotation};
+use crate::changes;
+use crate::changes::resources::provider::{self, Rotation};
 use crate::records::change::{Caller, Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::resources::{self, ROWS_PER_TXN};
@@ -92,7 +92,7 @@ fn seen(
         .into_iter()
         .map(|row| row.value)
         .filter(|one| !one.unwanted && is_wanted(one));
-    let seen = wanted.map(|resource| operations::resources::seen_by(controller, call.by(), resource));
+    let seen = wanted.map(|resource| changes::resources::seen_by(controller, call.by(), resource));
     Ok(seen.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
 }
 
@@ -111,9 +111,9 @@ pub(crate) fn made_by(controller: &Controller, call: &Call) -> Result<Vec<Resour
 }
 
 pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
-    let (_, row) = operations::resources::find(controller, call)?;
-    operations::resources::seen_by(controller, call.by(), row.value)?
-        .ok_or_else(|| operations::resources::missing(call.param(1)))
+    let (_, row) = changes::resources::find(controller, call)?;
+    changes::resources::seen_by(controller, call.by(), row.value)?
+        .ok_or_else(|| changes::resources::missing(call.param(1)))
 }
 
 /// The apps that are named, for those who may give them resources and take them away.
@@ -201,12 +201,12 @@ fn write(
 }
 
 pub(crate) fn rotate(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
-    let external_id = operations::resources::allowed(controller, call, Role::AppAdmin)?.external_id;
+    let external_id = changes::resources::allowed(controller, call, Role::AppAdmin)?.external_id;
     let provider = resources::find_provider(controller, call.param(0))?;
     let rotation = if call.flag("retire") { Rotation::Revoke } else { Rotation::Issue };
     let env = provider::rotate(controller, &Caller::of(call), &provider, &external_id, rotation)?;
     let (resource, _) = controller.writer.commit(call, || {
-        let mut resource = Resource { env: env.clone(), ..operations::resources::find(controller, call)?.1.value };
+        let mut resource = Resource { env: env.clone(), ..changes::resources::find(controller, call)?.1.value };
         secrets::seal_resource(controller, &mut resource)?;
         Ok((resources::put(Change::new(), &resource, "resource"), resource))
     })?;
@@ -218,18 +218,17 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Resource, A
         return purge(controller, call);
     }
     let (resource, _) = controller.writer.commit(call, || {
-        let resource = operations::resources::find(controller, call)?.1.value;
-        operations::resources::check_all(controller, call.by(), &resource)?;
-        let change =
-            operations::trash::delete::resource(controller, Change::new(), call.into(), resource.clone(), None);
+        let resource = changes::resources::find(controller, call)?.1.value;
+        changes::resources::check_all(controller, call.by(), &resource)?;
+        let change = changes::trash::delete::resource(controller, Change::new(), call.into(), resource.clone(), None);
         Ok((change?, resource))
     })?;
     secrets::open_resource(controller, resource)
 }
 
 fn purge(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
-    let (provider, row) = operations::resources::find(controller, call)?;
-    operations::resources::check_all(controller, call.by(), &row.value)?;
+    let (provider, row) = changes::resources::find(controller, call)?;
+    changes::resources::check_all(controller, call.by(), &row.value)?;
     provider::remove(controller, &provider, &row.value.external_id)?;
     resources::drop_row(controller, call.into(), &row.value.id)?;
     secrets::open_resource(controller, row.value)
@@ -237,9 +236,9 @@ fn purge(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
 
 pub(crate) fn attach(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
     let (resource, _) = controller.writer.commit(call, || {
-        let (provider, row) = operations::resources::find(controller, call)?;
+        let (provider, row) = changes::resources::find(controller, call)?;
         let mut resource = row.value;
-        operations::resources::check_all(controller, call.by(), &resource)?;
+        changes::resources::check_all(controller, call.by(), &resource)?;
         let mut change = Change::new();
         for app in apps(controller, call, &[call.param(2).to_owned()])? {
             // It would be deleted with the preview.
@@ -255,7 +254,7 @@ pub(crate) fn attach(controller: &Controller, call: &Call) -> Result<Resource, A
 
 pub(crate) fn detach(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
     let (resource, _) = controller.writer.commit(call, || {
-        let (_, row) = operations::resources::find(controller, call)?;
+        let (_, row) = changes::resources::find(controller, call)?;
         let mut resource = row.value;
         let app = controller.app(call.param(2))?.value;
         permissions::check(call.by(), Role::AppAdmin, &app, call.param(2))?;

@@ -145,7 +145,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRoute) -> Re
         let app = controller.app(call.param(0))?.value;
         let mut route = routes::new_route(&app, service_of(&app, "service", &new.service)?, "");
         route.drain_backends = new.created_at.is_none();
-        establish(controller, call, &app, route, &crate::operations::previews::route::protect(controller, &app, new)?)
+        establish(controller, call, &app, route, &crate::changes::previews::route::protect(controller, &app, new)?)
     })?;
     log::info!(route:% = route, service:% = route.service; "route added");
     Ok(route)

@@ -9,8 +9,8 @@ use types::resource_operation::ResourceOperation;
 use types::trash::{TrashEntry, TrashKind, TrashRecord, TrashState};
 use types::{ApiError, Code};
 
-use crate::operations::trash::undelete_resource::{self, Request};
-use crate::operations::trash::{delete, purge, undelete, volumes};
+use crate::changes::trash::undelete_resource::{self, Request};
+use crate::changes::trash::{delete, purge, undelete, volumes};
 use crate::records::apps::names;
 use crate::records::change::{Caller, Change};
 use crate::records::cluster::retention;

@@ -15,7 +15,7 @@ use stdx::IntoTree as _;
 use types::app::{App, Autoscale, Release, ScaleTarget};
 use types::{ApiError, AppId, JobId, ProcessType, ServiceName};
 
-use crate::operations;
+use crate::changes;
 use crate::records::change::By;
 use crate::records::cluster::hosts;
 use crate::records::cluster::leader::LEADER;
@@ -105,7 +105,7 @@ impl Scalers {
                 wake: wake.into_iter().into_map(),
                 ..NewScale::default()
             };
-            operations::formations::rescale(controller, By::Platform, app.id.as_str(), release.id.as_str(), &new)?;
+            changes::formations::rescale(controller, By::Platform, app.id.as_str(), release.id.as_str(), &new)?;
             log::info!(app:% = app.name, process_type:% = kind, from = jobs, to = count; "autoscaled");
         }
         Ok(())

@@ -12,7 +12,7 @@ use types::datastore::View;
 use types::host::HostState;
 use types::{ApiError, HostId};
 
-use crate::operations::datastores::slots;
+use crate::changes::datastores::slots;
 use crate::records::cluster::leader;
 use crate::records::state::Controller;
 

@@ -14,9 +14,9 @@ use store_client::StoreClient;
 use store_client::table::Table;
 use types::ApiError;
 
+use crate::changes::garbage::{self, blob_store};
+use crate::changes::{apps, images, stack};
 use crate::limits::{AUDIT_AGE, AUDIT_MAX, EVENTS_SLACK, GARBAGE_EVERY};
-use crate::operations::garbage::{self, blob_store};
-use crate::operations::{apps, images, stack};
 use crate::records::cluster::{leader, restore, retention};
 use crate::records::state::Controller;
 

@@ -12,10 +12,10 @@ use store_client::table::{Row, TableEvent};
 use types::ApiError;
 use types::access::{Grant, Principal};
 
+use crate::changes::imports;
+use crate::changes::imports::core::{Cleanup, cleanup};
 use crate::limits::{IMPORT_HEARTBEAT, INBOX_MAX, OPERATION_AGE};
 use crate::loops::watch::forward;
-use crate::operations::imports;
-use crate::operations::imports::core::{Cleanup, cleanup};
 use crate::records::change::{By, Caller};
 use crate::records::state::Controller;
 

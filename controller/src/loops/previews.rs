@@ -13,9 +13,9 @@ use types::app::App;
 use types::preview::{Preview, PreviewPhase};
 use types::{ApiError, AppId, Code};
 
+use crate::changes::previews::{self, prepare};
 use crate::limits::INBOX_MAX;
 use crate::loops::watch::forward;
-use crate::operations::previews::{self, prepare};
 use crate::records::change::By;
 use crate::records::cluster::leader;
 use crate::records::lookup::find_app_by_id;

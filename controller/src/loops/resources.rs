@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::objects::PROVIDERS;
 use types::ApiError;
 
-use crate::operations::resources::provider;
+use crate::changes::resources::provider;
 use crate::records::change::By;
 use crate::records::cluster::leader;
 use crate::records::resources::{self, operation};

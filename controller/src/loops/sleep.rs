@@ -18,11 +18,11 @@ use store_client::table::{Row, TableEvent};
 use types::app::{App, Release, Wake};
 use types::{ApiError, AppId, ProcessType, ServiceName};
 
+use crate::changes;
+use crate::changes::deployments::wake;
 use crate::limits::INBOX_MAX;
 use crate::loops::autoscale::Scalers;
 use crate::loops::watch::forward;
-use crate::operations;
-use crate::operations::deployments::wake;
 use crate::records::change::By;
 use crate::records::formations;
 use crate::records::state::Controller;
@@ -183,7 +183,7 @@ impl Sleeper {
             wake: [(kind.clone(), wake.idle_s)].into(),
             ..NewScale::default()
         };
-        operations::formations::rescale(&self.controller, By::Platform, app.id.as_str(), release.id.as_str(), &new)?;
+        changes::formations::rescale(&self.controller, By::Platform, app.id.as_str(), release.id.as_str(), &new)?;
         log::info!(app:% = app.name, process_type:% = kind, count; "scaled for an incoming request or an idle timeout");
         Ok(())
     }

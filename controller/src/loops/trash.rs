@@ -5,7 +5,7 @@ use std::time::Duration;
 use controller_core::trash::{Due, due};
 use types::ApiError;
 
-use crate::operations::trash::{delete, purge, undelete, volumes};
+use crate::changes::trash::{delete, purge, undelete, volumes};
 use crate::records::change::By;
 use crate::records::cluster::{leader, retention};
 use crate::records::state::Controller;

@@ -4,7 +4,7 @@ use api::controller::Collected;
 use rpc_server::serve::Call;
 use types::ApiError;
 
-use crate::operations::garbage;
+use crate::changes::garbage;
 use crate::records::change::{Change, json};
 use crate::records::cluster::retention;
 use crate::records::deployments;

@@ -9,7 +9,7 @@ use types::app::App;
 use types::host::{HOST_TIMEOUT_S, HOST_TIMEOUT_S_MAX, HostTimeouts};
 use types::{ApiError, ProcessType};
 
-use crate::operations::resources;
+use crate::changes::resources;
 use crate::records::change::{Change, json};
 use crate::records::jobs::known_type;
 use crate::records::resources::datastores;

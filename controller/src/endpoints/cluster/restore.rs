@@ -32,6 +32,7 @@ use types::sink::Sink;
 use types::{ApiError, AppId, Code, Fault, TaskName};
 
 use super::{network, sinks};
+use crate::changes::{self, datastores, formations, images};
 use crate::endpoints;
 use crate::endpoints::access::{keys, oidc, tokens};
 use crate::endpoints::apps::{self, links};
@@ -39,7 +40,6 @@ use crate::endpoints::images::{artifacts, registries};
 use crate::endpoints::jobs::tasks;
 use crate::endpoints::routes::domain;
 use crate::limits::{LINKS_MAX, RESOURCES_MAX, TASKS_MAX, TOKENS_MAX};
-use crate::operations::{self, datastores, formations, images};
 use crate::records::apps::{services, system};
 use crate::records::change::{Change, json, now_text};
 use crate::records::cluster::restore;
@@ -245,9 +245,9 @@ impl Target<'_> {
                     .hint("delete the app with --purge to restore it from the backup"));
             }
             images::check_release(release, &controller.artifacts(release)?)?;
-            operations::releases::check_services(&app, release)?;
+            changes::releases::check_services(&app, release)?;
             let sealed = secrets::seal_restored(controller, release.clone())?;
-            operations::releases::check_size(controller, &app, &sealed)?;
+            changes::releases::check_size(controller, &app, &sealed)?;
             let change = records::releases::add(Change::new(), &sealed);
             whole(services::claim(&controller.store, change, &app, services::of_release(&app, release))?)
         })

@@ -10,9 +10,9 @@ use types::compose::{ComposeProject, ComposeService};
 use types::{ApiError, Code, Fault};
 
 use super::{accounts, execute, observe};
+use crate::changes::{self, datastores, images};
 use crate::endpoints::apps;
 use crate::limits::TCP_ROUTES_MAX;
-use crate::operations::{self, datastores, images};
 use crate::records::apps::{blank, names, services};
 use crate::records::jobs::template::service_name;
 use crate::records::permissions;
@@ -147,7 +147,7 @@ fn check_release(controller: &Controller, app: &App, spec: &ComposeService, targ
     if let Some((name, artifact)) = target.unresolved_user().filter(is_name).zip(artifacts.first()) {
         accounts::resolve(controller, artifact, name)?;
     }
-    operations::releases::check_size(controller, app, &release)?;
+    changes::releases::check_size(controller, app, &release)?;
     let hosts = HOSTS.list(&controller.store, &[])?.0;
     let limits = &spec.resources;
     let memory = hosts.iter().map(|row| row.value.capacity.memory_bytes).max().zip(limits.memory_bytes);

@@ -22,11 +22,11 @@ use types::route::{Policy, Route, RouteKind};
 use types::{ApiError, AppName, Code, ReleaseId, ResourceId};
 
 use super::{accounts, homes};
+use crate::changes::trash;
 use crate::endpoints::apps::links;
 use crate::endpoints::images::artifacts;
 use crate::endpoints::{self, formations, releases, resources};
 use crate::limits::LINKS_MAX;
-use crate::operations::trash;
 use crate::records::change::{self, Change, now_text};
 use crate::records::jobs::template::service_name;
 use crate::records::lookup::find_app_by_id;

@@ -8,7 +8,7 @@ use types::cell::VolumeHome;
 use types::host::HostState;
 use types::{ApiError, Code, Fault, HostId};
 
-use crate::operations::volume_moves;
+use crate::changes::volume_moves;
 
 /// Record the missing volumes of a service on the host of its group. The scheduler then places its jobs there.
 pub(super) fn settle(store: &StoreClient, app: &App, target: &Target) -> Result<(), ApiError> {

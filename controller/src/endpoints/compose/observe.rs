@@ -13,8 +13,8 @@ use types::job::DownReason;
 use types::route::{Route, RouteKind};
 use types::{ApiError, ReleaseId, VolumeName};
 
+use crate::changes::deployments::queue;
 use crate::endpoints::routes;
-use crate::operations::deployments::queue;
 use crate::records::deployments;
 use crate::records::lookup::find_app_by_id;
 use crate::records::resources::{self, operation};

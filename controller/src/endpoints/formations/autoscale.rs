@@ -5,8 +5,8 @@ use rpc_server::serve::Call;
 use types::app::{App, Autoscale, ScaleTarget};
 use types::{ApiError, Code, Fault, ReleaseId};
 
+use crate::changes::formations;
 use crate::endpoints::apps;
-use crate::operations::formations;
 use crate::records::state::Controller;
 use crate::records::{self, jobs};
 

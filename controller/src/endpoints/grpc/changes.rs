@@ -10,10 +10,10 @@ use types::{ApiError, AppId, Code};
 
 use super::query::{APP, RELEASE, ids};
 use super::{convert, wire};
+use crate::changes;
 use crate::endpoints::events::Follower;
 use crate::endpoints::{access, apps, deployments, formations, releases};
 use crate::limits::GRPC_SCALE_WAIT;
-use crate::operations;
 use crate::records::ids::uuid_of;
 use crate::records::state::Controller;
 
@@ -121,7 +121,7 @@ pub(super) fn create_deployment(
     let release = controller.release_of(&app, call.param(1))?.value;
     let then = request.scale_request.as_ref().map(convert::new_scale).transpose()?;
     if let Some(then) = &then {
-        operations::formations::check_counts(&app, &release, &then.new_processes)?;
+        changes::formations::check_counts(&app, &release, &then.new_processes)?;
     }
     let mut follower = Follower::new(controller, &call)?;
     let new = NewDeployment { id: release.id.to_string(), ..NewDeployment::default() };

@@ -12,7 +12,7 @@ use types::stack::SLUG_LAYERS_MAX;
 use types::{ApiError, AppId, ArtifactId, Code};
 
 use super::upload::proof;
-use crate::operations::images;
+use crate::changes::images;
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::permissions;

@@ -20,8 +20,8 @@ use types::{ApiError, Code, Digest};
 use self::proof::Hashed;
 use self::quota::{Metered, Reservation};
 use super::artifacts;
+use crate::changes::images;
 use crate::endpoints::releases;
-use crate::operations::images;
 use crate::records::flynn;
 use crate::records::state::Controller;
 

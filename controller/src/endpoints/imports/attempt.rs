@@ -11,13 +11,13 @@ use types::app::App;
 use types::rollout::WhenBusy;
 use types::{ApiError, Code, DeploymentId, ReleaseId};
 
+use crate::changes::imports;
+use crate::changes::imports::core::{self, Prefixes};
 use crate::endpoints::apps::links;
 use crate::endpoints::formations::{self, autoscale};
 use crate::endpoints::jobs::tasks;
 use crate::endpoints::{deployments, releases, routes};
 use crate::limits::IMPORT_HEARTBEAT;
-use crate::operations::imports;
-use crate::operations::imports::core::{self, Prefixes};
 use crate::records::change::{By, Change, json};
 use crate::records::state::Controller;
 use crate::records::{self, permissions};

@@ -80,7 +80,7 @@ fn check_volumes(app: &App, new: &NewTask) -> Result<(), ApiError> {
 }
 
 pub(crate) fn set(controller: &Controller, call: &Call, new: &NewTask) -> Result<Shown, ApiError> {
-    crate::operations::previews::sleep::need_awake(controller, &controller.app(call.param(0))?.value)?;
+    crate::changes::previews::sleep::need_awake(controller, &controller.app(call.param(0))?.value)?;
     set_for(controller, call, new, None)
 }
 

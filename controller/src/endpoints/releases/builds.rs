@@ -19,8 +19,8 @@ use types::app::App;
 use types::secret::HIDDEN;
 use types::{ApiError, AppId, Code, Digest};
 
+use crate::changes::garbage::blob_store;
 use crate::limits::BUILDS_MAX;
-use crate::operations::garbage::blob_store;
 use crate::records::audit;
 use crate::records::change::{By, Change, json};
 use crate::records::ids::new_id;

@@ -7,9 +7,9 @@ use types::app::{App, Release};
 use types::{ApiError, DeploymentId, ReleaseId};
 
 use super::history::{Values, between};
+use crate::changes::deployments::{self, DeployRequest};
+use crate::changes::formations;
 use crate::endpoints::releases;
-use crate::operations::deployments::{self, DeployRequest};
-use crate::operations::formations;
 use crate::records::formations::Counts;
 use crate::records::state::Controller;
 use crate::records::{self, secrets};

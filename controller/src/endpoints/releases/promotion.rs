@@ -11,7 +11,7 @@ use types::access::Role;
 use types::app::{App, ProcessSpec, Release};
 use types::{ApiError, Fault, ProcessType};
 
-use crate::operations::deployments::queue;
+use crate::changes::deployments::queue;
 use crate::records::ids::new_id;
 use crate::records::state::Controller;
 use crate::records::{permissions, releases};

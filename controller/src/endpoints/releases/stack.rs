@@ -7,7 +7,7 @@ use rpc_server::serve::{Call, LineWriter};
 use types::ApiError;
 use types::stack::{Distribution, Layer, LayerName, META_LAYERS};
 
-use crate::operations::stack::{self, LayerRequest};
+use crate::changes::stack::{self, LayerRequest};
 use crate::records::change::{Change, json};
 use crate::records::permissions;
 use crate::records::state::Controller;

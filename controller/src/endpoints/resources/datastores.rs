@@ -10,11 +10,11 @@ use types::app::{Artifact, Map, Release};
 use types::datastore::{Action, Member, Request, Source, Status, View};
 use types::{ApiError, Fault};
 
+use crate::changes::datastores::tool::{NO_RESULT, run};
+use crate::changes::datastores::{release, slots};
+use crate::changes::deployments::DeployRequest;
+use crate::changes::{self, resources};
 use crate::endpoints::jobs::logs;
-use crate::operations::datastores::tool::{NO_RESULT, run};
-use crate::operations::datastores::{release, slots};
-use crate::operations::deployments::DeployRequest;
-use crate::operations::{self, resources};
 use crate::records::change::{Change, json, now_text};
 use crate::records::resources::datastores::{self, BACKUP_URL, running, view, want};
 use crate::records::state::Controller;
@@ -52,7 +52,7 @@ pub(crate) fn change(
     let id = found.wanted.app.as_str();
     check_members(&found, asked)?;
     if found.wanted.temporary && matches!(asked, DatastoreChange::Restore(_) | DatastoreChange::Upgrade) {
-        return Err(operations::datastores::no_archive(&found));
+        return Err(changes::datastores::no_archive(&found));
     }
     if let DatastoreChange::Set(settings) = asked
         && let Some(url) = settings.get("backup_url").filter(|url| !url.is_empty())
@@ -97,7 +97,7 @@ pub(crate) fn change(
             DatastoreChange::Restore(at) => {
                 change = slots::accept_loss(&controller.store, &view, change)?;
                 wanted.request =
-                    request(Action::Renew(Source::Backup(Some(operations::datastores::moment("restore", at)?))))?
+                    request(Action::Renew(Source::Backup(Some(changes::datastores::moment("restore", at)?))))?
             }
             DatastoreChange::Upgrade if !view.is_settled() => {
                 return Err(datastores::not_now(&view, "does not have all of its members"));
@@ -159,7 +159,7 @@ fn programs(
 
 /// Have a member test a bucket before the backups are moved to it: a mistyped or read-only one would leave commits unarchived.
 fn try_bucket(controller: &Controller, call: &Call, view: &View, url: &str) -> Result<(), ApiError> {
-    let url = operations::datastores::bucket(call.by(), "backup_url", url, view.wanted.name.as_str())?;
+    let url = changes::datastores::bucket(call.by(), "backup_url", url, view.wanted.name.as_str())?;
     // Without a member nobody can try, and another bucket may be just what they need to start.
     let Ok(member) = runner(view, Tool::Backups) else { return Ok(()) };
     let attempt = |tool| run(controller, view, member, tool, [(BACKUP_URL.to_owned(), url.clone())].into());
@@ -229,7 +229,7 @@ fn restart(
         }
         Some(url) => drop(new.env.insert(
             BACKUP_URL.to_owned(),
-            operations::datastores::bucket(call.by(), "backup_url", url, app.name.as_str())?,
+            changes::datastores::bucket(call.by(), "backup_url", url, app.name.as_str())?,
         )),
         None => {}
     }
@@ -237,7 +237,7 @@ fn restart(
     secrets::seal(controller, &app, &mut new, Some(&old))?;
     let (change, how) = (releases::add(Change::new(), &new), HowToDeploy::default());
     let id = os::entropy::uuid().parse().expect("a UUID is an id");
-    Ok(operations::deployments::begin(
+    Ok(changes::deployments::begin(
         controller,
         change,
         app,

@@ -8,7 +8,7 @@ use rpc_server::serve::{Call, Exchange};
 use types::access::Role;
 use types::{ApiError, Fault};
 
-use crate::operations::resources;
+use crate::changes::resources;
 use crate::records::audit;
 use crate::records::cluster::hosts;
 use crate::records::jobs::template;

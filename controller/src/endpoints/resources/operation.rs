@@ -10,9 +10,9 @@ use types::provider::Provider;
 use types::resource_operation::{ResourceAction, ResourceOperation};
 use types::{ApiError, AppId, Code, ResourceId};
 
+use crate::changes::deployments::queue;
+use crate::changes::{self, datastores};
 use crate::limits::{OPERATION_CONFIG_BYTES_MAX, OPERATIONS_RETAINED_MAX, OPERATIONS_RUNNING_MAX};
-use crate::operations::deployments::queue;
-use crate::operations::{self, datastores};
 use crate::records::change::{Caller, Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::lookup::{deployment_under_way, find_app_by_id};
@@ -38,7 +38,7 @@ pub(crate) fn start(
     new: &NewResourceOperation,
 ) -> Result<ResourceOperation, ApiError> {
     check_fields(new)?;
-    operations::previews::sleep::need_awake(controller, &controller.app(call.param(0))?.value)?;
+    changes::previews::sleep::need_awake(controller, &controller.app(call.param(0))?.value)?;
     let id = new_id(&new.id)?;
     let caller = Caller::of(call);
     let (operation, _) = controller.writer.commit(call, || {
@@ -121,8 +121,8 @@ fn existing_resource(
     provider: &Provider,
     new: &NewResourceOperation,
 ) -> Result<(ResourceId, Vec<AppId>), ApiError> {
-    let resource = operations::resources::find_of(controller, &caller.principal, provider, &new.resource)?.value;
-    operations::resources::check_all(controller, &caller.principal, &resource)?;
+    let resource = changes::resources::find_of(controller, &caller.principal, provider, &new.resource)?.value;
+    changes::resources::check_all(controller, &caller.principal, &resource)?;
     if !resource.apps.is_empty() && !resource.apps.contains(&app.id) {
         return Err(ApiError::new(Code::Conflict, format!("app {} does not use resource {}", app.name, resource.id)));
     }

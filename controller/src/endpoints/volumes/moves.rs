@@ -9,7 +9,7 @@ use types::app::App;
 use types::{ApiError, Code, Fault, VolumeName};
 
 use super::storage::full;
-use crate::operations::volume_moves;
+use crate::changes::volume_moves;
 use crate::records::change::Change;
 use crate::records::jobs::template;
 use crate::records::state::Controller;

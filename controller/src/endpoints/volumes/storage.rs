@@ -18,9 +18,9 @@ use types::host::HostState;
 use types::{ApiError, Code, Fault, HostId, SnapshotName, VolumeName};
 
 use super::from_job;
+use crate::changes::shared_volumes;
+use crate::changes::volume_moves::check_not_moving;
 use crate::limits::{COPY_QUIET_MAX, SNAPSHOTS_MAX, STORAGE_WAIT, VOLUMES_MAX};
-use crate::operations::shared_volumes;
-use crate::operations::volume_moves::check_not_moving;
 use crate::records::audit;
 use crate::records::cluster::hosts;
 use crate::records::state::Controller;
@@ -235,8 +235,7 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
     }
     if is_host_removed {
         VOLUMES.delete(&controller.store, &[volume.as_str()])?;
-    } else if call.flag("purge") || !crate::operations::trash::volumes::delete(controller, call.into(), &app, &volume)?
-    {
+    } else if call.flag("purge") || !crate::changes::trash::volumes::delete(controller, call.into(), &app, &volume)? {
         let deleted = client.call(&host_api::VOLUME_DELETE, &[volume.as_str()], &());
         deleted.map_err(|error| hosts::told(&host, error))?;
     }

@@ -15,8 +15,8 @@ use types::rollout::{CommandState, ReleaseCommand, WATCH_SECS, Watch};
 use types::{ApiError, Code, DeploymentId, ProcessType, ReleaseId, ServiceName};
 
 use super::leaders;
+use crate::changes::deployments::queue;
 use crate::limits::COMMAND_PLACEMENT_WAIT;
-use crate::operations::deployments::queue;
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::cluster::leader::LEADER;
 use crate::records::deployments::{COMMAND_TYPE, shared, tell, unshare};

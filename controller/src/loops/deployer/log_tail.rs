@@ -9,8 +9,8 @@ use types::app::Deployment;
 
 use super::Message;
 use super::running::Context;
+use crate::changes::log_tail;
 use crate::limits::LAST_WORDS_WAIT;
-use crate::operations::log_tail;
 
 /// The state of the log tail request.
 #[derive(Debug, Default)]

@@ -11,8 +11,8 @@ use types::{ApiError, JobId, ProcessType};
 use super::Message;
 use super::execute::Subject;
 use super::running::Context;
+use crate::changes::stray_data::{self, JOBS_MAX, WARNINGS_MAX};
 use crate::limits::STRAY_DATA_WAIT;
-use crate::operations::stray_data::{self, JOBS_MAX, WARNINGS_MAX};
 use crate::records::jobs::template;
 use crate::records::state::Controller;
 

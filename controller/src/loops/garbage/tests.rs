@@ -10,8 +10,8 @@ use types::Digest;
 use types::app::{Artifact, ArtifactKind, Map, Release};
 
 use super::*;
-use crate::operations::garbage::blob_store::{remove_blobs, remove_slugs};
-use crate::operations::garbage::{ARTIFACT_GRACE, mark, trim};
+use crate::changes::garbage::blob_store::{remove_blobs, remove_slugs};
+use crate::changes::garbage::{ARTIFACT_GRACE, mark, trim};
 use crate::records::change::{self, By, Change, Writer};
 use crate::records::events::EventBus;
 use crate::records::{releases, secrets};

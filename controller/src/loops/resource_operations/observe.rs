@@ -11,7 +11,7 @@ use types::provider::Resource;
 use types::resource_operation::{OperationPhase, ResourceAction};
 use types::{ApiError, AppId};
 
-use crate::operations::deployments::queue;
+use crate::changes::deployments::queue;
 use crate::records::lookup::find_app_by_id;
 use crate::records::secrets;
 use crate::records::state::Controller;

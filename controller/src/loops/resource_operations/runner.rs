@@ -10,7 +10,7 @@ use types::{ApiError, Code};
 
 use super::observe::{Memory, Snapshot};
 use super::steps;
-use crate::operations::resources::provider::{self, Rotation};
+use crate::changes::resources::provider::{self, Rotation};
 use crate::records::change::{By, Caller, Change};
 use crate::records::cluster::leader;
 use crate::records::resources::{self, operation};

@@ -10,7 +10,7 @@ use types::resource_operation::{OperationDeployment, OperationPhase};
 use types::{ApiError, Code, Fault};
 
 use super::observe::{Snapshot, TargetApp};
-use crate::operations::{releases, trash};
+use crate::changes::{releases, trash};
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::lookup::{find_app_by_id, no_such_app};
 use crate::records::resources::{self, Made, operation};

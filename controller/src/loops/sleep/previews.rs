@@ -12,7 +12,7 @@ use types::AppId;
 use types::app::{App, Wake};
 use types::preview::PreviewPhase;
 
-use crate::operations::previews::sleep;
+use crate::changes::previews::sleep;
 use crate::records::state::Controller;
 
 #[derive(Default)]

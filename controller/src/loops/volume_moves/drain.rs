@@ -14,7 +14,7 @@ use types::compose::META_PROJECT;
 use types::host::HostState;
 use types::{ApiError, AppId, HostId, VolumeName};
 
-use crate::operations::volume_moves;
+use crate::changes::volume_moves;
 use crate::records::change::By;
 use crate::records::jobs::template;
 use crate::records::lookup::find_app_by_id;

@@ -14,7 +14,7 @@ use types::job::{JobState, Lifecycle};
 use types::trash::{TrashRecord, TrashState};
 use types::{ApiError, Code, Fault, HostId};
 
-use crate::operations::volume_moves;
+use crate::changes::volume_moves;
 
 /// An obstacle with its explanation.
 pub(super) type Hindrance = (Obstacle, ApiError);

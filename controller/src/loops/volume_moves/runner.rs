@@ -15,9 +15,9 @@ use types::{ApiError, Code};
 
 use super::observe::{self, Hindrance, Surroundings};
 use super::transfer::{Connection, host_error};
+use crate::changes::datastores::slots;
+use crate::changes::volume_moves;
 use crate::limits::COPY_QUIET_MAX;
-use crate::operations::datastores::slots;
-use crate::operations::volume_moves;
 use crate::records::change::{By, Change};
 use crate::records::cluster::{hosts, leader};
 use crate::records::state::Controller;

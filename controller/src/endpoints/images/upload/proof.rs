@@ -11,7 +11,7 @@ use types::access::{Grant, Role};
 use types::app::Artifact;
 use types::{ApiError, Code, Digest};
 
-use crate::operations::images;
+use crate::changes::images;
 use crate::records::state::Controller;
 
 /// Whether its content was uploaded by a caller limited to these apps.

@@ -15,7 +15,7 @@ use types::stack::{Distribution, PostgresServer};
 use types::{ApiError, Code, Fault};
 
 use super::{find, run, runner};
-use crate::operations::datastores::{self as operations, release};
+use crate::changes::datastores::{self as changes, release};
 use crate::records::cluster::hosts;
 use crate::records::resources::datastores;
 use crate::records::state::Controller;
@@ -129,13 +129,13 @@ pub(super) fn remove_login(wanted: &mut Datastore, name: &str) -> Result<(), Api
 /// `GET /providers/:provider/resources/:resource/datastore/logins`
 pub(crate) fn logins(controller: &Controller, call: &Call) -> Result<Vec<DatastoreLogin>, ApiError> {
     let wanted = find(controller, call, Role::AppAdmin)?.wanted;
-    let secret = operations::secret(controller, &wanted)?;
+    let secret = changes::secret(controller, &wanted)?;
     let is_cluster_admin = call.by().grant.role == Role::ClusterAdmin;
     audit::note(controller, call, Some(&wanted.app), "logins".to_owned());
     let services = wanted.services();
     let describe = |(name, login): (&String, &Login)| {
         let password = api::datastore::login_password(&secret, name, login);
-        let url = operations::url(&wanted, &services[0], name, &password) + wanted.kind.engine().url_path;
+        let url = changes::url(&wanted, &services[0], name, &password) + wanted.kind.engine().url_path;
         let is_shown = is_cluster_admin || login.access != LoginAccess::Replication;
         DatastoreLogin { name: name.clone(), access: login.access, url: is_shown.then_some(Confidential(url)) }
     };

@@ -20,9 +20,9 @@ use types::app::Map;
 use types::provider::Provider;
 use types::{ApiError, Code, Fault, ResourceId};
 
+use crate::changes::datastores;
+pub(crate) use crate::changes::datastores::Rotation;
 use crate::limits::{PROVIDER_ANSWER_BYTES_MAX, PROVIDER_WAIT};
-use crate::operations::datastores;
-pub(crate) use crate::operations::datastores::Rotation;
 use crate::records::change;
 use crate::records::change::Caller;
 use crate::records::resources::Made;

@@ -8,7 +8,7 @@ use types::app::{App, Release};
 use types::compose::META_PROJECT;
 use types::{ApiError, AppId, Fault};
 
-use crate::operations::deployments::queue;
+use crate::changes::deployments::queue;
 use crate::records::change::By;
 use crate::records::lookup::find_app_by_id;
 use crate::records::permissions;

@@ -16,7 +16,7 @@ use types::app::{App, Artifact, Deployment, META_DOCKERFILE};
 use types::retention::EffectiveRetention;
 use types::{ApiError, AppId, DeploymentId, Digest, ReleaseId};
 
-use crate::operations;
+use crate::changes;
 use crate::records::change::{By, Change};
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
@@ -137,7 +137,7 @@ fn some_releases(
     let (going, staying): (Vec<_>, Vec<_>) = releases.iter().partition(|release| some.contains(&release.id));
     let gone = going.iter().map(|release| release.id.clone()).collect();
     let mut change =
-        going.into_iter().fold(Change::new(), |change, release| operations::releases::remove(change, &app, release));
+        going.into_iter().fold(Change::new(), |change, release| changes::releases::remove(change, &app, release));
     // The last number stays, so that it never names another release.
     let older = &numbers[..numbers.len().saturating_sub(1)];
     let stale = |row: &&Row<ReleaseId>| staying.iter().all(|release| release.id != row.value);

@@ -5,7 +5,7 @@ use types::access::Principal;
 use types::app::{App, Release};
 use types::container::{Container, META_FILES};
 
-use crate::operations::shared_volumes;
+use crate::changes::shared_volumes;
 use crate::records::state::Controller;
 
 /// The prefix of the metadata keys that Compose keeps in apps and releases.

@@ -12,7 +12,7 @@ use types::job::{CheckKind, HealthCheck, Resources};
 use types::stack::{Distribution, Layer, LayerName, META_DISTRIBUTION, META_LAYERS, PostgresServer};
 use types::{ApiError, Code, ProcessType};
 
-use crate::operations::stack::{self, LayerRequest};
+use crate::changes::stack::{self, LayerRequest};
 use crate::records::change::now_text;
 use crate::records::jobs::template;
 use crate::records::state::Controller;

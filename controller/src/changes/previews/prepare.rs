@@ -20,8 +20,8 @@ use types::provider::Resource;
 use types::{ApiError, AppId, Code, Fault, ProcessType, ReleaseId, VolumeName};
 
 use super::sleep;
+use crate::changes::datastores::preview::{self as datastores, Content, PendingCopy};
 use crate::limits::{COPY_QUIET_MAX, PLACEMENT_WAIT};
-use crate::operations::datastores::preview::{self as datastores, Content, PendingCopy};
 use crate::records::change::{By, Change, now_text};
 use crate::records::cluster::hosts;
 use crate::records::ids::uuid_of;

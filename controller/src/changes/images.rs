@@ -22,8 +22,8 @@ use types::app::{App, Artifact, Image, ImageOrigin, ImageScope, Release};
 use types::job::{JobSpec, LayerForm, Lifecycle};
 use types::{ApiError, AppId, ArtifactId, Code, Digest, Fault};
 
+use crate::changes::garbage::blob_store::remove_blobs;
 use crate::limits::{IMAGE_AGE, IMAGE_GRACE, IMAGE_IN_USE, IMAGE_ROOM_PERCENT, IMAGES_MAX};
-use crate::operations::garbage::blob_store::remove_blobs;
 use crate::records::apps::system;
 use crate::records::change::{By, Change, json};
 use crate::records::state::Controller;

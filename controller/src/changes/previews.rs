@@ -13,7 +13,7 @@ use types::datastore::Status;
 use types::preview::{Preview, PreviewPhase, PreviewSettings};
 use types::{ApiError, AppId, AppName, Fault};
 
-use crate::operations::{apps as app_operations, trash};
+use crate::changes::{apps as app_changes, trash};
 use crate::records::apps::{self, names, services};
 use crate::records::change::{By, Change};
 use crate::records::jobs::template::service_name;
@@ -140,7 +140,7 @@ fn repository(controller: &Controller, parent: &App, new: &NewPreview) -> Result
 pub(crate) fn end(controller: &Controller, by: By<'_>, app: &App, reason: &str) -> Result<Deleted, ApiError> {
     // First, so that a crash in between leaves a preview that is ended again.
     trash::purge::belongings(controller, by, &app.id)?;
-    let deleted = app_operations::remove(controller, by, app)?;
+    let deleted = app_changes::remove(controller, by, app)?;
     log::info!(app:% = app.name, reason; "preview ended");
     Ok(deleted)
 }

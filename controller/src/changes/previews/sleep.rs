@@ -9,7 +9,7 @@ use types::datastore::{Datastore, MemberSlot, Status, View};
 use types::preview::{Preview, PreviewPhase, PreviewSleep};
 use types::{ApiError, AppId, Code, Fault};
 
-use crate::operations::datastores::preview::set_asleep;
+use crate::changes::datastores::preview::set_asleep;
 use crate::records::change::{By, Change};
 use crate::records::formations::{self, Counts};
 use crate::records::state::Controller;

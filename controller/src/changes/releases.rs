@@ -8,7 +8,7 @@ use stdx::IntoTree as _;
 use types::app::{App, Artifact, ArtifactKind, Deployment, Map, Release};
 use types::{ApiError, Code, DeploymentId, ReleaseId};
 
-use crate::operations::deployments::{self, DeployRequest};
+use crate::changes::deployments::{self, DeployRequest};
 use crate::records::apps::services;
 use crate::records::change::{Change, json, now_text};
 use crate::records::jobs::template;

@@ -11,8 +11,8 @@ use types::provider::Resource;
 use types::trash::{TrashKind, TrashRecord, TrashState};
 use types::{ApiError, AppId, Code, Digest};
 
-use crate::operations::apps;
-use crate::operations::garbage::blob_store;
+use crate::changes::apps;
+use crate::changes::garbage::blob_store;
 use crate::records::change::{By, Change};
 use crate::records::state::Controller;
 use crate::records::{releases, trash};

@@ -10,7 +10,7 @@ use types::access::{Principal, Role};
 use types::preview::PreviewPhase;
 use types::provider::{Provider, Resource};
 
-use crate::operations::previews;
+use crate::changes::previews;
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{permissions, resources, secrets};

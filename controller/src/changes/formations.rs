@@ -10,9 +10,9 @@ use store_client::table::Row;
 use types::app::{App, Map, Release, Wake};
 use types::{ApiError, Code, Fault, ProcessType};
 
+use crate::changes::deployments::{nothing_to_run, queue};
+use crate::changes::shared_volumes;
 use crate::limits::TAGS_BYTES_MAX;
-use crate::operations::deployments::{nothing_to_run, queue};
-use crate::operations::shared_volumes;
 use crate::records::apps::services;
 use crate::records::apps::system::{self, META_CRITICAL};
 use crate::records::change::{By, Change, json, now_text};

@@ -20,7 +20,7 @@ use types::datastore::{BucketUrl, Datastore, Kind, META_DATASTORE, Origin, Postg
 use types::provider::Provider;
 use types::{ApiError, Fault, ResourceId, ServiceName};
 
-use crate::operations::{self, resources};
+use crate::changes::{self, resources};
 use crate::records::apps::{self, services};
 use crate::records::change::{By, Caller, Change};
 use crate::records::ids::id_taken;
@@ -341,7 +341,7 @@ pub(crate) fn rotate(controller: &Controller, caller: &Caller, id: &str, rotatio
 /// Remove a datastore with its volumes.
 pub(crate) fn remove(controller: &Controller, id: &str) -> Result<(), ApiError> {
     match APPS.get(&controller.store, &[id])?.filter(|row| row.value.datastore().is_some()) {
-        Some(row) => operations::apps::remove(controller, By::Platform, &row.value).map(drop),
+        Some(row) => changes::apps::remove(controller, By::Platform, &row.value).map(drop),
         None => Ok(()),
     }
 }

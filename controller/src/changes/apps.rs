@@ -13,7 +13,7 @@ use types::cell::{OneOff, VolumeHome};
 use types::host::StopOrder;
 use types::{ApiError, Code, Fault, VolumeName};
 
-use crate::operations::{garbage, shared_volumes};
+use crate::changes::{garbage, shared_volumes};
 use crate::records::change::{By, Change, json};
 use crate::records::cluster::sinks;
 use crate::records::jobs::template::is_system;

@@ -6,8 +6,8 @@ use api::controller::{ImportPart, ImportRecord, ImportState, ImportWarning, Impo
 use types::compose::META_SERVICE;
 use types::{ApiError, AppName, Code, ServiceName};
 
+use crate::changes::container::META_PREFIX;
 use crate::limits::{IMPORT_OBJECTS_MAX, IMPORT_SILENCE_MAX, IMPORT_WARNING_BYTES_MAX, OPERATION_AGE};
-use crate::operations::container::META_PREFIX;
 use crate::records::ids::id_taken;
 
 /// Check the rules that span several parts of a request.

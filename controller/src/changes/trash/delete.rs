@@ -18,7 +18,7 @@ use types::provider::Resource;
 use types::trash::{DeletedApp, TrashRecord, TrashState};
 use types::{ApiError, AppId, Fault, VolumeName};
 
-use crate::operations::{apps, shared_volumes};
+use crate::changes::{apps, shared_volumes};
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::cluster::sinks;
 use crate::records::lookup::find_app_by_id;

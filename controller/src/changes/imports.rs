@@ -10,7 +10,7 @@ use api::objects::{DELETING, IMPORTS};
 use store_client::table::Row;
 use types::{ApiError, AppId};
 
-use crate::operations::apps;
+use crate::changes::apps;
 use crate::records::change::{By, Change};
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
