@@ -13,8 +13,8 @@
 //!
 //! Invariants: every change is one transaction with its events, numbered without gaps; one active deployment per app; env values never
 //! enter events or logs; an object is deleted with all its dependents or not at all. Failure model: crash-only; the next leader resumes
-//! a deployment from the record and the cell alone; the store rejects the deployer's writes once its controller has lost the lease.
-//! Other writes are not fenced by that lease. Tested by `tests/it` over a real socket and a store; the deployer's decisions by
+//! a deployment from the record and the cell alone; the store rejects every write of the leader's loops once its term
+//! has ended. Tested by `tests/it` over a real socket and a store; the deployer's decisions by
 //! `controller-core`.
 #![forbid(unsafe_code)]
 

@@ -1,16 +1,17 @@
-//! Background loops. Every controller runs them, and most act only while their controller is the leader.
+//! Background loops. `leader` starts most of them for a term; the deployer and `sleep` run in every controller.
 //!
 //! This layer imports `records` and `changes`, and nothing from `endpoints`.
 
 mod autoscale;
-pub(crate) mod datastores;
+mod datastores;
 pub(crate) mod deployer;
 pub(crate) mod garbage;
-pub(crate) mod imports;
-pub(crate) mod previews;
-pub(crate) mod resource_operations;
-pub(crate) mod resources;
+mod imports;
+pub(crate) mod leader;
+mod previews;
+mod resource_operations;
+mod resources;
 pub(crate) mod sleep;
-pub(crate) mod trash;
-pub(crate) mod volume_moves;
+mod trash;
+mod volume_moves;
 mod watch;

@@ -10,7 +10,7 @@ use types::{ApiError, JobId};
 
 use crate::endpoints::{access, table};
 use crate::limits::LAST_ANSWERS;
-use crate::loops::{datastores, deployer, garbage, resources, sleep};
+use crate::loops::{deployer, leader, sleep};
 use crate::records::change::Writer;
 use crate::records::events::EventBus;
 use crate::records::flynn::Listener;
@@ -51,9 +51,6 @@ pub enum RunError {
     /// Reading the deployments from the store failed.
     #[error("list the deployments")]
     Store(#[source] ApiError),
-    /// The deployer could not start.
-    #[error("start the deployer")]
-    Deployer(#[source] ApiError),
     /// A thread could not be created.
     #[error("start a thread")]
     Thread(#[source] std::io::Error),
@@ -102,31 +99,23 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
     let finished = Shutdown::new();
     let until = finished.clone();
     os::thread::spawn("view", move || viewer.view.follow(&viewer.store, &until)).map_err(RunError::Thread)?;
-    let collector = Arc::clone(&controller);
-    os::thread::spawn("garbage", move || garbage::run(&collector)).map_err(RunError::Thread)?;
-    sleep::run(&controller).map_err(RunError::Thread)?;
-    crate::loops::imports::run(&controller).map_err(RunError::Thread)?;
-    crate::loops::resource_operations::run(&controller).map_err(RunError::Thread)?;
-    crate::loops::previews::run(&controller).map_err(RunError::Thread)?;
-    crate::loops::volume_moves::run(&controller).map_err(RunError::Thread)?;
-    // Providers may be slow, and nothing else waits for them.
-    let collector = Arc::clone(&controller);
-    os::thread::spawn("resources", move || resources::run(&collector)).map_err(RunError::Thread)?;
-    let collector = Arc::clone(&controller);
-    os::thread::spawn("trash", move || crate::loops::trash::run(&collector)).map_err(RunError::Thread)?;
-    let keeper = Arc::clone(&controller);
-    os::thread::spawn("seats", move || datastores::run(&keeper)).map_err(RunError::Thread)?;
+    let sleeper = sleep::start(&controller).map_err(RunError::Thread)?;
     deployments::mend_lists(&controller.store).map_err(RunError::Store)?;
     let service = |listener| table::service(Arc::clone(&controller), listener).replaceable();
     let listening = service(Listener::Inside).guarded(access::inside).listen(&inside, shutdown)?;
     let to_all = service(Listener::Outside).guarded(access::outside).listen(&outside, shutdown)?;
     log::info!(socket:% = inside.display(), domain:% = controller.first_domain; "controller serves");
-    let ended = deployer::run(&controller);
+    let ended = deployer::start(&controller).map(|deployer| {
+        leader::run(&controller, |leading| {
+            deployer(leading.clone());
+            sleeper(leading.clone());
+        });
+    });
     // Without a deployer the rest is of no use: the role ends and is started again.
     shutdown.ask();
     // Finish the requests in progress, and give attached terminals time to end.
     listening.finish_within(LAST_ANSWERS);
     to_all.finish_within(LAST_ANSWERS);
     finished.ask();
-    ended.map_err(RunError::Deployer)
+    ended.map_err(RunError::Thread)
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use api::alerts::{Alert, AlertKind, HEARTBEAT_INTERVAL_S, TESTS};
 use stdx::{Instant, Rng};
-use store_client::{StoreClient, Txn};
+use store_client::{StoreClient, Term, Txn};
 
 use self::records::{Entry, Records};
 use self::send::{Attempt, Purpose, Sender};
@@ -23,7 +23,6 @@ use self::watch::{Event, Wake};
 use crate::config::Config;
 use crate::core::alerts::message;
 use crate::core::alerts::outbox::Outcome;
-use crate::health::Term;
 use crate::network::tenant::TenantNetwork;
 
 mod intake;
@@ -47,11 +46,11 @@ const IDLE_WAIT: Duration = Duration::from_secs(3_600);
 
 /// Delivers alerts until the term ends.
 pub(crate) fn run(config: &Config, store: &StoreClient, network: &TenantNetwork, term: &Term) {
-    while !term.end.asked() {
+    while !term.end().asked() {
         let (wake, wakes) = sync_channel(WAKES_MAX);
-        if let Err(error) = watch::start(store, &term.end, &wake) {
+        if let Err(error) = watch::start(store, term.end(), &wake) {
             log::warn!(error:% = error; "cannot start the threads for alerts");
-            term.end.wait_for(RETRY_DELAY);
+            term.end().wait_for(RETRY_DELAY);
             continue;
         }
         let dispatcher = Dispatcher {
@@ -95,7 +94,7 @@ struct Dispatcher<'a> {
 impl Dispatcher<'_> {
     fn run(mut self, wakes: &Receiver<Wake>) {
         let mut last_error = String::new();
-        while !self.term.end.asked() {
+        while !self.term.end().asked() {
             let wait = match self.step() {
                 Ok(wait) => {
                     last_error.clear();
@@ -108,7 +107,7 @@ impl Dispatcher<'_> {
                         last_error = error;
                     }
                     self.records.invalidate();
-                    self.term.end.wait_for(RETRY_DELAY);
+                    self.term.end().wait_for(RETRY_DELAY);
                     Duration::ZERO
                 }
             };

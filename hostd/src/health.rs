@@ -14,20 +14,16 @@ use health::History;
 use health::core::tracker::{self, Update};
 use os::signal::Shutdown;
 use stdx::IntoTree as _;
-use store_client::{LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
+use store_client::{Election, Repeat, StoreClient, StoreError, Term, Txn};
 use types::HostId;
 use types::network::ProbeOutcome;
 
 use crate::config::Config;
 use crate::network::tenant::TenantNetwork;
 
-mod term;
-
-pub(crate) use term::Term;
-
-/// Interval between evaluations, and between attempts to become the leader.
+/// Interval between evaluations, and the pause after one that failed.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(10);
-const ELECTION_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Interval between the records that evaluations take place.
 const RECORD_INTERVAL_MS: u64 = 25_000;
@@ -56,52 +52,28 @@ pub(crate) fn start(config: &Config, network: &TenantNetwork, store: &StoreClien
     let network = network.clone();
     let store = store.clone().retry_timeout(STORE_TIMEOUT);
     let shutdown = shutdown.clone();
+    let election = Election::new(&store, LEADER.key(&[LATEST]), LEADER.encode(&config.host), LEASE_TTL);
     os::thread::spawn("health", move || {
-        loop {
-            let end = Shutdown::new();
-            let ended = lead(&config, &network, &store, &end, &shutdown);
-            end.ask();
+        while let Some(term) = election.campaign(&shutdown) {
+            let ended = lead(&config, &network, &store, &term);
+            term.resign();
             if let Err(error) = &ended {
                 log::warn!(error:% = format!("{error:#}"); "this host does not evaluate conditions");
             }
-            // After a failure, other hosts get the first chance to lead.
-            if shutdown.wait_for(if ended.is_ok() { ELECTION_INTERVAL } else { ELECTION_INTERVAL * 2 }) {
-                return;
-            }
+            // Other hosts get the first chance to lead.
+            shutdown.wait_for(if ended.is_ok() { RETRY_INTERVAL } else { RETRY_INTERVAL * 2 });
         }
     })?;
     Ok(())
 }
 
-/// The lease, the watches and the threads of a term end with `end`.
-fn lead(
-    config: &Config,
-    network: &TenantNetwork,
-    store: &StoreClient,
-    end: &Shutdown,
-    shutdown: &Shutdown,
-) -> Result<()> {
-    let key = LEADER.key(&[LATEST]);
-    // Without a quorum, the agent has logged that.
-    if !matches!(store.get(&key), Ok(None)) {
-        return Ok(());
-    }
-    let expired = end.clone();
-    let on_expiry = move |_| {
-        expired.ask();
-        Ok(())
-    };
-    let lease = LeaseKeeper::start(store, LEASE_TTL, end, on_expiry)?.id();
-    let taken = store
-        .txn(Txn::new().if_absent(&key).put_leased(&key, LEADER.encode(&config.host), Some(lease)), Repeat::Harmless)?;
-    if !taken.succeeded {
-        return Ok(());
-    }
+/// Work until the term ends. Its watches and threads end with it.
+fn lead(config: &Config, network: &TenantNetwork, unfenced: &StoreClient, term: &Term) -> Result<()> {
     log::info!("this host evaluates the cluster's conditions");
-    let term = Term::new(end.clone(), taken.revision);
+    let (store, end) = (term.store(), term.end());
     let history = History::follow(store, end)?;
     let probes = start_probes(config, store, end)?;
-    start_alerts(config, network, store, &term)?;
+    start_alerts(config, network, unfenced, term)?;
     let mut recorded_ms = 0;
     let mut failures = 0;
     loop {
@@ -111,7 +83,7 @@ fn lead(
             Err(error) => {
                 log::warn!(error:% = format!("{error:#}"); "cannot observe the cluster; retrying");
                 failures += 1;
-                if shutdown.wait_for(ELECTION_INTERVAL) || end.asked() {
+                if end.wait_for(RETRY_INTERVAL) {
                     return Ok(());
                 }
                 continue;
@@ -119,20 +91,20 @@ fn lead(
         };
         failures = 0;
         // A daemon that is stopping does not answer itself.
-        if shutdown.asked() {
+        if end.asked() {
             return Ok(());
         }
         history.complete(&mut seen);
         seen.probes.clone_from(&probes.lock().unwrap_or_else(PoisonError::into_inner));
         let stored = api::health::tracked(store)?.into_iter().map(|row| (row.condition.id.clone(), row)).into_map();
         for updates in tracker::plan(&stored, &health::core::check(&seen)).chunks(UPDATES_PER_TXN) {
-            write(store, &term, updates)?;
+            write(store, updates)?;
         }
         if seen.now_ms.abs_diff(recorded_ms) >= RECORD_INTERVAL_MS {
-            commit(store, &term, EVALUATED.put_in(Txn::new(), &[LATEST], &seen.now_ms))?;
+            EVALUATED.put(store, &[LATEST], &seen.now_ms, None)?;
             recorded_ms = seen.now_ms;
         }
-        if shutdown.wait_for(EVALUATION_INTERVAL) || end.asked() {
+        if end.wait_for(EVALUATION_INTERVAL) {
             return Ok(());
         }
     }
@@ -146,7 +118,7 @@ fn observe(config: &Config, store: &StoreClient) -> Result<health::Observation> 
     Ok(seen)
 }
 
-fn write(store: &StoreClient, term: &Term, updates: &[Update]) -> Result<()> {
+fn write(store: &StoreClient, updates: &[Update]) -> Result<()> {
     // The revision orders the outbox whatever the hosts' clocks do. Since it guards the write, a repeated request cannot add a
     // transition again after it was consumed.
     let marker = EVALUATED.key(&[LATEST]);
@@ -164,11 +136,8 @@ fn write(store: &StoreClient, term: &Term, updates: &[Update]) -> Result<()> {
             txn = TRANSITIONS.put_in(txn, &[&format!("{revision:020}-{number:03}")], transition);
         }
     }
-    commit(store, term, EVALUATED.put_in(txn, &[LATEST], &os::clock::wall().unix_millis()))
-}
-
-fn commit(store: &StoreClient, term: &Term, txn: Txn) -> Result<()> {
-    ensure!(store.txn(term.guard(txn), Repeat::Harmless)?.succeeded, "its lease has expired");
+    let txn = EVALUATED.put_in(txn, &[LATEST], &os::clock::wall().unix_millis());
+    ensure!(store.txn(txn, Repeat::Harmless)?.succeeded, "the conditions changed during their evaluation");
     Ok(())
 }
 
@@ -180,7 +149,7 @@ fn start_alerts(config: &Config, network: &TenantNetwork, store: &StoreClient, t
     os::thread::spawn("alerts", move || {
         crate::alerts::run(&config, &store, &network, &term);
         // Conditions without alerts would look like a working monitor.
-        term.end.ask();
+        term.end().ask();
     })?;
     Ok(())
 }

@@ -191,7 +191,7 @@ impl Prepared {
         let stamp = Stamp { wall_ms: os::clock::wall().unix_millis(), leads_since: None };
         let plan = Plan { proposals: std::mem::take(&mut self.proposals), wake: None };
         let mut execution = Execution::new(&self.cell, plan, mode, stamp);
-        txn::execute(store, "", &mut execution)?;
+        txn::execute(store, &mut execution)?;
         for step in execution.refused().iter().flat_map(|proposal| &proposal.steps) {
             if let Action::Place { host, .. } | Action::Stop { host, .. } = &step.action {
                 self.conflicts

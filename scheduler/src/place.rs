@@ -68,7 +68,7 @@ fn attempt(store: &StoreClient, host: &HostId, specs: &[JobSpec]) -> Result<Opti
     let stamp = Stamp { wall_ms: os::clock::wall().unix_millis(), leads_since: None };
     let plan = scheduler_core::plan::for_caller(host, missing);
     let mut execution = Execution::new(&cell, plan, Mode::AllOrNothing, stamp);
-    txn::execute(store, "", &mut execution)?;
+    txn::execute(store, &mut execution)?;
     Ok(execution.refused().is_empty().then_some(jobs))
 }
 

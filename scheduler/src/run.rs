@@ -11,10 +11,10 @@ use rpc_server::serve::ListenError;
 use scheduler_core::commit::scope_of;
 use scheduler_core::{Execution, Mode, Plan, Scope, Stamp, View};
 use stdx::{Backoff, Instant, Rng};
-use store_client::{LeaseId, LeaseKeeper, StoreClient, StoreError, WatchEvent};
+use store_client::{StoreClient, StoreError, Term, WatchEvent};
 
-use crate::leader::Leadership;
-use crate::limits::{EVENTS_MAX, LEASE, REFUSED_RETRY, RETRY, YIELD};
+use crate::leader::{self, Leadership};
+use crate::limits::{EVENTS_MAX, REFUSED_RETRY, RETRY};
 use crate::{feed, framework, txn};
 
 /// Startup options of the role.
@@ -31,11 +31,8 @@ pub struct Options {
 /// A fatal error of the role.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The leadership lease could not be granted.
-    #[error("get a lease from the store")]
-    Lease(#[source] StoreError),
-    /// The watch thread could not be started.
-    #[error("start the watch thread")]
+    /// A thread could not be started.
+    #[error("start a thread")]
     Thread(#[source] io::Error),
     /// The framework API's socket could not be bound.
     #[error("serve the framework's API")]
@@ -44,8 +41,8 @@ pub enum RunError {
 
 enum Event {
     Watch(WatchEvent),
-    /// The lease was lost, and this one granted in its place.
-    Lease(LeaseId),
+    /// A term has begun or ended.
+    Leadership(Option<Box<Leadership>>),
 }
 
 /// Schedule until `shutdown`.
@@ -56,16 +53,22 @@ pub fn run(options: Options, shutdown: Shutdown) -> Result<(), RunError> {
     let store = StoreClient::new(&host_api::paths::store_socket(&options.run_dir));
     let listening = framework::listen(&options, &store, &shutdown).map_err(RunError::Listen)?;
     let (sender, events) = sync_channel(EVENTS_MAX);
-    let renewed = sender.clone();
-    let tell = move |lease| {
+    watch(&store, sender.clone(), &shutdown).map_err(RunError::Thread)?;
+    let mut scheduler = Scheduler::new(&options);
+    let election = os::thread::spawn("election", {
+        let shutdown = shutdown.clone();
         // The receiver is gone during shutdown.
-        let _ = renewed.send(Event::Lease(lease));
-        Ok(())
-    };
-    let keeper = LeaseKeeper::start(&store, LEASE, &shutdown, tell).map_err(RunError::Lease)?;
-    watch(&store, sender, &shutdown).map_err(RunError::Thread)?;
-    let mut scheduler = Scheduler::new(&options, store, keeper.id());
+        move || {
+            leader::campaign(&options.name, options.job, &store, &shutdown, |term| {
+                drop(sender.send(Event::Leadership(term.map(Box::new))))
+            })
+        }
+    })
+    .map_err(RunError::Thread)?;
     scheduler.serve(&events, &shutdown);
+    drop(events);
+    // The next leader need not wait for the lease to expire.
+    let _ = election.join();
     listening.finish();
     Ok(())
 }
@@ -91,12 +94,8 @@ fn empty_view() -> View {
 
 struct Scheduler {
     name: String,
-    store: StoreClient,
     host: Option<HostId>,
-    leadership: Leadership,
-    /// When this scheduler began to leave the leadership to others, none of which has taken it since.
-    yielded: Option<Instant>,
-    lease: LeaseId,
+    leadership: Option<Leadership>,
     view: View,
     rng: Rng,
     /// The view's revision.
@@ -109,14 +108,11 @@ struct Scheduler {
 }
 
 impl Scheduler {
-    fn new(options: &Options, store: StoreClient, lease: LeaseId) -> Scheduler {
+    fn new(options: &Options) -> Scheduler {
         Scheduler {
             name: options.name.clone(),
-            store,
-            leadership: Leadership::new(&options.name, &options.job),
+            leadership: None,
             host: options.job.host(),
-            yielded: None,
-            lease,
             view: empty_view(),
             rng: Rng::new(os::entropy::seed()),
             revision: 0,
@@ -139,7 +135,6 @@ impl Scheduler {
                 Ok(None) => {}
                 Err(_) => return,
             }
-            // A stopping scheduler releases the leadership and must not retake it.
             if !shutdown.asked() {
                 self.act();
             }
@@ -161,22 +156,20 @@ impl Scheduler {
         if self.revision < self.wait_for {
             return None;
         }
-        self.hold.or_else(|| self.leadership.since().and_then(|_| self.view.deadline()))
+        self.hold.or_else(|| self.leadership.as_ref().and_then(|_| self.view.deadline()))
     }
 
     fn take(&mut self, event: Event) {
         let now = os::clock::now();
         match event {
-            Event::Lease(lease) => {
-                self.lease = lease;
-                self.leadership.lose();
-                // Errors under the old lease do not apply to the new one.
+            Event::Leadership(leadership) => {
+                self.leadership = leadership.map(|leadership| *leadership);
+                // Errors in one term do not apply to the next.
                 self.retry.reset();
                 self.hold = None;
             }
             Event::Watch(WatchEvent::Reset { records, revision }) => {
                 self.view = empty_view();
-                self.leadership.reset(&records);
                 for change in records.iter().filter_map(feed::put) {
                     self.view.apply(now, change);
                 }
@@ -186,11 +179,8 @@ impl Scheduler {
                 log::info!(revision, claims = self.view.cell.claim_count(); "loaded the cell state");
             }
             Event::Watch(WatchEvent::Changes { changes, revision }) => {
-                for change in &changes {
-                    self.leadership.hear(change);
-                    if let Some(change) = feed::changed(change) {
-                        self.view.apply(now, change);
-                    }
+                for change in changes.iter().filter_map(feed::changed) {
+                    self.view.apply(now, change);
                 }
                 self.revision = revision;
                 if self.retry.attempts() == 0 {
@@ -218,30 +208,24 @@ impl Scheduler {
         }
     }
 
-    /// Leave the leadership to a scheduler on a fit host: a store member with a full disk refuses new claims. Returns whether it did.
-    fn yields(&mut self, now: Instant) -> Result<bool, StoreError> {
+    /// Leave the leadership to a scheduler on a fit host: a store member with a full disk refuses new claims.
+    fn yield_if_unfit(&mut self, now: Instant) {
         let cell = &self.view.cell;
         let host = self.host.as_ref().and_then(|host| cell.host_ix(host));
-        if self.leadership.is_taken() || !host.is_some_and(|host| cell.avoids(host, &BTreeMap::new(), now)) {
-            self.yielded = None;
-            return Ok(false);
+        if !host.is_some_and(|host| cell.avoids(host, &BTreeMap::new(), now)) {
+            self.leadership.iter_mut().for_each(|leadership| leadership.is_last_resort = false);
+        } else if let Some(leadership) = self.leadership.take_if(|leadership| !leadership.is_last_resort) {
+            log::info!(scheduler:% = self.name; "resigned, because this host is unfit");
+            leadership.yielded.ask();
         }
-        let until = self.yielded.get_or_insert(now).after(YIELD);
-        if now < until {
-            self.leadership.resign(&self.store)?;
-            self.hold = Some(until);
-        }
-        Ok(now < until)
     }
 
     fn decide(&mut self, now: Instant) -> Result<(), StoreError> {
-        if self.yields(now)? || !self.leadership.claim(&self.store, self.lease)? {
-            return Ok(());
-        }
-        let Some(since) = self.leadership.since() else { return Ok(()) };
-        if self.revision < since {
+        self.yield_if_unfit(now);
+        let Some(term) = self.leadership.as_ref().map(|leadership| leadership.term.clone()) else { return Ok(()) };
+        if self.revision < term.since() {
             // Wait until the view includes the previous leader's commits.
-            self.wait_for = since;
+            self.wait_for = term.since();
             return Ok(());
         }
         self.view.desired.set_wall(now, os::clock::wall().unix_millis());
@@ -249,13 +233,13 @@ impl Scheduler {
         if plan.proposals.is_empty() {
             return Ok(());
         }
-        self.commit(plan, since, now)
+        self.commit(plan, &term, now)
     }
 
-    fn commit(&mut self, plan: Plan, since: u64, now: Instant) -> Result<(), StoreError> {
-        let stamp = Stamp { wall_ms: os::clock::wall().unix_millis(), leads_since: Some(since) };
+    fn commit(&mut self, plan: Plan, term: &Term, now: Instant) -> Result<(), StoreError> {
+        let stamp = Stamp { wall_ms: os::clock::wall().unix_millis(), leads_since: Some(term.since()) };
         let mut execution = Execution::new(&self.view.cell, plan, Mode::Incremental, stamp);
-        txn::execute(&self.store, &self.name, &mut execution)?;
+        txn::execute(term.store(), &mut execution)?;
         self.wait_for = self.wait_for.max(execution.revision());
         for step in execution.committed().iter().flat_map(|proposal| &proposal.steps) {
             log::info!(action:? = Brief(&step.action), why:% = step.why; "committed");

@@ -8,18 +8,18 @@ use scheduler_core::{Execution, Guard, Outcome, Transaction, Write};
 use store_client::{Repeat, StoreClient, StoreError, Txn};
 
 /// Run a whole execution. Refusals are left in it.
-pub(crate) fn execute(store: &StoreClient, leader: &str, execution: &mut Execution) -> Result<(), StoreError> {
+pub(crate) fn execute(store: &StoreClient, execution: &mut Execution) -> Result<(), StoreError> {
     while let Some(transaction) = execution.next_transaction() {
-        let outcome = commit(store, leader, &transaction)?;
+        let outcome = commit(store, &transaction)?;
         execution.done(outcome);
     }
     Ok(())
 }
 
-fn commit(store: &StoreClient, leader: &str, transaction: &Transaction) -> Result<Outcome, StoreError> {
+fn commit(store: &StoreClient, transaction: &Transaction) -> Result<Outcome, StoreError> {
     let mut txn = Txn::new();
     for guard in &transaction.guards {
-        txn = guarded(txn, leader, guard);
+        txn = guarded(txn, guard);
     }
     for write in &transaction.writes {
         txn = match write {
@@ -35,9 +35,10 @@ fn commit(store: &StoreClient, leader: &str, transaction: &Transaction) -> Resul
     Ok(if outcome.succeeded { Outcome::Committed { revision: outcome.revision } } else { Outcome::Refused })
 }
 
-fn guarded(txn: Txn, leader: &str, guard: &Guard) -> Txn {
+fn guarded(txn: Txn, guard: &Guard) -> Txn {
     match guard {
-        Guard::Leads { since } => txn.if_unchanged(&cell::LEADERS.key(&[leader]), *since),
+        // The client of a term adds this to every transaction.
+        Guard::Leads { .. } => txn,
         Guard::Ledger { host, revision } => txn.if_unchanged(&cell::LEDGERS.key(&[host.as_str()]), *revision),
         Guard::Formation { app, release, revision } => {
             txn.if_unchanged(&cell::FORMATIONS.key(&[app.as_str(), release.as_str()]), *revision)

@@ -5,6 +5,7 @@ mod client;
 mod cluster;
 mod cost;
 mod damage;
+mod election;
 mod kill;
 mod maintenance;
 mod several;

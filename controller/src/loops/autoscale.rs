@@ -1,12 +1,10 @@
 //! Autoscaling of process types: the rules and the load measurements.
 //!
-//! `controller_core::autoscale` decides. Requests are counted by the routers, CPU time by the hosts; the controller that leads the
-//! deployments reads both.
+//! `controller_core::autoscale` decides. Requests are counted by the routers, CPU time by the hosts; the leader reads both.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::cell::LEADERS;
 use api::controller::NewScale;
 use api::host::{self, HostJob};
 use controller_core::autoscale::{Load, Scaler};
@@ -18,7 +16,6 @@ use types::{ApiError, AppId, JobId, ProcessType, ServiceName};
 use crate::changes;
 use crate::records::change::By;
 use crate::records::cluster::hosts;
-use crate::records::cluster::leader::LEADER;
 use crate::records::formations;
 use crate::records::state::Controller;
 
@@ -54,9 +51,7 @@ impl Scalers {
         apps: &[App],
         in_flight: impl Fn(&ServiceName) -> u64,
     ) -> Result<(), ApiError> {
-        let leader = LEADERS.get(&controller.store, &[LEADER])?;
-        if apps.is_empty() || leader.is_none_or(|row| row.value.job != controller.job) {
-            // Two that follow the same load would scale twice for it.
+        if apps.is_empty() {
             *self = Scalers::default();
             return Ok(());
         }

@@ -13,13 +13,12 @@ use types::host::HostState;
 use types::{ApiError, HostId};
 
 use crate::changes::datastores::slots;
-use crate::records::cluster::leader;
 use crate::records::state::Controller;
 
 /// How often they are looked at. No failover waits for this.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// Until the shutdown, while this controller leads.
+/// Run until the term ends.
 pub(crate) fn run(controller: &Controller) {
     let mut away = BTreeMap::new();
     while !controller.shutdown.wait_for(LOOK) {
@@ -31,7 +30,7 @@ pub(crate) fn run(controller: &Controller) {
 
 fn look(controller: &Controller, away: &mut BTreeMap<HostId, Instant>) -> Result<(), ApiError> {
     let (views, now) = (api::datastore::views(&controller.store)?, os::clock::now());
-    if views.is_empty() || !leader::leading(controller)? {
+    if views.is_empty() {
         away.clear();
         return Ok(());
     }

@@ -17,12 +17,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
-use api::cell::{LEADERS, Leader};
 use api::controller::{ScaleRequest, ScaleState};
 use api::objects::{ACTIVE_DEPLOYMENTS, QUEUED_DEPLOYMENTS, QUEUED_SCALES, QueuedScale, SCALES, WATCHED_DEPLOYMENTS};
-use stdx::Instant;
+use store_client::WatchEvent;
 use store_client::table::{Row, TableEvent};
-use store_client::{LeaseKeeper, Repeat, Txn, WatchEvent};
 use types::{ApiError, Code, DeploymentId};
 
 use self::mirror::Mirror;
@@ -30,10 +28,10 @@ use self::routers::Routers;
 use self::running::Running;
 use self::watch::Watches;
 use crate::changes::formations;
-use crate::limits::{INBOX_MAX, LEADER_TTL};
+use crate::limits::INBOX_MAX;
+use crate::loops::leader::Leading;
 use crate::loops::watch::forward;
 use crate::records::change::{By, Change, json, now_text};
-use crate::records::cluster::leader::LEADER;
 use crate::records::deployments::event_of;
 use crate::records::state::Controller;
 
@@ -55,12 +53,12 @@ enum Message {
     LogTail(DeploymentId, String),
     /// The warnings about the data of a deployment's old jobs.
     StrayData(DeploymentId, Vec<String>),
-    LeaseLost,
+    Elected(Leading),
 }
 
 struct Deployer {
     controller: Arc<Controller>,
-    lease: LeaseKeeper,
+    leading: Option<Leading>,
     mirror: Mirror,
     routers: Routers,
     active: BTreeMap<String, Row<DeploymentId>>,
@@ -71,25 +69,15 @@ struct Deployer {
     running: BTreeMap<String, Running>,
     watches: Watches,
     tell: SyncSender<Message>,
-    /// The revision at which our leader's key was made, while we lead.
-    leads: Option<u64>,
-    lead_at: Instant,
 }
 
-/// Run until the shutdown.
-pub(crate) fn run(controller: &Arc<Controller>) -> Result<(), ApiError> {
+/// Start the thread, which runs until the shutdown. The returned function passes it a term.
+pub(crate) fn start(controller: &Arc<Controller>) -> std::io::Result<impl Fn(Leading) + use<>> {
     let (tell, inbox) = sync_channel(INBOX_MAX);
-    let lost = tell.clone();
-    // A full inbox means that the thread is about to look anyway.
-    let renewed = move |_| {
-        let _ = lost.try_send(Message::LeaseLost);
-        Ok(())
-    };
-    let lease = LeaseKeeper::start(&controller.store, LEADER_TTL, &controller.shutdown, renewed)?;
     follow(controller, &tell)?;
     let mut deployer = Deployer {
         controller: Arc::clone(controller),
-        lease,
+        leading: None,
         mirror: Mirror::default(),
         routers: Routers::default(),
         active: BTreeMap::new(),
@@ -98,15 +86,13 @@ pub(crate) fn run(controller: &Arc<Controller>) -> Result<(), ApiError> {
         waiting: BTreeMap::new(),
         running: BTreeMap::new(),
         watches: Watches::default(),
-        tell,
-        leads: None,
-        lead_at: Instant::START,
+        tell: tell.clone(),
     };
-    deployer.work(&inbox);
-    Ok(())
+    os::thread::spawn("deployer", move || deployer.work(&inbox))?;
+    Ok(move |leading| drop(tell.send(Message::Elected(leading))))
 }
 
-fn follow(controller: &Arc<Controller>, tell: &SyncSender<Message>) -> Result<(), ApiError> {
+fn follow(controller: &Arc<Controller>, tell: &SyncSender<Message>) -> std::io::Result<()> {
     let (store, shutdown) = (&controller.store, &controller.shutdown);
     let cell = store.watch("cell/", shutdown);
     let discovery = store.watch(routers::PREFIX, shutdown);
@@ -124,10 +110,7 @@ fn follow(controller: &Arc<Controller>, tell: &SyncSender<Message>) -> Result<()
         forward("watch-scales", scales.map(Message::Scales), tell.clone(), shutdown),
         forward("watch-waiting", waiting.map(Message::Waiting), tell.clone(), shutdown),
     ];
-    threads
-        .into_iter()
-        .collect::<std::io::Result<()>>()
-        .map_err(|error| ApiError::retryable(Code::Unavailable, format!("failed to start a watch thread: {error}")))
+    threads.into_iter().collect()
 }
 
 /// Of which app a deployment waits.
@@ -148,14 +131,18 @@ impl Deployer {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            self.lead();
-            if let Some(term) = self.leads {
-                self.advance();
-                self.adopt();
-                self.step_all();
-                self.rescale();
-                self.complete_scales();
-                self.watches.look(&self.controller, &self.mirror, term);
+            if self.leading.take_if(|leading| leading.has_ended()).is_some() {
+                self.running.clear();
+            }
+            // The mirror must have all writes of earlier leaders.
+            let is_ready = |leading: &Leading| self.mirror.caught_up(leading.since) && self.routers.ready();
+            if let Some(Leading { controller, .. }) = self.leading.clone().filter(is_ready) {
+                self.advance(&controller);
+                self.adopt(&controller);
+                self.step_all(&controller);
+                self.rescale(&controller);
+                self.complete_scales(&controller);
+                self.watches.look(&controller, &self.mirror);
             }
         }
     }
@@ -192,66 +179,21 @@ impl Deployer {
                     (running.search, running.retry_at) = (stray_data::Search::Done(warnings), None);
                 }
             }
-            Message::LeaseLost => self.step_down(),
-        }
-    }
-
-    fn step_down(&mut self) {
-        if self.leads.take().is_some() {
-            log::warn!("another controller may lead now: the lease was lost");
-        }
-        self.running.clear();
-    }
-
-    /// Acquire leadership if it is free. A leader with our own job's name was this controller before a restart.
-    fn lead(&mut self) {
-        let now = os::clock::now();
-        if !self.mirror.ready() || !self.routers.ready() || now < self.lead_at {
-            return;
-        }
-        let seen = self.mirror.leader(LEADER).map(|row| (row.created, row.revision, row.value.job.clone()));
-        if let Some(ours) = self.leads {
-            let still = match &seen {
-                Some((created, revision, _)) => *created == ours || *revision < ours,
-                None => !self.mirror.caught_up(ours),
-            };
-            if still {
-                return;
+            Message::Elected(leading) => {
+                self.leading = Some(leading);
+                self.running.clear();
             }
-            self.step_down();
-        }
-        if seen.as_ref().is_some_and(|(_, _, job)| *job != self.controller.job) {
-            return;
-        }
-        self.lead_at = now.after(AGAIN);
-        let key = LEADERS.key(&[LEADER]);
-        let leader = LEADERS.encode(&Leader { job: self.controller.job.clone() });
-        // Made anew, so that its create revision names this term.
-        if let Some((_, revision, _)) = seen {
-            let gone = Txn::new().if_unchanged(&key, revision).delete(&key);
-            if !self.controller.store.txn(gone, Repeat::Harmless).is_ok_and(|outcome| outcome.succeeded) {
-                return;
-            }
-        }
-        let txn = Txn::new().if_absent(&key).put_leased(&key, leader, Some(self.lease.id()));
-        match self.controller.store.txn(txn, Repeat::Harmful) {
-            Ok(outcome) if outcome.succeeded => {
-                log::info!(revision = outcome.revision; "leading the deployments");
-                self.leads = Some(outcome.revision);
-            }
-            Ok(_) => {}
-            Err(error) => log::debug!(error:% = os::text::chain(&error); "failed to acquire leadership"),
         }
     }
 
     /// Begin with those that waited for a deployment that has ended.
-    fn advance(&mut self) {
+    fn advance(&mut self, controller: &Controller) {
         let mut seen = BTreeSet::new();
         let first = self.queued.values().filter(|row| seen.insert(app_of(&row.id)));
         let due: Vec<Row<DeploymentId>> =
             first.filter(|row| !self.active.contains_key(app_of(&row.id))).cloned().collect();
         for row in due {
-            match execute::advance(&self.controller, self.leads.unwrap_or(0), &row) {
+            match execute::advance(controller, &row) {
                 // The watch brings what comes next.
                 Ok(true) => drop(self.queued.remove(&row.id)),
                 // The one before it is still under way, and the watch has not told it yet.
@@ -264,14 +206,14 @@ impl Deployer {
     }
 
     /// Adopt new deployments, and drop those that are gone.
-    fn adopt(&mut self) {
+    fn adopt(&mut self, controller: &Controller) {
         self.running.retain(|app, running| self.active.get(app).is_some_and(|row| row.value == running.record.id));
         for (app, row) in &self.active {
             let known = self.running.get(app).is_some_and(|running| running.active.revision >= row.revision);
             if known {
                 continue;
             }
-            match Running::load(&self.controller, row) {
+            match Running::load(controller, row) {
                 Ok(running) => drop(self.running.insert(app.clone(), running)),
                 Err(error) => {
                     log::warn!(deployment:% = row.value, error:% = error; "failed to adopt a deployment; retrying");
@@ -280,20 +222,15 @@ impl Deployer {
         }
     }
 
-    fn step_all(&mut self) {
+    fn step_all(&mut self, controller: &Arc<Controller>) {
         let apps: Vec<String> = self.running.keys().cloned().collect();
         let now = os::clock::now();
         for app in apps {
             let Some(mut running) = self.running.remove(&app) else { continue };
             if running.retry_at.is_none_or(|at| now >= at) {
                 running.retry_at = None;
-                let context = running::Context {
-                    controller: &self.controller,
-                    mirror: &self.mirror,
-                    routers: &self.routers,
-                    term: self.leads.unwrap_or(0),
-                    tell: &self.tell,
-                };
+                let context =
+                    running::Context { controller, mirror: &self.mirror, routers: &self.routers, tell: &self.tell };
                 running.go_on(&context);
             }
             if !running.ended() {
@@ -303,8 +240,8 @@ impl Deployer {
     }
 
     /// Make the changes of counts that waited for deployments, where there are none any more.
-    fn rescale(&mut self) {
-        let (active, queued, controller) = (&self.active, &self.queued, &self.controller);
+    fn rescale(&mut self, controller: &Controller) {
+        let (active, queued) = (&self.active, &self.queued);
         self.waiting.retain(|app, _| {
             if active.contains_key(app) || queued.keys().any(|id| app_of(id) == app) {
                 return true;
@@ -322,11 +259,11 @@ impl Deployer {
     }
 
     /// Tell of changes of formations whose jobs are there.
-    fn complete_scales(&mut self) {
+    fn complete_scales(&mut self, controller: &Controller) {
         let done: Vec<Row<ScaleRequest>> =
             self.scales.values().filter(|row| self.mirror.reached(&self.routers, row)).cloned().collect();
         for row in done {
-            match self.complete_scale(&row) {
+            match Self::complete_scale(controller, &row) {
                 Ok(()) => drop(self.scales.remove(&row.id)),
                 Err(error) => {
                     log::debug!(scale:% = row.value.id, error:% = error; "failed to complete a scale request; retrying");
@@ -335,12 +272,10 @@ impl Deployer {
         }
     }
 
-    fn complete_scale(&self, row: &Row<ScaleRequest>) -> Result<(), ApiError> {
-        let term = self.leads.unwrap_or(0);
+    fn complete_scale(controller: &Controller, row: &Row<ScaleRequest>) -> Result<(), ApiError> {
         let id: Vec<&str> = row.id.split('/').collect();
-        self.controller.writer.commit(By::Platform, || {
-            execute::still_leads(&self.controller, term)?;
-            let same = SCALES.get(&self.controller.store, &id)?.is_some_and(|now| now.value.id == row.value.id);
+        controller.writer.commit(By::Platform, || {
+            let same = SCALES.get(&controller.store, &id)?.is_some_and(|now| now.value.id == row.value.id);
             if !same {
                 return Ok((Change::new(), ()));
             }

@@ -17,29 +17,21 @@ use types::ApiError;
 use crate::changes::garbage::{self, blob_store};
 use crate::changes::{apps, images, stack};
 use crate::limits::{AUDIT_AGE, AUDIT_MAX, EVENTS_SLACK, GARBAGE_EVERY};
-use crate::records::cluster::{leader, restore, retention};
+use crate::records::cluster::{restore, retention};
 use crate::records::state::Controller;
 
 /// Interval between checks of the event count and of the remains of deleted apps.
 const TRIM_EVERY: Duration = Duration::from_secs(30);
 
-/// How often the thread looks whether it is to end.
-const LOOK: Duration = Duration::from_millis(250);
-
-/// Collect until the shutdown, while this controller leads.
+/// Collect until the term ends.
 pub(crate) fn run(controller: &Controller) {
-    let mut trim_at = os::clock::now().after(TRIM_EVERY);
     let mut sweep_at = os::clock::now().after(GARBAGE_EVERY);
-    while !controller.shutdown.asked() {
-        os::clock::pause(LOOK);
+    while !controller.shutdown.wait_for(TRIM_EVERY) {
+        told(often(controller));
         let now = os::clock::now();
-        if now >= trim_at {
-            trim_at = now.after(TRIM_EVERY);
-            told(leader::leading(controller).and_then(|leads| if leads { often(controller) } else { Ok(()) }));
-        }
         if now >= sweep_at {
             sweep_at = now.after(GARBAGE_EVERY);
-            told(leader::leading(controller).and_then(|leads| if leads { sweep(controller) } else { Ok(()) }));
+            told(sweep(controller));
         }
     }
 }

@@ -17,7 +17,6 @@ use crate::changes::previews::{self, prepare};
 use crate::limits::INBOX_MAX;
 use crate::loops::watch::forward;
 use crate::records::change::By;
-use crate::records::cluster::leader;
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 
@@ -64,7 +63,7 @@ fn dispatch(
 ) -> Result<(), ApiError> {
     threads.retain(|_, thread| !thread.is_finished());
     let all = Vec::from_iter(apps.values().filter_map(|row| Some((&row.value, row.value.preview.as_deref()?))));
-    if all.is_empty() || !leader::leading(controller)? {
+    if all.is_empty() {
         return Ok(());
     }
     let mut connected = BTreeMap::new();
@@ -111,7 +110,7 @@ fn prepare_until_done(controller: &Controller, id: &AppId) {
             let _ = prepare::finish(controller, id, PreviewPhase::Failed, Some(&error.message));
             return;
         }
-        if controller.shutdown.wait_for(RETRY_INTERVAL) || !leader::leading(controller).unwrap_or(true) {
+        if controller.shutdown.wait_for(RETRY_INTERVAL) {
             return;
         }
     }

@@ -21,7 +21,6 @@ use types::ApiError;
 
 use crate::limits::{INBOX_MAX, OPERATION_AGE};
 use crate::loops::watch::forward;
-use crate::records::cluster::leader;
 use crate::records::state::Controller;
 
 /// The interval at which leadership is checked while an operation has no thread here. New operations start at once.
@@ -66,9 +65,6 @@ fn dispatch(
         let finished_at = operation.finished_at.as_deref().and_then(WallTime::parse);
         let is_expired = finished_at.is_some_and(|time| os::clock::wall().since(time) > OPERATION_AGE);
         let needs_thread = !operation.phase.is_final() && !threads.contains_key(id);
-        if (is_expired || needs_thread) && !leader::leading(controller)? {
-            break;
-        }
         if is_expired {
             let key = RESOURCE_OPERATIONS.key(&[id]);
             controller.store.txn(Txn::new().if_unchanged(&key, row.revision).delete(&key), Repeat::Harmless)?;

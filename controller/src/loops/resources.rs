@@ -7,19 +7,16 @@ use types::ApiError;
 
 use crate::changes::resources::provider;
 use crate::records::change::By;
-use crate::records::cluster::leader;
 use crate::records::resources::{self, operation};
 use crate::records::state::Controller;
 
 /// Interval between checks for resources that are marked for deletion.
 const COLLECT_EVERY: Duration = Duration::from_secs(3);
 
-/// Delete marked resources at their providers, until the shutdown, while this controller leads.
+/// Delete marked resources at their providers, until the term ends.
 pub(crate) fn run(controller: &Controller) {
     while !controller.shutdown.wait_for(COLLECT_EVERY) {
-        if let Err(error) =
-            leader::leading(controller).and_then(|leads| if leads { collect(controller) } else { Ok(()) })
-        {
+        if let Err(error) = collect(controller) {
             log::warn!(error:% = error; "failed to list resources of deleted apps; retrying later");
         }
     }
@@ -31,6 +28,7 @@ fn collect(controller: &Controller) -> Result<(), ApiError> {
         if operation::running(&controller.store)?.iter().any(|operation| operation.resource == row.value.id) {
             continue;
         }
+        controller.store.check_term()?;
         let provider = PROVIDERS.get(&controller.store, &[row.value.provider.as_str()])?;
         let removed =
             provider.map_or(Ok(()), |provider| provider::remove(controller, &provider.value, &row.value.external_id));

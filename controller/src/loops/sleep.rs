@@ -22,6 +22,7 @@ use crate::changes;
 use crate::changes::deployments::wake;
 use crate::limits::INBOX_MAX;
 use crate::loops::autoscale::Scalers;
+use crate::loops::leader::Leading;
 use crate::loops::watch::forward;
 use crate::records::change::By;
 use crate::records::formations;
@@ -36,6 +37,7 @@ const AGAIN: Duration = Duration::from_millis(300);
 enum Message {
     Apps(TableEvent<App>),
     Loads(TableEvent<Load>),
+    Elected(Leading),
 }
 
 struct Sleeper {
@@ -44,26 +46,28 @@ struct Sleeper {
     loads: BTreeMap<String, Row<Load>>,
     rests: BTreeMap<(AppId, ProcessType), Rest>,
     previews: previews::Previews,
-    scalers: Scalers,
+    /// Only the leader follows loads: two that follow the same one would scale twice for it.
+    scalers: Option<(Leading, Scalers)>,
     scale_at: Instant,
 }
 
-/// Run until the shutdown.
-pub(crate) fn run(controller: &Arc<Controller>) -> std::io::Result<()> {
+/// Start the thread, which runs until the shutdown. The returned function passes it a term.
+pub(crate) fn start(controller: &Arc<Controller>) -> std::io::Result<impl Fn(Leading) + use<>> {
     let (tell, inbox) = sync_channel(INBOX_MAX);
     let (store, shutdown) = (&controller.store, &controller.shutdown);
     forward("watch-apps", APPS.watch(store, &[], shutdown).map(Message::Apps), tell.clone(), shutdown)?;
-    forward("watch-loads", LOADS.watch(store, &[], shutdown).map(Message::Loads), tell, shutdown)?;
+    forward("watch-loads", LOADS.watch(store, &[], shutdown).map(Message::Loads), tell.clone(), shutdown)?;
     let sleeper = Sleeper {
         controller: Arc::clone(controller),
         apps: BTreeMap::new(),
         loads: BTreeMap::new(),
         rests: BTreeMap::new(),
         previews: previews::Previews::default(),
-        scalers: Scalers::default(),
+        scalers: None,
         scale_at: Instant::START,
     };
-    os::thread::spawn("sleeper", move || sleeper.work(&inbox)).map(drop)
+    os::thread::spawn("sleeper", move || sleeper.work(&inbox))?;
+    Ok(move |leading| drop(tell.send(Message::Elected(leading))))
 }
 
 impl Sleeper {
@@ -100,6 +104,7 @@ impl Sleeper {
                 self.apps.retain(|_, row| is_watched(&row.value));
             }
             Message::Loads(event) => drop(event.apply(&mut self.loads)),
+            Message::Elected(leading) => self.scalers = Some((leading, Scalers::default())),
         }
     }
 
@@ -107,12 +112,14 @@ impl Sleeper {
     fn scale(&mut self, now: Instant) {
         let apps: Vec<App> =
             self.apps.values().map(|row| &row.value).filter(|app| !app.autoscale.is_empty()).cloned().collect();
-        let mut scalers = std::mem::take(&mut self.scalers);
+        let Some((leading, mut scalers)) = self.scalers.take().filter(|(leading, _)| !leading.has_ended()) else {
+            return;
+        };
         let in_flight = |service: &ServiceName| self.loads_of(service).map(|load| load.in_flight_milli).sum();
-        if let Err(error) = scalers.look(now, &self.controller, &apps, in_flight) {
+        if let Err(error) = scalers.look(now, &leading.controller, &apps, in_flight) {
             log::debug!(error:% = error; "failed to check loads; retrying");
         }
-        self.scalers = scalers;
+        self.scalers = Some((leading, scalers));
     }
 
     /// Each router's report on a service.

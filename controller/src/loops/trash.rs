@@ -7,14 +7,14 @@ use types::ApiError;
 
 use crate::changes::trash::{delete, purge, undelete, volumes};
 use crate::records::change::By;
-use crate::records::cluster::{leader, retention};
+use crate::records::cluster::retention;
 use crate::records::state::Controller;
 use crate::records::trash;
 
 /// Interval between checks. A host with a nearly full disk waits for the purge of the entries that it has evicted.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Run until the shutdown, and act while this controller leads.
+/// Run until the term ends.
 pub(crate) fn run(controller: &Controller) {
     while !controller.shutdown.wait_for(CHECK_INTERVAL) {
         if let Err(error) = check(controller) {
@@ -24,9 +24,6 @@ pub(crate) fn run(controller: &Controller) {
 }
 
 fn check(controller: &Controller) -> Result<(), ApiError> {
-    if !leader::leading(controller)? {
-        return Ok(());
-    }
     let rows = trash::rows(&controller.store)?;
     if rows.is_empty() {
         return Ok(());

@@ -23,7 +23,6 @@ use types::ApiError;
 
 use crate::limits::{INBOX_MAX, OPERATION_AGE};
 use crate::loops::watch::forward;
-use crate::records::cluster::leader;
 use crate::records::state::Controller;
 
 /// The interval at which leadership is checked while a move is running. Its jobs may be stopped.
@@ -59,9 +58,6 @@ fn supervise(controller: &Arc<Controller>, inbox: &Receiver<TableEvent<VolumeMov
             Err(RecvTimeoutError::Disconnected) => return,
         }
         let mut work = || {
-            if !leader::leading(controller)? {
-                return Ok(());
-            }
             dispatch(controller, &rows, &mut threads);
             let now = os::clock::now();
             if now >= drain_at {

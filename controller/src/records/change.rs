@@ -3,7 +3,7 @@
 //! Every change takes its event numbers from one counter, so changes are totally ordered and an event stream can neither lose nor
 //! invent one. A change that loses a conflict is rebuilt from the current state.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use api::controller::AuditEntry;
 use api::objects::{AUDIT, EVENTS, SETTINGS, Setting};
@@ -177,12 +177,17 @@ pub(crate) fn json<T: serde::Serialize>(value: &T) -> String {
 #[derive(Debug)]
 pub(crate) struct Writer {
     store: StoreClient,
-    line: Mutex<()>,
+    line: Arc<Mutex<()>>,
 }
 
 impl Writer {
     pub(crate) fn new(store: StoreClient) -> Writer {
-        Writer { store, line: Mutex::new(()) }
+        Writer { store, line: Arc::default() }
+    }
+
+    /// A writer through another client, which takes turns with this one.
+    pub(crate) fn through(&self, store: StoreClient) -> Writer {
+        Writer { store, line: Arc::clone(&self.line) }
     }
 
     /// Build a change and commit it; returns the other result of `build`, and the revision. `build` guards everything that it reads,

@@ -9,9 +9,9 @@ use api::objects::{DEPLOYMENTS, FORMATIONS, RELEASES};
 use os::signal::Shutdown;
 use rpc::Client;
 use stdx::Instant;
-use store_client::StoreClient;
 use store_client::cache::TableCache;
 use store_client::table::Row;
+use store_client::{StoreClient, Term};
 use types::app::{App, Artifact, Deployment, Formation, Release};
 use types::{ApiError, JobId, KeyId};
 
@@ -20,7 +20,7 @@ use crate::records::events::EventBus;
 use crate::records::jobs::view::View;
 use crate::records::lookup;
 
-/// The controller of one process.
+/// The controller of one process, or of one of its terms as the leader.
 #[derive(Debug)]
 pub(crate) struct Controller {
     pub(crate) store: StoreClient,
@@ -55,6 +55,30 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
+    /// The controller for the leader's work: the term fences all of its writes, and the term's end is its shutdown.
+    pub(crate) fn for_term(&self, term: &Term) -> Controller {
+        Controller {
+            store: term.store().clone(),
+            ring: self.ring.clone(),
+            writer: Arc::new(self.writer.through(term.store().clone())),
+            event_bus: Arc::clone(&self.event_bus),
+            view: Arc::clone(&self.view),
+            run_dir: self.run_dir.clone(),
+            first_domain: self.first_domain.clone(),
+            job: self.job.clone(),
+            version: self.version.clone(),
+            shutdown: term.end().clone(),
+            used: Mutex::default(),
+            refused_at: Mutex::default(),
+            routes: Mutex::default(),
+            summary_tables: Mutex::default(),
+            sign_ins: Mutex::default(),
+            oidc_provider: Mutex::default(),
+            oidc_requests: 0.into(),
+            ..*self
+        }
+    }
+
     /// The app of that name or id. A name wins over an id that looks like it.
     pub(crate) fn app(&self, name_or_id: &str) -> Result<Row<App>, ApiError> {
         lookup::find_app(&self.store, name_or_id)

@@ -8,13 +8,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use api::alerts::{Alert, AlertKind, AlertTarget, DestinationRecord, MailSecurity, QUEUE};
 use outbound::{Client, Options, Stream, Trust};
-use store_client::StoreClient;
+use store_client::{StoreClient, Term};
 
 use super::records::queue_key;
 use crate::config::Config;
 use crate::core::alerts::outbox::Outcome;
 use crate::core::alerts::{http, mail, message, smtp};
-use crate::health::Term;
 use crate::keyring;
 use crate::network::tenant::TenantNetwork;
 
@@ -59,9 +58,7 @@ impl Sender {
     pub(super) fn send(&self, attempt: &Attempt) -> Option<Outcome> {
         let Attempt { destination, purpose, alert, .. } = attempt;
         // These reads need a quorum, so a host that is cut off neither repeats an alert nor reports the cluster as alive.
-        if !self.term.lasts(&self.store).ok()? {
-            return None;
-        }
+        self.term.store().check_term().ok()?;
         if let Purpose::Queued { position } = purpose {
             let record = self.store.get(&queue_key(&destination.key(), *position)).ok()??;
             QUEUE.decode(&record).ok().filter(|row| row.value.id == alert.id)?;

@@ -65,6 +65,14 @@ impl Shutdown {
         while !self.wait_for(Duration::from_secs(3_600)) {}
     }
 
+    /// Wait until this shutdown or `other` is requested.
+    pub fn wait_either(&self, other: &Shutdown) {
+        while !self.asked() && !other.asked() {
+            let mut fds = [PollFd::new(&self.pair.0, PollFlags::IN), PollFd::new(&other.pair.0, PollFlags::IN)];
+            let _ = poll(&mut fds, Some(Duration::from_secs(3_600)));
+        }
+    }
+
     /// Wait at most `limit` for a shutdown request; returns whether there was one.
     pub fn wait_for(&self, limit: Duration) -> bool {
         if !self.asked() {

@@ -1,4 +1,4 @@
-//! The store's client: keys, transactions, leases and watches over the etcd v3 JSON dialect.
+//! The store's client: keys, transactions, leases, watches and elections over the etcd v3 JSON dialect.
 //!
 //! Calls retry an unreachable store until a deadline, since the daemon that runs it may be restarting. A call that may have taken
 //! effect is repeated only if that is harmless. While the store has no leader, the deadline counts from the start of the outage, so
@@ -17,6 +17,7 @@ use rpc::remote::Remote;
 use stdx::Instant;
 
 pub mod cache;
+pub mod election;
 pub mod lease;
 pub mod maintenance;
 pub mod table;
@@ -24,6 +25,7 @@ pub mod txn;
 pub mod watch;
 pub mod wire;
 
+pub use election::{Election, Term};
 pub use lease::{LeaseId, LeaseKeeper};
 pub use rpc::client::Repeat;
 pub use txn::{Txn, TxnOutcome};
@@ -140,6 +142,12 @@ pub enum StoreError {
         /// The cause.
         source: serde_json::Error,
     },
+    /// The client belongs to a [`Term`] that is over. The call had no effect.
+    #[error("no longer the leader of {key}")]
+    Deposed {
+        /// The election's key.
+        key: String,
+    },
 }
 
 impl StoreError {
@@ -193,6 +201,7 @@ impl StoreError {
             StoreError::Refused { code, message } if code_of(*code).is_some() => {
                 ApiError::new(code_of(*code).unwrap_or(Code::Internal), message.clone())
             }
+            StoreError::Deposed { .. } => ApiError::retryable(Code::Conflict, self.to_string()),
             StoreError::Refused { .. } | StoreError::Response(_) | StoreError::Decode { .. } => {
                 ApiError::new(Code::Internal, os::text::chain(self))
             }
@@ -223,6 +232,8 @@ pub struct StoreClient {
     is_stale: bool,
     /// The start of the first call that found no leader, until a call succeeds. Clones share it.
     outage: Arc<Mutex<Option<Instant>>>,
+    /// The condition of every write, for the client of a [`Term`].
+    fence: Option<election::Fence>,
 }
 
 impl StoreClient {
@@ -245,6 +256,7 @@ impl StoreClient {
             revision: 0,
             is_stale: false,
             outage: Arc::default(),
+            fence: None,
         }
     }
 
@@ -370,6 +382,9 @@ impl StoreClient {
     /// # Errors
     /// See [`StoreError`].
     pub fn put(&self, key: &str, value: &[u8], lease: Option<LeaseId>) -> Result<u64, StoreError> {
+        if self.fence.is_some() {
+            return Ok(self.txn(Txn::new().put_leased(key, value, lease), Repeat::Harmless)?.revision);
+        }
         let lease = lease.map_or(Int(0), |lease| Int(lease.0));
         let request = PutRequest { key: key.into(), value: value.into(), lease, ..PutRequest::default() };
         let reply = self.call(&endpoints::PUT, &request, Repeat::Harmless)?;
@@ -381,6 +396,11 @@ impl StoreClient {
     /// # Errors
     /// See [`StoreError`].
     pub fn delete(&self, key: &str) -> Result<(u64, bool), StoreError> {
+        if let Some(fence) = &self.fence {
+            let reply = fence.txn(self, Txn::new().delete(key), Repeat::Harmless)?;
+            let mut deletions = reply.responses.iter().filter_map(|response| response.response_delete_range.as_ref());
+            return Ok((unsigned(reply.header.revision), deletions.any(|deletion| deletion.deleted.0 > 0)));
+        }
         let request = DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() };
         let reply = self.call(&endpoints::DELETE_RANGE, &request, Repeat::Harmless)?;
         Ok((unsigned(reply.header.revision), reply.deleted.0 > 0))
@@ -394,7 +414,10 @@ impl StoreClient {
     /// # Errors
     /// See [`StoreError`]; a comparison that fails is no error.
     pub fn txn(&self, txn: Txn, repeat: Repeat) -> Result<TxnOutcome, StoreError> {
-        let reply = self.call(&endpoints::TXN, &txn.into_request(), repeat)?;
+        let reply = match &self.fence {
+            Some(fence) => fence.txn(self, txn, repeat)?,
+            None => self.call(&endpoints::TXN, &txn.into_request(), repeat)?,
+        };
         Ok(TxnOutcome::from(reply))
     }
 
@@ -465,7 +488,7 @@ impl StoreClient {
                 StoreError::Refused { code: EXHAUSTED, message } => message.starts_with(BUSY),
                 // The next connection requests a new token.
                 StoreError::Refused { code, .. } => *code == UNAUTHENTICATED,
-                StoreError::Response(_) | StoreError::Decode { .. } => false,
+                StoreError::Response(_) | StoreError::Decode { .. } | StoreError::Deposed { .. } => false,
             };
             if !again || error.is_removed() || os::clock::now().since(since) >= self.retry_timeout {
                 return Err(error);

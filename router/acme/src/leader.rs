@@ -13,7 +13,7 @@ use os::text::chain;
 use rpc::endpoint::percent_encode;
 use stdx::IntoTree as _;
 use store_client::table::Row;
-use store_client::{LeaseId, LeaseKeeper, Repeat, Txn};
+use store_client::{Election, Repeat, StoreError, Term, Txn};
 use types::route::Route;
 
 use crate::core::plan::{Cause, Snapshot, plan};
@@ -25,49 +25,40 @@ use crate::{Error, Options, order, renewal_info};
 pub(crate) struct Leader<'a> {
     pub(crate) options: &'a Options,
     pub(crate) shutdown: &'a Shutdown,
-    pub(crate) lease: LeaseId,
-    /// The revision at which it took the row.
-    since: u64,
+    pub(crate) term: &'a Term,
 }
 
 /// Order certificates until `shutdown`, while ACME is enabled and this host is the leader.
 pub fn run(options: &Options, shutdown: &Shutdown) {
+    let election = Election::new(&options.store, LEADER.key(&[OWN]), LEADER.encode(&options.host), LEASE_TTL);
     loop {
-        let term = Shutdown::new();
-        let ended = lead(options, shutdown, &term)
-            .inspect_err(|error| log::debug!(error:% = chain(error); "this host stops ordering certificates"));
-        term.ask();
-        // After a failure, other hosts get the first chance to lead.
-        if shutdown.wait_for(if matches!(ended, Err(Error::Failed(_))) {
-            LEASE_TTL + 2 * LEADER_CHECK_INTERVAL
-        } else {
-            LEADER_CHECK_INTERVAL
-        }) {
+        let mut pause = LEADER_CHECK_INTERVAL;
+        let is_enabled = matches!(SETTINGS.get(&options.store, &[OWN]), Ok(Some(_)));
+        if let Some(term) = is_enabled.then(|| election.campaign(shutdown)).flatten() {
+            let ended = lead(options, shutdown, &term)
+                .inspect_err(|error| log::debug!(error:% = chain(error); "this host stops ordering certificates"));
+            term.resign();
+            // After a failure, other hosts get the first chance to lead.
+            if matches!(ended, Err(Error::Failed(_))) {
+                pause = LEASE_TTL + 2 * LEADER_CHECK_INTERVAL;
+            }
+        }
+        if shutdown.wait_for(pause) {
             return;
         }
     }
 }
 
-/// The lease and the watches end with `term`.
-fn lead(options: &Options, shutdown: &Shutdown, term: &Shutdown) -> Result<(), Error> {
-    let (store, key) = (&options.store, LEADER.key(&[OWN]));
-    if SETTINGS.get(store, &[OWN])?.is_none() || store.get(&key)?.is_some() {
-        return Ok(());
-    }
-    let lease = LeaseKeeper::start(store, LEASE_TTL, term, |_| Ok(()))?.id();
-    let txn = Txn::new().if_absent(&key).put_leased(&key, LEADER.encode(&options.host), Some(lease));
-    let taken = store.txn(txn, Repeat::Harmless)?;
-    if !taken.succeeded {
-        return Ok(());
-    }
+/// Work until the term ends. The watches end with it.
+fn lead(options: &Options, shutdown: &Shutdown, term: &Term) -> Result<(), Error> {
     log::info!("this host orders the cluster's certificates");
     let has_changes = Arc::new(AtomicBool::new(false));
-    for prefix in [ROUTES.prefix(), CERTIFICATES.prefix(), SETTINGS.prefix(), LEADER.prefix()] {
-        let (watch, has_changes) = (store.watch(prefix, term), Arc::clone(&has_changes));
+    for prefix in [ROUTES.prefix(), CERTIFICATES.prefix(), SETTINGS.prefix()] {
+        let (watch, has_changes) = (term.store().watch(prefix, term.end()), Arc::clone(&has_changes));
         os::thread::spawn("acme-watch", move || watch.for_each(|_| has_changes.store(true, Ordering::Release)))
             .map_err(|error| Error::new(Cause::Unfinished, format!("start a thread: {error}")))?;
     }
-    let (leader, mut next_ms) = (Leader { options, shutdown, lease, since: taken.revision }, 0);
+    let (leader, mut next_ms) = (Leader { options, shutdown, term }, 0);
     loop {
         if has_changes.swap(false, Ordering::AcqRel) || os::clock::wall().unix_millis() >= next_ms {
             next_ms = leader.run_once()?;
@@ -83,8 +74,8 @@ fn by_id<T>(rows: Vec<Row<T>>) -> BTreeMap<String, T> {
 impl Leader<'_> {
     /// Run the due order, if any; returns the time of the next run.
     fn run_once(&self) -> Result<u64, Error> {
-        let store = &self.options.store;
-        LEADER.get(store, &[OWN])?.filter(|row| row.created == self.since).ok_or(Error::Interrupted)?;
+        let store = self.term.store();
+        store.check_term()?;
         let settings = SETTINGS.get(store, &[OWN])?.ok_or(Error::Interrupted)?;
         let account = ACCOUNTS.get(store, &[&percent_encode(&settings.value.directory)])?;
         let account = account.map(|row| row.value).unwrap_or_default();
@@ -123,11 +114,14 @@ impl Leader<'_> {
 
     /// Write, if this host still leads and the transaction's own conditions hold.
     pub(crate) fn write(&self, txn: Txn) -> Result<(), Error> {
-        let outcome = self.options.store.txn(txn.if_created(&LEADER.key(&[OWN]), self.since), Repeat::Harmless)?;
-        if outcome.succeeded { Ok(()) } else { Err(Error::Interrupted) }
+        match self.term.store().txn(txn, Repeat::Harmless) {
+            Ok(outcome) if outcome.succeeded => Ok(()),
+            Ok(_) | Err(StoreError::Deposed { .. }) => Err(Error::Interrupted),
+            Err(error) => Err(error.into()),
+        }
     }
 
     pub(crate) fn pause(&self, wait: Duration) -> Result<(), Error> {
-        if self.shutdown.wait_for(wait) { Err(Error::Interrupted) } else { Ok(()) }
+        if self.term.end().wait_for(wait) { Err(Error::Interrupted) } else { Ok(()) }
     }
 }

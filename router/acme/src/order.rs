@@ -87,7 +87,7 @@ impl Attempt<'_> {
 
     /// The transaction that stores a certificate, unless its route was removed or got an uploaded one meanwhile.
     fn install(&self, certificate: &CertificateRecord) -> Result<Txn, Error> {
-        let (store, id) = (&self.leader.options.store, [self.route.domain.as_str()]);
+        let (store, id) = (self.leader.term.store(), [self.route.domain.as_str()]);
         let (there, route) = (CERTIFICATES.get(store, &id)?, ROUTES.key(&[self.route.id.as_str()]));
         if there.as_ref().is_some_and(|row| row.value.directory.is_none()) || store.get(&route)?.is_none() {
             return Ok(Txn::new());
@@ -209,7 +209,11 @@ impl Attempt<'_> {
         }
         let challenge = Challenge { kind, token: offered.token.clone(), key_authorization: proof };
         let key = CHALLENGES.key(&[domain]);
-        self.leader.write(Txn::new().put_leased(&key, CHALLENGES.encode(&challenge), Some(self.leader.lease)))?;
+        self.leader.write(Txn::new().put_leased(
+            &key,
+            CHALLENGES.encode(&challenge),
+            Some(self.leader.term.lease()),
+        ))?;
         let outcome = self.leader.pause(PROPAGATION_WAIT).and_then(validate);
         self.leader.write(Txn::new().delete(&key)).and(outcome)
     }

@@ -1,5 +1,6 @@
 //! The calls of an upgrade to the store, the hosts and the controller.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use os::signal::Shutdown;
 use rpc::client::{Body, with_query};
 use rpc::{CallError, Client};
 use stdx::IntoTree as _;
-use store_client::{LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
+use store_client::{Election, StoreClient, StoreError, Term};
 use types::app::DeploymentStatus;
 use types::condition::{Condition, Severity};
 use types::network::ProbeOutcome;
@@ -172,28 +173,26 @@ impl Cluster {
     }
 
     /// Takes the cluster's lock for upgrades, waiting for that of a killed command to expire.
-    pub(super) fn lock(&self) -> Result<Lock<'_>> {
+    pub(super) fn lock(&self) -> Result<Lock> {
         if let Some(status) = api::overview::store(&self.config.run_dir).ok().filter(|store| store.leader.is_none()) {
             bail!(failure::no_quorum(&status));
         }
-        let end = Shutdown::new();
-        let lease = LeaseKeeper::start(&self.store, LOCK_TTL, &end, |_| Ok(()))?;
-        let lock = Lock { cluster: self, lease, end };
+        let election = Election::new(&self.store, LOCK.key(&[LATEST]), LOCK.encode(&self.config.host), LOCK_TTL);
         let mut has_noted = false;
         let taken = os::clock::wait_for(LOCK_TTL + CALL_TIMEOUT / 3, || {
-            let taken = lock.take().map(|is_held| is_held.then_some(())).transpose();
+            let taken = election.take(&Shutdown::new()).transpose();
             if taken.is_none() && !std::mem::replace(&mut has_noted, true) {
                 cli::support::term::note("waiting for the lock of another `slipway upgrade`");
             }
             taken
         });
-        if taken.transpose()?.is_none() {
+        let Some(term) = taken.transpose()? else {
             let holder =
                 LOCK.get(&self.store, &[LATEST])?.map_or("another host".to_owned(), |row| row.value.to_string());
             let hint = "`slipway upgrade --status` shows its progress";
             bail!(refusal(format!("`slipway upgrade` is running on {holder}")).hint(hint));
-        }
-        Ok(lock)
+        };
+        Ok(Lock { election, term: RefCell::new(term) })
     }
 }
 
@@ -205,23 +204,19 @@ fn blocks_upgrades(condition: &Condition) -> bool {
 }
 
 /// The right to change the cluster's builds, until it is dropped.
-pub(super) struct Lock<'a> {
-    cluster: &'a Cluster,
-    lease: LeaseKeeper,
-    end: Shutdown,
+pub(super) struct Lock {
+    election: Election,
+    term: RefCell<Term>,
 }
 
-impl Lock<'_> {
+impl Lock {
     /// Whether this command holds the lock. One that has expired, as during a slow restart, is taken again if it is free.
     fn take(&self) -> Result<bool, StoreError> {
-        let Cluster { config, store } = self.cluster;
-        let key = LOCK.key(&[LATEST]);
-        let lease = self.lease.id();
-        if store.get(&key)?.is_none() {
-            let txn = Txn::new().if_absent(&key).put_leased(&key, LOCK.encode(&config.host), Some(lease));
-            store.txn(txn, Repeat::Harmless)?;
+        let checked = self.term.borrow().store().check_term();
+        if !matches!(checked, Err(StoreError::Deposed { .. })) {
+            return checked.map(|()| true);
         }
-        Ok(store.lease_of(&key)? == Some(lease))
+        Ok(self.election.take(&Shutdown::new())?.map(|term| self.term.replace(term)).is_some())
     }
 
     /// Fails if another command has taken over. The inner error is the store's, and may pass.
@@ -236,16 +231,14 @@ impl Lock<'_> {
     pub(super) fn save(&self, upgrade: &Upgrade) -> Result<()> {
         if !upgrade.hosts.is_empty() {
             self.check()??;
-            UPGRADE.put(&self.cluster.store, &[LATEST], upgrade, None)?;
+            UPGRADE.put(self.term.borrow().store(), &[LATEST], upgrade, None)?;
         }
         Ok(())
     }
 }
 
-impl Drop for Lock<'_> {
+impl Drop for Lock {
     fn drop(&mut self) {
-        // The process may exit before the keeper's thread has revoked the lease.
-        let _ = self.cluster.store.clone().retry_timeout(Duration::from_secs(1)).lease_revoke(self.lease.id());
-        self.end.ask();
+        self.term.borrow().resign();
     }
 }

@@ -20,13 +20,7 @@ const POLL: Duration = Duration::from_secs(1);
 const QUIET_WAIT: Duration = Duration::from_secs(15);
 
 /// Runs until the upgrade is finished, rolled back or stopped.
-pub(super) fn run(
-    cluster: &Cluster,
-    lock: &Lock<'_>,
-    mut upgrade: Upgrade,
-    first: &Seen,
-    timeout: Duration,
-) -> Result<()> {
+pub(super) fn run(cluster: &Cluster, lock: &Lock, mut upgrade: Upgrade, first: &Seen, timeout: Duration) -> Result<()> {
     let start = os::clock::now();
     lock.save(&upgrade)?;
     if !upgrade.hosts.is_empty() {
@@ -98,13 +92,7 @@ pub(super) fn run(
 }
 
 /// Starts an installation or a restart. Returns the step that follows from its failure.
-fn act(
-    cluster: &Cluster,
-    lock: &Lock<'_>,
-    upgrade: &Upgrade,
-    attempt: &mut Attempt,
-    step: Step,
-) -> Result<Option<Step>> {
+fn act(cluster: &Cluster, lock: &Lock, upgrade: &Upgrade, attempt: &mut Attempt, step: Step) -> Result<Option<Step>> {
     if let Err(error) = lock.check()? {
         return Ok(Some(Step::Wait(Wait::Store(error.to_string()))));
     }

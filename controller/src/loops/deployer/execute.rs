@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use api::cell::{self, ENDED, LEADERS, ONEOFFS};
+use api::cell::{self, ENDED, ONEOFFS};
 use api::discovery::{SHARES, WANTED};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, DEPLOYMENTS, RELEASES, WATCHED_DEPLOYMENTS};
 use controller_core::deployment::{Counts, Report};
@@ -18,7 +18,6 @@ use super::leaders;
 use crate::changes::deployments::queue;
 use crate::limits::COMMAND_PLACEMENT_WAIT;
 use crate::records::change::{By, Change, json, now_text};
-use crate::records::cluster::leader::LEADER;
 use crate::records::deployments::{COMMAND_TYPE, shared, tell, unshare};
 use crate::records::jobs::{tasks, template};
 use crate::records::lookup::find_app_by_id;
@@ -27,18 +26,6 @@ use crate::records::{flynn, formations};
 
 /// The id of an app's row of wanted services while a deployment has stopped their jobs.
 const WANTED_ID: &str = "deployment";
-
-/// Reject writes by a controller that is no longer the leader.
-pub(super) fn still_leads(controller: &Controller, term: u64) -> Result<(), ApiError> {
-    match LEADERS.get(&controller.store, &[LEADER])? {
-        Some(row) if row.created == term => Ok(()),
-        _ => Err(ApiError::retryable(Code::Conflict, "another controller leads the deployments")),
-    }
-}
-
-pub(super) fn guarded(change: Change, term: u64) -> Change {
-    change.with(|txn| txn.if_created(&LEADERS.key(&[LEADER]), term))
-}
 
 /// The revision up to which the cell has changed through a deployment.
 pub(super) fn cell_revision(controller: &Controller, record: &Deployment) -> Result<u64, ApiError> {
@@ -59,12 +46,11 @@ pub(super) fn cell_revision(controller: &Controller, record: &Deployment) -> Res
 }
 
 /// Begin with a deployment that has waited for its turn; whether it was that.
-pub(super) fn advance(controller: &Controller, term: u64, row: &Row<DeploymentId>) -> Result<bool, ApiError> {
+pub(super) fn advance(controller: &Controller, row: &Row<DeploymentId>) -> Result<bool, ApiError> {
     let (is_its_turn, _) = controller.writer.commit(By::Platform, || {
-        still_leads(controller, term)?;
         let change = queue::advance(controller, row)?;
         let is_its_turn = !change.txn.is_empty();
-        Ok((if is_its_turn { guarded(change, term) } else { change }, is_its_turn))
+        Ok((change, is_its_turn))
     })?;
     Ok(is_its_turn)
 }
@@ -106,7 +92,6 @@ impl Subject {
 /// One effect of a deployment that is `before` as its machine saw it.
 pub(super) struct Act<'a> {
     pub(super) controller: &'a Controller,
-    pub(super) term: u64,
     pub(super) subject: &'a Subject,
     pub(super) before: &'a Deployment,
     /// The revision of the row that names it the active one. Whoever changes or ends the deployment writes that row.
@@ -121,10 +106,9 @@ impl Act<'_> {
         let key = ACTIVE_DEPLOYMENTS.key(&[self.before.app.as_str()]);
         let change = self.controller.writer.commit(By::Platform, || {
             if !std::mem::take(&mut is_first) {
-                still_leads(self.controller, self.term)?;
                 self.still_active()?;
             }
-            let change = guarded(Change::new(), self.term).with(|txn| txn.if_unchanged(&key, self.active));
+            let change = Change::new().with(|txn| txn.if_unchanged(&key, self.active));
             Ok((build(change)?, ()))
         });
         Ok(change?.1)
@@ -248,8 +232,7 @@ impl Act<'_> {
         row.value.stop = Some(StopOrder::Drain);
         let key = ONEOFFS.key(&[&command.job]);
         let (_, revision) = self.controller.writer.commit(By::Platform, || {
-            still_leads(self.controller, self.term)?;
-            let change = guarded(Change::new(), self.term).with(|txn| txn.if_unchanged(&key, row.revision));
+            let change = Change::new().with(|txn| txn.if_unchanged(&key, row.revision));
             Ok((change.with(|txn| ONEOFFS.put_in(txn, &[&command.job], &row.value)), ()))
         })?;
         Ok(revision)

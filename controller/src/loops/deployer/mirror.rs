@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::cell::{CLAIMS, ENDED, FORMATIONS, HOSTS, LEADERS, Leader, ONEOFFS, PRESENCE, Presence, STATUS, TROUBLE};
+use api::cell::{CLAIMS, ENDED, FORMATIONS, HOSTS, ONEOFFS, PRESENCE, Presence, STATUS, TROUBLE};
 use api::controller::{Job, ScaleRequest};
 use controller_core::deployment::{Command, Counts, Failure, Observed, Pause, Seen, Side};
 use serde::Serialize;
@@ -38,7 +38,6 @@ pub(super) struct Mirror {
     formations: Rows<FormationSpec>,
     trouble: Rows<FormationCondition>,
     ended: Rows<EndedJob>,
-    leaders: Rows<Leader>,
     /// Requests for release commands, not those for anything else.
     commands: Rows<OneOff>,
     revision: Option<u64>,
@@ -109,7 +108,6 @@ impl Mirror {
             || put(&TROUBLE, &mut self.trouble, record)
             || put(&HOSTS, &mut self.hosts, record)
             || put(&PRESENCE, &mut self.presence, record)
-            || put(&LEADERS, &mut self.leaders, record)
             || put(&ONEOFFS, &mut self.commands, record);
         if let Some(id) = record.key.strip_prefix(ONEOFFS.prefix()) {
             self.commands.retain(|known, row| known != id || row.value.spec.process_type.as_str() == COMMAND_TYPE);
@@ -124,7 +122,6 @@ impl Mirror {
         remove(&TROUBLE, &mut self.trouble, key);
         remove(&HOSTS, &mut self.hosts, key);
         remove(&PRESENCE, &mut self.presence, key);
-        remove(&LEADERS, &mut self.leaders, key);
         remove(&ONEOFFS, &mut self.commands, key);
     }
 
@@ -150,17 +147,9 @@ impl Mirror {
         self.job(id).filter(|job| before != Some(JobSummary::of(job)))
     }
 
-    pub(super) fn ready(&self) -> bool {
-        self.revision.is_some()
-    }
-
     /// Whether everything up to a revision of the cell has been seen.
     pub(super) fn caught_up(&self, revision: u64) -> bool {
         self.revision.is_some_and(|seen| seen >= revision)
-    }
-
-    pub(super) fn leader(&self, name: &str) -> Option<&Row<Leader>> {
-        self.leaders.get(name)
     }
 
     fn formation(&self, app: &AppId, release: &ReleaseId) -> Option<&Row<FormationSpec>> {

@@ -52,13 +52,12 @@ pub(super) struct Running {
     note_at: Instant,
 }
 
-/// The deployer's view of the cluster, and its leadership term.
+/// The deployer's view of the cluster, and the controller of its term.
 pub(super) struct Context<'a> {
     pub(super) controller: &'a Arc<Controller>,
     pub(super) mirror: &'a Mirror,
     pub(super) routers: &'a Routers,
     /// The revision at which its leadership began.
-    pub(super) term: u64,
     /// The channel for results of background requests.
     pub(super) tell: &'a SyncSender<Message>,
 }
@@ -195,8 +194,8 @@ impl Running {
     }
 
     fn act<'a>(&'a self, context: &Context<'a>) -> execute::Act<'a> {
-        let Context { controller, term, .. } = *context;
-        execute::Act { controller, term, subject: &self.subject, before: &self.record, active: self.active.revision }
+        let Context { controller, .. } = *context;
+        execute::Act { controller, subject: &self.subject, before: &self.record, active: self.active.revision }
     }
 
     fn execute(&mut self, context: &Context<'_>, observed: &Observed, effect: Effect) -> Result<(), ApiError> {

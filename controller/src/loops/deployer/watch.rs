@@ -15,7 +15,7 @@ use types::rollout::{RolloutChange, Watch};
 use types::{ApiError, Code, DeploymentId};
 
 use super::LOOK;
-use super::execute::{Subject, guarded, still_leads};
+use super::execute::Subject;
 use super::mirror::Mirror;
 use crate::changes::deployments::{DeployRequest, begin};
 use crate::changes::log_tail;
@@ -46,7 +46,7 @@ impl Watches {
     }
 
     /// Start the rollbacks that are due, and end the watches whose time is over. Whatever fails is done again at the next look.
-    pub(super) fn look(&mut self, controller: &Arc<Controller>, mirror: &Mirror, term: u64) {
+    pub(super) fn look(&mut self, controller: &Arc<Controller>, mirror: &Mirror) {
         let now = os::clock::now();
         if self.look_at.is_some_and(|at| now < at) {
             return;
@@ -71,8 +71,7 @@ impl Watches {
                 end(controller, row);
             } else if let Some((record, reason)) = crashing {
                 let (controller, row) = (Arc::clone(controller), row.clone());
-                let thread =
-                    os::thread::spawn("roll-back", move || roll_back(&controller, term, &row, record, &reason));
+                let thread = os::thread::spawn("roll-back", move || roll_back(&controller, &row, record, &reason));
                 self.undoing.extend(thread.ok().map(|thread| (app.clone(), thread)));
             }
         }
@@ -87,11 +86,11 @@ fn end(controller: &Controller, row: &Row<Watch>) {
     }
 }
 
-fn roll_back(controller: &Controller, term: u64, row: &Row<Watch>, mut failed: Deployment, reason: &Reason) {
+fn roll_back(controller: &Controller, row: &Row<Watch>, mut failed: Deployment, reason: &Reason) {
     failed.error = Some(reason.fault().stamp(&format!("rolled back after its deployment: {reason}")));
     failed.error = reason.job().map(|job| log_tail::explained(controller, &failed, job)).or(failed.error);
     (failed.status, failed.finished_at) = (DeploymentStatus::Failed, Some(now_text()));
-    match controller.writer.commit(By::Platform, || Ok((undo(controller, term, row, &failed, reason)?, ()))) {
+    match controller.writer.commit(By::Platform, || Ok((undo(controller, row, &failed, reason)?, ()))) {
         Ok(_) => log::warn!(deployment:% = failed.id, reason:% = reason; "a deployed release keeps crashing"),
         // Another deployment is under way, and ends the watch if it succeeds.
         Err(error) if error.retryable || error.code == Code::Conflict => {}
@@ -103,18 +102,11 @@ fn roll_back(controller: &Controller, term: u64, row: &Row<Watch>, mut failed: D
 }
 
 /// The change that records the failure and deploys the previous release. It is empty if the app has moved on.
-fn undo(
-    controller: &Controller,
-    term: u64,
-    row: &Row<Watch>,
-    failed: &Deployment,
-    reason: &Reason,
-) -> Result<Change, ApiError> {
-    still_leads(controller, term)?;
+fn undo(controller: &Controller, row: &Row<Watch>, failed: &Deployment, reason: &Reason) -> Result<Change, ApiError> {
     if WATCHED_DEPLOYMENTS.get(&controller.store, &[&row.id])?.is_none_or(|now| now.revision != row.revision) {
         return Ok(Change::new());
     }
-    let change = guarded(Change::new(), term).with(|txn| txn.delete(&WATCHED_DEPLOYMENTS.key(&[&row.id])));
+    let change = Change::new().with(|txn| txn.delete(&WATCHED_DEPLOYMENTS.key(&[&row.id])));
     let subject = Subject::load(controller, failed)?;
     let report = subject.report(failed);
     let Some(old) = report.old.filter(|_| subject.app.release.as_ref() == Some(&failed.new_release)) else {

@@ -12,7 +12,6 @@ use super::observe::{Memory, Snapshot};
 use super::steps;
 use crate::changes::resources::provider::{self, Rotation};
 use crate::records::change::{By, Caller, Change};
-use crate::records::cluster::leader;
 use crate::records::resources::{self, operation};
 use crate::records::secrets;
 use crate::records::state::Controller;
@@ -71,9 +70,10 @@ impl Runner<'_> {
     /// Take one step. Returns the delay before the next one, or `None` to stop.
     fn advance(&mut self) -> Result<Option<Duration>, ApiError> {
         let Some(snapshot) = Snapshot::read(self.controller, self.id, &self.memory)? else { return Ok(None) };
-        if snapshot.step == Step::Done || !leader::leading(self.controller)? {
+        if snapshot.step == Step::Done {
             return Ok(None);
         }
+        self.controller.store.check_term()?;
         let now = os::clock::now();
         if snapshot.is_building() || snapshot.record.operation.phase != OperationPhase::Starting {
             self.memory.progress_at = now;
@@ -143,6 +143,15 @@ impl Runner<'_> {
             let now = Snapshot::read(controller, self.id, &self.memory)?;
             Ok((now.map_or_else(|| Ok(Change::new()), |now| steps::provisioned(controller, &now, &made))?, ()))
         });
+        // A deposed leader can record nothing. If its successor has undone the operation, this call created the resource again.
+        if recorded.is_err()
+            && provider.built_in().is_none()
+            && Snapshot::read(controller, self.id, &self.memory)?.is_some_and(|now| {
+                now.step == Step::Done && now.resource.is_none() && now.record.operation.error.is_some()
+            })
+        {
+            provider::remove(controller, &provider, &made.id)?;
+        }
         // The resource exists, so giving up without a record of it would leak it.
         recorded.map(drop).map_err(|error| ApiError { retryable: true, ..error })
     }

@@ -19,7 +19,7 @@ use crate::changes::datastores::slots;
 use crate::changes::volume_moves;
 use crate::limits::COPY_QUIET_MAX;
 use crate::records::change::{By, Change};
-use crate::records::cluster::{hosts, leader};
+use crate::records::cluster::hosts;
 use crate::records::state::Controller;
 
 /// The intervals between observations while the jobs run, and while they are stopped or starting.
@@ -50,8 +50,11 @@ pub(super) fn run(controller: &Controller, id: &str) {
         let mut step = || {
             let row = VOLUME_MOVES.get(&controller.store, &[id])?.filter(|row| !row.value.phase.is_final());
             match row {
-                Some(row) if leader::leading(controller)? => runner.step(&row).map(|()| true),
-                _ => Ok(false),
+                Some(row) => {
+                    controller.store.check_term()?;
+                    runner.step(&row).map(|()| true)
+                }
+                None => Ok(false),
             }
         };
         match step() {
