@@ -1,6 +1,6 @@
 //! Changes that span several kinds of record, shared by the endpoints and the background loops.
 //!
-//! This layer imports `records`, and nothing from `endpoints` or `loops`.
+//! This layer imports `records`, and nothing from `operations`, `endpoints` or `loops`.
 
 pub(crate) mod apps;
 pub(crate) mod container;

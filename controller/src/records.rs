@@ -1,6 +1,6 @@
 //! Typed access to the store: lookups, the change transaction, and the views that are kept in memory.
 //!
-//! This is the lowest layer. It imports nothing from `changes`, `endpoints` or `loops`.
+//! This is the lowest layer. It imports none of the others.
 
 pub(crate) mod apps;
 pub(crate) mod audit;
@@ -24,3 +24,4 @@ pub(crate) mod secrets;
 pub(crate) mod sessions;
 pub(crate) mod state;
 pub(crate) mod trash;
+pub(crate) mod watch;

@@ -144,7 +144,8 @@ pub(crate) const WITHOUT_APPS: &[&str] = &[
 ];
 
 /// The directories of `controller/src`, lowest first. Each imports only from those before it.
-pub(crate) const CONTROLLER_LAYERS: &[&[&str]] = &[&["records"], &["changes"], &["endpoints", "loops"]];
+pub(crate) const CONTROLLER_LAYERS: &[&[&str]] =
+    &[&["records"], &["changes"], &["operations"], &["endpoints", "loops"]];
 
 /// The source directories in which an import cycle may span at most [`CYCLE_FILES_MAX`] files.
 pub(crate) const ACYCLIC: &[&str] =

@@ -45,7 +45,7 @@ pub(crate) fn roll_back(controller: &Controller, by: By<'_>, id: &str, app: &App
 }
 
 /// Delete the record of an import.
-pub(crate) fn forget(controller: &Controller, id: &str, app: &AppId) -> Result<(), ApiError> {
+fn forget(controller: &Controller, id: &str, app: &AppId) -> Result<(), ApiError> {
     controller.writer.commit(By::Platform, || {
         let exists = find(controller, id, app)?.is_some();
         Ok((Change::new().with(|txn| if exists { txn.delete(&IMPORTS.key(&[id])) } else { txn }), ()))

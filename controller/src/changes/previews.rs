@@ -1,6 +1,5 @@
 //! Creates and ends previews. A preview is an app whose record has the field `preview`; it has no other record.
 
-pub(crate) mod prepare;
 pub(crate) mod route;
 pub(crate) mod sleep;
 

@@ -1,6 +1,6 @@
 //! `POST /imports`: creates an app with all of its objects, or leaves no app.
 //!
-//! The request runs to its end without the client. If this controller dies first, `loops::imports` deletes the app.
+//! The request runs to its end without the client. If this controller dies first, `operations::import` deletes the app.
 
 mod attempt;
 

@@ -30,10 +30,10 @@ use self::watch::Watches;
 use crate::changes::formations;
 use crate::limits::INBOX_MAX;
 use crate::loops::leader::Leading;
-use crate::loops::watch::forward;
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::deployments::event_of;
 use crate::records::state::Controller;
+use crate::records::watch::forward;
 
 /// How long to wait after a transaction that was refused or not answered.
 const AGAIN: Duration = Duration::from_millis(200);

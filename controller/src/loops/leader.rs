@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::cell::{LEADERS, Leader};
 use store_client::{Election, Term};
 
-use super::{datastores, garbage, imports, previews, resource_operations, resources, trash, volume_moves};
+use super::{datastores, drains, garbage, previews, resources, trash};
 use crate::limits::LEADER_TTL;
 use crate::records::cluster::leader::LEADER;
 use crate::records::state::Controller;
@@ -49,13 +49,12 @@ pub(crate) fn run(controller: &Controller, announce: impl Fn(&Leading)) {
 
 fn start(controller: &Controller, term: &Term) -> std::io::Result<Leading> {
     let controller = Arc::new(controller.for_term(term));
-    imports::run(&controller)?;
-    resource_operations::run(&controller)?;
+    crate::operations::start(&controller)?;
     previews::run(&controller)?;
-    volume_moves::run(&controller)?;
     // Each has a thread, so that a slow provider or host delays no other.
     let loops = [
         ("garbage", garbage::run as fn(&Controller)),
+        ("drains", drains::run),
         ("resources", resources::run),
         ("trash", trash::run),
         ("slots", datastores::run),

@@ -23,10 +23,10 @@ use crate::changes::deployments::wake;
 use crate::limits::INBOX_MAX;
 use crate::loops::autoscale::Scalers;
 use crate::loops::leader::Leading;
-use crate::loops::watch::forward;
 use crate::records::change::By;
 use crate::records::formations;
 use crate::records::state::Controller;
+use crate::records::watch::forward;
 
 /// How often all are looked at. Who waits is seen to at once.
 const LOOK: Duration = Duration::from_secs(5);

@@ -1,17 +1,18 @@
-//! Purges expired and evicted entries of the trash, and finishes interrupted deletes and undeletes.
+//! Purges the entries of the trash that have expired.
 
 use std::time::Duration;
 
 use controller_core::trash::{Due, due};
 use types::ApiError;
+use types::trash::TrashState;
 
-use crate::changes::trash::{delete, purge, undelete, volumes};
+use crate::changes::trash::purge;
 use crate::records::change::By;
 use crate::records::cluster::retention;
 use crate::records::state::Controller;
 use crate::records::trash;
 
-/// Interval between checks. A host with a nearly full disk waits for the purge of the entries that it has evicted.
+/// Interval between checks. A shorter retention takes effect with the next one.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Run until the term ends.
@@ -29,16 +30,11 @@ fn check(controller: &Controller) -> Result<(), ApiError> {
         return Ok(());
     }
     let days = retention::of_cluster(&controller.store)?.trash_days;
-    for row in &rows {
-        let result = match due(&row.value.state, row.value.deleted_ms, days, os::clock::wall().unix_millis()) {
-            None => Ok(()),
-            Some(Due::FinishDelete) => delete::finish(controller, &row.id),
-            Some(Due::FinishUndelete) => undelete::finish(controller, &row.id).map(drop),
-            Some(Due::CheckRename) => volumes::check(controller, &row.value),
-            Some(Due::Purge) => purge::entry(controller, By::Platform, row),
-        };
-        if let Err(error) = result {
-            log::warn!(entry:% = row.value.name, error:% = error; "failed to process an entry of the trash; retrying");
+    for row in rows.iter().filter(|row| row.value.state == TrashState::Kept) {
+        if due(&row.value.state, row.value.deleted_ms, days, os::clock::wall().unix_millis()) == Some(Due::Purge)
+            && let Err(error) = purge::entry(controller, By::Platform, row)
+        {
+            log::warn!(entry:% = row.value.name, error:% = error; "failed to purge an entry of the trash; retrying");
         }
     }
     Ok(())

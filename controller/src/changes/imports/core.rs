@@ -1,13 +1,11 @@
-//! Decisions about imports: valid requests, service names, repeated requests, warnings and cleanup.
-
-use std::time::Duration;
+//! Decisions about imports: valid requests, service names, repeated requests and warnings.
 
 use api::controller::{ImportPart, ImportRecord, ImportState, ImportWarning, Imported, NewImport};
 use types::compose::META_SERVICE;
 use types::{ApiError, AppName, Code, ServiceName};
 
 use crate::changes::container::META_PREFIX;
-use crate::limits::{IMPORT_OBJECTS_MAX, IMPORT_SILENCE_MAX, IMPORT_WARNING_BYTES_MAX, OPERATION_AGE};
+use crate::limits::{IMPORT_OBJECTS_MAX, IMPORT_WARNING_BYTES_MAX};
 use crate::records::ids::id_taken;
 
 /// Check the rules that span several parts of a request.
@@ -94,23 +92,6 @@ pub(crate) fn warning(part: ImportPart, name: &str, error: ApiError) -> Result<I
     Ok(ImportWarning { part, name: cut(name), reason: cut(&error.to_string()) })
 }
 
-/// The cleanup that a record needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cleanup {
-    RollBack,
-    Forget,
-}
-
-/// Decide the cleanup of a record that has not changed for the time `silence`.
-pub(crate) fn cleanup(state: &ImportState, silence: Duration, now_ms: u64) -> Option<Cleanup> {
-    match state {
-        ImportState::Running | ImportState::RollingBack => (silence > IMPORT_SILENCE_MAX).then_some(Cleanup::RollBack),
-        ImportState::Complete { at_ms, .. } => {
-            (Duration::from_millis(now_ms.saturating_sub(*at_ms)) > OPERATION_AGE).then_some(Cleanup::Forget)
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use api::controller::{NewRelease, NewRoute, NewScale};
@@ -163,15 +144,5 @@ mod tests {
             warning(ImportPart::Route, &"é".repeat(9_000), ApiError::invalid("domain", "is too long")).unwrap();
         assert!(skipped.name.len() <= IMPORT_WARNING_BYTES_MAX && skipped.reason.contains("too long"));
         assert!(warning(ImportPart::Route, "a.example", ApiError::retryable(Code::Conflict, "busy")).is_err());
-    }
-
-    #[test]
-    fn silent_imports_are_rolled_back_and_complete_ones_expire() {
-        for state in [ImportState::Running, ImportState::RollingBack] {
-            assert_eq!(cleanup(&state, IMPORT_SILENCE_MAX, u64::MAX), None);
-            assert_eq!(cleanup(&state, IMPORT_SILENCE_MAX * 2, 0), Some(Cleanup::RollBack));
-        }
-        assert_eq!(cleanup(&complete(), Duration::MAX, 0), None);
-        assert_eq!(cleanup(&complete(), Duration::ZERO, u64::MAX), Some(Cleanup::Forget));
     }
 }

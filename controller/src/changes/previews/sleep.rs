@@ -60,7 +60,7 @@ pub(crate) fn wake(controller: &Controller, id: &AppId) -> Result<(), ApiError> 
 }
 
 /// Record a use of the preview, and start its datastores if they sleep.
-pub(super) fn start_datastores(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
+pub(crate) fn start_datastores(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     let started = controller.writer.commit(By::Platform, || {
         let (app, mut preview) = previews::get(&controller.store, id)?;
         let now_ms = os::clock::wall().unix_millis();
@@ -78,7 +78,7 @@ pub(super) fn start_datastores(controller: &Controller, id: &AppId) -> Result<()
     started.map(drop)
 }
 
-pub(super) fn wait_for_datastores(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
+pub(crate) fn wait_for_datastores(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     let deadline = os::clock::now().after(WAKE_TIMEOUT);
     for View { wanted, .. } in previews::datastores(&controller.store, id)? {
         let mut last = None;

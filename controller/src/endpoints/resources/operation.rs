@@ -1,4 +1,4 @@
-//! Endpoints that start and show operations on resources. The leader runs them: see `loops::resource_operations`.
+//! Endpoints that start and show operations on resources. The leader runs them: see `operations::resource`.
 
 use api::controller::{NewResourceOperation, OperationRecord};
 use api::keyring::Confidential;

@@ -19,8 +19,8 @@ use types::preview::{Preview, PreviewPhase};
 use types::provider::Resource;
 use types::{ApiError, AppId, Code, Fault, ProcessType, ReleaseId, VolumeName};
 
-use super::sleep;
 use crate::changes::datastores::preview::{self as datastores, Content, PendingCopy};
+use crate::changes::previews::sleep;
 use crate::limits::{COPY_QUIET_MAX, PLACEMENT_WAIT};
 use crate::records::change::{By, Change, now_text};
 use crate::records::cluster::hosts;
@@ -55,7 +55,7 @@ impl Model {
 }
 
 /// Prepare a preview, and mark it as ready. After a retryable error, it must be called again.
-pub(crate) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
+pub(super) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     let (app, preview) = previews::get(&controller.store, id)?;
     if preview.phase != PreviewPhase::Preparing {
         return Ok(());
@@ -77,7 +77,7 @@ pub(crate) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
 }
 
 /// End the preparation, unless another controller has.
-pub(crate) fn finish(
+pub(super) fn finish(
     controller: &Controller,
     id: &AppId,
     phase: PreviewPhase,

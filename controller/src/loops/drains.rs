@@ -8,7 +8,7 @@ use api::cell::{HOSTS, PRESENCE, VOLUMES};
 use api::controller::VolumeMove;
 use api::objects::{APPS, TRASH, VOLUME_MOVES};
 use os::clock::WallTime;
-use store_client::StoreClient;
+use store_client::{Repeat, StoreClient, Txn};
 use types::cell::MovePhase;
 use types::compose::META_PROJECT;
 use types::host::HostState;
@@ -29,7 +29,37 @@ const VOLUMES_PER_MOVE_MAX: usize = 100;
 /// The delay before a move that has failed is started again.
 const RESTART_AFTER: Duration = Duration::from_secs(15);
 
-pub(super) fn start_moves(controller: &Controller) -> Result<(), ApiError> {
+/// The interval between checks for draining hosts, and between removals of records that are of no more use.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Run until the term ends.
+pub(crate) fn run(controller: &Controller) {
+    let mut sweep_at = os::clock::now().after(SWEEP_INTERVAL);
+    while !controller.shutdown.wait_for(CHECK_INTERVAL) {
+        let mut outcome = start_moves(controller);
+        if os::clock::now() >= sweep_at {
+            sweep_at = os::clock::now().after(SWEEP_INTERVAL);
+            outcome = outcome.and(sweep(&controller.store));
+        }
+        if let Err(error) = outcome {
+            log::warn!(error:% = error; "volumes of draining and removed hosts not checked; retrying");
+        }
+    }
+}
+
+/// Delete the records of deleted volumes whose host was removed and cannot delete them.
+fn sweep(store: &StoreClient) -> Result<(), ApiError> {
+    for row in VOLUMES.list(store, &[])?.0.iter().filter(|row| row.value.unwanted) {
+        if HOSTS.get(store, &[row.value.host.as_str()])?.is_none() {
+            let key = VOLUMES.key(&[&row.id]);
+            store.txn(Txn::new().if_unchanged(&key, row.revision).delete(&key), Repeat::Harmless)?;
+        }
+    }
+    Ok(())
+}
+
+fn start_moves(controller: &Controller) -> Result<(), ApiError> {
     let store = &controller.store;
     for host in HOSTS.list(store, &[])?.0.into_iter().map(|row| row.value) {
         // A host that only reboots keeps its volumes.

@@ -1,15 +1,22 @@
-//! Runs one resource operation: observes, executes the step that the core decides, and repeats.
+//! Adds, rotates and removes a resource: observes, executes the step that `controller_core::resource_operation` decides, and
+//! repeats.
+
+mod observe;
+mod steps;
 
 use std::time::Duration;
 
+use api::controller::OperationRecord;
 use api::objects::RESOURCE_OPERATIONS;
 use controller_core::resource_operation::{Failure, Recovery, Step, recover};
+use os::clock::WallTime;
 use stdx::Instant;
+use store_client::table::{Row, Table};
 use types::resource_operation::OperationPhase;
 use types::{ApiError, Code};
 
-use super::observe::{Memory, Snapshot};
-use super::steps;
+use self::observe::{Memory, Snapshot};
+use super::runner::{Operation, State};
 use crate::changes::resources::provider::{self, Rotation};
 use crate::records::change::{By, Caller, Change};
 use crate::records::resources::{self, operation};
@@ -20,38 +27,13 @@ use crate::records::state::Controller;
 const POLL_MIN: Duration = Duration::from_millis(25);
 const POLL_MAX: Duration = Duration::from_secs(1);
 
-/// The delay after an error.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
-
-struct Runner<'a> {
-    controller: &'a Controller,
+pub(super) struct ResourceChange {
     /// The ID of the operation's row.
-    id: &'a str,
+    id: String,
     memory: Memory,
     /// The time of the last step, and of the first of the consecutive errors.
     stepped_at: Instant,
     failing_since: Option<Instant>,
-}
-
-/// Run until the operation ends, this controller loses the leadership, or it shuts down.
-pub(super) fn run(controller: &Controller, id: &str) {
-    // If this fails, the supervisor starts another thread.
-    if let Err(error) = count_attempt(controller, id) {
-        log::warn!(operation = id, error:% = error; "resource operation not started; retrying");
-        return;
-    }
-    let now = os::clock::now();
-    let memory = Memory { credentials: None, progress_at: now };
-    let mut runner = Runner { controller, id, memory, stepped_at: now, failing_since: None };
-    loop {
-        let delay = runner.advance().unwrap_or_else(|error| {
-            log::warn!(operation = id, error:% = error; "step of a resource operation failed; retrying");
-            Some(RETRY_DELAY)
-        });
-        if delay.is_none_or(|delay| controller.shutdown.asked() || controller.shutdown.wait_for(delay)) {
-            return;
-        }
-    }
 }
 
 fn count_attempt(controller: &Controller, id: &str) -> Result<(), ApiError> {
@@ -66,24 +48,39 @@ fn count_attempt(controller: &Controller, id: &str) -> Result<(), ApiError> {
     counted.map(drop)
 }
 
-impl Runner<'_> {
-    /// Take one step. Returns the delay before the next one, or `None` to stop.
-    fn advance(&mut self) -> Result<Option<Duration>, ApiError> {
-        let Some(snapshot) = Snapshot::read(self.controller, self.id, &self.memory)? else { return Ok(None) };
-        if snapshot.step == Step::Done {
-            return Ok(None);
+impl Operation for ResourceChange {
+    type Record = OperationRecord;
+
+    const NAME: &'static str = "resource";
+    const TABLE: Table<OperationRecord> = RESOURCE_OPERATIONS;
+
+    fn state(OperationRecord { operation, .. }: &OperationRecord) -> State {
+        if !operation.phase.is_final() {
+            return State::Open;
         }
-        self.controller.store.check_term()?;
+        operation.finished_at.as_deref().and_then(WallTime::parse).map_or(State::Idle, State::Ended)
+    }
+
+    fn resume(controller: &Controller, row: &Row<OperationRecord>) -> Result<ResourceChange, ApiError> {
+        count_attempt(controller, &row.id)?;
+        let now = os::clock::now();
+        let memory = Memory { credentials: None, progress_at: now };
+        Ok(ResourceChange { id: row.id.clone(), memory, stepped_at: now, failing_since: None })
+    }
+
+    fn step(&mut self, controller: &Controller, _: &Row<OperationRecord>) -> Result<Duration, ApiError> {
+        let snapshot = Snapshot::read(controller, &self.id, &self.memory)?;
+        let Some(snapshot) = snapshot.filter(|snapshot| snapshot.step != Step::Done) else { return Ok(Duration::ZERO) };
         let now = os::clock::now();
         if snapshot.is_building() || snapshot.record.operation.phase != OperationPhase::Starting {
             self.memory.progress_at = now;
         }
         if snapshot.step == Step::Wait {
             self.failing_since = None;
-            return Ok(Some((now.since(self.stepped_at) / 40).clamp(POLL_MIN, POLL_MAX)));
+            return Ok((now.since(self.stepped_at) / 40).clamp(POLL_MIN, POLL_MAX));
         }
         let caller = operation::caller(&snapshot.record);
-        if let Err(error) = self.execute(&caller, &snapshot) {
+        if let Err(error) = self.execute(controller, &caller, &snapshot) {
             let failure = Failure {
                 is_transient: error.retryable,
                 is_resumed: snapshot.record.attempts > 1,
@@ -91,9 +88,11 @@ impl Runner<'_> {
             };
             match recover(snapshot.record.operation.action, snapshot.step, failure) {
                 Recovery::Retry => return Err(error),
-                Recovery::Fail => self.commit(&caller, &snapshot, |now| Ok(steps::fail(now, error.clone())))?,
+                Recovery::Fail => {
+                    self.commit(controller, &caller, &snapshot, |now| Ok(steps::fail(now, error.clone())))?
+                }
                 Recovery::Undo => {
-                    self.commit(&caller, &snapshot, |now| steps::undo(self.controller, now, error.clone()))?;
+                    self.commit(controller, &caller, &snapshot, |now| steps::undo(controller, now, error.clone()))?;
                 }
             }
         }
@@ -102,15 +101,16 @@ impl Runner<'_> {
         if snapshot.step == Step::Provision {
             self.memory.progress_at = self.stepped_at;
         }
-        Ok(Some(Duration::ZERO))
+        Ok(Duration::ZERO)
     }
+}
 
-    fn execute(&mut self, caller: &Caller, snapshot: &Snapshot) -> Result<(), ApiError> {
-        let controller = self.controller;
+impl ResourceChange {
+    fn execute(&mut self, controller: &Controller, caller: &Caller, snapshot: &Snapshot) -> Result<(), ApiError> {
         let provider = || resources::find_provider(controller, snapshot.record.operation.provider.as_str());
         let external_id = snapshot.resource.as_ref().map_or("", |resource| &resource.external_id);
         match snapshot.step {
-            Step::Provision => self.provision(caller, snapshot),
+            Step::Provision => self.provision(controller, caller, snapshot),
             Step::IssueCredentials => {
                 let env = provider::rotate(controller, caller, &provider()?, external_id, Rotation::Issue)?;
                 self.memory.credentials = Some(env);
@@ -118,18 +118,17 @@ impl Runner<'_> {
             }
             Step::RevokeCredentials => {
                 provider::rotate(controller, caller, &provider()?, external_id, Rotation::Revoke)?;
-                self.commit(caller, snapshot, |now| Ok(steps::finish(Change::new(), now)))
+                self.commit(controller, caller, snapshot, |now| Ok(steps::finish(Change::new(), now)))
             }
             Step::Delete => {
                 provider::remove(controller, &provider()?, external_id)?;
-                self.commit(caller, snapshot, |now| Ok(steps::deleted(now)))
+                self.commit(controller, caller, snapshot, |now| Ok(steps::deleted(now)))
             }
-            _ => self.commit(caller, snapshot, |now| steps::store_step(controller, now)),
+            _ => self.commit(controller, caller, snapshot, |now| steps::store_step(controller, now)),
         }
     }
 
-    fn provision(&self, caller: &Caller, snapshot: &Snapshot) -> Result<(), ApiError> {
-        let controller = self.controller;
+    fn provision(&self, controller: &Controller, caller: &Caller, snapshot: &Snapshot) -> Result<(), ApiError> {
         let operation = &snapshot.record.operation;
         let mut config = snapshot.record.config.clone().map(|config| config.0);
         secrets::open_texts(controller, &operation.id, config.iter_mut())?;
@@ -140,13 +139,13 @@ impl Runner<'_> {
         let provider = resources::find_provider(controller, operation.provider.as_str())?;
         let made = provider::make(controller, caller, &provider, &operation.resource, &config)?;
         let recorded = controller.writer.commit(By::Caller(caller), || {
-            let now = Snapshot::read(controller, self.id, &self.memory)?;
+            let now = Snapshot::read(controller, &self.id, &self.memory)?;
             Ok((now.map_or_else(|| Ok(Change::new()), |now| steps::provisioned(controller, &now, &made))?, ()))
         });
         // A deposed leader can record nothing. If its successor has undone the operation, this call created the resource again.
         if recorded.is_err()
             && provider.built_in().is_none()
-            && Snapshot::read(controller, self.id, &self.memory)?.is_some_and(|now| {
+            && Snapshot::read(controller, &self.id, &self.memory)?.is_some_and(|now| {
                 now.step == Step::Done && now.resource.is_none() && now.record.operation.error.is_some()
             })
         {
@@ -160,12 +159,13 @@ impl Runner<'_> {
     /// other change of any controller, so the decision holds at the moment of the commit.
     fn commit(
         &self,
+        controller: &Controller,
         caller: &Caller,
         seen: &Snapshot,
         build: impl Fn(&Snapshot) -> Result<Change, ApiError>,
     ) -> Result<(), ApiError> {
-        let committed = self.controller.writer.commit(By::Caller(caller), || {
-            let now = Snapshot::read(self.controller, self.id, &self.memory)?;
+        let committed = controller.writer.commit(By::Caller(caller), || {
+            let now = Snapshot::read(controller, &self.id, &self.memory)?;
             let now = now.filter(|now| now.revision == seen.revision && now.step == seen.step);
             Ok((now.as_ref().map_or_else(|| Ok(Change::new()), &build)?, ()))
         });

@@ -1,4 +1,7 @@
-//! Executes the steps of one move.
+//! Moves volumes to another host: executes the steps that `controller_core::volume_move` decides.
+
+mod observe;
+mod transfer;
 
 use std::time::Duration;
 
@@ -7,14 +10,16 @@ use api::controller::VolumeMove;
 use api::host::{CopyPass, JobLayers, LAYERS_FETCH, MOVE_INSTALL};
 use api::objects::VOLUME_MOVES;
 use controller_core::volume_move::{Cause, Observed, Obstacle, Step, Transfer, next};
+use os::clock::WallTime;
 use stdx::{Backoff, Instant, Rng};
-use store_client::table::Row;
+use store_client::table::{Row, Table};
 use store_client::{Repeat, Txn};
 use types::cell::{MovePhase, VolumeHome};
 use types::{ApiError, Code};
 
-use super::observe::{self, Hindrance, Surroundings};
-use super::transfer::{Connection, host_error};
+use self::observe::{Hindrance, Surroundings};
+use self::transfer::{Connection, host_error};
+use super::runner::{Operation, State};
 use crate::changes::datastores::slots;
 use crate::changes::volume_moves;
 use crate::limits::COPY_QUIET_MAX;
@@ -31,8 +36,7 @@ const OUTAGE_POLL_MAX: Duration = Duration::from_secs(10);
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
-struct Runner<'a> {
-    controller: &'a Controller,
+pub(super) struct Move {
     connection: Option<Connection>,
     /// The failure of a request to a host, until a step has dealt with it.
     failure: Option<Hindrance>,
@@ -42,45 +46,39 @@ struct Runner<'a> {
     seen: Option<(MovePhase, u64, Instant)>,
 }
 
-/// Run the move with this row id until it ends, or until this controller is not the leader.
-pub(super) fn run(controller: &Controller, id: &str) {
-    let mut runner =
-        Runner { controller, connection: None, failure: None, backoff: BACKOFF, retry_at: Instant::START, seen: None };
-    while !controller.shutdown.asked() {
-        let mut step = || {
-            let row = VOLUME_MOVES.get(&controller.store, &[id])?.filter(|row| !row.value.phase.is_final());
-            match row {
-                Some(row) => {
-                    controller.store.check_term()?;
-                    runner.step(&row).map(|()| true)
-                }
-                None => Ok(false),
-            }
-        };
-        match step() {
-            Ok(true) => {}
-            Ok(false) => return,
-            Err(error) => {
-                log::warn!(id, error:% = error; "step of a move of volumes failed; retrying");
-                let _ = controller.shutdown.wait_for(LIVE_POLL);
-            }
-        }
+impl Operation for Move {
+    type Record = VolumeMove;
+
+    const NAME: &'static str = "move";
+    const TABLE: Table<VolumeMove> = VOLUME_MOVES;
+
+    fn state(record: &VolumeMove) -> State {
+        if record.phase.is_final() { State::Ended(WallTime::from_unix_millis(record.ended_ms)) } else { State::Open }
+    }
+
+    fn resume(_: &Controller, _: &Row<VolumeMove>) -> Result<Move, ApiError> {
+        Ok(Move { connection: None, failure: None, backoff: BACKOFF, retry_at: Instant::START, seen: None })
+    }
+
+    /// A step that waits does so on its connection.
+    fn step(&mut self, controller: &Controller, row: &Row<VolumeMove>) -> Result<Duration, ApiError> {
+        self.advance(controller, row).map(|()| Duration::ZERO)
     }
 }
 
-impl Runner<'_> {
-    fn step(&mut self, row: &Row<VolumeMove>) -> Result<(), ApiError> {
-        let around = Surroundings::read(&self.controller.store, &row.value)?;
+impl Move {
+    fn advance(&mut self, controller: &Controller, row: &Row<VolumeMove>) -> Result<(), ApiError> {
+        let around = Surroundings::read(&controller.store, &row.value)?;
         let permanent = around.hindrance.clone().filter(|(obstacle, _)| *obstacle == Obstacle::Permanent);
         let hindrance = permanent.or_else(|| self.failure.clone()).or_else(|| around.hindrance.clone());
-        let observed = self.observe(&row.value, &around, hindrance.as_ref())?;
+        let observed = self.observe(controller, &row.value, &around, hindrance.as_ref())?;
         let mut record = self.with_progress(&row.value, hindrance.as_ref());
         let step = next(&observed);
         let now_ms = os::clock::wall().unix_millis();
         match step {
-            Step::Wait => return self.wait(row, &record, observed.in_phase),
-            Step::LivePass => return self.pass(&record, CopyPass::Live),
-            Step::FinalPass => return self.pass(&record, CopyPass::Final),
+            Step::Wait => return self.wait(controller, row, &record, observed.in_phase),
+            Step::LivePass => return self.pass(controller, &record, CopyPass::Live),
+            Step::FinalPass => return self.pass(controller, &record, CopyPass::Final),
             Step::Connect => record.attempt += 1,
             Step::Hold => {
                 record.phase = MovePhase::Stopping;
@@ -89,7 +87,7 @@ impl Runner<'_> {
                 record.stopped_ms = now_ms;
             }
             Step::Seal => record.phase = MovePhase::Installing,
-            Step::Switch if self.install(&record) => record.phase = MovePhase::Starting,
+            Step::Switch if self.install(controller, &record) => record.phase = MovePhase::Starting,
             Step::Switch => return Ok(()),
             Step::Complete => {
                 record.phase = MovePhase::Complete;
@@ -103,14 +101,15 @@ impl Runner<'_> {
                 record.error = Some(explain(cause, hindrance));
             }
         }
-        if self.commit(row, &record, &around.homes)? {
-            self.committed(step, &record);
+        if Move::commit(controller, row, &record, &around.homes)? {
+            self.committed(controller, step, &record);
         }
         Ok(())
     }
 
     fn observe(
         &mut self,
+        controller: &Controller,
         record: &VolumeMove,
         around: &Surroundings,
         hindrance: Option<&Hindrance>,
@@ -134,7 +133,7 @@ impl Runner<'_> {
             failures: self.backoff.attempts(),
             stops: record.stops,
             for_drain: record.for_drain,
-            jobs_are_up: record.phase == MovePhase::Starting && observe::jobs_are_up(&self.controller.store, record)?,
+            jobs_are_up: record.phase == MovePhase::Starting && observe::jobs_are_up(&controller.store, record)?,
         })
     }
 
@@ -149,18 +148,24 @@ impl Runner<'_> {
         record
     }
 
-    fn wait(&mut self, row: &Row<VolumeMove>, record: &VolumeMove, in_phase: Duration) -> Result<(), ApiError> {
+    fn wait(
+        &mut self,
+        controller: &Controller,
+        row: &Row<VolumeMove>,
+        record: &VolumeMove,
+        in_phase: Duration,
+    ) -> Result<(), ApiError> {
         let is_urgent = record.phase != MovePhase::Copying && in_phase < OUTAGE_POLL_MAX;
         if *record != row.value && record.phase == MovePhase::Copying {
             let txn = Txn::new().if_unchanged(&VOLUME_MOVES.key(&[&row.id]), row.revision);
-            if self.controller.store.txn(VOLUME_MOVES.put_in(txn, &[&row.id], record), Repeat::Harmless)?.succeeded {
-                self.committed(Step::Wait, record);
+            if controller.store.txn(VOLUME_MOVES.put_in(txn, &[&row.id], record), Repeat::Harmless)?.succeeded {
+                self.committed(controller, Step::Wait, record);
             }
         }
         let limit = if is_urgent { OUTAGE_POLL } else { LIVE_POLL };
         match self.connection.as_mut().map(|connection| connection.poll(limit)) {
             Some(result) => self.note(result),
-            None => drop(self.controller.shutdown.wait_for(limit)),
+            None => drop(controller.shutdown.wait_for(limit)),
         }
         Ok(())
     }
@@ -173,12 +178,12 @@ impl Runner<'_> {
         }
     }
 
-    fn pass(&mut self, record: &VolumeMove, pass: CopyPass) -> Result<(), ApiError> {
+    fn pass(&mut self, controller: &Controller, record: &VolumeMove, pass: CopyPass) -> Result<(), ApiError> {
         let mut result = Ok(());
         // Before each live pass, because the app may have a new release and the target removes unused layers.
         if pass == CopyPass::Live {
-            let target = hosts::client(self.controller, &record.to).timeout(Some(COPY_QUIET_MAX));
-            result = volume_moves::processes(&self.controller.store, record)?.into_iter().try_for_each(|process| {
+            let target = hosts::client(controller, &record.to).timeout(Some(COPY_QUIET_MAX));
+            result = volume_moves::processes(&controller.store, record)?.into_iter().try_for_each(|process| {
                 let job = JobLayers { layers: process.template.spec.layers, form: process.template.spec.layer_form };
                 target.call(&LAYERS_FETCH, &[], &job).map_err(|error| host_error(&record.to, error))
             });
@@ -189,10 +194,10 @@ impl Runner<'_> {
     }
 
     /// Have the target put its copy in place. Returns whether it has.
-    fn install(&mut self, record: &VolumeMove) -> bool {
+    fn install(&mut self, controller: &Controller, record: &VolumeMove) -> bool {
         self.connection = None;
         let params = [record.app.as_str(), &record.id, &record.attempt.to_string()];
-        let result = hosts::client(self.controller, &record.to).call(&MOVE_INSTALL, &params, &());
+        let result = hosts::client(controller, &record.to).call(&MOVE_INSTALL, &params, &());
         let is_installed = result.is_ok();
         self.note(result.map_err(|error| host_error(&record.to, error)));
         is_installed
@@ -200,9 +205,14 @@ impl Runner<'_> {
 
     /// Store the record, with the records of the volumes as its phase requires them. Returns false if any of them has
     /// changed since it was observed.
-    fn commit(&self, row: &Row<VolumeMove>, record: &VolumeMove, homes: &[Row<VolumeHome>]) -> Result<bool, ApiError> {
-        let store = &self.controller.store;
-        let (is_committed, _) = self.controller.writer.commit(By::Platform, || {
+    fn commit(
+        controller: &Controller,
+        row: &Row<VolumeMove>,
+        record: &VolumeMove,
+        homes: &[Row<VolumeHome>],
+    ) -> Result<bool, ApiError> {
+        let store = &controller.store;
+        let (is_committed, _) = controller.writer.commit(By::Platform, || {
             let mut is_current = VOLUME_MOVES.get(store, &[&row.id])?.is_some_and(|now| now.revision == row.revision);
             let txn = Txn::new().if_unchanged(&VOLUME_MOVES.key(&[&row.id]), row.revision);
             let mut txn = VOLUME_MOVES.put_in(txn, &[&row.id], record);
@@ -226,13 +236,12 @@ impl Runner<'_> {
         Ok(is_committed)
     }
 
-    fn committed(&mut self, step: Step, record: &VolumeMove) {
+    fn committed(&mut self, controller: &Controller, step: Step, record: &VolumeMove) {
         self.connection.iter_mut().for_each(|connection| connection.unsaved_bytes = 0);
         match step {
             Step::Wait => return,
             Step::Connect => {
-                let opened =
-                    Connection::open(self.controller, record).map(|connection| self.connection = Some(connection));
+                let opened = Connection::open(controller, record).map(|connection| self.connection = Some(connection));
                 self.note(opened);
             }
             Step::Retry(_) | Step::Fail(_) => {
