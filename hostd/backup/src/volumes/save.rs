@@ -20,9 +20,6 @@ use crate::task::{Task, combined};
 /// A volume that has changed within this time is likely to change again, and is copied at once.
 const BUSY: Duration = Duration::from_secs(60);
 
-/// Attempts to copy a volume while one of its jobs is starting, each a poll apart.
-const COPY_ATTEMPTS: u32 = 40;
-
 /// restic reads every hole of a sparse file. Files larger than this many disks would keep all other volumes waiting.
 const DISKS_MAX: u64 = 4;
 
@@ -83,13 +80,10 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, volume: &
         }
         added_bytes = saved.added_bytes;
     }
-    let mut attempts = 0;
     let copied = task.wait(|| {
-        attempts += 1;
         Ok(match agent.copy_volume(&volume.name) {
             // Another copy is running.
             Err(error) if error.code == Code::RateLimited => None,
-            Err(error) if error.message.contains("is starting") && attempts < COPY_ATTEMPTS => None,
             copied => Some(copied),
         })
     })?;
