@@ -141,6 +141,8 @@ pub(crate) struct Supervisor {
     entries: BTreeMap<JobId, Entry>,
     claims: Option<BTreeMap<JobId, Arc<Claim>>>,
     refused: BTreeSet<JobId>,
+    /// Whether a job with volumes has gone down since the claims were last compared with the jobs.
+    has_free_volume: bool,
     /// Events that effects gave at once.
     events: VecDeque<(JobId, Event)>,
     shims: Vec<Child>,
@@ -189,6 +191,7 @@ impl Supervisor {
             entries: BTreeMap::new(),
             claims: None,
             refused: BTreeSet::new(),
+            has_free_volume: false,
             events: VecDeque::new(),
             shims: Vec::new(),
             rng: Rng::new(os::entropy::seed()),
@@ -262,6 +265,10 @@ impl Supervisor {
             self.feed(&job, Event::Tick);
         }
         self.drain_events();
+        if std::mem::take(&mut self.has_free_volume) {
+            self.reconcile();
+            self.drain_events();
+        }
         self.go_on_suspending(now);
         if now >= self.look_at {
             self.look_at = now.after(limits::LOOK_PERIOD);
@@ -289,7 +296,8 @@ impl Supervisor {
             .entries
             .iter()
             .map(|(id, entry)| {
-                (id.clone(), Observed { stop: entry.job.stop_order(), forgotten: entry.job.is_forgotten() })
+                let writes = plan::written(&entry.claim.spec).filter(|_| !entry.job.is_down()).cloned().collect();
+                (id.clone(), Observed { stop: entry.job.stop_order(), forgotten: entry.job.is_forgotten(), writes })
             })
             .into_map();
         self.refused.retain(|job| claims.contains_key(job));
@@ -512,6 +520,7 @@ impl Supervisor {
         let phase = entry.job.phase();
         if phase != was {
             log::info!(job:% = job, phase, run = entry.job.run(); "job changed phase");
+            self.has_free_volume |= entry.job.is_down() && !entry.claim.spec.volumes.is_empty();
         }
         for effect in effects {
             self.execute(job, effect);

@@ -3,18 +3,21 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use host_types::JobId;
 use host_types::host::{Claim, StopOrder};
+use host_types::job::{JobSpec, Lifecycle};
+use host_types::{JobId, VolumeName};
 
 use crate::limits::JOBS_MAX;
 
 /// The observed state of one job on this host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
     /// The stop order that the job has received.
     pub stop: Option<StopOrder>,
     /// Whether the job has been notified that its claim is gone.
     pub forgotten: bool,
+    /// The volumes that it may still write to; none once it is down.
+    pub writes: Vec<VolumeName>,
 }
 
 /// A step that brings the jobs in line with the claims.
@@ -32,6 +35,7 @@ pub enum Action {
 
 /// Compare this host's claims with its jobs. Actions are in execution order: stops first, because they free resources
 /// that starts need; then starts by priority, so that after a power failure the platform starts before its apps.
+/// A claim that waits for a volume gets no action.
 #[must_use]
 pub fn plan<C: Borrow<Claim>>(claims: &BTreeMap<JobId, C>, jobs: &BTreeMap<JobId, Observed>) -> Vec<Action> {
     let mut actions = Vec::new();
@@ -46,6 +50,7 @@ pub fn plan<C: Borrow<Claim>>(claims: &BTreeMap<JobId, C>, jobs: &BTreeMap<JobId
     }
     let mut new: Vec<&Claim> =
         claims.values().map(Borrow::borrow).filter(|claim: &&Claim| !jobs.contains_key(&claim.job)).collect();
+    new.retain(|claim| !waits_for_volume(claim, claims, jobs));
     new.sort_by_key(|claim| (claim.spec.priority, claim.created_ms, claim.job.clone()));
     let room = JOBS_MAX.saturating_sub(jobs.len());
     for (place, claim) in new.into_iter().enumerate() {
@@ -59,6 +64,32 @@ pub fn plan<C: Borrow<Claim>>(claims: &BTreeMap<JobId, C>, jobs: &BTreeMap<JobId
         }
     }
     actions
+}
+
+/// The volumes that a job can write to.
+pub fn written(spec: &JobSpec) -> impl Iterator<Item = &VolumeName> {
+    let is_read_only = |path| spec.container.as_ref().is_some_and(|container| container.read_only.contains(path));
+    spec.volumes.iter().filter(move |mount| !is_read_only(&mount.path)).map(|mount| &mount.volume)
+}
+
+/// Whether a service is to be the only writer of a volume whose previous writer has not exited yet, whatever stops that one.
+/// A volume on which another service stays is shared by choice.
+fn waits_for_volume<C: Borrow<Claim>>(
+    new: &Claim,
+    claims: &BTreeMap<JobId, C>,
+    jobs: &BTreeMap<JobId, Observed>,
+) -> bool {
+    let is_leaving = |id: &JobId| {
+        claims.get(id).is_none_or(|claim| claim.borrow().stop.is_some())
+            || jobs.get(id).is_some_and(|job| job.stop.is_some())
+    };
+    let stays = |claim: &Claim| claim.spec.lifecycle == Lifecycle::Service && !is_leaving(&claim.job);
+    let is_being_left = |volume| jobs.iter().any(|(id, job)| job.writes.contains(volume) && is_leaving(id));
+    let is_shared = |volume| {
+        let mut others = claims.values().map(Borrow::borrow).filter(|other: &&Claim| other.job != new.job);
+        others.any(|other| stays(other) && written(&other.spec).any(|own| own == volume))
+    };
+    stays(new) && written(&new.spec).any(|volume| is_being_left(volume) && !is_shared(volume))
 }
 
 fn stronger(wanted: StopOrder, taken: Option<StopOrder>) -> bool {

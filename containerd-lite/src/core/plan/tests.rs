@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use host_types::host::{Claim, StopOrder};
+use host_types::job::{Lifecycle, VolumeMount};
 use host_types::{HostId, JobId};
 
 use super::{Observed, plan};
@@ -18,7 +19,7 @@ fn claim(id: &str, priority: u8, stop: Option<StopOrder>) -> (JobId, Claim) {
 }
 
 fn job(id: &str, stop: Option<StopOrder>) -> (JobId, Observed) {
-    (JobId::parse(id).unwrap(), Observed { stop, forgotten: false })
+    (JobId::parse(id).unwrap(), Observed { stop, forgotten: false, writes: Vec::new() })
 }
 
 fn planned(claims: &[(JobId, Claim)], jobs: &[(JobId, Observed)]) -> String {
@@ -49,6 +50,31 @@ fn plan_ends_before_it_begins() {
         planned(&claims, &[job("h-b", Some(StopOrder::Drain)), job("h-gone", None)]),
         r#"Stop(JobId("h-b"), Kill) Forget(JobId("h-gone")) Create(JobId("h-a")) "#
     );
+}
+
+#[test]
+fn plan_gives_a_volume_to_its_only_writer_after_the_previous_one_has_exited() {
+    let volume: host_types::VolumeName = "data".parse().unwrap();
+    let mounting = |id, lifecycle, stop| {
+        let (id, mut claim) = claim(id, 5, stop);
+        claim.spec.lifecycle = lifecycle;
+        claim.spec.volumes = vec![VolumeMount { volume: volume.clone(), path: "/data".to_owned(), each_host: false }];
+        (id, claim)
+    };
+    let service = |id, stop| mounting(id, Lifecycle::Service, stop);
+    let writing = |id, stop| (job(id, stop).0, Observed { stop, forgotten: false, writes: vec![volume.clone()] });
+    let starts = |claims: &[(JobId, Claim)], jobs: &[(JobId, Observed)]| {
+        planned(&[claims, &[service("h-new", None)]].concat(), jobs).contains(r#"Create(JobId("h-new"))"#)
+    };
+    let drain = Some(StopOrder::Drain);
+    assert!(!starts(&[service("h-old", drain)], &[writing("h-old", None)]), "stopped by the scheduler");
+    assert!(!starts(&[service("h-old", None)], &[writing("h-old", drain)]), "stopped on the host");
+    assert!(!starts(&[], &[writing("h-old", None)]), "its claim is gone");
+    let one_off = mounting("h-run", Lifecycle::Batch, None);
+    assert!(!starts(&[one_off], &[writing("h-old", drain), writing("h-run", None)]), "a one-off job shares nothing");
+    assert!(starts(&[service("h-old", drain)], &[job("h-old", drain)]), "it has exited");
+    assert!(starts(&[service("h-old", None)], &[writing("h-old", None)]), "a deployment without a gap");
+    assert!(starts(&[service("h-other", None)], &[writing("h-old", drain), writing("h-other", None)]), "shared");
 }
 
 #[test]
