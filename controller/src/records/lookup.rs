@@ -23,6 +23,13 @@ pub(crate) fn by_version(store: &StoreClient, app: &App, version: u64) -> Result
     Ok(RELEASES.get(store, &[id.value.as_str()])?)
 }
 
+/// The newest release of an app that is older than `version`.
+pub(crate) fn before_version(store: &StoreClient, app: &App, version: u64) -> Result<Option<Release>, ApiError> {
+    let [first, end] = [0, version].map(|version| APP_RELEASES.key(&[app.id.as_str(), &version_key(version)]));
+    let Some(record) = store.list_between(&first, end.as_bytes())?.records.pop() else { return Ok(None) };
+    Ok(RELEASES.get(store, &[APP_RELEASES.decode(&record)?.value.as_str()])?.map(|row| row.value))
+}
+
 /// The error for an app that does not exist or that the caller may not see.
 pub(crate) fn no_such_app(asked: &str) -> ApiError {
     let mut error = ApiError::not_found("app", asked);

@@ -164,10 +164,27 @@ pub(crate) fn open(controller: &Controller, mut release: Release) -> Result<Rele
     Ok(release)
 }
 
-/// Seal a release of a backup. A value that was lost stays hidden, so that [`check`] still refuses to run it.
-pub(crate) fn seal_restored(controller: &Controller, mut release: Release) -> Result<Release, ApiError> {
+/// Seal a release of a backup. A value that was lost stays hidden, so that [`check`] still refuses to run it. One that is the
+/// same in `previous` keeps its sealed text, by which its age is known.
+pub(crate) fn seal_restored(
+    controller: &Controller,
+    mut release: Release,
+    previous: Option<&Release>,
+) -> Result<Release, ApiError> {
     let owner = release.app_id.to_string();
-    seal_texts(controller, &owner, environments(&mut release).flat_map(|(_, env)| env.values_mut()))?;
+    let mut places: Vec<&mut String> = Vec::new();
+    let mut values = Vec::new();
+    for (field, env) in environments(&mut release) {
+        for (name, value) in env.iter_mut() {
+            let before = before(previous, &field, name).cloned();
+            values.push(NewSeal { value: Confidential(std::mem::take(value)), before });
+            places.push(value);
+        }
+    }
+    if !values.is_empty() {
+        let sealed = controller.ring.call(&SEAL, &[], &NewSeals { owner, values })?;
+        places.into_iter().zip(sealed).for_each(|(place, text)| *place = text);
+    }
     Ok(release)
 }
 

@@ -140,9 +140,19 @@ fn restore_that_is_interrupted_after_each_object_gives_the_same_cluster() {
     }
     assert!(backup.restore(&new).is_empty());
     new.world.wait_up("blog", &current, 2);
-    let of_blog =
-        ["release", "releases", "deployments", "links", "host-timeout", "network", "tasks", "connection", "previews"]
-            .map(|what| format!("/apps/blog/{what}"));
+    let of_blog = [
+        "release",
+        "releases",
+        "variables",
+        "deployments",
+        "links",
+        "host-timeout",
+        "network",
+        "tasks",
+        "connection",
+        "previews",
+    ]
+    .map(|what| format!("/apps/blog/{what}"));
     let of_all = ["/apps", "/routes", "/providers", "/resources", "/sinks", "/keys", "/tokens", "/keep", "/network"];
     for path in of_blog.iter().map(String::as_str).chain(of_all) {
         assert_eq!(get(&new.world, path), get(&old.world, path), "{path}");

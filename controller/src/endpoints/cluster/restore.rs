@@ -246,7 +246,8 @@ impl Target<'_> {
             }
             images::check_release(release, &controller.artifacts(release)?)?;
             changes::releases::check_services(&app, release)?;
-            let sealed = secrets::seal_restored(controller, release.clone())?;
+            let previous = lookup::before_version(&controller.store, &app, release.version)?;
+            let sealed = secrets::seal_restored(controller, release.clone(), previous.as_ref())?;
             changes::releases::check_size(controller, &app, &sealed)?;
             let change = records::releases::add(Change::new(), &sealed);
             whole(services::claim(&controller.store, change, &app, services::of_release(&app, release))?)
