@@ -38,7 +38,9 @@ fn find(controller: &Controller, call: &Call) -> Result<(App, ConnectionRecord),
         let error = ApiError::new(Code::NotFound, format!("app {} is not connected to a repository", app.name));
         error.hint("`slipway repo connect URL` connects it")
     })?;
-    Ok((app, row.value))
+    let mut record = row.value;
+    forge::separate_login(&mut record);
+    Ok((app, record))
 }
 
 fn show(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {

@@ -15,11 +15,13 @@ use crate::records::state::Controller;
 /// A record with its secrets in plain text. One whose key is lost stays hidden.
 pub(crate) fn opened(controller: &Controller, mut record: ConnectionRecord) -> Result<ConnectionRecord, ApiError> {
     secrets::open_texts(controller, &record.owner(), record.secrets())?;
+    forge::separate_login(&mut record);
     Ok(record)
 }
 
 /// The change that seals and stores an opened record.
 pub(crate) fn put(controller: &Controller, mut record: ConnectionRecord) -> Result<Change, ApiError> {
+    forge::separate_login(&mut record);
     secrets::seal_texts(controller, &record.owner(), record.secrets())?;
     let id = record.app.as_str();
     let change = Change::new().with(|txn| CONNECTIONS.put_in(txn, &[id], &record));

@@ -25,6 +25,7 @@ pub fn configure(
         id: String::new(),
         settings: ConnectionSettings::default(),
         token: None,
+        user: None,
         private_key: Confidential(String::new()),
         public_key: String::new(),
         webhook_secret: Confidential(String::new()),

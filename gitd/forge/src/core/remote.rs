@@ -6,12 +6,16 @@ use types::ApiError;
 
 const BYTES_MAX: usize = 2_000;
 
+/// The length from which a user name without a password is also used as the token. It is a secret at any length.
+const TOKEN_CHARS_MIN: usize = 20;
+
 /// A repository's URL, split into parts. No part can be taken for an option of git or ssh.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Remote {
-    /// The URL without a password.
+    /// The URL without the login of HTTP, either part of which may be a secret.
     pub(crate) url: String,
     scheme: &'static str,
+    /// The user name for HTTP. It equals `password` if a token stands in its place.
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
     host: String,
@@ -88,14 +92,16 @@ impl Remote {
         let (login, address) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (host, port) = split_port(address)?;
         let is_http = scheme.starts_with("http");
+        let name = login.split(':').next().unwrap_or_default();
         let (user, password) = match login.split_once(':') {
             _ if !is_http && !login.is_empty() && (scheme == "git" || !is_word(login)) => {
                 return Err(invalid("may have a password only with https, and a user name only with https or ssh"));
             }
             // GitHub's tokens are often written in the place of the user name.
-            both if is_http && ["ghp_", "gho_", "ghs_", "github_pat_"].iter().any(|start| login.starts_with(start)) => {
-                ("", both.map_or(login, |(token, _)| token))
+            _ if is_http && ["ghp_", "gho_", "ghs_", "github_pat_"].iter().any(|start| login.starts_with(start)) => {
+                ("", name)
             }
+            None | Some((_, "" | "x-oauth-basic")) if is_http && name.len() >= TOKEN_CHARS_MIN => (name, name),
             Some(both) => both,
             None => (login, ""),
         };
@@ -107,11 +113,11 @@ impl Remote {
             )
         };
         let start = if separator == '/' { format!("{scheme}://") } else { String::new() };
-        let at = if user.is_empty() { "" } else { "@" };
+        let account = if user.is_empty() || is_http { String::new() } else { format!("{user}@") };
         Ok(Remote {
-            url: format!("{start}{user}{at}{}{separator}{path}", address.to_ascii_lowercase()),
+            url: format!("{start}{account}{}{separator}{path}", address.to_ascii_lowercase()),
             scheme,
-            user: decode(user)?,
+            user: decode(user)?.filter(|_| is_http),
             password: decode(password)?,
             host: host.to_ascii_lowercase(),
             port,

@@ -60,6 +60,13 @@ pub(crate) fn apply(old: &ConnectionRecord, change: &ConnectionChange) -> Result
     if (&settings.url, &settings.api_url, &settings.ca) != (&old.settings.url, &old.settings.api_url, &old.settings.ca)
     {
         new.token = None;
+        // A name that went with a token is no token itself.
+        new.user.take_if(|user| change.token.is_none() || old.token.as_ref().is_none_or(|token| token == user));
+    }
+    if change.url.is_some() && (remote.user.is_some() || new.settings.url != old.settings.url) {
+        new.user = remote.user.map(Confidential);
+    } else if change.token.is_some() || remote.password.is_some() {
+        new.user.take_if(|user| old.token.as_ref() == Some(user));
     }
     if let Some(token) = change.token.map(|token| token.0).or(remote.password) {
         new.token = Some(token.trim().to_owned()).filter(|token| !token.is_empty()).map(Confidential);
@@ -70,6 +77,14 @@ pub(crate) fn apply(old: &ConnectionRecord, change: &ConnectionChange) -> Result
         new.approved.clear();
     }
     check(&new).and(Ok(new))
+}
+
+/// Takes the user name out of the URL of a record that an earlier release has stored.
+pub fn separate_login(record: &mut ConnectionRecord) {
+    if let Ok(Remote { url, user: Some(user), .. }) = Remote::parse(&record.settings.url) {
+        record.settings.url = url;
+        record.user = Some(Confidential(user));
+    }
 }
 
 /// Checks a connection's settings.
@@ -88,6 +103,11 @@ pub fn check(record: &ConnectionRecord) -> Result<(), ApiError> {
         record.token.as_ref().is_none_or(|token| is_plain(&token.0)),
         "token",
         "must be one word of at most 1,000 ASCII characters",
+    )?;
+    need(
+        record.user.as_ref().is_none_or(|user| !user.0.contains(char::is_control)),
+        "url",
+        "has an invalid user name",
     )?;
     need(settings.ca.len() <= FILE_BYTES_MAX, "ca", "is larger than 32 KiB")?;
     need(

@@ -56,6 +56,7 @@ impl Git {
              -o UpdateHostKeys=no -o ConnectTimeout=20 -o ServerAliveInterval=20"
         );
         let user = if connection.settings.forge == ForgeKind::Github { "x-access-token" } else { "oauth2" };
+        let name = connection.user.clone().map(|user| user.0).or_else(|| remote.user.clone());
         let mut env = vec![
             ("HOME", dir.clone()),
             ("GIT_DIR", dir.clone()),
@@ -65,8 +66,9 @@ impl Git {
             ("GIT_SSH_COMMAND", ssh),
             ("GIT_SSH_VARIANT", "ssh".to_owned()),
             ("LC_ALL", "C".to_owned()),
-            ("REPO_USER", remote.user.clone().unwrap_or_else(|| user.to_owned())),
-            ("REPO_TOKEN", self.token.clone().unwrap_or_default()),
+            ("REPO_USER", name.clone().unwrap_or_else(|| user.to_owned())),
+            // A token in the place of the name goes without a password.
+            ("REPO_TOKEN", self.token.clone().filter(|_| self.token != name).unwrap_or_default()),
         ];
         if !connection.settings.ca.is_empty() {
             let mut bundles = std::env::var_os("SSL_CERT_FILE").into_iter().chain(rpc::tls::CA_BUNDLES.map(Into::into));
@@ -88,7 +90,7 @@ impl Git {
             ("pack.threads", "1"),
         ];
         let script = r#"!f() { printf 'username=%s\npassword=%s\n' "$REPO_USER" "$REPO_TOKEN"; }; f"#;
-        config.extend(self.token.as_ref().map(|_| (helper.as_str(), script)));
+        config.extend(self.token.as_ref().or(name.as_ref()).map(|_| (helper.as_str(), script)));
         env.push(("GIT_CONFIG_COUNT", config.len().to_string()));
         self.env = env.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         for (index, (key, value)) in config.into_iter().enumerate() {
@@ -114,13 +116,19 @@ impl Git {
         }
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         let said = self.token.iter().fold(said, |said, token| said.replace(token, "***"));
+        // Without a token, a user name is tried alone.
+        let refusal = if self.token.is_none() && said.contains("Authentication failed") {
+            "Authentication failed"
+        } else {
+            "terminal prompts disabled"
+        };
         let advice = [
             (
                 "Host key verification failed",
                 "; if the server has a new host key, give it with `slipway repo set --known-hosts FILE`",
             ),
             ("Permission denied (publickey", "; add the deploy key that `slipway repo` shows to the repository"),
-            ("terminal prompts disabled", "; a private repository needs a token, or an SSH URL"),
+            (refusal, "; a private repository needs a token, or an SSH URL"),
             ("Authentication failed", "; the token is wrong or has expired"),
             ("certificate", "; `slipway repo set --ca FILE` adds a CA"),
         ];

@@ -141,6 +141,9 @@ pub struct ConnectionRecord {
     pub settings: ConnectionSettings,
     /// The forge's access token.
     pub token: Option<Confidential>,
+    /// The user name of an HTTP URL, which may be a token too. Records of 103bc085 have it in the URL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<Confidential>,
     /// The private deploy key, in OpenSSH's format.
     pub private_key: Confidential,
     /// The public deploy key.
@@ -196,7 +199,11 @@ impl ConnectionRecord {
 
     /// Its secrets.
     pub fn secrets(&mut self) -> impl Iterator<Item = &mut String> {
-        self.token.iter_mut().chain([&mut self.private_key, &mut self.webhook_secret]).map(|secret| &mut secret.0)
+        self.token
+            .iter_mut()
+            .chain(&mut self.user)
+            .chain([&mut self.private_key, &mut self.webhook_secret])
+            .map(|secret| &mut secret.0)
     }
 }
 

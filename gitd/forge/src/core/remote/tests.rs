@@ -21,9 +21,11 @@ fn finds_the_forge_and_its_api() {
 }
 
 #[test]
-fn password_is_split_from_the_url() {
+fn login_is_split_from_the_url() {
     for (text, url, password) in [
-        ("https://me:se%2Fcret@example.com/a.git", "https://me@example.com/a.git", "se/cret"),
+        ("https://me:se%2Fcret@example.com/a.git", "https://example.com/a.git", "se/cret"),
+        ("https://0123456789abcdef01234@example.com/a.git", "https://example.com/a.git", "0123456789abcdef01234"),
+        ("https://0123456789abcdef01234:x-oauth-basic@example.com/a", "https://example.com/a", "0123456789abcdef01234"),
         ("https://:secret@example.com/a.git", "https://example.com/a.git", "secret"),
         ("https://ghp_abc@github.com/a/b", "https://github.com/a/b", "ghp_abc"),
     ] {
@@ -55,7 +57,11 @@ fn fuzz_accepted_url_has_no_password_and_is_stable() {
             }
             let Ok(remote) = Remote::parse(&parts.concat()) else { continue };
             assert!(!remote.url.starts_with('-'));
-            assert_eq!(Remote::parse(&remote.url).unwrap(), Remote { password: None, ..remote }, "{parts:?}");
+            assert_eq!(
+                Remote::parse(&remote.url).unwrap(),
+                Remote { user: None, password: None, ..remote },
+                "{parts:?}"
+            );
         }
     });
 }

@@ -15,6 +15,7 @@ pub(crate) fn connected() -> ConnectionRecord {
         id: String::new(),
         settings: ConnectionSettings::default(),
         token: None,
+        user: None,
         private_key: secret(),
         public_key: String::new(),
         webhook_secret: secret(),
@@ -41,6 +42,27 @@ fn token_does_not_follow_to_another_server() {
     }
     let plain = change(&old, json!({ "url": "git://example.com/app" })).unwrap().settings;
     assert_eq!((plain.forge, plain.api_url.as_str(), plain.poll_s), (ForgeKind::Git, "", 60));
+}
+
+#[test]
+fn no_part_of_a_login_stays_in_the_settings() {
+    let token = "hunter2-0123456789abcdef";
+    for login in ["hunter2".to_owned(), "hunter2:word".to_owned(), token.to_owned(), format!("{token}:x-oauth-basic")] {
+        let url = format!("https://{login}@example.com/team/app");
+        let mut new = change(&connected(), json!({ "url": url })).unwrap();
+        assert_eq!(new.settings.url, "https://example.com/team/app");
+        assert!(new.secrets().any(|secret| secret.starts_with("hunter2")), "{login}");
+        assert_eq!(change(&new, json!({ "branch": "live" })).unwrap().user, new.user);
+        let mut moved = change(&new, json!({ "ca": "-----BEGIN CERTIFICATE-----" })).unwrap();
+        assert!(moved.secrets().all(|secret| !secret.contains("hunter2")), "{login}");
+    }
+    let mut released = connected();
+    released.settings.url = format!("https://{token}@example.com/team/app");
+    separate_login(&mut released);
+    assert_eq!(
+        (released.settings.url.as_str(), released.user.unwrap().0.as_str()),
+        ("https://example.com/team/app", token)
+    );
 }
 
 #[test]
