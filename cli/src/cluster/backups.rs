@@ -120,7 +120,7 @@ pub(crate) fn backups(context: &Context, args: Backups) -> Result<()> {
                     &app,
                 )?;
             }
-            run(&controller, BackupWork::RestoreApp { app, at_ms, resource, start_empty }, None)
+            run(&controller, BackupWork::RestoreApp { app, app_id: None, at_ms, resource, start_empty }, None)
                 .inspect(|_| term::note("restored"))?
         }
         Verb::Key => {

@@ -168,8 +168,8 @@ fn work(task: &Task<'_>) -> Result<()> {
         }
         BackupWork::Drill => drill::run(task),
         BackupWork::RestoreCluster(choice) => restore::cluster::run(task, choice),
-        BackupWork::RestoreApp { app, at_ms, resource, start_empty } => {
-            restore::app::run(task, app, *at_ms, resource.as_deref(), *start_empty)
+        BackupWork::RestoreApp { app, app_id, at_ms, resource, start_empty } => {
+            restore::app::run(task, (app, app_id.as_ref()), *at_ms, resource.as_deref(), *start_empty)
         }
         BackupWork::RestoreVolume { volume, at_ms } => restore::volume(task, volume, *at_ms),
         BackupWork::Step(HostStep::Probe) => setup::probe(task),

@@ -8,7 +8,7 @@ use api::controller::{
     ScheduledBackups,
 };
 use api::keyring::Confidential;
-use api::objects::{APPS, LATEST};
+use api::objects::{APP_NAMES, APPS, LATEST};
 use rpc_server::serve::Call;
 use store_client::table::Row;
 use types::access::Role;
@@ -168,7 +168,8 @@ pub(crate) fn start(
         }
         BackupWork::Backup(since_ms) => *since_ms = os::clock::wall().unix_millis(),
         BackupWork::List | BackupWork::Drill => drop(settings(controller)?),
-        BackupWork::RestoreApp { at_ms, .. } => {
+        BackupWork::RestoreApp { app, app_id, at_ms, .. } => {
+            *app_id = APP_NAMES.get(&controller.store, &[app])?.map(|row| row.value);
             restore::check_caller(call)?;
             check_time(*at_ms)?;
             settings(controller)?;
@@ -216,6 +217,15 @@ fn conflicts(one: &BackupWork, other: &BackupWork) -> bool {
     }
 }
 
+/// The work without the id of its app, which a restore that has begun may have created.
+fn as_requested(work: &BackupWork) -> BackupWork {
+    let mut work = work.clone();
+    if let BackupWork::RestoreApp { app_id, .. } = &mut work {
+        *app_id = None;
+    }
+    work
+}
+
 fn add(controller: &Controller, call: &Call, record: &OperationRecord) -> Result<BackupOperation, ApiError> {
     let new = &record.operation;
     let added = controller.writer.commit(call, || {
@@ -225,7 +235,8 @@ fn add(controller: &Controller, call: &Call, record: &OperationRecord) -> Result
         let running = running(controller)?;
         if let Some(other) = running.iter().find(|other| conflicts(&new.work, &other.work)) {
             // A repeated command follows the restore that it started before.
-            let is_same = other.work == new.work && !matches!(new.work, BackupWork::Setup(_));
+            let is_same =
+                as_requested(&other.work) == as_requested(&new.work) && !matches!(new.work, BackupWork::Setup(_));
             return if is_same { Ok((Change::new(), other.clone())) } else { Err(busy(other)) };
         }
         if running.len() >= RUNNING_MAX {

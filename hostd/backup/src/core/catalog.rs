@@ -94,12 +94,20 @@ impl Catalog {
         past: &[(String, u64)],
         at_ms: Option<u64>,
     ) -> Option<&Snapshot> {
-        let mut all = self.of_kind(kind);
-        all.retain(|snapshot| fits(snapshot));
-        past.iter().find_map(|(history, until_ms)| {
+        self.before(kind, past, at_ms).into_iter().find(|snapshot| fits(snapshot))
+    }
+
+    /// The snapshots of a kind from `at_ms` or before, newest first. `past` is as for [`Catalog::find`].
+    pub(crate) fn before(&self, kind: &str, past: &[(String, u64)], at_ms: Option<u64>) -> Vec<&Snapshot> {
+        let all = self.of_kind(kind);
+        let mut found = Vec::new();
+        for (history, until_ms) in past {
             let limit_ms = at_ms.map_or(*until_ms, |at_ms| at_ms.min(*until_ms));
-            all.iter().copied().find(|snapshot| snapshot.text("history") == history && snapshot.at_ms() <= limit_ms)
-        })
+            found.extend(
+                all.iter().filter(|snapshot| snapshot.text("history") == history && snapshot.at_ms() <= limit_ms),
+            );
+        }
+        found
     }
 
     /// The newest snapshot of the cluster with an app. One in which the app has a release goes first.

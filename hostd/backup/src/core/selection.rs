@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use api::controller::BackupObject;
 use types::app::App;
 use types::provider::Resource;
-use types::{AppId, ArtifactId, Digest};
+use types::{AppId, AppName, ArtifactId, Digest};
 
 /// Whether an object starts jobs, and so has to wait for its app's data. Returns that app.
 pub(crate) fn starts(object: &BackupObject) -> Option<&AppId> {
@@ -36,6 +36,20 @@ pub(crate) fn resources<'a>(objects: &'a [BackupObject], app: &'a AppId) -> impl
         .iter()
         .filter_map(|object| if let BackupObject::Resource(resource) = object { Some(resource) } else { None });
     all.filter(move |resource| resource.apps.contains(app))
+}
+
+/// Give an app of a backup the name that it has now. The routes of its former default address are dropped, because that address
+/// went with the name.
+pub(crate) fn rename(objects: &mut Vec<BackupObject>, app: &App, name: &AppName, domain: &str) {
+    let address = format!("{}.{domain}", app.name);
+    objects.retain_mut(|object| match object {
+        BackupObject::App(saved) if saved.id == app.id => {
+            saved.name = name.clone();
+            true
+        }
+        BackupObject::Route(route) => route.domain != address,
+        _ => true,
+    });
 }
 
 /// The objects of these apps and resources. A datastore's app has the id of its resource. References to other apps are kept

@@ -1,20 +1,24 @@
 //! Restores one app to a time, or one of its deleted datastores. Missing objects are recreated, and existing data is rolled back.
 
+mod access;
+mod choice;
+
 use std::collections::BTreeSet;
 
-use api::cell::LINKS;
+use api::cell::{LINKS, TASKS};
 use api::controller::{self as endpoints, BackupObject, DatastoreChange, HowToDeploy, NewDeployment, NewRelease, Tool};
-use api::objects::{APPS, DEPLOYMENTS, RESOURCES};
+use api::objects::{APPS, DEPLOYMENTS, RESOURCES, ROUTES};
 use os::clock::WallTime;
 use stdx::IntoTree as _;
 use types::app::App;
 use types::datastore::Kind;
 use types::{ApiError, AppId, Code, Fault, ReleaseId};
 
+use self::choice::{APP, Choice};
+use super::SNAPSHOT;
 use super::data::{self, Plan};
 use super::objects::Target;
-use super::{SNAPSHOT, none_before, remembered};
-use crate::context::{Result, now_ms, past, time};
+use crate::context::{Result, now_ms, time};
 use crate::core::{credentials, selection, shared_volumes};
 use crate::format;
 use crate::task::Task;
@@ -24,7 +28,7 @@ const EXISTED: &str = "existed";
 
 pub(crate) fn run(
     task: &Task<'_>,
-    name: &str,
+    named: (&str, Option<&AppId>),
     at_ms: Option<u64>,
     resource: Option<&str>,
     start_empty: bool,
@@ -34,14 +38,14 @@ pub(crate) fn run(
     let settings = options.settings()?;
     let repository = options.repository(&settings.destination)?;
     let catalog = repository.catalog(alive)?;
-    let snapshot = remembered(task, &catalog, || {
-        let found = catalog.find_app(name, &past(&settings), at_ms);
-        found.ok_or_else(|| none_before(&format!("app {name}"), at_ms))
-    })?;
+    let Choice { snapshot, mut app, objects: mut all } = choice::choose(task, (&repository, &catalog), named, at_ms)?;
     let manifest = format::manifest(&repository, &snapshot.id, alive)?;
-    let all = format::objects(&repository, &snapshot.id, alive)?;
-    let app =
-        selection::apps(&all).find(|app| app.name.as_str() == name).ok_or_else(|| none_before(name, at_ms))?.clone();
+    let current = APPS.get(&options.store, &[app.id.as_str()])?.map(|row| row.value);
+    if let Some(current) = current.as_ref().filter(|current| current.name != app.name) {
+        task.step(&format!("App {} was called {} in this backup", current.name, app.name))?;
+        selection::rename(&mut all, &app, &current.name, &manifest.head.domain);
+        app.name = current.name.clone();
+    }
     let mut existing = APPS.list(&options.store, &[])?.0.into_iter().map(|row| row.value.id).into_set();
     let ids = match resource {
         Some(text) => [deleted_datastore(task, &all, &app, text, &existing)?].into(),
@@ -54,7 +58,7 @@ pub(crate) fn run(
     let mut objects = selection::of(all, &ids, &existing);
     let target = Target { task, repository: &repository, manifest: &manifest, at_ms, is_partial: true };
     // An app without a release is restored like a deleted one. An interrupted restore leaves such an app.
-    if APPS.get(&options.store, &[app.id.as_str()])?.is_some_and(|row| row.value.release.is_none()) {
+    if current.is_some_and(|current| current.release.is_none() && app.release.is_some()) {
         existing.remove(&app.id);
     }
     if task.recall(SNAPSHOT).is_none() {
@@ -64,7 +68,11 @@ pub(crate) fn run(
         }
         let known = Vec::from_iter(existing.iter().map(AppId::as_str).filter(|id| ids.contains(*id))).join(",");
         task.change(|record| {
-            record.done.extend([format!("{EXISTED}={known}"), format!("{SNAPSHOT}={}", snapshot.id)])
+            record.done.extend([
+                format!("{EXISTED}={known}"),
+                format!("{APP}={}", app.id),
+                format!("{SNAPSHOT}={}", snapshot.id),
+            ])
         })?;
     }
     let existed = |id: &AppId| {
@@ -72,6 +80,12 @@ pub(crate) fn run(
     };
     task.step(&format!("Restoring from the backup of {}", time(snapshot.at_ms())))?;
     warnings.iter().filter(|_| resource.is_none()).try_for_each(|warning| task.warn(warning))?;
+    if resource.is_none() && existed(&app.id) {
+        for access in access::withhold(task, &app, &mut objects)? {
+            task.warn(&format!("not restored, because the app keeps its present access: {access}"))?;
+        }
+        announce_returns(task, &objects)?;
+    }
     let plan = Plan::start(&target, &objects, true)?;
     target.restore(&objects)?;
     for object in &objects {
@@ -93,6 +107,23 @@ pub(crate) fn run(
             .try_for_each(|id| task.step(&format!("Restored; `slipway resource attach {id}` gives it to an app"))),
         None => deploy(task, &app, &objects),
     }
+}
+
+/// List the routes and tasks that an existing app gets back.
+fn announce_returns(task: &Task<'_>, objects: &[BackupObject]) -> Result<()> {
+    let store = &task.options.store;
+    for object in objects {
+        match object {
+            BackupObject::Route(route) if ROUTES.get(store, &[route.id.as_str()])?.is_none() => {
+                task.step(&format!("Restoring the deleted route {route}"))?;
+            }
+            BackupObject::Task { app, name, .. } if TASKS.get(store, &[app.as_str(), name.as_str()])?.is_none() => {
+                task.step(&format!("Restoring the deleted task {name}"))?;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Refuse, before anything is changed, a restore that would stop halfway.

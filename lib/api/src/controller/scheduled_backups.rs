@@ -71,6 +71,9 @@ pub enum BackupWork {
     RestoreApp {
         /// The app's name.
         app: String,
+        /// The app that had this name when the restore was requested, if any. The controller sets it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        app_id: Option<AppId>,
         /// The time to restore, in Unix milliseconds. Required if the app exists.
         at_ms: Option<u64>,
         /// Restore only this deleted datastore of the app: its name, or the NAME of its `NAME_URL`.
