@@ -73,6 +73,11 @@ pub(crate) fn time(at_ms: u64) -> os::clock::WallTime {
 }
 
 impl Options {
+    /// The tag that orders the snapshots of a history, whatever the clocks of its hosts do.
+    pub(crate) fn order_tag(&self) -> Result<String> {
+        Ok(format!("revision={}", self.store.list(api::backup_tables::SETTINGS.prefix())?.revision))
+    }
+
     pub(crate) fn dir(&self) -> PathBuf {
         self.data_dir.join("backup")
     }

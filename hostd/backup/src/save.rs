@@ -27,7 +27,7 @@ const WARNINGS_MAX: usize = 20;
 pub(crate) fn run(task: &Task<'_>, since_ms: u64) -> Result<()> {
     let options = task.options;
     let settings = options.settings()?;
-    let is_new_interval = since_ms > backup_tables::results(&options.store)?.complete_ms;
+    let is_new_interval = since_ms != backup_tables::results(&options.store)?.complete_ms;
     let done = options.repository(&settings.destination).and_then(|repository| {
         let saved = save(task, &repository, &settings, since_ms);
         // A part that keeps failing must not fill the destination. Its last backup is kept.
@@ -59,7 +59,8 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, since_ms:
         if HOSTS.get(store, &[volume.host.as_str()])?.is_none() {
             let text = format!("{volume} was on the removed host {}; its last backup is kept", volume.host);
             errors.push(Fault::VolumeMissing.error(text));
-        } else if SAVED_VOLUMES.get(store, &[volume.name.as_str()])?.is_none_or(|row| row.value.at_ms < since_ms) {
+        } else if SAVED_VOLUMES.get(store, &[volume.name.as_str()])?.is_none_or(|row| row.value.interval_ms != since_ms)
+        {
             hosts.insert(volume.host);
         }
     }
@@ -93,7 +94,8 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, since_ms:
     }
     task.step("Backing up apps, releases, secrets, slugs, images and repositories")?;
     // A retry adds no snapshot if nothing has changed, but a new interval always does.
-    let is_new = backup_tables::results(store)?.latest.is_none_or(|latest| latest.at_ms < since_ms);
+    let results = backup_tables::results(store)?;
+    let is_new = results.interval_ms != since_ms || results.latest.is_none_or(|latest| latest.at_ms < since_ms);
     errors.extend(objects::save(task, repository, settings, is_new).err());
     combined(errors)
 }

@@ -85,6 +85,8 @@ pub struct SavedVolume {
     pub snapshot: String,
     /// The time at which it began, in Unix milliseconds.
     pub at_ms: u64,
+    /// The interval for which it was made. Its start identifies it, and is compared with no clock.
+    pub interval_ms: u64,
     /// The size of its files, in bytes.
     pub bytes: u64,
     /// The bytes that it added to the destination, before compression.
@@ -102,6 +104,9 @@ pub struct SavedDatastore {
     pub seen_ms: u64,
     /// The last time at which it was known to have a current backup, in Unix milliseconds.
     pub saved_ms: u64,
+    /// The last interval in which it got one, as in [`SavedVolume`].
+    #[serde(default)]
+    pub interval_ms: u64,
 }
 
 /// The settings, if scheduled backups are set up.

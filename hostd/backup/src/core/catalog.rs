@@ -72,11 +72,15 @@ impl Snapshot {
 pub(crate) struct Catalog(pub(crate) Vec<Snapshot>);
 
 impl Catalog {
-    /// The snapshots of a kind, newest first.
+    /// The snapshots of a kind, newest first. Within a history that is the order of the store's revisions, since a host's clock may
+    /// have been wrong. Snapshots of 103bc085 have no revision.
     pub(crate) fn of_kind(&self, kind: &str) -> Vec<&Snapshot> {
         let mut found = Vec::from_iter(self.0.iter().filter(|snapshot| snapshot.text("kind") == kind));
         found.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.at_ms()));
-        found
+        let mut histories = BTreeMap::<&str, Vec<&Snapshot>>::new();
+        found.iter().for_each(|snapshot| histories.entry(snapshot.text("history")).or_default().push(snapshot));
+        histories.values_mut().for_each(|own| own.sort_by_key(|one| (one.number("revision"), one.at_ms())));
+        found.iter().filter_map(|place| histories.get_mut(place.text("history"))?.pop()).collect()
     }
 
     /// The newest snapshot of the cluster in each history, newest first.
@@ -191,6 +195,21 @@ mod tests {
         assert_eq!(at(catalog.find_volume("data", Some("33333333"), &past, None)), Some(3));
         assert_eq!(at(catalog.find_app("shop", &past, None)), Some(2));
         assert_eq!(at(catalog.find_app("new", &past, None)), Some(4));
+    }
+
+    #[test]
+    fn newest_backup_is_the_last_one_made() {
+        let snapshot = |id: &str, tags: &str| Snapshot {
+            id: id.repeat(16),
+            tags: tags.split(' ').chain(["history=a", "kind=cluster"]).map(str::to_owned).collect(),
+        };
+        let catalog = Catalog(vec![
+            snapshot("1", "at=10"),
+            snapshot("2", "at=900 revision=5"),
+            snapshot("3", "at=30 revision=7"),
+        ]);
+        let found = |at_ms| catalog.find(CLUSTER, |_| true, &[("a".to_owned(), u64::MAX)], at_ms).map(Snapshot::at_ms);
+        assert_eq!([found(None), found(Some(1_000)), found(Some(20))], [Some(30), Some(30), Some(10)]);
     }
 
     #[test]

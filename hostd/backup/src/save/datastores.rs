@@ -31,15 +31,16 @@ pub(super) fn save(
     let mut errors = Vec::new();
     for view in api::datastore::views(&options.store)? {
         let id = [view.wanted.app.as_str()];
-        let saved_ms = SAVED_DATASTORES.get(&options.store, &id)?.map_or(0, |row| row.value.saved_ms);
-        if saved_ms >= since_ms || view.wanted.temporary || APPS.get(&options.store, &id)?.is_none() {
+        let before = SAVED_DATASTORES.get(&options.store, &id)?.map(|row| row.value);
+        let (saved_ms, interval_ms) = before.map_or((0, 0), |row| (row.saved_ms, row.interval_ms));
+        if interval_ms == since_ms || view.wanted.temporary || APPS.get(&options.store, &id)?.is_none() {
             continue;
         }
         let begun_ms = now_ms();
         let saved = move_to(&repository.bucket, &options.store, &options.run_dir, id[0])
-            .and_then(|()| back_up(task, &view, since_ms, saved_ms > 0));
-        let saved_ms = if saved.is_ok() { begun_ms } else { saved_ms };
-        let row = SavedDatastore { history: view.wanted.history, seen_ms: now_ms(), saved_ms };
+            .and_then(|()| back_up(task, &view, saved_ms > 0));
+        let (saved_ms, interval_ms) = if saved.is_ok() { (begun_ms, since_ms) } else { (saved_ms, interval_ms) };
+        let row = SavedDatastore { history: view.wanted.history, seen_ms: now_ms(), saved_ms, interval_ms };
         while !options.commit_for(settings, SAVED_DATASTORES.put_in(Txn::new(), &id, &row))? {}
         errors.extend(
             saved.err().map(|error| ApiError {
@@ -53,7 +54,7 @@ pub(super) fn save(
 
 /// An engine with a continuous log needs only a base backup of its current epoch. Any other needs a backup in this interval. So
 /// does the first backup at a destination: an earlier stay there has left a log with a gap.
-fn back_up(task: &Task<'_>, view: &View, since_ms: u64, was_saved: bool) -> Result<()> {
+fn back_up(task: &Task<'_>, view: &View, was_saved: bool) -> Result<()> {
     // One that is being created or restored takes its first backup by itself.
     let Some(state) = view.state.as_ref().filter(|state| state.source.is_none()) else { return Ok(()) };
     if view.serving().is_none() {
@@ -67,16 +68,11 @@ fn back_up(task: &Task<'_>, view: &View, since_ms: u64, was_saved: bool) -> Resu
             &tool,
         )
     };
-    let is_continuous = kind.engine().has_log && was_saved;
-    let needed_ms = if is_continuous { state.epoch } else { since_ms.max(state.epoch) };
-    let listed = tool(Tool::Backups, LIST_TIMEOUT)?.rows;
-    // A row has the end of a backup, and its duration in seconds.
-    let begun_ms = |row: &Vec<String>| {
-        Some(WallTime::parse(row.first()?)?.unix_millis().saturating_sub(row.get(2)?.parse::<u64>().ok()? * 1_000))
-    };
     let ended_ms = |row: &Vec<String>| Some(WallTime::parse(row.first()?)?.unix_millis());
-    let last_ms = listed.last().and_then(|row| if is_continuous { ended_ms(row) } else { begun_ms(row) });
-    if last_ms.is_none_or(|last_ms| last_ms < needed_ms) {
+    let is_current = kind.engine().has_log
+        && was_saved
+        && tool(Tool::Backups, LIST_TIMEOUT)?.rows.last().and_then(ended_ms).is_some_and(|ms| ms >= state.epoch);
+    if !is_current {
         task.step(&format!("Backing up datastore {}", view.wanted.name))?;
         tool(Tool::Backup, BACKUP_TIMEOUT)?;
     }

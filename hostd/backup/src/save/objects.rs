@@ -214,7 +214,7 @@ pub(super) fn save(task: &Task<'_>, repository: &Repository, settings: &Settings
         .and_then(|latest| format::manifest(repository, &latest.id, alive).ok())
         .map(|old| old.blobs)
         .unwrap_or_default();
-    let mut tags = vec![format!("history={}", settings.history), format!("at={at_ms}")];
+    let mut tags = vec![format!("history={}", settings.history), format!("at={at_ms}"), options.order_tag()?];
     let mut added_bytes = save_blobs(task, repository, &tags, &seen.blobs, &mut manifest.blobs)?;
     let saved_volumes = manifest.volumes.values().flatten();
     let previous_ms = results.latest.as_ref().map_or(0, |latest| latest.at_ms);

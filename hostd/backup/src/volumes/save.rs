@@ -31,10 +31,10 @@ pub(crate) fn run(task: &Task<'_>, since_ms: u64) -> Result<()> {
     let mut errors = Vec::new();
     for volume in super::covered(&options.store)?.iter().filter(|volume| volume.host == options.id) {
         let id = [volume.name.as_str()];
-        if SAVED_VOLUMES.get(&options.store, &id)?.is_some_and(|row| row.value.at_ms >= since_ms) {
+        if SAVED_VOLUMES.get(&options.store, &id)?.is_some_and(|row| row.value.interval_ms == since_ms) {
             continue;
         }
-        match save(task, &repository, &settings, volume) {
+        match save(task, &repository, &settings, volume).map(|saved| SavedVolume { interval_ms: since_ms, ..saved }) {
             Ok(saved) => while !options.commit_for(&settings, SAVED_VOLUMES.put_in(Txn::new(), &id, &saved))? {},
             // It may have been deleted or moved meanwhile.
             Err(_) if super::covered(&options.store)?.iter().all(|other| other.name != volume.name) => {}
@@ -58,6 +58,7 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, volume: &
             format!("kind={VOLUME}"),
             format!("history={}", settings.history),
             format!("at={at_ms}"),
+            task.options.order_tag()?,
             format!("volume={}", volume.name),
             format!("name={}/{}", volume.app, volume.short),
             format!("bytes={bytes}"),
@@ -67,6 +68,7 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, volume: &
         Ok::<_, ApiError>(SavedVolume {
             snapshot: saved.id,
             at_ms,
+            interval_ms: 0,
             bytes,
             added_bytes: saved.added_bytes,
             inconsistent: saved.unread,

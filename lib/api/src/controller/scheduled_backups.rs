@@ -58,8 +58,8 @@ pub struct RestoreChoice {
 pub enum BackupWork {
     /// Test the destination from every host, and turn on scheduled backups.
     Setup(BackupSchedule),
-    /// Back up the cluster's objects, and all data whose last backup began before this time in Unix milliseconds. A request's
-    /// time is replaced by the current one.
+    /// Back up the cluster's objects, and all data that has no backup in the interval that began at this time, in Unix
+    /// milliseconds. A request begins a new interval.
     Backup(u64),
     /// List the backups at the destination.
     List,
@@ -99,7 +99,7 @@ pub enum BackupWork {
 pub enum HostStep {
     /// Test the destination.
     Probe,
-    /// Back up the host's volumes whose last backup began before this time, in Unix milliseconds.
+    /// Back up the host's volumes that have no backup in the interval that began at this time, in Unix milliseconds.
     SaveVolumes(u64),
     /// Replace a volume with a backup.
     LoadVolume {
