@@ -129,7 +129,8 @@ impl Dispatcher {
                 self.idle.entry(id.clone()).or_insert_with(|| Sender::new(&self.shared, row, self.dir.join(id)));
             waiting.extend(sender.demand(now, &row.value).map(|demand| (id.clone(), demand)));
         }
-        if waiting.is_empty() {
+        // Logs are shipped without a quorum too.
+        if waiting.is_empty() || api::objects::is_paused(&self.shared.store.clone().stale()).unwrap_or(false) {
             return;
         }
         let running = self.turns.iter().map(|(id, turn)| (id.clone(), turn.demand.clone())).collect();

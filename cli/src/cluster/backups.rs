@@ -58,6 +58,8 @@ enum Verb {
         #[arg(short, long)]
         yes: bool,
     },
+    /// Resume the alerts, sinks, repository connections and tasks that a read-only restore has paused
+    Resume,
     /// Print the recovery key
     Key,
     /// Follow an operation until it ends
@@ -122,6 +124,11 @@ pub(crate) fn backups(context: &Context, args: Backups) -> Result<()> {
             }
             run(&controller, BackupWork::RestoreApp { app, app_id: None, at_ms, resource, start_empty }, None)
                 .inspect(|_| term::note("restored"))?
+        }
+        Verb::Resume => {
+            let backups = controller.call(&endpoints::BACKUPS_RESUME, &[], &())?;
+            term::note("nothing is paused now; repositories are polled again within a minute");
+            return status::show(context, &backups);
         }
         Verb::Key => {
             let key = controller.call(&endpoints::BACKUP_KEY, &[], &())?.0;
@@ -231,7 +238,11 @@ pub fn follow_restore(context: &Context, operation: &str) -> Result<()> {
     let controller = context.controller()?.repeating();
     let ended = follow(&controller, operation)?;
     term::note("restored; `slipway status` shows any jobs that cannot start");
-    term::note(match controller.call(&endpoints::BACKUPS, &[], &())?.read_only {
+    let backups = controller.call(&endpoints::BACKUPS, &[], &())?;
+    if backups.paused {
+        term::note(status::PAUSED);
+    }
+    term::note(match backups.read_only {
         true => "this cluster writes no backups; `slipway backups setup` turns them on",
         false => "backups continue at the same destination, in a new history",
     });

@@ -173,6 +173,9 @@ fn records(controller: &Controller, call: &Call) -> Result<Vec<ConnectionRecord>
         None => CONNECTIONS.list(store, &[])?.0,
     };
     let mut records = Vec::new();
+    if api::objects::is_paused(store)? {
+        return Ok(records);
+    }
     for row in rows {
         // An app in the trash keeps its connection.
         if APPS.get(store, &[&row.id])?.is_some() {

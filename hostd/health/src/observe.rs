@@ -200,7 +200,8 @@ fn blocked_shards(store: &StoreClient) -> Result<BTreeMap<String, (u64, String)>
 fn tasks(store: &StoreClient) -> Result<Vec<ScheduledTask>, StoreError> {
     let mut blocked = blocked_shards(store)?;
     let mut progress = TASK_PROGRESS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
-    let scheduled = TASKS.list(store, &[])?.0.into_iter().filter(|row| !row.value.schedule.is_empty());
+    let scheduled =
+        TASKS.list(store, &[])?.0.into_iter().filter(|row| !row.value.schedule.is_empty() && !row.value.paused);
     let all = scheduled.map(|row| {
         let task = row.value;
         let progress = progress.remove(&row.id).filter(|progress| progress.task_id == task.id);

@@ -59,6 +59,9 @@ impl Sender {
         let Attempt { destination, purpose, alert, .. } = attempt;
         // These reads need a quorum, so a host that is cut off neither repeats an alert nor reports the cluster as alive.
         self.term.store().check_term().ok()?;
+        if api::objects::is_paused(&self.store).ok()? && !matches!(purpose, Purpose::Test) {
+            return None;
+        }
         if let Purpose::Queued { position } = purpose {
             let record = self.store.get(&queue_key(&destination.key(), *position)).ok()??;
             QUEUE.decode(&record).ok().filter(|row| row.value.id == alert.id)?;

@@ -562,6 +562,8 @@ endpoints! {
     BACKUPS: get "/backups", Needs::Cluster, () => ScheduledBackups;
     /// Turn scheduled backups off. The backups stay at their destination.
     BACKUPS_OFF: delete "/backups", Needs::Cluster, () => ScheduledBackups;
+    /// Resume the alerts, heartbeats, sinks, repository connections and tasks that a read-only restore has paused.
+    BACKUPS_RESUME: post "/backups/resume", Needs::Cluster, () => ScheduledBackups;
     /// Get the recovery key.
     BACKUP_KEY: get "/backups/key", Needs::Cluster, () => Confidential;
     /// Start to set up, create, list, drill or restore backups. The operation continues without the client.

@@ -158,6 +158,17 @@ pub const SEALS_SETTING: &str = "seals";
 /// The setting with the times, in Unix milliseconds, at which previews got automatic certificates in the last week.
 pub const PREVIEW_CERTIFICATES_SETTING: &str = "preview-certificates";
 
+/// The setting that exists while a rehearsal of a restore keeps from contacting anything outside.
+pub const PAUSED_SETTING: &str = "paused";
+
+/// Whether alerts, heartbeats, sinks, repository connections and restored tasks are paused, as in a rehearsal.
+///
+/// # Errors
+/// When the store does not answer.
+pub fn is_paused(store: &StoreClient) -> Result<bool, StoreError> {
+    Ok(SETTINGS.get(store, &[PAUSED_SETTING])?.is_some())
+}
+
 /// The retention setting: a `ClusterRetention` as JSON.
 pub const KEEP_SETTING: &str = "keep";
 

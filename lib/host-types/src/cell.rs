@@ -247,6 +247,9 @@ pub struct Task {
     /// Time of creation or of the last schedule change, in Unix milliseconds. Runs due before this time are skipped.
     #[serde(default)]
     pub since_ms: u64,
+    /// Whether its schedule is suspended, as in a rehearsal of a restore. It still runs on request.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub paused: bool,
     /// The template of each job, with lifecycle `batch`.
     pub template: JobTemplate,
 }

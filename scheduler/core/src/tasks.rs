@@ -166,7 +166,7 @@ impl Advance<'_> {
             // The scheduler that wrote this had a clock that was far ahead.
             last = self.now_ms;
         }
-        let mut next = desired.next_due(&self.task.schedule, last);
+        let mut next = desired.next_due(&self.task.schedule, last).filter(|_| !self.task.paused);
         let mut is_due = false;
         // One run catches up for all missed ones.
         while let Some(due) = next.filter(|due| *due <= self.now_ms && *due > last) {

@@ -312,6 +312,45 @@ fn rehearsal_leaves_production_alone(host: &Cluster, database: &Database, place:
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
+fn cluster_rehearsal_contacts_nothing_until_it_is_resumed() {
+    let place = testkit::TempDir::new("rehearsal");
+    let place = place.path().to_str().unwrap();
+    let production = &Cluster::start(Options::default());
+    App::from_files(production, "shop", &[("index.html", "first")]).deploy(&[]);
+    // Nothing listens there, but every attempt is recorded.
+    let _ = production.slipway(&["alert", "add", "heartbeat", "http://127.0.0.1:9/alive"]);
+    let _ = production.slipway(&["sink", "add", "syslog://127.0.0.1:9"]).ok();
+    let _ = production.slipway(&["repo", "connect", "http://127.0.0.1:9/team/shop.git", "--app", "shop"]);
+    ok(production, &["task", "set", "invoices", "--at", "* * * * *", "--", "true"]);
+    let key = production.json(&["backups", "setup", place, "--drill-every", "0"])["key"].as_str().unwrap().to_owned();
+
+    let copy = &disasters::blank_host(&std::fs::read(production.path("data/.slipway")).unwrap());
+    let restored = shell::run(disasters::restore_command(copy, place, &key).arg("--read-only")).to_string();
+    for part in
+        ["heartbeats to http://127.0.0.1:9", "log sink", "connection of shop", "task invoices", "backups resume"]
+    {
+        has(&restored, part);
+    }
+    copy.wait_answer("shop", PATIENCE);
+    let store = store_client::StoreClient::new(&api::paths::store_socket(&copy.path("run")));
+    let activity = || {
+        let outboxes = store.list(api::alerts::STATES.prefix()).unwrap().records;
+        let sinks = store.list(api::objects::SINK_STATES.prefix()).unwrap().records;
+        let has_failed = |rows: Vec<store_client::Record>| {
+            rows.iter().any(|row| String::from_utf8_lossy(&row.value).contains("refused"))
+        };
+        let polls = copy.controller().call(&api::controller::CONNECTION_RECORDS, &[], &()).unwrap();
+        let task = &copy.json(&["task", "--app", "shop"])[0];
+        [has_failed(outboxes), has_failed(sinks), !polls.is_empty(), !task["next_at"].is_null()]
+    };
+    assert_eq!(activity(), [false; 4]);
+    ok(copy, &["backups", "resume"]);
+    let is_resumed = testkit::wait_for(PATIENCE, || (activity() == [true; 4]).then_some(())).is_some();
+    assert!(is_resumed, "{:?}", activity());
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_drill_from_a_file_does_not_poison_the_bucket_of_a_database() {
     let minio = Minio::start(false);
     let production = &host();

@@ -9,6 +9,8 @@ use os::clock::WallTime;
 use crate::support::context::Context;
 use crate::support::term::{self, Format};
 
+pub(super) const PAUSED: &str = "alerts, heartbeats, sinks, repository connections and scheduled tasks are paused; `slipway backups resume` resumes them";
+
 fn when(at_ms: u64) -> String {
     if at_ms == 0 {
         "none yet".to_owned()
@@ -54,6 +56,9 @@ pub(super) fn show(context: &Context, backups: &ScheduledBackups) -> Result<()> 
             results.drill_report.iter().for_each(|check| line("", check));
             results.warnings.iter().for_each(|warning| line("Warning", warning));
         }
+    }
+    if backups.paused {
+        line("Rehearsal", PAUSED);
     }
     for operation in &backups.running {
         let state =

@@ -481,7 +481,8 @@ impl Target<'_> {
             if TASKS.list(&self.controller.store, &[app.id.as_str()])?.0.len() >= TASKS_MAX {
                 return left_out(&what, "there are too many");
             }
-            let task = tasks::build(self.controller, &app, &release, name, new, None)?;
+            let mut task = tasks::build(self.controller, &app, &release, name, new, None)?;
+            task.paused = api::objects::is_paused(&self.controller.store)?;
             whole(records::jobs::tasks::put(Change::new(), &task, "task"))
         })
     }

@@ -3,22 +3,24 @@
 use api::backup_tables::{
     self, OPERATIONS, OWNER, OperationRecord, RESULTS, SAVED_DATASTORES, SAVED_VOLUMES, SETTINGS, Settings,
 };
+use api::cell::TASKS;
 use api::controller::{
     BackupDestination, BackupOperation, BackupSchedule, BackupWork, NewBackupOperation, NewVolumeRestore,
     ScheduledBackups,
 };
 use api::keyring::Confidential;
-use api::objects::{APP_NAMES, APPS, LATEST};
+use api::objects::{self, APP_NAMES, APPS, LATEST, PAUSED_SETTING};
 use rpc_server::serve::Call;
 use store_client::table::Row;
 use types::access::Role;
+use types::cell::Task;
 use types::datastore::BucketUrl;
 use types::{ApiError, Code, Fault, VolumeName};
 
 use super::restore;
 use crate::records::change::{Change, json};
 use crate::records::ids::new_id;
-use crate::records::jobs::template;
+use crate::records::jobs::{tasks, template};
 use crate::records::state::Controller;
 use crate::records::{permissions, secrets};
 
@@ -48,6 +50,7 @@ fn running(controller: &Controller) -> Result<Vec<BackupOperation>, ApiError> {
 pub(crate) fn status(controller: &Controller) -> Result<ScheduledBackups, ApiError> {
     let store = &controller.store;
     let off = ScheduledBackups {
+        paused: objects::is_paused(store)?,
         running: running(controller)?,
         problems: backup_tables::problems(store)?,
         ..Default::default()
@@ -81,6 +84,27 @@ pub(crate) fn turn_off(controller: &Controller, call: &Call) -> Result<Scheduled
         }
         Ok((change.tell(None, "backup_settings_deletion", LATEST, json(&shown)), ()))
     })?;
+    status(controller)
+}
+
+/// `POST /backups/resume`
+pub(crate) fn resume(controller: &Controller, call: &Call) -> Result<ScheduledBackups, ApiError> {
+    let store = &controller.store;
+    if let Some(restore) = running(controller)?.iter().find(|one| matches!(one.work, BackupWork::RestoreCluster(_))) {
+        return Err(busy(restore));
+    }
+    for paused in TASKS.list(store, &[])?.0.iter().filter(|row| row.value.paused) {
+        controller.writer.commit(call, || {
+            // The runs that were due meanwhile are not made up for.
+            let since_ms = os::clock::wall().unix_millis();
+            let task = TASKS.get(store, &[&paused.id])?.map(|row| Task { paused: false, since_ms, ..row.value });
+            Ok((task.map_or_else(Change::new, |task| tasks::put(Change::new(), &task, "task")), ()))
+        })?;
+    }
+    if objects::is_paused(store)? {
+        let change = Change::new().with(|txn| txn.delete(&objects::SETTINGS.key(&[PAUSED_SETTING])));
+        controller.writer.commit(call, || Ok((change.clone().tell(None, "backup_resume", LATEST, json(&())), ())))?;
+    }
     status(controller)
 }
 

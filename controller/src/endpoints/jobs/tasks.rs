@@ -151,6 +151,7 @@ pub(crate) fn build(
         retries: new.retries,
         asked: before.map_or(0, |before| before.asked) + u64::from(new.now),
         since_ms: goes_on.map_or(now, |before| before.since_ms),
+        paused: before.is_some_and(|before| before.paused),
     })
 }
 

@@ -22,7 +22,7 @@ pub(crate) fn rows(store: &StoreClient, app: &App) -> Result<Vec<Row<Task>>, Api
 
 pub(crate) fn shown(task: Task, progress: Option<TaskProgress>) -> Shown {
     let progress = progress.filter(|progress| progress.task_id == task.id).unwrap_or_else(|| TaskProgress::new(&task));
-    let next = timetable::next(&task.schedule, os::clock::wall().unix_millis());
+    let next = timetable::next(&task.schedule, os::clock::wall().unix_millis()).filter(|_| !task.paused);
     Shown {
         name: task.name,
         args: task.work.args,

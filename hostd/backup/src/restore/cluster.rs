@@ -2,15 +2,16 @@
 
 use api::backup_tables::{self, RESULTS, SAVED_DATASTORES, SAVED_VOLUMES, SETTINGS, Settings};
 use api::controller::{self as endpoints, BackupObject, RestoreChoice};
-use api::objects::LATEST;
+use api::objects::{self, LATEST, PAUSED_SETTING, Setting};
 use store_client::Txn;
-use types::Fault;
+use types::{AppId, Fault};
 
 use super::data::{self, Plan};
 use super::objects::Target;
 use super::{SNAPSHOT, choose_cluster, remembered};
 use crate::context::{Result, failed, time};
 use crate::core::catalog::{CLUSTER, Catalog, Snapshot};
+use crate::core::selection;
 use crate::format;
 use crate::task::{self, Task};
 
@@ -72,12 +73,37 @@ pub(crate) fn run(task: &Task<'_>, choice: &RestoreChoice) -> Result<()> {
             .delete_prefix(SAVED_DATASTORES.prefix());
         while !task.commit(SETTINGS.put_in(txn.clone(), &[LATEST], &settings))? {}
     }
+    if choice.read_only {
+        pause(task, &all)?;
+    }
     await_hosts(task, choice.hosts)?;
     restore(&target, &all)?;
     if !choice.read_only {
         options.host.adopt_acme(&format::identity(&repository, &snapshot.id, alive)?)?;
     }
     controller.call(&endpoints::RESTORE_END, &[&manifest.head.id], &())?;
+    Ok(())
+}
+
+/// Keep a rehearsal from speaking to the outside as the cluster that it copies, and list the objects that would.
+fn pause(task: &Task<'_>, all: &[BackupObject]) -> Result<()> {
+    let row = Setting { value: String::new() };
+    while !task.commit(objects::SETTINGS.put_in(Txn::new(), &[PAUSED_SETTING], &row))? {}
+    let name = |id: &AppId| {
+        selection::apps(all).find(|app| app.id == *id).map_or(id.as_str(), |app| app.name.as_str()).to_owned()
+    };
+    for object in all {
+        let paused = match object {
+            BackupObject::AlertDestination(record) => format!("the alerts or heartbeats to {}", record.address),
+            BackupObject::Sink(sink) => format!("log sink {}", sink.id),
+            BackupObject::Connection(record, _) => format!("the repository connection of {}", name(&record.app)),
+            BackupObject::Task { app, name: own, task } if !task.schedule.is_empty() => {
+                format!("task {own} of {}", name(app))
+            }
+            _ => continue,
+        };
+        task.step(&format!("Paused: {paused}"))?;
+    }
     Ok(())
 }
 

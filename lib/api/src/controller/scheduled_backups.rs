@@ -216,6 +216,9 @@ pub struct ScheduledBackups {
     pub destination: Option<String>,
     /// Whether this cluster only reads from the destination.
     pub read_only: bool,
+    /// Whether alerts, heartbeats, sinks, repository connections and tasks are paused, as they are after a read-only restore.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
     /// This cluster's history.
     pub history: String,
     /// The schedule.

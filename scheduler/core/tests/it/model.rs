@@ -272,6 +272,7 @@ pub(crate) fn task(app: &str, name: &str) -> Task {
         retries: 0,
         asked: 0,
         since_ms: 0,
+        paused: false,
         template: JobTemplate { spec, omni: false, tags: BTreeMap::new() },
     }
 }

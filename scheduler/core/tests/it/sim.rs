@@ -368,6 +368,7 @@ impl Sim {
                     retries: u32::try_from(self.rng.below(3)).unwrap(),
                     asked: 1,
                     since_ms: self.world.now().millis(),
+                    paused: false,
                     ..task(app, &name)
                 };
                 self.store.put(&key, Value::Task(task));
