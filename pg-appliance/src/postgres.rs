@@ -26,6 +26,7 @@ mod pool;
 mod roles;
 mod server;
 mod sql;
+mod traces;
 
 pub use self::log::fetch_log;
 use capacity::Capacity;
@@ -314,6 +315,7 @@ impl Appliance for Postgres {
             Tool::Sessions => include_str!("postgres/sql/sessions.sql"),
             Tool::Slow => include_str!("postgres/sql/slow.sql"),
             Tool::Analyze => return self.analyze(),
+            Tool::ClearTraces => return traces::clear(&self.site, &mut self.server),
             _ => return Err(Error::Unsupported("provide that report")),
         };
         self.server.connect()?.query(sql)

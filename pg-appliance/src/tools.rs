@@ -45,6 +45,8 @@ pub fn run_tool<A: Appliance>(options: Options, tool: Tool) -> Result<Rows> {
     let mut appliance = A::new(site.clone());
     match tool {
         Tool::Metrics | Tool::Sessions | Tool::Slow | Tool::Analyze => appliance.inspect(tool),
+        Tool::ClearTraces if view.wanted.temporary => appliance.inspect(tool),
+        Tool::ClearTraces => Err(Error::Unsupported("have its traces cleared, except in a preview")),
         Tool::Summary => {
             let mut summary = appliance.inspect(tool)?;
             summary.rows.extend(Rows::named(state_of(&site, &view, &archive)).rows);

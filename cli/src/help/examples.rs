@@ -359,6 +359,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway backups list", "the times that can be restored"),
     ("slipway backups drill", "prove that the latest backup can be restored"),
     ("slipway backups restore --app shop --at 2026-03-01T14:30:00Z", "its release, volumes and databases of that time"),
+    ("slipway backups resume", "when a rehearsal is to replace the cluster that it copies"),
     ("slipway backups key", "store it outside the cluster"),
     ("slipway backups wait 5f0c1c1e-2d7a-4b0e-9c55-0d6f3a1b7e42", "after a lost connection"),
     ("slipway backups cancel 5f0c1c1e-2d7a-4b0e-9c55-0d6f3a1b7e42", "a restore that waits"),

@@ -84,6 +84,33 @@ fn cluster_preview_forks_every_engine_from_backups() {
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
+fn cluster_scrubbed_preview_has_no_original_value() {
+    let cluster = &Cluster::start(Options::default());
+    cluster.load_layers(&["postgresql-18"]);
+    let app = App::from_files(cluster, "shop", &[("index.html", "main")]);
+    let _ = app.slipway_here(&["resource", "add", "postgres"]).ok();
+    let _ = app.slipway_here(&["env", "set", "SLIPWAY_PACKAGES=postgresql-client"]).ok();
+    app.deploy(&[]);
+    let data = "create table cards as select 'original' || n as number, n % 3 as kind from generate_series(1, 500) n;
+        create statistics both_columns (mcv) on number, kind from cards;
+        create materialized view first as select number from cards; create view between_them as table first;
+        create materialized view second as table between_them; analyze; create database archive;
+        \\c archive
+        create table cards as select 'original' as number;";
+    POSTGRES.send(cluster, "shop", data);
+    let _ = app.slipway_here(&["previews", "on", "--fork", "--scrub", "psql $DATABASE_URL -c 'truncate cards'"]).ok();
+    let (_, preview) = push_branch(cluster, &app, "try", &[]);
+    let read =
+        "select histogram_bounds from pg_stats where attname = 'number'; select most_common_vals from pg_stats_ext;
+        table second;
+        \\c archive
+        select 'original' from pg_tables where tablename = 'cards';";
+    assert!(POSTGRES.send(cluster, "shop", read).matches("original").count() > 600);
+    assert_eq!(POSTGRES.send(cluster, &preview, read), "");
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_preview_is_replaced_while_its_host_is_down() {
     let mut hosts = Hosts::start(3);
     hosts.hosts.iter().for_each(|host| host.load_layers(&["redis"]));

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::cell::{ONEOFFS, VOLUMES};
-use api::controller::{CURRENT, Job};
+use api::controller::{CURRENT, Job, Tool};
 use api::host::{VOLUME_FORK, VolumeProgress};
 use api::objects::{APPS, PROVIDERS};
 use controller_core::{preview as core, validate};
@@ -14,12 +14,14 @@ use stdx::IntoTree as _;
 use store_client::{Repeat, Txn};
 use types::app::{App, ArtifactKind, Map, Release};
 use types::cell::{OneOff, OneOffState, VolumeHome};
+use types::datastore::Kind;
 use types::job::VolumeMount;
 use types::preview::{Preview, PreviewPhase};
 use types::provider::Resource;
 use types::{ApiError, AppId, Code, Fault, ProcessType, ReleaseId, VolumeName};
 
 use crate::changes::datastores::preview::{self as datastores, Content, PendingCopy};
+use crate::changes::datastores::tool;
 use crate::changes::previews::sleep;
 use crate::limits::{COPY_QUIET_MAX, PLACEMENT_WAIT};
 use crate::records::change::{By, Change, now_text};
@@ -69,11 +71,30 @@ pub(super) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
         configure(controller, &app, &preview, source.as_ref())?;
     }
     sleep::start_datastores(controller, id)?;
+    let mut note = None;
     if let Some(source) = source.filter(|_| !preview.settings.scrub.is_empty()) {
         sleep::wait_for_datastores(controller, id)?;
         scrub(controller, &previews::get(&controller.store, id)?.0, &source, &preview.settings.scrub)?;
+        note = clear_traces(controller, id)?;
     }
-    finish(controller, id, PreviewPhase::Ready, None)
+    finish(controller, id, PreviewPhase::Ready, note.as_deref())
+}
+
+/// Remove the original values that PostgreSQL has outside the scrubbed tables. Returns a note on the databases that this emptied.
+fn clear_traces(controller: &Controller, id: &AppId) -> Result<Option<String>, ApiError> {
+    let mut emptied = Vec::new();
+    for view in previews::datastores(&controller.store, id)?.iter().filter(|view| view.wanted.kind == Kind::Postgres) {
+        let name = &view.wanted.name;
+        let not_ready = || ApiError::retryable(Code::Unavailable, format!("{name} has no primary"));
+        let rows = tool::run(controller, view, view.serving().ok_or_else(not_ready)?, Tool::ClearTraces, Map::new())?;
+        // The cause may quote data.
+        let failed =
+            |_| Fault::DatastoreFailed.error(format!("the statistics and views of {name} could not be scrubbed"));
+        emptied.extend(rows.map_err(failed)?.rows.concat());
+    }
+    let names = os::text::printable(&emptied.join(", "), 500);
+    Ok((!emptied.is_empty())
+        .then(|| format!("a scrubbed copy has only the app's own database, so these are empty: {names}")))
 }
 
 /// End the preparation, unless another controller has.

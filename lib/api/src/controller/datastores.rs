@@ -180,6 +180,8 @@ pub enum Tool {
     Key,
     /// Write a checkpoint, so that a copy of the volume has little to replay.
     Checkpoint,
+    /// In a preview, remove the original values that outlast a scrub command. Lists the databases that it has emptied.
+    ClearTraces,
 }
 
 /// The output of a tool, as a table.
