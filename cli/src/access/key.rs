@@ -44,6 +44,8 @@ enum Verb {
     Remove {
         /// Fingerprint or id
         key: String,
+        #[command(flatten)]
+        consent: crate::support::input::Consent,
     },
 }
 
@@ -86,7 +88,8 @@ pub(crate) fn key(context: &Context, args: Key) -> Result<()> {
             }
             term::out(&term::field(&format!("Added {} {}: {granted}", added.fingerprint, added.comment)));
         }
-        Verb::Remove { key } => {
+        Verb::Remove { key, consent } => {
+            consent.confirm(&format!("removing the key {key}"), "remove")?;
             controller.call(&endpoints::KEY_DELETE, &[&key], &()).map_err(|error| named(error, "key", &key))?;
             term::out(&format!("Removed {key}"));
         }

@@ -40,6 +40,8 @@ enum Verb {
     Remove {
         /// Token name or id
         token: String,
+        #[command(flatten)]
+        consent: crate::support::input::Consent,
     },
 }
 
@@ -61,7 +63,8 @@ pub(crate) fn token(context: &Context, args: Tokens) -> Result<()> {
                 if metrics { (Role::AppRead, vec![METRICS_SCOPE.to_owned()]) } else { (role, context.scope(apps)) };
             create(context, &NewToken { name, role, apps, expires_in_s: days.map(|days| days * 24 * 3600) })
         }
-        Verb::Remove { token } => {
+        Verb::Remove { token, consent } => {
+            consent.confirm(&format!("revoking token {token}, which cannot be undone"), &token)?;
             let controller = context.controller()?;
             controller.call(&endpoints::TOKEN_DELETE, &[&token], &()).map_err(|error| named(error, "token", &token))?;
             term::out(&format!("Revoked token {token}"));

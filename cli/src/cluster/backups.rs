@@ -22,7 +22,7 @@ pub use self::destination::RestoreOptions;
 use self::destination::moment_ms;
 use self::follow::follow;
 use crate::support::context::Context;
-use crate::support::input::{self, confirm};
+use crate::support::input::{self, Consent, confirm};
 use crate::support::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -121,6 +121,9 @@ pub(crate) fn backups(context: &Context, args: Backups) -> Result<()> {
                     ),
                     &app,
                 )?;
+            } else if at_ms.is_some() && resource.is_none() {
+                let doing = format!("restoring the app that was called {app}, also if it now runs under another name");
+                Consent { yes }.confirm(&doing, &app)?;
             }
             run(&controller, BackupWork::RestoreApp { app, app_id: None, at_ms, resource, start_empty }, None)
                 .inspect(|_| term::note("restored"))?

@@ -68,6 +68,10 @@ pub(crate) struct Purge {
 }
 
 impl Purge {
+    pub(crate) fn is_permanent(self) -> bool {
+        self.purge
+    }
+
     /// The query of the request that deletes.
     pub(crate) fn query(self) -> &'static [(&'static str, &'static str)] {
         if self.purge { &[("purge", "1")] } else { &[] }

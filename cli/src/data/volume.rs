@@ -7,9 +7,9 @@ mod moves;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use api::controller::{self as endpoints, NewAppVolume};
-use api::host::{NewSnapshot, Snapshot, VolumeProgress};
+use api::host::{NewSnapshot, VolumeProgress};
 use clap::{Args, Subcommand};
 use rpc::Client;
 use types::app::{App, ProcessVolume};
@@ -22,6 +22,7 @@ use crate::releases::deployments::DeployOptions;
 use crate::releases::release;
 use crate::support::context::Context;
 use crate::support::failure::invalid;
+use crate::support::input::Consent;
 use crate::support::term::{self, Format};
 
 /// How long a volume's host may say nothing: all that others have written must reach the disk before a copy begins.
@@ -78,16 +79,18 @@ enum Verb {
         /// Snapshot name; default: the next number
         snapshot: Option<SnapshotName>,
     },
-    /// Restore a volume from a snapshot, with its jobs stopped, or from the scheduled backups
+    /// Restore a volume from a snapshot, with its jobs stopped, or from the scheduled backups. Its current contents become a snapshot
     Restore {
         /// The snapshot, as VOLUME@SNAPSHOT; with --from-backup, the volume
         snapshot: String,
-        /// Use the scheduled backups. Its jobs are restarted, and its current contents are kept as a snapshot
+        /// Use the scheduled backups. Its jobs are restarted
         #[arg(long)]
         from_backup: bool,
         /// Use the last backup before this time; default: the latest
         #[arg(long, value_name = "TIME", requires = "from_backup")]
         at: Option<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Move a volume to another host; its jobs stop only for the last changes
     Move(moves::Move),
@@ -102,6 +105,8 @@ enum Verb {
         name: String,
         #[command(flatten)]
         purge: crate::data::trash::Purge,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -139,19 +144,29 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
         }
         Verb::Detach { name, kind, options } => detach(context, &controller, &app, &options, &name, &kind),
         Verb::Snapshot { name, snapshot } => snapshot_of(context, &patient, &app, &name, snapshot),
-        Verb::Restore { snapshot, from_backup: true, at } => {
+        Verb::Restore { snapshot, from_backup: true, at, consent } => {
+            consent.confirm(&format!("replacing volume {snapshot} of {} with a backup", app.name), &snapshot)?;
             crate::cluster::backups::restore_volume(context, &controller, &app, &snapshot, at.as_deref())
         }
-        Verb::Restore { snapshot, .. } => {
+        Verb::Restore { snapshot, consent, .. } => {
             let (name, _) = split(&snapshot)?;
+            consent.confirm(&format!("replacing volume {name} of {} with {snapshot}", app.name), name)?;
             let new = NewAppVolume { from: snapshot.clone(), replace: true, ..NewAppVolume::default() };
-            create(&patient, &app, name, &new)?;
+            let kept = create(&patient, &app, name, &new)?;
             term::out(&format!("Restored {snapshot}"));
+            if let Some(kept) = kept {
+                term::note(&format!("undo: slipway volume restore {name}@{kept} --app {}", app.name));
+            }
             Ok(())
         }
         Verb::Move(args) => moves::run(context, &controller, &app, &args),
         Verb::Decommission { name } => decommission(context, &controller, &app, &name),
-        Verb::Delete { name, purge } => delete(&patient, &app, &name, purge),
+        Verb::Delete { name, purge, consent } => {
+            if purge.is_permanent() || name.contains('@') {
+                consent.confirm(&format!("permanently deleting {name} of {}", app.name), &name)?;
+            }
+            delete(&patient, &app, &name, purge)
+        }
     }
 }
 
@@ -222,14 +237,13 @@ fn list(context: &Context, controller: &Client, app: &App) -> Result<()> {
 }
 
 /// Follow a copy to its end, and say how far it is.
-fn follow(lines: impl Iterator<Item = Result<VolumeProgress, rpc::CallError>>) -> Result<Option<Snapshot>> {
+fn follow(lines: impl Iterator<Item = Result<VolumeProgress, rpc::CallError>>) -> Result<VolumeProgress> {
     for line in lines {
         match line? {
             VolumeProgress::Copied { bytes, entries } => {
                 term::note(&format!("  {} copied, {entries} names", format_size(bytes)));
             }
-            VolumeProgress::Snapshot(made) => return Ok(Some(made)),
-            VolumeProgress::Volume(_) => return Ok(None),
+            last => return Ok(last),
         }
     }
     bail!(
@@ -239,8 +253,12 @@ fn follow(lines: impl Iterator<Item = Result<VolumeProgress, rpc::CallError>>) -
     )
 }
 
-fn create(controller: &Client, app: &App, name: &str, new: &NewAppVolume) -> Result<()> {
-    follow(controller.lines(&endpoints::VOLUME_CREATE, &[app.id.as_str(), name], &[], new)?).map(drop)
+/// Returns the snapshot that has the contents which were replaced.
+fn create(controller: &Client, app: &App, name: &str, new: &NewAppVolume) -> Result<Option<SnapshotName>> {
+    match follow(controller.lines(&endpoints::VOLUME_CREATE, &[app.id.as_str(), name], &[], new)?)? {
+        VolumeProgress::Volume(volume) => Ok(volume.previous),
+        _ => Ok(None),
+    }
 }
 
 fn snapshot_of(
@@ -252,7 +270,9 @@ fn snapshot_of(
 ) -> Result<()> {
     let new = NewSnapshot { name: snapshot };
     let lines = controller.lines(&endpoints::SNAPSHOT_CREATE, &[app.id.as_str(), name], &[], &new)?;
-    let made = follow(lines)?.context("the host returned an unexpected result")?;
+    let VolumeProgress::Snapshot(made) = follow(lines)? else {
+        bail!(Fault::Internal.error("the host returned an unexpected result"));
+    };
     if context.format == Format::Json {
         return term::json(&made);
     }

@@ -16,7 +16,7 @@ use crate::jobs::limit;
 use crate::routes::route::on_or_off;
 use crate::support::context::Context;
 use crate::support::failure::name_flag;
-use crate::support::input::confirm;
+use crate::support::input::{Consent, confirm};
 use crate::support::term::{self, Format};
 
 /// The API's fields, with their flags.
@@ -52,6 +52,8 @@ enum Verb {
     End {
         /// Its branch, the number of its pull request, or the name of its app
         preview: String,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -115,8 +117,9 @@ pub(crate) fn previews(context: &Context, args: Previews) -> Result<()> {
             }
             controller.timeout(None).call(&endpoints::PREVIEW_SETTINGS_DELETE, &id, &())?
         }
-        Verb::End { preview } => {
+        Verb::End { preview, consent } => {
             let one = find(&all.previews, &preview)?;
+            consent.confirm(&format!("deleting the preview {} with its data, permanently", one.name), &preview)?;
             let deleted = controller.call(&endpoints::PREVIEW_DELETE, &[id[0], one.id.as_str()], &())?;
             term::note(&format!("ended the preview {}, and deleted its data", one.name));
             return if context.format == Format::Json { term::json(&deleted) } else { Ok(()) };

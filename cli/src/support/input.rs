@@ -72,9 +72,37 @@ pub fn confirm(doing: &str, name: &str) -> Result<()> {
     if !std::io::stdin().is_terminal() {
         bail!(Fault::Validation.error(format!("{doing} requires --yes without a terminal")));
     }
+    expect(doing, name, io::stdin().lock())
+}
+
+/// The flag of a command that discards something, and that scripts have always run without a confirmation.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub(crate) struct Consent {
+    /// Skip the confirmation, which only a terminal gets
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+}
+
+impl Consent {
+    /// On a terminal, require the user to type a name.
+    pub(crate) fn confirm(self, doing: &str, name: &str) -> Result<()> {
+        if self.yes || !io::stdin().is_terminal() { Ok(()) } else { confirm(doing, name) }
+    }
+
+    /// The same for a command whose standard input is its data.
+    pub(crate) fn confirm_beside_input(self, doing: &str, name: &str) -> Result<()> {
+        let device = if cfg!(windows) { "CONIN$" } else { "/dev/tty" };
+        match (!self.yes && io::stderr().is_terminal()).then(|| File::open(device)) {
+            Some(Ok(terminal)) => expect(doing, name, io::BufReader::new(terminal)),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn expect(doing: &str, name: &str, mut terminal: impl io::BufRead) -> Result<()> {
     term::note(&format!("You are {doing}. Type {name} to continue:"));
     let mut typed = String::new();
-    std::io::stdin().read_line(&mut typed)?;
+    terminal.read_line(&mut typed)?;
     if typed.trim() != name {
         bail!(Fault::Validation.error("nothing was done"));
     }

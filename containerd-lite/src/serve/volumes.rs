@@ -62,6 +62,7 @@ pub(super) fn list(agent: &Agent, call: &Call) -> Result<Vec<Volume>, ApiError> 
         .map(|name| {
             let users: Vec<&JobView> = jobs.iter().filter(|job| uses(job, &name)).collect();
             Volume {
+                previous: None,
                 app: users.first().map(|job| job.claim.spec.app.clone()),
                 jobs: users.iter().map(|job| job.claim.job.clone()).collect(),
                 // One that is being removed has no size.
@@ -233,11 +234,12 @@ pub(super) fn create(
             .hint("choose another name; or restore it, which replaces its contents")),
     };
     let mut progress = Progress { out, next: os::clock::now().after(PROGRESS_INTERVAL) };
-    agent.shared.tools.volumes.create(&name, origin, &may_replace, &mut |copied| progress.tell(copied))?;
+    let previous =
+        agent.shared.tools.volumes.create(&name, origin, &may_replace, &mut |copied| progress.tell(copied))?;
     homes::update(&agent.shared.options.store, &agent.shared.options.host, &name, homes::set_present)?;
     log::info!(volume:% = name; "volume created");
     let host = Some(agent.shared.options.host.clone());
-    out.send(&VolumeProgress::Volume(Volume { name, app: None, jobs: Vec::new(), bytes: None, host }))
+    out.send(&VolumeProgress::Volume(Volume { name, app: None, jobs: Vec::new(), bytes: None, host, previous }))
 }
 
 pub(super) fn fork(
@@ -261,7 +263,7 @@ pub(super) fn fork(
     homes::update(&options.store, &options.host, &name, homes::set_present)?;
     log::info!(volume:% = name, source:% = source, frozen_ms = frozen.as_millis(); "volume forked");
     let host = Some(options.host.clone());
-    out.send(&VolumeProgress::Volume(Volume { name, app: None, jobs: Vec::new(), bytes: None, host }))
+    out.send(&VolumeProgress::Volume(Volume { name, app: None, jobs: Vec::new(), bytes: None, host, previous: None }))
 }
 
 pub(super) fn has_reflinks(agent: &Agent) -> Result<bool, ApiError> {

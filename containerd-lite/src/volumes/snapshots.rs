@@ -19,7 +19,6 @@ use std::sync::{MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
 
 use host_types::{ApiError, Code, Fault, SnapshotName, VolumeName};
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use os::file::{Durability, FileError};
 
 use super::Volumes;
@@ -240,7 +239,7 @@ impl Volumes {
     }
 
     /// Create a volume, empty or from a snapshot. An existing volume is replaced only if `may_replace` allows it; no
-    /// job can start using the volume in between.
+    /// job can start using the volume in between. Returns the snapshot that has its previous contents, if it had any.
     ///
     /// # Errors
     /// See [`SnapshotError`]; an existing volume stays intact.
@@ -250,14 +249,14 @@ impl Volumes {
         origin: Option<Origin<'_>>,
         may_replace: &dyn Fn() -> Result<(), ApiError>,
         listener: &mut Listener<'_>,
-    ) -> Result<(), SnapshotError> {
+    ) -> Result<Option<SnapshotName>, SnapshotError> {
         let path = self.dir.join(volume.as_str());
         let Some(origin) = origin else {
             if path.exists() {
                 return Err(SnapshotError::Exists { kind: "volume", name: volume.to_string() });
             }
             // It becomes its first job's.
-            return self.ensure(volume, 0, 0).map(drop).map_err(|error| kernel("make", &path)(error.source));
+            return self.ensure(volume, 0, 0).map(|_| None).map_err(|error| kernel("make", &path)(error.source));
         };
         let _turn = self.one_copy()?;
         let tree = self.snapshots_of(origin.volume).join(origin.snapshot.as_str()).join("tree");
@@ -273,22 +272,7 @@ impl Volumes {
             let copied = copy_watched(&tree, &new, &mut Rounds::default(), listener)?;
             disk::sync_filesystem(&new).map_err(kernel("sync", &new))?;
             go_on(copied, listener)?;
-            let nobody_new = self.still.lock().unwrap_or_else(PoisonError::into_inner);
-            if path.exists() {
-                may_replace().map_err(SnapshotError::Refused)?;
-                // In one step: a power cut leaves the old one or the new one.
-                renameat2(AT_FDCWD, &new, AT_FDCWD, &path, RenameFlags::RENAME_EXCHANGE)
-                    .map_err(|error| kernel("replace", &path)(error.into()))?;
-                os::file::sync_dir(&self.dir)?;
-                drop(nobody_new);
-                if let Err(error) = disk::remove_tree(&new) {
-                    // The restore succeeded. The next start retries the removal.
-                    log::warn!(volume:% = volume, error:% = error; "cannot remove the previous contents of a volume");
-                }
-                return Ok(());
-            }
-            fs::rename(&new, &path).map_err(kernel("name", &path))?;
-            Ok(os::file::sync_dir(&self.dir)?)
+            self.exchange(volume, &new, &|| if path.exists() { may_replace() } else { Ok(()) })
         })
     }
 

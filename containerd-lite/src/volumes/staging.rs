@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
 use host_types::{ApiError, Fault, SnapshotName, VolumeName};
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use os::file::Durability;
 
 use super::Volumes;
@@ -119,17 +120,23 @@ impl Volumes {
         let _nobody_new = self.still.lock().unwrap_or_else(PoisonError::into_inner);
         may_replace().map_err(SnapshotError::Refused)?;
         let created_ms = os::clock::wall().unix_millis();
-        let kept = SnapshotName::parse(&format!("before-restore-{}", created_ms / 1_000)).ok().filter(|_| has_contents);
-        if let Some(name) = &kept {
-            let place = self.snapshots_of(volume).join(name.as_str());
-            let about =
-                serde_json::json!(StoredSnapshot { version: VERSION, created_ms, bytes, still_ms: 0 }).to_string();
-            os::file::make_dir(&place, 0o700)?;
-            os::file::replace(&place.join("about.json"), about.as_bytes(), 0o600, Durability::Synced)?;
-            fs::rename(&path, place.join("tree")).map_err(kernel("move", &path))?;
-            os::file::sync_dir(&place)?;
+        if !has_contents {
+            fs::rename(tree, &path).map_err(kernel("name", &path))?;
+            return Ok(os::file::sync_dir(&self.dir).map(|()| None)?);
         }
-        fs::rename(tree, &path).map_err(kernel("name", &path))?;
-        Ok(os::file::sync_dir(&self.dir).map(|()| kept)?)
+        let place_of = |name: &str| self.snapshots_of(volume).join(name);
+        let mut names = (created_ms / 1_000..).map(|number| format!("before-restore-{number}"));
+        let name = names.find(|name| !place_of(name).exists()).expect("numbers do not run out");
+        let (place, kept) = (place_of(&name), place_of(&name).join("tree"));
+        let about = serde_json::json!(StoredSnapshot { version: VERSION, created_ms, bytes, still_ms: 0 }).to_string();
+        os::file::make_dir(&place, 0o700)?;
+        os::file::replace(&place.join("about.json"), about.as_bytes(), 0o600, Durability::Synced)?;
+        // The two trees change places in one step, so a power cut leaves the volume with one and the snapshot with the other.
+        fs::rename(tree, &kept).map_err(kernel("move", tree))?;
+        os::file::sync_dir(&place)?;
+        renameat2(AT_FDCWD, &kept, AT_FDCWD, &path, RenameFlags::RENAME_EXCHANGE)
+            .map_err(|error| kernel("replace", &path)(error.into()))?;
+        os::file::sync_dir(&self.dir)?;
+        Ok(SnapshotName::parse(&name).ok())
     }
 }

@@ -49,7 +49,14 @@ fn status(host: &Host) -> HostStatus {
 }
 
 fn volume(name: VolumeName) -> Volume {
-    Volume { name, app: None, jobs: Vec::new(), bytes: Some(0), host: Some(HostId::parse(HOST).unwrap()) }
+    Volume {
+        name,
+        app: None,
+        jobs: Vec::new(),
+        bytes: Some(0),
+        host: Some(HostId::parse(HOST).unwrap()),
+        previous: None,
+    }
 }
 
 pub(crate) fn with_storage<S: Send + Sync + 'static>(

@@ -249,6 +249,9 @@ pub struct Volume {
     /// The host that stores the volume; absent if that host runs an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostId>,
+    /// After a restore, the snapshot that has the contents which it replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<SnapshotName>,
 }
 
 /// A request to create a volume.

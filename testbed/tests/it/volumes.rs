@@ -32,7 +32,7 @@ fn shared_volume_outlives_its_jobs_and_goes_back_to_a_snapshot() {
     let notes =
         volumes["volumes"].as_array().unwrap().iter().find(|one| one["name"].as_str().unwrap().ends_with("notes"));
     assert!(!notes.unwrap()["jobs"].as_array().unwrap().is_empty(), "{volumes}");
-    assert_eq!(volumes["snapshots"].as_array().unwrap().len(), 1, "{volumes}");
+    assert_eq!(volumes["snapshots"].as_array().unwrap().len(), 2, "its own, and the undo of the restore: {volumes}");
     let refused = app.slipway_here(&["volume", "delete", "notes"]).failed();
     assert!(refused.contains("volume_in_use"), "{refused}");
     let another = app.slipway_here(&["run", "--volume", "../x:/x", "--", "true"]).failed();

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use types::datastore::Kind;
 
 use super::chosen::{Chosen, Passed, Verb, Which};
-use super::snapshots::{Rollback, Undo};
+use super::snapshots::{Load, Rollback};
 use crate::support::context::Context;
 
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ enum MysqlVerb {
     /// Load an SQL dump of MySQL or MariaDB from standard input. It replaces tables of the same names
     Restore {
         #[command(flatten)]
-        undo: Undo,
+        load: Load,
         #[command(flatten)]
         passed: Passed,
     },
@@ -60,8 +60,8 @@ pub(crate) fn mysql(context: &Context, args: Mysql) -> Result<ExitCode> {
             return chosen.client(&logged_in("mariadb --defaults-file=/tmp/login.cnf --database=app"), passed);
         }
         MysqlVerb::Dump(passed) => return chosen.dump_with(&logged_in(DUMP), passed),
-        MysqlVerb::Restore { undo, passed } => {
-            return chosen.load_with(&logged_in(include_str!("mysql/restore.sh")), &undo, passed);
+        MysqlVerb::Restore { load, passed } => {
+            return chosen.load_with(&logged_in(include_str!("mysql/restore.sh")), &load, passed);
         }
         MysqlVerb::Rollback(args) => chosen.rollback(&args),
         MysqlVerb::Top => chosen.print(Tool::Sessions),

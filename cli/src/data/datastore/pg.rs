@@ -13,7 +13,7 @@ use types::{ApiError, ArtifactId, Fault};
 use super::chosen::{Chosen, Passed, Verb, Which, moment};
 use crate::data::resource::{build_layers, path};
 use crate::support::context::{Context, pair};
-use crate::support::input::confirm;
+use crate::support::input::{Consent, confirm};
 use crate::support::term;
 
 mod login;
@@ -37,7 +37,12 @@ enum PgVerb {
     /// Write a dump to standard output, in the custom format of `pg_dump`
     Dump(Passed),
     /// Load such a dump from standard input, in one transaction. It replaces tables of the same names
-    Restore(Passed),
+    Restore {
+        #[command(flatten)]
+        consent: Consent,
+        #[command(flatten)]
+        passed: Passed,
+    },
     #[command(flatten)]
     Any(Verb),
     /// Show active sessions and the locks that they wait for
@@ -120,11 +125,11 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
     match args.verb.unwrap_or(PgVerb::Any(Verb::Info)) {
         PgVerb::Psql(passed) => return chosen.client(r#"psql -d "$URL""#, passed),
         PgVerb::Dump(_) if std::io::stdout().is_terminal() => bail!(no_terminal("slipway pg dump > FILE")),
-        PgVerb::Restore(_) if std::io::stdin().is_terminal() => bail!(no_terminal("slipway pg restore < FILE")),
+        PgVerb::Restore { .. } if std::io::stdin().is_terminal() => bail!(no_terminal("slipway pg restore < FILE")),
         PgVerb::Dump(passed) => {
             return chosen.client(r#"pg_dump -d "$URL" --format=custom --no-owner --no-acl"#, passed);
         }
-        PgVerb::Restore(passed) => return restore(&chosen, passed),
+        PgVerb::Restore { consent, passed } => return restore(&chosen, consent, passed),
         PgVerb::Any(Verb::Set { settings }) => set(&chosen, settings),
         PgVerb::Any(verb) => chosen.any(verb),
         PgVerb::Top { slow } => chosen.print(if slow { Tool::Slow } else { Tool::Sessions }),
@@ -142,21 +147,26 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
             let time = moment(&time)?;
             let latest_ms = chosen.reaches(time)?;
             ask(yes, &format!("undoing all commits since {time}"))?;
-            let view = chosen.controller.call(&endpoints::DATASTORE, &path(&chosen.resource), &())?.view;
-            if view.serving().is_some() && view.state.is_some_and(|state| latest_ms < state.epoch) {
-                term::step("Creating a backup, so that this can be undone");
-                chosen.tool(Tool::Backup)?;
-            }
-            let now = os::clock::wall();
+            let undo = prepare_undo(&chosen, latest_ms)?;
             chosen
                 .change(&format!("Going back to {time}"), &DatastoreChange::Restore(time.to_string()))
-                .inspect(|()| term::note(&format!("undo: slipway pg pitr {now}")))
+                .inspect(|()| term::note(&undo))
         }
         PgVerb::Upgrade(args) => upgrade(&chosen, &args),
         PgVerb::Login { verb } => login::run(&chosen, verb),
         PgVerb::Proxy { port } => proxy::run(&chosen, port),
     }
     .map(|()| ExitCode::SUCCESS)
+}
+
+/// Return the command that restores the present data. That needs a backup of the current epoch; the latest ended at `latest_ms`.
+fn prepare_undo(chosen: &Chosen<'_>, latest_ms: u64) -> Result<String> {
+    let view = chosen.controller.call(&endpoints::DATASTORE, &path(&chosen.resource), &())?.view;
+    if view.serving().is_some() && view.state.is_some_and(|state| latest_ms < state.epoch) {
+        term::step("Creating a backup, so that this can be undone");
+        chosen.tool(Tool::Backup)?;
+    }
+    Ok(format!("undo: slipway pg pitr {} {}", os::clock::wall(), chosen.target()))
 }
 
 fn spec(chosen: &Chosen<'_>) -> Result<PostgresSpec> {
@@ -207,7 +217,14 @@ fn newest_clients(chosen: &Chosen<'_>) -> Result<ArtifactId> {
     Ok(chosen.controller.call(&endpoints::ARTIFACT_CREATE, &[], &new)?.id)
 }
 
-fn restore(chosen: &Chosen<'_>, passed: Passed) -> Result<ExitCode> {
+fn restore(chosen: &Chosen<'_>, consent: Consent, passed: Passed) -> Result<ExitCode> {
+    let name = chosen.app.name.as_str();
+    consent.confirm_beside_input(&format!("replacing tables of {name} with those of a dump"), name)?;
+    // Printed first, because it is needed most after an interruption.
+    let latest_ms = chosen.reaches(os::clock::wall()).unwrap_or(0);
+    term::note(
+        &prepare_undo(chosen, latest_ms).unwrap_or_else(|error| format!("warning: this cannot be undone: {error:#}")),
+    );
     // A server from an image may be newer than any layer.
     let major = chosen.tool(Tool::Summary).ok().and_then(|summary| summary.major_version());
     let is_older = major.is_some_and(|major| major < PostgresServer::DEFAULT.major);

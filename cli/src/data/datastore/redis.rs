@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use types::datastore::Kind;
 
 use super::chosen::{Chosen, Passed, Verb, Which};
-use super::snapshots::{Rollback, Undo};
+use super::snapshots::{Load, Rollback};
 use crate::support::context::Context;
 
 #[derive(Debug, Args)]
@@ -25,7 +25,7 @@ enum RedisVerb {
     /// Write all data to standard output, as an RDB file
     Dump,
     /// Replace all data with an RDB file from standard input. A file that cannot be loaded changes nothing
-    Restore(Undo),
+    Restore(Load),
     /// Replace all data with that of a backup; `fork --at` restores a copy instead
     Rollback(Rollback),
     /// Restart it on the latest stack
@@ -51,9 +51,9 @@ pub(crate) fn redis(context: &Context, args: Redis) -> Result<ExitCode> {
     match verb {
         RedisVerb::Cli(passed) => return chosen.client(r#"redis-cli --no-auth-warning -u "$URL""#, passed),
         RedisVerb::Dump => return chosen.dump_with(DUMP, no_arguments),
-        RedisVerb::Restore(undo) => {
+        RedisVerb::Restore(load) => {
             let port = Passed { args: vec![api::datastore::STATUS_PORT.to_string()] };
-            return chosen.load_with(include_str!("redis/restore.sh"), &undo, port);
+            return chosen.load_with(include_str!("redis/restore.sh"), &load, port);
         }
         RedisVerb::Rollback(args) => chosen.rollback(&args),
         RedisVerb::Upgrade => chosen.update(None),

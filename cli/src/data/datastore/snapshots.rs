@@ -11,7 +11,7 @@ use types::Fault;
 
 use super::chosen::{Chosen, Passed, moment};
 use crate::data::resource::path;
-use crate::support::input::confirm;
+use crate::support::input::{Consent, confirm};
 use crate::support::term;
 
 #[derive(Debug, Args)]
@@ -26,10 +26,18 @@ pub(super) struct Rollback {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Undo {
+struct Undo {
     /// Skip the backup with which this could be undone
     #[arg(long)]
     no_backup: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Load {
+    #[command(flatten)]
+    undo: Undo,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 /// The end times in a list of backups.
@@ -40,6 +48,11 @@ fn end_times(backups: &Rows) -> impl Iterator<Item = WallTime> {
 impl Chosen<'_> {
     fn command(&self) -> &'static str {
         self.kind.engine().command
+    }
+
+    /// The flags that choose this datastore.
+    pub(super) fn target(&self) -> String {
+        format!("--app {} --resource {:.8}", self.app.name, self.resource.id.as_str())
     }
 
     /// Print and return the end of the backup that a restore to `time` uses. `None` if the backups cannot be listed.
@@ -59,7 +72,7 @@ impl Chosen<'_> {
         let advice = "the data was not backed up, so nothing was changed; --no-backup continues without a backup";
         term::step("Creating a backup, so that this can be undone");
         let created = self.tool(Tool::Backup).inspect_err(|_| term::note(advice))?;
-        let target = format!("--app {} --resource {:.8}", self.app.name, self.resource.id.as_str());
+        let target = self.target();
         Ok(end_times(&created)
             .next()
             .map(|ended| format!("undo: slipway {} rollback {ended} {target}", self.command())))
@@ -91,7 +104,7 @@ impl Chosen<'_> {
     }
 
     /// Run a client script that loads a dump from standard input, after a backup.
-    pub(super) fn load_with(&self, script: &str, undo: &Undo, passed: Passed) -> Result<ExitCode> {
+    pub(super) fn load_with(&self, script: &str, load: &Load, passed: Passed) -> Result<ExitCode> {
         if std::io::stdin().is_terminal() {
             let error = Fault::Validation.error("a dump is not read from a terminal");
             bail!(error.hint(format!("slipway {} restore < FILE", self.command())));
@@ -101,8 +114,10 @@ impl Chosen<'_> {
             let error = Fault::DatastoreNotReady.error(format!("{} is not running", view.wanted.name));
             bail!(error.hint(format!("`slipway {} info` shows why", self.command())));
         }
+        let doing = format!("replacing data of {} with a dump", view.wanted.name);
+        load.consent.confirm_beside_input(&doing, self.app.name.as_str())?;
         // Printed first, because it is needed most after an interruption.
-        self.prepare_undo(undo)?.iter().for_each(|undo| term::note(undo));
+        self.prepare_undo(&load.undo)?.iter().for_each(|undo| term::note(undo));
         self.client(script.trim_end(), passed)
     }
 }

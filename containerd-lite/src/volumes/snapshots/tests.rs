@@ -96,7 +96,11 @@ fn snapshot_is_of_one_moment_and_can_be_gone_back_to() {
     let refused = volumes.create(&data, Some(origin), &refuse, &mut always).unwrap_err();
     assert!(matches!(refused, SnapshotError::Refused(_)));
     assert_eq!(fs::read_to_string(path.join("one")).unwrap(), "spoilt");
-    volumes.create(&data, Some(origin), &free, &mut always).unwrap();
+    let kept = volumes.create(&data, Some(origin), &free, &mut always).unwrap().unwrap();
+    let again = volumes.create(&data, Some(origin), &free, &mut always).unwrap().unwrap();
+    assert_ne!(kept, again);
+    let spoilt = dir.path().join(".snapshots/data").join(kept.as_str()).join("tree/one");
+    assert_eq!(fs::read_to_string(spoilt).unwrap(), "spoilt");
     for volume in ["data", "other"] {
         let found: u64 = fs::read_to_string(dir.path().join(volume).join("one")).unwrap().parse().unwrap();
         assert_eq!(found, last);

@@ -93,7 +93,11 @@ fn root_snapshot_of_a_volume_in_use_is_of_one_moment_and_can_be_restored() {
 
     let volumes = bench.client().call_query(&endpoints::VOLUMES, &[], &[("sizes", "1")], &()).expect("list");
     assert!(volumes.iter().all(|volume| volume.bytes.is_some_and(|bytes| bytes > 0)), "{volumes:?}");
-    assert_eq!(bench.client().call(&endpoints::SNAPSHOTS, &[], &()).expect("list").len(), 5);
+    assert_eq!(
+        bench.client().call(&endpoints::SNAPSHOTS, &[], &()).expect("list").len(),
+        6,
+        "five, and the restore's undo"
+    );
     bench.client().call(&endpoints::SNAPSHOT_DELETE, &["data", "3"], &()).expect("delete a snapshot");
     let gone = bench.client().call(&endpoints::SNAPSHOT_DELETE, &["data", "3"], &()).expect_err("it is gone");
     assert_eq!(gone.code(), Some(host_types::Code::NotFound));

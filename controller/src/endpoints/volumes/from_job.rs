@@ -52,6 +52,7 @@ pub(super) fn reserve(
         return Err(error.hint("leave out --copy to mount it with the files that it has, or choose another name"));
     }
     Ok(VolumeProgress::Volume(Volume {
+        previous: None,
         name: volume.clone(),
         app: None,
         jobs: Vec::new(),

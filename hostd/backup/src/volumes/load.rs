@@ -26,9 +26,15 @@ pub(crate) fn run(task: &Task<'_>, volume: &VolumeName, snapshot: &str, bytes: u
         replaced => replaced.map(Some),
     })?;
     if let Some(snapshot) = kept {
+        let mut apps = api::objects::APPS.list(&options.store, &[])?.0.into_iter().map(|row| row.value);
+        let owner = apps.find(|app| volume.is_of(&app.id));
+        let target = owner.map_or_else(
+            || format!("VOLUME@{snapshot}"),
+            |app| format!("{}@{snapshot} --app {}", volume.within(&app.id), app.name),
+        );
         task.warn(&format!(
             "the previous contents are in the snapshot {snapshot}; to undo this, scale the volume's jobs to zero and run \
-             `slipway volume restore VOLUME@{snapshot}`"
+             `slipway volume restore {target}`"
         ))?;
     }
     let mut home = VolumeHome { host: options.id.clone(), held: None, blank: false, missing: false, ..held };
