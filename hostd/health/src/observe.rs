@@ -110,6 +110,7 @@ fn objects(
         router_behind: gaps.allow(&["router/"], router_behind(store))?,
         lacks_scheduler: lacks_scheduler(store, &formations)?,
         datastores: gaps.allow(&["datastore/"], api::datastore::views(store))?,
+        starting: gaps.allow(&["datastore/"], starting(store))?,
         tasks: gaps.allow(&["task/"], tasks(store))?,
         domains: gaps.allow(&["certificate/"], domains(store, &routes))?,
         traffic: traffic(run_dir, &hosts, &routes),
@@ -117,6 +118,13 @@ fn objects(
         alerts: alerts.map(FailingDelivery::of_alerts).collect(),
         repositories: gaps.allow(&["repository/"], repositories::read(store))?,
     })
+}
+
+fn starting(store: &StoreClient) -> Result<BTreeSet<String>, StoreError> {
+    let all = api::objects::RESOURCE_OPERATIONS.list(store, &[])?.0.into_iter().map(|row| row.value.operation);
+    let adding =
+        all.filter(|one| one.action == types::resource_operation::ResourceAction::Add && !one.phase.is_final());
+    Ok(adding.map(|one| one.resource.to_string()).into_set())
 }
 
 fn apps(

@@ -236,6 +236,11 @@ fn restore(chosen: &Chosen<'_>, consent: Consent, passed: Passed) -> Result<Exit
 }
 
 fn upgrade(chosen: &Chosen<'_>, args: &Upgrade) -> Result<()> {
+    if args.rehearse {
+        term::note(
+            "warning: to get new programs, the members restart one at a time, also for a rehearsal; the primary may move",
+        );
+    }
     match args.target.as_deref().map(PostgresServer::parse_major).transpose()? {
         Some(major) => {
             let summary = chosen.tool(Tool::Summary)?;

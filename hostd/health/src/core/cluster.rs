@@ -101,8 +101,7 @@ fn warnings(seen: &Observation, host: &HostId, status: &HostStatus, report: &mut
             }
             Fault::CrashLoop if datastores::member_in(seen, warning).is_some() => continue,
             Fault::CrashLoop => of_host(host, &format!("{code}/{}", crashing_app(warning)), code, Critical, &evidence),
-            Fault::TrashPurged => of_host(host, code.as_str(), code, Info, &evidence),
-            Fault::CertificateExpired => of_host(host, code.as_str(), code, Warning, &evidence),
+            Fault::TrashPurged | Fault::CertificateExpired => of_host(host, code.as_str(), code, Warning, &evidence),
             // A disk that fills up is one problem.
             Fault::DiskLow => of_host(host, "disk", code, Warning, &evidence),
             Fault::DiskFull | Fault::StoreDiskFull => of_host(host, "disk", code, Critical, &evidence),

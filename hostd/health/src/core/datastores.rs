@@ -128,7 +128,10 @@ fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Fo
     let is_copying = !unready.is_empty() && unready.iter().all(|slot| status(slot) == Some(Status::Building));
     let detail = if unready.is_empty() { "no host has a slot for the others".to_owned() } else { members };
     let evidence = format!("{title} has {ready} of its {} members: {detail}", wanted.members);
-    let severity = if is_copying { Info } else { Warning };
+    let has_failed = |slot: &u8| matches!(status(slot), Some(Status::Failed | Status::Broken));
+    let is_routine = objects.apps.get(&wanted.app).is_some_and(|app| app.is_deploying)
+        || objects.starting.contains(wanted.app.as_str());
+    let severity = if is_copying || (is_routine && !unready.iter().any(has_failed)) { Info } else { Warning };
     let is_explained =
         seen.has_absent_host() && unready.iter().all(|slot| seen.is_absent(wanted.seats[slot].host.as_str()));
     Some(found(Fault::DatastoreNoReplica, severity, evidence).effect_if(is_explained))

@@ -93,6 +93,8 @@ pub struct Objects {
     pub lacks_scheduler: bool,
     /// The datastores.
     pub datastores: Vec<View>,
+    /// The ids of the resources that a running operation adds.
+    pub starting: BTreeSet<String>,
     /// The tasks that have a schedule.
     pub tasks: Vec<ScheduledTask>,
     /// The domains that have a certificate, or for which an order has failed.

@@ -17,6 +17,20 @@ fn restarts(seen: &mut Observation, app: &str) {
 }
 
 #[test]
+fn member_that_the_platform_creates_or_restarts_is_no_warning() {
+    let severity = |routine: fn(&mut Objects, AppId)| {
+        let mut seen = healthy();
+        lose_async_replica(&mut seen);
+        let app = objects(&mut seen).datastores[0].wanted.app.clone();
+        routine(objects(&mut seen), app);
+        Vec::from_iter(check(&seen).found.into_iter().map(|found| found.condition.severity))
+    };
+    assert_eq!(severity(|_, _| {}), [Warning]);
+    assert_eq!(severity(|objects, app| objects.starting = [app.to_string()].into()), [Info]);
+    assert_eq!(severity(|objects, app| objects.apps.get_mut(&app).unwrap().is_deploying = true), [Info]);
+}
+
+#[test]
 fn absent_host_explains_only_its_own_replicas_and_paths() {
     let cases: [(Inject, Fault); 3] = [
         (lose_async_replica, Fault::DatastoreNoReplica),

@@ -89,7 +89,7 @@ fn states_of_a_slow_cluster_are_not_shown_before_they_have_lasted() {
 #[test]
 fn early_purge_is_a_note_and_an_old_host_certificate_a_warning() {
     let cases: &[(Fault, Severity, Inject)] = &[
-        (Fault::TrashPurged, Info, |seen| warn(seen, 0, Fault::TrashPurged)),
+        (Fault::TrashPurged, Warning, |seen| warn(seen, 0, Fault::TrashPurged)),
         (Fault::CertificateExpired, Warning, |seen| warn(seen, 0, Fault::CertificateExpired)),
     ];
     assert_one_alert(None, cases);
