@@ -56,7 +56,7 @@ enum Command {
     Rename(rename::Rename),
     /// List apps
     Apps(app::Apps),
-    /// Show an app's URL, git remote, release and jobs
+    /// Show an app's URL, git remote, release, jobs and operations in progress
     Info,
     /// List or change an app's metadata
     Meta(meta::Meta),
@@ -82,7 +82,7 @@ enum Command {
     Scale(ps::Scale),
     /// Scale a process type automatically with its load
     Autoscale(autoscale::Autoscale),
-    /// Stop jobs; the scheduler replaces those of a process type
+    /// Stop jobs, or cancel operations; the scheduler replaces the jobs of a process type
     Kill(ps::Kill),
     /// Run a one-off command in the app's release
     Run(run::Run),

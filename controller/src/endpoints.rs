@@ -16,6 +16,7 @@ mod images;
 mod imports;
 mod jobs;
 mod metrics;
+mod operations;
 mod previews;
 mod releases;
 mod resources;

@@ -2,6 +2,7 @@
 //!
 //! This layer imports `records` and `changes`, and nothing from `endpoints` or `loops`.
 
+pub(crate) mod datastore_restore;
 mod import;
 mod preview;
 mod resource;
@@ -11,10 +12,16 @@ mod volume_move;
 
 use std::sync::Arc;
 
+use types::ApiError;
+use types::app::App;
+use types::operation::Operation;
+
 use self::runner::Kind;
+use crate::records::change::Change;
 use crate::records::state::Controller;
 
 const KINDS: &[Kind] = &[
+    Kind::of::<datastore_restore::Restore>(),
     Kind::of::<import::Import>(),
     Kind::of::<preview::Preparation>(),
     Kind::of::<resource::ResourceChange>(),
@@ -25,4 +32,21 @@ const KINDS: &[Kind] = &[
 /// Run all operations until the term of `controller` ends.
 pub(crate) fn start(controller: &Arc<Controller>) -> std::io::Result<()> {
     runner::start(controller, KINDS)
+}
+
+/// The operations of an app that have not ended.
+pub(crate) fn of_app(controller: &Controller, app: &App) -> Result<Vec<Operation>, ApiError> {
+    let lists: Result<Vec<_>, _> = KINDS.iter().map(|kind| (kind.of_app)(controller, app)).collect();
+    Ok(lists?.concat())
+}
+
+/// The change that cancels one of them. It ends with `cause`.
+pub(crate) fn cancel(
+    controller: &Controller,
+    app: &App,
+    operation: &Operation,
+    cause: ApiError,
+) -> Result<Change, ApiError> {
+    let kind = KINDS.iter().find(|kind| kind.name == operation.kind).expect("a listed operation has a kind");
+    (kind.cancel)(controller, app, &operation.id, cause)
 }

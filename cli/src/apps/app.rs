@@ -11,6 +11,7 @@ use crate::access::key;
 use crate::data::trash::{self, Purge};
 use crate::routes::acme;
 use crate::support::context::{Context, REMOTE, no_app, route_url};
+use crate::support::follow;
 use crate::support::git_remote::{self, Receiver};
 use crate::support::input::confirm;
 use crate::support::term::{self, Format};
@@ -200,9 +201,10 @@ pub(crate) fn show(context: &Context) -> Result<()> {
             Err(error) if error.fault() == Fault::NoSuchEndpoint => Vec::new(),
             answer => answer?,
         };
+    let operations = follow::operations(&controller, &app)?;
     if context.format == Format::Json {
         let all = serde_json::json!({
-            "app": app, "release": release, "urls": urls, "git": git, "jobs": jobs, "conditions": conditions,
+            "operations": operations, "app": app, "release": release, "urls": urls, "git": git, "jobs": jobs, "conditions": conditions,
         });
         return term::json(&all);
     }
@@ -230,6 +232,13 @@ pub(crate) fn show(context: &Context) -> Result<()> {
     term::out(&format!("Jobs     {up} up of {}", jobs.len()));
     if let Some(kept) = kept {
         term::out(&format!("Keeps    {}", crate::releases::history::numbers(&kept)));
+    }
+    for operation in &operations {
+        let by = if operation.created_by.is_empty() { String::new() } else { format!(", by {}", operation.created_by) };
+        term::out(&format!("Running  {}", os::text::plain(&format!("{}{by}", operation.summary))));
+        if operation.can_cancel {
+            term::out(&format!("         to cancel it: slipway kill {:.8} --app {}", operation.id, app.name));
+        }
     }
     for condition in &conditions {
         crate::cluster::status::print_condition(condition, 9);

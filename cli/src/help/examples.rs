@@ -105,6 +105,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway plan rollback", "preview the target release and the steps"),
     ("slipway scale web=1 --wake --idle 30m", "sleep when idle; a request wakes it"),
     ("slipway kill web.1a2b3c4d", "stop a job gracefully; another replaces it"),
+    ("slipway kill 5f0c1c1e", "cancel an operation that `slipway info` lists"),
     ("slipway run -- bash", "a shell in the app's release"),
     ("slipway run --size large -- node migrate.js", "with more memory and CPU"),
     ("slipway run -e DEBUG=1 -t worker -- node repair.js", "with an extra variable, and the settings of workers"),

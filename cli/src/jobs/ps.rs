@@ -60,7 +60,7 @@ pub(crate) struct Scale {
 
 #[derive(Debug, Args)]
 pub(crate) struct Kill {
-    /// Job ids as `ps` prints them, or prefixes of them
+    /// Ids of jobs as `ps` prints them, or of operations as `info` does, or prefixes of them
     #[arg(required = true)]
     jobs: Vec<String>,
     /// Send SIGKILL at once, without draining requests
@@ -301,10 +301,18 @@ pub(crate) fn kill(context: &Context, args: &Kill) -> Result<()> {
     for typed in &args.jobs {
         // `ps` prints TYPE.ID.
         let id = typed.rsplit('.').next().unwrap_or(typed);
-        controller
-            .call_query(&endpoints::JOB_STOP, &[app.id.as_str(), id], query, &())
-            .map_err(|error| named(error, "job", typed))?;
-        term::out(&format!("Stopping {typed}"));
+        let is_operation = || {
+            crate::support::follow::operations(&controller, &app)
+                .is_ok_and(|all| all.iter().any(|one| one.id.starts_with(typed)))
+        };
+        match controller.call_query(&endpoints::JOB_STOP, &[app.id.as_str(), id], query, &()) {
+            Ok(_) => term::out(&format!("Stopping {typed}")),
+            Err(error) if error.is_not_found() && is_operation() => {
+                let cancelled = controller.call(&endpoints::OPERATION_CANCEL, &[app.id.as_str(), typed], &())?;
+                term::out(&format!("Cancelling the {}", cancelled.summary));
+            }
+            Err(error) => return Err(named(error, "job", typed)),
+        }
     }
     Ok(())
 }

@@ -83,6 +83,13 @@ pub(crate) fn of_volume(
     Ok(near(store, app)?.into_iter().find(|row| row.value.volumes.contains(volume)))
 }
 
+/// The change that cancels a move, and its record after that.
+pub(crate) fn cancel(row: &Row<VolumeMove>) -> (Change, VolumeMove) {
+    let record = VolumeMove { cancelled: true, ..row.value.clone() };
+    let key = VOLUME_MOVES.key(&[&row.id]);
+    (Change::new().with(|txn| VOLUME_MOVES.put_in(txn.if_unchanged(&key, row.revision), &[&row.id], &record)), record)
+}
+
 /// Refuse to change a volume or its snapshots while they are on their way to another host.
 pub(crate) fn check_not_moving(store: &StoreClient, app: &AppId, volume: &VolumeName) -> Result<(), ApiError> {
     match of_volume(store, app, volume)?.filter(|row| row.value.phase.is_in_transit()) {

@@ -28,7 +28,7 @@ use crate::records::state::Controller;
 
 /// The controller behind its endpoints.
 pub(crate) fn service(controller: Arc<Controller>, listener: Listener) -> Service<Controller> {
-    let service = Service::new(controller)
+    let service = super::operations::with_endpoints(Service::new(controller))
         .raw(&endpoints::STATUS, |c, _, exchange| match status::health(c) {
             Ok(status) => exchange.json(200, &status),
             Err(error) => unhealthy(&error, exchange),

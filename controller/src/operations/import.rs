@@ -9,11 +9,13 @@ use stdx::Instant;
 use store_client::table::{Row, Table};
 use types::ApiError;
 use types::access::{Grant, Principal};
+use types::app::App;
+use types::operation::Operation as Listed;
 
-use super::runner::{Operation, State};
+use super::runner::{Open, Operation, State};
 use crate::changes::imports;
 use crate::limits::{IMPORT_HEARTBEAT, IMPORT_SILENCE_MAX};
-use crate::records::change::{By, Caller};
+use crate::records::change::{By, Caller, Change};
 use crate::records::state::Controller;
 
 /// The record's revision, and the time at which it was first seen here, so that the clocks of hosts need not agree.
@@ -50,5 +52,30 @@ impl Operation for Import {
             imports::roll_back(controller, By::Caller(&caller), &row.id, &record.app)?;
         }
         Ok(IMPORT_HEARTBEAT)
+    }
+
+    fn of_app(controller: &Controller, app: &App) -> Result<Open<Self>, ApiError> {
+        let rows = IMPORTS.list(&controller.store, &[])?.0.into_iter();
+        let open = rows.filter(|row| row.value.app == app.id && Import::state(&row.value) == State::Open);
+        let describe = |row: Row<ImportRecord>| {
+            let is_running = row.value.state == ImportState::Running;
+            let listed = Listed {
+                id: row.id.clone(),
+                summary: format!(
+                    "import of the app: {}",
+                    if is_running { "creating its objects" } else { "rolling back" }
+                ),
+                created_by: row.value.created_by.clone(),
+                can_cancel: is_running,
+                ..Listed::default()
+            };
+            (row, listed)
+        };
+        Ok(open.map(describe).collect())
+    }
+
+    /// The request notices it with its next heartbeat, and deletes the app.
+    fn cancel(_: &Controller, row: &Row<ImportRecord>, _: ApiError) -> Result<Change, ApiError> {
+        Ok(imports::put(Change::new(), &row.id, &ImportRecord { state: ImportState::RollingBack, ..row.value.clone() }))
     }
 }

@@ -8,15 +8,21 @@ use api::objects::APPS;
 use os::clock::WallTime;
 use store_client::table::{Row, Table};
 use types::app::App;
+use types::operation::Operation as Listed;
 use types::preview::PreviewPhase;
 use types::{ApiError, Code};
 
-use super::runner::{Operation, State};
+use super::runner::{Open, Operation, State};
 use crate::records::state::Controller;
 
 /// The pause before a preparation is tried again, and the time after its start at which it fails.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const PREPARE_TIMEOUT: Duration = Duration::from_hours(1);
+
+fn deadline(app: &App) -> WallTime {
+    let start_ms = app.created_at.as_deref().and_then(WallTime::parse).map_or(0, WallTime::unix_millis);
+    WallTime::from_unix_millis(start_ms + PREPARE_TIMEOUT.as_secs() * 1_000)
+}
 
 pub(super) struct Preparation;
 
@@ -39,11 +45,23 @@ impl Operation for Preparation {
         let app = &row.value;
         let Err(error) = prepare::run(controller, &app.id) else { return Ok(Duration::ZERO) };
         let is_transient = error.retryable || matches!(error.code, Code::Unavailable | Code::StoreUnavailable);
-        let start = app.created_at.as_deref().and_then(WallTime::parse);
-        if !is_transient || start.is_none_or(|start| os::clock::wall().since(start) > PREPARE_TIMEOUT) {
+        if !is_transient || os::clock::wall() > deadline(app) {
             log::warn!(app:% = app.id, error:% = error; "preview not prepared");
             prepare::finish(controller, &app.id, PreviewPhase::Failed, Some(&error.message))?;
         }
         Ok(RETRY_INTERVAL)
+    }
+
+    fn of_app(controller: &Controller, app: &App) -> Result<Open<Self>, ApiError> {
+        let row = APPS
+            .get(&controller.store, &[app.id.as_str()])?
+            .filter(|row| Preparation::state(&row.value) == State::Open);
+        let listed = Listed {
+            id: app.id.to_string(),
+            summary: "preparation of the preview: creating its data".to_owned(),
+            deadline: Some(deadline(app).to_string()),
+            ..Listed::default()
+        };
+        Ok(Vec::from_iter(row.map(|row| (row, listed))))
     }
 }

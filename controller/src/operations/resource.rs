@@ -12,11 +12,13 @@ use controller_core::resource_operation::{Failure, Recovery, Step, recover};
 use os::clock::WallTime;
 use stdx::Instant;
 use store_client::table::{Row, Table};
-use types::resource_operation::OperationPhase;
+use types::app::App;
+use types::operation::Operation as Listed;
+use types::resource_operation::{OperationPhase, ResourceAction};
 use types::{ApiError, Code};
 
 use self::observe::{Memory, Snapshot};
-use super::runner::{Operation, State};
+use super::runner::{Open, Operation, State};
 use crate::changes::resources::provider::{self, Rotation};
 use crate::records::change::{By, Caller, Change};
 use crate::records::resources::{self, operation};
@@ -102,6 +104,35 @@ impl Operation for ResourceChange {
             self.memory.progress_at = self.stepped_at;
         }
         Ok(Duration::ZERO)
+    }
+
+    fn of_app(controller: &Controller, app: &App) -> Result<Open<Self>, ApiError> {
+        let rows = RESOURCE_OPERATIONS.list(&controller.store, &[app.id.as_str()])?.0.into_iter();
+        let describe = |row: Row<OperationRecord>| {
+            let operation = &row.value.operation;
+            let purpose = match operation.action {
+                ResourceAction::Add => "addition",
+                ResourceAction::Rotate => "rotation",
+                ResourceAction::Remove => "removal",
+            };
+            let progress = format!("{:?}", operation.phase).to_lowercase();
+            let is_unused = matches!(operation.phase, OperationPhase::Provisioning | OperationPhase::Starting);
+            let listed = Listed {
+                id: operation.id.clone(),
+                summary: format!("{purpose} of resource {:.8}: {progress}", operation.resource.as_str()),
+                created_by: operation.created_by.clone(),
+                can_cancel: is_unused && !row.value.preserves_data,
+                ..Listed::default()
+            };
+            (row, listed)
+        };
+        Ok(rows.filter(|row| !row.value.operation.phase.is_final()).map(describe).collect())
+    }
+
+    fn cancel(controller: &Controller, row: &Row<OperationRecord>, cause: ApiError) -> Result<Change, ApiError> {
+        let snapshot =
+            Snapshot::read(controller, &row.id, &Memory { credentials: None, progress_at: os::clock::now() })?;
+        snapshot.map_or_else(|| Ok(Change::new()), |snapshot| steps::undo(controller, &snapshot, cause))
     }
 }
 

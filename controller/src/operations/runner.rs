@@ -14,8 +14,11 @@ use serde::de::DeserializeOwned;
 use store_client::table::{Row, RowChange, Table, TableEvent};
 use store_client::{Repeat, Txn};
 use types::ApiError;
+use types::app::App;
+use types::operation::Operation as Listed;
 
 use crate::limits::{INBOX_MAX, OPERATION_AGE};
+use crate::records::change::Change;
 use crate::records::state::Controller;
 use crate::records::watch::forward;
 
@@ -36,6 +39,9 @@ pub(super) enum State {
     Idle,
 }
 
+/// Operations in progress, each with its description.
+pub(super) type Open<O> = Vec<(Row<<O as Operation>::Record>, Listed)>;
+
 /// A kind of operation. A value is one thread's memory of it; losing that in a crash only repeats work.
 pub(super) trait Operation: Sized + 'static {
     type Record: Serialize + DeserializeOwned + Send + 'static;
@@ -51,11 +57,21 @@ pub(super) trait Operation: Sized + 'static {
 
     /// Take a step, and return the delay before the next. After an error, the step is taken again.
     fn step(&mut self, controller: &Controller, row: &Row<Self::Record>) -> Result<Duration, ApiError>;
+
+    /// The open operations of an app. Every role for the app may read their descriptions.
+    fn of_app(controller: &Controller, app: &App) -> Result<Open<Self>, ApiError>;
+
+    /// The change after which an operation undoes itself, and ends with `cause`. Only for one that is listed with `can_cancel`.
+    fn cancel(_: &Controller, _: &Row<Self::Record>, _cause: ApiError) -> Result<Change, ApiError> {
+        Ok(Change::new())
+    }
 }
 
 /// An [`Operation`] without its types.
 pub(super) struct Kind {
-    name: &'static str,
+    pub(super) name: &'static str,
+    pub(super) of_app: fn(&Controller, &App) -> Result<Vec<Listed>, ApiError>,
+    pub(super) cancel: fn(&Controller, &App, &str, ApiError) -> Result<Change, ApiError>,
     prefix: &'static str,
     watch: fn(&Controller, usize, SyncSender<Update>) -> std::io::Result<()>,
     run: fn(&Controller, &str),
@@ -63,8 +79,29 @@ pub(super) struct Kind {
 
 impl Kind {
     pub(super) const fn of<O: Operation>() -> Kind {
-        Kind { name: O::NAME, prefix: O::TABLE.prefix(), watch: watch::<O>, run: run::<O> }
+        Kind {
+            name: O::NAME,
+            of_app: of_app::<O>,
+            cancel: cancel::<O>,
+            prefix: O::TABLE.prefix(),
+            watch: watch::<O>,
+            run: run::<O>,
+        }
     }
+}
+
+fn of_app<O: Operation>(controller: &Controller, app: &App) -> Result<Vec<Listed>, ApiError> {
+    Ok(O::of_app(controller, app)?
+        .into_iter()
+        .map(|(_, listed)| Listed { kind: O::NAME.to_owned(), ..listed })
+        .collect())
+}
+
+fn cancel<O: Operation>(controller: &Controller, app: &App, id: &str, cause: ApiError) -> Result<Change, ApiError> {
+    let found = O::of_app(controller, app)?.into_iter().find(|(_, listed)| listed.id == id && listed.can_cancel);
+    let change = found.map(|(row, _)| O::cancel(controller, &row, cause)).transpose()?;
+    let too_late = || ApiError::new(types::Code::Conflict, format!("operation {id:.8} can no longer be cancelled"));
+    change.filter(|change| !change.txn.is_empty()).ok_or_else(too_late)
 }
 
 /// Changed rows of the kind with the index `kind`: the id, the state and the revision of each.

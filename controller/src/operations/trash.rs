@@ -7,9 +7,11 @@ use controller_core::trash::{Due, due};
 use stdx::Instant;
 use store_client::table::{Row, Table};
 use types::ApiError;
+use types::app::App;
+use types::operation::Operation as Listed;
 use types::trash::{TrashRecord, TrashState};
 
-use super::runner::{Operation, State};
+use super::runner::{Open, Operation, State};
 use crate::changes::trash::{delete, purge, undelete, volumes};
 use crate::records::change::By;
 use crate::records::cluster::retention;
@@ -47,5 +49,12 @@ impl Operation for TrashChange {
             None => {}
         }
         Ok(CHECK_INTERVAL)
+    }
+
+    /// An app that is being deleted cannot be named, so only its undelete is listed.
+    fn of_app(controller: &Controller, app: &App) -> Result<Open<Self>, ApiError> {
+        let row = TRASH.get(&controller.store, &[app.id.as_str()])?.filter(|row| row.value.state != TrashState::Kept);
+        let summary = "undelete of the app: putting back its routes, tasks and jobs".to_owned();
+        Ok(Vec::from_iter(row.map(|row| (row, Listed { id: app.id.to_string(), summary, ..Listed::default() }))))
     }
 }

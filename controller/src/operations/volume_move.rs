@@ -14,12 +14,14 @@ use os::clock::WallTime;
 use stdx::{Backoff, Instant, Rng};
 use store_client::table::{Row, Table};
 use store_client::{Repeat, Txn};
+use types::app::App;
 use types::cell::{MovePhase, VolumeHome};
+use types::operation::Operation as Listed;
 use types::{ApiError, Code};
 
 use self::observe::{Hindrance, Surroundings};
 use self::transfer::{Connection, host_error};
-use super::runner::{Operation, State};
+use super::runner::{Open, Operation, State};
 use crate::changes::datastores::slots;
 use crate::changes::volume_moves;
 use crate::limits::COPY_QUIET_MAX;
@@ -63,6 +65,27 @@ impl Operation for Move {
     /// A step that waits does so on its connection.
     fn step(&mut self, controller: &Controller, row: &Row<VolumeMove>) -> Result<Duration, ApiError> {
         self.advance(controller, row).map(|()| Duration::ZERO)
+    }
+
+    fn of_app(controller: &Controller, app: &App) -> Result<Open<Self>, ApiError> {
+        let rows = VOLUME_MOVES.list(&controller.store, &[app.id.as_str()])?.0.into_iter();
+        let describe = |row: Row<VolumeMove>| {
+            let record = &row.value;
+            let names = Vec::from_iter(record.volumes.iter().map(|volume| volume.within(&record.app))).join(", ");
+            let progress = format!("{:?}", record.phase).to_lowercase();
+            let listed = Listed {
+                id: record.id.clone(),
+                summary: format!("move of volume {names} from {} to {}: {progress}", record.from, record.to),
+                can_cancel: record.phase.is_in_transit() && !record.for_drain,
+                ..Listed::default()
+            };
+            (row, listed)
+        };
+        Ok(rows.filter(|row| !row.value.phase.is_final()).map(describe).collect())
+    }
+
+    fn cancel(_: &Controller, row: &Row<VolumeMove>, _: ApiError) -> Result<Change, ApiError> {
+        Ok(volume_moves::cancel(row).0)
     }
 }
 

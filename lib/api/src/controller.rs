@@ -67,7 +67,7 @@ pub use connections::{
     Approval, Baseline, BotPolicy, Connection, ConnectionChange, ConnectionRecord, ConnectionSettings, ConnectionState,
     FORGE_JOB_ARGS, FailedCommit, ForgeKind, Head, HeadStatus, Hold,
 };
-pub use datastores::{DatastoreChange, DatastoreLogin, DatastoreStatus, NewDatastore, Rows, Tool};
+pub use datastores::{DatastoreChange, DatastoreLogin, DatastoreRestore, DatastoreStatus, NewDatastore, Rows, Tool};
 pub use events::Event;
 pub use flynns::{Collected, DomainMigration, ExpandedFormation, TlsCertificate, WrittenJob, WrittenVolume};
 pub use host_timeouts::{EffectiveHostTimeouts, NewHostTimeout};
@@ -433,6 +433,11 @@ endpoints! {
     RESOURCE_OPERATIONS: get "/apps/:app/resource-operations", Needs::App(Role::AppAdmin), () => Vec<ResourceOperation>;
     /// Get one resource operation.
     RESOURCE_OPERATION: get "/apps/:app/resource-operations/:operation", Needs::App(Role::AppAdmin), () => ResourceOperation;
+
+    /// List an app's operations in progress, of every kind.
+    OPERATIONS: get "/apps/:app/operations", Needs::App(Role::AppRead), () => Vec<types::operation::Operation>;
+    /// Cancel an operation. It then undoes its steps.
+    OPERATION_CANCEL: delete "/apps/:app/operations/:operation", Needs::App(Role::AppAdmin), () => types::operation::Operation;
 
     /// List an app's volumes in Flynn's format. `/apps/:app/storage` has more detail.
     VOLUMES: get "/apps/:app/volumes", Needs::App(Role::AppRead), () => Vec<AppVolume>;

@@ -94,6 +94,8 @@ pub const RESOURCES: Table<Resource> = Table::new("objects/resources/");
 pub const IMPORTS: Table<crate::controller::ImportRecord> = Table::new("objects/imports/");
 /// Operations on resources, by app and ID.
 pub const RESOURCE_OPERATIONS: Table<OperationRecord> = Table::new("objects/resource-operations/");
+/// The restore in place that a datastore has not finished, by the datastore's id.
+pub const DATASTORE_RESTORES: Table<crate::controller::DatastoreRestore> = Table::new("objects/datastore-restores/");
 /// Additional network access of apps, by app id. Hosts follow this table.
 pub const APP_NETWORKS: Table<types::network::AppNetwork> = Table::new("objects/app-networks/");
 /// Log sinks, by id. Hosts watch this table.

@@ -497,8 +497,9 @@ pub fn engine_without_log(spec: &JobSpec) -> Option<&'static Engine> {
 pub fn lost_mount_message(spec: &JobSpec, name: &str, fate: &str) -> String {
     match engine_without_log(spec) {
         Some(engine) => alloc::format!(
-            "volume {name} {fate}; `slipway {} rollback --no-backup` restores the latest backup",
-            engine.command
+            "volume {name} {fate}; `slipway {} rollback --no-backup --app {}` restores the latest backup",
+            engine.command,
+            spec.app_name
         ),
         None if spec.platform == PlatformAccess::MemberApi => alloc::format!("volume {name} {fate}"),
         None => lost_volume_message(name, fate),

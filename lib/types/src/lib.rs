@@ -20,6 +20,7 @@ pub mod condition;
 pub mod dotenv;
 pub mod git_url;
 pub mod manifest;
+pub mod operation;
 pub mod preview;
 pub mod process;
 pub mod procfile;

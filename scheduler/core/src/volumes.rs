@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 
 use host_types::Fault;
-use host_types::cell::lost_mount_message;
+use host_types::cell::{engine_without_log, lost_mount_message};
 use host_types::job::{JobSpec, VolumeMount};
 
 use crate::cell::{Availability, ClaimEntry, HostIx};
@@ -32,6 +32,12 @@ fn blockage_of(draft: &Draft<'_>, spec: &JobSpec, mount: &VolumeMount) -> Option
         Some(Availability::Open | Availability::Draining) => return None,
     };
     let name = mount.volume.within(&spec.app);
+    if fault == Fault::VolumeElsewhere && engine_without_log(spec).is_some() {
+        let next = format!(
+            "if it is lost for good, `slipway host remove {host} --force` restores the latest backup elsewhere"
+        );
+        return Some(fault.stamp(&format!("volume {name} {fate}; {next}")));
+    }
     Some(fault.stamp(&lost_mount_message(spec, name, &fate)))
 }
 

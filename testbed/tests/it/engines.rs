@@ -152,11 +152,15 @@ fn lost_directory_waits_for_a_rollback(host: &mut Cluster, database: &Database) 
     host.power_cut(AfterCut::Remains);
     let _ = host.inside("rm", &["-r", &volume]).ok();
     host.boot();
-    testkit::wait_until("the blocked member", testbed::scenario::pg::PATIENCE, || {
-        host.slipway(&["status"]).stdout.contains("slipway redis rollback --no-backup").then_some(())
+    let advice = testkit::wait_until("the blocked member", testbed::scenario::pg::PATIENCE, || {
+        let status = host.slipway(&["status"]).stdout;
+        status
+            .split('`')
+            .find(|quoted| quoted.starts_with("slipway redis rollback --no-backup --app"))
+            .map(str::to_owned)
     });
+    let _ = host.slipway(&Vec::from_iter(advice.split(' ').skip(1).chain(["--yes"]))).ok();
     let redis = Server { host, command: "redis", name: "REDIS" };
-    redis.ok("db rollback --no-backup --yes");
     redis.wait_for("get last", "write");
 }
 

@@ -100,9 +100,19 @@ pub(super) fn moment(text: &str) -> Result<WallTime, ApiError> {
 }
 
 impl<'a> Chosen<'a> {
-    pub(super) fn find(context: &'a Context, kind: Kind, which: Which) -> Result<Chosen<'a>> {
+    pub(super) fn find(context: &'a Context, kind: Kind, mut which: Which) -> Result<Chosen<'a>> {
         let controller = context.controller()?;
-        let (app, name) = (context.app(&controller)?, kind.as_str());
+        let (mut app, name) = (context.app(&controller)?, kind.as_str());
+        // Conditions name a datastore by its own app.
+        if app.datastore() == Some(kind) {
+            let all = controller.call(&endpoints::ALL_RESOURCES, &[], &())?;
+            if let Some(user) =
+                all.iter().find(|one| one.id.as_str() == app.id.as_str()).and_then(|one| one.apps.first())
+            {
+                which.resource = Some(app.id.to_string());
+                app = controller.call(&endpoints::APP, &[user.as_str()], &())?;
+            }
+        }
         let providers = controller.call(&endpoints::PROVIDERS, &[], &())?;
         let provider = providers.into_iter().find(|one| one.built_in() == Some(kind)).ok_or_else(|| {
             ApiError::not_found("built-in provider", name).hint("upgrade the cluster to this version of Slipway")

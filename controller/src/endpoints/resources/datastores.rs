@@ -3,7 +3,7 @@
 pub(crate) mod postgres;
 
 use api::controller::{DatastoreChange, DatastoreStatus, HowToDeploy, LogMessage, Rows, Tool};
-use api::objects::{ACTIVE_DEPLOYMENTS, ARTIFACTS};
+use api::objects::{ACTIVE_DEPLOYMENTS, ARTIFACTS, RESOURCES};
 use rpc_server::serve::{Call, LineWriter};
 use types::access::Role;
 use types::app::{Artifact, Map, Release};
@@ -15,6 +15,7 @@ use crate::changes::datastores::{release, slots};
 use crate::changes::deployments::DeployRequest;
 use crate::changes::{self, resources};
 use crate::endpoints::jobs::logs;
+use crate::operations::datastore_restore;
 use crate::records::change::{Change, json, now_text};
 use crate::records::resources::datastores::{self, BACKUP_URL, running, view, want};
 use crate::records::state::Controller;
@@ -65,7 +66,7 @@ pub(crate) fn change(
         let mut wanted = view.wanted.clone();
         let request = |action| {
             is_idle(controller, &view)?;
-            Ok::<_, ApiError>(Some(Request { serial: view.wanted.request.map_or(1, |last| last.serial + 1), action }))
+            Ok::<_, ApiError>(Request { serial: view.wanted.request.map_or(1, |last| last.serial + 1), action })
         };
         match asked {
             DatastoreChange::Set(settings) => {
@@ -92,17 +93,21 @@ pub(crate) fn change(
             DatastoreChange::AddLogin { name, access } => postgres::add_login(call, &mut wanted, name, *access)?,
             DatastoreChange::RemoveLogin(name) => postgres::remove_login(&mut wanted, name)?,
             DatastoreChange::Switchover(seat) => {
-                wanted.request = request(Action::Switchover(successor(&view, *seat)?))?
+                wanted.request = Some(request(Action::Switchover(successor(&view, *seat)?))?)
             }
             DatastoreChange::Restore(at) => {
+                datastore_restore::check_reachable(controller, &view)?;
                 change = slots::accept_loss(&controller.store, &view, change)?;
-                wanted.request =
-                    request(Action::Renew(Source::Backup(Some(changes::datastores::moment("restore", at)?))))?
+                let restore =
+                    request(Action::Renew(Source::Backup(Some(changes::datastores::moment("restore", at)?))))?;
+                let apps = RESOURCES.get(&controller.store, &[id])?.map(|row| row.value.apps).unwrap_or_default();
+                change = datastore_restore::begin(change, &view, restore, &apps, &call.by().name);
+                wanted.request = Some(restore);
             }
             DatastoreChange::Upgrade if !view.is_settled() => {
                 return Err(datastores::not_now(&view, "does not have all of its members"));
             }
-            DatastoreChange::Upgrade => wanted.request = request(Action::Renew(Source::Upgrade))?,
+            DatastoreChange::Upgrade => wanted.request = Some(request(Action::Renew(Source::Upgrade))?),
             DatastoreChange::Abandon if view.serving().is_some() => {
                 return Err(datastores::not_now(&view, "accepts writes: nothing needs to be forced"));
             }

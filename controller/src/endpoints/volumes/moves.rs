@@ -2,7 +2,6 @@
 
 use api::cell::VOLUMES;
 use api::controller::{NewVolumeMove, VolumeMove};
-use api::objects::VOLUME_MOVES;
 use rpc_server::serve::Call;
 use store_client::table::Row;
 use types::app::App;
@@ -10,7 +9,6 @@ use types::{ApiError, Code, Fault, VolumeName};
 
 use super::storage::full;
 use crate::changes::volume_moves;
-use crate::records::change::Change;
 use crate::records::jobs::template;
 use crate::records::state::Controller;
 
@@ -72,11 +70,7 @@ pub(crate) fn cancel(controller: &Controller, call: &Call) -> Result<VolumeMove,
                 Fault::HostDraining.error(format!("volume {name} moves because {} is draining", row.value.from));
             return Err(error.hint(format!("`slipway host undrain {}` cancels the move", row.value.from)));
         }
-        let record = VolumeMove { cancelled: true, ..row.value };
-        let key = VOLUME_MOVES.key(&[&row.id]);
-        let change =
-            Change::new().with(|txn| VOLUME_MOVES.put_in(txn.if_unchanged(&key, row.revision), &[&row.id], &record));
-        Ok((change, record))
+        Ok(volume_moves::cancel(&row))
     })?;
     Ok(record)
 }

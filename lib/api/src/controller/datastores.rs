@@ -184,6 +184,19 @@ pub enum Tool {
     ClearTraces,
 }
 
+/// The stored record of a restore in place. The operation has the id of its datastore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatastoreRestore {
+    /// The apps that use the datastore.
+    pub apps: Vec<types::AppId>,
+    /// The request to its members.
+    pub request: types::datastore::Request,
+    /// The caller's name.
+    pub created_by: String,
+    /// The time by which a member must have begun, in Unix milliseconds.
+    pub deadline_ms: u64,
+}
+
 /// The output of a tool, as a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rows {
