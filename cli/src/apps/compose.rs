@@ -25,6 +25,7 @@ use self::request::Request;
 use crate::data::resource::operation::explain_old_controller;
 use crate::support::context::Context;
 use crate::support::failure::invalid;
+use crate::support::follow::Follower;
 use crate::support::input::confirm;
 use crate::support::term::{self, Format};
 
@@ -267,6 +268,8 @@ enum Outcome {
 }
 
 fn follow(controller: &Client, name: &str, request: &Request) -> Result<Outcome> {
+    let _follower =
+        Follower::new("the deployment continues; the same command follows it, and finishes the rest".to_owned());
     for event in controller.clone().timeout(None).lines(&endpoints::COMPOSE_UP, &[name], &[], &request.project)? {
         match event {
             Ok(ComposeEvent::Progress { service, text }) if !text.is_empty() => {

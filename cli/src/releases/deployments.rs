@@ -14,13 +14,11 @@ use types::{ApiError, Fault, ReleaseId};
 use crate::help::explain::advise;
 use crate::support::context::Context;
 use crate::support::failure::invalid;
+use crate::support::follow::Follower;
 use crate::support::term::{self, Format};
 
 /// The default canary steps.
 const CANARY: [Trial; 2] = [Trial { percent: 10, hold_s: 60 }, Trial { percent: 50, hold_s: 60 }];
-
-/// How long the controller may be away while a deployment is followed.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The characters of an id that are shown: enough to tell one of an app's from the others.
 const SHORT: usize = 8;
@@ -451,25 +449,21 @@ pub(crate) fn end(
 }
 
 pub(crate) fn follow(controller: &Client, app: &App, deployment: Deployment) -> Result<Deployment> {
+    let follower = Follower::new(format!(
+        "the deployment continues; `slipway deployments show {} --app {1}` shows it, and `slipway deployments abort --app {1}` aborts it",
+        short(&deployment),
+        app.name
+    ));
     let mut following = Following::new(controller, deployment);
-    let mut heard = os::clock::now();
     while !following.ended() {
-        match following.poll() {
-            Ok(news) => {
-                heard = os::clock::now();
-                news.into_iter().for_each(tell);
-            }
+        let news = follower.read(|| match following.poll() {
             Err(error) if error.is_not_found() => {
-                bail!(Fault::AppNotFound.error(format!("app {} was deleted while it was deployed", app.name)))
+                let deleted = format!("app {} was deleted while it was deployed", app.name);
+                Err(rpc::CallError::Refused(Fault::AppNotFound.error(deleted)))
             }
-            // A controller that is being replaced answers again shortly.
-            Err(_) if os::clock::now().since(heard) < SILENCE_MAX => os::clock::pause(Duration::from_millis(50)),
-            Err(error) => {
-                let id = short(following.deployment());
-                return Err(anyhow::Error::from(error)
-                    .context(format!("deployment {id} continues, but its progress cannot be read")));
-            }
-        }
+            polled => polled,
+        });
+        news?.into_iter().for_each(tell);
     }
     Ok(following.deployment().clone())
 }

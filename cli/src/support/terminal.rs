@@ -1,9 +1,37 @@
 //! Terminal modes and signals, on Unix and on Windows.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 #[cfg(unix)]
 pub(crate) use unix::{Mode, events};
 #[cfg(windows)]
 pub(crate) use windows::{Mode, events};
+
+/// Returns the last line of an interrupted command.
+type LastLine = Box<dyn Fn() -> String + Send>;
+
+/// Those of the [`Farewell`]s that exist, the outermost first.
+fn last_lines() -> MutexGuard<'static, Vec<LastLine>> {
+    static ALL: Mutex<Vec<LastLine>> = Mutex::new(Vec::new());
+    ALL.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// While it exists, SIGINT and SIGTERM print a line before they end the process. Not on Windows.
+pub(crate) struct Farewell(());
+
+/// The line of the outermost one is printed, since the others follow only parts of its work.
+pub(crate) fn on_interrupt(line: LastLine) -> Farewell {
+    last_lines().push(line);
+    #[cfg(unix)]
+    unix::watch_interrupts();
+    Farewell(())
+}
+
+impl Drop for Farewell {
+    fn drop(&mut self) {
+        last_lines().pop();
+    }
+}
 
 /// An event to forward to an attached job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,11 +45,40 @@ pub(crate) enum Event {
 #[cfg(unix)]
 mod unix {
     use std::io::{self, stdin};
+    use std::sync::Once;
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     use nix::sys::termios::{self, LocalFlags, SetArg, Termios};
     use signal_hook::consts::{SIGINT, SIGTERM, SIGWINCH};
 
     use super::Event;
+    use crate::support::term;
+
+    /// Whether the signals go to an attached job.
+    static IS_FORWARDING: AtomicBool = AtomicBool::new(false);
+
+    /// A handler cannot be removed again, so one thread ends the process for these signals from now on.
+    pub(super) fn watch_interrupts() {
+        static STARTED: Once = Once::new();
+        STARTED.call_once(|| {
+            let (started, is_ready) = std::sync::mpsc::sync_channel::<()>(0);
+            // Without the thread, the signals keep their default action.
+            let _ = os::thread::spawn("interrupts", move || {
+                let Ok(mut signals) = signal_hook::iterator::Signals::new([SIGINT, SIGTERM]) else { return };
+                drop(started);
+                for signal in signals.forever().filter(|_| !IS_FORWARDING.load(Ordering::SeqCst)) {
+                    // The lock is held to the end, so that the command does not go on to report a result.
+                    let all = super::last_lines();
+                    if let Some(line) = all.first() {
+                        term::passing_ends();
+                        term::note(&line());
+                    }
+                    let _ = signal_hook::low_level::emulate_default_handler(signal);
+                }
+            });
+            let _ = is_ready.recv();
+        });
+    }
 
     /// A changed terminal mode. Dropping it restores the previous one.
     pub(crate) struct Mode(Termios);
@@ -57,6 +114,7 @@ mod unix {
     pub(crate) fn events(is_raw: bool) -> io::Result<impl Iterator<Item = Event> + Send> {
         let wanted: &[i32] = if is_raw { &[SIGWINCH] } else { &[SIGINT, SIGTERM] };
         let mut signals = signal_hook::iterator::Signals::new(wanted)?;
+        IS_FORWARDING.fetch_or(!is_raw, Ordering::SeqCst);
         let event = |signal: i32| if signal == SIGWINCH { Event::Resize } else { Event::Signal(signal.unsigned_abs()) };
         Ok(std::iter::from_fn(move || signals.forever().next().map(event)))
     }

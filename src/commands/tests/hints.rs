@@ -13,10 +13,11 @@ const SKIPPED: [&str; 8] = ["target", "testbed", "xtask", "tests", "tests.rs", "
 const NO_COMMANDS: [&str; 1] = ["slipway key ring 1"];
 
 /// Format arguments that hold several words.
-const EXPANSIONS: [(&str, &str); 3] = [
+const EXPANSIONS: [(&str, &str); 4] = [
     ("`{again}", "`slipway deploy IMAGE"),
     ("`{retry}", "`slipway deploy IMAGE"),
     ("{ended} {target}", "TIME --app APP"),
+    ("info {target}", "info --app APP"),
 ];
 
 /// The values that are tried for a placeholder such as `NAME` or `{kind}`.

@@ -8,6 +8,7 @@ use rpc::Client;
 use types::Fault;
 use types::datastore::{Status, View};
 
+use crate::support::follow::Follower;
 use crate::support::term;
 
 /// How long it is followed while nothing changes and no copy is being made.
@@ -49,6 +50,7 @@ pub(super) fn failed(view: &View, why: &str) -> anyhow::Error {
 }
 
 pub(super) fn follow(
+    follower: &Follower,
     controller: &Client,
     path: &[&str],
     is_over: impl Fn(&DatastoreStatus) -> Result<bool>,
@@ -56,7 +58,7 @@ pub(super) fn follow(
     let start = os::clock::now();
     let mut last = (String::new(), start);
     loop {
-        let (status, now) = (controller.call(&endpoints::DATASTORE, path, &())?, os::clock::now());
+        let (status, now) = (follower.poll(|| controller.call(&endpoints::DATASTORE, path, &()))?, os::clock::now());
         let (view, took) = (&status.view, now.since(start));
         let line = Vec::from_iter(members(view).iter().map(|row| {
             format!("{} {}", row[0], row[if row[3] == "following" || row[3] == "serving" { 2 } else { 3 }])
@@ -76,7 +78,6 @@ pub(super) fn follow(
                     .error(format!("{} makes no progress, and keeps trying: {line}", view.wanted.name))
             );
         }
-        os::clock::pause((took / 40).clamp(Duration::from_millis(100), Duration::from_secs(1)));
     }
 }
 
@@ -90,5 +91,5 @@ pub(crate) fn await_first(controller: &Client, path: &[&str]) -> Result<()> {
         Some(broken) => Err(failed(view, broken.report.trouble.as_deref().unwrap_or_default())),
         None => Ok(view.serving().is_some()),
     };
-    follow(controller, path, serves).map(drop)
+    follow(&Follower::new("the datastore is still being created".to_owned()), controller, path, serves).map(drop)
 }

@@ -9,6 +9,7 @@ use types::datastore::Cause;
 use super::chosen::Chosen;
 use super::progress::{failed, follow, members, word};
 use crate::data::resource::path;
+use crate::support::follow::Follower;
 use crate::support::term::{self, Format};
 
 /// The controller builds the layer of a new version or extension before it answers.
@@ -19,28 +20,46 @@ impl Chosen<'_> {
     pub(super) fn change(&self, doing: &str, change: &DatastoreChange) -> Result<()> {
         let patient = self.controller.clone().timeout(Some(CHANGE_TIMEOUT));
         let begun = patient.call(&endpoints::DATASTORE_CHANGE, &path(&self.resource), change)?;
+        let follower = self.follower(change);
         term::step(doing);
         let restarts = begun.deployment.is_some_and(|deployment| !deployment.status.is_final());
-        let ended =
-            follow(&self.controller, &path(&self.resource), |DatastoreStatus { view, deployment, .. }| {
-                match (change, deployment) {
-                    (_, Some(deployment)) if restarts && !deployment.status.is_final() => Ok(false),
-                    (_, Some(types::app::Deployment { error: Some(why), .. })) if restarts => Err(failed(view, why)),
-                    (DatastoreChange::Set(settings), _) if settings.contains_key("history") => {
-                        Ok(view.serving().is_some())
+        let ended = follow(
+            &follower,
+            &self.controller,
+            &path(&self.resource),
+            |DatastoreStatus { view, deployment, .. }| match (change, deployment) {
+                (_, Some(deployment)) if restarts && !deployment.status.is_final() => Ok(false),
+                (_, Some(types::app::Deployment { error: Some(why), .. })) if restarts => Err(failed(view, why)),
+                (DatastoreChange::Set(settings), _) if settings.contains_key("history") => Ok(view.serving().is_some()),
+                (DatastoreChange::Set(settings), _) => Ok(!settings.contains_key("members") || view.is_settled()),
+                (DatastoreChange::Switchover(_) | DatastoreChange::Restore(_) | DatastoreChange::Upgrade, _) => {
+                    match view.state.as_ref().and_then(|state| state.refusal.as_ref()) {
+                        _ if view.open_request().is_some() => Ok(false),
+                        Some(why) => Err(failed(view, why)),
+                        None => Ok(view.serving().is_some()),
                     }
-                    (DatastoreChange::Set(settings), _) => Ok(!settings.contains_key("members") || view.is_settled()),
-                    (DatastoreChange::Switchover(_) | DatastoreChange::Restore(_) | DatastoreChange::Upgrade, _) => {
-                        match view.state.as_ref().and_then(|state| state.refusal.as_ref()) {
-                            _ if view.open_request().is_some() => Ok(false),
-                            Some(why) => Err(failed(view, why)),
-                            None => Ok(view.serving().is_some()),
-                        }
-                    }
-                    _ => Ok(view.serving().is_some()),
                 }
-            })?;
+                _ => Ok(view.serving().is_some()),
+            },
+        )?;
         if self.context.format == Format::Json { term::json(&ended) } else { Ok(()) }
+    }
+
+    /// A restore replaces data, so an interruption withdraws it unless it has begun.
+    fn follower(&self, change: &DatastoreChange) -> Follower {
+        let (command, target) = (self.kind.engine().command, self.target());
+        let sequel = format!("the change continues; `slipway {command} info {target}` shows its progress");
+        if !matches!(change, DatastoreChange::Restore(_)) {
+            return Follower::new(sequel);
+        }
+        let controller = self.controller.clone().timeout(Some(Duration::from_secs(5)));
+        let [app, id] = [self.app.id.to_string(), self.resource.id.to_string()];
+        Follower::withdrawing(sequel.clone(), move || {
+            match controller.call(&endpoints::OPERATION_CANCEL, &[&app, &id], &()) {
+                Ok(_) => "the restore was withdrawn before it began, and the data is unchanged".to_owned(),
+                Err(_) => sequel.clone(),
+            }
+        })
     }
 
     pub(super) fn tool(&self, tool: Tool) -> Result<Rows> {

@@ -1,7 +1,5 @@
 //! Starts an operation on a resource and shows its progress. The controller finishes it even if this command ends first.
 
-use std::time::Duration;
-
 use anyhow::Result;
 use api::controller::{self as endpoints, NewResourceOperation};
 use rpc::{CallError, Client};
@@ -13,10 +11,8 @@ use types::{Code, Fault};
 use crate::data::datastore::progress;
 use crate::releases::deployments::{self, DeployOptions};
 use crate::support::context::Context;
+use crate::support::follow::Follower;
 use crate::support::term;
-
-/// The time for which an unreachable controller is polled. One that is being replaced is back much sooner.
-const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 
 /// Explain a missing endpoint as a controller that is older than this command.
 pub(crate) fn explain_old_controller(error: CallError, command: &str) -> anyhow::Error {
@@ -53,7 +49,10 @@ pub(crate) fn follow(
     provider: &Provider,
     mut operation: ResourceOperation,
 ) -> Result<usize> {
-    let start = os::clock::now();
+    let follower = Follower::new(format!(
+        "the operation continues; `slipway info --app {}` shows it, and whether it can still be cancelled",
+        context.app_if_named().unwrap_or_else(|| operation.app.to_string())
+    ));
     let mut shows_members = operation.action == ResourceAction::Add && provider.built_in().is_some();
     let mut shown = 0;
     loop {
@@ -69,26 +68,10 @@ pub(crate) fn follow(
         if operation.phase.is_final() {
             break;
         }
-        let waited = os::clock::now().since(start);
-        os::clock::pause((waited / 40).clamp(Duration::from_millis(20), Duration::from_millis(500)));
-        operation = poll(controller, &operation)?;
+        let id = [operation.app.as_str(), &operation.id];
+        operation = follower.poll(|| controller.call(&endpoints::RESOURCE_OPERATION, &id, &()))?;
     }
     operation.error.map_or(Ok(shown), |error| Err(error.into()))
-}
-
-fn poll(controller: &Client, operation: &ResourceOperation) -> Result<ResourceOperation> {
-    let start = os::clock::now();
-    loop {
-        match controller.call(&endpoints::RESOURCE_OPERATION, &[operation.app.as_str(), &operation.id], &()) {
-            Ok(operation) => return Ok(operation),
-            Err(CallError::Refused(error)) if !error.retryable => return Err(error.into()),
-            Err(_) if os::clock::now().since(start) < UNREACHABLE_MAX => os::clock::pause(Duration::from_millis(200)),
-            Err(error) => {
-                let text = format!("operation {} continues, but its progress cannot be read", operation.id);
-                return Err(anyhow::Error::from(error).context(text));
-            }
-        }
-    }
 }
 
 fn show_deployment(context: &Context, controller: &Client, started: &OperationDeployment) -> Result<()> {

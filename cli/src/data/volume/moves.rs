@@ -12,14 +12,13 @@ use types::units::format_size;
 use types::{ApiError, Code};
 
 use crate::support::context::Context;
+use crate::support::follow::Follower;
 use crate::support::term::{self, Format};
-
-const POLL: Duration = Duration::from_millis(200);
 
 /// Interval between reports of the bytes copied.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Time for which a move may be delayed, or the controller unreachable, before the command stops waiting.
+/// Time for which a move may be delayed before the command stops waiting.
 const DELAY_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
@@ -47,7 +46,7 @@ pub(super) fn run(context: &Context, controller: &Client, app: &App, args: &Move
             &NewVolumeMove { host: args.host.clone().unwrap_or_default() },
         ),
     }?;
-    let record = if args.no_wait { started } else { follow(controller, &params, started)? };
+    let record = if args.no_wait { started } else { follow(controller, app, &params, started)? };
     let names = names(&record);
     let text = match (record.phase, &record.error) {
         (MovePhase::Failed, _) if args.cancel => format!("Cancelled the move; {names} stays on {}", record.from),
@@ -91,7 +90,9 @@ pub(super) fn progress(record: &VolumeMove) -> String {
 }
 
 /// Wait for a move to end, also across restarts of the controller.
-fn follow(controller: &Client, params: &[&str], mut record: VolumeMove) -> Result<VolumeMove> {
+fn follow(controller: &Client, app: &App, params: &[&str], mut record: VolumeMove) -> Result<VolumeMove> {
+    let cancel = format!("`slipway volume move {} --cancel --app {}` cancels it", params[1], app.name);
+    let follower = Follower::new(format!("the move continues; {cancel}"));
     let mut healthy_at = os::clock::now();
     let mut reported = None;
     let mut report_at = healthy_at;
@@ -103,25 +104,16 @@ fn follow(controller: &Client, params: &[&str], mut record: VolumeMove) -> Resul
             reported = state;
             report_at = now.after(PROGRESS_INTERVAL);
         }
-        os::clock::pause(POLL);
-        let delay = match controller.call(&endpoints::VOLUME_MOVE, params, &()) {
-            Ok(latest) if latest.id == record.id => {
-                record = latest;
-                record.error.clone().filter(|_| !record.phase.is_final())
-            }
-            Ok(_) => {
-                let error = ApiError::new(Code::Conflict, "the move has ended, and another has begun");
-                return Err(error.hint("`slipway volume` shows the volume's host").into());
-            }
-            Err(error) if error.is_retryable() => Some(error.into()),
-            Err(error) => return Err(error.into()),
-        };
-        match delay {
+        let latest = follower.poll(|| controller.call(&endpoints::VOLUME_MOVE, params, &()))?;
+        if latest.id != record.id {
+            let error = ApiError::new(Code::Conflict, "the move has ended, and another has begun");
+            return Err(error.hint("`slipway volume` shows the volume's host").into());
+        }
+        record = latest;
+        match record.error.clone().filter(|_| !record.phase.is_final()) {
             None => healthy_at = now,
             Some(error) if now.since(healthy_at) >= DELAY_MAX => {
-                let hint =
-                    format!("the move resumes by itself; `slipway volume move {} --cancel` cancels it", params[1]);
-                return Err(error.also(&hint).into());
+                return Err(error.also(&format!("the move resumes by itself; {cancel}")).into());
             }
             Some(_) => {}
         }
