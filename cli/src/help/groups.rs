@@ -4,9 +4,6 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
-/// The columns that help fills.
-const WIDTH: usize = 100;
-
 /// Each group with its commands, the most used first.
 const GROUPS: [(&str, &str); 9] = [
     ("Apps", "create apps info open env secrets rename delete undelete trash remote meta export import"),
@@ -23,6 +20,10 @@ const GROUPS: [(&str, &str); 9] = [
     ("Help", "help commands explain completions man version"),
 ];
 
+/// The commands of daily use, which are all that the top-level help names.
+const DAILY: &str = "create apps info open env delete deploy compose previews releases rollback restart ps log scale run exec \
+                     route resource pg volume dashboard login status doctor backups init help commands";
+
 /// The position of a command in help and docs; `None` for one that is in no group.
 #[must_use]
 pub fn position(name: &str) -> Option<usize> {
@@ -36,25 +37,21 @@ fn present(root: &Command) -> impl Iterator<Item = (&'static str, Vec<&'static s
     groups.filter(|(_, names)| !names.is_empty())
 }
 
-/// The names of the commands, by group.
+/// The names of the commands of daily use, by group.
 pub(crate) fn overview(root: &Command) -> String {
     let mut text = String::from("Commands:");
     for (title, names) in present(root) {
-        let mut line = format!("  {title:<9}");
-        for name in names {
-            if line.len() + name.len() >= WIDTH {
-                let _ = write!(text, "\n{line}");
-                line = " ".repeat(11);
-            }
-            let _ = write!(line, " {name}");
+        let daily = Vec::from_iter(names.into_iter().filter(|name| DAILY.split(' ').any(|daily| daily == *name)));
+        if !daily.is_empty() {
+            let _ = write!(text, "\n  {title:<9} {}", daily.join(" "));
         }
-        let _ = write!(text, "\n{line}");
     }
     text
 }
 
 /// Every command with its description, for `slipway commands`.
-pub(crate) fn listing(root: &Command) -> String {
+#[must_use]
+pub fn listing(root: &Command) -> String {
     let section = |(title, names): (&str, Vec<&str>)| {
         let about = |name: &str| Some(format!("\n  {name:<13}{}", root.find_subcommand(name)?.get_about()?));
         format!("{title}:{}", names.into_iter().filter_map(about).collect::<String>())

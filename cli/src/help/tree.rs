@@ -9,7 +9,7 @@ use crate::support::program::Program;
 const TEMPLATE: &str = "{about-with-newline}\n{before-help}{usage-heading} {usage}\n\n{all-args}{after-help}";
 
 /// The end of the top-level help.
-const MORE_HELP: &str = "`slipway commands` describes them all, and `slipway help COMMAND` one of them.
+const MORE_HELP: &str = "`slipway commands` describes these and all others, and `slipway help COMMAND` one of them.
 Common Heroku, Dokku and Fly spellings work too, such as config:set, ps:scale and logs --tail.
 ";
 

@@ -62,11 +62,13 @@ fn hidden_commands_are_never_suggested() {
 fn help_is_short_and_has_every_command_in_a_group() {
     let help = command().render_help().to_string();
     assert!(help.lines().count() <= 40, "{help}");
+    let listing = cli::help::groups::listing(&command());
     for shown in command().get_subcommands().filter(|command| !command.is_hide_set()) {
         let name = shown.get_name();
-        assert!(cli::help::groups::position(name).is_some(), "add {name} to a group in cli/src/help/groups.rs");
-        assert!(help.split_whitespace().any(|word| word == name), "{name}");
+        assert!(listing.contains(&format!("\n  {name} ")), "add {name} to a group in cli/src/help/groups.rs");
     }
+    let daily = help.split_once("Commands:").unwrap().1.split_once("Options:").unwrap().0.split_whitespace();
+    assert!((20..=30).contains(&daily.filter(|word| word.starts_with(char::is_lowercase)).count()), "{help}");
 }
 
 #[test]
