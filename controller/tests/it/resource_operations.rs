@@ -357,6 +357,58 @@ fn operation_is_refused_during_a_deployment() {
 }
 
 #[test]
+fn add_is_listed_and_undoes_itself_when_it_is_cancelled() {
+    let world = World::new();
+    let provider = Provider::start(&world);
+    world.blog(1);
+    let before = current(&world, "blog");
+    provider.hold(Some("create"));
+    let operation = start(&world.client, "blog", &add(Value::Null)).unwrap();
+    provider.wait_holding();
+    let reader = client(&world, Role::AppRead, &["blog"]);
+    let listed = reader.call(&endpoints::OPERATIONS, &["blog"], &()).unwrap();
+    assert!(matches!(listed.as_slice(), [one] if one.id == operation.id && one.kind == "resource" && one.can_cancel));
+    let path = ["blog", &operation.id[..8]];
+    assert_eq!(refusal(reader.call(&endpoints::OPERATION_CANCEL, &path, &())).code, Code::Forbidden);
+    world.client.call(&endpoints::OPERATION_CANCEL, &path, &()).unwrap();
+    provider.hold(None);
+    assert!(ended(&world.client, &operation).error.unwrap().message.contains("cancelled by"));
+    wait_until("the provider deletes it", LIMIT, || provider.logins().is_empty().then_some(()));
+    assert_eq!(current(&world, "blog").id, before.id);
+    assert_eq!(refusal(world.client.call(&endpoints::OPERATION_CANCEL, &path, &())).code, Code::NotFound);
+}
+
+#[test]
+fn controller_that_was_frozen_and_deposed_writes_nothing() {
+    let world = World::without_controller();
+    let leader = || api::cell::LEADERS.get(&world.store, &["deployer"]).unwrap().map(|row| row.value.job.to_string());
+    let frozen = world.process("h1-22222222-k0");
+    let provider = Provider::start(&world);
+    world.blog(1);
+    provider.hold(Some("create"));
+    let operation = start(&world.client, "blog", &add(Value::Null)).unwrap();
+    provider.wait_holding();
+    frozen.signal("STOP");
+    // The response waits for it, and nobody else leads, so every later write would be its own.
+    provider.hold(None);
+    wait_until("its lease expires", LIMIT, || leader().is_none().then_some(()));
+    let rival = api::cell::Leader { job: "h1-22222222-k1".parse().unwrap() };
+    let deposed_at = api::cell::LEADERS.put(&world.store, &["deployer"], &rival, None).unwrap();
+    frozen.signal("CONT");
+    let threads = format!("/proc/{}/task", frozen.id());
+    wait_until("its operation's thread ends", LIMIT, || {
+        let mut all = std::fs::read_dir(&threads).unwrap().flatten();
+        let name = |thread: std::fs::DirEntry| std::fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
+        all.all(|thread| name(thread) != "resource\n").then_some(())
+    });
+    let written = world.store.list("objects/").unwrap().records.into_iter().filter(|row| row.revision > deposed_at);
+    assert_eq!(Vec::from_iter(written.map(|row| row.key)), [""; 0]);
+    api::cell::LEADERS.delete(&world.store, &["deployer"]).unwrap();
+    assert_eq!(ended(&world.client, &operation).phase, OperationPhase::Complete);
+    assert_eq!(provider.logins(), [[1]]);
+}
+
+#[test]
 fn operations_finish_however_often_the_controller_is_killed() {
     let world = World::without_controller();
     let job = "h1-22222222-k0";
