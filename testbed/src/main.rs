@@ -44,6 +44,9 @@ cargo xtask testbed VERB
   preview-sequences [N] [--seed S]
                               N random sequences (200) of pushes, closes, reopens and stale webhooks with Gitea, while the controller
                               and the git receiver are killed: the right commits must run, and nothing may be left
+  model [SEEDS] [MOVES] [--seed S] [--shrink N]
+                              SEEDS random sequences (20) of MOVES commands and faults (60) on 3 hosts, compared with a model after
+                              each; a failure is shrunk with up to N replays (30)
   rollbacks [N]               N times (20) back and forth between two releases on 3 hosts: how soon all traffic has moved, with
                               the time of each step
   rollovers [N] [--seed S]    N deployments (50) of all strategies on 3 hosts, in each of which the acting controller, the scheduler
@@ -179,6 +182,7 @@ fn run() -> Result<()> {
         }
         Some("preview-sleep") => previews::sleepers(number(1, 50)),
         Some("preview-sequences") => previews::sequences::run(number(1, 200), seed(&args)?),
+        Some("model") => return model(&args, number(1, 20), number(2, 60)),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),
         Some("unfit" | "stalls") => return host_faults(&args, number(1, 20)),
@@ -466,6 +470,15 @@ fn soaked(args: &[String]) -> Result<()> {
         only,
     });
     println!("{report}");
+    Ok(())
+}
+
+fn model(args: &[String], seeds: u32, moves: u32) -> Result<()> {
+    let first = seed(args)?;
+    let replays = usize::try_from(number_flag(args, "--shrink")?.unwrap_or(30))?;
+    let report = testbed::model::run(first..first + u64::from(seeds), usize::try_from(moves)?, replays);
+    print!("{report}");
+    anyhow::ensure!(report.failures.is_empty(), "the cluster does not agree with the model");
     Ok(())
 }
 

@@ -35,6 +35,7 @@ mod journey;
 mod limits;
 mod manual;
 mod metrics;
+mod model;
 mod moving;
 mod network_policy;
 mod permissions;

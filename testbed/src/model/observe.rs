@@ -1,0 +1,201 @@
+//! Reads the cluster's state as a user would, and compares it with the model's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read as _;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use api::controller::{self as endpoints, BackupWork, BuildStatus};
+use api::objects;
+use rpc::Client;
+use store_client::StoreClient;
+use types::trash::{TrashKind, TrashState};
+
+use super::state::{Marks, State};
+use super::step::{PORT, SECRET};
+use super::{Rule, Violation};
+use crate::Cluster;
+use crate::cluster::HTTP_PORT;
+use crate::http::{Answer, Connection};
+
+/// The app of the Compose project's service.
+pub(super) const WRITER: &str = "project-writer";
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// An app's response at `/state`.
+#[derive(Debug, PartialEq, Eq, serde::Deserialize)]
+struct Served {
+    code: u32,
+    mark: u32,
+    files: Option<Marks>,
+    keys: Option<Marks>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Access {
+    links: BTreeSet<String>,
+    has_port: bool,
+    has_token: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct AppView {
+    /// Not read while a host is away.
+    served: Option<Served>,
+    access: Access,
+    domains: Vec<String>,
+    previews: usize,
+}
+
+/// The part of the state that users can see.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct View {
+    apps: BTreeMap<String, AppView>,
+    trash: BTreeSet<String>,
+}
+
+pub(super) fn get(host: &Cluster, app: &str, path: &str) -> Result<Answer> {
+    Ok(Connection::open(&host.net, HTTP_PORT, REQUEST_TIMEOUT)?.get(&format!("{app}.slipway.localhost"), path)?)
+}
+
+pub(super) fn store(host: &Cluster) -> StoreClient {
+    StoreClient::new(&api::paths::store_socket(&host.path("run")))
+}
+
+/// The apps that users have created, except for that of the Compose project.
+pub(super) fn apps(controller: &Client) -> Result<Vec<types::app::App>> {
+    let mut all = controller.call(&endpoints::APPS, &[], &())?;
+    all.retain(|app| {
+        !app.is_system() && app.datastore().is_none() && app.preview.is_none() && app.name.as_str() != WRITER
+    });
+    Ok(all)
+}
+
+impl View {
+    pub(super) fn expected(state: &State) -> View {
+        let name_of = |id: &u32| state.apps.iter().find(|(_, app)| app.id == *id).map(|(name, _)| (*name).to_owned());
+        let apps = state.apps.iter().map(|(name, app)| {
+            let served = Served { code: app.code, mark: app.mark, files: app.files.clone(), keys: app.keys.clone() };
+            let view = AppView {
+                served: Some(served).filter(|_| !state.is_host_away),
+                access: Access {
+                    links: app.links.iter().filter_map(name_of).collect(),
+                    has_port: app.has_port,
+                    has_token: app.has_token,
+                },
+                domains: Vec::from_iter(app.has_domain.then(|| app.domain())),
+                previews: app.has_preview.into(),
+            };
+            ((*name).to_owned(), view)
+        });
+        View { apps: apps.collect(), trash: state.trash.keys().map(|name| (*name).to_owned()).collect() }
+    }
+
+    pub(super) fn read(host: &Cluster, is_host_away: bool) -> Result<View> {
+        let (controller, store) = (host.controller(), store(host));
+        let all = apps(&controller)?;
+        let tokens = controller.call(&endpoints::TOKENS, &[], &())?;
+        let mut apps = BTreeMap::new();
+        for app in &all {
+            let id = [app.id.as_str()];
+            let served = (!is_host_away).then(|| {
+                let answer = get(host, app.name.as_str(), "/state")?;
+                ensure!(answer.status == 200, "{} answers {}: {}", app.name, answer.status, answer.body);
+                Ok(serde_json::from_str(&answer.body)?)
+            });
+            let links = api::cell::LINKS.get(&store, &id)?.map(|row| row.value).unwrap_or_default();
+            let network = objects::APP_NETWORKS.get(&store, &id)?.map(|row| row.value);
+            let domains = controller.call(&endpoints::ROUTES, &id, &())?.into_iter().map(|route| route.domain);
+            let view = AppView {
+                served: served.transpose()?,
+                access: Access {
+                    links: all
+                        .iter()
+                        .filter(|other| links.contains(&other.id))
+                        .map(|other| other.name.to_string())
+                        .collect(),
+                    has_port: serde_json::json!(network).to_string().contains(PORT),
+                    has_token: tokens.iter().any(|token| serde_json::json!(token).to_string().contains(id[0])),
+                },
+                domains: domains.filter(|domain| domain.ends_with(".example.test")).collect(),
+                previews: controller.call(&endpoints::PREVIEWS, &id, &())?.previews.len(),
+            };
+            apps.insert(app.name.to_string(), view);
+        }
+        let trash = controller.call(&endpoints::TRASH, &[], &())?.into_iter();
+        Ok(View { apps, trash: trash.filter(|entry| entry.kind == TrashKind::App).map(|entry| entry.name).collect() })
+    }
+
+    /// The violation by which this view differs from the expected one. `rule` is for a difference in one of the `named` apps.
+    pub(super) fn violation(&self, expected: &View, named: &[&str], rule: Rule) -> Violation {
+        let names = BTreeSet::from_iter(self.apps.keys().chain(expected.apps.keys()));
+        let pairs = names.into_iter().map(|name| (name, expected.apps.get(name), self.apps.get(name)));
+        let different = Vec::from_iter(pairs.filter(|(_, expected, found)| expected != found));
+        let rule = if different.iter().any(|(name, ..)| !named.contains(&name.as_str())) {
+            Rule::OnlyTheNamed
+        } else if different
+            .iter()
+            .any(|(_, one, other)| one.zip(*other).is_some_and(|(one, other)| one.access != other.access))
+        {
+            Rule::Access
+        } else {
+            rule
+        };
+        let apps = different
+            .iter()
+            .map(|(name, expected, found)| format!("{name}\n  expected {expected:?}\n  found    {found:?}"));
+        let trash = (self.trash != expected.trash)
+            .then(|| format!("trash: expected {:?}, found {:?}", expected.trash, self.trash));
+        Violation { rule, evidence: Vec::from_iter(apps.chain(trash)).join("\n") }
+    }
+}
+
+/// Work in progress that a listing shows: deployments, builds and operations. Scheduled backups change nothing, and do not count.
+pub(super) fn pending(host: &Cluster) -> Result<Vec<String>> {
+    let store = &store(host);
+    let mut found = Vec::new();
+    for prefix in [
+        objects::ACTIVE_DEPLOYMENTS.prefix(),
+        objects::QUEUED_DEPLOYMENTS.prefix(),
+        objects::DATASTORE_RESTORES.prefix(),
+    ] {
+        found.extend(store.list(prefix)?.records.into_iter().map(|record| record.key));
+    }
+    let mut add = |kind: &str, is_open: bool| found.extend(is_open.then(|| kind.to_owned()));
+    add("a build", objects::BUILDS.list(store, &[])?.0.iter().any(|row| row.value.status == BuildStatus::Running));
+    add(
+        "a resource",
+        objects::RESOURCE_OPERATIONS.list(store, &[])?.0.iter().any(|row| !row.value.operation.phase.is_final()),
+    );
+    add("a move", objects::VOLUME_MOVES.list(store, &[])?.0.iter().any(|row| !row.value.phase.is_final()));
+    add("the trash", objects::TRASH.list(store, &[])?.0.iter().any(|row| row.value.state != TrashState::Kept));
+    let mut backups = api::backup_tables::OPERATIONS.list(store, &[])?.0.into_iter().map(|row| row.value.operation);
+    let is_restore =
+        |work: &BackupWork| matches!(work, BackupWork::RestoreApp { .. } | BackupWork::RestoreVolume { .. });
+    add("a restore", backups.any(|one| one.ended_ms.is_none() && is_restore(&one.work)));
+    Ok(found)
+}
+
+/// Whether two jobs have had the volume of the Compose project. It fails until exactly one job is there, and answers.
+pub(super) fn has_had_two_writers(host: &Cluster) -> Result<bool> {
+    let jobs = host.controller().call_query(&endpoints::JOBS, &[WRITER], &[("ended", "no")], &())?;
+    ensure!(matches!(jobs.as_slice(), [only] if only.state == "up"), "the project has the jobs {jobs:?}");
+    let answer = get(host, WRITER, "/overlap")?;
+    ensure!(matches!(answer.status, 200 | 404), "the project answers {}", answer.status);
+    Ok(answer.status == 200)
+}
+
+/// A path at which a client finds the planted secret. Paths that it may not read have none.
+pub(super) fn leak(client: &Client, apps: impl Iterator<Item = &'static str>) -> Option<String> {
+    const PARTS: [&str; 9] =
+        ["", "/release", "/releases", "/deployments", "/builds", "/jobs", "/resources", "/connection", "/operations"];
+    let of_app =
+        |app| PARTS.map(|part| format!("/apps/{app}{part}")).into_iter().chain([format!("/events?app_id={app}")]);
+    apps.flat_map(of_app).find(|path| {
+        let mut body = String::new();
+        let response =
+            client.request(&http1::Method::Get, path, &[("Accept", "application/json")], rpc::client::Body::None);
+        response.is_ok_and(|mut response| response.read_to_string(&mut body).is_ok()) && body.contains(SECRET)
+    })
+}

@@ -1,0 +1,174 @@
+//! The reference model: the state that the cluster must be in after each step.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::step::{Disturbance, Move, Step};
+
+/// The marks that were written to a volume or a Redis.
+pub(super) type Marks = BTreeSet<u32>;
+
+/// An app. Its `id` stays with it under every name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct App {
+    pub(super) id: u32,
+    pub(super) code: u32,
+    /// The value of its variable `MARK`.
+    pub(super) mark: u32,
+    pub(super) files: Option<Marks>,
+    pub(super) keys: Option<Marks>,
+    /// The number of times that it was given a Redis.
+    redis_number: u32,
+    /// The mark and the contents of its last snapshot.
+    pub(super) snapshot: Option<(u32, Marks)>,
+    /// Whether the newest backup of its volume is that of the last `backups create`. A restored volume may get another.
+    has_volume_backup: bool,
+    pub(super) links: BTreeSet<u32>,
+    pub(super) has_port: bool,
+    pub(super) has_domain: bool,
+    pub(super) has_token: bool,
+    pub(super) has_preview: bool,
+}
+
+impl App {
+    pub(super) fn domain(&self) -> String {
+        format!("app{}.example.test", self.id)
+    }
+
+    /// Whether it has the volume and the Redis that it had as `earlier`.
+    fn has_storage_of(&self, earlier: &App) -> bool {
+        let storage = |app: &App| (app.files.is_some(), app.keys.is_some(), app.redis_number);
+        storage(self) == storage(earlier)
+    }
+}
+
+/// The whole cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct State {
+    pub(super) apps: BTreeMap<&'static str, App>,
+    pub(super) trash: BTreeMap<&'static str, App>,
+    /// The apps in the last backup, by id.
+    backup: BTreeMap<u32, App>,
+    pub(super) has_project: bool,
+    pub(super) is_host_away: bool,
+    pub(super) is_clock_ahead: bool,
+}
+
+fn need(condition: bool) -> Option<()> {
+    condition.then_some(())
+}
+
+fn flip(flag: &mut bool) {
+    *flag = !*flag;
+}
+
+impl State {
+    /// The state after a move, or `None` if the move does not fit this state.
+    #[must_use]
+    pub fn expect(&self, one: &Move) -> Option<State> {
+        let mut after = self.clone();
+        after.apply(one.step)?;
+        // Without a host, only commands that deploy nothing are sure to end.
+        let needs_no_job = matches!(
+            one.step,
+            Step::ToggleHost(_)
+                | Step::RollBackRedis(_)
+                | Step::ToggleLink(..)
+                | Step::TogglePort(_)
+                | Step::ToggleToken(_)
+        );
+        need(!self.is_host_away || (needs_no_job && one.disturbance == Disturbance::None))?;
+        if !one.is_permitted() {
+            return need(one.disturbance == Disturbance::None).map(|()| self.clone());
+        }
+        if one.disturbance == Disturbance::Undo {
+            // An undo must have something to bring back, and brings back no preview.
+            let has_preview = matches!(one.step, Step::Delete(name) if self.apps[name].has_preview);
+            return need(after != *self && !has_preview).map(|()| self.clone());
+        }
+        Some(after)
+    }
+
+    fn apply(&mut self, step: Step) -> Option<()> {
+        match step {
+            Step::Create(name, code) => {
+                need(self.apps.insert(name, App { id: code, code, ..App::default() }).is_none())?;
+            }
+            Step::Backup => {
+                need(!self.apps.is_empty())?;
+                self.apps.values_mut().for_each(|app| app.has_volume_backup = app.files.is_some());
+                self.trash.values_mut().for_each(|app| app.has_volume_backup = false);
+                self.backup = self.apps.values().map(|app| (app.id, app.clone())).collect();
+            }
+            Step::Rename(name, new) => {
+                need(!self.apps.contains_key(new))?;
+                let app = self.apps.remove(name)?;
+                self.apps.insert(new, app);
+            }
+            Step::Delete(name) => {
+                // The volume of a deleted app drops out of the backups, and gets a new one on its return.
+                let app = App { has_preview: false, has_volume_backup: false, ..self.apps.remove(name)? };
+                need(self.trash.insert(name, app).is_none())?;
+            }
+            Step::Undelete(name) => need(self.apps.insert(name, self.trash.remove(name)?).is_none())?,
+            Step::ComposeUp => self.has_project = true,
+            Step::KillWriter => need(self.has_project)?,
+            Step::Drain(_) => need(!self.apps.is_empty())?,
+            Step::ToggleHost(name) => {
+                need(self.apps.contains_key(name) && !self.is_clock_ahead)?;
+                flip(&mut self.is_host_away);
+            }
+            Step::ToggleClock => flip(&mut self.is_clock_ahead),
+            _ => {
+                let name = *step.names().first()?;
+                let mut app = self.apps.get(name)?.clone();
+                self.change_app(&mut app, step)?;
+                self.apps.insert(name, app);
+            }
+        }
+        Some(())
+    }
+
+    fn change_app(&self, app: &mut App, step: Step) -> Option<()> {
+        let saved = self.backup.get(&app.id);
+        let other = |name| self.apps.get(name).filter(|other| other.id != app.id);
+        match step {
+            Step::Write(_, mark) => {
+                need(app.files.is_some() || app.keys.is_some())?;
+                app.files.iter_mut().chain(&mut app.keys).for_each(|marks| marks.extend([mark]));
+            }
+            Step::AddVolume(_) => need(app.files.replace(Marks::new()).is_none())?,
+            Step::AddRedis(_) => {
+                need(app.keys.replace(Marks::new()).is_none())?;
+                app.redis_number += 1;
+            }
+            Step::RemoveRedis(_) => drop(app.keys.take()?),
+            Step::Push(_, code) => app.code = code,
+            Step::SetMark(_, mark) => app.mark = mark,
+            Step::Promote(_, from) => app.code = other(from).filter(|from| from.code != app.code)?.code,
+            Step::ToggleLink(_, to) => app.links = &app.links ^ &[other(to)?.id].into(),
+            Step::TogglePort(_) => flip(&mut app.has_port),
+            Step::ToggleDomain(_) => flip(&mut app.has_domain),
+            Step::ToggleToken(_) => flip(&mut app.has_token),
+            Step::TogglePreview(..) => flip(&mut app.has_preview),
+            Step::Snapshot(_, mark) => app.snapshot = Some((mark, app.files.clone()?)),
+            Step::RestoreSnapshot(_) => app.files = Some(app.snapshot.clone()?.1),
+            Step::RestoreVolume(_) => {
+                need(std::mem::take(&mut app.has_volume_backup))?;
+                app.files.clone_from(&saved?.files);
+            }
+            Step::MoveVolume(_) => need(app.files.is_some())?,
+            Step::RollBackRedis(_) => {
+                need(app.keys.is_some() && app.redis_number == saved?.redis_number)?;
+                app.keys = Some(saved?.keys.clone()?);
+            }
+            Step::RestoreApp(_) => {
+                let App { code, mark, files, keys, has_domain, .. } =
+                    saved.filter(|saved| app.has_storage_of(saved))?.clone();
+                let has_domain = has_domain || app.has_domain;
+                *app = App { code, mark, files, keys, has_domain, has_volume_backup: false, ..app.clone() };
+            }
+            _ => {}
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,351 @@
+//! The steps of a sequence, and the commands that each consists of.
+
+use stdx::Rng;
+
+use super::state::State;
+
+/// Few names, so that they are reused.
+const NAMES: [&str; 3] = ["shop", "blog", "wiki"];
+
+/// The value that `app-read` must never see.
+pub(super) const SECRET: &str = "planted0secret0value0123456789";
+
+/// The host port that apps are given.
+pub(super) const PORT: &str = "9555";
+
+type Name = &'static str;
+
+/// One thing that a user or the world does. A number is a mark, which no other step of the sequence has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Create an app, and push this code.
+    Create(Name, u32),
+    /// Have the app store a mark in its volume and its Redis.
+    Write(Name, u32),
+    /// Attach a volume.
+    AddVolume(Name),
+    /// Add a Redis.
+    AddRedis(Name),
+    /// Back up everything.
+    Backup,
+    /// Push this code.
+    Push(Name, u32),
+    /// Push code that cannot start.
+    PushBroken(Name, u32),
+    /// Set a variable.
+    SetMark(Name, u32),
+    /// Set a secret variable.
+    SetSecret(Name),
+    /// Connect a repository with a token in its URL, and disconnect it.
+    Connect(Name),
+    /// Rename the first app.
+    Rename(Name, Name),
+    /// Delete an app.
+    Delete(Name),
+    /// Bring a deleted app back.
+    Undelete(Name),
+    /// Give the first app the code of the second.
+    Promote(Name, Name),
+    /// Link the first app to the second, or remove that link.
+    ToggleLink(Name, Name),
+    /// Open a port of the hosts to the app, or close it.
+    TogglePort(Name),
+    /// Add the app's own domain, or remove it.
+    ToggleDomain(Name),
+    /// Create a token for the app, or revoke it.
+    ToggleToken(Name),
+    /// Push a branch with this code, or end its preview.
+    TogglePreview(Name, u32),
+    /// Take a snapshot of the volume.
+    Snapshot(Name, u32),
+    /// Restore the volume from its last snapshot.
+    RestoreSnapshot(Name),
+    /// Restore the volume from the last backup.
+    RestoreVolume(Name),
+    /// Move the volume to another host.
+    MoveVolume(Name),
+    /// Return the Redis to the last backup.
+    RollBackRedis(Name),
+    /// Remove the Redis.
+    RemoveRedis(Name),
+    /// Return the app to the last backup.
+    RestoreApp(Name),
+    /// Deploy the Compose project, or take it down and deploy it again at once.
+    ComposeUp,
+    /// Kill the job of the Compose project.
+    KillWriter,
+    /// Drain a host, and let it take jobs again.
+    Drain(usize),
+    /// Cut the power of the host with the app's Redis, or of another; or give it back.
+    ToggleHost(Name),
+    /// Put the clocks of the second and third host ahead, or correct them.
+    ToggleClock,
+}
+
+/// The role that a command runs with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Caller {
+    /// A token with `app-read` for all apps.
+    Reader,
+    /// A token with `app-deploy` for all apps.
+    Deployer,
+    /// A token with `app-admin` for all apps.
+    Admin,
+    /// Root on a host.
+    Root,
+}
+
+/// An event during or after a step's command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disturbance {
+    /// The command is left alone.
+    None,
+    /// Ctrl-C after so many milliseconds.
+    Interrupt(u64),
+    /// The leading controller is killed after so many milliseconds.
+    KillController(u64),
+    /// The undo that it prints is run.
+    Undo,
+}
+
+/// A step, with its circumstances.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The step.
+    pub step: Step,
+    /// Its caller.
+    pub caller: Caller,
+    /// An event during or after it.
+    pub disturbance: Disturbance,
+}
+
+impl From<Step> for Move {
+    fn from(step: Step) -> Move {
+        Move { step, caller: Caller::Root, disturbance: Disturbance::None }
+    }
+}
+
+/// A part of a step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    /// The arguments of `slipway`. `TIME` stands for the end of the last backup, `JOB` for the writer's job, and `HOST1` for a host.
+    Cli(String),
+    /// The same for a command that may fail.
+    Attempt(String),
+    Push {
+        app: Name,
+        branch: &'static str,
+        code: u32,
+        is_broken: bool,
+    },
+    Write(Name, u32),
+    /// Run the undo that the last command has printed.
+    Undo,
+    PowerOff(Name),
+    PowerOn,
+    /// Restart two daemons with a clock that is ahead by so many seconds.
+    SetClocks(i64),
+}
+
+impl Step {
+    /// The number of kinds, and of the first ones, which every sequence has.
+    pub(super) const KINDS: usize = 31;
+    pub(super) const BASIC_KINDS: usize = 5;
+
+    fn random(kind: usize, mark: u32, rng: &mut Rng) -> Step {
+        let [app, other] = [(); 2].map(|()| NAMES[rng.index(NAMES.len())]);
+        let all: [Step; Step::KINDS] = [
+            Step::Create(app, mark),
+            Step::Write(app, mark),
+            Step::AddVolume(app),
+            Step::AddRedis(app),
+            Step::Backup,
+            Step::Push(app, mark),
+            Step::PushBroken(app, mark),
+            Step::SetMark(app, mark),
+            Step::SetSecret(app),
+            Step::Connect(app),
+            Step::Rename(app, other),
+            Step::Delete(app),
+            Step::Undelete(app),
+            Step::Promote(app, other),
+            Step::ToggleLink(app, other),
+            Step::TogglePort(app),
+            Step::ToggleDomain(app),
+            Step::ToggleToken(app),
+            Step::TogglePreview(app, mark),
+            Step::Snapshot(app, mark),
+            Step::RestoreSnapshot(app),
+            Step::RestoreVolume(app),
+            Step::MoveVolume(app),
+            Step::RollBackRedis(app),
+            Step::RemoveRedis(app),
+            Step::RestoreApp(app),
+            Step::ComposeUp,
+            Step::KillWriter,
+            Step::Drain(1 + rng.index(2)),
+            Step::ToggleHost(app),
+            Step::ToggleClock,
+        ];
+        all[kind]
+    }
+
+    /// The apps that it names, and so may change.
+    pub(super) fn names(self) -> Vec<Name> {
+        use Step::*;
+        match self {
+            Rename(app, new) => vec![app, new],
+            Create(app, _)
+            | Write(app, _)
+            | Push(app, _)
+            | PushBroken(app, _)
+            | SetMark(app, _)
+            | TogglePreview(app, _)
+            | Snapshot(app, _)
+            | Promote(app, _)
+            | ToggleLink(app, _)
+            | AddVolume(app)
+            | AddRedis(app)
+            | SetSecret(app)
+            | Connect(app)
+            | Delete(app)
+            | Undelete(app)
+            | TogglePort(app)
+            | ToggleDomain(app)
+            | ToggleToken(app)
+            | RestoreSnapshot(app)
+            | RestoreVolume(app)
+            | MoveVolume(app)
+            | RollBackRedis(app)
+            | RemoveRedis(app)
+            | RestoreApp(app) => vec![app],
+            Backup | ComposeUp | KillWriter | Drain(_) | ToggleHost(_) | ToggleClock => Vec::new(),
+        }
+    }
+
+    /// The least role for a step that is one command, which can then also be disturbed. Root runs the others.
+    pub(super) fn role(self) -> Option<Caller> {
+        use Step::*;
+        match self {
+            SetMark(..) | Promote(..) | AddVolume(_) => Some(Caller::Deployer),
+            AddRedis(_) | Rename(..) | Delete(_) | Undelete(_) | ToggleLink(..) | ToggleDomain(_) | RemoveRedis(_)
+            | RollBackRedis(_) | MoveVolume(_) | RestoreVolume(_) => Some(Caller::Admin),
+            Push(..) | TogglePort(_) | RestoreApp(_) => Some(Caller::Root),
+            _ => None,
+        }
+    }
+
+    /// Whether it replaces or removes data, and so must print an undo.
+    pub(super) fn is_destructive(self) -> bool {
+        matches!(self, Step::Delete(_) | Step::RestoreSnapshot(_) | Step::RollBackRedis(_) | Step::RemoveRedis(_))
+    }
+}
+
+impl Move {
+    pub(super) fn random(kind: usize, mark: u32, rng: &mut Rng) -> Move {
+        let step = Step::random(kind, mark, rng);
+        let has_role = step.role().is_some() && !matches!(step, Step::Push(..));
+        let callers = [Caller::Reader, Caller::Deployer, Caller::Admin, Caller::Admin, Caller::Root, Caller::Root];
+        let caller = if has_role { callers[rng.index(callers.len())] } else { Caller::Root };
+        let disturbance = match rng.below(10) {
+            0 | 1 if step.role().is_some() => Disturbance::Interrupt(50 + rng.below(1_000)),
+            2 if step.role().is_some() => Disturbance::KillController(rng.below(600)),
+            3..7 if step.is_destructive() => Disturbance::Undo,
+            _ => Disturbance::None,
+        };
+        Move { step, caller, disturbance }
+    }
+
+    /// Whether its caller has the role for it.
+    pub(super) fn is_permitted(self) -> bool {
+        self.caller >= self.step.role().unwrap_or(Caller::Root)
+    }
+
+    /// Its parts, in a state that it fits.
+    pub(super) fn actions(self, state: &State) -> Vec<Action> {
+        use Step::*;
+        let name = self.step.names().first().copied().unwrap_or_default();
+        let app = state.apps.get(name).cloned().unwrap_or_default();
+        let cli = |words: &str| Action::Cli(format!("{words} --app {name}"));
+        let global = |words: &str| Action::Cli(words.to_owned());
+        let push = |branch, code, is_broken| Action::Push { app: name, branch, code, is_broken };
+        let toggle = |is_on: bool, on: &str, off: &str| vec![cli(if is_on { off } else { on })];
+        let mut actions = match self.step {
+            Create(_, code) => vec![global(&format!("create {name} --no-remote")), push("main", code, false)],
+            Write(_, mark) => vec![Action::Write(name, mark)],
+            AddVolume(_) => vec![cli("volume attach data web /data")],
+            AddRedis(_) => vec![cli("resource add redis")],
+            Backup => vec![global("backups create")],
+            Push(_, code) => vec![push("main", code, false)],
+            PushBroken(_, code) => vec![push("main", code, true)],
+            SetMark(_, mark) => vec![cli(&format!("env set MARK={mark}"))],
+            SetSecret(_) => vec![cli(&format!("env set KEY={SECRET}"))],
+            // The address is that of the job which polls it.
+            Connect(_) => ["repo connect http://SECRET@127.0.0.1:9/team/app.git", "repo disconnect"]
+                .map(|words| Action::Attempt(format!("{} --app {name}", words.replace("SECRET", SECRET))))
+                .into(),
+            Rename(_, new) => vec![cli(&format!("rename {new}"))],
+            Delete(_) => vec![global(&format!("delete {name} --yes"))],
+            Undelete(_) => vec![global(&format!("undelete {name}"))],
+            Promote(_, from) => vec![cli(&format!("promote --from {from} --yes"))],
+            ToggleLink(_, to) => {
+                toggle(app.links.contains(&state.apps[to].id), &format!("link add {to}"), &format!("link remove {to}"))
+            }
+            TogglePort(_) => toggle(app.has_port, &format!("network open {PORT}"), &format!("network close {PORT}")),
+            ToggleDomain(_) => {
+                let domain = app.domain();
+                toggle(app.has_domain, &format!("route add {domain}"), &format!("route remove {domain}"))
+            }
+            ToggleToken(_) if app.has_token => vec![global(&format!("token remove for-{}", app.id))],
+            ToggleToken(_) => vec![global(&format!("token create for-{} --role app-read --for {name}", app.id))],
+            TogglePreview(..) if app.has_preview => vec![cli("previews end try")],
+            TogglePreview(_, code) => vec![cli("previews on"), push("try", code, false)],
+            Snapshot(_, mark) => vec![cli(&format!("volume snapshot data s{mark}"))],
+            RestoreSnapshot(_) => {
+                let snapshot = app.snapshot.map_or(0, |(mark, _)| mark);
+                vec![cli("scale web=0"), cli(&format!("volume restore data@s{snapshot}"))]
+            }
+            RestoreVolume(_) => vec![cli("volume restore data --from-backup")],
+            MoveVolume(_) => vec![cli("volume move data")],
+            RollBackRedis(_) if state.is_host_away => vec![cli("redis rollback TIME --no-backup --yes")],
+            RollBackRedis(_) => vec![cli("redis rollback TIME --yes")],
+            RemoveRedis(_) => vec![cli("resource remove redis --yes")],
+            RestoreApp(_) => vec![cli("backups restore --at TIME --yes")],
+            ComposeUp if state.has_project => vec![global("compose down"), global("compose up")],
+            ComposeUp => vec![global("compose up")],
+            KillWriter => vec![global("kill JOB --app project-writer")],
+            Drain(host) => ["drain", "undrain"].map(|verb| global(&format!("host {verb} HOST{host}"))).into(),
+            ToggleHost(_) if state.is_host_away => vec![Action::PowerOn],
+            ToggleHost(app) => vec![Action::PowerOff(app)],
+            ToggleClock => vec![Action::SetClocks(if state.is_clock_ahead { 0 } else { 780 })],
+        };
+        actions.extend((self.disturbance == Disturbance::Undo && self.is_permitted()).then_some(Action::Undo));
+        actions.extend(matches!(self.step, RestoreSnapshot(_)).then(|| cli("scale web=1")));
+        actions
+    }
+
+    /// Its parts as a person would repeat them.
+    pub(super) fn lines(self, state: &State) -> Vec<String> {
+        let caller = if self.caller == Caller::Root { String::new() } else { format!("  # as {:?}", self.caller) };
+        let disturbance = match self.disturbance {
+            Disturbance::Interrupt(ms) => format!("  # Ctrl-C after {ms} ms"),
+            Disturbance::KillController(ms) => format!("  # the leading controller is killed after {ms} ms"),
+            Disturbance::None | Disturbance::Undo => String::new(),
+        };
+        let line = |action| match action {
+            Action::Cli(words) | Action::Attempt(words) => format!("slipway {words}"),
+            Action::Push { app, branch, code, is_broken } => {
+                format!(
+                    "git push {app} {branch}  # code {code}{}",
+                    if is_broken { ", with a syntax error" } else { "" }
+                )
+            }
+            Action::Write(app, mark) => format!("curl {app}/write/{mark}"),
+            Action::Undo => "(the printed undo)".to_owned(),
+            Action::PowerOff(app) => format!("(a host goes down: that of the Redis of {app}, unless it is the first)"),
+            Action::PowerOn => "(the host returns)".to_owned(),
+            Action::SetClocks(seconds) => format!("(the clocks of two hosts are {seconds} s ahead)"),
+        };
+        self.actions(state).into_iter().map(|action| line(action) + &caller + &disturbance).collect()
+    }
+}

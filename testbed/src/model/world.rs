@@ -1,0 +1,334 @@
+//! Runs sequences on a cluster of three hosts, and checks the rules after each move.
+
+mod terminal;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use api::controller as endpoints;
+use serde_json::json;
+use testkit::{TempDir, wait_for};
+
+use self::terminal::Terminal;
+use super::observe::{self, View, WRITER};
+use super::state::State;
+use super::step::{Action, Disturbance, Move, Step};
+use super::{Failure, Rule, Violation};
+use crate::cluster::Options;
+use crate::shell::Output;
+use crate::{Cluster, Hosts, images, say};
+
+/// The time in which a command must end, and the cluster must reach the expected state.
+const LIMIT: Duration = Duration::from_secs(120);
+
+/// The time after which a user gives up on a command while a host is away.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// The time for which a wrong state must last. Routers and jobs learn of a change a moment after its command has ended.
+const SETTLE_MAX: Duration = Duration::from_secs(30);
+
+const LAYERS: [&str; 6] = ["run", "git", "static", "python-3.13", "installer", "redis"];
+
+/// A cluster with scheduled backups, on which sequences run one after the other.
+#[derive(Debug)]
+pub struct World {
+    hosts: Hosts,
+    terminal: Terminal,
+    /// The place of the host that is switched off.
+    away: Option<usize>,
+    is_clock_ahead: bool,
+    /// The values of the placeholders in commands.
+    words: BTreeMap<String, String>,
+    /// The printed commands that were tried.
+    tried: BTreeSet<String>,
+    commands: usize,
+    _backups: TempDir,
+}
+
+fn broken(rule: Rule, evidence: &impl ToString) -> Violation {
+    Violation { rule, evidence: evidence.to_string() }
+}
+
+/// Repeat a check until it passes. Returns its last error otherwise.
+fn eventually<T>(limit: Duration, mut check: impl FnMut() -> Result<T>) -> Result<T, Violation> {
+    let mut last = String::new();
+    wait_for(limit, || check().map_err(|error| last = format!("{error:#}")).ok())
+        .ok_or_else(|| broken(Rule::Convergence, &last))
+}
+
+impl World {
+    /// # Panics
+    /// If the cluster does not come up.
+    #[must_use]
+    pub fn start() -> World {
+        let hosts = Hosts::start_with(&vec![Options { layers: Some(&LAYERS), ..Options::default() }; 3]);
+        let host = &hosts.hosts[0];
+        let backups = TempDir::new("model");
+        let _ = host.slipway(&["backups", "setup", backups.path().to_str().unwrap(), "--drill-every", "0"]).ok();
+        images::import(host, "box:1", &[images::busybox()], &json!({ "Cmd": ["/bin/sh"] }));
+        let names = api::cell::HOSTS.list(&observe::store(host), &[]).unwrap().0;
+        let words = names.into_iter().map(|row| (format!("HOST{}", hosts.place(&row.id)), row.id)).collect();
+        let terminal = Terminal::open(host);
+        World {
+            hosts,
+            terminal,
+            away: None,
+            is_clock_ahead: false,
+            words,
+            tried: BTreeSet::new(),
+            commands: 0,
+            _backups: backups,
+        }
+    }
+
+    /// Remove the cluster.
+    ///
+    /// # Panics
+    /// If a host keeps a deleted volume. Hosts remove those once a minute, so this is not checked after each sequence.
+    pub fn stop(mut self) {
+        let store = observe::store(self.host());
+        let is_removed =
+            || api::cell::VOLUMES.list(&store, &[]).ok()?.0.iter().all(|row| !row.value.unwanted).then_some(());
+        testkit::wait_until("the removal of deleted volumes", LIMIT * 2, is_removed);
+        self.hosts.purge();
+    }
+
+    /// The number of commands, requests and faults so far.
+    #[must_use]
+    pub fn commands(&self) -> usize {
+        self.commands
+    }
+
+    fn host(&self) -> &Cluster {
+        &self.hosts.hosts[0]
+    }
+
+    /// Run the moves that fit, end all faults, and remove everything that the moves have created.
+    ///
+    /// # Errors
+    /// The first rule that is broken.
+    pub fn play(&mut self, moves: &[Move]) -> Result<(), Failure> {
+        let mut state = State::default();
+        let mut played = Vec::new();
+        let mut run = |world: &mut World, one: Move, state: &mut State| {
+            let Some(after) = state.expect(&one) else { return Ok(()) };
+            played.push(one);
+            one.lines(state).iter().for_each(|line| say(line));
+            world.take(one, state, after).map(|after| *state = after)
+        };
+        let mut outcome = moves.iter().try_for_each(|one| run(self, *one, &mut state));
+        if let Some(name) = state.apps.keys().next().copied().filter(|_| state.is_host_away) {
+            outcome = outcome.and_then(|()| run(self, Step::ToggleHost(name).into(), &mut state));
+        }
+        let cleared = self.clear();
+        outcome.and(cleared).map_err(|violation| Failure { moves: played, violation })
+    }
+
+    /// Carry out a move, and check the rules. Returns the state that the cluster is then in.
+    fn take(&mut self, one: Move, before: &State, after: State) -> Result<State, Violation> {
+        let actions = one.actions(before);
+        let is_disturbed = matches!(one.disturbance, Disturbance::Interrupt(_) | Disturbance::KillController(_));
+        let mut printed = String::new();
+        for action in &actions {
+            let Some(mut output) = self.act(action, one, &printed)? else { continue };
+            if is_disturbed && output.code != 0 && self.settle(one, &[before, &after])? == 0 {
+                // It had no effect, so the user runs it again.
+                output = self.act(action, Move { disturbance: Disturbance::None, ..one }, "")?.unwrap();
+            }
+            printed = format!("{}{}", output.stdout, output.stderr);
+            let must_fail = !one.is_permitted() || matches!(one.step, Step::PushBroken(..));
+            match action {
+                _ if must_fail && output.code == 0 => {
+                    return Err(broken(if one.is_permitted() { Rule::ExitStatus } else { Rule::Access }, &output));
+                }
+                _ if must_fail || output.code == 0 || is_disturbed => {}
+                Action::Attempt(_) => {}
+                Action::Undo => return Err(broken(Rule::Undo, &output)),
+                // It says so if it goes on.
+                _ if before.is_host_away && printed.contains("continues;") => {}
+                _ if before.is_host_away => return self.check(one, before, &printed).map(|()| before.clone()),
+                _ => return Err(broken(Rule::Convergence, &output)),
+            }
+        }
+        if one.step == Step::Backup {
+            self.words.insert("TIME".to_owned(), os::clock::wall().to_string());
+        }
+        let checked = self.check(one, &after, &printed);
+        checked
+            .map(|()| after)
+            .map_err(|one| Violation { evidence: format!("{}\nafter this output:\n{printed}", one.evidence), ..one })
+    }
+
+    /// Returns the output of an action that has any.
+    fn act(&mut self, action: &Action, one: Move, printed: &str) -> Result<Option<Output>, Violation> {
+        self.commands += 1;
+        let limit = if self.away.is_some() { PATIENCE } else { LIMIT };
+        match action {
+            Action::Cli(words) | Action::Attempt(words) => {
+                if one.step == Step::KillWriter {
+                    let jobs = || {
+                        Ok(self.host().controller().call_query(&endpoints::JOBS, &[WRITER], &[("ended", "no")], &())?)
+                    };
+                    self.words.insert("JOB".to_owned(), eventually(LIMIT, jobs)?[0].id.to_string());
+                }
+                let words =
+                    Vec::from_iter(words.split(' ').map(|word| self.words.get(word).map_or(word, String::as_str)));
+                return Ok(Some(self.terminal.slipway(self.host(), one, &words, limit)));
+            }
+            Action::Push { app, branch, code, is_broken } => {
+                let source = format!("CODE = {code}{}\n", if *is_broken { " +" } else { "" });
+                return Ok(Some(self.terminal.push(self.host(), one, (app, branch), &source, limit)));
+            }
+            Action::Undo => {
+                let undo =
+                    terminal::undo(printed).ok_or_else(|| broken(Rule::Undo, &format!("no undo in:\n{printed}")))?;
+                return Ok(Some(self.terminal.slipway(self.host(), one, &undo, limit)));
+            }
+            Action::Write(app, mark) => eventually(SETTLE_MAX, || {
+                let answer = observe::get(self.host(), app, &format!("/write/{mark}"))?;
+                ensure!(answer.status == 200, "{app} answers {}: {}", answer.status, answer.body);
+                Ok(())
+            })?,
+            Action::PowerOff(app) => self.power_off(app)?,
+            Action::PowerOn => self.power_on()?,
+            Action::SetClocks(seconds) => self.set_clocks(*seconds)?,
+        }
+        Ok(None)
+    }
+
+    /// Wait until nothing is pending and the cluster is in one of these states. Returns its index.
+    fn settle(&self, one: Move, states: &[&State]) -> Result<usize, Violation> {
+        eventually(LIMIT, || {
+            let pending = observe::pending(self.host())?;
+            ensure!(pending.is_empty(), "still pending: {pending:?}");
+            Ok(())
+        })?;
+        let mut deadline = None;
+        let expected = Vec::from_iter(states.iter().map(|state| View::expected(state)));
+        let rule = if one.disturbance == Disturbance::Undo { Rule::Undo } else { Rule::ExitStatus };
+        eventually(LIMIT, || {
+            let found = View::read(self.host(), self.away.is_some())?;
+            let now = os::clock::now();
+            match expected.iter().position(|view| *view == found) {
+                Some(index) => Ok(Ok(index)),
+                None if now < *deadline.get_or_insert(now.after(SETTLE_MAX)) => anyhow::bail!("not settled"),
+                None => Ok(Err(found.violation(expected.last().unwrap(), &Self::named(one, states[0]), rule))),
+            }
+        })?
+    }
+
+    /// The apps that a move may change. When a host returns, any change is a late effect of an earlier command.
+    fn named(one: Move, state: &State) -> Vec<&'static str> {
+        if matches!(one.step, Step::ToggleHost(_)) { state.apps.keys().copied().collect() } else { one.step.names() }
+    }
+
+    fn check(&mut self, one: Move, state: &State, printed: &str) -> Result<(), Violation> {
+        self.settle(one, &[state])?;
+        if state.has_project && !state.is_host_away && eventually(LIMIT, || observe::has_had_two_writers(self.host()))?
+        {
+            return Err(broken(Rule::OneWriter, &"a job of the project started before the previous one had exited"));
+        }
+        let named = one.step.names().into_iter().filter(|name| state.apps.contains_key(name));
+        if let Some(path) = observe::leak(&self.terminal.reader(self.host()), named.clone()) {
+            return Err(broken(Rule::Access, &format!("app-read finds the secret at {path}")));
+        }
+        for words in terminal::next_steps(printed) {
+            if self.tried.insert(words.join(" ")) {
+                let output = self.terminal.try_next_step(self.host(), named.clone().next(), &words);
+                if output.code != 0 {
+                    return Err(broken(Rule::NextStep, &output));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn await_platform(&self) -> Result<(), Violation> {
+        let mut running = self.hosts.hosts.iter().enumerate().filter(|(place, _)| self.away != Some(*place));
+        let failed =
+            running.find_map(|(_, host)| Some(host.slipway(&["host", "start", "--wait"])).filter(|out| out.code != 0));
+        failed.map_or(Ok(()), |output| Err(broken(Rule::Convergence, &output)))
+    }
+
+    fn power_off(&mut self, app: &str) -> Result<(), Violation> {
+        let store = observe::store(self.host());
+        let holder = eventually(LIMIT, || {
+            let resource = self.host().controller().call(&endpoints::RESOURCES, &[app], &())?.pop();
+            let view = resource.map(|one| api::datastore::view(&store, one.id.as_str())).transpose()?.flatten();
+            Ok(view.and_then(|mut view| Some(self.hosts.place(view.wanted.seats.pop_first()?.1.host.as_str()))))
+        })?;
+        let place = holder.unwrap_or(0).max(1);
+        self.hosts.power_off(place);
+        self.away = Some(place);
+        eventually(LIMIT, || {
+            ensure!(api::cell::PRESENCE.list(&store, &[])?.0.len() == 2, "the host is still listed as up");
+            Ok(())
+        })?;
+        self.await_platform()
+    }
+
+    fn power_on(&mut self) -> Result<(), Violation> {
+        let Some(place) = self.away.take() else { return Ok(()) };
+        self.hosts.hosts[place].boot();
+        self.await_platform()
+    }
+
+    fn set_clocks(&mut self, seconds: i64) -> Result<(), Violation> {
+        self.is_clock_ahead = seconds != 0;
+        for place in 1..self.hosts.hosts.len() {
+            self.hosts.hosts[place].kill_daemon();
+            self.hosts.hosts[place].boot_at(seconds);
+            self.await_platform()?;
+        }
+        Ok(())
+    }
+
+    /// End all faults and remove everything. No job or volume of an app may stay, and `doctor` must then pass.
+    fn clear(&mut self) -> Result<(), Violation> {
+        self.power_on()?;
+        if self.is_clock_ahead {
+            self.set_clocks(0)?;
+        }
+        let host = self.host();
+        let store = observe::store(host);
+        eventually(LIMIT, || {
+            let controller = host.controller();
+            for app in observe::apps(&controller)?.iter().map(|app| app.name.as_str()).chain([WRITER]) {
+                let _ = controller.call_query(&endpoints::APP_DELETE, &[app], &[("purge", "1")], &());
+            }
+            for entry in controller.call(&endpoints::TRASH, &[], &())? {
+                let _ = host.slipway(&["trash", "purge", &entry.id, "--yes"]);
+            }
+            for token in
+                controller.call(&endpoints::TOKENS, &[], &())?.iter().filter(|token| token.name.starts_with("for-"))
+            {
+                controller.call(&endpoints::TOKEN_DELETE, &[&token.name], &())?;
+            }
+            let (system, others): (Vec<_>, Vec<_>) =
+                api::objects::APPS.list(&store, &[])?.0.into_iter().partition(|row| row.value.is_system());
+            let is_of_platform = |id: &str| system.iter().any(|row| id.starts_with(&row.id));
+            let claims = api::cell::CLAIMS
+                .list(&store, &[])?
+                .0
+                .into_iter()
+                .filter(|row| !is_of_platform(row.value.spec.app.as_str()));
+            let volumes = api::cell::VOLUMES
+                .list(&store, &[])?
+                .0
+                .into_iter()
+                .filter(|row| !is_of_platform(&row.id) && !row.value.unwanted);
+            let trash = api::objects::TRASH.list(&store, &[])?.0.into_iter().map(|row| row.id);
+            let left =
+                others.into_iter().map(|row| row.id).chain(claims.map(|row| row.id)).chain(volumes.map(|row| row.id));
+            let left = Vec::from_iter(left.chain(trash));
+            ensure!(left.is_empty(), "left over: {left:?}");
+            Ok(())
+        })?;
+        eventually(LIMIT, || {
+            let doctor = self.terminal.slipway(host, Move::from(Step::Backup), &["doctor"], LIMIT);
+            ensure!(doctor.code == 0, "{doctor}");
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,166 @@
+//! A user's working directory and tokens, and the commands that the user reads in the output.
+
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+
+use super::super::step::{Caller, Disturbance, Move};
+use crate::Cluster;
+use crate::shell::{self, Output};
+
+/// Commands that change nothing, without their flags. Of any other printed command, only the syntax is checked.
+const LISTINGS: [&str; 13] = [
+    "info",
+    "ps",
+    "log",
+    "apps",
+    "trash",
+    "volume",
+    "releases",
+    "deployments",
+    "deployments show",
+    "backups list",
+    "redis info",
+    "previews",
+    "whoami",
+];
+
+/// The time for which a command may go on after Ctrl-C.
+const EXIT_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(super) struct Terminal {
+    /// A repository with the app and the Compose file.
+    dir: PathBuf,
+    /// The variables that log in as each [`Caller`] below root.
+    logins: Vec<[(&'static str, String); 3]>,
+}
+
+impl Terminal {
+    pub(super) fn open(host: &Cluster) -> Terminal {
+        let dir = host.path("model");
+        let from = shell::root().join("testbed/tests/apps/model");
+        let _ = shell::sh("cp", &["-r", from.to_str().unwrap(), dir.to_str().unwrap()]).ok();
+        let logins = ["app-read", "app-deploy", "app-admin"].map(|role| {
+            let made = host.json(&["token", "create", role, "--role", role]);
+            let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
+            [
+                ("SLIPWAY_API_ADDRESS", text(&made["address"])),
+                ("SLIPWAY_API_PIN", text(&made["pin"])),
+                ("SLIPWAY_API_TOKEN", text(&made["token"]["secret"])),
+            ]
+        });
+        let terminal = Terminal { dir, logins: logins.into() };
+        let _ =
+            shell::run(terminal.command(host, "git".as_ref()).args(["init", "--quiet", "--initial-branch=main"])).ok();
+        terminal
+    }
+
+    fn command(&self, host: &Cluster, program: &Path) -> Command {
+        let mut command = host.command(program);
+        command.current_dir(&self.dir);
+        command
+    }
+
+    /// The API as `app-read` sees it.
+    pub(super) fn reader(&self, host: &Cluster) -> rpc::Client {
+        let [.., (_, token)] = &self.logins[Caller::Reader as usize];
+        rpc::Client::service(&host.path("run"), api::controller::OUTSIDE)
+            .header("Authorization", format!("Bearer {token}"))
+    }
+
+    pub(super) fn slipway(&self, host: &Cluster, one: Move, words: &[&str], limit: Duration) -> Output {
+        let mut command = self.command(host, &host.binary());
+        command.args(words).envs(self.logins.get(one.caller as usize).into_iter().flatten().cloned());
+        run(host, command, one.disturbance, limit)
+    }
+
+    /// Commit `source` as the app's `version.py`, and push it.
+    pub(super) fn push(
+        &self,
+        host: &Cluster,
+        one: Move,
+        (app, branch): (&str, &str),
+        source: &str,
+        limit: Duration,
+    ) -> Output {
+        fs::write(self.dir.join("version.py"), source).unwrap();
+        let script = r#"git add --all; git -c user.name=testbed -c user.email=testbed@localhost commit -qm change --allow-empty
+            git remote remove slipway 2>/dev/null || true
+            "$0" remote "$1" >/dev/null 2>&1; url=$(git remote get-url slipway); git remote remove slipway
+            exec git push --force "$url" "HEAD:refs/heads/$2""#;
+        let mut command = self.command(host, "sh".as_ref());
+        command.args(["-ec", script]).arg(host.binary()).args([app, branch]);
+        run(host, command, one.disturbance, limit)
+    }
+
+    /// Run a printed listing, in the app's repository if there is an app. Only check the syntax of any other command.
+    pub(super) fn try_next_step(&self, host: &Cluster, app: Option<&str>, words: &[&str]) -> Output {
+        let name = Vec::from_iter(words.iter().copied().take_while(|word| !word.starts_with('-'))).join(" ");
+        let is_listing = LISTINGS.contains(&name.as_str()) && app.is_some();
+        let mut command = self.command(host, &host.binary());
+        command.args(words).args((!is_listing).then_some("--help")).envs(app.map(|app| ("SLIPWAY_APP", app)));
+        run(host, command, Disturbance::None, EXIT_MAX)
+    }
+}
+
+/// Run a command in a process group of its own. It gets a Ctrl-C when its time is over.
+fn run(host: &Cluster, mut command: Command, disturbance: Disturbance, limit: Duration) -> Output {
+    let path = host.path("model.out");
+    let out = File::create(&path).unwrap();
+    let start = os::clock::now();
+    let mut child =
+        command.stdin(Stdio::null()).stdout(out.try_clone().unwrap()).stderr(out).process_group(0).spawn().unwrap();
+    let group = Pid::from_raw(child.id().cast_signed());
+    let mut wait = |limit| os::clock::wait_for(limit, || child.try_wait().unwrap());
+    let mut status = match disturbance {
+        Disturbance::Interrupt(ms) => wait(Duration::from_millis(ms)),
+        Disturbance::KillController(ms) => wait(Duration::from_millis(ms)).or_else(|| {
+            kill_leader(host);
+            wait(limit)
+        }),
+        Disturbance::None | Disturbance::Undo => wait(limit),
+    };
+    for signal in [Signal::SIGINT, Signal::SIGKILL] {
+        if status.is_none() {
+            let _ = killpg(group, signal);
+            status = wait(EXIT_MAX);
+            // `nsenter` ends before the command has printed its last line.
+            os::clock::wait_for(EXIT_MAX, || killpg(group, None).err());
+        }
+    }
+    let _ = child.wait();
+    let words =
+        Vec::from_iter(command.get_args().skip_while(|word| *word != "--").skip(2).map(|word| word.to_string_lossy()));
+    Output {
+        command: words.join(" "),
+        code: status.and_then(|status| status.code()).unwrap_or(-1),
+        stdout: String::new(),
+        stderr: fs::read_to_string(path).unwrap(),
+        took: os::clock::now().since(start),
+    }
+}
+
+/// Kill the controller that leads, without a drain.
+fn kill_leader(host: &Cluster) {
+    if let Ok(Some(row)) = api::cell::LEADERS.get(&crate::model::observe::store(host), &["deployer"]) {
+        let _ = host.slipway(&["kill", "--now", "--app", "controller", row.value.job.as_str()]);
+    }
+}
+
+/// The arguments of the undo in a command's output.
+pub(super) fn undo(printed: &str) -> Option<Vec<&str>> {
+    printed.lines().find_map(|line| Some(line.split_once("undo: slipway ")?.1.split(' ').collect()))
+}
+
+/// The arguments of the quoted commands in an output that have no placeholder.
+pub(super) fn next_steps(printed: &str) -> Vec<Vec<&str>> {
+    let is_concrete = |text: &&str| !text.contains(|c: char| c.is_ascii_uppercase() || "<>|'\"\n".contains(c));
+    let quoted = printed.split('`').skip(1).step_by(2).filter_map(|text| text.strip_prefix("slipway "));
+    quoted.filter(is_concrete).map(|text| text.split(' ').collect()).collect()
+}

@@ -1,0 +1,67 @@
+//! The whole product against its model: random sequences, and those that a release has failed.
+
+use testbed::model::Step::*;
+use testbed::model::{self, Disturbance, Move, Step, World};
+
+fn undone(step: Step) -> Move {
+    Move { disturbance: Disturbance::Undo, ..step.into() }
+}
+
+fn play(sequences: &[Vec<Move>]) {
+    let mut world = World::start();
+    let mut failures = String::new();
+    for moves in sequences {
+        let mut state = model::State::default();
+        for one in moves {
+            state = state.expect(one).unwrap_or_else(|| panic!("{one:?} would be skipped"));
+        }
+        failures.extend(world.play(moves).err().map(|failure| failure.to_string()));
+    }
+    world.stop();
+    assert!(failures.is_empty(), "{failures}");
+}
+
+fn plain(steps: &[Step]) -> Vec<Move> {
+    steps.iter().copied().map(Move::from).collect()
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_agrees_with_the_model_after_random_commands() {
+    let report = model::run(1..2, 30, 0);
+    assert!(report.failures.is_empty() && report.commands >= 30, "{report}");
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_commands_change_only_what_they_name_and_can_be_undone() {
+    let withdrawn = [ToggleLink("blog", "shop"), TogglePort("blog")];
+    let swapped = [Rename("shop", "wiki"), Rename("blog", "shop"), SetMark("wiki", 3), SetMark("shop", 4)];
+    let restores = [RestoreApp("shop"), RestoreApp("wiki"), Connect("wiki")];
+    let names =
+        [&[Create("shop", 1), Create("blog", 2)][..], &withdrawn, &[Backup], &withdrawn, &swapped, &restores].concat();
+    let mut data =
+        plain(&[Create("shop", 1), AddVolume("shop"), Write("shop", 2), Snapshot("shop", 3), Write("shop", 4)]);
+    data.push(undone(RestoreSnapshot("shop")));
+    play(&[plain(&names), data, plain(&[ComposeUp, ComposeUp, KillWriter])]);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_loses_nothing_to_a_wrong_clock_or_an_abandoned_rollback() {
+    // Of two apps, at least one has its data on a host that the faults can reach.
+    let apps = ["shop", "blog"];
+    let each = |step: fn(&'static str) -> Step| apps.map(step).to_vec();
+    let created = vec![Create("shop", 1), Create("blog", 2)];
+    let clock = [
+        created.clone(),
+        each(AddVolume),
+        vec![Drain(1), MoveVolume("shop"), ToggleClock, Backup, ToggleClock],
+        each(|app| Write(app, 3)),
+        vec![Backup],
+        each(RestoreVolume),
+    ];
+    let abandon = |app| vec![ToggleHost(app), RollBackRedis(app), ToggleHost(app)];
+    let rollback = [created, each(AddRedis), vec![Backup], each(|app| Write(app, 3)), abandon("shop"), abandon("blog")];
+    play(&[plain(&clock.concat()), plain(&rollback.concat())]);
+}
