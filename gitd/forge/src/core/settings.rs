@@ -61,14 +61,18 @@ pub(crate) fn apply(old: &ConnectionRecord, change: &ConnectionChange) -> Result
     {
         new.token = None;
         // A name that went with a token is no token itself.
-        new.user.take_if(|user| change.token.is_none() || old.token.as_ref().is_none_or(|token| token == user));
+        new.user.take_if(|user| old.token.as_ref().is_none_or(|token| token == user));
     }
-    if change.url.is_some() && (remote.user.is_some() || new.settings.url != old.settings.url) {
+    // A long name is taken for the token, unless it is known to go with another.
+    let is_name = remote.user == remote.password
+        && new.token.is_some()
+        && old.user.as_ref().map(|user| &user.0) == remote.user.as_ref();
+    if change.url.is_some()
+        && (remote.user.is_some() || remote.password.is_some() || new.settings.url != old.settings.url)
+    {
         new.user = remote.user.map(Confidential);
-    } else if change.token.is_some() || remote.password.is_some() {
-        new.user.take_if(|user| old.token.as_ref() == Some(user));
     }
-    if let Some(token) = change.token.map(|token| token.0).or(remote.password) {
+    if let Some(token) = change.token.map(|token| token.0).or(remote.password.filter(|_| !is_name)) {
         new.token = Some(token.trim().to_owned()).filter(|token| !token.is_empty()).map(Confidential);
     }
     new.known_hosts =

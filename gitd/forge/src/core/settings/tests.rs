@@ -54,8 +54,13 @@ fn no_part_of_a_login_stays_in_the_settings() {
         assert!(new.secrets().any(|secret| secret.starts_with("hunter2")), "{login}");
         assert_eq!(change(&new, json!({ "branch": "live" })).unwrap().user, new.user);
         let mut moved = change(&new, json!({ "ca": "-----BEGIN CERTIFICATE-----" })).unwrap();
-        assert!(moved.secrets().all(|secret| !secret.contains("hunter2")), "{login}");
+        // Only a name that had a password of its own is sure to be no token.
+        assert_eq!(moved.secrets().any(|secret| secret.contains("hunter2")), login.ends_with(":word"), "{login}");
     }
+    let url = format!("https://{token}@example.com/team/app");
+    let named = change(&change(&connected(), json!({ "url": url })).unwrap(), json!({ "token": "real" })).unwrap();
+    let again = change(&named, json!({ "url": url })).unwrap();
+    assert_eq!((again.user.unwrap().0.as_str(), again.token.unwrap().0.as_str()), (token, "real"));
     let mut released = connected();
     released.settings.url = format!("https://{token}@example.com/team/app");
     separate_login(&mut released);
