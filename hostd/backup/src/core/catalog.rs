@@ -73,13 +73,21 @@ pub(crate) struct Catalog(pub(crate) Vec<Snapshot>);
 
 impl Catalog {
     /// The snapshots of a kind, newest first. Within a history that is the order of the store's revisions, since a host's clock may
-    /// have been wrong. Snapshots of 103bc085 have no revision.
+    /// have been wrong. One that 103bc085 made has no revision, and follows those that are older by their time.
     pub(crate) fn of_kind(&self, kind: &str) -> Vec<&Snapshot> {
         let mut found = Vec::from_iter(self.0.iter().filter(|snapshot| snapshot.text("kind") == kind));
         found.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.at_ms()));
         let mut histories = BTreeMap::<&str, Vec<&Snapshot>>::new();
         found.iter().for_each(|snapshot| histories.entry(snapshot.text("history")).or_default().push(snapshot));
-        histories.values_mut().for_each(|own| own.sort_by_key(|one| (one.number("revision"), one.at_ms())));
+        for own in histories.values_mut() {
+            let mut latest = 0;
+            let mut ranked = Vec::from_iter(own.iter().rev().map(|one| {
+                latest = latest.max(one.number("revision"));
+                (one.text("revision").parse().unwrap_or(latest), *one)
+            }));
+            ranked.sort_by_key(|(revision, _)| *revision);
+            *own = ranked.into_iter().map(|(_, one)| one).collect();
+        }
         found.iter().filter_map(|place| histories.get_mut(place.text("history"))?.pop()).collect()
     }
 
@@ -107,9 +115,16 @@ impl Catalog {
         let mut found = Vec::new();
         for (history, until_ms) in past {
             let limit_ms = at_ms.map_or(*until_ms, |at_ms| at_ms.min(*until_ms));
-            found.extend(
-                all.iter().filter(|snapshot| snapshot.text("history") == history && snapshot.at_ms() <= limit_ms),
-            );
+            let own = Vec::from_iter(all.iter().copied().filter(|snapshot| snapshot.text("history") == history));
+            // Where the times contradict the order, a clock was wrong. The limit lies where most snapshots put it.
+            let (mut votes, mut most, mut first) = (0, 0, own.len());
+            for (index, snapshot) in own.iter().enumerate().rev() {
+                votes += if snapshot.at_ms() <= limit_ms { 1 } else { -1 };
+                if votes > most || most == 0 && snapshot.at_ms() <= limit_ms {
+                    (most, first) = (votes.max(0), index);
+                }
+            }
+            found.extend(own[first..].iter().filter(|snapshot| snapshot.at_ms() <= limit_ms));
         }
         found
     }
@@ -199,17 +214,16 @@ mod tests {
 
     #[test]
     fn newest_backup_is_the_last_one_made() {
-        let snapshot = |id: &str, tags: &str| Snapshot {
-            id: id.repeat(16),
-            tags: tags.split(' ').chain(["history=a", "kind=cluster"]).map(str::to_owned).collect(),
+        let found = |all: &[&str], at_ms| {
+            let tags = |own: &str| own.split(' ').chain(["history=a", "kind=cluster"]).map(str::to_owned).collect();
+            let catalog = Catalog(all.iter().map(|own| Snapshot { id: "1".repeat(16), tags: tags(own) }).collect());
+            catalog.find(CLUSTER, |_| true, &[("a".to_owned(), u64::MAX)], at_ms).unwrap().at_ms()
         };
-        let catalog = Catalog(vec![
-            snapshot("1", "at=10"),
-            snapshot("2", "at=900 revision=5"),
-            snapshot("3", "at=30 revision=7"),
-        ]);
-        let found = |at_ms| catalog.find(CLUSTER, |_| true, &[("a".to_owned(), u64::MAX)], at_ms).map(Snapshot::at_ms);
-        assert_eq!([found(None), found(Some(1_000)), found(Some(20))], [Some(30), Some(30), Some(10)]);
+        let ahead = ["at=10", "at=900 revision=5", "at=30 revision=7", "at=40 revision=8"];
+        assert_eq!([None, Some(1_000), Some(50), Some(20)].map(|at_ms| found(&ahead, at_ms)), [40, 40, 40, 10]);
+        let behind = ["at=500 revision=5", "at=600 revision=6", "at=100 revision=7"];
+        assert_eq!([None, Some(550)].map(|at_ms| found(&behind, at_ms)), [100, 500]);
+        assert_eq!(found(&["at=10 revision=5", "at=20"], None), 20, "a downgraded host writes no revision");
     }
 
     #[test]
