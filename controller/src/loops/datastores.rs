@@ -13,6 +13,7 @@ use types::host::HostState;
 use types::{ApiError, HostId};
 
 use crate::changes::datastores::slots;
+use crate::operations::datastore_restore;
 use crate::records::state::Controller;
 
 /// How often they are looked at. No failover waits for this.
@@ -34,6 +35,7 @@ fn look(controller: &Controller, away: &mut BTreeMap<HostId, Instant>) -> Result
         away.clear();
         return Ok(());
     }
+    views.iter().try_for_each(|view| datastore_restore::adopt(controller, view))?;
     let present = PRESENCE.list(&controller.store, &[])?.0;
     let hosts = views.iter().flat_map(|view| view.wanted.seats.values()).map(|seat| &seat.host);
     let absent = hosts.filter(|host| present.iter().all(|row| row.id != host.as_str()));

@@ -7,15 +7,16 @@ use std::time::Duration;
 use api::cell::{HOSTS, PRESENCE};
 use api::controller::DatastoreRestore;
 use api::datastore::{STATE_ID, STATES};
-use api::objects::DATASTORE_RESTORES;
+use api::objects::{DATASTORE_RESTORES, RESOURCES};
 use os::clock::WallTime;
 use store_client::table::{Row, Table};
 use types::app::App;
-use types::datastore::{Action, ClusterState, Request, View};
+use types::datastore::{Action, ClusterState, Request, Source, View};
 use types::operation::Operation as Listed;
-use types::{ApiError, AppId, Fault};
+use types::{ApiError, Fault};
 
 use super::runner::{Open, Operation, State};
+use crate::changes::datastores::slots;
 use crate::records::change::{By, Change};
 use crate::records::state::Controller;
 
@@ -24,15 +25,40 @@ const POLL: Duration = Duration::from_millis(500);
 /// The time within which a member must begin. It covers the start of a member on a new directory.
 const BEGIN_MAX: Duration = Duration::from_mins(10);
 
-/// Add the record of a restore to the change that requests it from the members.
-pub(crate) fn begin(change: Change, view: &View, request: Request, apps: &[AppId], by: &str) -> Change {
+/// Add the record of a restore to the change that requests it from the members. Members whose directories are lost get empty ones.
+pub(crate) fn begin(
+    controller: &Controller,
+    change: Change,
+    view: &View,
+    request: Request,
+    by: &str,
+) -> Result<Change, ApiError> {
+    let writes = change.txn.len();
+    let change = slots::accept_loss(&controller.store, view, change)?;
+    let has_lost_nothing = change.txn.len() == writes;
+    let id = [view.wanted.app.as_str()];
     let record = DatastoreRestore {
-        apps: apps.to_vec(),
+        apps: RESOURCES.get(&controller.store, &id)?.map(|row| row.value.apps).unwrap_or_default(),
         request,
         created_by: by.to_owned(),
-        deadline_ms: os::clock::wall().unix_millis() + BEGIN_MAX.as_secs() * 1_000,
+        deadline_ms: has_lost_nothing.then(|| os::clock::wall().unix_millis() + BEGIN_MAX.as_secs() * 1_000),
     };
-    change.with(|txn| DATASTORE_RESTORES.put_in(txn, &[view.wanted.app.as_str()], &record))
+    Ok(change.with(|txn| DATASTORE_RESTORES.put_in(txn, &id, &record)))
+}
+
+/// Give a record to a restore that a controller of 103bc085 has requested.
+pub(crate) fn adopt(controller: &Controller, view: &View) -> Result<(), ApiError> {
+    let is_restore = |request: &Request| matches!(request.action, Action::Renew(Source::Backup(_)));
+    let Some(request) = view.open_request().filter(is_restore) else { return Ok(()) };
+    let adopted = controller.writer.commit(By::Platform, || {
+        let is_known = DATASTORE_RESTORES.get(&controller.store, &[view.wanted.app.as_str()])?.is_some();
+        let now = api::datastore::view(&controller.store, view.wanted.app.as_str())?;
+        match now.filter(|now| !is_known && now.open_request() == Some(request)) {
+            Some(now) => Ok((begin(controller, Change::new(), &now, request, "")?, ())),
+            None => Ok((Change::new(), ())),
+        }
+    });
+    adopted.map(drop)
 }
 
 /// Refuse a restore that no member can take, because a host with the data is down.
@@ -44,7 +70,7 @@ pub(crate) fn check_reachable(controller: &Controller, view: &View) -> Result<()
                 format!("{} was not restored, because its data is on {host}, which is unreachable", view.wanted.name);
             return Err(Fault::HostAbsent.error(text).hint(format!(
                 "it continues with all of its data when {host} returns; if {host} is lost for good, \
-                 `slipway host remove {host} --force` restores the latest backup on another host"
+                 `slipway host remove {host} --force` gives that data up, and the latest backup, if there is one, is restored elsewhere"
             )));
         }
     }
@@ -56,9 +82,10 @@ fn open(controller: &Controller, row: &Row<DatastoreRestore>) -> Result<Option<V
     Ok(api::datastore::view(&controller.store, &row.id)?.filter(|view| view.open_request() == Some(row.value.request)))
 }
 
-/// The state of a datastore whose members have not begun the request.
-fn waiting(view: &View, request: Request) -> Option<&ClusterState> {
-    view.state.as_ref().filter(|state| state.source.map(Action::Renew) != Some(request.action))
+/// The state of a datastore whose restore can still be withdrawn, because its members have not begun it.
+fn waiting<'a>(view: &'a View, record: &DatastoreRestore) -> Option<&'a ClusterState> {
+    record.deadline_ms?;
+    view.state.as_ref().filter(|state| state.source.map(Action::Renew) != Some(record.request.action))
 }
 
 pub(super) struct Restore;
@@ -89,7 +116,9 @@ impl Operation for Restore {
             let lapse = match check_reachable(controller, &view) {
                 Err(error) if error.fault() == Fault::HostAbsent => error,
                 Err(error) => return Err(error),
-                Ok(()) if os::clock::wall().unix_millis() < row.value.deadline_ms => return Ok((Change::new(), ())),
+                Ok(()) if row.value.deadline_ms.is_none_or(|ms| os::clock::wall().unix_millis() < ms) => {
+                    return Ok((Change::new(), ()));
+                }
                 Ok(()) => Fault::DatastoreNotReady.error("no member began the restore in time, so it was withdrawn"),
             };
             Ok((Restore::cancel(controller, row, lapse)?, ()))
@@ -101,13 +130,17 @@ impl Operation for Restore {
         let mut found = Vec::new();
         for row in DATASTORE_RESTORES.list(&controller.store, &[])?.0 {
             let Some(view) = open(controller, &row)?.filter(|_| row.value.apps.contains(&app.id)) else { continue };
-            let can_cancel = waiting(&view, row.value.request).is_some();
+            let can_cancel = waiting(&view, &row.value).is_some();
             let progress = if can_cancel { "waiting for a member" } else { "replacing its data" };
             let listed = Listed {
                 id: row.id.clone(),
                 summary: format!("restore of {} from its backups: {progress}", view.wanted.name),
                 created_by: row.value.created_by.clone(),
-                deadline: can_cancel.then(|| WallTime::from_unix_millis(row.value.deadline_ms).to_string()),
+                deadline: row
+                    .value
+                    .deadline_ms
+                    .filter(|_| can_cancel)
+                    .map(|ms| WallTime::from_unix_millis(ms).to_string()),
                 can_cancel,
                 ..Listed::default()
             };
@@ -120,7 +153,7 @@ impl Operation for Restore {
     fn cancel(controller: &Controller, row: &Row<DatastoreRestore>, cause: ApiError) -> Result<Change, ApiError> {
         let request = row.value.request;
         let view = open(controller, row)?;
-        let Some((view, state)) = view.as_ref().and_then(|view| Some((view, waiting(view, request)?))) else {
+        let Some((view, state)) = view.as_ref().and_then(|view| Some((view, waiting(view, &row.value)?))) else {
             return Ok(Change::new());
         };
         let state = ClusterState { answered: request.serial, refusal: Some(cause.message), ..state.clone() };

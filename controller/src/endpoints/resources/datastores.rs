@@ -3,7 +3,7 @@
 pub(crate) mod postgres;
 
 use api::controller::{DatastoreChange, DatastoreStatus, HowToDeploy, LogMessage, Rows, Tool};
-use api::objects::{ACTIVE_DEPLOYMENTS, ARTIFACTS, RESOURCES};
+use api::objects::{ACTIVE_DEPLOYMENTS, ARTIFACTS};
 use rpc_server::serve::{Call, LineWriter};
 use types::access::Role;
 use types::app::{Artifact, Map, Release};
@@ -97,11 +97,9 @@ pub(crate) fn change(
             }
             DatastoreChange::Restore(at) => {
                 datastore_restore::check_reachable(controller, &view)?;
-                change = slots::accept_loss(&controller.store, &view, change)?;
                 let restore =
                     request(Action::Renew(Source::Backup(Some(changes::datastores::moment("restore", at)?))))?;
-                let apps = RESOURCES.get(&controller.store, &[id])?.map(|row| row.value.apps).unwrap_or_default();
-                change = datastore_restore::begin(change, &view, restore, &apps, &call.by().name);
+                change = datastore_restore::begin(controller, change, &view, restore, &call.by().name)?;
                 wanted.request = Some(restore);
             }
             DatastoreChange::Upgrade if !view.is_settled() => {

@@ -193,8 +193,9 @@ pub struct DatastoreRestore {
     pub request: types::datastore::Request,
     /// The caller's name.
     pub created_by: String,
-    /// The time by which a member must have begun, in Unix milliseconds.
-    pub deadline_ms: u64,
+    /// The time by which a member must have begun, in Unix milliseconds. A restore without one cannot be withdrawn, because it
+    /// has given up a lost directory.
+    pub deadline_ms: Option<u64>,
 }
 
 /// The output of a tool, as a table.
