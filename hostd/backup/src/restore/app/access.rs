@@ -2,7 +2,7 @@
 
 use api::cell::LINKS;
 use api::controller::BackupObject;
-use api::objects::{APP_NETWORKS, APPS, CONNECTIONS, REGISTRIES};
+use api::objects::{APP_NETWORKS, APPS, CONNECTIONS, REGISTRIES, RESOURCES, ROUTES};
 use types::app::App;
 
 use crate::context::Result;
@@ -47,5 +47,32 @@ pub(super) fn withhold(task: &Task<'_>, app: &App, objects: &mut Vec<BackupObjec
                 .extend(CONNECTIONS.get(store, &id)?.is_none().then(|| "the connection to a repository".to_owned())),
         }
     }
+    let mut kept = Vec::new();
+    for object in objects.drain(..) {
+        match of_resource(task, app, &object)? {
+            Some(access) => withdrawn.push(access),
+            None => kept.push(object),
+        }
+    }
+    *objects = kept;
     Ok(withdrawn)
+}
+
+/// The access that an object would bring back to a resource which still exists: the app's use of one that only others have now,
+/// or a route to a datastore.
+fn of_resource(task: &Task<'_>, app: &App, object: &BackupObject) -> Result<Option<String>> {
+    let store = &task.options.store;
+    Ok(match object {
+        BackupObject::Resource(resource) => {
+            let users = RESOURCES.get(store, &[resource.id.as_str()])?.map(|row| row.value.apps).unwrap_or_default();
+            (!users.is_empty() && !users.contains(&app.id))
+                .then(|| format!("resource {}, which other apps use", resource.id))
+        }
+        BackupObject::Route(route) if ROUTES.get(store, &[route.id.as_str()])?.is_none() => {
+            let owner = route.parent_ref.rsplit('/').next().unwrap_or_default();
+            api::datastore::view(store, owner)?
+                .map(|view| format!("the route {route} to datastore {}", view.wanted.name))
+        }
+        _ => None,
+    })
 }
