@@ -117,7 +117,7 @@ pub(crate) fn alert(context: &Context, args: Alerts) -> Result<()> {
     match args.verb.unwrap_or(Verb::List) {
         Verb::List => list(context, controller),
         Verb::Add(args) => add(context, controller, *args),
-        Verb::Test { id } => test(context, controller, &id),
+        Verb::Test { id } => test(context, controller, &id).inspect(|()| super::backups::warn_if_paused(controller)),
         Verb::Deliveries { id } => deliveries(context, controller, &id),
         Verb::Remove { id } => {
             let removed = controller.call(&endpoints::ALERT_DESTINATION_DELETE, &[&id], &())?;

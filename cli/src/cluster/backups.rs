@@ -155,6 +155,13 @@ pub(crate) fn backups(context: &Context, args: Backups) -> Result<()> {
     print_json(context, &ended)
 }
 
+/// Only a cluster admin can find that out.
+pub(crate) fn warn_if_paused(controller: &Client) {
+    if controller.call(&endpoints::BACKUPS, &[], &()).is_ok_and(|backups| backups.paused) {
+        term::note(&format!("warning: {}", status::PAUSED));
+    }
+}
+
 fn print_json(context: &Context, operation: &BackupOperation) -> Result<()> {
     if context.format == Format::Json { term::json(operation) } else { Ok(()) }
 }
@@ -201,6 +208,7 @@ fn setup(context: &Context, controller: &Client, args: &Setup) -> Result<()> {
     if is_new {
         term::note("store the key and the URL outside this cluster: nobody can read the backups without the key");
     }
+    warn_if_paused(controller);
     term::note("backups are on; Ctrl-C does not stop the one that starts now");
     create(controller).map(drop)
 }
