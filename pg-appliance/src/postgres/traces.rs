@@ -25,7 +25,12 @@ pub(super) fn clear(site: &Site, server: &mut Server) -> Result<Rows> {
         let mut session = open(server, APP)?;
         for statement in session.query(include_str!("sql/materialized_views.sql"))?.rows.concat() {
             // A view is refreshed as its owner, whose functions may count on the usual path.
-            session.query_without_timeout(site, &format!("set local search_path = public, extensions; {statement}"))?;
+            let refresh = format!("set local search_path = public, extensions; {statement}");
+            // The scrubbed values may violate a view's unique index. Such a view is emptied.
+            if session.query_without_timeout(site, &refresh).is_err() {
+                session = open(server, APP)?;
+                session.query_without_timeout(site, &format!("{statement} with no data"))?;
+            }
         }
         // ANALYZE alone keeps the statistics of a table that is empty now.
         session.query("delete from pg_catalog.pg_statistic; delete from pg_catalog.pg_statistic_ext_data")?;

@@ -87,9 +87,11 @@ fn clear_traces(controller: &Controller, id: &AppId) -> Result<Option<String>, A
         let name = &view.wanted.name;
         let not_ready = || ApiError::retryable(Code::Unavailable, format!("{name} has no primary"));
         let rows = tool::run(controller, view, view.serving().ok_or_else(not_ready)?, Tool::ClearTraces, Map::new())?;
-        // The cause may quote data.
-        let failed =
-            |_| Fault::DatastoreFailed.error(format!("the statistics and views of {name} could not be scrubbed"));
+        // The cause may quote data. A member that has restarted, or that an older version runs, gives no result.
+        let failed = |why: String| ApiError {
+            retryable: why == tool::NO_RESULT,
+            ..Fault::DatastoreFailed.error(format!("the statistics and views of {name} could not be scrubbed"))
+        };
         emptied.extend(rows.map_err(failed)?.rows.concat());
     }
     let names = os::text::printable(&emptied.join(", "), 500);
