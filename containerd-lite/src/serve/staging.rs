@@ -38,6 +38,6 @@ impl Agent {
     /// # Errors
     /// If a job uses the volume.
     pub fn replace_volume(&self, volume: &VolumeName, tree: &Path) -> Result<Option<SnapshotName>, ApiError> {
-        Ok(self.shared.tools.volumes.exchange(volume, tree, &|| must_be_free(self, volume))?)
+        Ok(self.shared.tools.volumes.exchange(volume, tree, "before-restore-", &|| must_be_free(self, volume))?)
     }
 }

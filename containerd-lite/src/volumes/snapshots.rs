@@ -28,6 +28,10 @@ use crate::limits::{COPY_ROUNDS, COPY_STEP_BYTES, FREEZE_MAX, SETTLE_MAX, SETTLE
 use crate::stored::{StoredSnapshot, VERSION};
 use crate::tree::{self, TreeError};
 
+/// The start of the names of the snapshots that a restore from a snapshot takes first, and the number of them that a volume keeps.
+const REVERTED: &str = "before-revert-";
+const REVERTED_MAX: usize = 3;
+
 /// Where the snapshots are, among the volumes.
 pub(super) const SNAPSHOTS: &str = ".snapshots";
 
@@ -258,7 +262,7 @@ impl Volumes {
             // It becomes its first job's.
             return self.ensure(volume, 0, 0).map(|_| None).map_err(|error| kernel("make", &path)(error.source));
         };
-        let _turn = self.one_copy()?;
+        let turn = self.one_copy()?;
         let tree = self.snapshots_of(origin.volume).join(origin.snapshot.as_str()).join("tree");
         if !tree.is_dir() {
             let name = format!("{}@{}", origin.volume, origin.snapshot);
@@ -268,12 +272,25 @@ impl Volumes {
             may_replace().map_err(SnapshotError::Refused)?;
         }
         let new = self.dir.join(format!("{UNFINISHED}{volume}"));
-        finish(&new, || {
+        let previous = finish(&new, || {
             let copied = copy_watched(&tree, &new, &mut Rounds::default(), listener)?;
             disk::sync_filesystem(&new).map_err(kernel("sync", &new))?;
             go_on(copied, listener)?;
-            self.exchange(volume, &new, &|| if path.exists() { may_replace() } else { Ok(()) })
-        })
+            self.exchange(volume, &new, REVERTED, &|| if path.exists() { may_replace() } else { Ok(()) })
+        })?;
+        drop(turn);
+        if let Err(error) = self.trim_reverted(volume) {
+            log::warn!(volume:% = volume, error:% = error; "cannot remove the oldest contents that restores have replaced");
+        }
+        Ok(previous)
+    }
+
+    /// A script may revert a volume every night, so only the latest of the contents that this replaces are kept.
+    fn trim_reverted(&self, volume: &VolumeName) -> Result<(), SnapshotError> {
+        let mut kept = self.snapshots()?;
+        kept.retain(|(of, name, _)| of == volume && name.as_str().starts_with(REVERTED));
+        kept.sort_by_key(|(_, name, about)| std::cmp::Reverse((about.created_ms, name.clone())));
+        kept.iter().skip(REVERTED_MAX).try_for_each(|(_, name, _)| self.remove_snapshot(volume, name).map(drop))
     }
 
     /// All snapshots, by volume and name.

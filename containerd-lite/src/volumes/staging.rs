@@ -105,11 +105,13 @@ impl Volumes {
         Ok(staged)
     }
 
-    /// Make a staged tree the volume, if `may_replace` allows it. Returns the snapshot that has the previous contents, if any.
+    /// Make a staged tree the volume, if `may_replace` allows it. Returns the snapshot that has the previous contents, if any,
+    /// whose name is `prefix` and a number.
     pub(crate) fn exchange(
         &self,
         volume: &VolumeName,
         tree: &Path,
+        prefix: &str,
         may_replace: &dyn Fn() -> Result<(), ApiError>,
     ) -> Result<Option<SnapshotName>, SnapshotError> {
         may_replace().map_err(SnapshotError::Refused)?;
@@ -125,7 +127,7 @@ impl Volumes {
             return Ok(os::file::sync_dir(&self.dir).map(|()| None)?);
         }
         let place_of = |name: &str| self.snapshots_of(volume).join(name);
-        let mut names = (created_ms / 1_000..).map(|number| format!("before-restore-{number}"));
+        let mut names = (created_ms / 1_000..).map(|number| format!("{prefix}{number}"));
         let name = names.find(|name| !place_of(name).exists()).expect("numbers do not run out");
         let (place, kept) = (place_of(&name), place_of(&name).join("tree"));
         let about = serde_json::json!(StoredSnapshot { version: VERSION, created_ms, bytes, still_ms: 0 }).to_string();
@@ -134,8 +136,11 @@ impl Volumes {
         // The two trees change places in one step, so a power cut leaves the volume with one and the snapshot with the other.
         fs::rename(tree, &kept).map_err(kernel("move", tree))?;
         os::file::sync_dir(&place)?;
-        renameat2(AT_FDCWD, &kept, AT_FDCWD, &path, RenameFlags::RENAME_EXCHANGE)
-            .map_err(|error| kernel("replace", &path)(error.into()))?;
+        if let Err(error) = renameat2(AT_FDCWD, &kept, AT_FDCWD, &path, RenameFlags::RENAME_EXCHANGE) {
+            // It has the new contents, and must not pass for the previous ones.
+            let _ = disk::remove_tree(&place);
+            return Err(kernel("replace", &path)(error.into()));
+        }
         os::file::sync_dir(&self.dir)?;
         Ok(SnapshotName::parse(&name).ok())
     }

@@ -101,6 +101,10 @@ fn snapshot_is_of_one_moment_and_can_be_gone_back_to() {
     assert_ne!(kept, again);
     let spoilt = dir.path().join(".snapshots/data").join(kept.as_str()).join("tree/one");
     assert_eq!(fs::read_to_string(spoilt).unwrap(), "spoilt");
+    for _ in 0..REVERTED_MAX {
+        volumes.create(&data, Some(origin), &free, &mut always).unwrap();
+    }
+    assert_eq!(volumes.snapshots().unwrap().len(), 5 + REVERTED_MAX);
     for volume in ["data", "other"] {
         let found: u64 = fs::read_to_string(dir.path().join(volume).join("one")).unwrap().parse().unwrap();
         assert_eq!(found, last);
