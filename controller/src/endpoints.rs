@@ -1,25 +1,26 @@
 //! The HTTP and gRPC API, in one directory per subject. [`table`] registers every endpoint.
 //!
-//! This layer imports `records` and `changes`, and nothing from `loops`.
+//! A handler commits one change, or writes the record of an operation and follows it. It imports nothing from `loops`.
 
 pub(crate) mod access;
-mod apps;
+pub(crate) mod apps;
 pub(crate) mod cluster;
 mod compose;
 mod connections;
-mod deployments;
+pub(crate) mod deployments;
 mod events;
 mod flynn;
-mod formations;
+mod follow;
+pub(crate) mod formations;
 mod grpc;
-mod images;
+pub(crate) mod images;
 mod imports;
-mod jobs;
+pub(crate) mod jobs;
 mod metrics;
 mod operations;
 mod previews;
-mod releases;
-mod resources;
+pub(crate) mod releases;
+pub(crate) mod resources;
 pub(crate) mod routes;
 pub(crate) mod table;
 mod trash;

@@ -1,11 +1,14 @@
 //! Work of several steps. Each kind has its records in a table and implements [`runner::Operation`]; the runner does the rest.
 //!
-//! This layer imports `records` and `changes`, and nothing from `endpoints` or `loops`.
+//! This layer imports `records` and `changes`. The kinds that act for a caller (`compose`, `import` and `restore`) also call the
+//! handlers of `endpoints`, so that a rule for creating an object holds for them as it does for a request.
 
+pub(crate) mod compose;
 pub(crate) mod datastore_restore;
 mod import;
 mod preview;
 mod resource;
+pub(crate) mod restore;
 mod runner;
 mod trash;
 mod volume_move;
@@ -21,10 +24,12 @@ use crate::records::change::Change;
 use crate::records::state::Controller;
 
 const KINDS: &[Kind] = &[
+    Kind::of::<compose::Compose>(),
     Kind::of::<datastore_restore::Restore>(),
     Kind::of::<import::Import>(),
     Kind::of::<preview::Preparation>(),
     Kind::of::<resource::ResourceChange>(),
+    Kind::of::<restore::ClusterRestore>(),
     Kind::of::<trash::TrashChange>(),
     Kind::of::<volume_move::Move>(),
 ];

@@ -18,15 +18,15 @@ use clap::{Args, Subcommand};
 use compose::{Disk, Finding, Project};
 use rpc::client::Body;
 use rpc::{CallError, Client};
+use types::ApiError;
 use types::compose::{ComposeAction, ComposeEvent, ComposeImageOrder, ComposeStatus};
-use types::{ApiError, Fault};
 
 use self::request::Request;
 use crate::data::resource::operation::explain_old_controller;
 use crate::support::context::Context;
 use crate::support::failure::invalid;
 use crate::support::follow::Follower;
-use crate::support::input::confirm;
+use crate::support::input::{Consent, confirm};
 use crate::support::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -113,6 +113,8 @@ struct Up {
     /// Show the changes without making them
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Accepted for scripts: services always run in the background, and the command waits until they are up
     #[arg(short, long, hide = true)]
     detach: bool,
@@ -166,17 +168,22 @@ pub(crate) fn compose(context: &Context, args: Compose) -> Result<()> {
 }
 
 fn down(context: &Context, name: &str, flags: &Down) -> Result<()> {
-    let controller = context.controller()?;
+    let controller = context.controller()?.timeout(None);
+    let id = os::entropy::uuid();
     let call = |dry_run| {
-        let query = [("volumes", flags.volumes), ("dry_run", dry_run)]
-            .map(|(name, is_set)| (name, if is_set { "1" } else { "0" }));
-        controller.call_query(&endpoints::COMPOSE_DOWN, &[name], &query, &()).map_err(explain)
+        let bit = |is_set| if is_set { "1" } else { "0" };
+        let query = [("volumes", bit(flags.volumes)), ("dry_run", bit(dry_run)), ("id", &id)];
+        controller.call_query(&endpoints::COMPOSE_DOWN, &[name], &query, &())
     };
-    if flags.volumes && !flags.yes && !flags.dry_run {
-        show::plan(&call(true)?, term::note);
+    let plan = call(true).map_err(explain)?;
+    if flags.dry_run {
+        return show::down(context, &plan, true);
+    }
+    if flags.volumes && !flags.yes {
+        show::plan(&plan, term::note);
         confirm(&format!("deleting the apps of {name} with their releases, routes, databases and volumes"), name)?;
     }
-    show::down(context, &call(flags.dry_run)?, flags.dry_run)
+    show::down(context, &follower("down", name, &id).await_end(|_| call(false))?, false)
 }
 
 /// `slipway deploy compose.yaml`
@@ -239,6 +246,11 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
         return show::preview(context, &shown);
     }
     show::plan(&shown, term::note);
+    for change in plan.services.iter().filter(|change| change.managed && change.action == ComposeAction::Deploy) {
+        flags
+            .consent
+            .confirm(&format!("replacing service {} with an empty database", change.service), &change.service)?;
+    }
     images::forget_movable(&project, flags.pull, &mut request);
     for change in plan.services.iter().filter(|change| !change.managed) {
         let is_needed = matches!(change.action, ComposeAction::Create | ComposeAction::Deploy);
@@ -268,21 +280,36 @@ enum Outcome {
 }
 
 fn follow(controller: &Client, name: &str, request: &Request) -> Result<Outcome> {
-    let _follower =
-        Follower::new("the deployment continues; the same command follows it, and finishes the rest".to_owned());
-    for event in controller.clone().timeout(None).lines(&endpoints::COMPOSE_UP, &[name], &[], &request.project)? {
-        match event {
-            Ok(ComposeEvent::Progress { service, text }) if !text.is_empty() => {
-                term::note(&format!("{service}: {text}"))
+    let id = os::entropy::uuid();
+    let follower = follower("up", name, &id);
+    let controller = controller.clone().timeout(None);
+    let mut seen = 0_u64;
+    follower.await_end(|is_alive| {
+        let query = [("id", id.as_str()), ("seen", &seen.to_string())];
+        for event in controller.lines(&endpoints::COMPOSE_UP, &[name], &query, &request.project)? {
+            if event.is_ok() {
+                is_alive();
             }
-            Ok(ComposeEvent::Images(orders)) => return Ok(Outcome::Images(orders)),
-            Ok(ComposeEvent::Done(services)) => return Ok(Outcome::Done(services)),
-            Err(CallError::Refused(error)) => return Err(error.into()),
-            // A keep-alive, or an event of a newer version.
-            Ok(_) | Err(CallError::Decode { .. }) => {}
-            Err(_) => break,
+            match event {
+                Ok(ComposeEvent::Progress { service, text }) if !text.is_empty() => {
+                    seen += 1;
+                    term::note(&format!("{service}: {text}"));
+                }
+                Ok(ComposeEvent::Images(orders)) => return Ok(Outcome::Images(orders)),
+                Ok(ComposeEvent::Done(services)) => return Ok(Outcome::Done(services)),
+                // A keep-alive, or an event of a newer version.
+                Ok(_) | Err(CallError::Decode { .. }) => {}
+                Err(error) => return Err(error),
+            }
         }
-    }
-    let error = Fault::Unavailable.error("the connection to the controller was lost before the project was deployed");
-    Err(error.hint("run the command again: it follows the deployments in progress, and finishes the rest").into())
+        let lost = "the connection to the controller was lost before the project was deployed";
+        Err(CallError::Refused(ApiError::retryable(types::Code::Unavailable, lost)))
+    })
+}
+
+fn follower(verb: &str, project: &str, id: &str) -> Follower {
+    Follower::new(format!(
+        "`compose {verb}` continues as operation {id:.8}; `slipway compose ps --project-name {project}` shows the apps, \
+         and `slipway kill {id:.8}` for any of them cancels it"
+    ))
 }

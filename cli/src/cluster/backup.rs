@@ -22,6 +22,7 @@ use crate::apps::export::{self, QUIET_MAX, Watched};
 use crate::apps::import;
 use crate::cluster::backups;
 use crate::support::context::Context;
+use crate::support::follow::Follower;
 use crate::support::output_file;
 use crate::support::term::{self, Format};
 
@@ -221,7 +222,7 @@ fn restore_into(context: &Context, file: &File, index: &BackupIndex) -> Result<V
         term::note(&format!("this backup was restored here at {at}; nothing was changed"));
         return Ok(Vec::new());
     }
-    term::step("Restoring; if this is interrupted, run it again to continue");
+    term::step("Uploading; if this is interrupted, run it again to continue");
     let (id, mut warnings) = ([index.head.id.as_str()], Vec::new());
     for (number, part) in index.objects.iter().enumerate() {
         let mut object = part.object(file).context("read the backup")?;
@@ -241,13 +242,20 @@ fn restore_into(context: &Context, file: &File, index: &BackupIndex) -> Result<V
                 Err(error) => return Err(error),
             }
         }
-        let restored = repeating.call(&endpoints::RESTORE_OBJECT, &id, &object).map_err(|error| {
+        // A controller of 103bc085 ignores the query, and restores the object at once.
+        let query = [("stage", &*number.to_string())];
+        let restored = repeating.call_query(&endpoints::RESTORE_OBJECT, &id, &query, &object).map_err(|error| {
             let error = ApiError::from(error);
             ApiError { message: format!("object {number} of the backup: {}", error.message), ..error }
         })?;
         warnings.extend(restored.warning.inspect(|warning| term::note(warning)));
     }
-    controller.call(&endpoints::RESTORE_END, &id, &())?;
+    term::step("Restoring");
+    let follower = Follower::new("the restore continues; the same command waits for its end".to_owned());
+    let (patient, staged) = (controller.timeout(None), index.objects.len().to_string());
+    let ended =
+        follower.await_end(|_| patient.call_query(&endpoints::RESTORE_END, &id, &[("staged", &staged)], &()))?;
+    warnings.extend(ended.warnings.into_iter().inspect(|warning| term::note(warning)));
     let (old, new) = (&index.head.domain, context.front()?.domain);
     if *old != new {
         term::note(&format!("names below {old} answer below {new} as well"));

@@ -44,14 +44,28 @@ impl Follower {
 
     /// Read the work's state, and repeat that while the controller is away.
     pub(crate) fn read<T>(&self, mut call: impl FnMut() -> Result<T, CallError>) -> Result<T> {
-        let start = os::clock::now();
+        self.repeat(|error| !error.retryable && error.code.status() < 500, |_| call())
+    }
+
+    /// Make a call that lasts until the work ends, and repeat it while the controller is away. The call reports each sign of life to
+    /// its argument, so that outages do not add up.
+    pub(crate) fn await_end<T>(&self, call: impl FnMut(&mut dyn FnMut()) -> Result<T, CallError>) -> Result<T> {
+        self.repeat(|error| !error.retryable, call)
+    }
+
+    fn repeat<T>(
+        &self,
+        is_final: fn(&types::ApiError) -> bool,
+        mut call: impl FnMut(&mut dyn FnMut()) -> Result<T, CallError>,
+    ) -> Result<T> {
+        let mut failing_since = None;
         loop {
-            match call() {
+            let outcome = call(&mut || failing_since = None);
+            let now = os::clock::now();
+            match outcome {
                 Ok(state) => return Ok(state),
-                Err(CallError::Refused(error)) if !error.retryable && error.code.status() < 500 => {
-                    return Err(error.into());
-                }
-                Err(_) if os::clock::now().since(start) < OUTAGE_MAX => os::clock::pause(POLL_MIN * 3),
+                Err(CallError::Refused(error)) if is_final(&error) => return Err(error.into()),
+                Err(_) if now.since(*failing_since.get_or_insert(now)) < OUTAGE_MAX => os::clock::pause(POLL_MIN * 3),
                 Err(error) => return Err(types::ApiError::from(error).also(&self.sequel).into()),
             }
         }

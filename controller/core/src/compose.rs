@@ -21,6 +21,7 @@ mod sharing;
 mod state;
 mod steps;
 mod target;
+mod undo;
 mod volumes;
 
 pub use managed::NewDatabase;
@@ -31,3 +32,4 @@ pub use sharing::mounted;
 pub use state::{Cluster, Member, Settings, is_long_running};
 pub use steps::{down, plan};
 pub use target::{Target, may_complete};
+pub use undo::{remove_resources, stop_order};

@@ -1,7 +1,7 @@
 //! Records of imports, and the rollback of one that failed or was abandoned.
 //!
-//! The record is written in the transaction that creates the app. It leaves the state `Running` once: to `Complete` by the
-//! request, or to `RollingBack` by any controller.
+//! The record is written in the transaction that creates the app. It leaves the state `Running` once: to `Complete`, or to
+//! `RollingBack`.
 
 pub(crate) mod core;
 
@@ -12,6 +12,7 @@ use types::{ApiError, AppId};
 
 use crate::changes::apps;
 use crate::records::change::{By, Change};
+use crate::records::inputs;
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 
@@ -44,11 +45,16 @@ pub(crate) fn roll_back(controller: &Controller, by: By<'_>, id: &str, app: &App
     forget(controller, id, app)
 }
 
-/// Delete the record of an import.
+/// Delete the record of an import, unless it has an error for the caller.
 fn forget(controller: &Controller, id: &str, app: &AppId) -> Result<(), ApiError> {
     controller.writer.commit(By::Platform, || {
-        let exists = find(controller, id, app)?.is_some();
-        Ok((Change::new().with(|txn| if exists { txn.delete(&IMPORTS.key(&[id])) } else { txn }), ()))
+        let Some(Row { value: mut record, .. }) = find(controller, id, app)? else { return Ok((Change::new(), ())) };
+        let change = Change::new().with(|txn| txn.for_each(&record.run, |txn, run| inputs::delete(txn, &run.input)));
+        let Some(run) = record.run.as_mut().filter(|run| run.failure.is_some()) else {
+            return Ok((change.with(|txn| txn.delete(&IMPORTS.key(&[id]))), ()));
+        };
+        run.rolled_back_ms = Some(os::clock::wall().unix_millis());
+        Ok((put(change, id, &record), ()))
     })?;
     Ok(())
 }

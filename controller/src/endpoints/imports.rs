@@ -1,34 +1,40 @@
 //! `POST /imports`: creates an app with all of its objects, or leaves no app.
 //!
-//! The request runs to its end without the client. If this controller dies first, `operations::import` deletes the app.
+//! This creates the app and the import's record, and `operations::import` everything else.
 
-mod attempt;
-
-use api::controller::{ImportRecord, ImportState, Imported, NewArtifact, NewImport};
+use api::controller::{ImportRecord, ImportRun, ImportState, Imported, NewArtifact, NewImport};
 use api::objects::IMPORTS;
 use rpc_server::serve::Call;
-use types::ApiError;
+use types::{ApiError, AppId};
 
-use self::attempt::Attempt;
+use super::follow;
 use crate::changes::imports::{self, core};
 use crate::endpoints::apps;
 use crate::endpoints::images::artifacts;
-use crate::records::change;
 use crate::records::ids::{id_taken, new_id};
 use crate::records::state::Controller;
+use crate::records::{change, inputs};
 
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewImport) -> Result<Imported, ApiError> {
     let new = &core::without_project(new);
     apps::check_new(call, &new.app)?;
     core::check(new)?;
     let id = new_id(&new.id)?;
-    let earlier = || -> Result<Option<Imported>, ApiError> {
-        let row = IMPORTS.get(&controller.store, &[&id])?;
-        row.map(|row| core::replay(&id, row.value, &call.by().name, new.app.name.as_deref())).transpose()
+    let app = match earlier(controller, call, &id, new)? {
+        Some(app) => app,
+        // A concurrent request with the same ID may have taken the name.
+        None => begin(controller, call, &id, new).or_else(|error| earlier(controller, call, &id, new)?.ok_or(error))?,
     };
-    if let Some(response) = earlier()? {
-        return Ok(response);
-    }
+    follow::until(controller, || core::outcome(&id, imports::find(controller, &id, &app)?.map(|row| row.value)))
+}
+
+/// The app of the same request, unless that was rolled back.
+fn earlier(controller: &Controller, call: &Call, id: &str, new: &NewImport) -> Result<Option<AppId>, ApiError> {
+    let record = IMPORTS.get(&controller.store, &[id])?.map(|row| row.value);
+    record.map_or(Ok(None), |record| core::repeated(id, record, &call.by().name, new.app.name.as_deref()))
+}
+
+fn begin(controller: &Controller, call: &Call, id: &str, new: &NewImport) -> Result<AppId, ApiError> {
     // Artifacts come before the app, because their checks can be slow and unused ones are collected.
     let mut artifacts = Vec::new();
     for artifact in &new.artifacts {
@@ -37,9 +43,12 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewImport) -> R
         unowned.image.iter_mut().for_each(|image| image.scope = types::app::ImageScope::Apps);
         artifacts.push(artifacts::create(controller, call, &unowned)?.id.to_string());
     }
+    let input = inputs::new_id();
+    inputs::put(controller, &input, 0, &(new, artifacts))?;
+    let run = ImportRun { author: inputs::author(call), input, has_begun: false, failure: None, rolled_back_ms: None };
     let created = apps::create_with(controller, call, &new.app, |change, app| {
-        if IMPORTS.get(&controller.store, &[&id])?.is_some() {
-            return Err(id_taken("import", &id));
+        if earlier(controller, call, id, new)?.is_some() {
+            return Err(id_taken("import", id));
         }
         let record = ImportRecord {
             app: app.id.clone(),
@@ -47,17 +56,12 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewImport) -> R
             created_by: call.by().name.clone(),
             request: change::request(call),
             state: ImportState::Running,
+            run: Some(run.clone()),
         };
-        Ok(imports::put(change, &id, &record))
+        Ok(imports::put(change, id, &record))
     });
-    let app = match created {
-        Ok(app) => app,
-        // A concurrent request with the same ID may have taken the name.
-        Err(error) => return earlier()?.ok_or(error),
-    };
-    Attempt::new(controller, call, &id, &app, new).run(artifacts).inspect_err(|_| {
-        if let Err(error) = imports::roll_back(controller, call.into(), &id, &app.id) {
-            log::warn!(import:% = id, error:% = error; "import not rolled back; retrying in the background");
-        }
-    })
+    if created.as_ref().is_err_and(|error| !error.retryable) {
+        controller.store.txn(inputs::delete(store_client::Txn::new(), &run.input), store_client::Repeat::Harmless)?;
+    }
+    Ok(created?.id)
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use os::clock::WallTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stdx::Instant;
 use store_client::table::{Row, RowChange, Table, TableEvent};
 use store_client::{Repeat, Txn};
 use types::ApiError;
@@ -19,6 +20,7 @@ use types::operation::Operation as Listed;
 
 use crate::limits::{INBOX_MAX, OPERATION_AGE};
 use crate::records::change::Change;
+use crate::records::inputs;
 use crate::records::state::Controller;
 use crate::records::watch::forward;
 
@@ -64,6 +66,31 @@ pub(super) trait Operation: Sized + 'static {
     /// The change after which an operation undoes itself, and ends with `cause`. Only for one that is listed with `can_cancel`.
     fn cancel(_: &Controller, _: &Row<Self::Record>, _cause: ApiError) -> Result<Change, ApiError> {
         Ok(Change::new())
+    }
+}
+
+/// Decides whether a step that failed is taken again.
+#[derive(Default)]
+pub(super) struct Retries {
+    failing_since: Option<Instant>,
+}
+
+impl Retries {
+    /// The time for which temporary errors are retried. It covers an election in the store.
+    const MAX: Duration = Duration::from_secs(60);
+
+    /// Returns an error that ends the operation as the inner one, and a temporary error as the outer one.
+    pub(super) fn judge<T>(&mut self, outcome: Result<T, ApiError>) -> Result<Result<T, ApiError>, ApiError> {
+        let now = os::clock::now();
+        match outcome {
+            Err(error) if error.retryable && now.since(*self.failing_since.get_or_insert(now)) < Retries::MAX => {
+                Err(error)
+            }
+            outcome => {
+                self.failing_since = None;
+                Ok(outcome)
+            }
+        }
     }
 }
 
@@ -237,6 +264,6 @@ impl Runner {
                 self.controller.store.txn(Txn::new().if_unchanged(&key, *revision).delete(&key), Repeat::Harmless)?;
             }
         }
-        Ok(())
+        inputs::expire(&self.controller)
     }
 }

@@ -26,7 +26,7 @@ fn store(blobs: &BlobClient, mut content: &[u8]) -> Digest {
     digest
 }
 
-fn image(world: &World) -> ArtifactId {
+pub(crate) fn image(world: &World) -> ArtifactId {
     let stop = os::signal::Shutdown::new();
     let role = crate::images::start_blobs(world, &stop);
     let layer = store(&BlobClient::service(world.dir.path()), b"a");
@@ -37,7 +37,7 @@ fn image(world: &World) -> ArtifactId {
 }
 
 /// A database, a migration that needs it, and a site that needs both.
-fn shop(image: &ArtifactId, colour: &str) -> ComposeProject {
+pub(crate) fn shop(image: &ArtifactId, colour: &str) -> ComposeProject {
     let service = |mut own: serde_json::Value| {
         own["image"] = json!("base:1");
         own["artifact"] = json!(image);
@@ -57,7 +57,11 @@ fn shop(image: &ArtifactId, colour: &str) -> ComposeProject {
     serde_json::from_value(json!({ "services": services })).unwrap()
 }
 
-fn up(client: &Client, name: &str, project: &ComposeProject) -> Result<BTreeMap<String, ComposeStatus>, CallError> {
+pub(crate) fn up(
+    client: &Client,
+    name: &str,
+    project: &ComposeProject,
+) -> Result<BTreeMap<String, ComposeStatus>, CallError> {
     let events = client.lines(&endpoints::COMPOSE_UP, &[name], &[], project)?.collect::<Result<Vec<_>, _>>()?;
     let Some(ComposeEvent::Done(all)) = events.last() else { panic!("{events:?}") };
     Ok(all.iter().map(|one| (one.service.clone(), one.clone())).collect())
@@ -73,7 +77,7 @@ fn assert_unchanged(world: &World, name: &str, project: &ComposeProject) {
 }
 
 #[test]
-fn a_second_run_finishes_what_a_killed_controller_began() {
+fn the_same_command_follows_the_run_that_a_killed_controller_began() {
     let world = World::without_controller();
     let job = "h1-22222222-k0";
     let mut child = world.process(job);
@@ -185,7 +189,7 @@ fn a_user_is_looked_up_in_compressed_layers_before_anything_changes() {
 }
 
 /// Services with the named volumes that each mounts.
-fn mounting(image: &ArtifactId, services: &[(&str, &[&str])]) -> ComposeProject {
+pub(crate) fn mounting(image: &ArtifactId, services: &[(&str, &[&str])]) -> ComposeProject {
     let service = |(name, sources): &(&str, &[&str])| {
         let volumes = Vec::from_iter(sources.iter().map(|one| json!({ "source": one, "path": format!("/{one}") })));
         let own = json!({ "image": "base:1", "artifact": image, "networks": { "default": [] }, "volumes": volumes });
@@ -243,6 +247,53 @@ fn volumes_that_a_service_mounts_together_share_a_host_and_move_together() {
     HOSTS.put(&world.store, &[host.as_str()], &Host { state: HostState::Draining, ..record }, None).unwrap();
     let drained = wait_until("the drain starts a move", LIMIT, || Some(of_data()).filter(|one| one.for_drain));
     assert_eq!(drained.volumes.len(), 2);
+}
+
+#[test]
+fn down_stops_a_service_after_the_jobs_of_its_clients_have_exited() {
+    let world = World::new();
+    let mut project = shop(&image(&world), "red");
+    let web = project.services.get_mut("web").unwrap();
+    web.environment.insert("BEHAVE".into(), "linger".into());
+    web.replicas = Some(1);
+    up(&world.client, "shop", &project).unwrap();
+    let job = world.jobs("shop-web").remove(0).id;
+    std::thread::scope(|scope| {
+        let down = scope.spawn(|| world.client.call(&endpoints::COMPOSE_DOWN, &["shop"], &()));
+        let listed = wait_until("the run waits", LIMIT, || {
+            world
+                .client
+                .call(&endpoints::OPERATIONS, &["shop-db"], &())
+                .unwrap()
+                .pop()
+                .filter(|one| one.deadline.is_some())
+        });
+        assert_eq!(listed.summary, "compose down of project shop");
+        assert!(world.jobs("shop-db")[0].state == "up" && !down.is_finished());
+        crate::host::end(&world.store, job.as_str(), 0);
+        let order = Vec::from_iter(down.join().unwrap().unwrap().services.into_iter().map(|one| one.service));
+        assert_eq!(order, ["web", "migrate", "db"]);
+    });
+    assert!(world.jobs("shop-db").is_empty());
+}
+
+#[test]
+fn a_cancelled_run_deploys_no_further_service_and_stores_no_secret() {
+    let world = World::new();
+    let mut project = shop(&image(&world), "s3cret");
+    project.services.get_mut("db").unwrap().environment.insert("BEHAVE".into(), "never".into());
+    // Its input takes several rows.
+    for service in project.services.values_mut() {
+        service.environment.extend((0..4).map(|number| (format!("LONG{number}"), "\u{e9}".repeat(15_000))));
+    }
+    let mut events = world.client.lines(&endpoints::COMPOSE_UP, &["shop"], &[], &project).unwrap();
+    assert!(events.any(|event| matches!(event, Ok(ComposeEvent::Progress { text, .. }) if text == "deploying v1")));
+    let inputs = || world.store.list(api::objects::INPUTS.prefix()).unwrap().records;
+    assert!(inputs().len() > 1 && inputs().iter().all(|row| !String::from_utf8_lossy(&row.value).contains("s3cret")));
+    let id = world.client.call(&endpoints::OPERATIONS, &["shop-web"], &()).unwrap().remove(0).id;
+    world.client.call(&endpoints::OPERATION_CANCEL, &["shop-web", &id[..8]], &()).unwrap();
+    assert!(refusal(events.last().unwrap()).message.contains("cancelled by root"));
+    assert!(inputs().is_empty() && world.client.call(&endpoints::APP, &["shop-web"], &()).unwrap().release.is_none());
 }
 
 #[test]

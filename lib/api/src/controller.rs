@@ -41,6 +41,7 @@ mod resource_operations;
 mod resources;
 mod routes;
 mod running;
+mod runs;
 mod scheduled_backups;
 mod sessions;
 mod sinks;
@@ -75,7 +76,7 @@ pub use images::{
     AppImages, KnownRegistry, NewPull, PULL_JOB_ARGS, PullEvent, PullPolicy, Registries, RegistryAccess, RegistryLogin,
     RegistryMirror, RegistryRecord, RegistrySettings,
 };
-pub use imports::{ImportPart, ImportRecord, ImportState, ImportWarning, Imported, NewImport};
+pub use imports::{ImportPart, ImportRecord, ImportRun, ImportState, ImportWarning, Imported, NewImport};
 pub use previews::{
     CommitRange, CommitSummary, NewPreview, NewPromotion, PreviewBranch, PreviewSettingsChange, PreviewSummary,
     Previews, Promotion,
@@ -84,6 +85,7 @@ pub use resource_operations::{NewResourceOperation, OperationRecord};
 pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
 pub use routes::{MaintenanceMode, NewCertificate, NewRoute};
 pub use running::{Decision, JobUsage, Traffic, Usage};
+pub use runs::{Author, ComposeDown, ComposeRun, ComposeStarted, ComposeUp, ComposeWork, InputPart, RestoreRun};
 pub use scheduled_backups::{
     BackupDestination, BackupEntry, BackupOperation, BackupProblem, BackupResults, BackupSchedule, BackupWork,
     HostStep, NewBackupOperation, NewVolumeRestore, RestoreChoice, ScheduledBackups,
@@ -141,11 +143,13 @@ endpoints! {
     /// Validate a Compose project and list its differences from the cluster. Nothing is changed.
     COMPOSE_PLAN: post "/compose/:project/plan", Needs::Some(Role::AppDeploy), ComposeProject => ComposePlan;
     /// Apply the differences of a Compose project, and stream the progress. It continues without the client. Changes other
-    /// than releases and job counts need the role `app-admin`.
-    COMPOSE_UP: put "/compose/:project", Needs::Some(Role::AppDeploy), ComposeProject => Lines<ComposeEvent>;
-    /// Stop the services of a Compose project. With the query `volumes`, move their apps to the trash. With the query `dry_run`,
-    /// nothing is changed.
-    COMPOSE_DOWN: delete "/compose/:project" ["volumes" "dry_run"], Needs::Some(Role::AppAdmin), () => ComposePlan;
+    /// than releases and job counts need the role `app-admin`. A request that repeats the query `id`, a UUID, follows the same run
+    /// after its first `seen` lines of text.
+    COMPOSE_UP: put "/compose/:project" ["id" "seen"], Needs::Some(Role::AppDeploy), ComposeProject => Lines<ComposeEvent>;
+    /// Stop the services of a Compose project, each before those that it depends on, and wait until their jobs have exited. With
+    /// the query `volumes`, move their apps to the trash. With `dry_run`, nothing is changed. A request that repeats `id`, a UUID,
+    /// follows the same run.
+    COMPOSE_DOWN: delete "/compose/:project" ["volumes" "dry_run" "id"], Needs::Some(Role::AppAdmin), () => ComposePlan;
 
     /// List the deleted apps, resources and volumes that the caller can undelete.
     TRASH: get "/trash", Needs::Some(Role::AppAdmin), () => Vec<TrashEntry>;
@@ -557,10 +561,11 @@ endpoints! {
     /// the restore has finished.
     RESTORE_BEGIN: post "/restores", Needs::Cluster, BackupHead => ClusterRestore;
     /// Restore one object, unless it exists. An artifact's layers must be uploaded first. With the query `partial`, no restore
-    /// needs to have begun.
-    RESTORE_OBJECT: post "/restores/:backup/objects" ["partial"], Needs::Cluster, BackupObject => Restored;
-    /// Finish a restore. Routes under the backup's domain are also added under this cluster's domain.
-    RESTORE_END: post "/restores/:backup/end", Needs::Cluster, () => ClusterRestore;
+    /// needs to have begun. With `stage`, its number from 0, the object is only stored until the restore's end.
+    RESTORE_OBJECT: post "/restores/:backup/objects" ["partial" "stage"], Needs::Cluster, BackupObject => Restored;
+    /// Finish a restore. Routes under the backup's domain are also added under this cluster's domain. The query `staged`
+    /// is the number of stored objects, which are restored first. It continues without the client.
+    RESTORE_END: post "/restores/:backup/end" ["staged"], Needs::Cluster, () => ClusterRestore;
     /// Stream the objects of a backup without their layers, and with git repositories. Secrets are in plaintext.
     BACKUP_OBJECTS: get "/backup/objects", Needs::Cluster, () => Lines<BackupObject>;
     /// Get the settings and the state of scheduled backups.

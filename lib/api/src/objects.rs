@@ -92,6 +92,12 @@ pub const PROVIDERS: Table<Provider> = Table::new("objects/providers/");
 pub const RESOURCES: Table<Resource> = Table::new("objects/resources/");
 /// Imports of apps, by ID.
 pub const IMPORTS: Table<crate::controller::ImportRecord> = Table::new("objects/imports/");
+/// The latest run of each Compose project, by the project's name.
+pub const COMPOSE_RUNS: Table<crate::controller::ComposeRun> = Table::new("objects/compose-runs/");
+/// The operation of the restore that began last: one row, [`LATEST`].
+pub const RESTORE_RUNS: Table<crate::controller::RestoreRun> = Table::new("objects/restore-runs/");
+/// The inputs of open operations, by id, number of the item and number of the part.
+pub const INPUTS: Table<crate::controller::InputPart> = Table::new("objects/operation-inputs/");
 /// Operations on resources, by app and ID.
 pub const RESOURCE_OPERATIONS: Table<OperationRecord> = Table::new("objects/resource-operations/");
 /// The restore in place that a datastore has not finished, by the datastore's id.

@@ -64,6 +64,14 @@ impl Call {
         Call { params, peer, query, head, by: Principal::operator(""), refusal: OnceLock::new() }
     }
 
+    /// A call for work that outlives its request. `request` is that request's method and path, separated by a space.
+    #[must_use]
+    pub fn on_behalf_of(by: Principal, request: &str) -> Option<Call> {
+        let (method, path) = request.split_once(' ')?;
+        let head = RequestHead::new(Method::parse(method)?, path).ok()?;
+        Some(Call { params: Vec::new(), peer: None, query: Vec::new(), head, by, refusal: OnceLock::new() })
+    }
+
     /// A copy with these path parameters, for calls that name their objects in the body.
     #[must_use]
     pub fn with_params(&self, params: &[&str]) -> Call {

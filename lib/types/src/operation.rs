@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct Operation {
     /// Its id. Any unique prefix selects it.
     pub id: String,
-    /// `resource`, `restore`, `move`, `preview`, `trash` or `import`. Later versions may add others.
+    /// `resource`, `restore`, `move`, `preview`, `trash`, `import`, `compose` or `cluster-restore`. Later versions may add others.
     pub kind: String,
     /// Its purpose and progress, in words.
     pub summary: String,

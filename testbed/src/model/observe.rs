@@ -168,6 +168,8 @@ pub(super) fn pending(host: &Cluster) -> Result<Vec<String>> {
         "a resource",
         objects::RESOURCE_OPERATIONS.list(store, &[])?.0.iter().any(|row| !row.value.operation.phase.is_final()),
     );
+    add("Compose", objects::COMPOSE_RUNS.list(store, &[])?.0.iter().any(|row| row.value.ended_ms.is_none()));
+    add("an input", !objects::INPUTS.list(store, &[])?.0.is_empty());
     add("a move", objects::VOLUME_MOVES.list(store, &[])?.0.iter().any(|row| !row.value.phase.is_final()));
     add("the trash", objects::TRASH.list(store, &[])?.0.iter().any(|row| row.value.state != TrashState::Kept));
     let mut backups = api::backup_tables::OPERATIONS.list(store, &[])?.0.into_iter().map(|row| row.value.operation);

@@ -284,6 +284,26 @@ services:
   cache: {image: "redis:7", command: redis-server --requirepass old}
 "#;
 
+/// `web` fails with any other login than the one in the file, and `cache` serves its data over HTTP.
+const WIKI: &str = r#"
+name: wiki
+services:
+  web:
+    image: box:1
+    command: [sh, -c, '[ "$$REDIS_PASSWORD" = old ] && exec httpd -f -p 80 -h /www']
+    environment: {REDIS_HOST: cache, REDIS_PASSWORD: old}
+    ports: ["80"]
+    depends_on: [cache]
+    stop_grace_period: 0s
+  cache:
+    image: redis:7
+    command: [sh, -c, "echo start >> /data/index.html; exec httpd -f -p 6379 -h /data", --requirepass, old]
+    expose: [6379]
+    volumes: ["data:/data"]
+    stop_grace_period: 0s
+volumes: {data: {}}
+"#;
+
 #[test]
 fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource() {
     let mut hosts = Hosts::start(1);
@@ -328,6 +348,15 @@ fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource(
     let log = said.lines().find_map(|line| line.split_once("build log: slipway ")).unwrap().1;
     has(&laptop.said(log), &["absent is not in the build context"]);
     has(&laptop.said("compose down"), &["Stopped blog-web", "Left blog-cache: the app is kept with its managed redis"]);
+
+    images::import(host, "redis:7", &[images::busybox()], &json!({}));
+    let laptop = Laptop::new(host, "wiki", "app-admin");
+    laptop.write("compose.yaml", WIKI);
+    laptop.said("compose up");
+    let said = laptop.sh("slipway compose up --managed cache").failed();
+    has(&said, &["starts empty", "going back to its image", "--managed was undone: cache runs its image again"]);
+    assert_eq!(laptop.inside("wiki-web", "wget -qO- http://cache:6379").ok(), "start\nstart\n");
+    assert_eq!(laptop.said("compose up --dry-run").matches("unchanged ").count(), 2);
     drop(laptop);
     hosts.purge();
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::layers::{ACYCLIC, CONTROLLER_LAYERS, CYCLE_FILES_MAX};
+use crate::layers::{ACYCLIC, CONTROLLER_LAYERS, CYCLE_FILES_MAX, FOR_CALLERS};
 
 /// The path of a module from its crate's root.
 type Module = Vec<String>;
@@ -34,7 +34,9 @@ fn upward_imports(graph: &Graph) -> Vec<String> {
         CONTROLLER_LAYERS.iter().position(|names| module.first().is_some_and(|top| names.contains(&top.as_str())))
     };
     let edges = graph.iter().flat_map(|(from, all)| all.iter().map(move |to| (from, to)));
+    let acts_for_caller = |module: &Module| matches!(&module[..], [top, kind, ..] if top == "operations" && FOR_CALLERS.contains(&kind.as_str()));
     edges
+        .filter(|(from, to)| !(acts_for_caller(from) && to.first().is_some_and(|top| top == "endpoints")))
         .filter(|(from, to)| layer(from).zip(layer(to)).is_some_and(|(own, other)| other >= own && from[0] != to[0]))
         .map(|(from, to)| {
             format!("controller/src/{}.rs imports {}, which is not below it", from.join("/"), to.join("::"))

@@ -29,6 +29,8 @@ pub enum Step {
     Unpublish(Address),
     /// Start the operation that adds a resource.
     Provision(NewDatabase),
+    /// Start the operation that moves the service's own resource to the trash.
+    Deprovision(ResourceId),
     /// Attach the resource of another service.
     Attach(ResourceId),
     /// Detach the resource of another service.
@@ -104,7 +106,7 @@ impl Step {
     /// Whether it starts work that may fail later. A run takes such a step once for each service.
     #[must_use]
     pub fn is_attempt(&self) -> bool {
-        matches!(self, Step::Deploy(_) | Step::Provision(_))
+        matches!(self, Step::Deploy(_) | Step::Provision(_) | Step::Deprovision(_))
     }
 }
 

@@ -12,6 +12,8 @@ use types::{AppId, ArtifactId, HostId, ProcessType, VolumeName};
 
 /// The key of an app with the job count of the file.
 pub(super) const META_REPLICAS: &str = "compose.replicas";
+/// The key of an app with the services that it depends on, separated by spaces.
+pub(super) const META_DEPENDS_ON: &str = "compose.depends_on";
 /// The key of an app that stands for a managed resource, with its engine.
 pub(super) const META_MANAGED: &str = "compose.managed";
 /// The key of an app with the release that was current when it was stopped.
@@ -128,12 +130,12 @@ impl Settings {
         }
     }
 
-    /// Whether it only records a job count or a stop.
+    /// Whether it only records a job count, dependencies or a stop.
     #[must_use]
     pub fn is_bookkeeping(&self) -> bool {
         self.link.is_empty()
             && self.unlink.is_empty()
-            && self.meta.keys().all(|key| key == META_REPLICAS || key == META_STOPPED)
+            && self.meta.keys().all(|key| [META_REPLICAS, META_DEPENDS_ON, META_STOPPED].contains(&key.as_str()))
     }
 
     /// Change an app and its links.

@@ -16,7 +16,7 @@ use super::names;
 use super::ports::{self, Address, META_PUBLISHED};
 use super::schedule::{Phase, Plan, ServicePlan, Step};
 use super::sharing::{self, Targets};
-use super::state::{Cluster, META_MANAGED, META_REPLICAS, META_STOPPED, Member, Settings};
+use super::state::{Cluster, META_DEPENDS_ON, META_MANAGED, META_REPLICAS, META_STOPPED, Member, Settings};
 use super::target::{Inputs, META_AFTER, Target};
 
 /// The services that are managed resources.
@@ -88,10 +88,10 @@ pub fn down(cluster: &Cluster, removes: bool) -> Plan {
         own.retire(member, !removes);
         own
     };
-    let mut services = Vec::from_iter(cluster.members.iter().map(retire));
-    // Clients go before the databases that they write to.
-    services.sort_by_key(|own| cluster.members[&own.change.service].holds_data());
-    Plan { services }
+    let order = super::undo::stop_order(cluster).concat();
+    Plan {
+        services: order.into_iter().filter_map(|service| cluster.members.get_key_value(service)).map(retire).collect(),
+    }
 }
 
 fn databases<'a>(project: &'a ComposeProject, cluster: &Cluster) -> Result<Databases<'a>, ApiError> {
@@ -138,7 +138,7 @@ fn databases<'a>(project: &'a ComposeProject, cluster: &Cluster) -> Result<Datab
 }
 
 impl ServicePlan {
-    fn new(service: &str, app: AppName, member: Option<&Member>) -> ServicePlan {
+    pub(super) fn new(service: &str, app: AppName, member: Option<&Member>) -> ServicePlan {
         let change = ComposeChange {
             service: service.into(),
             app,
@@ -263,6 +263,10 @@ impl ServicePlan {
             (
                 inputs.member().is_some_and(|member| !member.volumes.is_empty()),
                 "the resource starts empty: the data in the service's volumes is kept, but not copied".into(),
+            ),
+            (
+                inputs.member().is_some_and(|member| member.jobs() > 0),
+                "if a service fails with the resource, this one runs its image again".into(),
             ),
         ];
         self.change.notes.extend(notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note));
@@ -392,6 +396,7 @@ impl ServicePlan {
         self.change.changes.extend((!is_same).then(|| "network".into()));
 
         prepare.set(&member.app, META_MANAGED, String::new());
+        prepare.set(&member.app, META_DEPENDS_ON, Vec::from_iter(self.after.keys().map(String::as_str)).join(" "));
         finish.set(&member.app, META_REPLICAS, inputs.own().replicas.unwrap_or(1).to_string());
         self.configure(Phase::Prepare, prepare, "");
         self.configure(Phase::Finish, finish, "");

@@ -1,8 +1,8 @@
 //! Decisions about imports: valid requests, service names, repeated requests and warnings.
 
-use api::controller::{ImportPart, ImportRecord, ImportState, ImportWarning, Imported, NewImport};
+use api::controller::{ImportPart, ImportRecord, ImportRun, ImportState, ImportWarning, Imported, NewImport};
 use types::compose::META_SERVICE;
-use types::{ApiError, AppName, Code, ServiceName};
+use types::{ApiError, AppId, AppName, Code, ServiceName};
 
 use crate::changes::container::META_PREFIX;
 use crate::limits::{IMPORT_OBJECTS_MAX, IMPORT_WARNING_BYTES_MAX};
@@ -67,16 +67,29 @@ impl Prefixes<'_> {
     }
 }
 
-/// The response to a request whose ID already has a record.
-pub(crate) fn replay(id: &str, record: ImportRecord, caller: &str, name: Option<&str>) -> Result<Imported, ApiError> {
-    if record.created_by != caller || record.name.as_deref() != name {
-        return Err(id_taken("import", id));
+/// For a request whose ID already has a record: the app of the import to follow, unless that was rolled back.
+pub(crate) fn repeated(
+    id: &str,
+    record: ImportRecord,
+    caller: &str,
+    name: Option<&str>,
+) -> Result<Option<AppId>, ApiError> {
+    match record {
+        ImportRecord { run: Some(ImportRun { rolled_back_ms: Some(_), .. }), .. } => Ok(None),
+        _ if record.created_by != caller || record.name.as_deref() != name => Err(id_taken("import", id)),
+        _ => Ok(Some(record.app)),
     }
-    match record.state {
-        ImportState::Complete { response, .. } => Ok(response),
-        ImportState::Running | ImportState::RollingBack => {
-            Err(ApiError::retryable(Code::Conflict, format!("import {id} has not ended")).hint("try again shortly"))
+}
+
+/// The response, once the import has ended. One that was interrupted leaves no record.
+pub(crate) fn outcome(id: &str, record: Option<ImportRecord>) -> Result<Option<Imported>, ApiError> {
+    match record {
+        None => Err(ApiError::retryable(Code::Conflict, format!("import {id} was interrupted and rolled back"))),
+        Some(ImportRecord { state: ImportState::Complete { response, .. }, .. }) => Ok(Some(response)),
+        Some(ImportRecord { run: Some(ImportRun { rolled_back_ms: Some(_), failure: Some(error), .. }), .. }) => {
+            Err(error)
         }
+        Some(_) => Ok(None),
     }
 }
 
@@ -131,11 +144,14 @@ mod tests {
             created_by: "ann".into(),
             request: String::new(),
             state,
+            run: None,
         };
-        assert_eq!(replay("i1", record(complete()), "ann", Some("blog")).unwrap().id, "i1");
-        assert_eq!(replay("i1", record(complete()), "bob", Some("blog")).unwrap_err().code, Code::ObjectExists);
-        assert_eq!(replay("i1", record(complete()), "ann", Some("shop")).unwrap_err().code, Code::ObjectExists);
-        assert!(replay("i1", record(ImportState::Running), "ann", Some("blog")).unwrap_err().retryable);
+        assert!(repeated("i1", record(complete()), "ann", Some("blog")).unwrap().is_some());
+        assert_eq!(repeated("i1", record(complete()), "bob", Some("blog")).unwrap_err().code, Code::ObjectExists);
+        assert_eq!(repeated("i1", record(complete()), "ann", Some("shop")).unwrap_err().code, Code::ObjectExists);
+        assert_eq!(outcome("i1", Some(record(complete()))).unwrap().unwrap().id, "i1");
+        assert_eq!(outcome("i1", Some(record(ImportState::Running))), Ok(None));
+        assert!(outcome("i1", None).unwrap_err().retryable);
     }
 
     #[test]

@@ -9,10 +9,11 @@ use types::app::{App, Map, Release};
 use types::compose::{ComposeProject, ComposeService};
 use types::{ApiError, Code, Fault};
 
-use super::{accounts, execute, observe};
 use crate::changes::{self, datastores, images};
 use crate::endpoints::apps;
 use crate::limits::TCP_ROUTES_MAX;
+use crate::operations::compose::execute::{self, of_service};
+use crate::operations::compose::{accounts, observe};
 use crate::records::apps::{blank, names, services};
 use crate::records::jobs::template::service_name;
 use crate::records::permissions;
@@ -47,10 +48,6 @@ pub(super) fn plan(controller: &Controller, call: &Call, project: &ComposeProjec
         check_service(controller, call, &cluster, spec, service).map_err(|error| of_service(name, error))?;
     }
     Ok(plan)
-}
-
-pub(super) fn of_service(service: &str, error: ApiError) -> ApiError {
-    ApiError { message: format!("service {service}: {}", error.message), ..error }
 }
 
 /// The caller needs the role for every app of the project.

@@ -190,6 +190,9 @@ pub struct ClusterRestore {
     /// Completion time (RFC 3339); absent while the restore still accepts objects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<String>,
+    /// In the response to its end: the ways in which staged objects differ from the backup.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The result of restoring one object.

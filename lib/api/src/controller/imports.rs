@@ -102,6 +102,24 @@ pub struct ImportRecord {
     pub request: String,
     /// The import's progress.
     pub state: ImportState,
+    /// Absent if a controller of 103bc085 creates the objects while it serves the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<ImportRun>,
+}
+
+/// The part of an [`ImportRecord`] from which the leader runs the import.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportRun {
+    /// Its caller.
+    pub author: super::Author,
+    /// The id of the input: the request, and the ids of its artifacts.
+    pub input: String,
+    /// Whether a controller has begun to create the objects.
+    pub has_begun: bool,
+    /// The cause of its rollback.
+    pub failure: Option<types::ApiError>,
+    /// The time at which the rollback ended, in Unix milliseconds.
+    pub rolled_back_ms: Option<u64>,
 }
 
 /// The progress of an import.

@@ -11,7 +11,7 @@ use types::compose::{ComposeAddress, ComposeProject, ComposeStatus};
 use types::host::EndCause;
 use types::job::DownReason;
 use types::route::{Route, RouteKind};
-use types::{ApiError, ReleaseId, VolumeName};
+use types::{ApiError, AppId, ReleaseId, VolumeName};
 
 use crate::changes::deployments::queue;
 use crate::endpoints::routes;
@@ -22,19 +22,19 @@ use crate::records::state::Controller;
 use crate::records::{jobs, secrets};
 
 /// Whether a deployment or a resource operation of the app is in progress.
-pub(super) fn is_busy(controller: &Controller, app: &App) -> Result<bool, ApiError> {
+pub(crate) fn is_busy(controller: &Controller, app: &App) -> Result<bool, ApiError> {
     let is_operating = operation::of_app(&controller.store, &app.id)?.iter().any(|one| !one.phase.is_final());
     Ok(is_operating || queue::of(controller, app)?.first().is_some())
 }
 
 /// Whether a job of the app's service is on a host and has not exited.
-pub(super) fn has_jobs(controller: &Controller, app: &App) -> Result<bool, ApiError> {
-    let jobs = controller.view.jobs(&controller.store, &app.id)?;
+pub(crate) fn has_jobs(controller: &Controller, app: &AppId) -> Result<bool, ApiError> {
+    let jobs = controller.view.jobs(&controller.store, app)?;
     Ok(jobs.iter().any(|job| job.state != "down" && compose::is_long_running(&job.process_type)))
 }
 
 /// With a `request`, the values of variables are opened, and its images are read too.
-pub(super) fn cluster(
+pub(crate) fn cluster(
     controller: &Controller,
     name: &str,
     request: Option<&ComposeProject>,
@@ -74,7 +74,7 @@ pub(super) fn cluster(
                 .map(|(volume, _)| volume.within(&id).to_owned())
                 .filter(|name| !name.starts_with("build-cache"))
                 .into_set(),
-            has_jobs: has_jobs(controller, &app)?,
+            has_jobs: has_jobs(controller, &id)?,
             app,
             release,
             is_busy,
@@ -95,7 +95,7 @@ pub(super) fn cluster(
 }
 
 /// Whether jobs of a release have ended by themselves, and all with status 0.
-pub(super) fn has_exited_cleanly(
+pub(crate) fn has_exited_cleanly(
     controller: &Controller,
     member: &Member,
     release: &ReleaseId,
@@ -107,7 +107,7 @@ pub(super) fn has_exited_cleanly(
 }
 
 /// The last deployment of a service, if it left a job running that is still not up.
-pub(super) fn left_running(controller: &Controller, member: &Member) -> Result<Option<Deployment>, ApiError> {
+pub(crate) fn left_running(controller: &Controller, member: &Member) -> Result<Option<Deployment>, ApiError> {
     if member.is_busy || jobs_up(controller, member)? >= member.jobs() {
         return Ok(None);
     }
@@ -115,13 +115,13 @@ pub(super) fn left_running(controller: &Controller, member: &Member) -> Result<O
 }
 
 /// The number of a service's jobs that are up.
-pub(super) fn jobs_up(controller: &Controller, member: &Member) -> Result<u32, ApiError> {
+pub(crate) fn jobs_up(controller: &Controller, member: &Member) -> Result<u32, ApiError> {
     let kind = member.process().map(|(kind, _)| kind);
     let jobs = jobs::of_app(controller, &member.app, false)?;
     Ok(jobs.iter().filter(|job| job.state == "up" && Some(&job.process_type) == kind).map(|_| 1).sum())
 }
 
-pub(super) fn status(controller: &Controller, call: &Call, cluster: &Cluster) -> Result<Vec<ComposeStatus>, ApiError> {
+pub(crate) fn status(controller: &Controller, call: &Call, cluster: &Cluster) -> Result<Vec<ComposeStatus>, ApiError> {
     let domain = controller.domain()?;
     let mut all = Vec::new();
     for (service, member) in &cluster.members {

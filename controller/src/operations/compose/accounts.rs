@@ -9,7 +9,7 @@ use types::{ApiError, Code};
 
 use crate::records::state::Controller;
 
-pub(super) fn resolve(controller: &Controller, artifact: &Artifact, name: &str) -> Result<RunAs, ApiError> {
+pub(crate) fn resolve(controller: &Controller, artifact: &Artifact, name: &str) -> Result<RunAs, ApiError> {
     let blobs = BlobClient::service(&controller.run_dir);
     let known = artifact.image.as_ref().and_then(|image| image.account_layers.as_ref());
     let mut accounts = Accounts::default();

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use api::cell::LINKS;
 use api::controller::{
-    CURRENT, HowToDeploy, NewApp, NewArtifact, NewRelease, NewResourceOperation, NewRoute, NewScale,
+    CURRENT, ComposeStarted as Started, HowToDeploy, NewApp, NewArtifact, NewRelease, NewResourceOperation, NewRoute,
+    NewScale,
 };
 use controller_core::compose::{Address, Cluster, Member, NewDatabase, Settings, Step, Target};
 use controller_core::validate;
@@ -19,7 +20,7 @@ use types::provider::Provider;
 use types::resource_operation::ResourceAction;
 use types::rollout::RolloutChange;
 use types::route::{Policy, Route, RouteKind};
-use types::{ApiError, AppName, Code, ReleaseId, ResourceId};
+use types::{ApiError, AppName, Code, ResourceId};
 
 use super::{accounts, homes};
 use crate::changes::trash;
@@ -39,22 +40,17 @@ const DEPLOY_TIMEOUT_SECS: u32 = 600;
 /// The time for which old jobs go on after the new ones are up, in which all hosts move their virtual addresses.
 const SETTLE_SECS: u32 = 2;
 
-/// Work that a step has started.
-#[derive(Clone, Debug)]
-pub(super) enum Started {
-    /// The deployment of a release.
-    Deployment(ReleaseId, u64),
-    /// A resource operation.
-    Operation(String),
-}
-
 #[derive(Clone, Copy)]
 pub(super) struct Executor<'a> {
     pub(super) controller: &'a Controller,
     pub(super) call: &'a Call,
 }
 
-pub(super) fn new_app(name: &AppName, meta: &Map) -> NewApp {
+pub(crate) fn of_service(service: &str, error: ApiError) -> ApiError {
+    ApiError { message: format!("service {service}: {}", error.message), ..error }
+}
+
+pub(crate) fn new_app(name: &AppName, meta: &Map) -> NewApp {
     NewApp {
         name: Some(name.to_string()),
         meta: Some(meta.clone()),
@@ -65,7 +61,7 @@ pub(super) fn new_app(name: &AppName, meta: &Map) -> NewApp {
 }
 
 /// The release that passes settings and secrets to a build. It is never deployed.
-pub(super) fn build_release(app: &App, service: &str, spec: &ComposeService) -> NewRelease {
+pub(crate) fn build_release(app: &App, service: &str, spec: &ComposeService) -> NewRelease {
     NewRelease {
         app_id: app.id.to_string(),
         env: spec
@@ -82,7 +78,7 @@ pub(super) fn build_release(app: &App, service: &str, spec: &ComposeService) -> 
 }
 
 /// The provider of a new resource, and its settings.
-pub(super) fn provider(
+pub(crate) fn provider(
     controller: &Controller,
     database: &NewDatabase,
 ) -> Result<(Provider, serde_json::Value), ApiError> {
@@ -122,6 +118,10 @@ impl Executor<'_> {
             Step::Publish(address) => self.publish(app, *address)?,
             Step::Unpublish(address) => self.unpublish(app, *address)?,
             Step::Provision(database) => return self.provision(app, database).map(Some),
+            Step::Deprovision(id) => {
+                let provider = self.call_for_resource(cluster, id, app).param(0).to_owned();
+                return self.start_operation(app, ResourceAction::Remove, provider, id.as_str(), json!(null)).map(Some);
+            }
             Step::Attach(id) => drop(resources::attach(controller, &self.call_for_resource(cluster, id, app))?),
             Step::Detach(id) => drop(resources::detach(controller, &self.call_for_resource(cluster, id, app))?),
             Step::Deploy(target) => return self.deploy(member, change, target).map(Some),
@@ -218,14 +218,18 @@ impl Executor<'_> {
 
     fn provision(self, app: &App, database: &NewDatabase) -> Result<Started, ApiError> {
         let (provider, config) = provider(self.controller, database)?;
-        let provider = provider.id.to_string();
-        let new = NewResourceOperation {
-            id: String::new(),
-            action: ResourceAction::Add,
-            provider,
-            resource: String::new(),
-            config,
-        };
+        self.start_operation(app, ResourceAction::Add, provider.id.to_string(), "", config)
+    }
+
+    fn start_operation(
+        self,
+        app: &App,
+        action: ResourceAction,
+        provider: String,
+        resource: &str,
+        config: serde_json::Value,
+    ) -> Result<Started, ApiError> {
+        let new = NewResourceOperation { id: String::new(), action, provider, resource: resource.to_owned(), config };
         let operation = resources::operation::start(self.controller, &self.call.with_params(&[app.id.as_str()]), &new)?;
         Ok(Started::Operation(operation.id))
     }
