@@ -84,7 +84,7 @@ fn furnished() -> (Gallery, Release) {
     (cluster, current)
 }
 
-fn download(world: &World) -> Response {
+pub(crate) fn download(world: &World) -> Response {
     world.client.request(&Method::Get, "/backup", &[], Body::None).unwrap()
 }
 
@@ -92,14 +92,14 @@ fn record(world: &World) -> ClusterBackup {
     serde_json::from_value(get(world, "/backup")).unwrap()
 }
 
-struct Backup {
+pub(crate) struct Backup {
     bytes: Vec<u8>,
-    index: BackupIndex,
-    objects: Vec<BackupObject>,
+    pub(crate) index: BackupIndex,
+    pub(crate) objects: Vec<BackupObject>,
 }
 
 impl Backup {
-    fn read(mut answer: Response) -> Backup {
+    pub(crate) fn read(mut answer: Response) -> Backup {
         let mut bytes = Vec::new();
         answer.read_to_end(&mut bytes).unwrap();
         let index = BackupIndex::verify(&mut bytes.as_slice(), &mut |_| {}).unwrap();

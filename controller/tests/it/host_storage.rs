@@ -132,3 +132,23 @@ pub(crate) fn with_storage<S: Send + Sync + 'static>(
             Ok(())
         })
 }
+
+/// Give the world a second host, and both an API that moves volumes without copying anything.
+pub(crate) fn start_movers(world: &crate::world::World) -> [rpc_server::serve::Listening; 2] {
+    ["h1", "h2"].map(|name| {
+        let host = crate::host::add(&world.store, name, &[]);
+        let socket = api::paths::host_socket_of(world.dir.path(), &host.id);
+        let _ = std::fs::remove_file(&socket);
+        let service = with_storage(Service::new(Arc::new(())), &world.store, host)
+            .on(&endpoints::LAYERS_FETCH, |_, _, _| Ok(()))
+            .on(&endpoints::MOVE_INSTALL, |_, _, ()| Ok(()))
+            .raw(&endpoints::MOVE_SEND, |_, _, exchange| {
+                let (stream, _) = exchange.upgrade(endpoints::MOVE)?;
+                let done = format!("{}\n", serde_json::json!(endpoints::PassReport::Done));
+                let passes = std::io::BufRead::lines(std::io::BufReader::new(&stream)).map_while(Result::ok);
+                passes.for_each(|_| drop(std::io::Write::write_all(&mut &stream, done.as_bytes())));
+                Ok(())
+            });
+        service.listen(&socket, &world.shutdown).unwrap()
+    })
+}

@@ -20,7 +20,7 @@ fn admin(world: &World) -> Client {
 }
 
 /// The import of `shop`, exported as `blog`, with further routes.
-fn shop(routes: usize) -> NewImport {
+pub(crate) fn shop(routes: usize) -> NewImport {
     let routes: Vec<Value> = (0..routes)
         .map(|number| json!({ "domain": format!("r{number}.example.com"), "service": "blog-web" }))
         .collect();

@@ -36,7 +36,7 @@ struct State {
 }
 
 /// A provider that can withhold a response after it has acted.
-struct Provider {
+pub(crate) struct Provider {
     state: Arc<Mutex<State>>,
     shutdown: Shutdown,
     listening: Option<Listening>,
@@ -52,7 +52,7 @@ fn respond(state: &Mutex<State>, request: &str) {
 }
 
 impl Provider {
-    fn start(world: &World) -> Provider {
+    pub(crate) fn start(world: &World) -> Provider {
         let state = Arc::new(Mutex::new(State::default()));
         let service = Service::new(Arc::clone(&state))
             .on(&CREATE, |state, call, config: Value| {
@@ -96,7 +96,7 @@ impl Provider {
         self.state.lock().unwrap()
     }
 
-    fn logins(&self) -> Vec<Vec<u32>> {
+    pub(crate) fn logins(&self) -> Vec<Vec<u32>> {
         self.state().databases.values().map(|valid| valid.iter().copied().collect()).collect()
     }
 
@@ -119,7 +119,7 @@ impl Drop for Provider {
     }
 }
 
-fn add(config: Value) -> NewResourceOperation {
+pub(crate) fn add(config: Value) -> NewResourceOperation {
     let id = os::entropy::uuid();
     NewResourceOperation { id, action: ResourceAction::Add, provider: "db".into(), resource: String::new(), config }
 }
@@ -129,7 +129,7 @@ fn change(action: ResourceAction, added: &ResourceOperation) -> NewResourceOpera
 }
 
 /// Removals skip the trash, which has tests of its own.
-fn start(client: &Client, app: &str, new: &NewResourceOperation) -> Result<ResourceOperation, CallError> {
+pub(crate) fn start(client: &Client, app: &str, new: &NewResourceOperation) -> Result<ResourceOperation, CallError> {
     client.call_query(&endpoints::RESOURCE_OPERATION_START, &[app], &[("purge", "1")], new)
 }
 

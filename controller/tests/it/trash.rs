@@ -61,7 +61,7 @@ fn edit(world: &World, id: &str, change: impl Fn(&mut TrashRecord)) {
 }
 
 /// Give `blog` one of everything, and return a function that reads it all.
-fn furnish(world: &World, extra_routes: usize) -> impl Fn(&World) -> Vec<Value> + use<> {
+pub(crate) fn furnish(world: &World, extra_routes: usize) -> impl Fn(&World) -> Vec<Value> + use<> {
     world.app("other");
     let (cert, key) = crate::routes::certificate("www.a.org", os::clock::wall());
     let route = |body: Value| ask(world, &Method::Post, "/apps/blog/routes", &body);

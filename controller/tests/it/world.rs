@@ -75,6 +75,13 @@ impl World {
 
     /// Start a controller as a process of its own, which can be killed.
     pub(crate) fn process(&self, job: &str) -> Process {
+        let process = self.spawn(job);
+        wait_until("the controller answers", LIMIT, || self.client.call(&endpoints::STATUS, &[], &()).ok());
+        process
+    }
+
+    /// The same, without waiting for it.
+    pub(crate) fn spawn(&self, job: &str) -> Process {
         let child = std::process::Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "restarts::serve_for_the_kill_test"])
             .env(KILL_DIR, self.dir.path())
@@ -83,7 +90,6 @@ impl World {
             .stderr(std::process::Stdio::null())
             .spawn()
             .unwrap();
-        wait_until("the controller answers", LIMIT, || self.client.call(&endpoints::STATUS, &[], &()).ok());
         Process { child }
     }
 
