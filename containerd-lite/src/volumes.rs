@@ -14,6 +14,7 @@ use nix::unistd::{Gid, Uid, chown};
 
 use crate::disk;
 
+mod attributes;
 pub mod copy;
 mod fork;
 mod from_job;

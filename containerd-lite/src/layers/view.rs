@@ -51,6 +51,11 @@ impl Directory {
         Directory(layers.iter().rev().cloned().collect())
     }
 
+    /// Its paths in the layers, lowest first.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &Path> {
+        self.0.iter().rev().map(PathBuf::as_path)
+    }
+
     /// The names in all of its layers, including those that are hidden.
     pub(crate) fn names(&self) -> io::Result<BTreeSet<OsString>> {
         let mut names = BTreeSet::new();

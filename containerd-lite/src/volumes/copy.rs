@@ -1,26 +1,29 @@
-//! Incremental copy of a tree that may be in use: each further pass copies only the changes.
+//! The copier of trees within a host. A tree may be in use: each further pass copies only the changes. It may also be a stack
+//! of layers, which are copied over one another.
 //!
-//! The tree is untrusted: names are resolved in open directories, and symlinks are copied, not followed. Holes are
-//! preserved, and blocks are shared where the file system supports it (through `io::copy`). Sockets, devices and
-//! extended attributes are skipped.
+//! The tree is untrusted: names are resolved in open directories, and symlinks are copied, not followed. Holes, hard links, FIFOs
+//! and [`Attributes`] are preserved, and blocks are shared where the file system supports it (through `io::copy`). Sockets and
+//! devices are skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::os::fd::AsFd;
 
 use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
-use nix::sys::stat::{
-    FchmodatFlags, FileStat, Mode, SFlag, UtimensatFlags, fchmodat, fstat, fstatat, mkdirat, utimensat,
-};
-use nix::sys::time::TimeSpec;
-use nix::unistd::{Gid, Uid, UnlinkatFlags, Whence, fchownat, linkat, lseek, mkfifoat, symlinkat, unlinkat};
+use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat, mkdirat};
+use nix::unistd::{UnlinkatFlags, Whence, linkat, lseek, mkfifoat, symlinkat, unlinkat};
 use stdx::IntoTree as _;
 
+use super::attributes::Attributes;
 use crate::limits::COPY_STEP_BYTES;
 use crate::tree::{self, TreeError, is_dir, kind};
+
+/// A file may have been replaced by a FIFO, so the open must not block.
+const READ: OFlag = OFlag::O_RDONLY.union(OFlag::O_NOFOLLOW).union(OFlag::O_NONBLOCK).union(OFlag::O_CLOEXEC);
 
 /// Failure to copy a tree.
 #[derive(Debug, thiserror::Error)]
@@ -60,9 +63,45 @@ pub(crate) struct Rounds {
     pub(crate) since: Option<i64>,
     /// Inodes of directories and their copies. A directory that has replaced another must be copied in full.
     dirs: BTreeMap<u64, u64>,
+    /// Set if each pass copies a layer, whose whiteouts remove entries: the first of the host's ids that its job had, or 0.
+    layer_user_base: Option<u32>,
 }
 
-struct Copy<'a> {
+impl Rounds {
+    /// The state for copying layers, lowest first.
+    pub(super) fn of_layers(user_base: u32) -> Rounds {
+        Rounds { layer_user_base: Some(user_base), ..Rounds::default() }
+    }
+
+    fn attributes(&self, of_source: Attributes) -> Attributes {
+        of_source.inside(self.layer_user_base.unwrap_or(0))
+    }
+
+    /// Give an open copy the attributes of its open source.
+    fn finish(&self, source: &impl AsFd, copy: &impl AsFd, name: &CStr) -> Result<(), CopyError> {
+        // With these options of overlayfs, the content is in a lower layer, perhaps under another name.
+        let has = |name| rustix::fs::fgetxattr(source, name, &mut [0_u8; 0][..]).is_ok();
+        if self.layer_user_base.is_some() && (has("trusted.overlay.metacopy") || has("trusted.overlay.redirect")) {
+            return Err(make(name)(io::Error::other(
+                "this host's overlayfs has `metacopy` or `redirect_dir` turned on",
+            )));
+        }
+        Attributes::read(source).and_then(|attributes| self.attributes(attributes).apply(copy)).map_err(make(name))
+    }
+
+    /// Whether a directory is copied into the one that has its name in the copy.
+    fn continues(&self, source: &Dir, inodes: (u64, u64)) -> bool {
+        let mut value = [0_u8; 1];
+        match self.layer_user_base {
+            Some(_) => {
+                rustix::fs::fgetxattr(source, c"trusted.overlay.opaque", &mut value[..]).is_err() || value != *b"y"
+            }
+            None => self.dirs.get(&inodes.0) == Some(&inodes.1),
+        }
+    }
+}
+
+struct Copy<'a, 'w> {
     /// The top of the new tree.
     top: &'a Dir,
     rounds: &'a mut Rounds,
@@ -71,38 +110,29 @@ struct Copy<'a> {
     links: BTreeMap<u64, (CString, u64)>,
     /// Where in the tree this is.
     place: Vec<u8>,
-    watch: &'a mut Watch<'a>,
+    watch: &'a mut Watch<'w>,
 }
 
 /// Make the directory `to` like the directory `from`.
 pub(crate) fn copy(from: Dir, to: &Dir, rounds: &mut Rounds, watch: &mut Watch<'_>) -> Result<Copied, CopyError> {
-    let stat = fstat(&from).map_err(make(c"."))?;
-    let mut copy =
-        Copy { top: to, rounds, copied: Copied::default(), links: BTreeMap::new(), place: Vec::new(), watch };
+    let mut copy = Copy::new(to, rounds, watch);
     let top = Dir::openat(to, c".", OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty()).map_err(make(c"."))?;
     copy.tree(from, top)?;
-    let copied = copy.copied;
-    attributes(to, c".", &stat)?;
-    Ok(copied)
+    Ok(copy.copied)
 }
 
-fn make(name: &CStr) -> impl Fn(nix::Error) -> CopyError {
-    let name = name.to_string_lossy().into_owned();
-    move |error| CopyError::Make { name: name.clone(), source: error.into() }
+/// Copy the regular file `name` of `from` into `to`.
+pub(super) fn copy_file(
+    (from, name): (&Dir, &CString),
+    to: &Dir,
+    rounds: &mut Rounds,
+    watch: &mut Watch<'_>,
+) -> Result<(), CopyError> {
+    Copy::new(to, rounds, watch).file(from, to, name)
 }
 
-/// Owner, mode and times, in the order in which none undoes another.
-fn attributes(dir: &Dir, name: &CStr, stat: &FileStat) -> Result<(), CopyError> {
-    let failed = make(name);
-    let (uid, gid) = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
-    fchownat(dir, name, Some(uid), Some(gid), AtFlags::AT_SYMLINK_NOFOLLOW).map_err(&failed)?;
-    if kind(stat) != SFlag::S_IFLNK {
-        let mode = Mode::from_bits_truncate(stat.st_mode);
-        fchmodat(dir, name, mode, FchmodatFlags::FollowSymlink).map_err(&failed)?;
-    }
-    let (accessed, modified) =
-        (TimeSpec::new(stat.st_atime, stat.st_atime_nsec), TimeSpec::new(stat.st_mtime, stat.st_mtime_nsec));
-    utimensat(dir, name, &accessed, &modified, UtimensatFlags::NoFollowSymlink).map_err(&failed)
+fn make<E: Into<io::Error>>(name: &CStr) -> impl Fn(E) -> CopyError {
+    move |error| CopyError::Make { name: name.to_string_lossy().into_owned(), source: error.into() }
 }
 
 /// A directory that is being copied.
@@ -110,25 +140,27 @@ struct Level {
     from: Dir,
     to: Dir,
     names: std::vec::IntoIter<CString>,
-    /// Its own name and marks, which it gets after its content: that changes its time. The top has none.
-    own: Option<(CString, FileStat)>,
+    name: CString,
     /// Where [`Copy::place`] ends for it.
     place: usize,
 }
 
-impl Copy<'_> {
+impl<'a, 'w> Copy<'a, 'w> {
+    fn new(top: &'a Dir, rounds: &'a mut Rounds, watch: &'a mut Watch<'w>) -> Self {
+        Copy { top, rounds, copied: Copied::default(), links: BTreeMap::new(), place: Vec::new(), watch }
+    }
+
     /// Iterative, because the tree's owner controls its depth and could overflow the stack.
     fn tree(&mut self, from: Dir, to: Dir) -> Result<(), CopyError> {
-        let mut levels = vec![self.level(from, to, None)?];
+        let mut levels = vec![self.level(from, to, c".".to_owned())?];
         loop {
             let depth = levels.len();
             let Some(level) = levels.last_mut() else { return Ok(()) };
             self.place.truncate(level.place);
             let Some(name) = level.names.next() else {
-                let own = levels.pop().and_then(|level| level.own);
-                if let (Some(above), Some((name, stat))) = (levels.last(), own) {
-                    attributes(&above.to, &name, &stat)?;
-                }
+                // After its entries, which change its time and would inherit its ACL.
+                self.rounds.finish(&level.from, &level.to, &level.name)?;
+                levels.pop();
                 continue;
             };
             self.copied.entries += 1;
@@ -142,16 +174,16 @@ impl Copy<'_> {
             self.place.extend_from_slice(name.as_bytes());
             if !is_dir(&stat) {
                 self.entry(&level.from, &level.to, &name, &stat)?;
-            } else if let Some((below, new)) = enter(level, &name, &stat, (depth, &mut self.rounds.dirs))? {
+            } else if let Some((below, new)) = enter(level, &name, &stat, (depth, self.rounds))? {
                 self.place.push(b'/');
-                let level = self.level(below, new, Some((name, stat)))?;
+                let level = self.level(below, new, name)?;
                 levels.push(level);
             }
         }
     }
 
     /// Enter a directory, first removing entries that the source lacks.
-    fn level(&mut self, mut from: Dir, mut to: Dir, own: Option<(CString, FileStat)>) -> Result<Level, CopyError> {
+    fn level(&mut self, mut from: Dir, mut to: Dir, name: CString) -> Result<Level, CopyError> {
         let names = tree::names(&mut from)?;
         if self.rounds.since.is_some() {
             let wanted: BTreeSet<&CString> = names.iter().into_set();
@@ -159,7 +191,7 @@ impl Copy<'_> {
                 remove(&to, gone)?;
             }
         }
-        Ok(Level { from, to, names: names.into_iter(), own, place: self.place.len() })
+        Ok(Level { from, to, names: names.into_iter(), name, place: self.place.len() })
     }
 
     fn go_on(&mut self) -> Result<(), CopyError> {
@@ -179,8 +211,9 @@ impl Copy<'_> {
         if there.is_some() {
             remove(to, name)?;
         }
+        let attributes = self.rounds.attributes(Attributes::of_stat(stat));
         match kind(stat) {
-            SFlag::S_IFREG => return self.file(from, to, name),
+            SFlag::S_IFREG => self.file(from, to, name),
             SFlag::S_IFLNK => {
                 let target = match readlinkat(from, name.as_c_str()) {
                     Ok(target) => target,
@@ -188,11 +221,17 @@ impl Copy<'_> {
                     Err(error) => return Err(make(name)(error)),
                 };
                 symlinkat(target.as_os_str(), to, name.as_c_str()).map_err(make(name))?;
+                attributes.apply_to_symlink(to, name).map_err(make(name))
             }
-            SFlag::S_IFIFO => mkfifoat(to, name.as_c_str(), Mode::S_IRUSR).map_err(make(name))?,
-            _ => return Ok(()),
+            SFlag::S_IFIFO => {
+                mkfifoat(to, name.as_c_str(), Mode::S_IRUSR).map_err(make(name))?;
+                attributes
+                    .apply(&openat(to, name.as_c_str(), READ, Mode::empty()).map_err(make(name))?)
+                    .map_err(make(name))
+            }
+            // A layer's whiteout is a device.
+            _ => Ok(()),
         }
-        attributes(to, name, stat)
     }
 
     /// A file that has other names, which may be in this tree.
@@ -232,9 +271,7 @@ impl Copy<'_> {
 
     fn file(&mut self, from: &Dir, to: &Dir, name: &CString) -> Result<(), CopyError> {
         let failed = make(name);
-        // The file may have been replaced by a FIFO, so the open must not block.
-        let read = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
-        let source = match openat(from, name.as_c_str(), read, Mode::empty()) {
+        let source = match openat(from, name.as_c_str(), READ, Mode::empty()) {
             Ok(source) => source,
             // Gone, or a link or a socket by now.
             Err(Errno::ENOENT | Errno::ELOOP | Errno::ENXIO) => return Ok(()),
@@ -248,11 +285,10 @@ impl Copy<'_> {
         let target = openat(to, name.as_c_str(), write, Mode::S_IRUSR | Mode::S_IWUSR).map_err(&failed)?;
         let target = File::from(target);
         let length = u64::try_from(stat.st_size).unwrap_or(0);
-        target
-            .set_len(length)
-            .map_err(|source| CopyError::Make { name: name.to_string_lossy().into_owned(), source })?;
-        self.content(&File::from(source), &target, length, name)?;
-        attributes(to, name, &stat)
+        target.set_len(length).map_err(make(name))?;
+        let source = File::from(source);
+        self.content(&source, &target, length, name)?;
+        self.rounds.finish(&source, &target, name)
     }
 
     /// All but the holes.
@@ -272,8 +308,7 @@ impl Copy<'_> {
             let end = end.unwrap_or(length).min(length);
             while at < end {
                 let piece = (end - at).min(COPY_STEP_BYTES);
-                let copied = piece_of(source, target, at, piece)
-                    .map_err(|source| CopyError::Make { name: name.to_string_lossy().into_owned(), source })?;
+                let copied = piece_of(source, target, at, piece).map_err(make(name))?;
                 if copied == 0 {
                     // It has become shorter.
                     return Ok(());
@@ -302,19 +337,18 @@ fn enter(
     level: &Level,
     name: &CString,
     stat: &FileStat,
-    (depth, known): (usize, &mut BTreeMap<u64, u64>),
+    (depth, rounds): (usize, &mut Rounds),
 ) -> Result<Option<(Dir, Dir)>, CopyError> {
     let there = make_room(&level.to, name, stat)?;
-    let is_its_own = there.is_some_and(|there| known.get(&stat.st_ino) == Some(&there.st_ino));
     let Some(below) = tree::enter(&level.from, name, depth)? else { return Ok(None) };
-    if !is_its_own {
+    if !there.is_some_and(|there| rounds.continues(&below, (stat.st_ino, there.st_ino))) {
         if there.is_some() {
             remove(&level.to, name)?;
         }
         mkdirat(&level.to, name.as_c_str(), Mode::S_IRWXU).map_err(make(name))?;
     }
     let Some(new) = tree::enter(&level.to, name, depth)? else { return Ok(None) };
-    known.insert(stat.st_ino, fstat(&new).map_err(make(name))?.st_ino);
+    rounds.dirs.insert(stat.st_ino, fstat(&new).map_err(make(name))?.st_ino);
     Ok(Some((below, new)))
 }
 
@@ -327,7 +361,7 @@ fn piece_of(mut source: &File, mut target: &File, at: u64, piece: u64) -> io::Re
 
 /// Remove a name of the new tree with all below it.
 fn remove(dir: &Dir, name: &CString) -> Result<(), CopyError> {
-    tree::remove(dir, name).map_err(|source| CopyError::Make { name: name.to_string_lossy().into_owned(), source })
+    tree::remove(dir, name).map_err(make(name))
 }
 
 #[cfg(test)]

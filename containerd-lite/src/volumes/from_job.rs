@@ -1,8 +1,10 @@
 //! Creates a volume with the files that a replaced job had in a directory.
 
+use std::ffi::CString;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
@@ -12,12 +14,11 @@ use host_types::host::Claim;
 use host_types::{ApiError, Code, VolumeName};
 use store_client::StoreClient;
 
-use super::seed::copy_tree;
+use super::copy::{Rounds, copy_file};
+use super::seed::{copy_layers, within_reserve};
 use super::{Volumes, homes};
 use crate::disk;
-use crate::layers::copy;
-use crate::layers::view::{Directory, LastLink, Node, View};
-use crate::limits::USER_RANGE;
+use crate::layers::view::{Directory, LastLink, View};
 
 /// The endings of the names of a database's file, and of those that SQLite keeps beside it.
 const COMPANIONS: [&str; 3] = ["", "-wal", "-journal"];
@@ -66,38 +67,24 @@ impl Volumes {
 /// Copy a directory to `tree`, or a file into it. A path that the job did not have gives an empty tree, unless it is required.
 fn copy_path(layers: &[PathBuf], (path, is_required): (&Path, bool), tree: &Path, user_base: u32) -> io::Result<()> {
     let (view, root) = (View::new(), Directory::root(layers));
-    let finish = |node: &Node, target: &Path| unshift(node, target, user_base);
     let (path, node) = view.resolve(&root, path, LastLink::Follow)?;
     if node.is_none() && is_required {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the job has no such file outside its volumes"));
     }
     if let Some(directory) = node.and_then(|node| node.directory) {
-        return copy_tree(&view, directory, tree, &finish);
+        return copy_layers(&directory, tree, user_base);
     }
     fs::create_dir(tree)?;
     for ending in COMPANIONS {
         let name = format!("{}{ending}", path.file_name().unwrap_or_default().to_string_lossy());
         let (_, node) = view.resolve(&root, &path.with_file_name(&name), LastLink::Keep)?;
         if let Some(node) = node.filter(|node| node.metadata.is_file()) {
-            copy::file(&node.path, &node.metadata, &tree.join(&name))?;
-            finish(&node, &tree.join(name))?;
+            let name = CString::new(node.path.file_name().unwrap_or_default().as_bytes())?;
+            within_reserve(tree, |to, watch| {
+                let from = crate::tree::open(node.path.parent().unwrap_or(&node.path))?;
+                copy_file((&from, &name), to, &mut Rounds::of_layers(user_base), watch)
+            })?;
         }
     }
     Ok(())
-}
-
-/// Give a copy the owner that the job saw.
-fn unshift(node: &Node, target: &Path, user_base: u32) -> io::Result<()> {
-    // With these options of overlayfs, the content is in a lower layer, perhaps under another name.
-    let has = |name| rustix::fs::lgetxattr(&node.path, name, &mut [0_u8; 0][..]).is_ok();
-    if has("trusted.overlay.metacopy") || has("trusted.overlay.redirect") {
-        return Err(io::Error::other("this host's overlayfs has `metacopy` or `redirect_dir` turned on"));
-    }
-    let inside = |id: u32| id.checked_sub(user_base).filter(|id| *id < USER_RANGE).unwrap_or(id);
-    lchown(target, Some(inside(node.metadata.uid())), Some(inside(node.metadata.gid())))?;
-    // A change of the owner clears the set-id bits.
-    match node.metadata.is_symlink() {
-        true => Ok(()),
-        false => fs::set_permissions(target, fs::Permissions::from_mode(node.metadata.mode() & 0o7777)),
-    }
 }

@@ -4,21 +4,22 @@
 //! earlier release may have it mounted. An extended attribute on it records the progress: an interrupted move is finished by the next
 //! job, and a volume that was filled once is never filled again, even if its app empties it.
 
-use std::collections::BTreeMap;
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
 use host_types::{ApiError, Code, VolumeName};
+use nix::dir::Dir;
 use rustix::fs::{CWD, RenameFlags, XattrFlags, renameat_with};
 use rustix::io::Errno;
 
 use super::Volumes;
-use crate::disk;
-use crate::layers::copy;
+use super::attributes::Attributes;
+use super::copy::{CopyError, Rounds, Watch, copy};
 use crate::layers::view::{Directory, LastLink, Node, View};
+use crate::{disk, tree};
 
 /// Jobs can neither read nor write attributes in the `trusted` namespace.
 const MARK: &str = "trusted.slipway.seed";
@@ -38,20 +39,20 @@ impl Volumes {
         }
         let view = View::new();
         let (_, source) = view.resolve(&Directory::root(layers), Path::new(path), LastLink::Follow).map_err(failed)?;
-        let Some((directory, metadata)) = source.and_then(|node| Some((node.directory?, node.metadata))) else {
+        let Some((source, directory)) = source.as_ref().and_then(|node| Some((node, node.directory.as_ref()?))) else {
             return Ok(());
         };
         if directory.names().map_err(failed)?.is_empty() {
-            return adopt_empty(&volume, &metadata).map_err(failed);
+            return adopt_empty(&volume, source).map_err(failed);
         }
         let staged = self.stage(0)?;
-        copy_tree(&view, directory, &staged.tree(), &|_, _| Ok(()))
+        copy_layers(directory, &staged.tree(), 0)
             .and_then(|()| disk::sync_filesystem(staged.path()))
             .map_err(failed)?;
         let _nobody_new = self.still.lock().unwrap_or_else(PoisonError::into_inner);
         // Another job may have been faster.
         if is_wanted(&volume).map_err(failed)? {
-            move_in(&staged.tree(), &volume, &metadata).map_err(failed)?;
+            move_in(&staged.tree(), &volume, source).map_err(failed)?;
         }
         Ok(())
     }
@@ -76,14 +77,18 @@ fn mark(volume: &Path, value: &[u8]) -> io::Result<()> {
 }
 
 /// An empty directory of root would be useless to any other user, so the volume then stays with the job's user.
-fn adopt_empty(volume: &Path, source: &Metadata) -> io::Result<()> {
-    if source.uid() == 0 && source.gid() == 0 {
-        return fs::set_permissions(volume, fs::Permissions::from_mode((source.mode() & 0o7777) | 0o700));
+fn adopt_empty(volume: &Path, source: &Node) -> io::Result<()> {
+    if source.metadata.uid() == 0 && source.metadata.gid() == 0 {
+        return fs::set_permissions(volume, fs::Permissions::from_mode((source.metadata.mode() & 0o7777) | 0o700));
     }
-    copy::attributes(source, volume)
+    take_attributes(volume, source)
 }
 
-fn move_in(tree: &Path, volume: &Path, source: &Metadata) -> io::Result<()> {
+fn take_attributes(volume: &Path, source: &Node) -> io::Result<()> {
+    Attributes::read(&File::open(&source.path)?)?.apply(&File::open(volume)?)
+}
+
+fn move_in(tree: &Path, volume: &Path, source: &Node) -> io::Result<()> {
     mark(volume, BEGUN)?;
     for name in Directory::root(&[tree.to_path_buf()]).names()? {
         match renameat_with(CWD, tree.join(&name), CWD, volume.join(&name), RenameFlags::NOREPLACE) {
@@ -91,42 +96,35 @@ fn move_in(tree: &Path, volume: &Path, source: &Metadata) -> io::Result<()> {
             Err(error) => return Err(error.into()),
         }
     }
-    copy::attributes(source, volume)?;
+    take_attributes(volume, source)?;
     File::open(volume)?.sync_all()?;
     mark(volume, DONE)
 }
 
-/// Copy a directory of layers. `finish` is called for each copy, with its source.
-pub(super) fn copy_tree(
-    view: &View,
-    top: Directory,
+/// Run a copy into `target`, which fails before the disk's reserve is used.
+pub(super) fn within_reserve(
     target: &Path,
-    finish: &dyn Fn(&Node, &Path) -> io::Result<()>,
+    run: impl FnOnce(&Dir, &mut Watch<'_>) -> Result<(), CopyError>,
 ) -> io::Result<()> {
-    fs::create_dir(target)?;
-    let mut pending = vec![(top, target.to_path_buf())];
-    let mut linked: BTreeMap<(u64, u64), PathBuf> = BTreeMap::new();
-    while let Some((directory, target)) = pending.pop() {
-        disk::check_tenant_reserve(&target).map_err(|full| io::Error::new(io::ErrorKind::StorageFull, full))?;
-        for name in directory.names()? {
-            let Some(node) = view.child(&directory, &name)? else { continue };
-            let target = target.join(name);
-            let inode = (node.metadata.dev(), node.metadata.ino());
-            if let Some(directory) = node.directory.clone() {
-                fs::create_dir(&target)?;
-                copy::attributes(&node.metadata, &target)?;
-                finish(&node, &target)?;
-                pending.push((directory, target));
-            } else if let Some(first) = linked.get(&inode) {
-                fs::hard_link(first, &target)?;
-            } else if node.metadata.is_file() || node.metadata.is_symlink() {
-                copy::file(&node.path, &node.metadata, &target)?;
-                finish(&node, &target)?;
-                linked.extend((node.metadata.nlink() > 1).then_some((inode, target)));
-            }
-        }
+    let mut full = None;
+    let outcome = run(&tree::open(target).map_err(io::Error::other)?, &mut |_| {
+        full = disk::check_tenant_reserve(target).err();
+        full.is_none()
+    });
+    match (outcome, full) {
+        (_, Some(full)) => Err(io::Error::new(io::ErrorKind::StorageFull, full)),
+        (Err(CopyError::Make { name, source }), _) => Err(io::Error::new(source.kind(), format!("{name}: {source}"))),
+        (outcome, _) => outcome.map_err(|error| io::Error::other(os::text::chain(&error))),
     }
-    Ok(())
+}
+
+/// Copy a directory of layers to a new one. The ids of a job's own layer start at `user_base`.
+pub(super) fn copy_layers(directory: &Directory, target: &Path, user_base: u32) -> io::Result<()> {
+    fs::create_dir(target)?;
+    let mut rounds = Rounds::of_layers(user_base);
+    within_reserve(target, |to, watch| {
+        directory.parts().try_for_each(|part| copy(tree::open(part)?, to, &mut rounds, watch).map(drop))
+    })
 }
 
 #[cfg(test)]
@@ -159,6 +157,10 @@ mod tests {
             chown(&path, Some(1000), Some(1001)).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(0o750)).unwrap();
         }
+        fs::create_dir_all(lower.join("data/sub/old/file")).unwrap();
+        fs::create_dir_all(upper.join("data/sub/old")).unwrap();
+        rustix::fs::setxattr(upper.join("data/sub/old"), "trusted.overlay.opaque", b"y", XattrFlags::empty()).unwrap();
+        rustix::fs::setxattr(upper.join("data/conf"), "user.tag", b"kept", XattrFlags::empty()).unwrap();
         symlink("/data", upper.join("alias")).unwrap();
         symlink(dir.join("outside"), upper.join("out")).unwrap();
         symlink(dir.join("outside"), upper.join("data/out")).unwrap();
@@ -191,6 +193,8 @@ mod tests {
             assert_eq!((about(name).uid(), about(name).gid(), about(name).mode() & 0o7777), (1000, 1001, 0o750));
         }
         assert_eq!(fs::read_to_string(volume.join("conf")).unwrap(), "upper");
+        assert!(names(&volume.join("sub/old")).is_empty());
+        assert_eq!(rustix::fs::getxattr(volume.join("conf"), "user.tag", &mut [0_u8; 8][..]), Ok(4));
         assert!(about("out").is_symlink() && about("sub/a").ino() == about("sub/b").ino());
         assert_ne!(
             about("sub/a").ino(),

@@ -14,8 +14,8 @@
 //! the same, and sends only the blocks of the others whose hashes differ. The target reads nothing after its listing.
 //! An interrupted transfer resumes from that listing, so neither side keeps any other state on disk.
 //!
-//! The trees are untrusted: both sides resolve each name in an open directory and never follow a symlink. Holes, hard
-//! links, FIFOs, ACLs and `user.` attributes are preserved. Sockets and devices are skipped.
+//! The trees are untrusted: both sides resolve each name in an open directory and never follow a symlink. The result is that of
+//! `copy`, which needs no memory for each file, and shares blocks, but only works within a host.
 
 use std::ffi::{CStr, CString};
 use std::io::{self, BufRead, BufReader, BufWriter, Chain, Cursor, Read, Write};
@@ -25,17 +25,16 @@ use host_types::{ApiError, Code};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::attributes::Attributes;
 use crate::disk::DiskError;
 use crate::limits::{MOVE_LINE_BYTES_MAX, MOVE_SILENCE_MAX};
 use crate::tree::TreeError;
 
-mod attributes;
 mod blocks;
 mod mirror;
 mod receive;
 mod send;
 
-use attributes::Attributes;
 pub(crate) use receive::receive;
 pub(crate) use send::{Roots, Sender};
 

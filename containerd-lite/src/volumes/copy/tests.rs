@@ -23,8 +23,10 @@ fn listing(dir: &Path) -> Vec<String> {
         };
         let name = path.strip_prefix(dir).unwrap().display();
         let links = if meta.is_file() { meta.nlink() } else { 0 };
+        let mut tag = [0_u8; 4];
+        let _ = rustix::fs::lgetxattr(&path, "user.tag", &mut tag[..]);
         lines.push(format!(
-            "{name} {:o} {} {links} {} {content}",
+            "{name} {:o} {} {links} {} {content} {tag:?}",
             meta.mode(),
             meta.len() * u64::from(!meta.is_dir()),
             meta.mtime_nsec()
@@ -45,6 +47,10 @@ fn copy_is_like_its_model_at_once_and_again() {
     fs::write(from.join("a/file"), "content").unwrap();
     fs::set_permissions(from.join("a/file"), fs::Permissions::from_mode(0o640)).unwrap();
     fs::hard_link(from.join("a/file"), from.join("a/b/same")).unwrap();
+    for path in ["", "a", "a/file"] {
+        rustix::fs::setxattr(from.join(path), "user.tag", b"kept", rustix::fs::XattrFlags::empty()).unwrap();
+    }
+    nix::unistd::mkfifo(&from.join("a/fifo"), Mode::S_IRWXU).unwrap();
     symlink("/etc/passwd", from.join("out")).unwrap();
     symlink("/", from.join("a/root")).unwrap();
     let sparse = File::create(from.join("sparse")).unwrap();
@@ -65,7 +71,7 @@ fn copy_is_like_its_model_at_once_and_again() {
     copied(&from, &to, &mut rounds, Some(since));
     assert_eq!(listing(&from), listing(&to));
     let again = copied(&from, &to, &mut rounds, Some(i64::MAX));
-    assert_eq!((again.bytes, again.entries), (0, 8), "what has not changed is not copied");
+    assert_eq!((again.bytes, again.entries), (0, 9), "what has not changed is not copied");
     assert_eq!(listing(&from), listing(&to));
 }
 

@@ -15,7 +15,7 @@ use stdx::IntoTree as _;
 use super::blocks::{self, Blocks, Hash};
 use super::mirror::{self, Entries, Kind, Known, Mirror, Version};
 use super::{Attributes, Hello, Op, TransferError, Wire, failed};
-use crate::limits::{MOVE_BLOCK_BYTES, MOVE_BLOCKS_WANTED, MOVE_MEMORY_SHARE, MOVE_STEP_BYTES};
+use crate::limits::{MOVE_BLOCK_BYTES, MOVE_BLOCKS_WANTED, MOVE_MEMORY_SHARE, MOVE_STEP_BYTES, MOVE_XATTR_BYTES_MAX};
 use crate::tree;
 
 /// The unit in which runs of zeros become holes.
@@ -158,7 +158,7 @@ impl Pass<'_, '_> {
     fn pop(&mut self) -> Result<(), TransferError> {
         let Some(level) = self.levels.pop() else { return Ok(()) };
         if level.is_entered && !self.levels.is_empty() {
-            let attributes = Attributes::read(&level.dir).map_err(failed("inspect", &level.name))?;
+            let attributes = attributes(&level.dir, &level.name)?;
             self.send(&Op::Leave(attributes))?;
         }
         self.sender.mirror.dirs.insert(level.key, level.after);
@@ -318,7 +318,7 @@ impl Pass<'_, '_> {
                 self.send(&Op::Zero { at, len })?;
             }
         }
-        self.send(&Op::Close(Attributes::read(&file).map_err(failed("inspect", name))?))?;
+        self.send(&Op::Close(attributes(&file, name)?))?;
         after.shrink_to_fit();
         Ok(Some(Known { version: Version::of(&stat, self.settled), kind: Kind::File(after) }))
     }
@@ -343,6 +343,16 @@ impl Pass<'_, '_> {
         }
         Ok(())
     }
+}
+
+/// The attributes of an open entry, which must fit into a message.
+fn attributes(entry: &impl std::os::fd::AsFd, name: &CStr) -> Result<Attributes, TransferError> {
+    let attributes = Attributes::read(entry).map_err(failed("inspect", name))?;
+    if attributes.extended_bytes() > MOVE_XATTR_BYTES_MAX {
+        let error = std::io::Error::other(format!("its extended attributes exceed {MOVE_XATTR_BYTES_MAX} bytes"));
+        return Err(failed("inspect", name)(error));
+    }
+    Ok(attributes)
 }
 
 fn find(blocks: &[(u64, Hash)], index: u64) -> Option<Hash> {

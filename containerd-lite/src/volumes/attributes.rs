@@ -1,4 +1,6 @@
-//! The owner, mode, times and extended attributes of an entry.
+//! The attributes that every copy of a volume's files keeps: owner, mode, times, ACLs and `user.` attributes.
+//!
+//! Snapshots, forks, backups and seeds get them through `copy`, and moves through `transfer`.
 
 use std::ffi::{CStr, CString};
 use std::io;
@@ -13,7 +15,7 @@ use rustix::fs::{XattrFlags, fgetxattr, flistxattr, fremovexattr, fsetxattr};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::MOVE_XATTR_BYTES_MAX;
+use crate::limits::USER_RANGE;
 
 /// The kernel's limit for the value of an extended attribute, and for the list of their names.
 const XATTR_BYTES: usize = 64 << 10;
@@ -44,7 +46,6 @@ impl Attributes {
     /// The attributes of an open file or directory.
     pub(super) fn read(file: &impl AsFd) -> io::Result<Attributes> {
         let mut attributes = Attributes::of_stat(&fstat(file)?);
-        let mut bytes = 0;
         for name in extended_names(file)? {
             let mut buffer = vec![0_u8; XATTR_BYTES];
             let len = match fgetxattr(file, name.as_c_str(), &mut buffer[..]) {
@@ -52,13 +53,20 @@ impl Attributes {
                 Err(Errno::NODATA) => continue,
                 Err(error) => return Err(error.into()),
             };
-            bytes += len;
-            if bytes > MOVE_XATTR_BYTES_MAX {
-                return Err(io::Error::other(format!("its extended attributes exceed {MOVE_XATTR_BYTES_MAX} bytes")));
-            }
             attributes.extended.push((name, buffer[..len].to_vec()));
         }
         Ok(attributes)
+    }
+
+    /// The size of the values of the extended attributes.
+    pub(super) fn extended_bytes(&self) -> usize {
+        self.extended.iter().map(|(_, value)| value.len()).sum()
+    }
+
+    /// The attributes as the job saw them whose ids start at `user_base` on the host.
+    pub(super) fn inside(self, user_base: u32) -> Attributes {
+        let inside = |id: u32| id.checked_sub(user_base).filter(|id| *id < USER_RANGE).unwrap_or(id);
+        Attributes { uid: inside(self.uid), gid: inside(self.gid), ..self }
     }
 
     /// Set them on an open entry, in the order in which none undoes another.
