@@ -2,11 +2,12 @@
 
 pub mod disk_pressure;
 pub mod host_health;
-pub mod inodes;
 pub mod job;
 pub mod limit_monitor;
-pub mod lines;
 pub mod plan;
 pub mod scratch;
 pub mod shutdown;
 pub mod spare;
+
+pub use data_dir::inodes;
+pub use logs::lines;

@@ -34,7 +34,6 @@ mod local;
 mod needs;
 pub(crate) mod patch;
 mod unpack;
-pub(crate) mod view;
 
 pub use image::archive::TarLimits;
 pub use unpack::UnpackError;

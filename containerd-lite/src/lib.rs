@@ -38,46 +38,42 @@
 pub mod agent;
 pub mod container_spec;
 pub mod core;
-pub mod disk;
 mod effects;
 mod first_request;
 mod follow;
 mod health;
-pub mod jobdir;
 pub mod layers;
 pub mod limits;
-pub mod logs;
 mod monitors;
 mod mounted_files;
 mod peer;
 pub mod ports;
-pub mod process;
 mod reclaim;
 mod registrar;
 mod reporter;
 mod retain;
 pub mod secrets;
-pub mod segments;
 mod serve;
 pub mod shim;
-pub mod stack;
+mod start;
 mod steps;
-pub mod stored;
 mod stray;
 mod supervisor;
 mod sweep;
-pub mod tree;
 pub mod usage;
 pub mod users;
-pub mod volumes;
 mod workers;
 
-pub use agent::{Agent, AgentError, Options, StopError};
+pub use agent::{Agent, Options, StopError};
 pub use container_spec::SocketView;
+pub use data_dir::{disk, jobdir, process, stored, tree};
+pub use logs::{self, segments};
 pub use peer::Peer;
 pub use reclaim::{Trash, TrashEntry};
 pub use stack::clients::is_client_setting;
+pub use start::AgentError;
 pub use sweep::{has_running_jobs, sweep};
+pub use {stack, volumes};
 
 #[cfg(test)]
 fn test_spec() -> host_types::job::JobSpec {

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+pub use data_dir::limits::{DISK_RESERVE_BYTES_MAX, USER_RANGE};
+pub use logs::limits::LOG_LINES_MAX;
+pub use volumes::limits::FREEZE_MAX;
+
 /// Default memory limit of a tenant's job: enough for a small web app, and low enough for a small host.
 pub const TENANT_MEMORY_BYTES: u64 = 1 << 30;
 
@@ -136,21 +140,6 @@ pub const COLLECT_FIRST: Duration = Duration::from_secs(10);
 /// Queue capacity of the supervisor and of the registrar: several entries per job, so that the two cannot deadlock.
 pub const INBOX: usize = JOBS_MAX * 8;
 
-/// Size of one log file. Logs are deleted in these steps.
-pub const LOG_SEGMENT_BYTES: u64 = 1 << 20;
-
-/// The number of log files that a job or an app may keep even on a nearly full disk.
-pub const LOG_SEGMENTS: u64 = 8;
-
-/// Maximum text per log record; a longer line continues in the next record.
-pub const LOG_LINE_BYTES: usize = 16 * 1024;
-
-/// Sustained log rate limit of a job. Excess output is counted and dropped, so that it blocks neither the disk nor the job.
-pub const LOG_BYTES_PER_SECOND: u64 = 1 << 20;
-
-/// Burst size of the log rate limit: enough for a stack dump or the output of a migration.
-pub const LOG_BURST_BYTES: u64 = 4 << 20;
-
 /// Output buffered per attached client. When it is full, an interactive client blocks the job's output and a watcher is dropped.
 pub const CLIENT_BUFFER_BYTES: usize = 256 * 1024;
 
@@ -173,76 +162,6 @@ pub const SHIM_CREATES: Duration = Duration::from_secs(60);
 /// needs only one.
 pub const WHITEOUT_BYTES_MAX: usize = 32 << 20;
 
-/// Maximum directory depth of a measured or copied tree; each level holds an open descriptor.
-pub const TREE_DEPTH_MAX: usize = 200;
-
-/// Bytes of a file copied between checks of free space.
-pub const COPY_STEP_BYTES: u64 = 64 << 20;
-
-/// Maximum time that jobs are frozen for a snapshot: less than a health check takes to fail.
-pub const FREEZE_MAX: Duration = Duration::from_secs(2);
-
-/// Time that a copy of a volume waits for jobs that are starting or stopping.
-pub const SETTLE_MAX: Duration = Duration::from_secs(30);
-
-/// Poll interval of that wait.
-pub const SETTLE_POLL: Duration = Duration::from_millis(100);
-
-/// Maximum copy passes over a volume that its jobs keep changing.
-pub const COPY_ROUNDS: u32 = 8;
-
-/// The range of the block size in which a move compares files. A small block keeps the last pass short under
-/// scattered writes.
-pub const MOVE_BLOCK_BYTES: std::ops::RangeInclusive<u64> = (32 << 10)..=(4 << 20);
-
-/// The number of blocks above which a move uses larger ones; the source keeps a hash of each in memory.
-pub const MOVE_BLOCKS_WANTED: u64 = 1 << 20;
-
-/// The source's model of a moving volume takes at most 1/N of the host's memory, since tenants choose the number of files.
-pub const MOVE_MEMORY_SHARE: u64 = 8;
-
-/// Bytes that a move hashes in one batch, and sends between checks of the target's free space.
-pub const MOVE_STEP_BYTES: u64 = 32 << 20;
-
-/// Maximum threads that hash one file; more would wait for memory or the disk.
-pub const MOVE_HASH_THREADS_MAX: usize = 8;
-
-/// Maximum changed entries that the target of a move syncs one by one, each with an open descriptor.
-pub const MOVE_SYNCED_FILES_MAX: usize = 64;
-
-/// Maximum size of one file's extended attributes in a move; ext4 allows 4 KB.
-pub const MOVE_XATTR_BYTES_MAX: usize = 1 << 20;
-
-/// Maximum size of a message of a move: the extended attributes of a file, at four characters a byte.
-pub const MOVE_LINE_BYTES_MAX: u64 = 8 << 20;
-
-/// Idle timeout of the connections of a move. They are idle while its jobs drain and stop, which may take an hour each.
-pub const MOVE_SILENCE_MAX: Duration = Duration::from_secs(3 * 3_600);
-
-/// Timeout for an earlier transfer to release its directory; it may be syncing.
-pub const MOVE_LOCK_WAIT: Duration = Duration::from_secs(30);
-
-/// Interval between checks for missing directories that are back, and for copies that no move needs.
-pub const VOLUME_CHECK_PERIOD: Duration = Duration::from_secs(2);
-
-/// Free space, in percent of the disk, below which no layer is unpacked and no job is started.
-pub const DISK_RESERVE_PERCENT: u64 = 3;
-/// Upper bound of the reserve, which keeps the store and the logs writable.
-pub const DISK_RESERVE_BYTES_MAX: u64 = 1 << 30;
-
-/// The band above the reserve in which the app that fills the disk is evicted, in percent of the disk.
-pub const DISK_MARGIN_PERCENT: u64 = 10;
-/// Lower bound of that band: other apps' pushes need half a gigabyte.
-pub const DISK_MARGIN_BYTES_MIN: u64 = 1 << 30;
-/// Upper bound of that band: a fast disk fills it in a few seconds, and finding the writer takes one.
-pub const DISK_MARGIN_BYTES_MAX: u64 = 4 << 30;
-
-/// Upper bound of the reserve of inodes, which is as many as ext4 has for [`DISK_RESERVE_BYTES_MAX`].
-pub const INODE_RESERVE_MAX: u64 = 65_536;
-/// The band above the reserve in which the app that uses up the inodes is evicted, in percent of all inodes.
-pub const INODE_MARGIN_PERCENT: u64 = 15;
-/// Upper bound of that band: a few seconds of a program that only creates files.
-pub const INODE_MARGIN_MAX: u64 = 500_000;
 /// Replaces [`MONITOR_PERIOD`] while inodes are low and falling fast.
 pub const INODE_MONITOR_PERIOD: Duration = Duration::from_millis(100);
 
@@ -286,9 +205,6 @@ pub const PRESENCE_TTL: Duration = Duration::from_secs(10);
 /// The presence TTL when other hosts can take over the jobs.
 pub const PRESENCE_TTL_AMONG_OTHERS: Duration = Duration::from_secs(host_types::host::LEASE_S as u64);
 
-/// Maximum log lines in one response.
-pub const LOG_LINES_MAX: usize = 100_000;
-
 /// Maximum concurrent long-lived requests to the host API (attach, exec, service connections), excluding followed logs.
 pub const STREAMS_MAX: usize = 256;
 
@@ -301,8 +217,6 @@ pub const SERVICE_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Idle timeout of a service connection. It is long because a provider responds only once its database is created.
 pub const SERVICE_SILENCE_MAX: Duration = Duration::from_secs(600);
 
-/// Ids per user namespace: enough for any distribution's accounts.
-pub const USER_RANGE: u32 = 65_536;
 /// The first id allocated: above the host's accounts and its typical subordinate ids (from 100000).
 pub const USER_RANGE_FIRST: u32 = 0x4000_0000;
 /// The number of id ranges that can be allocated. Ids stay below 2^31, because some tools treat them as signed.
@@ -322,9 +236,6 @@ pub(crate) const IMAGE_OPEN_FILES_HARD: u64 = 524_288;
 
 /// Maximum total size of the names of a layer's implied directories and of its hard links into lower layers, which are held in memory.
 pub(crate) const NEEDS_BYTES_MAX: usize = 32 << 20;
-
-/// Maximum number of file lookups to stack an image's layers or to fill one volume: about a minute's work.
-pub(crate) const LAYER_LOOKUPS_MAX: u64 = 20_000_000;
 
 /// Maximum number of files in the patches of one job. Each is created at every start.
 pub(crate) const PATCH_ENTRIES_MAX: u64 = 500_000;

@@ -43,29 +43,7 @@ use wire::{AttachRequest, Ready, ShimPhase, State};
 /// The number of the job's own session.
 const JOB: u64 = 0;
 
-/// File names in a job's directory.
-pub mod names {
-    /// The claim, written by the daemon.
-    pub const SPEC: &str = "spec.json";
-    /// The job's state, written by the daemon.
-    pub const STATE: &str = "state.json";
-    /// Locked by the shim for its whole life; contains its pid.
-    pub const LOCK: &str = "shim.lock";
-    /// The plan of the run, written by the daemon.
-    pub const PLAN: &str = "run.json";
-    /// The shim and the job's first process.
-    pub const SHIM: &str = "shim.json";
-    /// The shim's socket.
-    pub const SOCKET: &str = "shim.sock";
-    /// The run's exit record.
-    pub const EXIT: &str = "exit.json";
-    /// The shim's own log.
-    pub const SHIM_LOG: &str = "shim.log";
-    /// The limit counters already reported for the run, written by the daemon.
-    pub const LIMITS: &str = "limits.json";
-    /// The directory of the job's log.
-    pub const LOG: &str = "log";
-}
+pub use crate::jobdir::names;
 
 /// A shim's failure.
 #[derive(Debug, thiserror::Error)]

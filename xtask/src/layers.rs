@@ -31,6 +31,10 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("forge", 4),
     ("runtime", 4),
     ("image", 4),
+    ("data-dir", 4),
+    ("logs", 4),
+    ("stack", 4),
+    ("volumes", 4),
     ("net", 4),
     ("discovery", 4),
     ("builder", 4),
@@ -77,6 +81,8 @@ pub(crate) const WITHIN: &[(&str, &str)] = &[
     ("builder", "image"),
     ("builder", "dockerfile"),
     ("builder", "compose"),
+    ("logs", "data-dir"),
+    ("volumes", "data-dir"),
     ("hostd", "backup"),
 ];
 
@@ -121,6 +127,10 @@ pub(crate) const WITHOUT_APPS: &[&str] = &[
     "containerd-lite",
     "runtime",
     "image",
+    "data-dir",
+    "logs",
+    "stack",
+    "volumes",
     "net",
     "discovery",
     "scheduler",
@@ -151,7 +161,16 @@ pub(crate) const CONTROLLER_LAYERS: &[&[&str]] =
 pub(crate) const FOR_CALLERS: &[&str] = &["compose", "import", "restore"];
 
 /// The source directories in which an import cycle may span at most [`CYCLE_FILES_MAX`] files.
-pub(crate) const ACYCLIC: &[&str] =
-    &["cli/src/", "hostd/src/", "controller/src/", "builder/src/", "gitd/src/", "dashboard/src/"];
+pub(crate) const ACYCLIC: &[&str] = &[
+    "cli/src/",
+    "hostd/src/",
+    "controller/src/",
+    "builder/src/",
+    "gitd/src/",
+    "dashboard/src/",
+    "containerd-lite/src/",
+    "lib/api/src/",
+    "lib/host-api/src/",
+];
 
 pub(crate) const CYCLE_FILES_MAX: usize = 5;

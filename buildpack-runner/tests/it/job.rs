@@ -13,7 +13,7 @@ use testkit::{TempDir, wait_until};
 use types::job::FileSource;
 use types::stack::{BuildFailure, BuildReply, BuildRequest, Built, Layer, LayerName};
 
-use crate::agent::stack::{StackError, StackLayer, StackOptions, clients, ensure};
+use ::stack::{StackError, StackLayer, StackOptions, clients, ensure};
 
 /// Arguments: work directory, layers as overlay wants them, cache directory, binary, then its arguments.
 const ENTER: &str = r#"

@@ -2,7 +2,7 @@
 
 use types::stack::Layer;
 
-use crate::agent::stack::StackError;
+use ::stack::StackError;
 use crate::habits::{build, says};
 use crate::job::Bench;
 use crate::refusals::{app, refused};

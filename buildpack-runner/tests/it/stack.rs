@@ -6,7 +6,7 @@ use std::process::Command;
 use testkit::TempDir;
 use types::stack::{Distribution, LayerName};
 
-use crate::agent::stack::{StackError, StackOptions, all, ensure};
+use ::stack::{StackError, StackOptions, all, ensure};
 use crate::job::Bench;
 
 #[test]

@@ -22,9 +22,9 @@ use nix::errno::Errno;
 
 use super::copy;
 use super::needs::Needs;
-use super::view::{Directory, LastLink, Node, View, is_opaque};
 use crate::disk;
 use crate::limits::{PATCH_BYTES_MAX, PATCH_ENTRIES_MAX};
+use data_dir::overlay::{Directory, LastLink, Node, View, is_opaque};
 
 /// The directories to mount for `layers`, lowest first. Patches are created in `dir`, which must not exist.
 pub(crate) fn stack(layers: &[PathBuf], dir: &Path) -> Result<Vec<PathBuf>, ApiError> {

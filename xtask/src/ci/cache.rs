@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 /// The sources that decide the contents of stack layers.
-const RECIPES: [&str; 2] = ["containerd-lite/src/stack", "lib/host-types/src/stack"];
+const RECIPES: [&str; 3] = ["containerd-lite/src/stack", "containerd-lite/stack/src", "lib/host-types/src/stack"];
 
 /// The age at which layers are built again, so that tests meet the packages that users get.
 const LAYER_AGE_MAX: Duration = Duration::from_hours(7 * 24);

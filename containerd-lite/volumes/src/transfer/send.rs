@@ -1,0 +1,373 @@
+//! The source of a transfer: compares its trees with its model of the target's copy, and sends the differences.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{CStr, CString};
+use std::fs::File;
+use std::os::unix::ffi::OsStringExt;
+use std::path::Path;
+
+use nix::dir::Dir;
+use nix::errno::Errno;
+use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
+use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
+use stdx::IntoTree as _;
+
+use super::blocks::{self, Blocks, Hash};
+use super::mirror::{self, Entries, Kind, Known, Mirror, Version};
+use super::{Attributes, Hello, Op, TransferError, Wire, failed};
+use crate::limits::{MOVE_BLOCK_BYTES, MOVE_BLOCKS_WANTED, MOVE_MEMORY_SHARE, MOVE_STEP_BYTES, MOVE_XATTR_BYTES_MAX};
+use data_dir::tree;
+
+/// The unit in which runs of zeros become holes.
+const PAGE: [u8; 4096] = [0; 4096];
+
+/// The approximate memory that the model needs for an entry besides its name, and for a block.
+const ENTRY_BYTES: u64 = 160;
+const BLOCK_BYTES: u64 = 48;
+
+/// The trees to send: the name of each at the target, and its path below the source's directory.
+pub type Roots = BTreeMap<CString, CString>;
+
+/// Receives the number of bytes sent since its last call, and returns whether to continue.
+type Progress<'a> = dyn FnMut(u64) -> bool + 'a;
+
+/// The source's end of a transfer.
+#[derive(Debug)]
+pub struct Sender {
+    wire: Wire,
+    block_bytes: u64,
+    mirror: Mirror,
+    /// The limit of the model's size, in bytes.
+    pub(super) memory_bytes: u64,
+}
+
+impl Sender {
+    /// Begin or resume the transfer of trees that use `total_bytes` of disk.
+    pub fn open(mut wire: Wire, total_bytes: u64, progress: &mut Progress<'_>) -> Result<Sender, TransferError> {
+        let block_bytes = (total_bytes / MOVE_BLOCKS_WANTED).next_power_of_two();
+        let block_bytes = block_bytes.clamp(*MOVE_BLOCK_BYTES.start(), *MOVE_BLOCK_BYTES.end());
+        wire.request(&Hello { block_bytes, total_bytes })?;
+        let mirror = Mirror::read(&mut wire, &mut || progress(0))?;
+        let memory_bytes = os::memory::total_bytes().unwrap_or(1 << 30) / MOVE_MEMORY_SHARE;
+        Ok(Sender { wire, block_bytes, mirror, memory_bytes })
+    }
+
+    /// Send all changes, and wait until the target has synced them. Entries that changed in the second `settled` or
+    /// later are read again by the next pass.
+    pub fn pass(
+        mut self,
+        (dir, roots): (&Path, &Roots),
+        settled: i64,
+        progress: &mut Progress<'_>,
+    ) -> Result<Sender, TransferError> {
+        let before = std::mem::take(&mut self.mirror.dirs);
+        let mut pass = Pass {
+            sender: &mut self,
+            before,
+            levels: Vec::new(),
+            links: BTreeMap::new(),
+            settled,
+            memory_bytes: 0,
+            unchecked_bytes: 0,
+            progress,
+        };
+        pass.walk(tree::open(dir)?, roots)?;
+        self.wire.request(&Op::Sync)?;
+        Ok(self)
+    }
+}
+
+/// A directory that is being compared.
+struct Level {
+    dir: Dir,
+    name: CString,
+    key: u64,
+    names: std::vec::IntoIter<CString>,
+    /// The target's entries that this pass has not reached yet.
+    before: Entries,
+    after: Entries,
+    /// Whether the target has entered it. Unchanged directories cause no messages.
+    is_entered: bool,
+}
+
+/// The first name of a file that has several.
+struct FirstName {
+    path: Vec<CString>,
+    is_changed: bool,
+}
+
+struct Pass<'a, 'p> {
+    sender: &'a mut Sender,
+    before: BTreeMap<u64, Entries>,
+    levels: Vec<Level>,
+    /// By inode.
+    links: BTreeMap<u64, FirstName>,
+    settled: i64,
+    memory_bytes: u64,
+    unchecked_bytes: u64,
+    progress: &'a mut Progress<'p>,
+}
+
+impl Pass<'_, '_> {
+    /// Iterative, because the tree's owner controls its depth and could overflow the stack.
+    fn walk(&mut self, top: Dir, roots: &Roots) -> Result<(), TransferError> {
+        self.push(top, CString::default(), 0, roots.keys().cloned().collect())?;
+        loop {
+            let depth = self.levels.len();
+            let Some(level) = self.levels.last_mut() else { return Ok(()) };
+            let Some(name) = level.names.next() else {
+                self.pop()?;
+                continue;
+            };
+            let known = level.before.remove(&name);
+            let path = roots.get(&name).filter(|_| depth == 1).unwrap_or(&name);
+            let stat = match fstatat(&level.dir, path.as_c_str(), AtFlags::AT_SYMLINK_NOFOLLOW) {
+                Ok(stat) => Some(stat),
+                Err(Errno::ENOENT) => None,
+                Err(error) => return Err(failed("inspect", &name)(error)),
+            };
+            let below =
+                if stat.as_ref().is_some_and(tree::is_dir) { mirror::enter(&level.dir, path, depth)? } else { None };
+            self.advance(0, ENTRY_BYTES + name.as_bytes().len() as u64)?;
+            match (below, stat) {
+                (Some(below), _) => self.directory(name, below, known)?,
+                (None, Some(stat)) if depth > 1 => {
+                    let known = self.entry(&name, &stat, known)?;
+                    self.level().after.extend(known.map(|known| (name, known)));
+                }
+                _ => self.remove(&name, known)?,
+            }
+        }
+    }
+
+    fn level(&mut self) -> &mut Level {
+        self.levels.last_mut().expect("entries are visited within a directory")
+    }
+
+    /// Begin a directory, first removing the entries that the source lacks.
+    fn push(&mut self, dir: Dir, name: CString, key: u64, names: Vec<CString>) -> Result<(), TransferError> {
+        let mut before = self.before.remove(&key).unwrap_or_default();
+        let wanted: BTreeSet<&CString> = names.iter().into_set();
+        let gone: Vec<CString> = before.keys().filter(|name| !wanted.contains(name)).cloned().collect();
+        before.retain(|name, _| wanted.contains(name));
+        let is_entered = self.levels.is_empty();
+        self.levels.push(Level { dir, name, key, names: names.into_iter(), before, after: Entries::new(), is_entered });
+        gone.into_iter().try_for_each(|name| self.send(&Op::Remove(name)))
+    }
+
+    fn pop(&mut self) -> Result<(), TransferError> {
+        let Some(level) = self.levels.pop() else { return Ok(()) };
+        if level.is_entered && !self.levels.is_empty() {
+            let attributes = attributes(&level.dir, &level.name)?;
+            self.send(&Op::Leave(attributes))?;
+        }
+        self.sender.mirror.dirs.insert(level.key, level.after);
+        Ok(())
+    }
+
+    /// Have the target enter the current directory.
+    fn enter(&mut self) -> Result<(), TransferError> {
+        for level in self.levels.iter_mut().filter(|level| !level.is_entered) {
+            level.is_entered = true;
+            self.sender.wire.write(&Op::Enter(level.name.clone()))?;
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, op: &Op) -> Result<(), TransferError> {
+        self.enter()?;
+        self.unchecked_bytes += PAGE.len() as u64;
+        self.sender.wire.write(op)
+    }
+
+    /// Count sent bytes and memory, and check the limits, the target and the caller.
+    fn advance(&mut self, sent_bytes: u64, memory_bytes: u64) -> Result<(), TransferError> {
+        self.memory_bytes += memory_bytes;
+        if self.memory_bytes > self.sender.memory_bytes {
+            return Err(TransferError::TooManyFiles(self.sender.memory_bytes));
+        }
+        self.unchecked_bytes += sent_bytes;
+        if self.unchecked_bytes >= MOVE_STEP_BYTES {
+            self.unchecked_bytes = 0;
+            self.sender.wire.request(&Op::Check)?;
+        }
+        if (self.progress)(sent_bytes) { Ok(()) } else { Err(TransferError::Cancelled) }
+    }
+
+    fn remove(&mut self, name: &CStr, known: Option<Known>) -> Result<(), TransferError> {
+        known.map_or(Ok(()), |_| self.send(&Op::Remove(name.to_owned())))
+    }
+
+    fn directory(&mut self, name: CString, mut dir: Dir, known: Option<Known>) -> Result<(), TransferError> {
+        let version = Version::of(&fstat(&dir).map_err(failed("inspect", &name))?, self.settled);
+        let (key, is_same) = match known {
+            Some(Known { kind: Kind::Dir(key), version: sent }) => (key, sent.is_some() && sent == version),
+            other => {
+                self.remove(&name, other)?;
+                (self.sender.mirror.new_key(), false)
+            }
+        };
+        self.level().after.insert(name.clone(), Known { version, kind: Kind::Dir(key) });
+        let names = tree::names(&mut dir)?;
+        self.push(dir, name, key, names)?;
+        if is_same { Ok(()) } else { self.enter() }
+    }
+
+    /// Send anything but a directory. Returns the target's entry afterwards.
+    fn entry(&mut self, name: &CString, stat: &FileStat, known: Option<Known>) -> Result<Option<Known>, TransferError> {
+        let version = Version::of(stat, self.settled);
+        let is_same = version.is_some() && known.as_ref().is_some_and(|known| known.version == version);
+        if tree::kind(stat) == SFlag::S_IFREG {
+            return self.regular(name, stat, known, is_same);
+        }
+        if is_same {
+            return Ok(known);
+        }
+        self.remove(name, known)?;
+        let attributes = Attributes::of_stat(stat);
+        let op = match tree::kind(stat) {
+            SFlag::S_IFIFO => Op::Fifo(name.clone(), attributes),
+            SFlag::S_IFLNK => match readlinkat(&self.level().dir, name.as_c_str()) {
+                Ok(target) => {
+                    let target = CString::new(target.into_vec()).map_err(failed("read", name))?;
+                    Op::Symlink(name.clone(), target, attributes)
+                }
+                Err(Errno::ENOENT | Errno::EINVAL) => return Ok(None),
+                Err(error) => return Err(failed("read", name)(error)),
+            },
+            _ => return Ok(None),
+        };
+        self.send(&op)?;
+        Ok(Some(Known { version, kind: Kind::Other }))
+    }
+
+    /// Each file of the target has one name of the kind `File`, through which it is changed. Its other names are
+    /// linked again whenever that one has changed, so a name never keeps content that was meant for another.
+    fn regular(
+        &mut self,
+        name: &CString,
+        stat: &FileStat,
+        known: Option<Known>,
+        is_same: bool,
+    ) -> Result<Option<Known>, TransferError> {
+        if let Some(first) = self.links.get(&stat.st_ino).filter(|_| stat.st_nlink > 1) {
+            let path: Vec<u8> = first.path.iter().flat_map(|part| part.as_bytes_with_nul()).copied().collect();
+            let path_hash = blocks::hash(&path);
+            let is_linked = matches!(known, Some(Known { kind: Kind::Link(hash), .. }) if hash == path_hash);
+            if is_same && is_linked && !first.is_changed {
+                return Ok(known);
+            }
+            let op = Op::Link(name.clone(), first.path.clone());
+            self.remove(name, known)?;
+            self.send(&op)?;
+            return Ok(Some(Known { version: Version::of(stat, self.settled), kind: Kind::Link(path_hash) }));
+        }
+        let (known, is_changed) = match known {
+            Some(Known { kind: Kind::File(blocks), version }) if is_same => {
+                self.advance(0, blocks.len() as u64 * BLOCK_BYTES)?;
+                (Some(Known { kind: Kind::File(blocks), version }), false)
+            }
+            Some(Known { kind: Kind::File(blocks), .. }) => (self.file(name, Some(&blocks))?, true),
+            other => {
+                self.remove(name, other)?;
+                (self.file(name, None)?, true)
+            }
+        };
+        if stat.st_nlink > 1 && known.is_some() {
+            let path: Vec<CString> = self.levels[1..].iter().map(|level| &level.name).chain([name]).cloned().collect();
+            self.advance(0, path.iter().map(|part| BLOCK_BYTES + part.as_bytes().len() as u64).sum())?;
+            self.links.insert(stat.st_ino, FirstName { path, is_changed });
+        }
+        Ok(known)
+    }
+
+    /// Send a file, of which the target may have the blocks `before`.
+    fn file(&mut self, name: &CString, before: Option<&[(u64, Hash)]>) -> Result<Option<Known>, TransferError> {
+        let Some((file, stat)) = open(&self.level().dir, name)? else {
+            before.map_or(Ok(()), |_| self.send(&Op::Remove(name.clone())))?;
+            return Ok(None);
+        };
+        let before = before.unwrap_or_default();
+        let blocks = Blocks { file: &file, len: stat.st_size.cast_unsigned(), block_bytes: self.sender.block_bytes };
+        self.send(&Op::Open(name.clone(), blocks.len))?;
+        let mut after: Vec<(u64, Hash)> = Vec::new();
+        let mut buffer = Vec::new();
+        loop {
+            let next = after.last().map_or(0, |(index, _)| index + 1);
+            let indexes = blocks.with_data(next).map_err(failed("read", name))?;
+            if indexes.is_empty() {
+                break;
+            }
+            let is_new = before.last().is_none_or(|(last, _)| *last < next);
+            let hashes = if is_new { Vec::new() } else { blocks.hashes(&indexes).map_err(failed("read", name))? };
+            self.advance(0, indexes.len() as u64 * BLOCK_BYTES)?;
+            for (at, index) in indexes.into_iter().enumerate() {
+                let sent = find(before, index);
+                if let Some(sent) = sent.filter(|sent| hashes.get(at) == Some(sent)) {
+                    after.push((index, sent));
+                    continue;
+                }
+                // The block may have changed again, and the model must have the hash of the bytes that are sent.
+                blocks.read(index, &mut buffer).map_err(failed("read", name))?;
+                after.push((index, blocks::hash(&buffer)));
+                self.block(blocks.range(index).0, &buffer, sent)?;
+            }
+        }
+        for (index, _) in before.iter().filter(|(index, _)| find(&after, *index).is_none()) {
+            if let (at, len @ 1..) = blocks.range(*index) {
+                self.send(&Op::Zero { at, len })?;
+            }
+        }
+        self.send(&Op::Close(attributes(&file, name)?))?;
+        after.shrink_to_fit();
+        Ok(Some(Known { version: Version::of(&stat, self.settled), kind: Kind::File(after) }))
+    }
+
+    /// Send a block. Pages of zeros become holes, so that a sparse file does not grow.
+    fn block(&mut self, mut at: u64, data: &[u8], sent: Option<Hash>) -> Result<(), TransferError> {
+        let is_zero = |page: &[u8]| *page == PAGE[..page.len()];
+        let mut rest = data;
+        while let Some(first) = rest.chunks(PAGE.len()).next() {
+            let is_hole = is_zero(first);
+            let run = rest.chunks(PAGE.len()).take_while(|page| is_zero(page) == is_hole).map(<[u8]>::len).sum();
+            let len = run as u64;
+            if !is_hole {
+                self.send(&Op::Write { at, len })?;
+                self.sender.wire.write_bytes(&rest[..run])?;
+                self.advance(len, 0)?;
+            } else if sent.is_some() {
+                self.send(&Op::Zero { at, len })?;
+            }
+            at += len;
+            rest = &rest[run..];
+        }
+        Ok(())
+    }
+}
+
+/// The attributes of an open entry, which must fit into a message.
+fn attributes(entry: &impl std::os::fd::AsFd, name: &CStr) -> Result<Attributes, TransferError> {
+    let attributes = Attributes::read(entry).map_err(failed("inspect", name))?;
+    if attributes.extended_bytes() > MOVE_XATTR_BYTES_MAX {
+        let error = std::io::Error::other(format!("its extended attributes exceed {MOVE_XATTR_BYTES_MAX} bytes"));
+        return Err(failed("inspect", name)(error));
+    }
+    Ok(attributes)
+}
+
+fn find(blocks: &[(u64, Hash)], index: u64) -> Option<Hash> {
+    blocks.binary_search_by_key(&index, |(index, _)| *index).ok().map(|at| blocks[at].1)
+}
+
+/// Open a regular file. `None` if it is gone, or is something else by now.
+fn open(dir: &Dir, name: &CStr) -> Result<Option<(File, FileStat)>, TransferError> {
+    // The file may have been replaced by a FIFO, so the open must not block.
+    let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+    let file = match openat(dir, name, flags, Mode::empty()) {
+        Ok(file) => File::from(file),
+        Err(Errno::ENOENT | Errno::ELOOP | Errno::ENXIO) => return Ok(None),
+        Err(error) => return Err(failed("open", name)(error)),
+    };
+    let stat = fstat(&file).map_err(failed("inspect", name))?;
+    Ok((tree::kind(&stat) == SFlag::S_IFREG).then_some((file, stat)))
+}
