@@ -2,11 +2,11 @@
 
 use types::stack::Layer;
 
-use ::stack::StackError;
 use crate::habits::{build, says};
 use crate::job::Bench;
 use crate::refusals::{app, refused};
 use crate::root::request;
+use ::stack::StackError;
 
 #[test]
 fn root_python_has_its_version_and_what_wheels_and_apps_take_for_granted() {

@@ -6,8 +6,8 @@ use std::process::Command;
 use testkit::TempDir;
 use types::stack::{Distribution, LayerName};
 
-use ::stack::{StackError, StackOptions, all, ensure};
 use crate::job::Bench;
+use ::stack::{StackError, StackOptions, all, ensure};
 
 #[test]
 fn root_layer_is_made_once_and_a_crash_leaves_nothing_half() {

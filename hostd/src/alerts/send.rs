@@ -34,6 +34,7 @@ pub(super) enum Purpose {
     Heartbeat,
 }
 
+#[derive(Clone)]
 pub(super) struct Attempt {
     /// Its secrets are sealed.
     pub(super) destination: DestinationRecord,
@@ -73,7 +74,10 @@ impl Sender {
             return (*purpose == Purpose::Test).then(|| Outcome::failed(error));
         }
         let failed = |error: anyhow::Error| Outcome::failed(message::line(&format!("{error:#}"), ERROR_BYTES_MAX));
-        let outcome = self.deliver(attempt).unwrap_or_else(failed);
+        // A rehearsal has the domain of the cluster that it copies.
+        let is_copy = api::backup_tables::settings(&self.store).ok()?.is_some_and(|settings| settings.read_only);
+        let cluster = format!("{}{}", if is_copy { "read-only-copy." } else { "" }, attempt.cluster);
+        let outcome = self.deliver(&Attempt { cluster, ..attempt.clone() }).unwrap_or_else(failed);
         match outcome.error() {
             Some(error) => {
                 log::warn!(destination:% = destination.id, delivery:% = alert.id, error:% = error; "alert not delivered")

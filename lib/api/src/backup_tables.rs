@@ -125,6 +125,9 @@ pub fn results(store: &StoreClient) -> Result<BackupResults, StoreError> {
     Ok(RESULTS.get(store, &[LATEST])?.map(|row| row.value).unwrap_or_default())
 }
 
+/// The start of the error that a datastore gets from the destination of scheduled backups. It marks the problems with that cause.
+pub const DESTINATION_FAILED: &str = "the backup destination failed";
+
 /// The problems of scheduled backups, and of the backups and restores of datastores.
 ///
 /// # Errors

@@ -29,7 +29,7 @@ pub fn folder_of(app: &str) -> String {
 }
 
 pub(super) fn failed(error: bucket::Error) -> ApiError {
-    Fault::BackupFailed.error(os::text::chain(&error))
+    Fault::BackupFailed.error(format!("{}: {}", backup_tables::DESTINATION_FAILED, os::text::chain(&error)))
 }
 
 /// The archive of `app` outside the cluster, if there is one. A drill reads it from the datastore's own bucket, if it has one.

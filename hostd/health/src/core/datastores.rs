@@ -1,5 +1,7 @@
 //! Checks of datastores and backups.
 
+use api::backup_tables::DESTINATION_FAILED;
+use api::controller::BackupProblem;
 use types::Fault;
 use types::condition::Severity::{Critical, Info, Warning};
 use types::datastore::{Kind, Status, View};
@@ -23,6 +25,8 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
 }
 
 fn backups(seen: &Observation, report: &mut Report) {
+    let is_of_destination =
+        |problem: &BackupProblem| problem.app.is_some() && problem.message.contains(DESTINATION_FAILED);
     for problem in &seen.cluster.backups {
         let mut views = seen.objects.iter().flat_map(|objects| &objects.datastores);
         let view = views.find(|view| view.wanted.name.as_str() == problem.name);
@@ -36,7 +40,15 @@ fn backups(seen: &Observation, report: &mut Report) {
         let found =
             Found::new(format!("backup/{}", problem.name), Fault::BackupFailed, subject, Warning, &problem.message);
         // A backup ends with a commit.
-        report.add(found.next(problem.hint.clone()).effect_if(view.is_some_and(waits_for_replica)));
+        let is_effect = view.is_some_and(waits_for_replica) || is_of_destination(problem);
+        report.add(found.next(problem.hint.clone()).effect_if(is_effect));
+    }
+    // Datastores notice an outage hours before the schedule does. Their own words stay out, since members are tenants.
+    let id = "backup/schedule";
+    if seen.cluster.backups.iter().any(is_of_destination) && !report.has(id) {
+        let evidence = "datastores cannot write to the destination of the backups";
+        let found = Found::new(id.to_owned(), Fault::BackupFailed, unowned("backup", "schedule"), Warning, evidence);
+        report.add(found.next("slipway backups".to_owned()));
     }
 }
 

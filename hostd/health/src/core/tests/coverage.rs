@@ -113,6 +113,21 @@ fn shared_datastore_belongs_to_all_its_apps() {
 }
 
 #[test]
+fn outage_of_the_backup_destination_is_one_alert() {
+    let problem = |name: &str, app| {
+        let message = format!("{name}: {}: connect", api::backup_tables::DESTINATION_FAILED);
+        BackupProblem { name: name.to_owned(), app, message, hint: String::new() }
+    };
+    let mut seen = healthy();
+    seen.cluster.backups = ["postgres-1", "redis-1", "mysql-1"].map(|name| problem(name, Some(id(SHOP)))).into();
+    for _ in ["before the schedule fails", "after that"] {
+        let alerts = check(&seen).found.into_iter().filter(|found| !found.is_effect).map(|found| found.condition.id);
+        assert_eq!(Vec::from_iter(alerts), ["backup/schedule"]);
+        seen.cluster.backups.insert(0, problem("schedule", None));
+    }
+}
+
+#[test]
 fn error_of_an_alert_destination_is_not_in_its_condition() {
     let failing = api::alerts::Failing {
         id: RELEASE.to_owned(),
