@@ -208,6 +208,16 @@ fn list(context: &Context, controller: &Client, app: &App) -> Result<()> {
     for volume in &found.lost {
         term::note(&types::cell::lost_volume_message(volume.within(&app.id), "has lost its directory or its host"));
     }
+    for copy in &found.other_copies {
+        let (name, host) =
+            (copy.name.within(&app.id), copy.host.as_ref().map_or("another host", types::HostId::as_str));
+        term::note(&format!(
+            "warning: {host} has another copy of {name} ({}), which no job uses and which may have newer data; \
+             save its files from volumes/{} in that host's data directory, and then delete the directory",
+            copy.bytes.map_or_else(|| "of unknown size".to_owned(), format_size),
+            copy.name
+        ));
+    }
     found.moves.iter().for_each(|record| term::note(&moves::progress(record)));
     if context.format == Format::Json {
         return term::json(&found);

@@ -54,7 +54,8 @@ impl Maintenance {
                     Err(RecvTimeoutError::Timeout) => {}
                     Err(RecvTimeoutError::Disconnected) => return,
                 }
-                let records = rows.values().map(|row| self.reconcile(row));
+                let present = BTreeSet::from_iter(self.volumes.list().unwrap_or_default());
+                let records = rows.values().map(|row| self.reconcile(row, &present));
                 let incoming =
                     self.volumes.incoming_apps().into_iter().map(|app| self.remove_incoming(&app, &mut logged));
                 for error in records.chain(incoming).filter_map(Result::err) {
@@ -65,18 +66,32 @@ impl Maintenance {
         os::thread::spawn("volumes", body).map(drop)
     }
 
-    fn reconcile(&self, row: &Row<VolumeHome>) -> Result<(), ApiError> {
+    fn reconcile(&self, row: &Row<VolumeHome>, present: &BTreeSet<VolumeName>) -> Result<(), ApiError> {
         let mut home = row.value.clone();
         let Ok(volume) = VolumeName::parse(&row.id) else { return Ok(()) };
         if home.host == self.host && (home.blank || home.missing) && self.volumes.path(&volume).is_dir() {
             homes::set_present(&mut home);
         } else if self.is_stale(&home) && self.remove_stale_copy(&volume, row)? {
             home.stale_copies.retain(|host| *host != self.host);
+        } else if self.is_other_copy(row, present.contains(&volume)) != home.other_copies.contains(&self.host) {
+            let is_listed = home.other_copies.contains(&self.host);
+            home.other_copies.retain(|host| *host != self.host);
+            home.other_copies.extend((!is_listed).then(|| self.host.clone()));
         } else {
             return Ok(());
         }
         // A record that has changed is reconciled again.
         homes::replace(&self.store, row, &home).map(drop)
+    }
+
+    /// Whether this host has a directory of another host's volume that is not passing through.
+    fn is_other_copy(&self, row: &Row<VolumeHome>, has_directory: bool) -> bool {
+        let home = &row.value;
+        has_directory
+            && home.host != self.host
+            && home.held.is_none()
+            && !self.is_stale(home)
+            && !home.is_disposable(&row.id)
     }
 
     fn is_stale(&self, home: &VolumeHome) -> bool {

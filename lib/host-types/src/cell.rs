@@ -425,6 +425,10 @@ pub struct VolumeHome {
     /// Other hosts on which a move may have left a copy. Each removes its copy, and then itself from this list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale_copies: Vec<HostId>,
+    /// Other hosts that have a directory of the volume which no move has left, as after a restore from a backup while they were
+    /// away. Its data may be newer, so nothing removes it. Each host lists itself.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_copies: Vec<HostId>,
     /// The files with which a blank volume starts, when a job first mounts it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<JobPath>,
@@ -463,6 +467,7 @@ impl VolumeHome {
             blank: false,
             missing: false,
             stale_copies: Vec::new(),
+            other_copies: Vec::new(),
             copy_of: None,
         }
     }

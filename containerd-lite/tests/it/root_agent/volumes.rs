@@ -184,4 +184,13 @@ fn root_copies_of_a_volume_stay_while_its_host_is_gone() {
     testkit::wait_until("the unwanted copy is removed", PATIENCE, || (incoming().count() == 1).then_some(()));
     assert!(volumes.join(".incoming/app/partial").exists());
     assert_eq!(reports(), 2);
+
+    // It was restored on another host while this one was away.
+    fs::create_dir_all(volumes.join("restored/newer")).expect("create a copy");
+    put("restored", &VolumeHome::on("other".parse().expect("an id")));
+    let listed =
+        || VOLUMES.get(&bench.store.client, &["restored"]).expect("read").expect("a record").value.other_copies.len();
+    testkit::wait_until("the copy is listed", PATIENCE, || (listed() == 1).then_some(()));
+    fs::remove_dir_all(volumes.join("restored")).expect("the copy has stayed");
+    testkit::wait_until("the copy is forgotten", PATIENCE, || (listed() == 0).then_some(()));
 }

@@ -66,9 +66,17 @@ fn homes(controller: &Controller, app: &App) -> Result<Vec<HostId>, ApiError> {
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Storage, ApiError> {
     let app = controller.app(call.param(0))?.value;
     let homes: BTreeSet<HostId> = homes(controller, &app)?.into_iter().into_set();
+    let rows = VOLUMES.list(&controller.store, &[])?.0.into_iter();
+    let rows = Vec::from_iter(
+        rows.filter_map(|row| Some((VolumeName::parse(&row.id).ok().filter(|name| name.is_of(&app.id))?, row))),
+    );
+    let mut asked = homes.clone();
+    for host in rows.iter().flat_map(|(_, row)| &row.value.other_copies) {
+        asked.extend(api::cell::PRESENCE.get(&controller.store, &[host.as_str()])?.map(|_| host.clone()));
+    }
     let mut query = vec![("app", app.id.as_str())];
     query.extend(call.flag("sizes").then_some(("sizes", "1")));
-    let answers = ask_all(&controller.run_dir, homes, STORAGE_WAIT, |host| {
+    let answers = ask_all(&controller.run_dir, asked, STORAGE_WAIT, |host| {
         let volumes = host.call_query(&host_api::VOLUMES, &[], &query, &())?;
         Ok((volumes, host.call(&host_api::SNAPSHOTS, &[], &())?))
     });
@@ -77,7 +85,9 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Storage, ApiE
         match answer {
             Ok((volumes, snapshots)) => {
                 found.volumes.extend(volumes.into_iter().filter(|volume| volume.name.is_of(&app.id)));
-                found.snapshots.extend(snapshots.into_iter().filter(|one| one.volume.is_of(&app.id)));
+                found
+                    .snapshots
+                    .extend(snapshots.into_iter().filter(|one| one.volume.is_of(&app.id) && homes.contains(&host)));
             }
             Err(error) => {
                 log::warn!(host:% = host, error:% = os::text::chain(&error); "failed to list a host's volumes");
@@ -85,8 +95,11 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Storage, ApiE
             }
         }
     }
-    for row in VOLUMES.list(&controller.store, &[])?.0 {
-        let Some(name) = VolumeName::parse(&row.id).ok().filter(|name| name.is_of(&app.id)) else { continue };
+    for (name, row) in rows {
+        let is_other = |one: &&host_api::Volume| {
+            one.name == name && row.value.other_copies.iter().any(|host| one.host.as_ref() == Some(host))
+        };
+        found.other_copies.extend(found.volumes.iter().filter(is_other).cloned());
         // A move leaves a copy on its source for a moment.
         found.volumes.retain(|one| one.name != name || one.host.as_ref().is_none_or(|host| *host == row.value.host));
         if !row.value.is_disposable(&row.id) && (row.value.missing || is_removed(controller, &row.value.host)?) {

@@ -20,6 +20,9 @@ pub struct Storage {
     /// Volumes that have lost their directory or their host.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<VolumeName>,
+    /// Directories of volumes on other hosts than their own, which no job uses. A restore leaves one on a host that was away.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_copies: Vec<Volume>,
     /// Moves in progress.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub moves: Vec<VolumeMove>,
