@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::controller::{Rows, Tool};
 use os::clock::WallTime;
-use pg_appliance_core::archive::Backup;
+use pg_appliance_core::archive::{Backup, gap};
 use pg_appliance_core::lineage::Lineage;
 use types::datastore::View;
 
@@ -34,6 +34,29 @@ fn listed(backups: &[Backup]) -> Rows {
     Rows { columns: ["ended", "bytes", "seconds"].map(str::to_owned).into(), rows: backups.iter().map(row).collect() }
 }
 
+/// The backups, each with the state of the log after it.
+fn listed_with_gaps(archive: &Archive, view: &View) -> Result<Rows> {
+    let mut lineage = archive.lineage()?;
+    let backups = restorable(&lineage, view);
+    let gaps_in = |lineage: &Lineage| {
+        let history = |backup: &Backup| lineage.0.iter().find(|history| history.epochs.contains(&backup.epoch));
+        Vec::from_iter(backups.iter().map(|backup| gap(&history(backup)?.names, backup)))
+    };
+    let mut gaps = gaps_in(&lineage);
+    if gaps.iter().any(Option::is_some) {
+        // A listing can miss pieces that are merged meanwhile.
+        lineage = archive.lineage()?;
+        gaps =
+            gaps.into_iter().zip(gaps_in(&lineage)).map(|(first, second)| first.filter(|_| first == second)).collect();
+    }
+    let mut rows = listed(&backups);
+    rows.columns.push("log".to_owned());
+    for (row, gap) in rows.rows.iter_mut().zip(gaps) {
+        row.push(gap.map_or_else(|| "complete".to_owned(), |segment| format!("has a gap at segment {segment:X}")));
+    }
+    Ok(rows)
+}
+
 /// Run a tool.
 ///
 /// # Errors
@@ -52,6 +75,7 @@ pub fn run_tool<A: Appliance>(options: Options, tool: Tool) -> Result<Rows> {
             summary.rows.extend(Rows::named(state_of(&site, &view, &archive)).rows);
             Ok(summary)
         }
+        Tool::Backups if view.wanted.kind.engine().has_log => listed_with_gaps(&archive, &view),
         Tool::Backups => Ok(listed(&restorable(&archive.lineage()?, &view))),
         Tool::Histories => Ok(histories(&archive.lineage()?, &view)),
         Tool::Checkpoint => appliance.flush().map(|()| Rows::default()),

@@ -186,6 +186,7 @@ fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
         assert_eq!(sum(&shop), then);
     }
     shop.ask(host, &["backups", "create"]);
+    has(&shop.ask(host, &["backups"]), "complete");
     let _ = shop.sql(host, "insert into notes values (4)").ok();
     archived(host, &shop);
     lose_volumes(from_ref(host), &shop);
