@@ -26,6 +26,7 @@ use crate::changes::garbage::blob_store::remove_blobs;
 use crate::limits::{IMAGE_AGE, IMAGE_GRACE, IMAGE_IN_USE, IMAGE_ROOM_PERCENT, IMAGES_MAX};
 use crate::records::apps::system;
 use crate::records::change::{By, Change, json};
+use crate::records::permissions;
 use crate::records::state::Controller;
 
 /// The users of images.
@@ -67,11 +68,10 @@ impl Needs {
     /// Whether the caller may see and use it, since an image contains its app's code. An image of no existing app is only for callers
     /// with access to all apps.
     pub(crate) fn lets(&self, grant: &Grant, artifact: &Artifact) -> bool {
-        let mut owners = self.owners_of(artifact).peekable();
-        match owners.peek() {
+        match Vec::from_iter(self.owners_of(artifact)).as_slice() {
             _ if scope_of(artifact) == ImageScope::Shared => true,
-            Some(_) => owners.any(|app| grant.allows(Role::AppRead, app)),
-            None => grant.apps.is_empty(),
+            [] => grant.apps.is_empty(),
+            owners => permissions::may(grant, Role::AppRead, permissions::Owner::Apps(owners)),
         }
     }
 
@@ -88,7 +88,11 @@ impl Needs {
         if scope_of(artifact) == ImageScope::Shared {
             return Err(Fault::RoleTooSmall.error("removing a shared image needs the role cluster-admin"));
         }
-        match self.owners_of(artifact).all(|app| grant.allows(Role::AppAdmin, app)) {
+        match permissions::may(
+            grant,
+            Role::AppAdmin,
+            permissions::Owner::Apps(&Vec::from_iter(self.owners_of(artifact))),
+        ) {
             true => Ok(()),
             false => {
                 Err(Fault::RoleTooSmall.error("removing an image needs the role app-admin for every app that has it"))

@@ -21,12 +21,8 @@ pub(crate) fn seen_by(
     by: &Principal,
     resource: Resource,
 ) -> Result<Option<Resource>, ApiError> {
-    if by.grant.role == Role::ClusterAdmin {
-        return secrets::open_resource(controller, resource).map(Some);
-    }
-    let apps = resource.apps.iter().map(|app| find_app_by_id(&controller.store, app)).collect::<Result<Vec<_>, _>>()?;
-    let has = |role| apps.iter().flatten().any(|row| by.grant.allows(role, &row.value));
-    Ok(match (has(Role::AppDeploy), has(Role::AppRead)) {
+    let has = |role| permissions::may_shared(controller, &by.grant, role, &resource.apps);
+    Ok(match (has(Role::AppDeploy)?, has(Role::AppRead)?) {
         (true, _) => Some(secrets::open_resource(controller, resource)?),
         (false, true) => Some(resources::without_secrets(&resource)),
         (false, false) => None,
@@ -54,7 +50,7 @@ pub(crate) fn find_of(
     let row = if text.contains('/') { None } else { RESOURCES.get(&controller.store, &[text])? };
     let row =
         row.filter(|row| row.value.provider == provider.id && !row.value.unwanted).ok_or_else(|| missing(text))?;
-    if seen_by(controller, by, row.value.clone())?.is_none() {
+    if !permissions::may_shared(controller, &by.grant, Role::AppRead, &row.value.apps)? {
         return Err(missing(text));
     }
     Ok(row)

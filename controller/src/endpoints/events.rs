@@ -11,10 +11,10 @@ use rpc_server::serve::{Call, Exchange};
 use types::access::{Grant, Role};
 use types::{ApiError, Code};
 
-use crate::records::apps::system;
 use crate::records::change::{self, event_key};
 use crate::records::deployments;
 use crate::records::events::{Cursor, EncodedEvent, LOOK};
+use crate::records::permissions::{self, Owner};
 use crate::records::state::Controller;
 
 /// A comment, and no empty line after it: Flynn's clients take that for an event, and end.
@@ -47,8 +47,7 @@ impl Filter {
     /// An app may be gone by now: its events are still for those who were let in to it by its id.
     fn may_see(&self, event: &Event) -> bool {
         let Some(grant) = &self.grant else { return true };
-        let Some(app) = &event.app else { return false };
-        if grant.apps.is_empty() { !system::is_system_id(app) } else { grant.apps.contains(app) }
+        permissions::may(grant, Role::AppRead, event.app.as_ref().map_or(Owner::Cluster, Owner::Id))
     }
 
     /// Whether states of jobs are among them. All of a large cluster's at once are asked for by their type alone.

@@ -26,6 +26,7 @@ use crate::limits::REPLACED_VOLUMES_MAX;
 use crate::records::change::{Change, json, now_text};
 use crate::records::jobs::{tasks, template};
 use crate::records::lookup::deployment_under_way;
+use crate::records::permissions;
 use crate::records::state::Controller;
 use crate::records::{flynn, formations, releases};
 
@@ -115,8 +116,7 @@ fn gone(controller: &Controller, call: &Call, id: &str) -> Result<Option<Value>,
     let is_gone = VOLUMES.get(&controller.store, &[id])?.is_none();
     let apps = APPS.list(&controller.store, &[])?.0;
     let app = apps.iter().map(|row| &row.value).find(|app| name.is_of(&app.id));
-    let sees = |app: &App| call.by().grant.allows(Role::AppRead, app);
-    let sees = app.map_or(call.by().grant.role == Role::ClusterAdmin, sees);
+    let sees = permissions::may(&call.by().grant, Role::AppRead, app.into());
     let told = || json!({ "id": id, "type": "data", "state": "destroyed", "app": app.map(|app| &app.id) });
     Ok((is_gone && sees).then(told))
 }

@@ -1,15 +1,66 @@
-//! Checks of a caller's role against an app or the cluster.
+//! Decides what a role may do with an object. That depends only on the object's [`Owner`].
 
 use std::collections::BTreeSet;
 
 use api::objects::APPS;
 use stdx::IntoTree as _;
-use types::access::{Principal, Role};
+use types::access::{Grant, Principal, Role};
 use types::app::App;
 use types::{ApiError, AppId, Fault};
 
-use crate::records::lookup::no_such_app;
+use crate::records::apps::system;
+use crate::records::lookup::{find_app_by_id, no_such_app};
 use crate::records::state::Controller;
+
+/// The holder of an object.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Owner<'a> {
+    /// The cluster itself. So is the owner of an object whose app is gone.
+    Cluster,
+    App(&'a App),
+    /// The apps that share it, as they do a resource or an image. Using it needs a role for one of them, and administering it a
+    /// role for all.
+    Apps(&'a [&'a App]),
+    /// An app that may be gone, for its history.
+    Id(&'a AppId),
+}
+
+impl<'a> From<Option<&'a App>> for Owner<'a> {
+    fn from(app: Option<&'a App>) -> Owner<'a> {
+        app.map_or(Owner::Cluster, Owner::App)
+    }
+}
+
+/// Whether a grant has a role for the objects of an owner.
+pub(crate) fn may(grant: &Grant, role: Role, owner: Owner<'_>) -> bool {
+    match owner {
+        _ if grant.role == Role::ClusterAdmin => true,
+        Owner::Cluster => false,
+        Owner::App(app) => grant.allows(role, app),
+        Owner::Apps(apps) if role >= Role::AppAdmin => apps.iter().all(|app| grant.allows(role, *app)),
+        Owner::Apps(apps) => apps.iter().any(|app| grant.allows(role, *app)),
+        Owner::Id(_) if role > grant.role => false,
+        Owner::Id(id) if grant.apps.is_empty() => !system::is_system_id(id),
+        Owner::Id(id) => grant.apps.contains(id),
+    }
+}
+
+/// The same for an object that names its app by id, or names none.
+pub(crate) fn may_by_id(
+    controller: &Controller,
+    grant: &Grant,
+    role: Role,
+    app: Option<&AppId>,
+) -> Result<bool, ApiError> {
+    let app = app.map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
+    Ok(may(grant, role, app.as_ref().map(|row| &row.value).into()))
+}
+
+/// The same for an object that several apps share. Those that are gone do not count.
+pub(crate) fn may_shared(controller: &Controller, grant: &Grant, role: Role, apps: &[AppId]) -> Result<bool, ApiError> {
+    let rows = apps.iter().map(|id| find_app_by_id(&controller.store, id)).collect::<Result<Vec<_>, _>>()?;
+    Ok(may(grant, role, Owner::Apps(&Vec::from_iter(rows.iter().flatten().map(|row| &row.value)))))
+}
 
 pub(crate) fn has_role(by: &Principal, role: Role) -> Result<(), ApiError> {
     if role <= by.grant.role { Ok(()) } else { Err(too_little(by, role, "this")) }
@@ -26,10 +77,10 @@ fn too_little(by: &Principal, role: Role, what: &str) -> ApiError {
 
 /// Reject a caller without that role for an app. One that may not see the app gets "not found" for `asked`, the name in its request.
 pub(crate) fn check(by: &Principal, role: Role, app: &App, asked: &str) -> Result<(), ApiError> {
-    if by.grant.allows(role, app) {
+    if may(&by.grant, role, Owner::App(app)) {
         return Ok(());
     }
-    match by.grant.allows(Role::AppRead, app) {
+    match may(&by.grant, Role::AppRead, Owner::App(app)) {
         true => Err(too_little(by, role, &format!("this request for app {}", app.name))),
         false => Err(no_such_app(asked)),
     }
@@ -42,4 +93,21 @@ pub(crate) fn visible_apps(controller: &Controller, by: &Principal) -> Result<Op
     }
     let apps = APPS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
     Ok(Some(apps.filter(|app| by.grant.allows(Role::AppRead, app)).map(|app| app.id).into_set()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::apps::blank;
+
+    #[test]
+    fn shared_object_is_used_with_one_of_its_apps_and_administered_with_all() {
+        let [own, other] = ["own", "other"].map(|name| blank(name.parse().unwrap(), name.parse().unwrap()));
+        let grant = Grant { role: Role::AppAdmin, apps: [own.id.clone()].into() };
+        let roles = |owner| [Role::AppDeploy, Role::AppAdmin].map(|role| may(&grant, role, owner));
+        let (both, alone) = ([&own, &other], [&own]);
+        assert_eq!([Owner::Apps(&both), Owner::Apps(&alone)].map(roles), [[true, false], [true, true]]);
+        assert_eq!([Owner::App(&other), Owner::Id(&other.id), Owner::Cluster].map(roles), [[false; 2]; 3]);
+        assert!(may(&Grant::everything(), Role::ClusterAdmin, Owner::Cluster));
+    }
 }

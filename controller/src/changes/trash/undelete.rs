@@ -25,6 +25,7 @@ use crate::records::change::{By, Change, now_text};
 use crate::records::cluster::sinks;
 use crate::records::jobs::{tasks, template};
 use crate::records::lookup::find_app_by_id;
+use crate::records::permissions;
 use crate::records::resources::{self, datastores};
 use crate::records::state::Controller;
 use crate::records::{formations, releases, routes, secrets, trash};
@@ -254,10 +255,10 @@ fn restore_attachment(target: &Target<'_>, id: &ResourceId, linked: Vec<types::A
         if resource.apps.contains(&app.id) {
             return Ok(Noted::default());
         }
-        let users = resource.apps.iter().map(|other| find_app_by_id(store, other)).collect::<Result<Vec<_>, _>>()?;
+        let is_allowed = permissions::may_shared(controller, grant, Role::AppAdmin, &resource.apps)?;
         resource.apps.push(app.id.clone());
         resource.linked.extend(linked);
-        if users.iter().flatten().all(|user| grant.allows(Role::AppAdmin, &user.value)) {
+        if is_allowed {
             let notes = Vec::from_iter(stale_variables(controller, app, &resource)?);
             return Ok((resources::put(Change::new(), &resource, "resource"), notes));
         }

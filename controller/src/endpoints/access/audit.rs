@@ -12,6 +12,7 @@ use types::{ApiError, AppId};
 
 use crate::limits::AUDIT_COUNT;
 use crate::records::change;
+use crate::records::permissions;
 use crate::records::state::Controller;
 
 /// `GET /audit`
@@ -24,11 +25,8 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<AuditEntr
     let apps: BTreeMap<AppId, App> =
         APPS.list(&controller.store, &[])?.0.into_iter().map(|row| (row.value.id.clone(), row.value)).into_map();
     let by = call.by();
-    let visible = |entry: &AuditEntry| match &entry.app {
-        _ if by.grant.role == Role::ClusterAdmin => true,
-        Some(id) => apps.get(id).is_some_and(|app| by.grant.allows(Role::AppAdmin, app)),
-        None => false,
-    };
+    let owner = |entry: &AuditEntry| entry.app.as_ref().and_then(|id| apps.get(id));
+    let visible = |entry: &AuditEntry| permissions::may(&by.grant, Role::AppAdmin, owner(entry).into());
     let matches = |entry: &AuditEntry| {
         let app = wanted.as_ref().is_none_or(|wanted| entry.app.as_ref().is_some_and(|app| app.as_str() == wanted));
         let who = call.query("by").is_none_or(|text| entry.by.contains(text));

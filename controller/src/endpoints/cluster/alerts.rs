@@ -42,11 +42,8 @@ fn managed(
     for record in rows.into_iter().map(|row| row.value).filter(is_selected) {
         let app = record.app.as_ref().map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
         let app = app.map(|row| row.value);
-        let is_managed = match &app {
-            Some(app) => grant.allows(Role::AppAdmin, app),
-            None => record.app.is_none() && grant.role == Role::ClusterAdmin,
-        };
-        if is_managed {
+        let is_orphan = app.is_none() && record.app.is_some();
+        if !is_orphan && permissions::may(grant, Role::AppAdmin, app.as_ref().into()) {
             found.push(Found { record, app });
         }
     }

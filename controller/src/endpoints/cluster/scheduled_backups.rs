@@ -9,7 +9,7 @@ use api::controller::{
     ScheduledBackups,
 };
 use api::keyring::Confidential;
-use api::objects::{self, APP_NAMES, APPS, LATEST, PAUSED_SETTING};
+use api::objects::{self, APP_NAMES, LATEST, PAUSED_SETTING};
 use rpc_server::serve::Call;
 use store_client::table::Row;
 use types::access::Role;
@@ -280,11 +280,8 @@ fn find(controller: &Controller, id: &str) -> Result<Row<OperationRecord>, ApiEr
 }
 
 fn visible(controller: &Controller, call: &Call, row: Row<OperationRecord>) -> Result<Row<OperationRecord>, ApiError> {
-    let app =
-        row.value.operation.app.as_ref().map(|id| APPS.get(&controller.store, &[id.as_str()])).transpose()?.flatten();
-    match app {
-        Some(app) if call.by().grant.allows(Role::AppAdmin, &app.value) => {}
-        _ => permissions::need_cluster_admin(call.by(), "this operation")?,
+    if !permissions::may_by_id(controller, &call.by().grant, Role::AppAdmin, row.value.operation.app.as_ref())? {
+        permissions::need_cluster_admin(call.by(), "this operation")?;
     }
     Ok(row)
 }

@@ -14,7 +14,6 @@ use crate::limits::SINKS_PER_APP_MAX;
 use crate::records::change::{Change, now_text};
 use crate::records::cluster::sinks;
 use crate::records::ids::{id_taken, new_id};
-use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{permissions, secrets};
 
@@ -82,8 +81,7 @@ fn list(controller: &Controller, by: &Principal) -> Result<Vec<KnownSink>, ApiEr
 fn find(controller: &Controller, by: &Principal, id: &str) -> Result<Sink, ApiError> {
     let missing = || ApiError::not_found("log sink", id).hint("`slipway sink` lists them");
     let sink = SINKS.get(&controller.store, &[id])?.ok_or_else(missing)?.value;
-    let app = sink.app.as_ref().map(|app| find_app_by_id(&controller.store, app)).transpose()?.flatten();
-    let is_visible = is_cluster_admin(by) || app.is_some_and(|app| by.grant.allows(Role::AppAdmin, &app.value));
+    let is_visible = permissions::may_by_id(controller, &by.grant, Role::AppAdmin, sink.app.as_ref())?;
     if is_visible { Ok(sink) } else { Err(missing()) }
 }
 

@@ -12,6 +12,7 @@ use crate::endpoints::releases::none_yet;
 use crate::records::change::now_text;
 use crate::records::flynn::{self, Listener};
 use crate::records::lookup::find_app_by_id;
+use crate::records::permissions;
 use crate::records::releases::without_secrets;
 use crate::records::secrets;
 use crate::records::state::Controller;
@@ -60,8 +61,7 @@ fn of_row(controller: &Controller, call: &Call, listener: Listener, id: &str) ->
         Ok(id) => find_app_by_id(&controller.store, &id)?.map(|row| row.value),
         Err(_) => None,
     };
-    let sees = |app: &App| call.by().grant.allows(Role::AppRead, app);
-    if !app.as_ref().map_or(call.by().grant.role == Role::ClusterAdmin, sees) {
+    if !permissions::may(&call.by().grant, Role::AppRead, app.as_ref().into()) {
         return Ok(None);
     }
     let release = match controller.release(release_id) {
