@@ -93,9 +93,10 @@ enum Command {
     /// Manage scheduled and sharded commands
     #[command(visible_alias = "cron")]
     Task(task::Tasks),
-    /// Show an app's logs
-    Log(log::Log),
+    /// Show an app's logs, or set their retention
+    Log(log::Logs),
     /// Show or set the size and age up to which logs are kept
+    #[command(hide = true)]
     LogRetention(log::retention::LogRetention),
     /// Forward logs to syslog or HTTP services
     Sink(sink::Sinks),
@@ -107,12 +108,15 @@ enum Command {
     /// Set config variables without showing them, and rotate their encryption key
     Secrets(secrets::Secrets),
     /// Show or change resource limits and shutdown settings
+    #[command(hide = true)]
     Limit(limit::Limit),
-    /// Show or change process types and their commands
+    /// Show or change process types: their commands, limits, ports, health checks and placement
     Process(process::Processes),
     /// Show or change ports and health checks
+    #[command(hide = true)]
     Port(port::Ports),
     /// Show or change the host tags and the priority of a process type
+    #[command(hide = true)]
     Place(place::Placement),
     /// List builds and show their output
     Builds(builds::Builds),
@@ -178,7 +182,7 @@ enum Command {
     Provider(resource::Providers),
     /// Manage the SSH keys that may push
     Key(key::Key),
-    /// Back up all apps to a file, with their secrets but without volume data
+    /// Write the settings, code and secrets of all apps to a file. It holds no data of volumes or databases: `backups` does
     Backup(backup::Backup),
     /// Set up, check and restore scheduled backups of everything, including data
     Backups(backups::Backups),

@@ -484,7 +484,7 @@ impl Supervisor {
                     Some((port, None, false)) if has_image_check(&entry.claim.spec) => {
                         let JobSpec { process_type, app_name, .. } = &entry.claim.spec;
                         format!(
-                            "{reason}; to replace the image's HEALTHCHECK: `slipway port set {process_type} {port} --check tcp --app {app_name}`"
+                            "{reason}; to replace the image's HEALTHCHECK: `slipway process set {process_type} --port {port} --check tcp --app {app_name}`"
                         )
                     }
                     _ => reason,

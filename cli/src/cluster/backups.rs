@@ -37,6 +37,11 @@ enum Verb {
     Status,
     /// Turn on scheduled backups to a bucket or a directory, or change their settings
     Setup(Setup),
+    /// Show or set the number of days for which backups are kept
+    Keep {
+        /// The default is 7
+        days: Option<u16>,
+    },
     /// Back up everything now
     Create,
     /// List the backups at the destination
@@ -88,7 +93,7 @@ struct Setup {
     #[arg(long, value_name = "DURATION", value_parser = units::seconds)]
     every: Option<u32>,
     /// Retention in days [default: 7]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", hide = true)]
     keep_days: Option<u16>,
     /// Interval between drills; 0 for none [default: 7d]
     #[arg(long, value_name = "DURATION", value_parser = units::seconds)]
@@ -106,6 +111,7 @@ pub(crate) fn backups(context: &Context, args: Backups) -> Result<()> {
     let ended = match args.verb.unwrap_or(Verb::Status) {
         Verb::Status => return status::show(context, &controller.call(&endpoints::BACKUPS, &[], &())?),
         Verb::Setup(args) => return setup(context, &controller, &args),
+        Verb::Keep { days } => return keep(context, &controller, days),
         Verb::Create => create(&controller)?,
         Verb::List => return list(context, &run(&controller, BackupWork::List, None)?),
         Verb::Drill => run(&controller, BackupWork::Drill, None).inspect(|_| term::note("the drill has passed"))?,
@@ -182,6 +188,23 @@ fn create(controller: &Client) -> Result<BackupOperation> {
         ));
     }
     Ok(ended)
+}
+
+fn keep(context: &Context, controller: &Client, days: Option<u16>) -> Result<()> {
+    let before = controller.call(&endpoints::BACKUPS, &[], &())?;
+    if before.destination.is_none() {
+        bail!(Fault::Validation.error("scheduled backups are off").hint("`slipway backups setup URL` turns them on"));
+    }
+    let keep_days = days.unwrap_or(before.schedule.keep_days);
+    if days.is_some() {
+        let schedule = BackupSchedule { keep_days, ..before.schedule };
+        run(controller, BackupWork::Setup(schedule), Some(destination::of("", "", None)?))?;
+    }
+    if context.format == Format::Json {
+        return term::json(&serde_json::json!({ "keep_days": keep_days }));
+    }
+    term::out(&format!("Backups are kept for {keep_days} days"));
+    Ok(())
 }
 
 fn setup(context: &Context, controller: &Client, args: &Setup) -> Result<()> {

@@ -81,13 +81,13 @@ enum Verb {
     },
     /// Restore a volume from a snapshot, with its jobs stopped, or from the scheduled backups. Its current contents become a snapshot
     Restore {
-        /// The snapshot, as VOLUME@SNAPSHOT; with --from-backup, the volume
+        /// The snapshot, as VOLUME@SNAPSHOT; with --from-backup or --at, the volume
         snapshot: String,
         /// Use the scheduled backups. Its jobs are restarted
         #[arg(long)]
         from_backup: bool,
-        /// Use the last backup before this time; default: the latest
-        #[arg(long, value_name = "TIME", requires = "from_backup")]
+        /// Use the last of those backups before this time; default: the latest
+        #[arg(long, value_name = "TIME")]
         at: Option<String>,
         #[command(flatten)]
         consent: Consent,
@@ -144,7 +144,7 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
         }
         Verb::Detach { name, kind, options } => detach(context, &controller, &app, &options, &name, &kind),
         Verb::Snapshot { name, snapshot } => snapshot_of(context, &patient, &app, &name, snapshot),
-        Verb::Restore { snapshot, from_backup: true, at, consent } => {
+        Verb::Restore { snapshot, from_backup, at, consent } if from_backup || at.is_some() => {
             consent.confirm(&format!("replacing volume {snapshot} of {} with a backup", app.name), &snapshot)?;
             crate::cluster::backups::restore_volume(context, &controller, &app, &snapshot, at.as_deref())
         }

@@ -11,11 +11,11 @@ const GROUPS: [(&str, &str); 9] = [
         "Releases",
         "deploy compose repo previews promote rebuild releases rollback restart deployments builds plan image registry stack build",
     ),
-    ("Jobs", "ps log scale run exec top metrics task why autoscale process limit port place kill cp"),
+    ("Jobs", "ps log scale run exec top metrics task why autoscale process kill cp"),
     ("Routes", "route acme domain maintenance link network"),
     ("Data", "resource pg redis mysql volume provider"),
     ("Access", "dashboard login logout whoami key token audit"),
-    ("Cluster", "status doctor alert backups backup restore sink log-retention host-timeout cluster"),
+    ("Cluster", "status doctor alert backups backup restore sink host-timeout cluster"),
     ("Hosts", "init join invite host upgrade store discover router oci"),
     ("Help", "help commands explain completions man version"),
 ];

@@ -179,7 +179,9 @@ pub(crate) fn option_advice(option: &str) -> Option<&'static str> {
         "--confirm" | "--force" => "--yes skips the confirmation",
         "--dyno" | "--instance" | "--machine" => "`slipway log --type web` selects a process type, and --job one job",
         "--remote" => "--app selects the app, and --cluster the cluster",
-        "--region" | "--org" | "--team" => "--cluster selects the cluster; `slipway place` selects hosts by their tags",
+        "--region" | "--org" | "--team" => {
+            "--cluster selects the cluster; `slipway process set --tag` selects hosts by their tags"
+        }
         "--no-restart" | "--stage" => {
             "every change is deployed; to deploy once, set several variables in one `slipway env set`"
         }

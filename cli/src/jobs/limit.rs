@@ -51,13 +51,16 @@ pub(crate) fn limit(context: &Context, args: Limit) -> Result<()> {
         Verb::List => return list(context, &context.configured(&controller, &app)?),
         Verb::Set { kind, pairs, options } => (kind, pairs, options),
     };
-    pairs.iter().try_for_each(|pair| apply_any(&mut Resources::default(), &mut Stopping::default(), pair))?;
+    apply_all(&mut ProcessSpec::default(), &pairs)?;
     release::change(context, &controller, &app, &options, &format!("limit {kind} {}", pairs.join(" ")), |new| {
-        let process = release::process(new, &kind)?;
         // They were all parsed above.
-        pairs.iter().for_each(|pair| drop(apply_any(&mut process.resources, &mut process.stopping, pair)));
-        Ok(())
+        release::process(new, &kind).map(|process| drop(apply_all(process, &pairs)))
     })
+}
+
+/// Apply limits and shutdown settings of the form `NAME=VALUE`.
+pub(super) fn apply_all(process: &mut ProcessSpec, pairs: &[String]) -> Result<()> {
+    pairs.iter().try_for_each(|pair| apply_any(&mut process.resources, &mut process.stopping, pair))
 }
 
 #[derive(Serialize)]
@@ -68,7 +71,7 @@ struct Shown {
     stopping: Stopping,
 }
 
-fn list(context: &Context, release: &types::app::Release) -> Result<()> {
+pub(super) fn list(context: &Context, release: &types::app::Release) -> Result<()> {
     if context.format == Format::Json {
         let shown =
             |process: &'_ ProcessSpec| Shown { resources: process.resources.clone(), stopping: process.stopping };

@@ -57,7 +57,24 @@ impl Log {
     }
 }
 
-pub(crate) fn log(context: &Context, args: &Log) -> Result<()> {
+#[derive(Debug, Args)]
+pub(crate) struct Logs {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    #[command(flatten)]
+    log: Log,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Verb {
+    /// Show or set the size and age up to which logs are kept
+    Keep(retention::LogRetention),
+}
+
+pub(crate) fn log(context: &Context, Logs { verb, log: args }: &Logs) -> Result<()> {
+    if let Some(Verb::Keep(limits)) = verb {
+        return retention::run(context, limits);
+    }
     if let Some(local) = LocalApp::without_quorum(context)? {
         return show_local(context, &local, &local.app.id, args);
     }

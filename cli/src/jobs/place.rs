@@ -34,36 +34,53 @@ pub(crate) fn place(context: &Context, args: &Placement) -> Result<()> {
     let Some(kind) = args.kind.as_ref().filter(|_| !args.tags.is_empty() || args.priority.is_some()) else {
         return list(context, &app, &context.configured(&controller, &app)?, args.kind.as_ref());
     };
-    let tags = args.tags.iter().map(|tag| crate::support::context::pair(tag));
-    let tags = tags.collect::<Result<Vec<_>, _>>()?;
     let mut said = args.tags.clone();
     said.extend(args.priority.map(|priority| format!("priority {priority}")));
-    // Tags that were set by scaling would hide those of the same name in the new release.
+    let tags = prepare(&controller, &app, kind, &args.tags, &args.options)?;
+    release::change(context, &controller, &app, &args.options, &format!("place {kind} {}", said.join(" ")), |new| {
+        release::process(new, kind).map(|process| apply(process, &tags, args.priority))
+    })
+}
+
+/// Parse host tags, and remove those of the same names that were set by scaling, since they would hide these.
+pub(super) fn prepare<'a>(
+    controller: &rpc::Client,
+    app: &App,
+    kind: &ProcessType,
+    tags: &'a [String],
+    options: &DeployOptions,
+) -> Result<Vec<(&'a str, &'a str)>> {
+    let tags = tags.iter().map(|tag| crate::support::context::pair(tag)).collect::<Result<Vec<_>, _>>()?;
     let mut scaled = app.tags.get(kind).cloned().unwrap_or_default();
     let hidden = tags.iter().filter_map(|(name, _)| scaled.remove(*name)).count();
     if hidden > 0 {
         term::note(&format!("this replaces tags that {kind} was scaled with"));
     }
-    if hidden > 0 && !args.options.dry_run {
-        let when_busy = if args.options.follows() { WhenBusy::Queue } else { WhenBusy::Refuse };
+    if hidden > 0 && !options.dry_run {
+        let when_busy = if options.follows() { WhenBusy::Queue } else { WhenBusy::Refuse };
         let new = NewScale { new_tags: [(kind.clone(), scaled)].into(), when_busy, ..NewScale::default() };
         controller.call(&endpoints::SCALE, &[app.id.as_str(), endpoints::CURRENT], &new)?;
     }
-    release::change(context, &controller, &app, &args.options, &format!("place {kind} {}", said.join(" ")), |new| {
-        let process = release::process(new, kind)?;
-        process.priority = args.priority.unwrap_or(process.priority);
-        let wanted = &mut process.tags;
-        for (name, value) in &tags {
-            wanted.remove(*name);
-            if !value.is_empty() {
-                wanted.insert((*name).to_owned(), (*value).to_owned());
-            }
-        }
-        Ok(())
-    })
+    Ok(tags)
 }
 
-fn list(context: &Context, app: &App, release: &types::app::Release, only: Option<&ProcessType>) -> Result<()> {
+/// A tag with an empty value is removed.
+pub(super) fn apply(process: &mut types::app::ProcessSpec, tags: &[(&str, &str)], priority: Option<Priority>) {
+    process.priority = priority.unwrap_or(process.priority);
+    for (name, value) in tags {
+        process.tags.remove(*name);
+        if !value.is_empty() {
+            process.tags.insert((*name).to_owned(), (*value).to_owned());
+        }
+    }
+}
+
+pub(super) fn list(
+    context: &Context,
+    app: &App,
+    release: &types::app::Release,
+    only: Option<&ProcessType>,
+) -> Result<()> {
     let processes = release.processes.iter().filter(|(kind, _)| only.is_none_or(|only| only == *kind));
     if context.format == Format::Json {
         let all: std::collections::BTreeMap<_, _> = processes

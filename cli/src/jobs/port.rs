@@ -1,9 +1,12 @@
 //! `port`: a process type's ports, health checks and published host ports.
 
+use std::cell::Cell;
+
 use anyhow::{Result, bail};
 use api::controller::{self as endpoints, Job};
 use clap::{Args, Subcommand};
 use stdx::IntoTree as _;
+use types::app::App;
 use types::app::Port;
 use types::job::{CheckKind, HealthCheck};
 use types::{ApiError, Fault, ProcessType};
@@ -30,18 +33,8 @@ enum Verb {
         kind: ProcessType,
         /// The port
         port: u16,
-        /// Health check: tcp, http:/PATH, or exec:COMMAND to run inside the job; default removes it
-        #[arg(long, value_name = "CHECK")]
-        check: Option<String>,
-        /// Time that a new job has to pass its check for the first time: 5m. Default: 60s
-        #[arg(long, value_name = "TIME", value_parser = types::units::millis)]
-        start_timeout: Option<u64>,
-        /// Publish the port on this host port (1024 or above) of each host that runs such a job
-        #[arg(long, value_name = "PORT")]
-        host_port: Option<u16>,
-        /// Make it the first port, which receives requests; other ports stay
-        #[arg(long)]
-        primary: bool,
+        #[command(flatten)]
+        flags: PortFlags,
         #[command(flatten)]
         options: DeployOptions,
     },
@@ -57,62 +50,101 @@ enum Verb {
     },
 }
 
+#[derive(Debug, Default, PartialEq, Args)]
+pub(super) struct PortFlags {
+    /// The port's health check: tcp, http:/PATH, or exec:COMMAND to run inside the job; default removes it
+    #[arg(long, value_name = "CHECK", requires = "port")]
+    check: Option<String>,
+    /// Time that a new job has to pass that check for the first time: 5m. Default: 60s
+    #[arg(long, value_name = "TIME", value_parser = types::units::millis, requires = "port")]
+    start_timeout: Option<u64>,
+    /// Publish the port on this host port (1024 or above) of each host that runs such a job
+    #[arg(long, value_name = "PORT", requires = "port")]
+    host_port: Option<u16>,
+    /// Make it the first port, which receives requests; other ports stay
+    #[arg(long, requires = "port")]
+    primary: bool,
+}
+
+/// A port to add or change.
+pub(super) struct PortChange<'a> {
+    number: u16,
+    flags: &'a PortFlags,
+    check: Option<HealthCheck>,
+    /// The port that still receives the requests after this one was added.
+    first: Cell<Option<u16>>,
+}
+
+impl<'a> PortChange<'a> {
+    pub(super) fn new(number: u16, flags: &'a PortFlags) -> Result<PortChange<'a>> {
+        let check = match flags.check.as_deref() {
+            Some("default") => Some(HealthCheck::unconfigured()),
+            text => text.map(|text| read(text).map(HealthCheck::new)).transpose()?,
+        };
+        Ok(PortChange { number, flags, check, first: Cell::new(None) })
+    }
+
+    /// Settings that are not given stay unchanged.
+    pub(super) fn apply(&self, ports: &mut Vec<Port>) {
+        let known = ports.iter().position(|one| one.port == self.number);
+        let at = known.unwrap_or_else(|| {
+            ports.push(Port { port: self.number, proto: "tcp".to_owned(), host_port: None, check: None });
+            ports.len() - 1
+        });
+        let port = &mut ports[at];
+        let timeout = self.flags.start_timeout.or(port.check.as_ref().map(|check| check.start_timeout_ms));
+        port.check = self.check.clone().or(port.check.take());
+        port.host_port = self.flags.host_port.or(port.host_port);
+        if let Some(millis) = timeout {
+            port.check.get_or_insert_with(HealthCheck::unconfigured).start_timeout_ms = millis;
+        }
+        if self.flags.primary {
+            ports.sort_by_key(|one| one.port != self.number);
+        }
+        self.first.set(Some(ports[0].port).filter(|first| known.is_none() && *first != self.number));
+    }
+
+    /// Say so if a port was added that gets no requests.
+    pub(super) fn explain(&self, app: &App, kind: &ProcessType) {
+        if let Some(first) = self.first.get() {
+            let command = format!("slipway process set {kind} --port {} --primary --app {}", self.number, app.name);
+            term::note(&format!(
+                "{kind} still receives requests on its first port, {first}; to change that: `{command}`"
+            ));
+        }
+    }
+}
+
+pub(super) fn remove(ports: &mut Vec<Port>, number: u16) -> Result<(), ApiError> {
+    let missing = || ApiError::not_found("port", &number.to_string()).hint("`slipway process list ports` lists them");
+    ports.remove(ports.iter().position(|one| one.port == number).ok_or_else(missing)?);
+    Ok(())
+}
+
+pub(super) fn show(context: &Context, controller: &rpc::Client, app: &App) -> Result<()> {
+    let jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &())?;
+    list(context, &context.configured(controller, app)?, &jobs)
+}
+
 pub(crate) fn port(context: &Context, args: Ports) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    let mut timeout = None;
-    let mut is_primary = false;
-    let first = std::cell::Cell::new(None);
-    let (kind, number, options, wanted) = match args.verb.unwrap_or(Verb::List) {
-        Verb::List => {
-            let jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &())?;
-            return list(context, &context.configured(&controller, &app)?, &jobs);
+    match args.verb.unwrap_or(Verb::List) {
+        Verb::List => show(context, &controller, &app),
+        Verb::Set { kind, port, flags, options } => {
+            let change = PortChange::new(port, &flags)?;
+            release::change(context, &controller, &app, &options, &format!("port set {kind} {port}"), |new| {
+                release::process(new, &kind).map(|process| change.apply(&mut process.ports))
+            })?;
+            change.explain(&app, &kind);
+            Ok(())
         }
-        Verb::Set { kind, port, check, start_timeout, host_port, primary, options } => {
-            timeout = start_timeout;
-            is_primary = primary;
-            let check = match check.as_deref() {
-                Some("default") => Some(HealthCheck::unconfigured()),
-                text => text.map(|text| read(text).map(HealthCheck::new)).transpose()?,
-            };
-            (kind, port, options, Some((check, host_port)))
+        Verb::Remove { kind, port, options } => {
+            release::change(context, &controller, &app, &options, &format!("port remove {kind} {port}"), |new| {
+                remove(&mut release::process(new, &kind)?.ports, port)
+            })
         }
-        Verb::Remove { kind, port, options } => (kind, port, options, None),
-    };
-    let what = if wanted.is_some() { "set" } else { "remove" };
-    release::change(context, &controller, &app, &options, &format!("port {what} {kind} {number}"), |new| {
-        let ports = &mut release::process(new, &kind)?.ports;
-        let at = ports.iter().position(|one| one.port == number);
-        let timeout = timeout.or_else(|| Some(ports[at?].check.as_ref()?.start_timeout_ms));
-        match (at, &wanted) {
-            // Settings that are not given stay unchanged.
-            (Some(at), Some((check, host_port))) => {
-                ports[at].check = check.clone().or(ports[at].check.take());
-                ports[at].host_port = host_port.or(ports[at].host_port);
-            }
-            (None, Some((check, host_port))) => {
-                let (check, host_port) = (check.clone(), *host_port);
-                ports.push(Port { port: number, proto: "tcp".to_owned(), host_port, check });
-            }
-            (Some(at), None) => drop(ports.remove(at)),
-            (None, None) => {
-                return Err(ApiError::not_found("port", &number.to_string()).hint("`slipway port` lists them"));
-            }
-        }
-        if let Some((port, millis)) = ports.iter_mut().find(|one| one.port == number).zip(timeout) {
-            port.check.get_or_insert_with(HealthCheck::unconfigured).start_timeout_ms = millis;
-        }
-        if is_primary {
-            ports.sort_by_key(|one| one.port != number);
-        }
-        first.set(ports.first().map(|one| one.port).filter(|_| at.is_none()));
-        Ok(())
-    })?;
-    if let Some(first) = first.get().filter(|first| *first != number) {
-        let command = format!("slipway port set {kind} {number} --primary --app {}", app.name);
-        term::note(&format!("{kind} still receives requests on its first port, {first}; to change that: `{command}`"));
     }
-    Ok(())
 }
 
 /// Read a check as people type it.

@@ -1,4 +1,4 @@
-//! `process`: an app's process types and their commands. A change creates and deploys a release.
+//! `process`: an app's process types, with their commands, limits, ports and placement. A change creates and deploys a release.
 
 use anyhow::Result;
 use api::controller::{self as endpoints, NewRelease};
@@ -6,10 +6,13 @@ use appspec::next_release::{self, ProcessSettings, Settings};
 use clap::{Args, Subcommand};
 use rpc::Client;
 use stdx::IntoTree as _;
+use types::app::Priority;
 use types::app::{App, ArtifactKind, ProcessSpec};
 use types::process::{Overrides, quoted};
 use types::{ApiError, Fault, ProcessType};
 
+use super::port::{self, PortChange, PortFlags};
+use super::{limit, place};
 use crate::releases::deployments::DeployOptions;
 use crate::releases::release;
 use crate::support::context::Context;
@@ -24,21 +27,14 @@ pub(crate) struct Processes {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// List the process types and their commands
-    List,
-    /// Add a process type with one job, or change its command
-    Set {
-        /// The process type
-        #[arg(value_name = "TYPE")]
-        kind: ProcessType,
-        #[command(flatten)]
-        command: CommandFlags,
-        /// First return to the command of the image or the Procfile, and to the image's health check
-        #[arg(long)]
-        reset: bool,
-        #[command(flatten)]
-        options: DeployOptions,
+    /// List the process types with their commands, or with another kind of settings
+    List {
+        /// The settings to show
+        #[arg(value_enum, default_value_t)]
+        settings: Subject,
     },
+    /// Change the command, limits, ports or placement of a process type, or add one with one job
+    Set(Box<Set>),
     /// Remove a process type, and stop its jobs; its volumes stay
     Remove {
         /// The process type
@@ -49,8 +45,49 @@ enum Verb {
     },
 }
 
-/// The flags that decide how a process type starts.
+#[derive(Clone, Copy, Debug, Default, clap::ValueEnum)]
+enum Subject {
+    #[default]
+    Commands,
+    Limits,
+    Ports,
+    Placement,
+}
+
 #[derive(Debug, Args)]
+struct Set {
+    /// The process type
+    #[arg(value_name = "TYPE")]
+    kind: ProcessType,
+    /// Limits (memory=512M cpu=1.5 processes=200 files=4096 disk=2G, or size=large for memory and CPU together) and shutdown
+    /// settings (drain=60s signal=INT grace=20s); the value `default` resets one
+    #[arg(value_name = "NAME=VALUE")]
+    pairs: Vec<String>,
+    /// Add or change a port. The first port is the service's, and jobs get it in PORT
+    #[arg(long)]
+    port: Option<u16>,
+    #[command(flatten)]
+    port_flags: PortFlags,
+    /// Remove a port
+    #[arg(long, value_name = "PORT")]
+    remove_port: Option<u16>,
+    /// Require a host tag, as set by `slipway host tags`; NAME= removes one
+    #[arg(long = "tag", value_name = "NAME=VALUE")]
+    tags: Vec<String>,
+    /// Priority when capacity is short: `low`, `normal` or `high`
+    #[arg(long)]
+    priority: Option<Priority>,
+    #[command(flatten)]
+    command: CommandFlags,
+    /// First return to the command of the image or the Procfile, and to the image's health check
+    #[arg(long)]
+    reset: bool,
+    #[command(flatten)]
+    options: DeployOptions,
+}
+
+/// The flags that decide how a process type starts.
+#[derive(Debug, Default, PartialEq, Args)]
 pub(crate) struct CommandFlags {
     /// Program that replaces the image's ENTRYPOINT and CMD; '' for none
     #[arg(long, value_name = "PROGRAM")]
@@ -88,29 +125,61 @@ impl CommandFlags {
 pub(crate) fn process(context: &Context, args: Processes) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    match args.verb.unwrap_or(Verb::List) {
-        Verb::List => list(context, &controller, &app),
-        Verb::Set { kind, command, reset, options } => {
-            let settings = Settings { main_type: Some(kind.clone()), main: command.settings(), ..Settings::default() };
-            release::change(context, &controller, &app, &options, &format!("process set {kind}"), |new| {
-                let is_slug = release::artifact_kind(&controller, &new.artifacts)? == Some(ArtifactKind::Slug);
-                if is_slug {
-                    check_for_slug(new, &kind, &settings.main)?;
-                }
-                if let Some(spec) = new.processes.get_mut(&kind).filter(|_| reset) {
-                    spec.args.clear();
-                    spec.overrides = Overrides::default();
-                    spec.image_check = None;
-                }
-                settings.apply(new, None)
-            })
-        }
+    match args.verb.unwrap_or(Verb::List { settings: Subject::Commands }) {
+        Verb::List { settings } => match settings {
+            Subject::Commands => list(context, &controller, &app),
+            Subject::Limits => limit::list(context, &context.configured(&controller, &app)?),
+            Subject::Ports => port::show(context, &controller, &app),
+            Subject::Placement => place::list(context, &app, &context.configured(&controller, &app)?, None),
+        },
+        Verb::Set(args) => set(context, &controller, &app, &args),
         Verb::Remove { kind, options } => {
             release::change(context, &controller, &app, &options, &format!("process remove {kind}"), |new| {
                 remove(new, &kind)
             })
         }
     }
+}
+
+fn set(context: &Context, controller: &Client, app: &App, args: &Set) -> Result<()> {
+    let Set { kind, pairs, options, .. } = args;
+    limit::apply_all(&mut ProcessSpec::default(), pairs)?;
+    let port = args.port.map(|number| PortChange::new(number, &args.port_flags)).transpose()?;
+    let tags = place::prepare(controller, app, kind, &args.tags, options)?;
+    let mut said = pairs.clone();
+    said.extend(args.port.map(|number| format!("port {number}")));
+    said.extend(args.remove_port.map(|number| format!("without port {number}")));
+    said.extend(args.tags.iter().map(|tag| format!("tag {tag}")));
+    said.extend(args.priority.map(|priority| format!("priority {priority}")));
+    let settings = Settings { main_type: Some(kind.clone()), main: args.command.settings(), ..Settings::default() };
+    // Only a command adds a type, so that a mistyped name with a limit starts no job.
+    let sets_command = said.is_empty() || args.reset || args.command != CommandFlags::default();
+    let description = format!("process set {kind} {}", said.join(" "));
+    release::change(context, controller, app, options, description.trim_end(), |new| {
+        if sets_command {
+            if release::artifact_kind(controller, &new.artifacts)? == Some(ArtifactKind::Slug) {
+                check_for_slug(new, kind, &settings.main)?;
+            }
+            if let Some(spec) = new.processes.get_mut(kind).filter(|_| args.reset) {
+                spec.args.clear();
+                spec.overrides = Overrides::default();
+                spec.image_check = None;
+            }
+            settings.apply(new, None)?;
+        }
+        if said.is_empty() {
+            return Ok(());
+        }
+        let process = release::process(new, kind)?;
+        // They were all parsed above.
+        drop(limit::apply_all(process, pairs));
+        place::apply(process, &tags, args.priority);
+        args.remove_port.map(|number| port::remove(&mut process.ports, number)).transpose()?;
+        port.iter().for_each(|port| port.apply(&mut process.ports));
+        Ok(())
+    })?;
+    port.iter().for_each(|port| port.explain(app, kind));
+    Ok(())
 }
 
 fn check_for_slug(new: &NewRelease, kind: &ProcessType, settings: &ProcessSettings) -> Result<(), ApiError> {

@@ -312,7 +312,7 @@ impl Raise {
         };
         match self {
             Raise::OfType(process_type) => {
-                Some(format!("`slipway limit set {process_type} {kind}={value}` gives it more"))
+                Some(format!("`slipway process set {process_type} {kind}={value}` gives it more"))
             }
             Raise::WithRun => Some(format!("`slipway run --limit {kind}={value} ...` gives it more")),
             Raise::Never => None,

@@ -282,7 +282,7 @@ fn root_out_of_memory_is_the_reason_and_is_told_in_the_log() {
     assert_eq!(bench.end(), DownReason::Signaled { signal: 9, oom: true, limit_bytes: Some(16 << 20) });
     let log = bench.log().join("\n");
     assert!(log.contains("killed: it exceeded its memory limit of 16 MB"), "{log}");
-    assert!(log.contains("`slipway limit set"), "{log}");
+    assert!(log.contains("`slipway process set"), "{log}");
 }
 
 #[test]

@@ -44,8 +44,10 @@ pub(crate) fn remember_tags(
             return Err(ApiError::invalid(&field, &format!("is not a process type of release v{}", release.version)));
         }
         if app.is_system() {
-            let why =
-                format!("{} can be moved only by a deployment, which can roll back: use `slipway place`", app.name);
+            let why = format!(
+                "{} can be moved only by a deployment, which can roll back: use `slipway process set --tag`",
+                app.name
+            );
             return Err(Fault::PartOfPlatform.error(why).hint("`slipway help place` has examples"));
         }
         app.tags.insert(kind.clone(), tags);

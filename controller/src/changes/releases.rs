@@ -110,7 +110,7 @@ pub(crate) fn check_services(app: &App, release: &Release) -> Result<(), ApiErro
 
 fn port_is_set(field: &str) -> ApiError {
     ApiError::invalid(field, "is set by the platform: the router sends requests to the port that it gives out")
-        .hint("leave PORT out of the environment, and listen on $PORT; to choose its value: `slipway port set web NUMBER --primary`")
+        .hint("leave PORT out of the environment, and listen on $PORT; to choose its value: `slipway process set web --port NUMBER --primary`")
 }
 
 /// Remove a release as a part of a change. Its row among the app's numbers stays, so that the number does not name

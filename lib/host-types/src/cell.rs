@@ -502,7 +502,7 @@ pub fn engine_without_log(spec: &JobSpec) -> Option<&'static Engine> {
 pub fn lost_mount_message(spec: &JobSpec, name: &str, fate: &str) -> String {
     match engine_without_log(spec) {
         Some(engine) => alloc::format!(
-            "volume {name} {fate}; `slipway {} rollback --no-backup --app {}` restores the latest backup",
+            "volume {name} {fate}; `slipway {} restore --from-backup --no-backup --app {}` restores the latest backup",
             engine.command,
             spec.app_name
         ),

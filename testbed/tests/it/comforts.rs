@@ -150,9 +150,9 @@ fn documents(cluster: &Cluster, app: &App<'_>) -> BTreeMap<String, Output> {
         "task show nightly",
         "log -n 1",
         "env",
-        "limit",
-        "port",
-        "place",
+        "process list limits",
+        "process list ports",
+        "process list placement",
         "image",
         "volume",
         "releases",
@@ -231,7 +231,7 @@ fn shared_json_has_the_fields_that_are_documented() {
         // The first of several, where each line is one.
         let value = serde_json::Deserializer::from_str(&out.stdout).into_iter::<Value>().next();
         let Some(Ok(value)) = value else { panic!("no JSON: {out}") };
-        let is_map = matches!(command, "env" | "scale" | "limit" | "port" | "place" | "host tags host1");
+        let is_map = matches!(command, "env" | "scale" | "host tags host1") || command.starts_with("process list ");
         let mut found = BTreeSet::new();
         fields(&value, "", is_map, &mut found);
         for path in found.iter().filter(|path| !known.contains_key(path.as_str())) {

@@ -156,7 +156,7 @@ fn lost_directory_waits_for_a_rollback(host: &mut Cluster, database: &Database) 
         let status = host.slipway(&["status"]).stdout;
         status
             .split('`')
-            .find(|quoted| quoted.starts_with("slipway redis rollback --no-backup --app"))
+            .find(|quoted| quoted.starts_with("slipway redis restore --from-backup --no-backup --app"))
             .map(str::to_owned)
     });
     let _ = host.slipway(&Vec::from_iter(advice.split(' ').skip(1).chain(["--yes"]))).ok();

@@ -39,7 +39,7 @@ fn shared_limits_are_reported_in_events_ps_and_log() {
         log.lines().find(|line| line.contains("short of CPU time")).map(str::to_owned)
     });
     let line: endpoints::LogMessage = serde_json::from_str(&told.expect("a line in the log")).unwrap();
-    assert!(line.msg.contains("`slipway limit set spin cpu=0.2`"), "{line:?}");
+    assert!(line.msg.contains("`slipway process set spin cpu=0.2`"), "{line:?}");
 
     let out =
         app.slipway_here(&["run", "--limit", "disk=50M", "--", "sh", "-c", "cat /dev/zero > /tmp/full; sleep 100"]);

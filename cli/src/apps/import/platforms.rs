@@ -96,7 +96,7 @@ pub(super) fn heroku(files: &Files) -> Result<Foreign, ApiError> {
                 let known = DYNO_MEMORY.iter().find(|(name, _)| name.eq_ignore_ascii_case(size));
                 let memory = known.map_or("SIZE", |(_, memory)| memory);
                 app.left.push(format!(
-                    "the size {size} of {kind}; after the first push: slipway limit set {kind} memory={memory}"
+                    "the size {size} of {kind}; after the first push: slipway process set {kind} memory={memory}"
                 ));
             }
         }
@@ -175,7 +175,7 @@ pub(super) fn flynn(files: &Files) -> Result<Foreign, ApiError> {
         let limits = flynn_limits(&process["resources"]);
         if !limits.is_empty() {
             app.left.push(format!(
-                "the limits of {kind}; after the first push: slipway limit set {kind} {}",
+                "the limits of {kind}; after the first push: slipway process set {kind} {}",
                 limits.join(" ")
             ));
         }
@@ -188,7 +188,7 @@ pub(super) fn flynn(files: &Files) -> Result<Foreign, ApiError> {
     Ok(app)
 }
 
-/// Flynn's limits as the arguments of `limit set`.
+/// Flynn's limits as the arguments of `process set`.
 fn flynn_limits(resources: &Value) -> Vec<String> {
     let limit = |name: &str| resources[name]["limit"].as_u64();
     let limits = [

@@ -26,7 +26,7 @@ enum MysqlVerb {
     Console(Passed),
     /// Write a consistent SQL dump to standard output
     Dump(Passed),
-    /// Load an SQL dump of MySQL or MariaDB from standard input. It replaces tables of the same names
+    /// Load an SQL dump of MySQL or MariaDB from standard input. It replaces tables of the same names. Or return to a backup
     Restore {
         #[command(flatten)]
         load: Load,
@@ -34,20 +34,21 @@ enum MysqlVerb {
         passed: Passed,
     },
     /// Replace all data with that of a backup; `fork --at` restores a copy instead
+    #[command(hide = true)]
     Rollback(Rollback),
     /// Show the statements that are running
     Top,
     /// Restart it on the latest stack
     Upgrade,
     #[command(flatten)]
-    Any(Verb),
+    Any(Box<Verb>),
 }
 
 const DUMP: &str = "mariadb-dump --defaults-file=/tmp/login.cnf --single-transaction --routines --events --hex-blob \
                     --no-tablespaces app";
 
 pub(crate) fn mysql(context: &Context, args: Mysql) -> Result<ExitCode> {
-    let verb = args.verb.unwrap_or(MysqlVerb::Any(Verb::Info));
+    let verb = args.verb.unwrap_or(MysqlVerb::Any(Box::new(Verb::Info)));
     if let MysqlVerb::Any(verb) = &verb
         && let Some(done) = verb.without_quorum(context, Kind::Mysql, &args.which)
     {
@@ -66,7 +67,7 @@ pub(crate) fn mysql(context: &Context, args: Mysql) -> Result<ExitCode> {
         MysqlVerb::Rollback(args) => chosen.rollback(&args),
         MysqlVerb::Top => chosen.print(Tool::Sessions),
         MysqlVerb::Upgrade => chosen.update(None),
-        MysqlVerb::Any(verb) => chosen.any(verb),
+        MysqlVerb::Any(verb) => chosen.any(*verb),
     }
     .map(|()| ExitCode::SUCCESS)
 }

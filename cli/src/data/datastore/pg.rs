@@ -36,8 +36,11 @@ enum PgVerb {
     Psql(Passed),
     /// Write a dump to standard output, in the custom format of `pg_dump`
     Dump(Passed),
-    /// Load such a dump from standard input, in one transaction. It replaces tables of the same names
+    /// Load such a dump from standard input, in one transaction. It replaces tables of the same names. Or return to a point in time
     Restore {
+        /// Return to this time, such as 2026-03-01T14:30:00Z, with an offset or a time zone; `fork --at` restores a copy instead
+        #[arg(long, value_name = "TIME", conflicts_with = "args")]
+        at: Option<String>,
         #[command(flatten)]
         consent: Consent,
         #[command(flatten)]
@@ -66,6 +69,7 @@ enum PgVerb {
         yes: bool,
     },
     /// Restore the database to a point in time; `fork --at` restores a copy instead
+    #[command(hide = true)]
     Pitr {
         /// The time to restore: 2026-03-01T14:30:00Z, or with an offset or a time zone
         time: String,
@@ -125,11 +129,13 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
     match args.verb.unwrap_or(PgVerb::Any(Verb::Info)) {
         PgVerb::Psql(passed) => return chosen.client(r#"psql -d "$URL""#, passed),
         PgVerb::Dump(_) if std::io::stdout().is_terminal() => bail!(no_terminal("slipway pg dump > FILE")),
-        PgVerb::Restore { .. } if std::io::stdin().is_terminal() => bail!(no_terminal("slipway pg restore < FILE")),
+        PgVerb::Restore { at: None, .. } if std::io::stdin().is_terminal() => {
+            bail!(no_terminal("slipway pg restore < FILE"))
+        }
         PgVerb::Dump(passed) => {
             return chosen.client(r#"pg_dump -d "$URL" --format=custom --no-owner --no-acl"#, passed);
         }
-        PgVerb::Restore { consent, passed } => return restore(&chosen, consent, passed),
+        PgVerb::Restore { at: None, consent, passed } => return restore(&chosen, consent, passed),
         PgVerb::Any(Verb::Set { settings }) => set(&chosen, settings),
         PgVerb::Any(verb) => chosen.any(verb),
         PgVerb::Top { slow } => chosen.print(if slow { Tool::Slow } else { Tool::Sessions }),
@@ -143,7 +149,7 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
             ask(yes, "abandoning members, with any commits that only they have")?;
             chosen.change("Continuing with the remaining members", &DatastoreChange::Abandon)
         }
-        PgVerb::Pitr { time, yes } => {
+        PgVerb::Restore { at: Some(time), consent: Consent { yes }, .. } | PgVerb::Pitr { time, yes } => {
             let time = moment(&time)?;
             let latest_ms = chosen.reaches(time)?;
             ask(yes, &format!("undoing all commits since {time}"))?;
@@ -166,7 +172,7 @@ fn prepare_undo(chosen: &Chosen<'_>, latest_ms: u64) -> Result<String> {
         term::step("Creating a backup, so that this can be undone");
         chosen.tool(Tool::Backup)?;
     }
-    Ok(format!("undo: slipway pg pitr {} {}", os::clock::wall(), chosen.target()))
+    Ok(format!("undo: slipway pg restore --at {} {}", os::clock::wall(), chosen.target()))
 }
 
 fn spec(chosen: &Chosen<'_>) -> Result<PostgresSpec> {

@@ -24,14 +24,15 @@ enum RedisVerb {
     Cli(Passed),
     /// Write all data to standard output, as an RDB file
     Dump,
-    /// Replace all data with an RDB file from standard input. A file that cannot be loaded changes nothing
+    /// Replace all data with an RDB file from standard input, or with a backup. A file that cannot be loaded changes nothing
     Restore(Load),
     /// Replace all data with that of a backup; `fork --at` restores a copy instead
+    #[command(hide = true)]
     Rollback(Rollback),
     /// Restart it on the latest stack
     Upgrade,
     #[command(flatten)]
-    Any(Verb),
+    Any(Box<Verb>),
 }
 
 /// `redis-cli` removes the mark that ends the transfer only from a file.
@@ -40,7 +41,7 @@ const DUMP: &str = r#"redis-cli --no-auth-warning -u "$URL" --rdb /tmp/dump.rdb 
 cat /tmp/dump.rdb"#;
 
 pub(crate) fn redis(context: &Context, args: Redis) -> Result<ExitCode> {
-    let verb = args.verb.unwrap_or(RedisVerb::Any(Verb::Info));
+    let verb = args.verb.unwrap_or(RedisVerb::Any(Box::new(Verb::Info)));
     if let RedisVerb::Any(verb) = &verb
         && let Some(done) = verb.without_quorum(context, Kind::Redis, &args.which)
     {
@@ -57,7 +58,7 @@ pub(crate) fn redis(context: &Context, args: Redis) -> Result<ExitCode> {
         }
         RedisVerb::Rollback(args) => chosen.rollback(&args),
         RedisVerb::Upgrade => chosen.update(None),
-        RedisVerb::Any(verb) => chosen.any(verb),
+        RedisVerb::Any(verb) => chosen.any(*verb),
     }
     .map(|()| ExitCode::SUCCESS)
 }

@@ -25,7 +25,7 @@ pub(super) struct Rollback {
     undo: Undo,
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Copy, Debug, Args)]
 struct Undo {
     /// Skip the backup with which this could be undone
     #[arg(long)]
@@ -34,6 +34,12 @@ struct Undo {
 
 #[derive(Debug, Args)]
 pub(super) struct Load {
+    /// Return to the latest backup from before this time, such as 2026-03-01T14:30:00Z; `fork --at` restores a copy instead
+    #[arg(long, value_name = "TIME")]
+    at: Option<String>,
+    /// Return to the latest backup
+    #[arg(long)]
+    from_backup: bool,
     #[command(flatten)]
     undo: Undo,
     #[command(flatten)]
@@ -65,7 +71,7 @@ impl Chosen<'_> {
     }
 
     /// Back up the current data, and return the command that brings it back.
-    fn prepare_undo(&self, undo: &Undo) -> Result<Option<String>> {
+    fn prepare_undo(&self, undo: Undo) -> Result<Option<String>> {
         if undo.no_backup {
             return Ok(None);
         }
@@ -75,20 +81,24 @@ impl Chosen<'_> {
         let target = self.target();
         Ok(end_times(&created)
             .next()
-            .map(|ended| format!("undo: slipway {} rollback {ended} {target}", self.command())))
+            .map(|ended| format!("undo: slipway {} restore --at {ended} {target}", self.command())))
     }
 
     pub(super) fn rollback(&self, args: &Rollback) -> Result<()> {
         let time = args.time.as_deref().map(moment).transpose()?.unwrap_or_else(os::clock::wall);
         if time > os::clock::wall() {
-            bail!(Fault::Validation.error(format!("{time} is in the future")).hint("omit it for the latest backup"));
+            bail!(
+                Fault::Validation
+                    .error(format!("{time} is in the future"))
+                    .hint("--from-backup alone uses the latest backup")
+            );
         }
         self.reaches(time)?;
         let time = self.announce_backup(time).unwrap_or(time);
         if !args.yes {
             confirm(&format!("undoing all writes since {time}"), self.app.name.as_str())?;
         }
-        let undo = self.prepare_undo(&args.undo)?;
+        let undo = self.prepare_undo(args.undo)?;
         self.change(&format!("Going back to {time}"), &DatastoreChange::Restore(time.to_string()))?;
         undo.iter().for_each(|undo| term::note(undo));
         Ok(())
@@ -103,8 +113,12 @@ impl Chosen<'_> {
         self.client(script.trim_end(), passed)
     }
 
-    /// Run a client script that loads a dump from standard input, after a backup.
+    /// Run a client script that loads a dump from standard input, after a backup; or return to a backup.
     pub(super) fn load_with(&self, script: &str, load: &Load, passed: Passed) -> Result<ExitCode> {
+        if load.at.is_some() || load.from_backup {
+            let args = Rollback { time: load.at.clone(), yes: load.consent.yes, undo: load.undo };
+            return self.rollback(&args).map(|()| ExitCode::SUCCESS);
+        }
         if std::io::stdin().is_terminal() {
             let error = Fault::Validation.error("a dump is not read from a terminal");
             bail!(error.hint(format!("slipway {} restore < FILE", self.command())));
@@ -117,7 +131,7 @@ impl Chosen<'_> {
         let doing = format!("replacing data of {} with a dump", view.wanted.name);
         load.consent.confirm_beside_input(&doing, self.app.name.as_str())?;
         // Printed first, because it is needed most after an interruption.
-        self.prepare_undo(&load.undo)?.iter().for_each(|undo| term::note(undo));
+        self.prepare_undo(load.undo)?.iter().for_each(|undo| term::note(undo));
         self.client(script.trim_end(), passed)
     }
 }

@@ -46,7 +46,7 @@ pub(super) struct SettingsFlags {
     /// CPU limit in cores: 1.5
     #[arg(long, value_name = "CORES", value_parser = units::millicores)]
     cpus: Option<u32>,
-    /// Set a limit or a shutdown setting, as `slipway limit set` does: disk=4G, grace=30s
+    /// Set a limit or a shutdown setting, as `slipway process set` does: disk=4G, grace=30s
     #[arg(long = "limit", value_name = "NAME=VALUE")]
     limits: Vec<String>,
     /// Health check: tcp, http:/PATH, or exec:COMMAND to run inside the job
@@ -90,7 +90,7 @@ impl SettingsFlags {
         for pair in &self.limits {
             if pair.ends_with("=default") {
                 let error = invalid(format!("--limit cannot reset a limit: {pair}"));
-                return Err(error.hint(format!("run `slipway limit set TYPE {pair}`")).into());
+                return Err(error.hint(format!("run `slipway process set TYPE {pair}`")).into());
             }
             limit::apply_any(&mut main.resources, &mut main.stopping, pair)?;
         }

@@ -42,7 +42,7 @@ fn root_limits_are_told_while_the_job_goes_on() {
     let cpu = bench.limit(&busy, LimitKind::Cpu);
     assert_eq!(cpu.limit, 100);
     assert!((50..200).contains(&cpu.usage), "{cpu:?}");
-    assert!(bench.wait_for_line(&busy, "short of CPU time").contains("`slipway limit set web cpu=0.2`"));
+    assert!(bench.wait_for_line(&busy, "short of CPU time").contains("`slipway process set web cpu=0.2`"));
     assert_eq!(bench.limit(&forks, LimitKind::Processes).limit, 10);
     assert!(bench.wait_for_line(&forks, "out of processes").contains("processes=20"));
     let open = bench.limit(&files, LimitKind::Files);
@@ -95,7 +95,7 @@ fn root_job_that_writes_more_than_it_may_is_ended_alone() {
     for greedy in &greedy {
         let reason = bench.wait_down(greedy).to_string();
         assert!(reason.contains("out of disk") && reason.contains("the limit is 100 MB"), "{reason}");
-        assert!(reason.contains("`slipway limit set web disk=200M`"), "{reason}");
+        assert!(reason.contains("`slipway process set web disk=200M`"), "{reason}");
         assert!(bench.wait_for_line(greedy, "the job is ended").contains("out of disk"));
         testkit::wait_until("what it wrote is gone", PATIENCE, || {
             (!bench.job_dir(greedy).join("scratch").exists()).then_some(())
@@ -135,5 +135,5 @@ fn root_kill_for_the_hosts_memory_is_not_blamed_on_the_limit() {
     let reason = bench.wait_down(&job);
     assert_eq!(reason.fault(), Some(host_types::Fault::HostOutOfMemory), "{reason}");
     testkit::codes::record_in(reason.told());
-    assert_eq!(bench.lines_with(&job, "limit set"), Vec::<String>::new());
+    assert_eq!(bench.lines_with(&job, "process set"), Vec::<String>::new());
 }

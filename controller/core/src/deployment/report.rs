@@ -154,7 +154,7 @@ impl Report<'_> {
         let (check, plain) = (port.check.as_ref()?, HealthCheck::new(CheckKind::Tcp));
         (*check != plain && *check == HealthCheck { start_timeout_ms: check.start_timeout_ms, ..plain }).then(|| {
             format!(
-                "only the port of web is checked; to wait for an answer too: `slipway port set web {} --check default --app {}`",
+                "only the port of web is checked; to wait for an answer too: `slipway process set web --port {} --check default --app {}`",
                 port.port, self.app
             )
         })
@@ -185,7 +185,7 @@ impl Report<'_> {
     pub fn chosen_port(&self, kind: &ProcessType, port: u16) -> String {
         let app = self.app;
         format!(
-            "{kind} receives requests on port {port}; to use another: `slipway port set {kind} PORT --primary --app {app}`"
+            "{kind} receives requests on port {port}; to use another: `slipway process set {kind} --port PORT --primary --app {app}`"
         )
     }
 
@@ -199,7 +199,8 @@ impl Report<'_> {
         first: FirstAnswer,
     ) -> Option<String> {
         let FirstAnswer { answer, other_release } = first;
-        let set = |check: &str| format!("`slipway port set {kind} {port} --check {check} --app {}`", self.app);
+        let set =
+            |check: &str| format!("`slipway process set {kind} --port {port} --check {check} --app {}`", self.app);
         let got = format!("{request} got {answer}");
         let is_new_code = self.old.is_none_or(|old| old.artifacts.first() != self.new.artifacts.first());
         Some(match answer {
@@ -328,8 +329,8 @@ impl Report<'_> {
         let (app, port) = (self.app, self.port(kind));
         Vec::from([
             format!("`slipway log --app {app}` shows its output"),
-            format!("to check another path: `slipway port set {kind} {port} --check http:/PATH --app {app}`"),
-            format!("to check only the port: `slipway port set {kind} {port} --check tcp --app {app}`"),
+            format!("to check another path: `slipway process set {kind} --port {port} --check http:/PATH --app {app}`"),
+            format!("to check only the port: `slipway process set {kind} --port {port} --check tcp --app {app}`"),
         ])
     }
 
@@ -338,7 +339,7 @@ impl Report<'_> {
         let longer = match self.new.processes.get(kind).is_some_and(|spec| spec.container.is_some()) {
             true => "set `start_period` in the service's `healthcheck`".into(),
             false => format!(
-                "add `--start-timeout 10m` to `slipway deploy`, or to `slipway port set {kind} {}`",
+                "add `--start-timeout 10m` to `slipway deploy`, or to `slipway process set {kind} --port {}`",
                 self.port(kind)
             ),
         };

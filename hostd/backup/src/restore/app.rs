@@ -153,7 +153,7 @@ fn check(task: &Task<'_>, app: &App, ids: &BTreeSet<String>, has_time: bool) -> 
 
 /// The command that restores a datastore in place.
 fn in_place(kind: Kind) -> String {
-    format!("slipway {} {} TIME", kind.engine().command, if kind.engine().has_log { "pitr" } else { "rollback" })
+    format!("slipway {} restore --at TIME", kind.engine().command)
 }
 
 /// The id of the app's datastore with this name, id or variable.

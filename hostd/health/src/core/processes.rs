@@ -147,7 +147,9 @@ fn of_crashes(app: &str, subject: Subject, crashes: &[&Crash], jobs: usize, now_
     let is_for_memory = |crash: &Crash| matches!(crash.reason.fault(), Some(Fault::OomKilled | Fault::HostOutOfMemory));
     let advice = |crash: &Crash| match crash.reason.fault() {
         Some(Fault::OomKilled) => {
-            format!("`slipway limit --app {app}` shows its memory limit, and `slipway top --app {app}` its usage")
+            format!(
+                "`slipway process list limits --app {app}` shows its memory limit, and `slipway top --app {app}` its usage"
+            )
         }
         Some(code @ Fault::HostOutOfMemory) => code.entry().todo.join("; "),
         _ => crash_advice(app, crash.process_type.as_str()),

@@ -212,31 +212,31 @@ faults! {
         /// The job exceeded its memory limit.
         OomKilled = "oom_killed", StartFailed,
             "Exit code 137 at the memory limit: the kernel's out-of-memory killer terminated the job.",
-            ["raise the limit: `slipway limit set TYPE memory=2G`, or `slipway run --limit memory=2G -- COMMAND`"];
+            ["raise the limit: `slipway process set TYPE memory=2G`, or `slipway run --limit memory=2G -- COMMAND`"];
         /// The job exceeded its disk limit.
         ScratchFull = "scratch_full", StartFailed,
             "Writes to a job's root file system, including /tmp, are limited, and are discarded when the job ends.",
-            ["raise the limit: `slipway limit set TYPE disk=4G`; store persistent data in a volume: `slipway volume attach NAME TYPE PATH`"];
+            ["raise the limit: `slipway process set TYPE disk=4G`; store persistent data in a volume: `slipway volume attach NAME TYPE PATH`"];
         /// The job failed its health check.
         HealthCheckFailed = "health_check_failed", StartFailed,
             "The job is running but did not pass the check within its start timeout.",
-            ["`slipway port` shows the check, and `slipway log` the job's output",
-             "for a slow start: `slipway port set TYPE PORT --start-timeout 5m`, also before the first deployment",
+            ["`slipway process list ports` shows the check, and `slipway log` the job's output",
+             "for a slow start: `slipway process set TYPE --port PORT --start-timeout 5m`, also before the first deployment",
              "for an image that listens on no port: `slipway deploy IMAGE --worker`"];
         /// A new web job does not answer its first request properly.
         BadResponse = "bad_response", StartFailed,
             "Without a configured health check, a new web job must answer one request. It gave a server error or no response where the running release gives a proper one, or only its proxy has started.",
             ["`slipway log` shows the job's output",
-             "to check another path: `slipway port set TYPE PORT --check http:/PATH`; to check only the port: `--check tcp`"];
+             "to check another path: `slipway process set TYPE --port PORT --check http:/PATH`; to check only the port: `--check tcp`"];
         /// A job with a volume has not come up in time, and is left running.
         StillStarting = "still_starting", DeployFailed,
             "The job may be loading or recovering its data, and there is no earlier release to return to. It receives requests as soon as it is healthy.",
             ["`slipway log --follow` shows its progress, and `slipway ps` its state",
-             "to wait longer: `slipway port set TYPE PORT --start-timeout 10m`, or `start_period` in the `healthcheck` of a Compose service"];
+             "to wait longer: `slipway process set TYPE --port PORT --start-timeout 10m`, or `start_period` in the `healthcheck` of a Compose service"];
         /// The job is listening on the wrong port or address.
         WrongPort = "wrong_port", StartFailed,
             "Requests are sent to the job's network address, on the port in the PORT variable. The job listens on another port, or only on loopback.",
-            ["listen on 0.0.0.0 at $PORT; or configure the port: `slipway port set TYPE PORT --primary`",
+            ["listen on 0.0.0.0 at $PORT; or configure the port: `slipway process set TYPE --port PORT --primary`",
              "to change the port together with the code: `slipway deploy IMAGE --port PORT`, or `slipway deploy . --port PORT`"];
         /// The job was lost with its host.
         HostLost = "host_lost", StartFailed,
@@ -267,20 +267,20 @@ faults! {
             ["scale down, lower limits, or add a host: `slipway invite`"];
         /// No host has the tags that the job requires.
         NoHostFitsTags = "no_host_fits_tags", NoCapacity,
-            "`slipway place` restricts a process type to hosts with certain tags, and no host that accepts jobs has all of them.",
+            "`slipway process set --tag` restricts a process type to hosts with certain tags, and no host that accepts jobs has all of them.",
             ["`slipway host list` shows the tags; `slipway host tags HOST NAME=VALUE` sets one"];
         /// No host has enough unreserved memory.
         NoMemoryLeft = "no_memory_left", NoCapacity,
             "A memory limit that is set explicitly or by a size, and a build's limit, are reserved in full on the job's host, regardless of actual usage. The default limit reserves nothing.",
-            ["`slipway host list` shows the reserved memory; lower limits (`slipway limit`), scale down, or add a host"];
+            ["`slipway host list` shows the reserved memory; lower limits (`slipway process list limits`), scale down, or add a host"];
         /// No host has enough unreserved CPU.
         NoCpuLeft = "no_cpu_left", NoCapacity,
             "A CPU limit is reserved in full on the job's host, regardless of actual usage.",
-            ["lower the limit: `slipway limit set TYPE cpu=1`; `slipway host list` shows the hosts"];
+            ["lower the limit: `slipway process set TYPE cpu=1`; `slipway host list` shows the hosts"];
         /// The port is already in use.
         PortInUse = "port_in_use", NoCapacity,
             "Each port of a host can be used by only one app or other program.",
-            ["use another port; `slipway port` shows an app's ports, and `ss -ltnp` the listeners on a host"];
+            ["use another port; `slipway process list ports` shows an app's ports, and `ss -ltnp` the listeners on a host"];
         /// The host with the job's volume cannot run the job.
         VolumeElsewhere = "volume_elsewhere", NoCapacity,
             "A volume is stored on one host, and its jobs must run there. That host is unreachable or full.",
@@ -589,11 +589,11 @@ faults! {
         /// The host's jobs may use more memory than it has left.
         MemoryOvercommitted = "memory_overcommitted", NoCapacity,
             "The memory limits of its jobs add up to more than the host has, and less than a fifth is available. The default limit reserves nothing.",
-            ["set limits, which the scheduler reserves: `slipway limit set TYPE memory=512M`; or add a host"];
+            ["set limits, which the scheduler reserves: `slipway process set TYPE memory=512M`; or add a host"];
         /// The job was killed because its host ran out of memory.
         HostOutOfMemory = "host_out_of_memory", NoCapacity,
             "The job was within its own memory limit, so raising that limit does not help.",
-            ["set limits on the host's jobs, which the scheduler reserves: `slipway limit set TYPE memory=512M`; or add memory or a host"];
+            ["set limits on the host's jobs, which the scheduler reserves: `slipway process set TYPE memory=512M`; or add memory or a host"];
         /// The host cannot start jobs.
         HostUnfit = "host_unfit", StartFailed,
             "A test of its data directory, its job network or its access to the blob store failed. New jobs go to other hosts until the test passes.",
@@ -778,7 +778,7 @@ faults! {
         /// The app refused the connection.
         BackendRefused = "backend_refused", Unavailable,
             "HTTP 502. The job is running, but nothing is listening on its port.",
-            ["listen on 0.0.0.0 at the port in $PORT, or name its port: `slipway port set web PORT --primary`; `slipway log` shows the app's output"];
+            ["listen on 0.0.0.0 at the port in $PORT, or name its port: `slipway process set web --port PORT --primary`; `slipway log` shows the app's output"];
         /// The app closed the connection without a response.
         BackendClosed = "backend_closed", Unavailable,
             "HTTP 502. The job exited or dropped the request.",
@@ -794,7 +794,7 @@ faults! {
         /// The router has reached its connection limit.
         Overloaded = "overloaded", Unavailable,
             "HTTP 503. Connections share a memory budget. When it is exhausted, the router closes those that are cheapest to lose.",
-            ["try again; `slipway limit set app memory=1G --app router` raises the budget"];
+            ["try again; `slipway process set app memory=1G --app router` raises the budget"];
         /// The request is malformed or exceeds a limit.
         BadRequest = "bad_request", Syntax,
             "HTTP 400 to 505. The error page describes the problem.",

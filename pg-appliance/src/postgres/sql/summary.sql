@@ -13,7 +13,7 @@ union all select 'slot', format('%s, %s behind', slot_name, pg_size_pretty(pg_cu
   from pg_replication_slots where slot_type = 'logical'
 union all select 'notice', format('the replication slot %s has lost log that it needs: drop it, and subscribe again', slot_name)
   from pg_replication_slots where slot_type = 'logical' and wal_status = 'lost'
-union all select 'notice', 'the database app was dropped: create it again, or use `slipway pg pitr`'
+union all select 'notice', 'the database app was dropped: create it again, or use `slipway pg restore --at`'
   where not exists (select from pg_database where datname = 'app')
 union all select 'notice', format('the sort order of the locale may have changed: run REINDEX DATABASE %1$I and ALTER DATABASE %1$I REFRESH COLLATION VERSION', datname)
   from pg_database where datdba <> 10 and datcollversion <> pg_database_collation_actual_version(oid)

@@ -55,5 +55,5 @@ fn limits_and_variables_of_flynns_process_types_are_listed() {
     let release = r#"{"processes": {"web": {"env": {"THREADS": "secret"}, "resources": {"memory": {"limit": 2147483648}, "cpu": {"limit": 500}}}}}"#;
     let files = [("app.json", r#"{"name": "blog"}"#), ("release.json", release)];
     let app = flynn(&Files(files.map(|(name, text)| (name.to_owned(), text.to_owned())).into())).unwrap();
-    lists(&app, &["limit set web memory=2G cpu=500m", "--type web THREADS=-"]);
+    lists(&app, &["process set web memory=2G cpu=500m", "--type web THREADS=-"]);
 }

@@ -45,7 +45,7 @@ pub(super) fn install(
     if major < running {
         return Err(ApiError::invalid("version", &format!("{major} is older than {running}, which the database runs"))
             .hint(
-                "to go back, run `slipway pg pitr` with a time before the upgrade, or load a dump into a new database",
+                "to go back, run `slipway pg restore --at TIME` with a time before the upgrade, or load a dump into a new database",
             ));
     }
     let mut newer = release::latest(controller, artifacts)?;
