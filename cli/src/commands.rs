@@ -280,10 +280,11 @@ fn run(program: &'static Program, args: Vec<OsString>) -> Result<ExitCode> {
         globals.cluster.filter(|name| !name.is_empty()),
         format,
     );
-    match portable {
+    let outcome = match portable {
         Some(command) => dispatch(command, &context),
         None => program.host.expect("only a host adds commands").run(&matches, &context),
-    }
+    };
+    outcome.map_err(|error| crate::support::flags::name_in(error, || self::command(program), &matches))
 }
 
 fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {

@@ -3,6 +3,7 @@
 pub mod context;
 pub(crate) mod dockerignore;
 pub mod failure;
+pub(crate) mod flags;
 pub(crate) mod follow;
 pub(crate) mod git_remote;
 pub mod input;

@@ -15,20 +15,8 @@ use crate::data::resource::explain_old_controller;
 use crate::jobs::limit;
 use crate::routes::route::on_or_off;
 use crate::support::context::Context;
-use crate::support::failure::name_flag;
 use crate::support::input::{Consent, confirm};
 use crate::support::term::{self, Format};
-
-/// The API's fields, with their flags.
-const FLAGS: [(&str, &str); 7] = [
-    ("inherit", "--inherit"),
-    ("scrub", "--scrub"),
-    ("seed", "--seed"),
-    ("max", "--max"),
-    ("idle_s", "--idle"),
-    ("lifetime_s", "--lifetime"),
-    ("domain", "--domain"),
-];
 
 #[derive(Debug, Args)]
 pub(crate) struct Previews {
@@ -106,8 +94,7 @@ pub(crate) fn previews(context: &Context, args: Previews) -> Result<()> {
     let all = match args.verb.unwrap_or(Verb::List) {
         Verb::List => all,
         Verb::On(settings) => {
-            let all = controller.call(&endpoints::PREVIEW_SETTINGS_SET, &id, &change(&app, *settings));
-            let all = all.map_err(|error| name_flag(error, &FLAGS))?;
+            let all = controller.call(&endpoints::PREVIEW_SETTINGS_SET, &id, &change(&app, *settings))?;
             warn(context, &controller, &app, &all)?;
             all
         }

@@ -17,19 +17,8 @@ use crate::data::resource::explain_old_controller;
 use crate::jobs::limit;
 use crate::releases::hold::{note_hold, word};
 use crate::support::context::Context;
-use crate::support::failure::name_flag;
 use crate::support::input;
 use crate::support::term::{self, Format};
-
-/// The API's fields, with their flags.
-const FLAGS: [(&str, &str); 6] = [
-    ("branch", "--branch"),
-    ("paths", "--paths"),
-    ("poll_s", "--poll"),
-    ("api_url", "--api-url"),
-    ("ca", "--ca"),
-    ("known_hosts", "--known-hosts"),
-];
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -221,7 +210,7 @@ fn set(controller: &Client, app: &App, change: &ConnectionChange) -> Result<Conn
     let had_token = controller.call(&endpoints::CONNECTION, &id, &()).is_ok_and(|old| old.has_token);
     let new = controller
         .call(&endpoints::CONNECTION_SET, &id, change)
-        .map_err(|error| explain_old_controller(name_flag(error, &FLAGS), "repo"))?;
+        .map_err(|error| explain_old_controller(error, "repo"))?;
     let settings = &new.settings;
     if had_token && !new.has_token && change.token.is_none() {
         term::note(

@@ -27,16 +27,6 @@ pub struct Failure {
     pub exit: Exit,
 }
 
-/// A refusal that names the flag which was typed instead of the API's field. `flags` has pairs of a field and its flag.
-pub(crate) fn name_flag(error: CallError, flags: &[(&str, &str)]) -> CallError {
-    let CallError::Refused(mut refusal) = error else { return error };
-    let field = refusal.detail.as_ref().map(|detail| detail.field.as_str());
-    if let Some((field, flag)) = flags.iter().find(|(name, _)| Some(*name) == field) {
-        refusal.message = refusal.message.replacen(field, flag, 1);
-    }
-    CallError::Refused(refusal)
-}
-
 /// Classify an error and its causes.
 pub fn of(error: &anyhow::Error) -> Failure {
     let text = format!("{error:#}");
@@ -112,7 +102,7 @@ fn known(error: &anyhow::Error, text: &str) -> Option<ApiError> {
 }
 
 /// The refusal in a chain of causes. A call that was refused shows the refusal's words as its own, and is itself the link.
-fn refusal(error: &anyhow::Error) -> Option<&ApiError> {
+pub(super) fn refusal(error: &anyhow::Error) -> Option<&ApiError> {
     error.chain().find_map(|cause| match cause.downcast_ref::<CallError>() {
         Some(CallError::Refused(refusal)) => Some(refusal),
         _ => cause.downcast_ref::<ApiError>(),

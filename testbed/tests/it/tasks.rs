@@ -46,7 +46,7 @@ fn tasks_run_in_parts_on_all_hosts() {
     assert!(first.slipway(&["log", "--app", "shop", "-t", "task-fails"]).ok().contains("third"));
     // Mistakes are told where they are made.
     let wrong = app.slipway_here(&["task", "set", "odd", "--at", "61 * * * *", "--", "true"]).failed();
-    assert!(wrong.contains("schedule") && wrong.contains("0 3 * * *"), "{wrong}");
+    assert!(wrong.contains("--at ") && wrong.contains("0 3 * * *"), "{wrong}");
     let _ = app.slipway_here(&["task", "set", "nightly", "--at", "0 3 * * * Europe/Berlin", "--", "true"]).ok();
     assert!(second.slipway(&["task", "--app", "shop"]).ok().contains("0 3 * * * Europe/Berlin"));
     let _ = app.slipway_here(&["task", "remove", "nightly"]).ok();

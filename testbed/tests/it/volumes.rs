@@ -57,7 +57,7 @@ fn shared_volume_without_its_directory_blocks_its_jobs_and_tasks() {
     let shown = |args: &[&str], words: &[&str]| shows(&cluster, &[&["--app", "vanished"], args].concat(), words);
     ok(&["volume", "attach", "notes", "web", "/notes"]);
     let wrong = app.slipway_here(&["task", "set", "note", "--volume", "../x:/x", "--", "true"]).failed();
-    assert!(wrong.contains("volumes[0].name"), "{wrong}");
+    assert!(wrong.contains("--volume "), "{wrong}");
     ok(&["task", "add", "note", "--volume", "notes:/kept", "--now", "--", "sh", "-c", "echo task >> /kept/file"]);
     shown(&["exec", "web", "--", "cat", "/notes/file"], &["task\n"]);
     let file = cluster.path("vanished.tar");
