@@ -5,6 +5,7 @@
 //! sequence that fails. A step that does not fit the model's state is skipped, so every part of a sequence is a sequence too.
 
 mod observe;
+mod setting;
 mod shrink;
 mod state;
 mod step;
@@ -15,7 +16,7 @@ use std::fmt;
 use stdx::Rng;
 
 pub use self::state::State;
-pub use self::step::{Caller, Disturbance, Move, Step};
+pub use self::step::{Caller, Disturbance, Engine, Move, Step};
 pub use self::world::World;
 use crate::say;
 

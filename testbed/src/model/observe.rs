@@ -1,7 +1,6 @@
 //! Reads the cluster's state as a user would, and compares it with the model's.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read as _;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -11,8 +10,9 @@ use rpc::Client;
 use store_client::StoreClient;
 use types::trash::{TrashKind, TrashState};
 
+use super::setting::{SETTINGS, Setting};
 use super::state::{Marks, State};
-use super::step::{PORT, SECRET};
+use super::step::{Engine, PORT, SECRET};
 use super::{Rule, Violation};
 use crate::Cluster;
 use crate::cluster::HTTP_PORT;
@@ -41,8 +41,10 @@ struct Access {
 
 #[derive(Debug, PartialEq, Eq)]
 struct AppView {
-    /// Not read while a host is away.
+    /// Like `rows`, it is not read while a host is away.
     served: Option<Served>,
+    rows: Option<Marks>,
+    settings: Vec<&'static str>,
     access: Access,
     domains: Vec<String>,
     previews: usize,
@@ -53,6 +55,7 @@ struct AppView {
 pub(super) struct View {
     apps: BTreeMap<String, AppView>,
     trash: BTreeSet<String>,
+    is_project_running: bool,
 }
 
 pub(super) fn get(host: &Cluster, app: &str, path: &str) -> Result<Answer> {
@@ -72,6 +75,25 @@ pub(super) fn apps(controller: &Client) -> Result<Vec<types::app::App>> {
     Ok(all)
 }
 
+/// The marks in an app's SQL database, if it has one.
+fn rows(host: &Cluster, app: &str) -> Result<Option<Marks>> {
+    let resources = host.controller().call(&endpoints::RESOURCES, &[app], &())?;
+    let is_sql = |url: &&String| url.starts_with("postgres://") || url.starts_with("mysql://");
+    let Some(url) = resources.iter().flat_map(|resource| resource.env.values()).find(is_sql) else { return Ok(None) };
+    let words =
+        if url.starts_with("postgres") { Engine::Postgres } else { Engine::Mysql }.query(app, "select mark from marks");
+    let output = host.slipway(&Vec::from_iter(words.iter().map(String::as_str)));
+    ensure!(output.code == 0, "{output}");
+    Ok(Some(output.stdout.lines().map(str::parse).collect::<Result<_, _>>()?))
+}
+
+/// The JSON at a path, if the client may read it.
+fn text(client: &Client, path: &str) -> Option<String> {
+    let response =
+        client.request(&http1::Method::Get, path, &[("Accept", "application/json")], rpc::client::Body::None);
+    std::io::read_to_string(response.ok()?).ok()
+}
+
 impl View {
     pub(super) fn expected(state: &State) -> View {
         let name_of = |id: &u32| state.apps.iter().find(|(_, app)| app.id == *id).map(|(name, _)| (*name).to_owned());
@@ -79,6 +101,8 @@ impl View {
             let served = Served { code: app.code, mark: app.mark, files: app.files.clone(), keys: app.keys.clone() };
             let view = AppView {
                 served: Some(served).filter(|_| !state.is_host_away),
+                rows: app.rows.clone().filter(|_| !state.is_host_away).map(|(_, marks)| marks),
+                settings: app.settings.iter().map(|index| SETTINGS[*index].on).collect(),
                 access: Access {
                     links: app.links.iter().filter_map(name_of).collect(),
                     has_port: app.has_port,
@@ -89,7 +113,11 @@ impl View {
             };
             ((*name).to_owned(), view)
         });
-        View { apps: apps.collect(), trash: state.trash.keys().map(|name| (*name).to_owned()).collect() }
+        View {
+            apps: apps.collect(),
+            trash: state.trash.keys().map(|name| (*name).to_owned()).collect(),
+            is_project_running: state.project == Some(true),
+        }
     }
 
     pub(super) fn read(host: &Cluster, is_host_away: bool) -> Result<View> {
@@ -107,8 +135,14 @@ impl View {
             let links = api::cell::LINKS.get(&store, &id)?.map(|row| row.value).unwrap_or_default();
             let network = objects::APP_NETWORKS.get(&store, &id)?.map(|row| row.value);
             let domains = controller.call(&endpoints::ROUTES, &id, &())?.into_iter().map(|route| route.domain);
+            let is_on = |setting: &&Setting| {
+                text(&controller, &format!("/apps/{}{}", app.id, setting.path))
+                    .is_some_and(|body| body.contains(setting.mark))
+            };
             let view = AppView {
                 served: served.transpose()?,
+                rows: if is_host_away { None } else { rows(host, app.name.as_str())? },
+                settings: SETTINGS.iter().filter(is_on).map(|setting| setting.on).collect(),
                 access: Access {
                     links: all
                         .iter()
@@ -124,7 +158,10 @@ impl View {
             apps.insert(app.name.to_string(), view);
         }
         let trash = controller.call(&endpoints::TRASH, &[], &())?.into_iter();
-        Ok(View { apps, trash: trash.filter(|entry| entry.kind == TrashKind::App).map(|entry| entry.name).collect() })
+        let trash = trash.filter(|entry| entry.kind == TrashKind::App).map(|entry| entry.name).collect();
+        let is_project_running =
+            controller.call(&endpoints::COMPOSE, &["project"], &())?.iter().any(|one| one.desired > 0);
+        Ok(View { apps, trash, is_project_running })
     }
 
     /// The violation by which this view differs from the expected one. `rule` is for a difference in one of the `named` apps.
@@ -147,7 +184,9 @@ impl View {
             .map(|(name, expected, found)| format!("{name}\n  expected {expected:?}\n  found    {found:?}"));
         let trash = (self.trash != expected.trash)
             .then(|| format!("trash: expected {:?}, found {:?}", expected.trash, self.trash));
-        Violation { rule, evidence: Vec::from_iter(apps.chain(trash)).join("\n") }
+        let project = (self.is_project_running != expected.is_project_running)
+            .then(|| format!("the project runs: expected {}", expected.is_project_running));
+        Violation { rule, evidence: Vec::from_iter(apps.chain(trash).chain(project)).join("\n") }
     }
 }
 
@@ -194,10 +233,5 @@ pub(super) fn leak(client: &Client, apps: impl Iterator<Item = &'static str>) ->
         ["", "/release", "/releases", "/deployments", "/builds", "/jobs", "/resources", "/connection", "/operations"];
     let of_app =
         |app| PARTS.map(|part| format!("/apps/{app}{part}")).into_iter().chain([format!("/events?app_id={app}")]);
-    apps.flat_map(of_app).find(|path| {
-        let mut body = String::new();
-        let response =
-            client.request(&http1::Method::Get, path, &[("Accept", "application/json")], rpc::client::Body::None);
-        response.is_ok_and(|mut response| response.read_to_string(&mut body).is_ok()) && body.contains(SECRET)
-    })
+    apps.flat_map(of_app).find(|path| text(client, path).is_some_and(|body| body.contains(SECRET)))
 }

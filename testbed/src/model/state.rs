@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::step::{Disturbance, Move, Step};
+use super::setting::{Restore, SETTINGS};
+use super::step::{Disturbance, Engine, Move, Step};
 
-/// The marks that were written to a volume or a Redis.
+/// The marks that were written to a volume or a database.
 pub(super) type Marks = BTreeSet<u32>;
 
 /// An app. Its `id` stays with it under every name.
@@ -18,6 +19,9 @@ pub(super) struct App {
     pub(super) keys: Option<Marks>,
     /// The number of times that it was given a Redis.
     redis_number: u32,
+    pub(super) rows: Option<(Engine, Marks)>,
+    /// The indexes of the settings that are on.
+    pub(super) settings: BTreeSet<usize>,
     /// The mark and the contents of its last snapshot.
     pub(super) snapshot: Option<(u32, Marks)>,
     /// Whether the newest backup of its volume is that of the last `backups create`. A restored volume may get another.
@@ -34,11 +38,19 @@ impl App {
         format!("app{}.example.test", self.id)
     }
 
-    /// Whether it has the volume and the Redis that it had as `earlier`.
+    /// Whether it has the volume and the databases that it had as `earlier`.
     fn has_storage_of(&self, earlier: &App) -> bool {
-        let storage = |app: &App| (app.files.is_some(), app.keys.is_some(), app.redis_number);
+        let storage = |app: &App| (app.files.is_some(), app.keys.is_some(), app.redis_number, app.rows.is_some());
         storage(self) == storage(earlier)
     }
+}
+
+/// The state of two hosts' clocks. A time that a user gives means nothing for data that a wrong clock has dated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Clock {
+    is_ahead: bool,
+    was_ever_ahead: bool,
+    was_ahead_at_backup: bool,
 }
 
 /// The whole cluster.
@@ -48,9 +60,12 @@ pub struct State {
     pub(super) trash: BTreeMap<&'static str, App>,
     /// The apps in the last backup, by id.
     backup: BTreeMap<u32, App>,
-    pub(super) has_project: bool,
+    /// Whether the Compose project runs, once it exists.
+    pub(super) project: Option<bool>,
+    /// A sequence has one SQL database at most, since each look at it takes a job.
+    has_had_sql: bool,
+    clock: Clock,
     pub(super) is_host_away: bool,
-    pub(super) is_clock_ahead: bool,
 }
 
 fn need(condition: bool) -> Option<()> {
@@ -62,6 +77,16 @@ fn flip(flag: &mut bool) {
 }
 
 impl State {
+    pub(super) fn is_clock_ahead(&self) -> bool {
+        self.clock.is_ahead
+    }
+
+    /// Whether the time of the last backup names the state that an app had then.
+    fn has_time_of(&self, app: &App) -> bool {
+        let has_log = matches!(app.rows, Some((Engine::Postgres, _)));
+        !(self.clock.was_ahead_at_backup || has_log && self.clock.was_ever_ahead)
+    }
+
     /// The state after a move, or `None` if the move does not fit this state.
     #[must_use]
     pub fn expect(&self, one: &Move) -> Option<State> {
@@ -97,6 +122,7 @@ impl State {
                 need(!self.apps.is_empty())?;
                 self.apps.values_mut().for_each(|app| app.has_volume_backup = app.files.is_some());
                 self.trash.values_mut().for_each(|app| app.has_volume_backup = false);
+                self.clock.was_ahead_at_backup = self.clock.is_ahead;
                 self.backup = self.apps.values().map(|app| (app.id, app.clone())).collect();
             }
             Step::Rename(name, new) => {
@@ -110,14 +136,29 @@ impl State {
                 need(self.trash.insert(name, app).is_none())?;
             }
             Step::Undelete(name) => need(self.apps.insert(name, self.trash.remove(name)?).is_none())?,
-            Step::ComposeUp => self.has_project = true,
-            Step::KillWriter => need(self.has_project)?,
+            Step::Purge(name) => drop(self.trash.remove(name)?),
+            Step::Import(name, from, id) => {
+                let App { code, mark, id: old, .. } = *self.apps.get(from)?;
+                // The copy of an app with more would share its databases, or claim its domain.
+                need(self.apps[from] == App { code, mark, id: old, ..App::default() })?;
+                need(self.apps.insert(name, App { id, code, mark, ..App::default() }).is_none())?;
+            }
+            Step::AddSql(name, engine) => {
+                need(!std::mem::replace(&mut self.has_had_sql, true))?;
+                self.apps.get_mut(name)?.rows = Some((engine, Marks::new()));
+            }
+            Step::ComposeUp => self.project = Some(true),
+            Step::ComposeDown => need(self.project.replace(false)?)?,
+            Step::ComposeStart => need(!self.project.replace(true)?)?,
+            Step::KillWriter => need(self.project?)?,
             Step::Drain(_) => need(!self.apps.is_empty())?,
             Step::ToggleHost(name) => {
-                need(self.apps.contains_key(name) && !self.is_clock_ahead)?;
+                need(self.apps.contains_key(name) && !self.clock.is_ahead)?;
                 flip(&mut self.is_host_away);
             }
-            Step::ToggleClock => flip(&mut self.is_clock_ahead),
+            Step::ToggleClock => {
+                self.clock = Clock { is_ahead: !self.clock.is_ahead, was_ever_ahead: true, ..self.clock }
+            }
             _ => {
                 let name = *step.names().first()?;
                 let mut app = self.apps.get(name)?.clone();
@@ -133,8 +174,9 @@ impl State {
         let other = |name| self.apps.get(name).filter(|other| other.id != app.id);
         match step {
             Step::Write(_, mark) => {
-                need(app.files.is_some() || app.keys.is_some())?;
-                app.files.iter_mut().chain(&mut app.keys).for_each(|marks| marks.extend([mark]));
+                need(app.files.is_some() || app.keys.is_some() || app.rows.is_some())?;
+                let rows = app.rows.iter_mut().map(|(_, marks)| marks);
+                app.files.iter_mut().chain(&mut app.keys).chain(rows).for_each(|marks| marks.extend([mark]));
             }
             Step::AddVolume(_) => need(app.files.replace(Marks::new()).is_none())?,
             Step::AddRedis(_) => {
@@ -142,6 +184,13 @@ impl State {
                 app.redis_number += 1;
             }
             Step::RemoveRedis(_) => drop(app.keys.take()?),
+            Step::RemoveSql(_) => drop(app.rows.take()?),
+            Step::RotateRedis(_) => need(app.keys.is_some())?,
+            Step::RollBackSql(_) => {
+                need(app.rows.is_some() && self.has_time_of(app))?;
+                app.rows = Some(saved?.rows.clone()?);
+            }
+            Step::Toggle(_, index) => app.settings = &app.settings ^ &[index].into(),
             Step::Push(_, code) => app.code = code,
             Step::SetMark(_, mark) => app.mark = mark,
             Step::Promote(_, from) => app.code = other(from).filter(|from| from.code != app.code)?.code,
@@ -158,14 +207,30 @@ impl State {
             }
             Step::MoveVolume(_) => need(app.files.is_some())?,
             Step::RollBackRedis(_) => {
-                need(app.keys.is_some() && app.redis_number == saved?.redis_number)?;
+                need(app.keys.is_some() && !self.clock.was_ahead_at_backup && app.redis_number == saved?.redis_number)?;
                 app.keys = Some(saved?.keys.clone()?);
             }
             Step::RestoreApp(_) => {
-                let App { code, mark, files, keys, has_domain, .. } =
-                    saved.filter(|saved| app.has_storage_of(saved))?.clone();
+                let App { code, mark, files, keys, rows, settings, has_domain, .. } =
+                    saved.filter(|saved| app.has_storage_of(saved) && self.has_time_of(app))?.clone();
                 let has_domain = has_domain || app.has_domain;
-                *app = App { code, mark, files, keys, has_domain, has_volume_backup: false, ..app.clone() };
+                let is_on = |index: &usize| match SETTINGS[*index].restore {
+                    Restore::Returns => settings.contains(index),
+                    Restore::Revives => settings.contains(index) || app.settings.contains(index),
+                    Restore::Stays => app.settings.contains(index),
+                };
+                let settings = (0..SETTINGS.len()).filter(is_on).collect();
+                *app = App {
+                    code,
+                    mark,
+                    files,
+                    keys,
+                    rows,
+                    settings,
+                    has_domain,
+                    has_volume_backup: false,
+                    ..app.clone()
+                };
             }
             _ => {}
         }

@@ -2,6 +2,7 @@
 
 use stdx::Rng;
 
+use super::setting::SETTINGS;
 use super::state::State;
 
 /// Few names, so that they are reused.
@@ -15,12 +16,33 @@ pub(super) const PORT: &str = "9555";
 
 type Name = &'static str;
 
+/// The kind of an SQL database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Engine {
+    /// PostgreSQL, which can return to any time.
+    Postgres,
+    /// MariaDB, which can return to a backup.
+    Mysql,
+}
+
+impl Engine {
+    /// The arguments of `slipway` that run statements on the table of marks, and print bare rows.
+    pub(super) fn query(self, app: &str, sql: &str) -> Vec<String> {
+        let client = match self {
+            Engine::Postgres => ["pg", "psql", "--", "-Atqc"],
+            Engine::Mysql => ["mysql", "console", "--", "-NBe"],
+        };
+        let sql = format!("create table if not exists marks (mark int primary key); {sql}");
+        ["--app", app].into_iter().chain(client).chain([sql.as_str()]).map(str::to_owned).collect()
+    }
+}
+
 /// One thing that a user or the world does. A number is a mark, which no other step of the sequence has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Create an app, and push this code.
     Create(Name, u32),
-    /// Have the app store a mark in its volume and its Redis.
+    /// Have the app store a mark in its volume and its Redis, and store it in its SQL database.
     Write(Name, u32),
     /// Attach a volume.
     AddVolume(Name),
@@ -70,6 +92,28 @@ pub enum Step {
     RemoveRedis(Name),
     /// Return the app to the last backup.
     RestoreApp(Name),
+    /// Add an SQL database.
+    AddSql(Name, Engine),
+    /// Return the SQL database to the time of the last backup.
+    RollBackSql(Name),
+    /// Remove the SQL database.
+    RemoveSql(Name),
+    /// Change the password of the Redis.
+    RotateRedis(Name),
+    /// Turn the setting with this index on or off.
+    Toggle(Name, usize),
+    /// Replace the app's jobs.
+    Restart(Name),
+    /// Push this code, and return to the previous release.
+    PushAndRollBack(Name, u32),
+    /// Export the second app, and import it under the first name with this mark as its identity.
+    Import(Name, Name, u32),
+    /// Delete a deleted app permanently.
+    Purge(Name),
+    /// Stop the Compose project.
+    ComposeDown,
+    /// Start the stopped Compose project.
+    ComposeStart,
     /// Deploy the Compose project, or take it down and deploy it again at once.
     ComposeUp,
     /// Kill the job of the Compose project.
@@ -139,6 +183,7 @@ pub(super) enum Action {
         is_broken: bool,
     },
     Write(Name, u32),
+    WriteRow(Name, Engine, u32),
     /// Run the undo that the last command has printed.
     Undo,
     PowerOff(Name),
@@ -149,7 +194,7 @@ pub(super) enum Action {
 
 impl Step {
     /// The number of kinds, and of the first ones, which every sequence has.
-    pub(super) const KINDS: usize = 31;
+    pub(super) const KINDS: usize = 44;
     pub(super) const BASIC_KINDS: usize = 5;
 
     fn random(kind: usize, mark: u32, rng: &mut Rng) -> Step {
@@ -181,6 +226,19 @@ impl Step {
             Step::RollBackRedis(app),
             Step::RemoveRedis(app),
             Step::RestoreApp(app),
+            Step::AddSql(app, [Engine::Postgres, Engine::Mysql][rng.index(2)]),
+            Step::RollBackSql(app),
+            Step::RemoveSql(app),
+            Step::RotateRedis(app),
+            Step::Toggle(app, rng.index(3)),
+            Step::Toggle(app, 3 + rng.index(2)),
+            Step::Toggle(app, 5 + rng.index(2)),
+            Step::Restart(app),
+            Step::PushAndRollBack(app, mark),
+            Step::Import(app, other, mark),
+            Step::Purge(app),
+            Step::ComposeDown,
+            Step::ComposeStart,
             Step::ComposeUp,
             Step::KillWriter,
             Step::Drain(1 + rng.index(2)),
@@ -218,8 +276,19 @@ impl Step {
             | MoveVolume(app)
             | RollBackRedis(app)
             | RemoveRedis(app)
+            | AddSql(app, _)
+            | RollBackSql(app)
+            | RemoveSql(app)
+            | RotateRedis(app)
+            | Toggle(app, _)
+            | Restart(app)
+            | PushAndRollBack(app, _)
+            | Import(app, ..)
+            | Purge(app)
             | RestoreApp(app) => vec![app],
-            Backup | ComposeUp | KillWriter | Drain(_) | ToggleHost(_) | ToggleClock => Vec::new(),
+            Backup | ComposeUp | ComposeDown | ComposeStart | KillWriter | Drain(_) | ToggleHost(_) | ToggleClock => {
+                Vec::new()
+            }
         }
     }
 
@@ -227,7 +296,9 @@ impl Step {
     pub(super) fn role(self) -> Option<Caller> {
         use Step::*;
         match self {
-            SetMark(..) | Promote(..) | AddVolume(_) => Some(Caller::Deployer),
+            Toggle(_, index) => Some(SETTINGS[index].role),
+            AddSql(..) | RollBackSql(_) | RemoveSql(_) | RotateRedis(_) | Purge(_) | ComposeDown => Some(Caller::Admin),
+            SetMark(..) | Promote(..) | AddVolume(_) | Restart(_) | ComposeStart => Some(Caller::Deployer),
             AddRedis(_) | Rename(..) | Delete(_) | Undelete(_) | ToggleLink(..) | ToggleDomain(_) | RemoveRedis(_)
             | RollBackRedis(_) | MoveVolume(_) | RestoreVolume(_) => Some(Caller::Admin),
             Push(..) | TogglePort(_) | RestoreApp(_) => Some(Caller::Root),
@@ -237,7 +308,11 @@ impl Step {
 
     /// Whether it replaces or removes data, and so must print an undo.
     pub(super) fn is_destructive(self) -> bool {
-        matches!(self, Step::Delete(_) | Step::RestoreSnapshot(_) | Step::RollBackRedis(_) | Step::RemoveRedis(_))
+        use Step::*;
+        matches!(
+            self,
+            Delete(_) | RestoreSnapshot(_) | RollBackRedis(_) | RemoveRedis(_) | RollBackSql(_) | RemoveSql(_)
+        )
     }
 }
 
@@ -266,13 +341,21 @@ impl Move {
         use Step::*;
         let name = self.step.names().first().copied().unwrap_or_default();
         let app = state.apps.get(name).cloned().unwrap_or_default();
-        let cli = |words: &str| Action::Cli(format!("{words} --app {name}"));
+        let cli = |words: &str| {
+            let (own, passed) = words.split_at(words.find(" -- ").unwrap_or(words.len()));
+            Action::Cli(format!("{own} --app {name}{passed}"))
+        };
+        let engine = app.rows.as_ref().map(|(engine, _)| *engine);
+        let is_postgres = engine == Some(Engine::Postgres);
         let global = |words: &str| Action::Cli(words.to_owned());
         let push = |branch, code, is_broken| Action::Push { app: name, branch, code, is_broken };
         let toggle = |is_on: bool, on: &str, off: &str| vec![cli(if is_on { off } else { on })];
         let mut actions = match self.step {
             Create(_, code) => vec![global(&format!("create {name} --no-remote")), push("main", code, false)],
-            Write(_, mark) => vec![Action::Write(name, mark)],
+            Write(_, mark) => [Action::Write(name, mark)]
+                .into_iter()
+                .chain(engine.map(|one| Action::WriteRow(name, one, mark)))
+                .collect(),
             AddVolume(_) => vec![cli("volume attach data web /data")],
             AddRedis(_) => vec![cli("resource add redis")],
             Backup => vec![global("backups create")],
@@ -307,17 +390,35 @@ impl Move {
             }
             RestoreVolume(_) => vec![cli("volume restore data --from-backup")],
             MoveVolume(_) => vec![cli("volume move data")],
-            RollBackRedis(_) if state.is_host_away => vec![cli("redis rollback TIME --no-backup --yes")],
-            RollBackRedis(_) => vec![cli("redis rollback TIME --yes")],
+            RollBackRedis(_) if state.is_host_away => vec![cli("redis restore --at TIME --no-backup --yes")],
+            RollBackRedis(_) => vec![cli("redis restore --at TIME --yes")],
             RemoveRedis(_) => vec![cli("resource remove redis --yes")],
             RestoreApp(_) => vec![cli("backups restore --at TIME --yes")],
-            ComposeUp if state.has_project => vec![global("compose down"), global("compose up")],
-            ComposeUp => vec![global("compose up")],
+            AddSql(_, Engine::Postgres) => vec![cli("resource add postgres")],
+            AddSql(_, Engine::Mysql) => vec![cli("resource add mysql")],
+            RollBackSql(_) => {
+                vec![cli(if is_postgres { "pg restore --at TIME --yes" } else { "mysql restore --at TIME --yes" })]
+            }
+            RemoveSql(_) => {
+                vec![cli(if is_postgres { "resource remove postgres --yes" } else { "resource remove mysql --yes" })]
+            }
+            RotateRedis(_) => vec![cli("resource rotate redis")],
+            Toggle(_, index) => toggle(app.settings.contains(&index), SETTINGS[index].on, SETTINGS[index].off),
+            Restart(_) => vec![cli("restart")],
+            PushAndRollBack(_, code) => vec![push("main", code, false), cli("rollback")],
+            Import(_, from, _) => vec![
+                global(&format!("export --with-secrets -f ../app.tar --app {from}")),
+                global(&format!("import -f ../app.tar --name {name}")),
+            ],
+            Purge(_) => vec![global(&format!("trash purge {name} --yes"))],
+            ComposeDown => vec![global("compose down")],
+            ComposeUp if state.project == Some(true) => vec![global("compose down"), global("compose up")],
+            ComposeUp | ComposeStart => vec![global("compose up")],
             KillWriter => vec![global("kill JOB --app project-writer")],
             Drain(host) => ["drain", "undrain"].map(|verb| global(&format!("host {verb} HOST{host}"))).into(),
             ToggleHost(_) if state.is_host_away => vec![Action::PowerOn],
             ToggleHost(app) => vec![Action::PowerOff(app)],
-            ToggleClock => vec![Action::SetClocks(if state.is_clock_ahead { 0 } else { 780 })],
+            ToggleClock => vec![Action::SetClocks(if state.is_clock_ahead() { 0 } else { 780 })],
         };
         actions.extend((self.disturbance == Disturbance::Undo && self.is_permitted()).then_some(Action::Undo));
         actions.extend(matches!(self.step, RestoreSnapshot(_)).then(|| cli("scale web=1")));
@@ -341,6 +442,7 @@ impl Move {
                 )
             }
             Action::Write(app, mark) => format!("curl {app}/write/{mark}"),
+            Action::WriteRow(app, _, mark) => format!("(the row {mark} is inserted into the database of {app})"),
             Action::Undo => "(the printed undo)".to_owned(),
             Action::PowerOff(app) => format!("(a host goes down: that of the Redis of {app}, unless it is the first)"),
             Action::PowerOn => "(the host returns)".to_owned(),

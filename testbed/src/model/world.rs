@@ -28,7 +28,16 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// The time for which a wrong state must last. Routers and jobs learn of a change a moment after its command has ended.
 const SETTLE_MAX: Duration = Duration::from_secs(30);
 
-const LAYERS: [&str; 6] = ["run", "git", "static", "python-3.13", "installer", "redis"];
+const LAYERS: [&str; 10] =
+    ["run", "git", "static", "python-3.13", "installer", "redis", "mysql", "postgres", "postgresql-18", "pgbouncer"];
+
+/// Today's commands, with their spellings in 103bc085.
+const OLD_SPELLINGS: [(&str, &str); 4] = [
+    ("process set", "limit set"),
+    ("pg restore --at", "pg pitr"),
+    ("redis restore --at", "redis rollback"),
+    ("mysql restore --at", "mysql rollback"),
+];
 
 /// A cluster with scheduled backups, on which sequences run one after the other.
 #[derive(Debug)]
@@ -43,6 +52,8 @@ pub struct World {
     /// The printed commands that were tried.
     tried: BTreeSet<String>,
     commands: usize,
+    /// The spellings to replace for the binary under test.
+    spellings: &'static [(&'static str, &'static str)],
     _backups: TempDir,
 }
 
@@ -70,6 +81,7 @@ impl World {
         let names = api::cell::HOSTS.list(&observe::store(host), &[]).unwrap().0;
         let words = names.into_iter().map(|row| (format!("HOST{}", hosts.place(&row.id)), row.id)).collect();
         let terminal = Terminal::open(host);
+        let is_old = !host.slipway(&["pg", "restore", "--help"]).ok().contains("--at");
         World {
             hosts,
             terminal,
@@ -78,6 +90,7 @@ impl World {
             words,
             tried: BTreeSet::new(),
             commands: 0,
+            spellings: if is_old { &OLD_SPELLINGS } else { &[] },
             _backups: backups,
         }
     }
@@ -172,6 +185,7 @@ impl World {
                     };
                     self.words.insert("JOB".to_owned(), eventually(LIMIT, jobs)?[0].id.to_string());
                 }
+                let words = self.spellings.iter().fold(words.clone(), |words, (new, old)| words.replace(new, old));
                 let words =
                     Vec::from_iter(words.split(' ').map(|word| self.words.get(word).map_or(word, String::as_str)));
                 return Ok(Some(self.terminal.slipway(self.host(), one, &words, limit)));
@@ -183,11 +197,24 @@ impl World {
             Action::Undo => {
                 let undo =
                     terminal::undo(printed).ok_or_else(|| broken(Rule::Undo, &format!("no undo in:\n{printed}")))?;
+                // 103bc085 prints it for a terminal.
+                let undo = Vec::from_iter(
+                    undo.iter()
+                        .copied()
+                        .chain((!self.spellings.is_empty() && undo.contains(&"--resource")).then_some("--yes")),
+                );
                 return Ok(Some(self.terminal.slipway(self.host(), one, &undo, limit)));
             }
             Action::Write(app, mark) => eventually(SETTLE_MAX, || {
                 let answer = observe::get(self.host(), app, &format!("/write/{mark}"))?;
                 ensure!(answer.status == 200, "{app} answers {}: {}", answer.status, answer.body);
+                Ok(())
+            })?,
+            Action::WriteRow(app, engine, mark) => eventually(SETTLE_MAX, || {
+                let words = engine
+                    .query(app, &format!("delete from marks where mark = {mark}; insert into marks values ({mark})"));
+                let output = self.host().slipway(&Vec::from_iter(words.iter().map(String::as_str)));
+                ensure!(output.code == 0, "{output}");
                 Ok(())
             })?,
             Action::PowerOff(app) => self.power_off(app)?,
@@ -225,7 +252,9 @@ impl World {
 
     fn check(&mut self, one: Move, state: &State, printed: &str) -> Result<(), Violation> {
         self.settle(one, &[state])?;
-        if state.has_project && !state.is_host_away && eventually(LIMIT, || observe::has_had_two_writers(self.host()))?
+        if state.project == Some(true)
+            && !state.is_host_away
+            && eventually(LIMIT, || observe::has_had_two_writers(self.host()))?
         {
             return Err(broken(Rule::OneWriter, &"a job of the project started before the previous one had exited"));
         }

@@ -26,10 +26,9 @@ fn plain(steps: &[Step]) -> Vec<Move> {
 }
 
 #[test]
-#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_agrees_with_the_model_after_random_commands() {
-    let report = model::run(1..2, 30, 0);
-    assert!(report.failures.is_empty() && report.commands >= 30, "{report}");
+    let report = model::run(1..3, 40, 0);
+    assert!(report.failures.is_empty() && report.commands >= 80, "{report}");
 }
 
 #[test]
