@@ -10,8 +10,10 @@ use serde::Deserialize;
 
 use crate::layers::{CLIENT_MAY, FENCED, LAYERS, TESTBED_MAY, WITHIN, WITHOUT_APPS};
 
+mod endpoints;
 mod imports;
 mod links;
+mod model;
 mod names;
 pub(crate) mod promises;
 
@@ -64,12 +66,14 @@ pub(crate) fn run() -> Result<()> {
             check_rust(&file, &text, &mut faults);
         }
         check_text(&file, &text, &mut faults);
+        faults.extend(endpoints::check(&file, &text));
         if path.extension().is_some_and(|extension| extension == "md") {
             faults.extend(links::check(&file, &text));
         }
     }
     check_folders(&mut faults);
     faults.extend(promises::check());
+    faults.extend(model::check());
     if faults.is_empty() {
         return Ok(());
     }
