@@ -55,6 +55,7 @@ mod routes;
 mod secrets;
 mod server;
 mod services;
+mod settings;
 mod sinks;
 mod store;
 mod survive;
