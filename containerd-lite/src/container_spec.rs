@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use data_dir::stored::VERSION;
 use host_types::JobId;
 use host_types::job::{FirstProcess, Isolation, JobSpec, LayerForm, Lifecycle, NetworkMode, PlatformAccess, Stdio};
 use host_types::limit::LimitKind;
@@ -18,7 +19,6 @@ use crate::core::limit_monitor::{Allowance, Raise};
 use crate::limits;
 use crate::secrets::Secrets;
 use crate::shim::plan::{ShimPlan, Wiring};
-use crate::stored::VERSION;
 
 /// The path of the platform's binary inside a job.
 pub const BINARY: &str = "/usr/local/bin/slipway";

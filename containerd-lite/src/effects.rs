@@ -6,6 +6,8 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Child;
 
+use data_dir::disk;
+use data_dir::jobdir::{JobDir, ShimLock};
 use discovery::Resolver;
 use host_types::host::Claim;
 use host_types::job::{
@@ -17,23 +19,21 @@ use nix::unistd::Pid;
 use os::file::Durability;
 use rpc::tls::CA_BUNDLES;
 use runtime::cgroup::Cgroup;
+use stack::{self, StackOptions};
 use store_client::StoreClient;
+use volumes::Volumes;
 
 use crate::container_spec::{self, RunResources, SocketView};
 use crate::core::host_health::SelfTest;
 use crate::core::job::{EndSignal, Event, Hold, Retry};
-use crate::disk;
-use crate::jobdir::{JobDir, ShimLock};
 use crate::layers::{LayerError, Layers, patch};
 use crate::limits::SHIM_LEAVES;
 use crate::monitors::Stopped;
 use crate::secrets;
 use crate::shim::call::{self, Launched, ShimCallError};
 use crate::shim::names;
-use crate::stack::{self, StackOptions};
 use crate::steps;
 use crate::users::UserRanges;
-use crate::volumes::Volumes;
 
 /// The resources that effects need.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ pub(crate) struct Tools {
     pub(crate) store: StoreClient,
     pub(crate) stopped: Stopped,
     pub(crate) health: crate::health::Health,
-    pub(crate) reclaimer: crate::reclaim::Reclaimer,
+    pub(crate) reclaimer: crate::trash::Reclaimer,
     pub(crate) users: UserRanges,
     pub(crate) net: Option<Network>,
     pub(crate) ring: PathBuf,
@@ -458,7 +458,7 @@ fn is_replaced(claim: &Claim, dir: &JobDir) -> bool {
 }
 
 /// Ensure that no shim blocks the next run, or remains from a run without an exit record.
-fn release_shim(dir: &JobDir, has_ended: bool, lifecycle: Lifecycle) -> Result<(), crate::jobdir::JobDirError> {
+fn release_shim(dir: &JobDir, has_ended: bool, lifecycle: Lifecycle) -> Result<(), data_dir::jobdir::JobDirError> {
     if has_ended && lifecycle != Lifecycle::System {
         // It stays until its clients have read the last output; nothing comes after it in this directory.
         return Ok(());

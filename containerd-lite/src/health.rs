@@ -3,6 +3,8 @@
 //! A job that fails to start never counts against the host, because its image or settings may be the cause. It only triggers
 //! a self-test. The presence record is overwritten in place, which a store member with a full disk still accepts.
 
+pub(crate) mod sampler;
+
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -10,18 +12,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use data_dir::disk;
 use host_api::blobs::BlobClient;
 use host_api::cell::{PRESENCE, Presence};
 use host_types::HostId;
-use host_types::job::Isolation;
 use host_types::network::Probe;
 use net::Network;
 use store_client::{LeaseId, StoreClient, StoreError};
 
-use crate::agent::{Agent, Options};
-use crate::core::host_health::{HostHealth, Memory, SelfTest};
-use crate::limits::{HEALTH_PERIOD, SELF_TEST_AGAIN};
-use crate::{container_spec, disk};
+use crate::core::host_health::{HostHealth, SelfTest};
+use crate::options::Options;
 
 /// Timeout of a write of the presence record. The next sample repeats it.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -142,43 +142,4 @@ fn write_in(dir: &Path) -> io::Result<()> {
         Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
         Err(error) => Err(error),
     }
-}
-
-/// Start the threads that sample the host and repeat failed tests. A test can block for seconds.
-pub(crate) fn start(agent: &Agent) -> io::Result<()> {
-    let health = agent.shared.tools.health.clone();
-    let shutdown = agent.shared.options.shutdown.clone();
-    os::thread::spawn("self-test", move || {
-        while !shutdown.wait_for(SELF_TEST_AGAIN) {
-            let failed = health.state().failed_tests();
-            failed.into_iter().for_each(|test| health.check(test));
-        }
-    })?;
-    let agent = agent.clone();
-    let body = move || {
-        let health = &agent.shared.tools.health;
-        while !agent.shared.options.shutdown.wait_for(HEALTH_PERIOD) {
-            health.sample_disk();
-            health.publish();
-            if let Some(memory) = sample_memory(&agent) {
-                health.state().observe_memory(os::clock::now(), memory);
-            }
-        }
-    };
-    os::thread::spawn("host-health", body).map(drop)
-}
-
-fn sample_memory(agent: &Agent) -> Option<Memory> {
-    let total = agent.shared.record.capacity.memory_bytes;
-    let mut memory = Memory { total, available: os::memory::available_bytes()?, ..Memory::default() };
-    if memory.needs_limits() {
-        for job in agent.jobs().ok()? {
-            if job.status.pid.is_some() && job.claim.spec.isolation == Isolation::Tenant {
-                let limit = container_spec::allowance(&job.claim.spec).memory_bytes;
-                memory.limits = memory.limits.saturating_add(limit);
-                memory.largest_limit = memory.largest_limit.max(limit);
-            }
-        }
-    }
-    Some(memory)
 }

@@ -19,6 +19,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 
+use data_dir::disk::{self, DiskError};
+use data_dir::tree;
 use data_encoding::HEXLOWER;
 use host_types::job::LayerForm;
 use host_types::{ApiError, Code, Digest};
@@ -26,8 +28,6 @@ use sha2::{Digest as _, Sha256};
 
 use crate::core::disk_pressure::DiskSpace;
 use crate::core::spare::{self, Ran, Spare};
-use crate::disk::{self, DiskError};
-use crate::tree;
 
 pub(crate) mod copy;
 mod local;

@@ -46,6 +46,7 @@ pub mod layers;
 pub mod limits;
 mod monitors;
 mod mounted_files;
+mod options;
 mod peer;
 pub mod ports;
 mod reclaim;
@@ -60,19 +61,21 @@ mod steps;
 mod stray;
 mod supervisor;
 mod sweep;
+mod trash;
 pub mod usage;
 pub mod users;
 mod workers;
 
-pub use agent::{Agent, Options, StopError};
+pub use agent::{Agent, StopError};
 pub use container_spec::SocketView;
 pub use data_dir::{disk, jobdir, process, stored, tree};
 pub use logs::{self, segments};
+pub use options::Options;
 pub use peer::Peer;
-pub use reclaim::{Trash, TrashEntry};
 pub use stack::clients::is_client_setting;
 pub use start::AgentError;
 pub use sweep::{has_running_jobs, sweep};
+pub use trash::{Trash, TrashEntry};
 pub use {stack, volumes};
 
 #[cfg(test)]

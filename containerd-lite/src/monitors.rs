@@ -11,24 +11,24 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
+use data_dir::inodes::Disk;
+use data_dir::jobdir::JobDir;
+use data_dir::stored::{StoredCounts, VERSION};
+use data_dir::{disk, process, tree};
 use host_types::{AppId, JobId};
 use os::file::Durability;
 use os::signal::Shutdown;
 use runtime::cgroup::{Cgroup, CgroupSpec, CpuClock};
 use stdx::{Instant, Machine};
+use volumes::Volumes;
 
-use crate::core::inodes::Disk;
 use crate::core::limit_monitor::{Allowance, Effect, Event, LimitMonitor, Reading};
 use crate::core::scratch::{Count, Fill};
 use crate::effects::Tools;
-use crate::jobdir::JobDir;
 use crate::limits::{ASLEEP_CPU, INBOX, INODE_MONITOR_PERIOD, MONITOR_PERIOD};
-use crate::reclaim::Reclaimer;
 use crate::shim::names;
-use crate::stored::{StoredCounts, VERSION};
-use crate::volumes::Volumes;
+use crate::trash::Reclaimer;
 use crate::workers::Workers;
-use crate::{disk, process, tree};
 
 mod eviction;
 

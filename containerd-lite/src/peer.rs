@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use data_dir::jobdir::JobDir;
 use host_types::host::Claim;
 use host_types::{AppName, JobId};
-
-use crate::jobdir::JobDir;
 
 /// A process connected to a socket of this host.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,104 +5,27 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use data_dir::disk;
+use data_dir::inodes::Disk;
 use host_api::cell::VOLUMES;
 use host_types::cell::VolumeHome;
-use host_types::{ApiError, HostId, VolumeName};
-use os::clock::WallTime;
+use host_types::{ApiError, VolumeName};
 use stdx::IntoTree as _;
 use store_client::{Repeat, StoreClient, Txn};
 
 use crate::agent::Agent;
 use crate::core::disk_pressure::{TrashUsage, trash_to_evict};
-use crate::core::inodes::Disk;
 use crate::limits::{INODE_MONITOR_PERIOD, MONITOR_PERIOD};
-use crate::{disk, retain};
-
-/// The time for which the host's status warns of an eviction. The event stays longer.
-const WARNING_AGE: Duration = Duration::from_secs(24 * 3_600);
-
-/// The entries that the warning names.
-const NAMES_MAX: usize = 5;
+use crate::retain;
+use crate::trash::{Trash, TrashEntry};
 
 /// Timeout of a store request. Without the store, the app that fills the disk must be stopped soon.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time that the controller gets to delete an entry's blobs, before the next entry is evicted.
 const BLOB_TIMEOUT: Duration = Duration::from_secs(6);
-
-/// The controller's trash. Its records contain apps, which the agent does not know.
-pub trait Trash: std::fmt::Debug + Send + Sync {
-    /// The entries that a host may evict.
-    ///
-    /// # Errors
-    /// If the store does not respond.
-    fn entries(&self, store: &StoreClient) -> Result<Vec<TrashEntry>, ApiError>;
-
-    /// Mark an entry as evicted by `host`. Returns false if it has changed since it was read.
-    ///
-    /// # Errors
-    /// If the store does not respond.
-    fn evict(&self, store: &StoreClient, entry: &TrashEntry, host: &HostId) -> Result<bool, ApiError>;
-}
-
-/// An entry of the trash.
-#[derive(Clone, Debug)]
-pub struct TrashEntry {
-    /// The id of its row.
-    pub id: String,
-    /// The revision at which it was read.
-    pub revision: u64,
-    /// Its type and name, for messages.
-    pub name: String,
-    /// The time of the deletion, in Unix milliseconds.
-    pub deleted_ms: u64,
-    /// Its volumes on all hosts.
-    pub volumes: Vec<VolumeName>,
-    /// Whether it keeps code in the blob store.
-    pub has_blobs: bool,
-}
-
-/// The progress of the reclaim thread. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Reclaimer(Arc<Mutex<Progress>>);
-
-#[derive(Debug, Default)]
-struct Progress {
-    /// Whether the last attempt found nothing to purge, or failed.
-    is_exhausted: bool,
-    /// The latest evictions, oldest first.
-    evicted: Vec<(WallTime, String)>,
-}
-
-impl Reclaimer {
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether the eviction of an app must wait, because the trash may still free space. It never waits within the reserve.
-    pub(crate) fn goes_first(&self, disk: Disk) -> bool {
-        !self.progress().is_exhausted && !disk.is_full()
-    }
-
-    /// A clause for the host's warning, if entries were evicted recently.
-    pub(crate) fn warning(&self) -> Option<String> {
-        let progress = self.progress();
-        let recent = progress.evicted.iter().filter(|(at, _)| os::clock::wall().since(*at) < WARNING_AGE);
-        let names = Vec::from_iter(recent.map(|(_, name)| name.as_str())).join(", ");
-        (!names.is_empty()).then(|| format!("the trash was purged early, most recently: {names}"))
-    }
-
-    fn record(&self, name: String) {
-        let mut progress = self.progress();
-        progress.evicted.push((os::clock::wall(), name));
-        if progress.evicted.len() > NAMES_MAX {
-            progress.evicted.remove(0);
-        }
-    }
-}
 
 /// The result of an attempt to free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,7 +59,7 @@ pub(crate) fn start(agent: &Agent) -> io::Result<()> {
                     }
                 }
             };
-            tools.reclaimer.progress().is_exhausted = is_exhausted;
+            tools.reclaimer.set_exhausted(is_exhausted);
             // An eviction waits for this thread, and inodes can run out within one period.
             let is_urgent = !is_exhausted && disk::inodes(&tools.jobs).is_ok_and(|inodes| inodes.is_low());
             period = if is_urgent && !is_short(&agent) { INODE_MONITOR_PERIOD } else { MONITOR_PERIOD };
@@ -184,7 +107,7 @@ fn reclaim(agent: &Agent) -> Result<Attempt, ApiError> {
     if disk::sample(&tools.jobs).is_ok_and(|disk| is_deferred(usage(entry), disk)) {
         return Ok(Attempt::Deferred);
     }
-    tools.reclaimer.progress().is_exhausted = false;
+    tools.reclaimer.set_exhausted(false);
     if evict(agent, &store, trash, entry)? && usage(entry).local_volumes == 0 {
         let _ = os::clock::wait_for(BLOB_TIMEOUT, || (!is_short(agent)).then_some(()));
     }

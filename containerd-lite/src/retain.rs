@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use data_dir::disk;
+use data_dir::jobdir::{self, JobDir};
 use host_api::cell::{CLAIMS, VOLUMES};
 use host_types::{AppId, HostId, JobId, VolumeName};
 use stdx::IntoTree as _;
 use store_client::{StoreClient, StoreError};
+use volumes::Volumes;
 
 use crate::core::spare::Ran;
-use crate::disk;
-use crate::jobdir::{self, JobDir};
 use crate::limits::{ENDED_AGE, ENDED_MAX, ENDED_PER_APP};
-use crate::volumes::Volumes;
 
 /// The release jobs that have a directory, which show the layers that apps use or recently used.
 pub(crate) fn ran(jobs: &Path) -> Vec<Ran> {
@@ -50,7 +50,7 @@ pub(crate) fn ended_jobs(jobs: &Path, live: &BTreeSet<JobId>, now_ms: u64) {
             continue;
         }
         let dir = JobDir::of(jobs, &id);
-        if let Err(error) = crate::logs::Logs::of_job_dir(dir.path()).archive(&id) {
+        if let Err(error) = logs::Logs::of_job_dir(dir.path()).archive(&id) {
             log::warn!(job:% = id, error:% = error; "cannot keep the log of an ended job");
         }
         if let Err(error) = disk::remove_tree(dir.path()) {

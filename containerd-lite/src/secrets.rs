@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use data_dir::jobdir::{self, JobDir, JobDirError};
 use host_types::job::{FileMount, FileSource, JobSpec};
 use host_types::secret::{is_sealed, key_of, mask};
 use host_types::{ApiError, AppId, Code};
@@ -13,8 +14,6 @@ use runtime::{Mount, MountFlags, MountKind, Program, Spec, TextFile};
 use serde::{Deserialize, Serialize};
 use stdx::IntoTree as _;
 use trust::{Keyring, KeyringError, SealError};
-
-use crate::jobdir::{self, JobDir, JobDirError};
 
 /// Failure to decrypt a sealed value.
 #[derive(Debug, thiserror::Error)]

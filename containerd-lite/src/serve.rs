@@ -5,6 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use data_dir::disk;
 use host_api::host::{
     self as endpoints, BuildSettings, Exec, HostJob, HostStatus, Signal, StackProgress, StopProgress,
 };
@@ -15,17 +16,16 @@ use host_types::{ApiError, Code, Digest, Fault, JobId};
 use rpc::attach::{Frame, PROTOCOL, write_frame};
 use rpc_server::serve::{Call, Exchange, LineWriter, Service};
 use runtime::cgroup::Cgroup;
+use stack::{self, StackOptions, clients};
 use stdx::IntoTree as _;
 
 use crate::agent::Agent;
 use crate::container_spec;
 use crate::core::job::Hold;
-use crate::disk;
 use crate::limits::{ATTACH_WAIT, CRASH_LOOP_RUN, FREEZE_MAX};
 use crate::secrets;
 use crate::shim::call;
 use crate::shim::wire::{AttachRequest, ExecRequest, Request};
-use crate::stack::{self, StackOptions, clients};
 use crate::supervisor::JobView;
 
 mod log;

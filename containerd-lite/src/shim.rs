@@ -13,17 +13,17 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use data_dir::process;
+use data_dir::stored::{StoredProcess, StoredShim, VERSION};
 use host_types::job::DownReason;
+use logs::lines::{Lines, Source};
+use logs::segments;
 use nix::poll::{PollFd, PollFlags, PollTimeout};
 use os::file::Durability;
 use rpc::attach::Stream;
 use stdx::Instant;
 
-use crate::core::lines::{Lines, Source};
-use crate::process;
 use crate::secrets::SecretError;
-use crate::segments;
-use crate::stored::{StoredProcess, StoredShim, VERSION};
 
 mod answer;
 pub mod call;
@@ -43,7 +43,7 @@ use wire::{AttachRequest, Ready, ShimPhase, State};
 /// The number of the job's own session.
 const JOB: u64 = 0;
 
-pub use crate::jobdir::names;
+pub use data_dir::jobdir::names;
 
 /// A shim's failure.
 #[derive(Debug, thiserror::Error)]
@@ -136,7 +136,7 @@ fn prepare(dir: &Path) -> Result<Shim, ShimError> {
     os::signal::Shutdown::new().on_signals().map_err(kernel("ignore signals"))?;
     sign_lock().map_err(kernel("write the shim's lock"))?;
     let (plan, program, streams) = make::job(dir)?;
-    let log = segments::Writer::open(&dir.join(names::LOG))?.retaining(crate::logs::Logs::of_job_dir(dir));
+    let log = segments::Writer::open(&dir.join(names::LOG))?.retaining(logs::Logs::of_job_dir(dir));
     let pid = program.pid();
     let job = StoredProcess { pid, started: process::started(pid).unwrap_or(0) };
     let shim = i32::try_from(std::process::id()).unwrap_or(0);

@@ -8,6 +8,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use data_dir::jobdir::JobDirError;
 use discovery::agent as discovering;
 use host_api::blobs::BlobClient;
 use host_api::cell::{CLAIMS, HOSTS};
@@ -15,27 +16,27 @@ use host_types::host::{Capacity, Claim, Host, HostState};
 use host_types::{ApiError, Digest, HostId};
 use os::signal::Shutdown;
 use rpc_server::serve::{ListenError, Listening};
+use stack::StackOptions;
 use stdx::IntoTree as _;
 use store_client::table::{RowChange, TableEvent};
 use store_client::{LeaseKeeper, Repeat, StoreError, Txn};
+use volumes::maintenance::Maintenance;
+use volumes::{VolumeError, Volumes};
 
-use crate::agent::{Agent, LOOK, Options, Shared};
+use crate::agent::{Agent, LOOK, Shared};
 use crate::effects::Tools;
 use crate::follow::Follower;
 use crate::health::Health;
-use crate::jobdir::JobDirError;
 use crate::layers::{Blobs, LayerError, Layers, TarLimits};
 use crate::limits;
 use crate::monitors::{Monitors, Stopped};
+use crate::options::Options;
 use crate::registrar::Registrar;
 use crate::reporter::Reporter;
 use crate::secrets;
 use crate::serve;
-use crate::stack::StackOptions;
 use crate::supervisor::{Message, Parts, Supervisor};
 use crate::users::{UserRangeError, UserRanges};
-use crate::volumes::maintenance::Maintenance;
-use crate::volumes::{VolumeError, Volumes};
 use crate::workers::Workers;
 
 /// Failure to start a host agent.
@@ -106,7 +107,7 @@ impl Agent {
     /// # Errors
     /// If a host resource is unusable or the store is unreachable. Running jobs are left untouched.
     pub fn start(options: Options) -> Result<Agent, AgentError> {
-        crate::process::allow_files(limits::DAEMON_FILES);
+        data_dir::process::allow_files(limits::DAEMON_FILES);
         let tools = tools(&options)?;
         let (sender, inbox) = sync_channel(limits::INBOX);
         let (record, lease_end, lease) = enter_when_led(&options, &tools.health)?;
@@ -164,7 +165,7 @@ impl Agent {
         let shared = Shared { options, tools, record, sender, lease_end, troubles, stopping, holding };
         let agent = Agent { shared: Arc::new(shared) };
         crate::reclaim::start(&agent).map_err(thread("reclaim"))?;
-        crate::health::start(&agent).map_err(thread("health"))?;
+        crate::health::sampler::start(&agent).map_err(thread("health"))?;
         agent.maintain_volumes().map_err(thread("volumes"))?;
         Ok(agent)
     }
@@ -237,7 +238,7 @@ fn tools(options: &Options) -> Result<Tools, AgentError> {
         store: options.store.clone().retry_timeout(LOOK),
         stopped: Stopped::default(),
         health: Health::new(options),
-        reclaimer: crate::reclaim::Reclaimer::default(),
+        reclaimer: crate::trash::Reclaimer::default(),
         users: UserRanges::open(&options.data_dir)?,
         net: options.net.clone(),
         ring: secrets::ring_file(&options.data_dir),

@@ -12,6 +12,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use data_dir::jobdir::{self, JobDir};
+use data_dir::{disk, tree};
 use host_api::cell::VOLUMES;
 use host_types::cell::{STRAY_DATA_HOURS, StrayData};
 use nix::dir::Dir;
@@ -19,9 +21,7 @@ use nix::fcntl::{AtFlags, OFlag, openat};
 use nix::sys::stat::{Mode, SFlag, fstatat};
 use store_client::StoreClient;
 
-use crate::jobdir::{self, JobDir};
 use crate::limits::{REPLACED_FILES_KEPT, STRAY_NAMES_MAX, STRAY_PATHS_MAX};
-use crate::{disk, tree};
 
 /// Directories whose files are expected to go with the job.
 const TEMPORARY: [&str; 12] = [

@@ -11,6 +11,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use data_dir::disk;
+use data_dir::jobdir::JobDir;
+use data_dir::stored::{Record, StoredState, VERSION};
 use discovery::agent::{Begin, Health, ProbeTarget};
 use host_api::discovery::{Instance, InstanceState};
 use host_types::host::Claim;
@@ -30,10 +33,8 @@ use crate::core::disk_pressure::DiskSpace;
 use crate::core::job::{Effect, Event, Found, Hold, Job};
 use crate::core::limit_monitor;
 use crate::core::plan::{self, Action, Observed};
-use crate::disk;
 use crate::effects::{self, Done, Tools};
 use crate::follow::{Follower, ShimEvent};
-use crate::jobdir::JobDir;
 use crate::limits;
 use crate::monitors::{Monitors, Since};
 use crate::ports;
@@ -43,7 +44,6 @@ use crate::retain;
 use crate::secrets;
 use crate::shim::wire::{ExecRequest, Request, ShimPhase};
 use crate::shim::{call, names};
-use crate::stored::{Record, StoredState, VERSION};
 use crate::workers::Workers;
 
 mod monitoring;
@@ -361,7 +361,7 @@ impl Supervisor {
         let dir = match JobDir::create(&self.tools.jobs, &claim) {
             Ok(dir) => dir,
             Err(error) => {
-                let full = crate::disk::check_space(&self.tools.jobs).err();
+                let full = data_dir::disk::check_space(&self.tools.jobs).err();
                 let reason = full.map_or_else(|| os::text::chain(&error), |full| full.fault().stamp(&full.to_string()));
                 let health = self.tools.health.clone();
                 self.parts.quick.push(move || health.check(crate::core::host_health::SelfTest::Storage));

@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use data_dir::jobdir::{self, JobDir};
+use data_dir::process;
+use data_dir::stored::{StoredProcess, StoredShim};
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::agent::StopError;
-use crate::jobdir::{self, JobDir};
-use crate::process;
 use crate::shim::names;
-use crate::stored::{StoredProcess, StoredShim};
 
 /// How long killed programs may take to be gone.
 const GONE_WAIT: Duration = Duration::from_secs(10);
@@ -111,7 +111,7 @@ mod tests {
     use os::file::Durability;
 
     use super::*;
-    use crate::stored::VERSION;
+    use data_dir::stored::VERSION;
 
     #[test]
     fn only_the_recorded_process_is_killed() {

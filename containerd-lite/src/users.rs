@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use data_dir::stored::VERSION;
 use host_types::AppId;
 use os::file::{Durability, FileError};
 use serde::{Deserialize, Serialize};
 use stdx::IntoTree as _;
 
 use crate::limits::{USER_RANGE, USER_RANGE_FIRST, USER_RANGES};
-use crate::stored::VERSION;
 
 /// Failure to allocate a range.
 #[derive(Debug, thiserror::Error)]

@@ -13,11 +13,11 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use data_dir::jobdir::{self, JobDir};
 use host_types::job::Isolation;
 use host_types::{AppId, JobId};
 
 use crate::segments::{self, Position, Reader, SegmentError, failed};
-use data_dir::jobdir::{self, JobDir};
 
 const ROUTER_MARK: &str = "router";
 

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
+use data_dir::disk;
+use data_dir::space::DiskSpace;
 use host_api::logs::LogRetention;
 use host_types::AppId;
 use os::file::{Durability, FileError};
@@ -14,8 +16,6 @@ use stdx::IntoTree as _;
 use super::{JobLog, Logs};
 use crate::limits::{LOG_SEGMENT_BYTES, LOG_SEGMENTS};
 use crate::segments::{self, SegmentError};
-use data_dir::disk;
-use data_dir::space::DiskSpace;
 
 /// The least size that a segment counts as. It limits the inodes that the logs of many short jobs use.
 const CHARGE_BYTES_MIN: u64 = 32 * 1024;

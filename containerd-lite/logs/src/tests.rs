@@ -1,6 +1,7 @@
 use std::fmt::Write as _;
 use std::fs;
 
+use data_dir::jobdir::JobDir;
 use host_api::logs::LogMessage;
 use host_api::logs::{LogRetention, SearchEvent};
 use host_types::host::Claim;
@@ -11,7 +12,6 @@ use stdx::Rng;
 
 use super::{JobLog, LogQuery, Logs, Origin, Tail, read};
 use crate::segments::{self, Position, Writer};
-use data_dir::jobdir::JobDir;
 
 /// A host's data directory. Times of records are relative to an hour ago.
 struct Host {

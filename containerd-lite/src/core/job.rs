@@ -15,13 +15,13 @@
 
 use std::time::Duration;
 
+use data_dir::stored::Record;
 use host_types::host::StopOrder;
 use host_types::job::{DownReason, JobSpec, JobState, Lifecycle, Stdio};
 use host_types::readiness::FirstAnswer;
 use stdx::{Backoff, Instant, Machine, Rng};
 
 use crate::limits;
-use crate::stored::Record;
 
 mod end;
 mod event;

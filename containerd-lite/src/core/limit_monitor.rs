@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use data_dir::stored::Counts;
 use host_types::job::{Isolation, JobSpec, Lifecycle};
 use host_types::limit::{AtLimit, LimitKind};
 use host_types::units::format_binary_size;
 use stdx::{Instant, Machine};
 
 use crate::limits::{CALM, REPORT_LIMIT_AGAIN, THROTTLED_MIN, THROTTLED_PERCENT};
-use crate::stored::Counts;
 
 /// A job's resource limits.
 #[derive(Clone, Debug, PartialEq, Eq)]

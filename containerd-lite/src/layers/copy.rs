@@ -5,9 +5,8 @@ use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
 use std::path::Path;
 
+use data_dir::disk;
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
-
-use crate::disk;
 
 /// Bytes copied between checks of free space.
 const SPACE_CHECK_BYTES: u64 = 64 << 20;

@@ -5,12 +5,12 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
+use data_dir::disk;
 use host_types::job::LayerForm;
 use host_types::{ApiError, Code, Digest};
 
 use super::needs::Needs;
 use super::{LayerError, Layers, UnpackError, failed, unpack};
-use crate::disk;
 
 /// An unpacked layer without a name. It is removed unless it gets one.
 pub(crate) struct Unnamed<'a> {

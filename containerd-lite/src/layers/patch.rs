@@ -17,14 +17,14 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use data_dir::disk;
+use data_dir::overlay::{Directory, LastLink, Node, View, is_opaque};
 use host_types::{ApiError, Code};
 use nix::errno::Errno;
 
 use super::copy;
 use super::needs::Needs;
-use crate::disk;
 use crate::limits::{PATCH_BYTES_MAX, PATCH_ENTRIES_MAX};
-use data_dir::overlay::{Directory, LastLink, Node, View, is_opaque};
 
 /// The directories to mount for `layers`, lowest first. Patches are created in `dir`, which must not exist.
 pub(crate) fn stack(layers: &[PathBuf], dir: &Path) -> Result<Vec<PathBuf>, ApiError> {

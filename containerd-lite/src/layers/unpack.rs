@@ -15,6 +15,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use data_dir::disk::DiskError;
 use host_types::job::LayerForm;
 use image::archive::{self, ArchiveError, Entry, Kind, Name, TarLimits, Whiteout};
 use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, OpenHow, ResolveFlag, openat2};
@@ -23,7 +24,6 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat};
 
 use super::needs::Needs;
-use crate::disk::DiskError;
 use crate::limits::{NEEDS_BYTES_MAX, USER_RANGE, WHITEOUT_BYTES_MAX};
 
 /// Bytes written between checks of free space.

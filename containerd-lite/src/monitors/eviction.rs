@@ -8,6 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use data_dir::inodes::Disk;
+use data_dir::jobdir::JobDir;
+use data_dir::tree::{TreeError, Usage};
+use data_dir::{disk, process, tree};
 use host_types::job::{JobSpec, Lifecycle};
 use host_types::{ApiError, AppId, Fault, JobId, VolumeName};
 use runtime::cgroup::{Cgroup, CgroupSpec};
@@ -16,12 +20,8 @@ use stdx::IntoTree as _;
 
 use super::{Order, State};
 use crate::core::disk_pressure::{self, AppUsage, Storage, Unit};
-use crate::core::inodes::Disk;
 use crate::core::scratch::Count;
-use crate::jobdir::JobDir;
 use crate::limits::{COUNT_HASTE, COUNT_SHARE, COUNT_STOPPED, COUNTS_AT_ONCE, GROWTH_PERIOD};
-use crate::tree::{TreeError, Usage};
-use crate::{disk, process, tree};
 
 /// The app and volumes of a tenant's job.
 #[derive(Clone, Debug)]

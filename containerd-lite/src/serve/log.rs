@@ -5,13 +5,13 @@ use std::time::Duration;
 use host_api::logs::LogMessage;
 use host_api::logs::SearchEvent;
 use host_types::{ApiError, AppId, Code};
+use logs::{self, LogQuery, Logs};
 use rpc_server::serve::{Call, LineWriter};
 use serde::Serialize;
 
 use super::searches::{AppSearch, CORES};
 use super::streams::{FOLLOWED, SEARCHED};
 use crate::agent::Agent;
-use crate::logs::{self, LogQuery, Logs};
 
 /// Interval of the signs of life in a search that finds nothing.
 const HEARTBEAT: Duration = Duration::from_secs(1);

@@ -11,12 +11,12 @@ use host_types::cell::{MovePhase, VolumeHome};
 use host_types::{ApiError, Code, Fault, HostId, VolumeName};
 use rpc::{CallError, Client};
 use rpc_server::serve::{Call, Exchange};
+use volumes::homes;
+use volumes::transfer::{self, Sender, Wire};
 
 use super::streams::ATTACHED;
 use super::volumes::must_be_free;
 use crate::agent::Agent;
-use crate::volumes::homes;
-use crate::volumes::transfer::{self, Sender, Wire};
 
 /// Interval between progress reports of a pass.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
@@ -75,7 +75,7 @@ struct Source<'a> {
     record: VolumeMove,
     controller: Wire,
     total_bytes: u64,
-    /// The result of the last [`Volumes::settle`](crate::volumes::Volumes::settle).
+    /// The result of the last [`Volumes::settle`](volumes::Volumes::settle).
     settled: i64,
 }
 

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use host_types::{ApiError, SnapshotName, VolumeName};
+use volumes::staging::{Staged, Survey};
 
 use super::volumes::{hold, must_be_free};
 use crate::agent::Agent;
-use crate::volumes::staging::{Staged, Survey};
 
 impl Agent {
     /// Measure a volume.

@@ -3,6 +3,8 @@
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
+use data_dir::stored::StoredSnapshot;
+use data_dir::tree;
 use host_api::cell::VOLUMES;
 use host_api::host::{NewSnapshot, NewVolume, Snapshot, Volume, VolumeProgress};
 use host_types::cell::VolumeHome;
@@ -10,16 +12,14 @@ use host_types::{ApiError, AppId, Code, Fault, SnapshotName, VolumeName};
 use rpc_server::serve::{Call, LineWriter};
 use runtime::cgroup::Cgroup;
 use store_client::{Repeat, Txn};
+use volumes::copy::Copied;
+use volumes::homes;
+use volumes::snapshots::{Frozen, Origin};
 
 use crate::agent::Agent;
 use crate::container_spec;
 use crate::limits::FREEZE_MAX;
-use crate::stored::StoredSnapshot;
 use crate::supervisor::JobView;
-use crate::tree;
-use crate::volumes::copy::Copied;
-use crate::volumes::homes;
-use crate::volumes::snapshots::{Frozen, Origin};
 
 /// Interval between progress reports of a copy.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);

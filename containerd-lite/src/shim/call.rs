@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use data_dir::jobdir::{JobDir, ShimLock};
+use data_dir::process;
+use data_dir::stored::StoredProcess;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use stdx::Instant;
 
 use super::names;
 use super::wire::{Ready, Reply, Request};
-use crate::jobdir::{JobDir, ShimLock};
 use crate::limits::{SHIM_ANSWER, SHIM_CREATES, SHIM_LEAVES};
-use crate::process;
-use crate::stored::StoredProcess;
 
 /// Maximum size of a shim's response; real ones are short.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;

@@ -1,5 +1,6 @@
 //! Delivers a program's output and exit status to the log and to clients.
 
+use data_dir::stored::{StoredExit, VERSION};
 use host_types::job::DownReason;
 use os::file::Durability;
 use rpc::attach::{Frame, Stream};
@@ -9,7 +10,6 @@ use super::client::{Pace, Role};
 use super::session::exit_status;
 use super::{AttachRequest, JOB, Lines, Shim, Source, names, write_json};
 use crate::limits::STALL_MAX;
-use crate::stored::{StoredExit, VERSION};
 
 impl Shim {
     pub(super) fn read_output(&mut self, now: Instant, number: u64, stream: Stream, buffer: &mut [u8]) {

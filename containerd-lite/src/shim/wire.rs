@@ -1,10 +1,9 @@
 //! The protocol of a shim's socket. A request is one JSON line. The response is JSON lines, or `flynn-attach/0` frames
 //! for an attached client.
 
+use data_dir::stored::StoredProcess;
 use host_types::job::DownReason;
 use serde::{Deserialize, Serialize};
-
-use crate::stored::StoredProcess;
 
 /// A request: the first and only JSON line of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

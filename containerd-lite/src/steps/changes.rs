@@ -6,11 +6,11 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use data_dir::disk;
+use data_dir::jobdir::JobDir;
 use host_types::{ApiError, Code, JobId};
 use serde::{Deserialize, Serialize};
 
-use crate::disk;
-use crate::jobdir::JobDir;
 use crate::limits::STEP_CHANGES_AGE;
 
 /// The file beside the upper directory that has the [`Start`]. Only steps have one.

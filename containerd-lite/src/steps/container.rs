@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
+use data_dir::{disk, tree};
 use host_types::step::{BINARY, BuildStep, CACHE_MOUNTS_DIR, StepNetwork, StepSource};
 use host_types::{ApiError, Code, Digest};
 use nix::dir::Dir;
@@ -18,7 +19,6 @@ use runtime::{Mount, MountFlags, MountKind, Ownership, Root, Spec, TextFile, Upp
 use super::changes;
 use crate::container_spec::RunResources;
 use crate::limits::{TENANT_MEMORY_BYTES, USER_RANGE};
-use crate::{disk, tree};
 
 /// The files that describe a job's network.
 const NETWORK_FILES: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];

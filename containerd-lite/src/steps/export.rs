@@ -11,6 +11,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use data_dir::tree;
 use data_encoding::HEXLOWER;
 use host_types::units::format_size;
 use host_types::{ApiError, Code, Digest, Fault};
@@ -23,7 +24,6 @@ use tar::{EntryType, Header};
 
 use super::changes::Start;
 use crate::layers::TarLimits;
-use crate::tree;
 
 #[cfg(test)]
 mod tests;

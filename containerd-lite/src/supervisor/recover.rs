@@ -5,18 +5,18 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
+use data_dir::jobdir::{self, JobDir, JobDirError};
+use data_dir::process;
+use data_dir::stored::{Record, StoredState, VERSION};
 use host_types::JobId;
 use host_types::job::NetworkMode;
 use stdx::IntoTree as _;
 
 use super::{Order, Supervisor};
 use crate::core::job::{Event, Found, Hold};
-use crate::jobdir::{self, JobDir, JobDirError};
 use crate::limits::SHIM_LEAVES;
-use crate::process;
 use crate::shim::call;
 use crate::shim::wire::{ShimPhase, State};
-use crate::stored::{Record, StoredState, VERSION};
 
 /// A state is one short line.
 const STATE_BYTES_MAX: u64 = 64 * 1024;

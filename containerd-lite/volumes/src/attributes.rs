@@ -6,6 +6,7 @@ use std::ffi::{CStr, CString};
 use std::io;
 use std::os::fd::AsFd;
 
+use data_dir::limits::USER_RANGE;
 use nix::dir::Dir;
 use nix::fcntl::AtFlags;
 use nix::sys::stat::{FileStat, Mode, UtimensatFlags, fchmod, fstat, futimens, utimensat};
@@ -14,8 +15,6 @@ use nix::unistd::{Gid, Uid, fchown, fchownat};
 use rustix::fs::{XattrFlags, fgetxattr, flistxattr, fremovexattr, fsetxattr};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
-
-use data_dir::limits::USER_RANGE;
 
 /// The kernel's limit for the value of an extended attribute, and for the list of their names.
 const XATTR_BYTES: usize = 64 << 10;

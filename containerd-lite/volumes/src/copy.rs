@@ -11,6 +11,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::AsFd;
 
+use data_dir::tree::{self, TreeError, is_dir, kind};
 use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
@@ -20,7 +21,6 @@ use stdx::IntoTree as _;
 
 use super::attributes::Attributes;
 use crate::limits::COPY_STEP_BYTES;
-use data_dir::tree::{self, TreeError, is_dir, kind};
 
 /// A file may have been replaced by a FIFO, so the open must not block.
 const READ: OFlag = OFlag::O_RDONLY.union(OFlag::O_NOFOLLOW).union(OFlag::O_NONBLOCK).union(OFlag::O_CLOEXEC);

@@ -4,11 +4,11 @@ use std::fs::{self, File};
 use std::io;
 use std::sync::PoisonError;
 
+use data_dir::disk;
 use host_types::{ApiError, VolumeName};
 
 use super::Volumes;
 use super::snapshots::{Frozen, Listener, SnapshotError, UNFINISHED, finish, kernel};
-use data_dir::disk;
 
 impl Volumes {
     /// Create `volume` as a copy of `source`, whose users `hold` freezes for the last pass. The copy gets its name only if

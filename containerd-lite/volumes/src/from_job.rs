@@ -8,6 +8,8 @@ use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
+use data_dir::disk;
+use data_dir::overlay::{Directory, LastLink, View};
 use host_api::cell::VOLUMES;
 use host_types::cell::JobPath;
 use host_types::host::Claim;
@@ -17,8 +19,6 @@ use store_client::StoreClient;
 use super::copy::{Rounds, copy_file};
 use super::seed::{copy_layers, within_reserve};
 use super::{Volumes, homes};
-use data_dir::disk;
-use data_dir::overlay::{Directory, LastLink, View};
 
 /// The endings of the names of a database's file, and of those that SQLite keeps beside it.
 const COMPANIONS: [&str; 3] = ["", "-wal", "-journal"];

@@ -14,10 +14,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use data_dir::disk;
 use host_types::{ApiError, Code, VolumeName};
 use nix::unistd::{Gid, Uid, chown};
-
-use data_dir::disk;
 
 mod attributes;
 pub mod copy;

@@ -17,6 +17,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use data_dir::{disk, tree};
 use host_types::{ApiError, AppId, Code, VolumeName};
 use stdx::IntoTree as _;
 
@@ -24,7 +25,6 @@ use super::Volumes;
 use super::snapshots::SNAPSHOTS;
 use super::transfer::{Roots, Sender, TransferError};
 use crate::limits::MOVE_LOCK_WAIT;
-use data_dir::{disk, tree};
 
 /// The directory of incoming copies, among the volumes.
 pub(super) const INCOMING: &str = ".incoming";

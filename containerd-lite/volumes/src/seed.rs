@@ -10,6 +10,8 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
+use data_dir::overlay::{Directory, LastLink, Node, View};
+use data_dir::{disk, tree};
 use host_types::{ApiError, Code, VolumeName};
 use nix::dir::Dir;
 use rustix::fs::{CWD, RenameFlags, XattrFlags, renameat_with};
@@ -18,8 +20,6 @@ use rustix::io::Errno;
 use super::Volumes;
 use super::attributes::Attributes;
 use super::copy::{CopyError, Rounds, Watch, copy};
-use data_dir::overlay::{Directory, LastLink, Node, View};
-use data_dir::{disk, tree};
 
 /// Jobs can neither read nor write attributes in the `trusted` namespace.
 const MARK: &str = "trusted.slipway.seed";

@@ -18,15 +18,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
 
+use data_dir::disk::{self, DiskError};
+use data_dir::stored::{StoredSnapshot, VERSION};
+use data_dir::tree::{self, TreeError};
 use host_types::{ApiError, Code, Fault, SnapshotName, VolumeName};
 use os::file::{Durability, FileError};
 
 use super::Volumes;
 use super::copy::{Copied, CopyError, Rounds, copy};
 use crate::limits::{COPY_ROUNDS, COPY_STEP_BYTES, FREEZE_MAX, SETTLE_MAX, SETTLE_POLL};
-use data_dir::disk::{self, DiskError};
-use data_dir::stored::{StoredSnapshot, VERSION};
-use data_dir::tree::{self, TreeError};
 
 /// The start of the names of the snapshots that a restore from a snapshot takes first, and the number of them that a volume keeps.
 const REVERTED: &str = "before-revert-";

@@ -5,14 +5,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
+use data_dir::stored::{StoredSnapshot, VERSION};
+use data_dir::{disk, tree};
 use host_types::{ApiError, Fault, SnapshotName, VolumeName};
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use os::file::Durability;
 
 use super::Volumes;
 use super::snapshots::{Frozen, SnapshotError, kernel};
-use data_dir::stored::{StoredSnapshot, VERSION};
-use data_dir::{disk, tree};
 
 /// A temporary directory on the volumes' file system. It is removed when this is dropped, or else at the next start.
 #[derive(Debug)]

@@ -21,14 +21,14 @@ use std::ffi::{CStr, CString};
 use std::io::{self, BufRead, BufReader, BufWriter, Chain, Cursor, Read, Write};
 use std::os::unix::net::UnixStream;
 
+use data_dir::disk::DiskError;
+use data_dir::tree::TreeError;
 use host_types::{ApiError, Code};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::attributes::Attributes;
 use crate::limits::{MOVE_LINE_BYTES_MAX, MOVE_SILENCE_MAX};
-use data_dir::disk::DiskError;
-use data_dir::tree::TreeError;
 
 mod blocks;
 mod mirror;

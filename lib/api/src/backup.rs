@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use types::{ApiError, Digest, Fault};
 
 use crate::archive::{self, LAYERS};
-use crate::controller::{BackupHead, BackupObject};
+use crate::controller::backups::{BackupHead, BackupObject};
 
 /// Objects and layers of a backup, whose offsets a reader keeps in memory. 10,000 apps with default retention have about a million.
 pub const BACKUP_PARTS_MAX: usize = 4_000_000;

@@ -7,7 +7,9 @@ use store_client::table::Table;
 use store_client::{StoreClient, StoreError};
 use types::datastore::{Source, Status, View};
 
-use crate::controller::{BackupDestination, BackupOperation, BackupProblem, BackupResults, BackupSchedule, BackupWork};
+use crate::controller::scheduled_backups::{
+    BackupDestination, BackupOperation, BackupProblem, BackupResults, BackupSchedule, BackupWork,
+};
 use crate::objects::{APPS, LATEST, RESOURCES};
 
 /// The settings: one row, [`LATEST`]. Without it, scheduled backups are off.

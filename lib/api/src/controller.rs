@@ -5,7 +5,6 @@
 
 use rpc::endpoint::{Endpoint, Lines, Needs, Raw, Upgrade};
 use rpc::endpoints;
-use serde::{Deserialize, Deserializer};
 use types::AppName;
 use types::access::{Role, Token};
 use types::app::{App, Artifact, Autoscale, Deployment, Formation, Release, SshKey};
@@ -25,29 +24,30 @@ use crate::metrics::MetricsHistory;
 use crate::overview::ClusterStatus;
 use crate::probes::HostProbes;
 
-mod backups;
-mod bodies;
-mod builds;
+pub(crate) mod backups;
+pub(crate) mod bodies;
+pub(crate) mod builds;
 mod changes;
-mod connections;
-mod datastores;
+pub(crate) mod connections;
+pub(crate) mod datastores;
 mod events;
 mod flynns;
 mod host_timeouts;
-mod images;
-mod imports;
-mod previews;
-mod resource_operations;
+pub(crate) mod images;
+pub(crate) mod imports;
+mod null;
+pub(crate) mod previews;
+pub(crate) mod resource_operations;
 mod resources;
 mod routes;
 mod running;
-mod runs;
-mod scheduled_backups;
-mod sessions;
-mod sinks;
+pub(crate) mod runs;
+pub(crate) mod scheduled_backups;
+pub(crate) mod sessions;
+pub(crate) mod sinks;
 mod storage;
-mod summaries;
-mod trash;
+pub(crate) mod summaries;
+pub(crate) mod trash;
 
 pub use host_api::logs::{LogMessage, LogStream};
 pub use host_api::objects::VolumeMove;
@@ -696,9 +696,4 @@ endpoints! {
     CA_CERT: get "/ca-cert", Needs::Nothing, () => Raw;
     /// Get the OpenAPI 3.1 description of this API.
     OPENAPI: get "/openapi.json", Needs::Nothing, () => serde_json::Value;
-}
-
-/// Deserialize `null` as the default value.
-fn or_null<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(input: D) -> Result<T, D::Error> {
-    Option::<T>::deserialize(input).map(Option::unwrap_or_default)
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use store_client::table::Table;
 use types::access::Grant;
 
-use crate::controller::{OidcSettings, Session};
+use crate::controller::sessions::{OidcSettings, Session};
 
 /// The name of the system app, of its role and of its service. It is not `dashboard`, which a user's app may have.
 pub const APP: &str = "slipway-dashboard";

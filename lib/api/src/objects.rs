@@ -14,9 +14,11 @@ use types::route::Route;
 use types::sink::Sink;
 use types::{AppId, DeploymentId, KeyId, ReleaseId};
 
-use crate::controller::{
-    AuditEntry, Build, ClusterBackup, ClusterRestore, NewScale, OperationRecord, Repository, ScaleRequest, SinkState,
-};
+use crate::controller::backups::{ClusterBackup, ClusterRestore};
+use crate::controller::bodies::{AuditEntry, NewScale, ScaleRequest};
+use crate::controller::builds::{Build, Repository};
+use crate::controller::resource_operations::OperationRecord;
+use crate::controller::sinks::SinkState;
 use crate::keyring::Confidential;
 
 /// Apps, by id.
@@ -28,7 +30,7 @@ pub const ARTIFACTS: Table<Artifact> = Table::new("objects/artifacts/");
 /// The time at which a build or a job last used an image, by artifact id, in Unix milliseconds.
 pub const IMAGE_USES: Table<u64> = Table::new("objects/image-uses/");
 /// The settings of registries, by app id or `cluster`. The row of a deleted app stays until its purge.
-pub const REGISTRIES: Table<crate::controller::RegistryRecord> = Table::new("objects/registries/");
+pub const REGISTRIES: Table<crate::controller::images::RegistryRecord> = Table::new("objects/registries/");
 /// Releases, by id.
 pub const RELEASES: Table<Release> = Table::new("objects/releases/");
 /// Release ids, by app id and zero-padded version number.
@@ -58,7 +60,7 @@ pub const DELETING: Table<App> = Table::new("objects/deleting/");
 /// Deleted apps, resources and volumes that can be undeleted, by id. A host with a nearly full disk marks rows as evicted.
 pub const TRASH: Table<types::trash::TrashRecord> = Table::new("objects/trash/");
 /// The rows that are set aside for a deleted app, by its id and a key whose order is the order of the undelete.
-pub const TRASH_PARTS: Table<crate::controller::TrashPart> = Table::new("objects/trash-parts/");
+pub const TRASH_PARTS: Table<crate::controller::trash::TrashPart> = Table::new("objects/trash-parts/");
 /// SSH keys, by id.
 pub const SSH_KEYS: Table<SshKey> = Table::new("objects/ssh-keys/");
 /// The private SSH key of git receivers, sealed for [`receiver::SERVICE`](crate::receiver::SERVICE): one row, [`LATEST`].
@@ -68,9 +70,10 @@ pub const HOST_KEYS: Table<Confidential> = Table::new("objects/host-keys/");
 pub const REPOSITORIES: Table<Repository> = Table::new("objects/repositories/");
 
 /// Connections to git repositories, by app id. The row of a deleted app stays until its purge.
-pub const CONNECTIONS: Table<crate::controller::ConnectionRecord> = Table::new("objects/connections/");
+pub const CONNECTIONS: Table<crate::controller::connections::ConnectionRecord> = Table::new("objects/connections/");
 /// The progress of connections, by app id.
-pub const CONNECTION_STATES: Table<crate::controller::ConnectionState> = Table::new("objects/connection-states/");
+pub const CONNECTION_STATES: Table<crate::controller::connections::ConnectionState> =
+    Table::new("objects/connection-states/");
 /// Builds, by app id and build id.
 pub const BUILDS: Table<Build> = Table::new("objects/builds/");
 
@@ -91,17 +94,18 @@ pub const PROVIDERS: Table<Provider> = Table::new("objects/providers/");
 /// Resources, by id.
 pub const RESOURCES: Table<Resource> = Table::new("objects/resources/");
 /// Imports of apps, by ID.
-pub const IMPORTS: Table<crate::controller::ImportRecord> = Table::new("objects/imports/");
+pub const IMPORTS: Table<crate::controller::imports::ImportRecord> = Table::new("objects/imports/");
 /// The latest run of each Compose project, by the project's name.
-pub const COMPOSE_RUNS: Table<crate::controller::ComposeRun> = Table::new("objects/compose-runs/");
+pub const COMPOSE_RUNS: Table<crate::controller::runs::ComposeRun> = Table::new("objects/compose-runs/");
 /// The operation of the restore that began last: one row, [`LATEST`].
-pub const RESTORE_RUNS: Table<crate::controller::RestoreRun> = Table::new("objects/restore-runs/");
+pub const RESTORE_RUNS: Table<crate::controller::runs::RestoreRun> = Table::new("objects/restore-runs/");
 /// The inputs of open operations, by id, number of the item and number of the part.
-pub const INPUTS: Table<crate::controller::InputPart> = Table::new("objects/operation-inputs/");
+pub const INPUTS: Table<crate::controller::runs::InputPart> = Table::new("objects/operation-inputs/");
 /// Operations on resources, by app and ID.
 pub const RESOURCE_OPERATIONS: Table<OperationRecord> = Table::new("objects/resource-operations/");
 /// The restore in place that a datastore has not finished, by the datastore's id.
-pub const DATASTORE_RESTORES: Table<crate::controller::DatastoreRestore> = Table::new("objects/datastore-restores/");
+pub const DATASTORE_RESTORES: Table<crate::controller::datastores::DatastoreRestore> =
+    Table::new("objects/datastore-restores/");
 /// Additional network access of apps, by app id. Hosts follow this table.
 pub const APP_NETWORKS: Table<types::network::AppNetwork> = Table::new("objects/app-networks/");
 /// Log sinks, by id. Hosts watch this table.

@@ -3,7 +3,7 @@
 use rpc::endpoint::Endpoint;
 use serde::{Deserialize, Serialize};
 
-use crate::controller::Invitation;
+use crate::controller::summaries::Invitation;
 use crate::keyring::Confidential;
 
 /// Create an invitation for one host.

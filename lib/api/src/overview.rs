@@ -36,7 +36,7 @@ pub struct ClusterStatus {
     pub trouble: BTreeMap<String, ProcessCondition>,
     /// The backups that fail or are old, and the datastores that cannot be restored; unknown without a quorum.
     #[serde(default)]
-    pub backups: Vec<crate::controller::BackupProblem>,
+    pub backups: Vec<crate::controller::scheduled_backups::BackupProblem>,
     /// All problems of the cluster, causes before their effects; absent if the controller predates conditions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Vec<types::condition::Condition>>,
@@ -201,7 +201,7 @@ fn client(run_dir: &Path) -> StoreClient {
 ///
 /// # Errors
 /// If the store does not respond.
-pub fn backups(run_dir: &Path) -> Result<Vec<crate::controller::BackupProblem>, StoreError> {
+pub fn backups(run_dir: &Path) -> Result<Vec<crate::controller::scheduled_backups::BackupProblem>, StoreError> {
     crate::backup_tables::problems(&client(run_dir))
 }
 

@@ -2,7 +2,10 @@
 
 use rpc::endpoint::{Endpoint, Lines, Raw};
 
-use crate::controller::{BuildEvent, CommitRange, FOR_KEY, NewBuild, NewPull, PullEvent};
+use crate::controller::FOR_KEY;
+use crate::controller::builds::{BuildEvent, NewBuild};
+use crate::controller::images::{NewPull, PullEvent};
+use crate::controller::previews::CommitRange;
 
 /// The service's name in the run directory.
 pub const SERVICE: &str = host_api::services::RECEIVER;

@@ -1,6 +1,7 @@
+use data_dir::inodes::Inodes;
+
 use super::*;
 use crate::core::disk_pressure::DiskSpace;
-use crate::core::inodes::Inodes;
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;

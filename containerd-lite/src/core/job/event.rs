@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use data_dir::stored::Record;
 use host_types::host::StopOrder;
 use host_types::job::{DownReason, JobState};
 use host_types::readiness::Answer;
 
 use super::Peer;
-use crate::stored::Record;
 
 /// An input to the job state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]

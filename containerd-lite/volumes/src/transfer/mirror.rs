@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::fs::File;
 
+use data_dir::tree;
 use nix::dir::Dir;
 use nix::fcntl::{AtFlags, OFlag, openat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstatat};
 
 use super::blocks::{Blocks, Hash};
 use super::{Listed, TransferError, Wire, failed};
-use data_dir::tree;
 
 /// The levels above a volume's files in the deepest case: the snapshots of a volume, one snapshot, and its tree.
 const LEVELS_ABOVE: usize = 3;

@@ -7,6 +7,8 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use data_dir::disk::{self, DiskError};
+use data_dir::tree;
 use host_types::{ApiError, HostId};
 use nix::dir::Dir;
 use nix::errno::Errno;
@@ -16,8 +18,6 @@ use nix::unistd::{linkat, mkfifoat, symlinkat};
 
 use super::{Hello, Op, Reply, TransferError, Wire, failed, mirror};
 use crate::limits::{MOVE_BLOCK_BYTES, MOVE_SYNCED_FILES_MAX};
-use data_dir::disk::{self, DiskError};
-use data_dir::tree;
 
 /// Receive trees into `dir` until the source closes the connection. `host` names this host in errors.
 pub fn receive(mut wire: Wire, dir: &Path, host: &HostId) -> Result<(), TransferError> {

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
+use data_dir::tree;
 use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
@@ -16,7 +17,6 @@ use super::blocks::{self, Blocks, Hash};
 use super::mirror::{self, Entries, Kind, Known, Mirror, Version};
 use super::{Attributes, Hello, Op, TransferError, Wire, failed};
 use crate::limits::{MOVE_BLOCK_BYTES, MOVE_BLOCKS_WANTED, MOVE_MEMORY_SHARE, MOVE_STEP_BYTES, MOVE_XATTR_BYTES_MAX};
-use data_dir::tree;
 
 /// The unit in which runs of zeros become holes.
 const PAGE: [u8; 4096] = [0; 4096];

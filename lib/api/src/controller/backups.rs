@@ -12,7 +12,7 @@ use types::route::Route;
 use types::sink::Sink;
 use types::{AppId, ProcessType, ReleaseId, TaskName};
 
-use super::NewTask;
+use super::bodies::NewTask;
 use crate::objects::TokenRecord;
 
 /// The record of a backup. The cluster does not store the file itself.
@@ -134,10 +134,10 @@ pub enum BackupObject {
         /// The app's id.
         app: AppId,
         /// The repository.
-        repository: Box<super::Repository>,
+        repository: Box<super::builds::Repository>,
     },
     /// The registries of an app or of the cluster.
-    Registries(super::RegistryRecord),
+    Registries(super::images::RegistryRecord),
     /// The retention of logs, if it was changed.
     LogRetention(crate::logs::LogRetention),
     /// The routers' timeouts of client connections.
@@ -145,7 +145,7 @@ pub enum BackupObject {
     /// The OpenID Connect settings.
     Oidc(Box<crate::dashboard::OidcRecord>),
     /// An app's connection to a git repository, with its progress.
-    Connection(Box<super::ConnectionRecord>, Box<super::ConnectionState>),
+    Connection(Box<super::connections::ConnectionRecord>, Box<super::connections::ConnectionState>),
     /// A log sink.
     Sink(Sink),
     /// An alert destination.

@@ -13,7 +13,7 @@ use types::retention::Retention;
 use types::rollout::{RolloutChange, WhenBusy};
 use types::{AppId, AppName, Digest, HostId, JobId, ProcessType, ReleaseId, TaskName, VolumeName};
 
-use super::or_null;
+use super::null::or_null;
 
 /// A request to create or update an app.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -512,7 +512,7 @@ pub struct NewJob {
     pub platform: PlatformAccess,
     /// Run a step of a Dockerfile instead of a release or artifacts. It needs the role `cluster-admin`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub step: Option<super::NewStep>,
+    pub step: Option<super::builds::NewStep>,
     /// Flynn's profiles of host privileges. Not supported.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "or_null")]
     pub profiles: Vec<String>,

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use types::app::Strategy;
 use types::{ProcessType, ReleaseId};
 
-use super::{NewRelease, or_null};
+use super::bodies::NewRelease;
+use super::null::or_null;
 
 /// One difference between two releases.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

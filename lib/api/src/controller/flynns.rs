@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use types::app::{App, Artifact, Map, Release};
 use types::{AppId, ProcessType, ReleaseId};
 
-use super::{ScaleRequest, or_null};
+use super::bodies::ScaleRequest;
+use super::null::or_null;
 
 /// A formation with its app, release and artifacts. In a stream, an empty object marks the end of the initial list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

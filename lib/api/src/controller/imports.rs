@@ -111,7 +111,7 @@ pub struct ImportRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportRun {
     /// Its caller.
-    pub author: super::Author,
+    pub author: super::runs::Author,
     /// The id of the input: the request, and the ids of its artifacts.
     pub input: String,
     /// Whether a controller has begun to create the objects.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use types::preview::{Preview, PreviewSettings};
 use types::{AppId, AppName, ReleaseId};
 
-use super::{Content, HowToDeploy};
+use super::bodies::HowToDeploy;
+use super::builds::Content;
 use crate::keyring::Confidential;
 
 /// An app's previews and their settings.

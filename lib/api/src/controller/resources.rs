@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use types::app::Map;
 use types::{AppId, HostId};
 
-use super::or_null;
+use super::null::or_null;
 
 /// A provider to register.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use types::route::{Policy, Route};
 
-use super::or_null;
+use super::null::or_null;
 use crate::keyring::Confidential;
 
 /// A request to create or update a route.

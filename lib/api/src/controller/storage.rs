@@ -4,8 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use types::{HostId, VolumeName};
 
-use super::{VolumeMove, or_null};
+use super::null::or_null;
 use crate::host::{Snapshot, Volume};
+use host_api::objects::VolumeMove;
 
 /// An app's volumes and snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -9,7 +9,7 @@ use types::route::Route;
 use types::sink::Sink;
 use types::trash::TrashKind;
 
-use super::or_null;
+use super::null::or_null;
 use crate::certificates::CertificateRecord;
 
 /// A request to undelete an app, a resource or a volume.
