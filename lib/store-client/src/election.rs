@@ -26,13 +26,14 @@ pub struct Election {
     /// The time after which a leader that has died is replaced.
     ttl: Duration,
     is_unique: bool,
+    must_resign: bool,
 }
 
 impl Election {
     /// An election for `key`, whose value names the leader.
     #[must_use]
     pub fn new(store: &StoreClient, key: String, candidate: Vec<u8>, ttl: Duration) -> Election {
-        Election { store: store.clone(), key, candidate, ttl, is_unique: false }
+        Election { store: store.clone(), key, candidate, ttl, is_unique: false, must_resign: false }
     }
 
     /// Declare that this candidate never runs twice at once. A key with its value was then left by an earlier run, and is taken
@@ -40,6 +41,12 @@ impl Election {
     #[must_use]
     pub fn unique(self) -> Election {
         Election { is_unique: true, ..self }
+    }
+
+    /// Keep the key after a term's end until [`Term::resign`], so that the leader can clean up before the next one begins.
+    #[must_use]
+    pub fn until_resigned(self) -> Election {
+        Election { must_resign: true, ..self }
     }
 
     /// Lead, unless another candidate does. The term ends at the latest with `shutdown`.
@@ -52,9 +59,11 @@ impl Election {
             return Ok(None);
         }
         let end = Shutdown::new();
-        let term = self.begin(holder.map_or(0, |record| record.revision), &end, shutdown);
+        let release = if self.must_resign { Shutdown::new() } else { end.clone() };
+        let term = self.begin(holder.map_or(0, |record| record.revision), (&end, &release), shutdown);
         if !matches!(term, Ok(Some(_))) {
             // This frees the key if a response was lost after the write.
+            release.ask();
             end.ask();
         }
         term
@@ -81,13 +90,18 @@ impl Election {
     }
 
     /// Write the key if it is still at revision `seen`.
-    fn begin(&self, seen: u64, end: &Shutdown, shutdown: &Shutdown) -> Result<Option<Term>, StoreError> {
+    fn begin(
+        &self,
+        seen: u64,
+        (end, release): (&Shutdown, &Shutdown),
+        shutdown: &Shutdown,
+    ) -> Result<Option<Term>, StoreError> {
         let expired = end.clone();
         let on_expiry = move |_| {
             expired.ask();
             Ok(())
         };
-        let lease = LeaseKeeper::start(&self.store, self.ttl, end, on_expiry)?.id();
+        let lease = LeaseKeeper::start(&self.store, self.ttl, release, on_expiry)?.id();
         let txn = Txn::new().if_unchanged(&self.key, seen).put_leased(&self.key, self.candidate.clone(), Some(lease));
         let taken = self.store.txn(txn, Repeat::Harmless)?;
         if !taken.succeeded {
@@ -108,7 +122,12 @@ impl Election {
             end.ask();
         })
         .map_err(no_thread)?;
-        Ok(Some(Term { store: StoreClient { fence: Some(fence.clone()), ..self.store.clone() }, fence, lease }))
+        Ok(Some(Term {
+            store: StoreClient { fence: Some(fence.clone()), ..self.store.clone() },
+            fence,
+            lease,
+            release: release.clone(),
+        }))
     }
 }
 
@@ -170,6 +189,8 @@ pub struct Term {
     store: StoreClient,
     fence: Fence,
     lease: LeaseId,
+    /// Ends the renewal of the lease.
+    release: Shutdown,
 }
 
 impl Term {
@@ -206,6 +227,7 @@ impl Term {
     /// End the term, and return when the key is free.
     pub fn resign(&self) {
         self.fence.end.ask();
+        self.release.ask();
         let _ = self.store.clone().retry_timeout(RESIGN_TIMEOUT).lease_revoke(self.lease);
     }
 }

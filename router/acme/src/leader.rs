@@ -31,6 +31,8 @@ pub(crate) struct Leader<'a> {
 /// Order certificates until `shutdown`, while ACME is enabled and this host is the leader.
 pub fn run(options: &Options, shutdown: &Shutdown) {
     let election = Election::new(&options.store, LEADER.key(&[OWN]), LEADER.encode(&options.host), LEASE_TTL);
+    // The next leader may set the same DNS record that this one is removing.
+    let election = election.until_resigned();
     loop {
         let mut pause = LEADER_CHECK_INTERVAL;
         let is_enabled = matches!(SETTINGS.get(&options.store, &[OWN]), Ok(Some(_)));
