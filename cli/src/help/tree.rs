@@ -63,6 +63,9 @@ fn dress_at(command: Command, path: &str, program: &'static Program) -> Command 
         Some(values) => argument.add(values),
         None => argument,
     });
+    // A script may add --yes to a printed command that has it.
+    command =
+        command.mut_args(|argument| if argument.get_id() == "yes" { argument.overrides_with("yes") } else { argument });
     let examples = examples::of(path, EXAMPLES_MAX);
     if examples.is_empty() { command } else { command.help_template(TEMPLATE).before_help(examples) }
 }

@@ -71,8 +71,10 @@ impl<'a> Server<'a> {
 
 /// The arguments of the undo command in an output.
 fn undo_in(output: &str) -> String {
-    let time = output.split_once(" rollback ").and_then(|(_, rest)| rest.split(' ').next());
-    format!("db rollback --yes {}", time.unwrap_or_else(|| panic!("no undo command in:\n{output}")))
+    let words = output.lines().find_map(|line| line.strip_prefix("undo: slipway ")?.split_once(" --app "));
+    let (_, words) =
+        words.and_then(|(words, _)| words.split_once(' ')).unwrap_or_else(|| panic!("no undo in:\n{output}"));
+    format!("db {words} --yes")
 }
 
 fn start(engine: &'static str) -> Cluster {

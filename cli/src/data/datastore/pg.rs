@@ -172,7 +172,8 @@ fn prepare_undo(chosen: &Chosen<'_>, latest_ms: u64) -> Result<String> {
         term::step("Creating a backup, so that this can be undone");
         chosen.tool(Tool::Backup)?;
     }
-    Ok(format!("undo: slipway pg restore --at {} {}", os::clock::wall(), chosen.target()))
+    let (ended, target) = (os::clock::wall(), chosen.target());
+    Ok(format!("undo: slipway pg restore --at {ended} {target} --yes"))
 }
 
 fn spec(chosen: &Chosen<'_>) -> Result<PostgresSpec> {

@@ -81,7 +81,7 @@ impl Chosen<'_> {
         let target = self.target();
         Ok(end_times(&created)
             .next()
-            .map(|ended| format!("undo: slipway {} restore --at {ended} {target}", self.command())))
+            .map(|ended| format!("undo: slipway {} restore --at {ended} {target} --yes", self.command())))
     }
 
     pub(super) fn rollback(&self, args: &Rollback) -> Result<()> {

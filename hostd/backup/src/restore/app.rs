@@ -234,7 +234,7 @@ fn roll_back(task: &Task<'_>, app: &App, id: &str, at_ms: u64) -> Result<()> {
         }
         task.step(&format!("Restoring datastore {} as of {}", wanted.name, time(reached_ms)))?;
         let undo = in_place(wanted.kind).replace("TIME", &time(undo_ms).to_string());
-        task.step(&format!("To undo that: {undo} --app {} --resource {id:.8}", app.name))?;
+        task.step(&format!("To undo that: {undo} --app {} --resource {id:.8} --yes", app.name))?;
         task.controller().call(
             &endpoints::DATASTORE_CHANGE,
             &path,
