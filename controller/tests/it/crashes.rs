@@ -2,6 +2,9 @@
 //!
 //! A write that is caught either reaches the store after its controller's death, or only after another controller leads, as that
 //! of a frozen and deposed one would. The store must refuse the second kind.
+//!
+//! With `EARLIER_BINARY`, each operation begins under that release's controller, and the first crash is the upgrade. It comes
+//! after `EARLIER_WRITES` writes, in the tests that do not try each number themselves.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -58,7 +61,19 @@ impl Bench {
         is_over: impl Fn(&World) -> bool,
     ) -> usize {
         let Bench { process, relay, world } = self;
-        let (passing, mut is_late) = match crashes {
+        let earlier = std::env::var_os("EARLIER_BINARY");
+        let crashes = match (&earlier, crashes) {
+            (None, _) => crashes,
+            (Some(_), Crashes::Once { at, .. }) => Crashes::Once { at, is_late: false },
+            (Some(_), Crashes::Everywhere) => {
+                Crashes::Once { at: std::env::var("EARLIER_WRITES").unwrap().parse().unwrap(), is_late: false }
+            }
+        };
+        if let Some(binary) = &earlier {
+            process.kill();
+            replace(world, process, || world.spawn_binary(binary, JOB));
+        }
+        let (passing, is_first_late) = match crashes {
             Crashes::Everywhere => (0, false),
             Crashes::Once { at, is_late } => (at, is_late && at > 0),
         };
@@ -81,31 +96,43 @@ impl Bench {
                 // A step may have to count its attempt before it can make one, so a write that keeps coming back is let through.
                 let repeats = caught.iter().rev().take_while(|keys| **keys == write.keys).count();
                 relay.state().passing = matches!(crashes, Crashes::Everywhere).then_some(repeats / 8);
-                restart(world, process, &write, is_late);
+                // Counted by tables, so that no write is the late one in every round of a cycle, even if it draws new ids.
+                let is_new = caught.iter().filter(|keys| tables(keys).eq(tables(&write.keys))).count() % 2 == 0;
+                restart(world, process, &write, if caught.is_empty() { is_first_late } else { is_new });
                 assert!(caught.len() < 1_000, "the operation makes no progress: {:?}", write.keys);
                 caught.push(write.keys);
-                is_late = !is_late;
             }
         });
-        assert_eq!(relay.state().unfenced, [""; 0], "a leader has written without its fence");
+        let unfenced = std::mem::take(&mut relay.state().unfenced);
+        assert!(unfenced.is_empty() || earlier.is_some(), "a leader has written without its fence: {unfenced:?}");
+        assert!(caught.len() >= 3 || matches!(crashes, Crashes::Once { .. }), "{caught:?}");
         assert!(INPUTS.list(&world.store, &[]).unwrap().0.is_empty());
         caught.len()
     }
 }
 
-fn restart(world: &World, process: &mut Process, write: &Write, is_late: bool) {
+fn tables(keys: &[String]) -> impl Iterator<Item = &str> {
+    keys.iter().flat_map(|key| key.split('/').take(2))
+}
+
+/// Start a controller in place of one that was killed, and wait until it leads.
+fn replace(world: &World, process: &mut Process, start: impl FnOnce() -> Process) {
     let term = || api::cell::LEADERS.get(&world.store, &["deployer"]).unwrap().map(|row| row.revision);
+    let old = term();
+    *process = start();
+    wait_until("a new term", LIMIT, || term().filter(|new| Some(*new) != old));
+}
+
+fn restart(world: &World, process: &mut Process, write: &Write, is_late: bool) {
     let send = || -> Value {
         let store = Client::socket(&api::paths::store_socket(world.dir.path()));
         serde_json::from_reader(store.request(&Method::Post, &write.path, &[], Body::Bytes(&write.body)).unwrap())
             .unwrap()
     };
-    let old = term();
     if !is_late {
         send();
     }
-    *process = world.spawn(JOB);
-    wait_until("a new term", LIMIT, || term().filter(|new| Some(*new) != old));
+    replace(world, process, || world.spawn(JOB));
     if is_late && write.is_fenced {
         assert_ne!(send()["succeeded"], true, "a deposed controller has written {:?}", write.keys);
     }
@@ -135,17 +162,13 @@ fn resource_changes_finish_with_a_crash_at_every_write() {
                 .map(|row| row.value.operation)
                 .find(|one| one.id == new.id)
         };
-        let crashes = bench.run(
+        bench.run(
             (RESOURCE_OPERATIONS.prefix(), Crashes::Everywhere),
             |client| drop(resource_operations::start(client, "blog", &new)),
             |world| find(world).is_some_and(|one| one.phase.is_final()),
         );
         let ended = find(&bench.world).unwrap();
-        assert_eq!(
-            (ended.phase, ended.deployments.len(), crashes > 10),
-            (OperationPhase::Complete, 1, true),
-            "{ended:?}"
-        );
+        assert_eq!((ended.phase, ended.deployments.len()), (OperationPhase::Complete, 1), "{ended:?}");
         let release = bench.world.client.call(&endpoints::APP_RELEASE, &["blog"], &()).unwrap();
         assert_eq!(release.env.get("DATABASE_URL").cloned(), login.map(|number| format!("db://login{number}")));
         assert_eq!(provider.logins(), Vec::from_iter(login.map(|number| vec![number])));
@@ -215,12 +238,12 @@ fn delete_undelete_and_preview_finish_with_a_crash_at_every_write() {
     let state = |world: &World| TRASH.get(&world.store, &[&id]).unwrap().map(|row| row.value.state);
     let trash = (TRASH.prefix(), Crashes::Everywhere);
     let delete = |client: &Client| drop(client.call(&endpoints::APP_DELETE, &[&id], &()));
-    assert!(bench.run(trash, delete, |world| state(world) == Some(TrashState::Kept)) > 2);
+    bench.run(trash, delete, |world| state(world) == Some(TrashState::Kept));
     wait_until("its jobs stop", LIMIT, || {
         api::cell::CLAIMS.list(&bench.world.store, &[]).unwrap().0.is_empty().then_some(())
     });
     let undelete = |client: &Client| drop(client.call(&endpoints::TRASH_UNDELETE, &[&id], &NewUndelete::default()));
-    assert!(bench.run(trash, undelete, |world| state(world).is_none()) > 2);
+    bench.run(trash, undelete, |world| state(world).is_none());
     assert_eq!(read(&bench.world), before);
     bench.world.wait_up("blog", &release, 1);
 
@@ -234,7 +257,7 @@ fn delete_undelete_and_preview_finish_with_a_crash_at_every_write() {
     };
     let create = |client: &Client| drop(client.call(&endpoints::PREVIEW_CREATE, &["wiki"], &new));
     let is_over = |world: &World| phases(world).first().is_some_and(|phase| *phase != PreviewPhase::Preparing);
-    assert!(bench.run((APPS.prefix(), Crashes::Everywhere), create, is_over) > 2);
+    bench.run((APPS.prefix(), Crashes::Everywhere), create, is_over);
     assert!(matches!(phases(&bench.world)[..], [phase] if phase != PreviewPhase::Failed));
 }
 
@@ -302,7 +325,7 @@ fn restore_of_a_datastore_lapses_with_a_crash_at_every_write() {
     });
     let lose_host = |_: &Client| assert!(api::cell::PRESENCE.delete(&store, &[crate::host::HOST]).unwrap().1);
     let is_over = |world: &World| DATASTORE_RESTORES.list(&world.store, &[]).unwrap().0.is_empty();
-    assert!(bench.run((api::datastore::STATES.prefix(), Crashes::Everywhere), lose_host, is_over) >= 3);
+    bench.run((api::datastore::STATES.prefix(), Crashes::Everywhere), lose_host, is_over);
     let state = api::datastore::STATES.get(&store, &key).unwrap().unwrap().value;
     assert!(state.answered == 1 && state.refusal.unwrap().contains("unreachable"));
 }

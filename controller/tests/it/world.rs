@@ -93,6 +93,24 @@ impl World {
         Process { child }
     }
 
+    /// Start the controller of a `slipway` binary.
+    pub(crate) fn spawn_binary(&self, binary: &std::ffi::OsStr, job: &str) -> Process {
+        let mut command = std::process::Command::new(binary);
+        command.args([
+            "controller",
+            "--job",
+            job,
+            "--domain",
+            "example.org",
+            "--http-port",
+            "80",
+            "--https-port",
+            "8443",
+            "--run-dir",
+        ]);
+        Process { child: command.arg(self.dir.path()).stderr(std::process::Stdio::null()).spawn().unwrap() }
+    }
+
     /// Start a controller; its number is for [`World::stop`].
     pub(crate) fn controller(&mut self, job: &str) -> usize {
         let options = controller::Options {
