@@ -20,6 +20,9 @@ pub use self::step::{Caller, Disturbance, Engine, Move, Step};
 pub use self::world::World;
 use crate::say;
 
+/// The random moves of one kind from which a sequence takes the first that fits.
+const TRIES: usize = 8;
+
 /// A rule that holds after every step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
@@ -96,8 +99,10 @@ pub fn sequence(seed: u64, length: usize) -> Vec<Move> {
     let mut moves = Vec::new();
     while moves.len() < length {
         let kind = kinds[rng.index(kinds.len())];
-        let next = Move::random(kind, u32::try_from(moves.len()).unwrap() + 1, &mut rng);
-        if let Some(after) = state.expect(&next) {
+        // Several tries, or the steps that fit few states would hardly ever run.
+        let mark = u32::try_from(moves.len()).unwrap() + 1;
+        let mut tries = (0..TRIES).map(|_| Move::random(kind, mark, &mut rng));
+        if let Some((after, next)) = tries.find_map(|next| Some((state.expect(&next)?, next))) {
             state = after;
             moves.push(next);
         }
@@ -105,7 +110,8 @@ pub fn sequence(seed: u64, length: usize) -> Vec<Move> {
     moves
 }
 
-/// Run a sequence of `length` moves for each seed, on one cluster. A failure is shrunk with at most `replays` further sequences.
+/// Run a sequence of `length` moves for each seed, on one cluster. A failure is shrunk with at most `replays` further sequences,
+/// unless an earlier one has broken the same rule with the same kind of step.
 #[must_use]
 pub fn run(seeds: std::ops::Range<u64>, length: usize, replays: usize) -> Report {
     let mut world = World::start();
@@ -117,7 +123,12 @@ pub fn run(seeds: std::ops::Range<u64>, length: usize, replays: usize) -> Report
         report.commands += world.commands() - before;
         if let Some(failure) = failure {
             say(&failure.to_string());
+            let kind =
+                |one: &Failure| (one.violation.rule, one.moves.last().map(|last| std::mem::discriminant(&last.step)));
+            let replays =
+                if report.failures.iter().any(|(_, known)| kind(known) == kind(&failure)) { 0 } else { replays };
             report.failures.push((seed, shrink::shrink(failure, replays, |moves| world.play(moves).err())));
+            report.failures.last().filter(|_| replays > 0).inspect(|(_, shrunk)| say(&format!("shrunk: {shrunk}")));
         }
     }
     world.stop();
