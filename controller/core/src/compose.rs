@@ -32,4 +32,4 @@ pub use sharing::mounted;
 pub use state::{Cluster, Member, Settings, is_long_running};
 pub use steps::{down, plan};
 pub use target::{Target, may_complete};
-pub use undo::{remove_resources, stop_order};
+pub use undo::{remove_resources, restart, stop_order};

@@ -1,8 +1,10 @@
 //! The ways back: the order in which services stop, and the removal of managed resources that have replaced services.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+
+use types::ProcessType;
 
 use super::schedule::{Phase, Plan, ServicePlan, Step};
 use super::state::{Cluster, META_DEPENDS_ON, Member};
@@ -39,7 +41,19 @@ pub fn remove_resources<'a>(cluster: &Cluster, services: impl Iterator<Item = &'
                 false => (Phase::Prepare, Step::Detach(resource.id.clone())),
             });
         }
-        own
+        // The replaced services must not wait for others, which may be stuck.
+        ServicePlan { is_busy: own.is_busy && !own.steps.is_empty(), ..own }
     };
     Plan { services: cluster.members.iter().map(plan).collect() }
+}
+
+/// Change a plan so that the services of `counts` run their current release again, whatever the files say of them now.
+pub fn restart(plan: &mut Plan, cluster: &Cluster, counts: &BTreeMap<String, BTreeMap<ProcessType, u32>>) {
+    for own in &mut plan.services {
+        let service = &own.change.service;
+        let Some((counts, member)) = counts.get(service).zip(cluster.members.get(service)) else { continue };
+        own.after.clear();
+        own.steps.retain(|(_, step)| !matches!(step, Step::Image | Step::Deploy(_) | Step::Scale(_)));
+        own.steps.splice(0..0, (member.jobs() == 0).then(|| (Phase::Start, Step::Scale(counts.clone()))));
+    }
 }

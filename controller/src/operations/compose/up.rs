@@ -64,10 +64,7 @@ pub(super) fn step(
         Some(project) => project.clone(),
         None => memory.project.insert(inputs::get(controller, &up.input, 0)?).clone(),
     };
-    for (service, image) in up.replaced.iter().filter(|_| up.has_removed_resources) {
-        project.managed.remove(service);
-        project.services.entry(service.clone()).and_modify(|spec| spec.artifact = Some(image.clone()));
-    }
+    project.managed.retain(|service| !(up.has_removed_resources && up.replaced.contains_key(service)));
     Run { controller, call, project: &project, up, progress }.advance(&mut memory.busy)
 }
 
@@ -98,7 +95,8 @@ fn await_idle(
     progress: &mut Progress<'_>,
 ) -> Result<Option<Duration>, ApiError> {
     let busy = std::mem::take(&mut memory.busy);
-    let Some((service, app)) = busy.first() else { return Ok(None) };
+    // A cancellation ends the wait.
+    let Some((service, app)) = busy.first().filter(|_| progress.0.wait.is_some()) else { return Ok(None) };
     for (_, app) in &busy {
         if !observe::is_busy(controller, app)? {
             progress.go_on();
@@ -138,10 +136,14 @@ impl Run<'_, '_> {
     }
 
     fn plan(&self, cluster: &Cluster) -> Result<Plan, ApiError> {
-        match self.is_removing_resources() {
-            true => Ok(compose::remove_resources(cluster, self.up.replaced.keys())),
-            false => compose::plan(self.call.param(0), self.project, cluster),
+        if self.is_removing_resources() {
+            return Ok(compose::remove_resources(cluster, self.up.replaced.keys()));
         }
+        let mut plan = compose::plan(self.call.param(0), self.project, cluster)?;
+        if self.up.has_removed_resources {
+            compose::restart(&mut plan, cluster, &self.up.replaced);
+        }
+        Ok(plan)
     }
 
     fn advance(&mut self, busy: &mut Vec<(String, App)>) -> Result<Duration, ApiError> {
@@ -176,10 +178,9 @@ impl Run<'_, '_> {
     fn remember(&mut self, cluster: &Cluster, plan: &ServicePlan, step: &Step) -> bool {
         let service = &plan.change.service;
         let running = cluster.members.get(service).filter(|member| member.jobs() > 0 && member.database().is_none());
-        let image = running.and_then(|member| member.release.as_ref()?.artifacts.first());
-        let is_replaced = image
+        let is_replaced = running
             .filter(|_| plan.change.managed && self.progress.0.failure.is_none())
-            .is_some_and(|image| self.up.replaced.insert(service.clone(), image.clone()).is_none());
+            .is_some_and(|member| self.up.replaced.insert(service.clone(), member.counts.clone()).is_none());
         let hands_over = plan.steps.iter().any(|(phase, own)| *phase == Phase::Handover && own == step);
         is_replaced | (hands_over && !std::mem::replace(&mut self.up.has_handed_over, true))
     }
@@ -360,11 +361,17 @@ impl Run<'_, '_> {
             }
         }
         let services = Vec::from_iter(self.up.replaced.keys().map(String::as_str)).join(", ");
-        let undone = format!(
-            "--managed was undone: {services} runs its image again, with its data\n\
-             a service that keeps its database login in a volume needs the new login there"
-        );
-        self.progress.0.failure = self.progress.0.failure.take().map(|error| error.hint(undone));
+        let undone = |error: ApiError| {
+            let advice =
+                Vec::from_iter(error.advice().lines().filter(|line| !line.contains("the same command"))).join("\n");
+            let hint = format!(
+                "{advice}\n--managed was undone: {services} runs its image again, with its data\n\
+                 whatever was written to the managed database is in the trash: `slipway trash` lists it\n\
+                 a service that keeps its database login in a volume needs the new login there"
+            );
+            error.hint(hint.trim_start())
+        };
+        self.progress.0.failure = self.progress.0.failure.take().map(undone);
         Ok(self.progress.end())
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use types::access::Grant;
 use types::compose::{ComposeImageOrder, ComposePlan};
-use types::{ApiError, AppId, ArtifactId, ReleaseId};
+use types::{ApiError, AppId, ProcessType, ReleaseId};
 
 use crate::keyring::Confidential;
 
@@ -81,8 +81,8 @@ pub struct ComposeUp {
     pub errors: BTreeMap<String, ApiError>,
     /// Whether a service has stopped for another that takes over its volume.
     pub has_handed_over: bool,
-    /// The running services that managed resources replace, with their images. A failure brings them back.
-    pub replaced: BTreeMap<String, ArtifactId>,
+    /// The running services that managed resources replace, with their job counts. A failure brings them back.
+    pub replaced: BTreeMap<String, BTreeMap<ProcessType, u32>>,
     /// Whether those resources have been removed again.
     pub has_removed_resources: bool,
     /// The images that the client must supply. A run that needs any ends with this.
