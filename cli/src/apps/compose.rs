@@ -183,7 +183,7 @@ fn down(context: &Context, name: &str, flags: &Down) -> Result<()> {
         show::plan(&plan, term::note);
         confirm(&format!("deleting the apps of {name} with their releases, routes, databases and volumes"), name)?;
     }
-    show::down(context, &follower("down", name, &id).await_end(|_| call(false))?, false)
+    show::down(context, &follower("down", name, &id).await_end(|| call(false))?, false)
 }
 
 /// `slipway deploy compose.yaml`
@@ -274,6 +274,9 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
     show::services(context, name, &services)
 }
 
+/// The temporary errors after which a run is followed again. Each restart of a controller causes one.
+const REFUSALS_MAX: u32 = 10;
+
 enum Outcome {
     Images(BTreeMap<String, ComposeImageOrder>),
     Done(Vec<ComposeStatus>),
@@ -283,13 +286,10 @@ fn follow(controller: &Client, name: &str, request: &Request) -> Result<Outcome>
     let id = os::entropy::uuid();
     let follower = follower("up", name, &id);
     let controller = controller.clone().timeout(None);
-    let mut seen = 0_u64;
-    follower.await_end(|is_alive| {
+    let (mut seen, mut refusals) = (0_u64, 0);
+    follower.await_end(|| {
         let query = [("id", id.as_str()), ("seen", &seen.to_string())];
         for event in controller.lines(&endpoints::COMPOSE_UP, &[name], &query, &request.project)? {
-            if event.is_ok() {
-                is_alive();
-            }
             match event {
                 Ok(ComposeEvent::Progress { service, text }) if !text.is_empty() => {
                     seen += 1;
@@ -299,6 +299,14 @@ fn follow(controller: &Client, name: &str, request: &Request) -> Result<Outcome>
                 Ok(ComposeEvent::Done(services)) => return Ok(Outcome::Done(services)),
                 // A keep-alive, or an event of a newer version.
                 Ok(_) | Err(CallError::Decode { .. }) => {}
+                // A controller of 103bc085 begins again with each request, and may end each run with the same temporary error.
+                Err(CallError::Refused(error)) => {
+                    refusals += 1;
+                    return Err(CallError::Refused(ApiError {
+                        retryable: error.retryable && refusals < REFUSALS_MAX,
+                        ..error
+                    }));
+                }
                 Err(error) => return Err(error),
             }
         }

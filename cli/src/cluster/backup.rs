@@ -253,8 +253,7 @@ fn restore_into(context: &Context, file: &File, index: &BackupIndex) -> Result<V
     term::step("Restoring");
     let follower = Follower::new("the restore continues; the same command waits for its end".to_owned());
     let (patient, staged) = (controller.timeout(None), index.objects.len().to_string());
-    let ended =
-        follower.await_end(|_| patient.call_query(&endpoints::RESTORE_END, &id, &[("staged", &staged)], &()))?;
+    let ended = follower.await_end(|| patient.call_query(&endpoints::RESTORE_END, &id, &[("staged", &staged)], &()))?;
     warnings.extend(ended.warnings.into_iter().inspect(|warning| term::note(warning)));
     let (old, new) = (&index.head.domain, context.front()?.domain);
     if *old != new {

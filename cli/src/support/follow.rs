@@ -43,25 +43,27 @@ impl Follower {
     }
 
     /// Read the work's state, and repeat that while the controller is away.
-    pub(crate) fn read<T>(&self, mut call: impl FnMut() -> Result<T, CallError>) -> Result<T> {
-        self.repeat(|error| !error.retryable && error.code.status() < 500, |_| call())
+    pub(crate) fn read<T>(&self, call: impl FnMut() -> Result<T, CallError>) -> Result<T> {
+        self.repeat(|error| !error.retryable && error.code.status() < 500, call)
     }
 
-    /// Make a call that lasts until the work ends, and repeat it while the controller is away. The call reports each sign of life to
-    /// its argument, so that outages do not add up.
-    pub(crate) fn await_end<T>(&self, call: impl FnMut(&mut dyn FnMut()) -> Result<T, CallError>) -> Result<T> {
+    /// Make a call that lasts until the work ends, and repeat it while the controller is away.
+    pub(crate) fn await_end<T>(&self, call: impl FnMut() -> Result<T, CallError>) -> Result<T> {
         self.repeat(|error| !error.retryable, call)
     }
 
     fn repeat<T>(
         &self,
         is_final: fn(&types::ApiError) -> bool,
-        mut call: impl FnMut(&mut dyn FnMut()) -> Result<T, CallError>,
+        mut call: impl FnMut() -> Result<T, CallError>,
     ) -> Result<T> {
         let mut failing_since = None;
         loop {
-            let outcome = call(&mut || failing_since = None);
+            let start = os::clock::now();
+            let outcome = call();
             let now = os::clock::now();
+            // A call that has lasted was served, so outages do not add up.
+            failing_since.take_if(|_| now.since(start) > OUTAGE_MAX * 3 / 4);
             match outcome {
                 Ok(state) => return Ok(state),
                 Err(CallError::Refused(error)) if is_final(&error) => return Err(error.into()),

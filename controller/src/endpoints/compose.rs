@@ -26,6 +26,12 @@ use crate::records::{inputs, routes};
 
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
+/// The earlier requests that a record remembers.
+const EARLIER_MAX: usize = 16;
+
+/// The longest wait of a `down` without an id. A client of 103bc085 gives up after a minute.
+const PLAIN_WAIT_MAX: Duration = Duration::from_secs(45);
+
 /// The wait for a job's exit beyond its grace period. It covers the draining of its requests.
 const EXIT_MARGIN_MS: u64 = 60_000;
 
@@ -63,7 +69,7 @@ pub(crate) fn up(
             sent_at = os::clock::now();
         }
         seen = run.lines;
-        Ok(())
+        Ok(true)
     };
     match id.map(|id| await_end(controller, call, &id, report)).transpose()? {
         Some(ComposeWork::Up(up)) if !up.images.is_empty() => out.send(&ComposeEvent::Images(up.images)),
@@ -71,36 +77,47 @@ pub(crate) fn up(
     }
 }
 
-/// The id of the run that an earlier copy of this request has started.
+/// The id of the request, if an earlier copy of it has reached the project.
 fn repeated(controller: &Controller, call: &Call) -> Result<Option<String>, ApiError> {
     let run = COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.map(|row| row.value);
-    Ok(run
-        .filter(|run| Some(run.id.as_str()) == call.query("id") && run.author == inputs::author(call))
-        .map(|run| run.id))
+    let Some((run, id)) = run.zip(call.query("id")) else { return Ok(None) };
+    if run.id != id && run.earlier.iter().all(|(known, _)| known != id) {
+        return Ok(None);
+    }
+    if run.author != inputs::author(call) {
+        check::role(call, &observe::cluster(controller, call.param(0), None)?, Role::AppDeploy)?;
+    }
+    Ok(Some(id.to_owned()))
 }
 
 /// Returns the id of the run to follow, unless there is nothing to do.
 fn begin_up(controller: &Controller, call: &Call, project: &ComposeProject) -> Result<Option<String>, ApiError> {
+    let id = new_id(call.query("id").unwrap_or_default())?;
     let plan = check::plan(controller, call, project)?;
-    match COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.filter(|row| row.value.ended_ms.is_none()) {
+    let input = match COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.filter(|row| row.value.ended_ms.is_none())
+    {
         None if matches!(plan.next(&[].into()), Next::Done) => return Ok(None),
-        Some(Row { value: ComposeRun { id, work: ComposeWork::Up(up), failure: None, .. }, .. })
+        Some(Row { value: ComposeRun { work: ComposeWork::Up(up), failure: None, .. }, .. })
             if inputs::get(controller, &up.input, 0).as_ref() == Ok(project) =>
         {
-            return Ok(Some(id));
+            up.input
         }
-        _ => {}
-    }
-    let input = inputs::new_id();
-    inputs::put(controller, &input, 0, project)?;
-    begin(controller, call, &ComposeWork::Up(Box::new(ComposeUp { input, ..ComposeUp::default() }))).map(Some)
+        _ => {
+            let input = inputs::new_id();
+            inputs::put(controller, &input, 0, project)?;
+            input
+        }
+    };
+    begin(controller, call, &id, &ComposeWork::Up(Box::new(ComposeUp { input, ..ComposeUp::default() })))?;
+    Ok(Some(id))
 }
 
-/// Write the record of a run in place of the project's previous one. Returns its id.
-fn begin(controller: &Controller, call: &Call, work: &ComposeWork) -> Result<String, ApiError> {
-    let id = new_id(call.query("id").unwrap_or_default())?;
+/// The record that follows `old`. A request with the input of the latest run joins that; any other replaces it.
+fn successor(call: &Call, id: &str, work: &ComposeWork, old: Option<&ComposeRun>) -> ComposeRun {
     let mut run = ComposeRun {
-        id: id.clone(),
+        id: id.to_owned(),
+        earlier: Vec::new(),
+        written_ms: 0,
         author: inputs::author(call),
         work: work.clone(),
         log: Vec::new(),
@@ -109,37 +126,53 @@ fn begin(controller: &Controller, call: &Call, work: &ComposeWork) -> Result<Str
         failure: None,
         ended_ms: None,
     };
+    let Some(old) = old else { return run };
+    let mut is_same = false;
+    if let (ComposeWork::Up(before), ComposeWork::Up(new)) = (&old.work, &mut run.work) {
+        is_same = before.input == new.input;
+        // The services that an unfinished run was replacing come back if this one fails.
+        new.replaced.extend(before.replaced.clone().into_iter().filter(|_| old.ended_ms.is_none()));
+    }
+    let earlier = old.earlier.iter().cloned().chain([(old.id.clone(), true)]).map(|(id, same)| (id, same && is_same));
+    let earlier = earlier.skip((old.earlier.len() + 1).saturating_sub(EARLIER_MAX)).collect();
+    ComposeRun { id: id.to_owned(), earlier, ..if is_same { old.clone() } else { run } }
+}
+
+/// Write the record of a run in place of the project's previous one.
+fn begin(controller: &Controller, call: &Call, id: &str, work: &ComposeWork) -> Result<(), ApiError> {
     for _ in 0..COMMIT_TRIES_MAX {
-        let earlier = COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?;
-        let open = earlier.as_ref().map(|row| &row.value).filter(|run| run.ended_ms.is_none());
-        if let (Some(ComposeWork::Up(old)), ComposeWork::Up(new)) = (open.map(|run| &run.work), &mut run.work) {
-            // The services that the previous run was replacing come back if this one fails.
-            new.replaced.clone_from(&old.replaced);
-        }
-        if open.is_some_and(|open| open.id == id) || operation::put(controller, call.param(0), earlier.as_ref(), &run)?
+        let row = COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?;
+        let old = row.as_ref().map(|row| &row.value);
+        if old.is_some_and(|old| old.id == id)
+            || operation::put(controller, call.param(0), row.as_ref(), &successor(call, id, work, old))?
         {
-            return Ok(id);
+            return Ok(());
         }
     }
     Err(ApiError::retryable(Code::Conflict, "other runs of the project kept starting").hint("try again"))
 }
 
-/// Pass each state of a run to `report`, until it has ended.
+/// Require the role of `down`, which is that for every app of a project, for cancelling its run.
+pub(super) fn check_cancel(controller: &Controller, call: &Call, project: &str) -> Result<(), ApiError> {
+    check::role(&call.with_params(&[project]), &observe::cluster(controller, project, None)?, Role::AppAdmin)
+}
+
+/// Pass each state of a run to `report`, until it has ended or `report` returns false.
 fn await_end(
     controller: &Controller,
     call: &Call,
     id: &str,
-    mut report: impl FnMut(&ComposeRun) -> Result<(), ApiError>,
+    mut report: impl FnMut(&ComposeRun) -> Result<bool, ApiError>,
 ) -> Result<ComposeWork, ApiError> {
     follow::until(controller, || {
         let run = COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.map(|row| row.value);
-        let Some(run) = run.filter(|run| run.id == id) else {
+        let Some(run) = run.filter(|run| run.id == id || run.earlier.contains(&(id.to_owned(), true))) else {
             let text = format!("another `compose` command has taken over project {}", call.param(0));
             return Err(ApiError::new(Code::Conflict, text).hint("`slipway compose ps` shows the result"));
         };
-        report(&run)?;
+        let is_over = !report(&run)? || run.ended_ms.is_some();
         let outcome = run.failure.map_or(Ok(run.work), |error| Err(ApiError { retryable: false, ..error }));
-        run.ended_ms.map(|_| outcome).transpose()
+        is_over.then_some(outcome).transpose()
     })
 }
 
@@ -152,11 +185,22 @@ pub(crate) fn down(controller: &Controller, call: &Call) -> Result<ComposePlan, 
             if call.flag("dry_run") {
                 return Ok(down.plan);
             }
-            begin(controller, call, &ComposeWork::Down(down))?
+            let id = new_id(call.query("id").unwrap_or_default())?;
+            begin(controller, call, &id, &ComposeWork::Down(down))?;
+            id
         }
     };
-    match await_end(controller, call, &id, |_| Ok(()))? {
-        ComposeWork::Down(down) => Ok(down.plan),
+    let start = os::clock::now();
+    match await_end(controller, call, &id, |_| {
+        Ok(call.query("id").is_some() || os::clock::now().since(start) < PLAIN_WAIT_MAX)
+    })? {
+        ComposeWork::Down(mut down) => {
+            let is_left = |service: &String| down.groups.iter().any(|group| group.contains_key(service));
+            for change in down.plan.services.iter_mut().filter(|change| is_left(&change.service)) {
+                change.notes.push("this is still in progress".to_owned());
+            }
+            Ok(down.plan)
+        }
         ComposeWork::Up(_) => Err(ApiError::invalid("id", "belongs to a deployment of the project")),
     }
 }

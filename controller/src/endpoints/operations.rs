@@ -32,6 +32,9 @@ fn cancel(controller: &Controller, call: &Call) -> Result<Operation, ApiError> {
             let text = format!("operation {:.8} can no longer be cancelled: {}", operation.id, operation.summary);
             return Err(ApiError::new(Code::Conflict, text).hint("it ends by itself"));
         }
+        if let Some(project) = app.meta.get(types::compose::META_PROJECT).filter(|_| operation.kind == "compose") {
+            super::compose::check_cancel(controller, call, project)?;
+        }
         let error = ApiError::new(Code::Conflict, format!("the operation was cancelled by {}", call.by().name));
         let change = operations::cancel(controller, &app, operation, error)?;
         Ok((

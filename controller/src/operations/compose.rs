@@ -18,16 +18,19 @@ use api::objects::COMPOSE_RUNS;
 use os::clock::WallTime;
 use store_client::table::{Row, Table};
 use store_client::{Repeat, Txn};
-use types::ApiError;
 use types::app::App;
 use types::compose::META_PROJECT;
 use types::operation::Operation as Listed;
+use types::{ApiError, Code};
 
 use self::progress::Progress;
 use super::runner::{Open, Operation, Retries, State};
 use crate::records::change::Change;
 use crate::records::inputs;
 use crate::records::state::Controller;
+
+/// The time beyond its deadline after which a run that no leader has continued is given up. It is generous, as clocks may differ.
+const SILENCE_MS_MAX: u64 = 3_600_000;
 
 #[derive(Default)]
 pub(super) struct Compose {
@@ -45,8 +48,9 @@ pub(crate) fn put(
     run: &ComposeRun,
 ) -> Result<bool, ApiError> {
     let mut txn = Txn::new().if_unchanged(&COMPOSE_RUNS.key(&[project]), earlier.map_or(0, |row| row.revision));
-    if let Some(ComposeRun { id, work: ComposeWork::Up(up), .. }) = earlier.map(|row| &row.value)
-        && (*id != run.id || run.ended_ms.is_some())
+    let run = &ComposeRun { written_ms: os::clock::wall().unix_millis(), ..run.clone() };
+    if let Some(ComposeRun { work: ComposeWork::Up(up), .. }) = earlier.map(|row| &row.value)
+        && (run.ended_ms.is_some() || !matches!(&run.work, ComposeWork::Up(new) if new.input == up.input))
     {
         txn = inputs::delete(txn, &up.input);
     }
@@ -73,6 +77,13 @@ impl Operation for Compose {
         }
         let call = inputs::call(&row.value.author, &[&row.id])?;
         let mut run = row.value.clone();
+        // A controller of an earlier release may have led meanwhile, and users have moved on.
+        let due_ms = run.wait.as_ref().map_or(run.written_ms, |(_, deadline_ms)| *deadline_ms);
+        if os::clock::wall().unix_millis() > due_ms + SILENCE_MS_MAX {
+            run.failure = Some(ApiError::new(Code::Conflict, "the run has lapsed").hint("run the command again"));
+            Progress(&mut run).end();
+            return put(controller, &row.id, Some(row), &run).map(|_| Duration::ZERO);
+        }
         let mut work = run.work.clone();
         let mut progress = Progress(&mut run);
         let outcome = match &mut work {

@@ -291,9 +291,32 @@ fn a_cancelled_run_deploys_no_further_service_and_stores_no_secret() {
     let inputs = || world.store.list(api::objects::INPUTS.prefix()).unwrap().records;
     assert!(inputs().len() > 1 && inputs().iter().all(|row| !String::from_utf8_lossy(&row.value).contains("s3cret")));
     let id = world.client.call(&endpoints::OPERATIONS, &["shop-web"], &()).unwrap().remove(0).id;
+    let limited = outside(world.dir.path(), &token(&world, "limited", Role::AppAdmin, &["shop-web"]));
+    assert_eq!(refusal(limited.call(&endpoints::OPERATION_CANCEL, &["shop-web", &id], &())).fault(), Fault::NameTaken);
     world.client.call(&endpoints::OPERATION_CANCEL, &["shop-web", &id[..8]], &()).unwrap();
     assert!(refusal(events.last().unwrap()).message.contains("cancelled by root"));
     assert!(inputs().is_empty() && world.client.call(&endpoints::APP, &["shop-web"], &()).unwrap().release.is_none());
+}
+
+#[test]
+fn a_run_that_was_replaced_or_abandoned_does_not_come_back() {
+    let world = World::new();
+    let project = mounting(&image(&world), &[("db", &[])]);
+    up(&world.client, "shop", &project).unwrap();
+    let id = os::entropy::uuid();
+    let down = || world.client.call_query(&endpoints::COMPOSE_DOWN, &["shop"], &[("id", &id)], &());
+    down().unwrap();
+    let runs = &api::objects::COMPOSE_RUNS;
+    let mut abandoned = runs.get(&world.store, &["shop"]).unwrap().unwrap().value;
+    up(&world.client, "shop", &project).unwrap();
+    assert!(refusal(down()).message.contains("has taken over"));
+
+    let api::controller::ComposeWork::Down(work) = &mut abandoned.work else { panic!("{abandoned:?}") };
+    work.groups.push([("db".to_owned(), world.app_id("shop-db"))].into());
+    (abandoned.ended_ms, abandoned.written_ms) = (None, 1);
+    runs.put(&world.store, &["shop"], &abandoned, None).unwrap();
+    assert!(refusal(down()).message.contains("lapsed"));
+    assert_unchanged(&world, "shop", &project);
 }
 
 #[test]

@@ -31,6 +31,10 @@ pub struct InputPart(pub Confidential);
 pub struct ComposeRun {
     /// The id of the operation.
     pub id: String,
+    /// The ids of the latest requests before it, each with whether that was for the same run. Their clients may come back.
+    pub earlier: Vec<(String, bool)>,
+    /// The time of the record's last change, in Unix milliseconds.
+    pub written_ms: u64,
     /// Its caller.
     pub author: Author,
     /// The outstanding work.
