@@ -107,12 +107,13 @@ pub(super) fn within_reserve(
     run: impl FnOnce(&Dir, &mut Watch<'_>) -> Result<(), CopyError>,
 ) -> io::Result<()> {
     let mut full = None;
-    let outcome = run(&tree::open(target).map_err(io::Error::other)?, &mut |_| {
+    let outcome = run(&tree::open(target).map_err(io::Error::other)?, &mut |copied| {
         full = disk::check_tenant_reserve(target).err();
-        full.is_none()
+        full.is_none() && copied.entries <= data_dir::limits::LAYER_LOOKUPS_MAX
     });
     match (outcome, full) {
         (_, Some(full)) => Err(io::Error::new(io::ErrorKind::StorageFull, full)),
+        (Err(CopyError::GivenUp), None) => Err(io::Error::other("the image has too many files")),
         (Err(CopyError::Make { name, source }), _) => Err(io::Error::new(source.kind(), format!("{name}: {source}"))),
         (outcome, _) => outcome.map_err(|error| io::Error::other(os::text::chain(&error))),
     }
