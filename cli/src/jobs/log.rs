@@ -58,6 +58,7 @@ impl Log {
 }
 
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Logs {
     #[command(subcommand)]
     verb: Option<Verb>,

@@ -61,6 +61,9 @@ pub(crate) fn mysql(context: &Context, args: Mysql) -> Result<ExitCode> {
             return chosen.client(&logged_in("mariadb --defaults-file=/tmp/login.cnf --database=app"), passed);
         }
         MysqlVerb::Dump(passed) => return chosen.dump_with(&logged_in(DUMP), passed),
+        MysqlVerb::Restore { load, passed } if load.is_from_backup() && !passed.args.is_empty() => {
+            Err(crate::support::failure::invalid("the client's arguments apply to a dump, not to a backup").into())
+        }
         MysqlVerb::Restore { load, passed } => {
             return chosen.load_with(&logged_in(include_str!("mysql/restore.sh")), &load, passed);
         }

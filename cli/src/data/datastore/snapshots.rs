@@ -46,6 +46,12 @@ pub(super) struct Load {
     consent: Consent,
 }
 
+impl Load {
+    pub(super) fn is_from_backup(&self) -> bool {
+        self.at.is_some() || self.from_backup
+    }
+}
+
 /// The end times in a list of backups.
 fn end_times(backups: &Rows) -> impl Iterator<Item = WallTime> {
     backups.rows.iter().filter_map(|row| WallTime::parse(row.first()?))
@@ -90,7 +96,7 @@ impl Chosen<'_> {
             bail!(
                 Fault::Validation
                     .error(format!("{time} is in the future"))
-                    .hint("--from-backup alone uses the latest backup")
+                    .hint(format!("`slipway {} restore --from-backup` uses the latest backup", self.command()))
             );
         }
         self.reaches(time)?;
@@ -115,7 +121,7 @@ impl Chosen<'_> {
 
     /// Run a client script that loads a dump from standard input, after a backup; or return to a backup.
     pub(super) fn load_with(&self, script: &str, load: &Load, passed: Passed) -> Result<ExitCode> {
-        if load.at.is_some() || load.from_backup {
+        if load.is_from_backup() {
             let args = Rollback { time: load.at.clone(), yes: load.consent.yes, undo: load.undo };
             return self.rollback(&args).map(|()| ExitCode::SUCCESS);
         }
