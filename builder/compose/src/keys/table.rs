@@ -220,7 +220,7 @@ const HEALTHCHECK: &[Key] = &[
     Key("disable", Flag, Honoured),
     Key("interval", Text, Honoured),
     Key("retries", Number, Honoured),
-    Key("start_interval", Text, Honoured),
+    Key("start_interval", Text, Ignored("the platform chooses the interval while a job starts")),
     Key("start_period", Text, Honoured),
     Key("test", TEXT_OR_TEXTS, Honoured),
     Key("timeout", Text, Honoured),
