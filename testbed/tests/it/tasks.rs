@@ -54,8 +54,12 @@ fn tasks_run_in_parts_on_all_hosts() {
     // A check that is a program, and a port of the host.
     let check = ["port", "set", "web", "8080", "--host-port", "15432", "--check", "exec:test -e server.py"];
     let _ = app.slipway_here(&check[..]).ok();
-    let jobs = second.json(&["ps", "--app", "shop"]);
-    let job = jobs.as_array().unwrap().iter().find(|job| job["state"] == "up" && job["type"] == "web").unwrap();
+    // The previous job has no host port, and may be listed as up for a moment after its last request.
+    let job = testkit::wait_until("one web job", SOON, || {
+        let jobs = second.json(&["ps", "--app", "shop"]);
+        let up = Vec::from_iter(jobs.as_array()?.iter().filter(|job| job["state"] == "up" && job["type"] == "web"));
+        (up.len() == 1).then(|| up[0].clone())
+    });
     let (at, other) = if job["host_id"] == "host1" { (first, second) } else { (second, first) };
     for from in [at, other] {
         let mut stream = from.net.connect(SocketAddr::from((at.net.address(), 15_432)), SOON).unwrap();
