@@ -16,12 +16,13 @@ use std::fmt;
 use stdx::Rng;
 
 pub use self::state::State;
+use self::step::NAMES;
 pub use self::step::{Caller, Disturbance, Engine, Move, Step};
 pub use self::world::World;
 use crate::say;
 
-/// The random moves of one kind from which a sequence takes the first that fits.
-const TRIES: usize = 8;
+/// The least number of moves between two backups.
+const BACKUP_GAP: usize = 10;
 
 /// A rule that holds after every step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,23 +89,29 @@ impl fmt::Display for Report {
     }
 }
 
-/// The sequence of a seed. Each seed leaves out some kinds of step, so that the others meet more often, and so that a
-/// frequent fault does not hide all rare ones.
+/// The sequence of a seed. It has a few of the features, so that those meet often, and so that a frequent fault does not hide all
+/// rare ones. Like a user, it stays with one app for a while.
 #[must_use]
 pub fn sequence(seed: u64, length: usize) -> Vec<Move> {
     let mut rng = Rng::new(seed);
-    let one_in = 2 + rng.below(3);
-    let kinds = Vec::from_iter((0..Step::KINDS).filter(|kind| *kind < Step::BASIC_KINDS || rng.chance(1, one_in)));
-    let mut state = State::default();
-    let mut moves = Vec::new();
+    let one_in = 3 + rng.below(3);
+    let features = Vec::from_iter((0..Step::FEATURES).filter(|feature| *feature == 0 || rng.chance(1, one_in)));
+    let (mut state, mut app) = (State::default(), NAMES[0]);
+    let mut moves: Vec<Move> = Vec::new();
     while moves.len() < length {
-        let kind = kinds[rng.index(kinds.len())];
-        // Several tries, or the steps that fit few states would hardly ever run.
         let mark = u32::try_from(moves.len()).unwrap() + 1;
-        let mut tries = (0..TRIES).map(|_| Move::random(kind, mark, &mut rng));
-        if let Some((after, next)) = tries.find_map(|next| Some((state.expect(&next)?, next))) {
+        let steps = Vec::from_iter(features.iter().flat_map(|feature| Step::of_feature(*feature, app, mark, &mut rng)));
+        let next = Move::random(steps[rng.index(steps.len())], &mut rng);
+        // Going back to a backup shows a fault only if much has changed since.
+        let is_early =
+            next.step == Step::Backup && moves.iter().rev().take(BACKUP_GAP).any(|one| one.step == Step::Backup);
+        if let Some(after) = state.expect(&next).filter(|_| !is_early) {
             state = after;
             moves.push(next);
+            app = if let (Step::Rename(_, new), true) = (next.step, next.is_permitted()) { new } else { app };
+        }
+        if rng.chance(1, 40) {
+            app = NAMES[rng.index(NAMES.len())];
         }
     }
     moves

@@ -6,7 +6,7 @@ use super::setting::SETTINGS;
 use super::state::State;
 
 /// Few names, so that they are reused.
-const NAMES: [&str; 3] = ["shop", "blog", "wiki"];
+pub(super) const NAMES: [&str; 3] = ["shop", "blog", "wiki"];
 
 /// The value that `app-read` must never see.
 pub(super) const SECRET: &str = "planted0secret0value0123456789";
@@ -193,59 +193,43 @@ pub(super) enum Action {
 }
 
 impl Step {
-    /// The number of kinds, and of the first ones, which every sequence has.
-    pub(super) const KINDS: usize = 44;
-    pub(super) const BASIC_KINDS: usize = 5;
+    /// The number of features.
+    pub(super) const FEATURES: usize = 17;
 
-    fn random(kind: usize, mark: u32, rng: &mut Rng) -> Step {
-        let [app, other] = [(); 2].map(|()| NAMES[rng.index(NAMES.len())]);
-        let all: [Step; Step::KINDS] = [
-            Step::Create(app, mark),
-            Step::Write(app, mark),
-            Step::AddVolume(app),
-            Step::AddRedis(app),
-            Step::Backup,
-            Step::Push(app, mark),
-            Step::PushBroken(app, mark),
-            Step::SetMark(app, mark),
-            Step::SetSecret(app),
-            Step::Connect(app),
-            Step::Rename(app, other),
-            Step::Delete(app),
-            Step::Undelete(app),
-            Step::Promote(app, other),
-            Step::ToggleLink(app, other),
-            Step::TogglePort(app),
-            Step::ToggleDomain(app),
-            Step::ToggleToken(app),
-            Step::TogglePreview(app, mark),
-            Step::Snapshot(app, mark),
-            Step::RestoreSnapshot(app),
-            Step::RestoreVolume(app),
-            Step::MoveVolume(app),
-            Step::RollBackRedis(app),
-            Step::RemoveRedis(app),
-            Step::RestoreApp(app),
-            Step::AddSql(app, [Engine::Postgres, Engine::Mysql][rng.index(2)]),
-            Step::RollBackSql(app),
-            Step::RemoveSql(app),
-            Step::RotateRedis(app),
-            Step::Toggle(app, rng.index(3)),
-            Step::Toggle(app, 3 + rng.index(2)),
-            Step::Toggle(app, 5 + rng.index(2)),
-            Step::Restart(app),
-            Step::PushAndRollBack(app, mark),
-            Step::Import(app, other, mark),
-            Step::Purge(app),
-            Step::ComposeDown,
-            Step::ComposeStart,
-            Step::ComposeUp,
-            Step::KillWriter,
-            Step::Drain(1 + rng.index(2)),
-            Step::ToggleHost(app),
-            Step::ToggleClock,
+    /// The steps of a feature, the frequent ones twice. Feature 0 writes data and returns it to a backup, which must work with all others.
+    pub(super) fn of_feature(feature: usize, app: Name, mark: u32, rng: &mut Rng) -> Vec<Step> {
+        use Step::*;
+        let [other, third] = [(); 2].map(|()| NAMES[rng.index(NAMES.len())]);
+        let data = [Create(app, mark), AddVolume(app), AddRedis(app), Write(app, mark)];
+        let back = [Backup, RestoreApp(app), RestoreApp(app), RestoreVolume(app), RollBackRedis(app)];
+        let engine = [Engine::Postgres, Engine::Mysql][rng.index(2)];
+        let all: [&[Step]; Step::FEATURES] = [
+            &[&data[..], &back].concat(),
+            &[
+                Push(app, mark),
+                PushBroken(app, mark),
+                PushAndRollBack(app, mark),
+                Create(other, mark),
+                Promote(app, other),
+                Restart(app),
+            ],
+            &[SetMark(app, mark), SetSecret(app), Toggle(app, rng.index(3))],
+            &[Toggle(app, 3 + rng.index(2)), Toggle(app, 5 + rng.index(2)), ToggleDomain(app)],
+            &[Connect(app)],
+            &[Rename(app, other), Rename(other, third)],
+            &[Create(other, mark), Import(third, other, mark), Import(other, third, mark)],
+            &[Delete(app), Undelete(app), Purge(app)],
+            &[Create(other, mark), ToggleLink(app, other), TogglePort(app), TogglePort(app), ToggleToken(app)],
+            &[TogglePreview(app, mark)],
+            &[Snapshot(app, mark), Write(app, mark), RestoreSnapshot(app), RestoreSnapshot(app)],
+            &[RemoveRedis(app), RotateRedis(app)],
+            &[AddSql(app, engine), RollBackSql(app), RemoveSql(app)],
+            &[ComposeUp, ComposeDown, ComposeStart, KillWriter],
+            &[Drain(1 + rng.index(2)), MoveVolume(app)],
+            &[ToggleHost(app), RollBackRedis(app)],
+            &[ToggleClock, RestoreVolume(app)],
         ];
-        all[kind]
+        all[feature].to_vec()
     }
 
     /// The apps that it names, and so may change.
@@ -317,15 +301,21 @@ impl Step {
 }
 
 impl Move {
-    pub(super) fn random(kind: usize, mark: u32, rng: &mut Rng) -> Move {
-        let step = Step::random(kind, mark, rng);
+    /// The step with a random caller and disturbance.
+    pub(super) fn random(step: Step, rng: &mut Rng) -> Move {
         let has_role = step.role().is_some() && !matches!(step, Step::Push(..));
-        let callers = [Caller::Reader, Caller::Deployer, Caller::Admin, Caller::Admin, Caller::Root, Caller::Root];
-        let caller = if has_role { callers[rng.index(callers.len())] } else { Caller::Root };
+        // The least role that may, and the greatest that may not, are the ones that show a wrong boundary.
+        let least = step.role().unwrap_or(Caller::Root);
+        let below = [Caller::Admin, Caller::Deployer, Caller::Reader].into_iter().find(|caller| *caller < least);
+        let caller = match rng.below(8) {
+            0 if has_role => below.unwrap_or(least),
+            1..6 if has_role => least,
+            _ => Caller::Root,
+        };
         let disturbance = match rng.below(10) {
             0 | 1 if step.role().is_some() => Disturbance::Interrupt(50 + rng.below(1_000)),
             2 if step.role().is_some() => Disturbance::KillController(rng.below(600)),
-            3..7 if step.is_destructive() => Disturbance::Undo,
+            3..9 if step.is_destructive() => Disturbance::Undo,
             _ => Disturbance::None,
         };
         Move { step, caller, disturbance }
