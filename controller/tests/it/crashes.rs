@@ -92,14 +92,14 @@ impl Bench {
                 state.passing.take_if(|_| is_done);
                 state.caught.take().map(Some).or(is_done.then_some(None))
             }) {
-                process.kill();
+                // Writes are compared by their tables, because each attempt may draw new ids.
+                let is_same = |keys: &&Vec<String>| tables(keys).eq(tables(&write.keys));
                 // A step may have to count its attempt before it can make one, so a write that keeps coming back is let through.
-                let repeats = caught.iter().rev().take_while(|keys| **keys == write.keys).count();
+                let repeats = caught.iter().rev().take_while(is_same).count();
                 relay.state().passing = matches!(crashes, Crashes::Everywhere).then_some(repeats / 8);
-                // Counted by tables, so that no write is the late one in every round of a cycle, even if it draws new ids.
-                let is_new = caught.iter().filter(|keys| tables(keys).eq(tables(&write.keys))).count() % 2 == 0;
+                let is_new = caught.iter().filter(is_same).count() % 2 == 0;
                 restart(world, process, &write, if caught.is_empty() { is_first_late } else { is_new });
-                assert!(caught.len() < 1_000, "the operation makes no progress: {:?}", write.keys);
+                assert!(caught.len() < 1_000, "the operation makes no progress: {:#?}", &caught[980..]);
                 caught.push(write.keys);
             }
         });
@@ -112,7 +112,7 @@ impl Bench {
 }
 
 fn tables(keys: &[String]) -> impl Iterator<Item = &str> {
-    keys.iter().flat_map(|key| key.split('/').take(2))
+    keys.iter().flat_map(|key| key.rsplit_once('/').map_or("", |(table, _)| table).split('/').take(2))
 }
 
 /// Start a controller in place of one that was killed, and wait until it leads.
@@ -129,9 +129,11 @@ fn restart(world: &World, process: &mut Process, write: &Write, is_late: bool) {
         serde_json::from_reader(store.request(&Method::Post, &write.path, &[], Body::Bytes(&write.body)).unwrap())
             .unwrap()
     };
+    // Before the kill, which ends the term at once.
     if !is_late {
         send();
     }
+    process.kill();
     replace(world, process, || world.spawn(JOB));
     if is_late && write.is_fenced {
         assert_ne!(send()["succeeded"], true, "a deposed controller has written {:?}", write.keys);
