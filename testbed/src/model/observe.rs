@@ -78,7 +78,7 @@ pub(super) fn apps(controller: &Client) -> Result<Vec<types::app::App>> {
 /// The marks in an app's SQL database, if it has one.
 fn rows(host: &Cluster, app: &str) -> Result<Option<Marks>> {
     let resources = host.controller().call(&endpoints::RESOURCES, &[app], &())?;
-    let is_sql = |url: &&String| url.starts_with("postgres://") || url.starts_with("mysql://");
+    let is_sql = |url: &&String| url.starts_with("postgresql://") || url.starts_with("mysql://");
     let Some(url) = resources.iter().flat_map(|resource| resource.env.values()).find(is_sql) else { return Ok(None) };
     let words =
         if url.starts_with("postgres") { Engine::Postgres } else { Engine::Mysql }.query(app, "select mark from marks");
