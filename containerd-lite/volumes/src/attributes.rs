@@ -19,6 +19,8 @@ use serde::{Deserialize, Serialize};
 /// The kernel's limit for the value of an extended attribute, and for the list of their names.
 const XATTR_BYTES: usize = 64 << 10;
 
+const ACL_PREFIX: &[u8] = b"system.posix_acl_";
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Attributes {
     uid: u32,
@@ -63,8 +65,14 @@ impl Attributes {
     }
 
     /// The attributes as the job saw them whose ids start at `user_base` on the host.
-    pub(super) fn inside(self, user_base: u32) -> Attributes {
+    pub(super) fn inside(mut self, user_base: u32) -> Attributes {
         let inside = |id: u32| id.checked_sub(user_base).filter(|id| *id < USER_RANGE).unwrap_or(id);
+        for (_, acl) in self.extended.iter_mut().filter(|(name, _)| name.as_bytes().starts_with(ACL_PREFIX)) {
+            // A version of four bytes, and then entries of eight that end in an id.
+            for id in acl.as_chunks_mut().0.iter_mut().skip(2).step_by(2) {
+                *id = inside(u32::from_le_bytes(*id)).to_le_bytes();
+            }
+        }
         Attributes { uid: inside(self.uid), gid: inside(self.gid), ..self }
     }
 
@@ -96,7 +104,7 @@ fn time((seconds, nanoseconds): (i64, i64)) -> TimeSpec {
 
 /// Whether an extended attribute belongs to the job. Labels and capabilities belong to the host.
 fn is_copied(name: &[u8]) -> bool {
-    name.starts_with(b"user.") || name.starts_with(b"system.posix_acl_")
+    name.starts_with(b"user.") || name.starts_with(ACL_PREFIX)
 }
 
 fn extended_names(file: &impl AsFd) -> io::Result<Vec<CString>> {
@@ -108,4 +116,20 @@ fn extended_names(file: &impl AsFd) -> io::Result<Vec<CString>> {
     let len = flistxattr(file, &mut list[..])?;
     let names = list[..len].split(|byte| *byte == 0).filter(|name| is_copied(name));
     Ok(names.filter_map(|name| CString::new(name).ok()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_in_an_acl_are_shifted_like_the_owner() {
+        let with_ids = |id: u32| {
+            let acl = [2, 0x0006_0001, u32::MAX, 0x0006_0002, id].map(u32::to_le_bytes).concat();
+            let extended = vec![(c"system.posix_acl_access".into(), acl), (c"user.note".into(), vec![7; 20])];
+            Attributes { uid: id, gid: id, mode: 0o600, accessed: (0, 0), modified: (0, 0), extended }
+        };
+        let base = 0x0006_0000;
+        assert_eq!(format!("{:?}", with_ids(base + 33).inside(base)), format!("{:?}", with_ids(33)));
+    }
 }
