@@ -1,12 +1,13 @@
 //! `place`: the host tags that a process type requires, and its priority.
 
 use anyhow::Result;
-use api::controller::{self as endpoints, NewScale};
+use api::controller::{self as endpoints, NewRelease, NewScale};
+use appspec::next_release;
 use clap::Args;
 use stdx::IntoTree as _;
-use types::ProcessType;
 use types::app::{App, Priority};
 use types::rollout::WhenBusy;
+use types::{ApiError, ProcessType};
 
 use crate::releases::deployments::DeployOptions;
 use crate::releases::release;
@@ -36,32 +37,37 @@ pub(crate) fn place(context: &Context, args: &Placement) -> Result<()> {
     };
     let mut said = args.tags.clone();
     said.extend(args.priority.map(|priority| format!("priority {priority}")));
-    let tags = prepare(&controller, &app, kind, &args.tags, &args.options)?;
-    release::change(context, &controller, &app, &args.options, &format!("place {kind} {}", said.join(" ")), |new| {
-        release::process(new, kind).map(|process| apply(process, &tags, args.priority))
-    })
+    let tags = parse(&args.tags)?;
+    let edit = |new: &mut NewRelease| release::process(new, kind).map(|process| apply(process, &tags, args.priority));
+    remove_scaled(context, &controller, (&app, kind), &tags, &args.options, edit)?;
+    release::change(context, &controller, &app, &args.options, &format!("place {kind} {}", said.join(" ")), edit)
 }
 
-/// Parse host tags, and remove those of the same names that were set by scaling, since they would hide these.
-pub(super) fn prepare<'a>(
+pub(super) fn parse(tags: &[String]) -> Result<Vec<(&str, &str)>> {
+    Ok(tags.iter().map(|tag| crate::support::context::pair(tag)).collect::<Result<_, _>>()?)
+}
+
+/// Remove the tags of these names that were set by scaling, since they would hide these, unless `edit` refuses the change.
+pub(super) fn remove_scaled(
+    context: &Context,
     controller: &rpc::Client,
-    app: &App,
-    kind: &ProcessType,
-    tags: &'a [String],
+    (app, kind): (&App, &ProcessType),
+    tags: &[(&str, &str)],
     options: &DeployOptions,
-) -> Result<Vec<(&'a str, &'a str)>> {
-    let tags = tags.iter().map(|tag| crate::support::context::pair(tag)).collect::<Result<Vec<_>, _>>()?;
+    edit: impl Fn(&mut NewRelease) -> Result<(), ApiError>,
+) -> Result<()> {
     let mut scaled = app.tags.get(kind).cloned().unwrap_or_default();
-    let hidden = tags.iter().filter_map(|(name, _)| scaled.remove(*name)).count();
-    if hidden > 0 {
-        term::note(&format!("this replaces tags that {kind} was scaled with"));
+    if tags.iter().filter_map(|(name, _)| scaled.remove(*name)).count() == 0 {
+        return Ok(());
     }
-    if hidden > 0 && !options.dry_run {
+    edit(&mut next_release::copy(app, context.coming(controller, app)?.as_ref(), ""))?;
+    term::note(&format!("this replaces tags that {kind} was scaled with"));
+    if !options.dry_run {
         let when_busy = if options.follows() { WhenBusy::Queue } else { WhenBusy::Refuse };
         let new = NewScale { new_tags: [(kind.clone(), scaled)].into(), when_busy, ..NewScale::default() };
         controller.call(&endpoints::SCALE, &[app.id.as_str(), endpoints::CURRENT], &new)?;
     }
-    Ok(tags)
+    Ok(())
 }
 
 /// A tag with an empty value is removed.

@@ -145,7 +145,7 @@ fn set(context: &Context, controller: &Client, app: &App, args: &Set) -> Result<
     let Set { kind, pairs, options, .. } = args;
     limit::apply_all(&mut ProcessSpec::default(), pairs)?;
     let port = args.port.map(|number| PortChange::new(number, &args.port_flags)).transpose()?;
-    let tags = place::prepare(controller, app, kind, &args.tags, options)?;
+    let tags = place::parse(&args.tags)?;
     let mut said = pairs.clone();
     said.extend(args.port.map(|number| format!("port {number}")));
     said.extend(args.remove_port.map(|number| format!("without port {number}")));
@@ -155,7 +155,7 @@ fn set(context: &Context, controller: &Client, app: &App, args: &Set) -> Result<
     // Only a command adds a type, so that a mistyped name with a limit starts no job.
     let sets_command = said.is_empty() || args.reset || args.command != CommandFlags::default();
     let description = format!("process set {kind} {}", said.join(" "));
-    release::change(context, controller, app, options, description.trim_end(), |new| {
+    let edit = |new: &mut NewRelease| {
         if sets_command {
             if release::artifact_kind(controller, &new.artifacts)? == Some(ArtifactKind::Slug) {
                 check_for_slug(new, kind, &settings.main)?;
@@ -177,7 +177,9 @@ fn set(context: &Context, controller: &Client, app: &App, args: &Set) -> Result<
         args.remove_port.map(|number| port::remove(&mut process.ports, number)).transpose()?;
         port.iter().for_each(|port| port.apply(&mut process.ports));
         Ok(())
-    })?;
+    };
+    place::remove_scaled(context, controller, (app, kind), &tags, options, edit)?;
+    release::change(context, controller, app, options, description.trim_end(), edit)?;
     port.iter().for_each(|port| port.explain(app, kind));
     Ok(())
 }
