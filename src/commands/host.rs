@@ -11,6 +11,7 @@ use clap::{Args, Subcommand};
 use cli::jobs::ps::why;
 use cli::jobs::{exec, run};
 use cli::support::context::named;
+use cli::support::input::Consent;
 use cli::support::term::{self, Format};
 use cli::{Context, Exit};
 use hostd::config::Config;
@@ -94,6 +95,8 @@ enum Verb {
         /// Remove it even if it runs jobs, holds the only copy of a volume, or a new host cannot vote yet
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Continue the cluster on this host after most hosts are lost permanently
     Recover(recover::Recover),
@@ -153,7 +156,7 @@ pub(crate) fn host(context: &Context, args: Host) -> Result<ExitCode> {
         Some(Verb::Drain { host, no_wait }) => members::drain(&config, &host, !no_wait),
         Some(Verb::Undrain { host }) => members::undrain(&config, &host),
         Some(Verb::Tags { host, tags }) => members::tags(context, &config, &host, &tags),
-        Some(Verb::Remove { host, force }) => members::remove(&config, &host, force),
+        Some(Verb::Remove { host, force, consent }) => members::remove(&config, &host, force, consent),
         Some(Verb::Recover(args)) => recover::recover(&config, &args),
         Some(Verb::Ps { all }) => ps(context, &config, all),
         Some(Verb::Pause { job }) => set_paused(context, &config, &endpoints::PAUSE, &job),

@@ -174,13 +174,13 @@ pub(crate) fn resource(context: &Context, args: Resources) -> Result<()> {
                 all.retain(|one| one.apps.is_empty() && one.id.as_str().starts_with(&resource));
                 one_of(all, &providers, &resource).or(Err(error))
             })?;
+            let name = format!("{}-{:.8}", provider_of(&providers, &found), found.id.as_str());
             if !yes && providers.iter().any(|one| one.id == found.provider && one.built_in().is_some()) {
-                let doing = format!("removing {}{} with its backups", found.id, purge.adverb());
+                let doing = format!("removing {name}{} with its backups", purge.adverb());
                 crate::support::input::confirm(&doing, app.name.as_str())?;
             }
             change(context, &controller, &app, &found, ResourceAction::Remove, purge)?;
             term::out(&format!("Removed {}", found.id));
-            let name = format!("{}-{:.8}", provider_of(&providers, &found), found.id.as_str());
             purge.explain(&controller, |entry| entry.name == name);
             let env = context.release(&controller, &app)?.map(|release| release.env).unwrap_or_default();
             let kept = Vec::from_iter(found.env.keys().filter(|name| env.contains_key(*name)).map(String::as_str));

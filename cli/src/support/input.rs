@@ -70,14 +70,14 @@ pub fn at_line(path: &Path, error: &LineError) -> ApiError {
 /// Require the user to type a name before an irreversible action.
 pub fn confirm(doing: &str, name: &str) -> Result<()> {
     if !std::io::stdin().is_terminal() {
-        bail!(Fault::Validation.error(format!("{doing} requires --yes without a terminal")));
+        bail!(Fault::Validation.error(format!("{doing} requires --yes without a terminal")).hint("add --yes"));
     }
     expect(doing, name, io::stdin().lock())
 }
 
 /// The flag of a command that discards something, and that scripts have always run without a confirmation.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
-pub(crate) struct Consent {
+pub struct Consent {
     /// Skip the confirmation, which only a terminal gets
     #[arg(short, long)]
     pub(crate) yes: bool,
@@ -85,7 +85,10 @@ pub(crate) struct Consent {
 
 impl Consent {
     /// On a terminal, require the user to type a name.
-    pub(crate) fn confirm(self, doing: &str, name: &str) -> Result<()> {
+    ///
+    /// # Errors
+    /// If the user types anything else.
+    pub fn confirm(self, doing: &str, name: &str) -> Result<()> {
         if self.yes || !io::stdin().is_terminal() { Ok(()) } else { confirm(doing, name) }
     }
 
@@ -104,7 +107,7 @@ fn expect(doing: &str, name: &str, mut terminal: impl io::BufRead) -> Result<()>
     let mut typed = String::new();
     terminal.read_line(&mut typed)?;
     if typed.trim() != name {
-        bail!(Fault::Validation.error("nothing was done"));
+        bail!(Fault::Validation.error("nothing was done").hint(format!("to continue, run it again and type {name}")));
     }
     Ok(())
 }

@@ -40,12 +40,9 @@ pub(crate) fn users(agent: &Agent, name: &VolumeName) -> Result<Vec<JobView>, Ap
 
 pub(super) fn must_be_free(agent: &Agent, name: &VolumeName) -> Result<(), ApiError> {
     let users = users(agent, name)?;
-    if users.is_empty() {
-        return Ok(());
-    }
-    let jobs: Vec<&str> = users.iter().map(|job| job.claim.job.as_str()).collect();
-    let why = format!("volume {name} is used by {}", jobs.join(", "));
-    Err(Fault::VolumeInUse.error(why))
+    let Some(spec) = users.first().map(|job| &job.claim.spec) else { return Ok(()) };
+    let jobs = Vec::from_iter(users.iter().map(|job| format!("{} ({})", job.claim.spec.process_type, job.claim.job)));
+    Err(Fault::VolumeInUse.error(format!("volume {} is used by {}", name.within(&spec.app), jobs.join(", "))))
 }
 
 pub(super) fn list(agent: &Agent, call: &Call) -> Result<Vec<Volume>, ApiError> {

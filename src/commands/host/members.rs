@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 use api::cell::{HOSTS, LEDGERS, PRESENCE};
 use api::trust::{self, RESTING, SUBNETS};
 use cli::Context;
+use cli::support::input::Consent;
 use cli::support::term::{self, Format};
 use hostd::config::Config;
 use hostd::drain::{self, known, others_open};
@@ -164,7 +165,7 @@ fn await_voters(config: &Config, host: &str) -> Result<()> {
 }
 
 /// Removes a host permanently.
-pub(super) fn remove(config: &Config, host: &str, force: bool) -> Result<()> {
+pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent) -> Result<()> {
     let store = store(config);
     // A host that joined and never started has no record.
     let record = match known(&store, host) {
@@ -184,6 +185,9 @@ pub(super) fn remove(config: &Config, host: &str, force: bool) -> Result<()> {
     let volumes = volumes.into_iter().map(|volume| volume.name).collect::<Vec<_>>().join(", ");
     if !volumes.is_empty() && !force {
         return Err(Fault::HostHasVolumes.error(format!("volumes on {host} would be lost: {volumes}")).into());
+    }
+    if !volumes.is_empty() {
+        consent.confirm(&format!("giving up the only copy of {volumes}"), host)?;
     }
     if let Some(record) = record.filter(|_| is_here && !force) {
         await_voters(config, host)?;

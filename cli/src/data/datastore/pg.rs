@@ -152,7 +152,7 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
         PgVerb::Restore { at: Some(time), consent: Consent { yes }, .. } | PgVerb::Pitr { time, yes } => {
             let time = moment(&time)?;
             let latest_ms = chosen.reaches(time)?;
-            ask(yes, &format!("undoing all commits since {time}"))?;
+            ask(yes, &format!("undoing all commits to {} since {time}", chosen.name()))?;
             let undo = prepare_undo(&chosen, latest_ms)?;
             chosen
                 .change(&format!("Going back to {time}"), &DatastoreChange::Restore(time.to_string()))

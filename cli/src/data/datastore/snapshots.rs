@@ -62,6 +62,11 @@ impl Chosen<'_> {
         self.kind.engine().command
     }
 
+    /// Its kind and the start of its id.
+    pub(super) fn name(&self) -> String {
+        format!("{} {:.8}", self.command(), self.resource.id.as_str())
+    }
+
     /// The flags that choose this datastore.
     pub(super) fn target(&self) -> String {
         format!("--app {} --resource {:.8}", self.app.name, self.resource.id.as_str())
@@ -102,7 +107,7 @@ impl Chosen<'_> {
         self.reaches(time)?;
         let time = self.announce_backup(time).unwrap_or(time);
         if !args.yes {
-            confirm(&format!("undoing all writes since {time}"), self.app.name.as_str())?;
+            confirm(&format!("undoing all writes to {} since {time}", self.name()), self.app.name.as_str())?;
         }
         let undo = self.prepare_undo(args.undo)?;
         self.change(&format!("Going back to {time}"), &DatastoreChange::Restore(time.to_string()))?;

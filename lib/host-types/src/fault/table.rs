@@ -467,7 +467,7 @@ faults! {
         /// This host was removed from its cluster.
         HostRemoved = "host_removed", Forbidden,
             "Other hosts have taken over its jobs. It needs a new invitation to rejoin.",
-            ["`slipway host stop --purge`, then `slipway join TOKEN@ADDRESS`"];
+            ["first copy the volumes that you need from its data directory, since they may be newer than their backups; then `slipway host stop --purge` deletes them, and `slipway join TOKEN@ADDRESS` joins again"];
         /// The host id is already in use.
         HostIdTaken = "host_id_taken", Conflict,
             "Host ids must be unique. Machines cloned from one image often have the same host name.",
