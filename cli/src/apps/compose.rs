@@ -19,7 +19,7 @@ use compose::{Disk, Finding, Project};
 use rpc::client::Body;
 use rpc::{CallError, Client};
 use types::ApiError;
-use types::compose::{ComposeAction, ComposeEvent, ComposeImageOrder, ComposeStatus};
+use types::compose::{ComposeAction, ComposeEvent, ComposeImageOrder, ComposePlan, ComposeStatus};
 
 use self::request::Request;
 use crate::data::resource::operation::explain_old_controller;
@@ -183,7 +183,7 @@ fn down(context: &Context, name: &str, flags: &Down) -> Result<()> {
         show::plan(&plan, term::note);
         confirm(&format!("deleting the apps of {name} with their releases, routes, databases and volumes"), name)?;
     }
-    show::down(context, &follower("down", name, &id).await_end(|| call(false))?, false)
+    show::down(context, &follower("down", &plan, &id).await_end(|| call(false))?, false)
 }
 
 /// `slipway deploy compose.yaml`
@@ -261,7 +261,7 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
         }
     }
     let services = loop {
-        match follow(&controller, name, &request)? {
+        match follow(&controller, &plan, &request)? {
             Outcome::Done(services) => break services,
             Outcome::Images(orders) => {
                 images::provide(context, &controller, (&project, &plan), flags.pull, &orders, &mut request)?
@@ -282,9 +282,9 @@ enum Outcome {
     Done(Vec<ComposeStatus>),
 }
 
-fn follow(controller: &Client, name: &str, request: &Request) -> Result<Outcome> {
-    let id = os::entropy::uuid();
-    let follower = follower("up", name, &id);
+fn follow(controller: &Client, plan: &ComposePlan, request: &Request) -> Result<Outcome> {
+    let (name, id) = (plan.project.as_str(), os::entropy::uuid());
+    let follower = follower("up", plan, &id);
     let controller = controller.clone().timeout(None);
     let (mut seen, mut refusals) = (0_u64, 0);
     follower.await_end(|| {
@@ -315,9 +315,11 @@ fn follow(controller: &Client, name: &str, request: &Request) -> Result<Outcome>
     })
 }
 
-fn follower(verb: &str, project: &str, id: &str) -> Follower {
+fn follower(verb: &str, plan: &ComposePlan, id: &str) -> Follower {
+    // Each app of the project lists the operation, and the first one exists first.
+    let (project, app) = (&plan.project, plan.services.first().map_or("", |change| change.app.as_str()));
     Follower::new(format!(
         "`compose {verb}` continues as operation {id:.8}; `slipway compose ps --project-name {project}` shows the apps, \
-         and `slipway kill {id:.8}` for any of them cancels it"
+         and `slipway kill {id:.8} --app {app}` cancels it"
     ))
 }

@@ -21,6 +21,7 @@ use crate::releases::deployments::DeployOptions;
 use crate::releases::{release, stack};
 use crate::support::context::{Context, named};
 use crate::support::term::{self, Format};
+use crate::support::terminal;
 
 /// How long a provider may take. The controller gives up a little earlier, and says why.
 const PROVIDER_WAIT: Duration = Duration::from_secs(320);
@@ -223,6 +224,7 @@ fn config(settings: Option<&str>, flags: impl Iterator<Item = (&'static str, Val
 /// Build the layers of a datastore with progress, which the controller cannot show. Returns their digests.
 pub(crate) fn build_layers(controller: &Client, layers: &[Layer]) -> Result<Vec<Digest>> {
     let controller = controller.clone().timeout(Some(PROVIDER_WAIT));
+    let _farewell = terminal::on_interrupt(Box::new(|| "no datastore was created or changed".to_owned()));
     let query = [("distribution", Distribution::CURRENT.as_str())];
     layers.iter().map(|layer| Ok(stack::layer(&controller, &layer.to_string(), &query)?.digest)).collect()
 }

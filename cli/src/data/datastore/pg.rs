@@ -151,6 +151,7 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
         }
         PgVerb::Restore { at: Some(time), consent: Consent { yes }, .. } | PgVerb::Pitr { time, yes } => {
             let time = moment(&time)?;
+            chosen.check_may_restore()?;
             let latest_ms = chosen.reaches(time)?;
             ask(yes, &format!("undoing all commits to {} since {time}", chosen.name()))?;
             let undo = prepare_undo(&chosen, latest_ms)?;
@@ -169,8 +170,7 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
 fn prepare_undo(chosen: &Chosen<'_>, latest_ms: u64) -> Result<String> {
     let view = chosen.controller.call(&endpoints::DATASTORE, &path(&chosen.resource), &())?.view;
     if view.serving().is_some() && view.state.is_some_and(|state| latest_ms < state.epoch) {
-        term::step("Creating a backup, so that this can be undone");
-        chosen.tool(Tool::Backup)?;
+        chosen.back_up_for_undo()?;
     }
     let (ended, target) = (os::clock::wall(), chosen.target());
     Ok(format!("undo: slipway pg restore --at {ended} {target} --yes"))

@@ -8,11 +8,12 @@ use api::controller::{self as endpoints, DatastoreChange, Rows, Tool};
 use clap::Args;
 use os::clock::WallTime;
 use types::Fault;
+use types::access::Role;
 
 use super::chosen::{Chosen, Passed, moment};
 use crate::data::resource::path;
 use crate::support::input::{Consent, confirm};
-use crate::support::term;
+use crate::support::{term, terminal};
 
 #[derive(Debug, Args)]
 pub(super) struct Rollback {
@@ -81,14 +82,41 @@ impl Chosen<'_> {
         ended
     }
 
+    pub(super) fn back_up_for_undo(&self) -> Result<Rows> {
+        let _farewell = terminal::on_interrupt(Box::new(|| "nothing was restored; the backup continues".to_owned()));
+        term::step("Creating a backup, so that this can be undone");
+        self.tool(Tool::Backup)
+    }
+
+    /// Refuse a restore early: its backup, which a lesser role may take, would become the latest.
+    pub(super) fn check_may_restore(&self) -> Result<()> {
+        if self.controller.call(&endpoints::WHOAMI, &[], &())?.grant.role < Role::AppAdmin {
+            bail!(Fault::RoleTooSmall.error("a restore needs the role app-admin"));
+        }
+        Ok(())
+    }
+
+    /// Warn if the latest backup is the one with which the last restore can be undone.
+    fn mind_undo(&self, ended: WallTime) -> Result<()> {
+        let view = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?.view;
+        if view.state.is_some_and(|state| ended.unix_millis() < state.epoch) {
+            term::note(&format!(
+                "that backup is from before the last restore, so it has the data which that restore replaced; \
+                 `slipway {} backups {}` lists the others, for --at",
+                self.command(),
+                self.target()
+            ));
+        }
+        Ok(())
+    }
+
     /// Back up the current data, and return the command that brings it back.
     fn prepare_undo(&self, undo: Undo) -> Result<Option<String>> {
         if undo.no_backup {
             return Ok(None);
         }
         let advice = "the data was not backed up, so nothing was changed; --no-backup continues without a backup";
-        term::step("Creating a backup, so that this can be undone");
-        let created = self.tool(Tool::Backup).inspect_err(|_| term::note(advice))?;
+        let created = self.back_up_for_undo().inspect_err(|_| term::note(advice))?;
         let target = self.target();
         Ok(end_times(&created)
             .next()
@@ -104,8 +132,12 @@ impl Chosen<'_> {
                     .hint(format!("`slipway {} restore --from-backup` uses the latest backup", self.command()))
             );
         }
+        self.check_may_restore()?;
         self.reaches(time)?;
         let time = self.announce_backup(time).unwrap_or(time);
+        if args.time.is_none() {
+            self.mind_undo(time)?;
+        }
         if !args.yes {
             confirm(&format!("undoing all writes to {} since {time}", self.name()), self.app.name.as_str())?;
         }
