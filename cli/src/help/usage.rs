@@ -29,8 +29,12 @@ pub fn parse(root: &Command, args: &mut Vec<OsString>) -> Result<Parsed, ApiErro
     if (is_wrong || habits::is_misleading(&typed)) && args.iter().skip(1).all(|word| word.to_str().is_some()) {
         match habits::translate(&typed) {
             Some(Translation::Words(ours)) => {
-                args.splice(1.., ours.into_iter().map(OsString::from));
-                parsed = root.clone().try_get_matches_from(&*args);
+                let ours = Vec::from_iter(args.iter().take(1).cloned().chain(ours.into_iter().map(OsString::from)));
+                let again = root.clone().try_get_matches_from(&ours);
+                // A line with a wrong value is already in our spelling.
+                if again.is_ok() || !parsed.as_ref().is_err_and(|error| error.kind() == ErrorKind::ValueValidation) {
+                    (*args, parsed) = (ours, again);
+                }
             }
             Some(Translation::Advice(advice)) => {
                 let command = habits::leading_options(&typed).1.first().map_or("", String::as_str);
