@@ -167,7 +167,7 @@ pub(crate) fn candidate(store: &StoreClient, app: &AppId, host: Host) -> Result<
 
 /// The reason for the hold that a move puts on its volumes, by which it recognizes the hold as its own.
 pub(crate) fn hold_reason(record: &VolumeMove) -> String {
-    Fault::VolumeElsewhere.stamp(&format!("its volume is moving from {} to {}", record.from, record.to))
+    Fault::VolumeElsewhere.stamp(&format!("{} from {} to {}", VolumeHome::MOVING, record.from, record.to))
 }
 
 /// Check that the record of one of a move's volumes lets it move.

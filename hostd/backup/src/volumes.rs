@@ -14,7 +14,7 @@ use types::{AppName, HostId, VolumeName};
 use crate::context::{Options, Result};
 
 /// The reason for which a restore holds a volume.
-const RESTORING: &str = "it is being restored from a backup";
+const RESTORING: &str = VolumeHome::RESTORING;
 
 /// A volume with data of an app.
 pub(crate) struct Volume {

@@ -456,6 +456,11 @@ pub struct StrayData {
 pub const STRAY_DATA_HOURS: u64 = 24;
 
 impl VolumeHome {
+    /// The reason for which a restore holds a volume.
+    pub const RESTORING: &str = "it is being restored from a backup";
+    /// The start of the reason for which a move holds it.
+    pub const MOVING: &str = "its volume is moving";
+
     /// The record of a volume whose directory exists on `host`.
     #[must_use]
     pub fn on(host: HostId) -> VolumeHome {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use stdx::IntoTree as _;
 use types::app::DeploymentStatus;
-use types::cell::ProcessCondition;
+use types::cell::{ProcessCondition, VolumeHome};
 use types::condition::Severity::{Critical, Warning};
 use types::condition::Subject;
 use types::{AppId, Fault, ProcessType};
@@ -89,7 +89,13 @@ fn scheduling(
     // A deployment fails or rolls back by itself, and a datastore has a condition of its own.
     let is_effect = app.is_some_and(|(id, app)| app.is_deploying || report.has(&format!("datastore/{id}")));
     let why = format!("`slipway why {process_type} --app {name}` has details");
-    if condition.blocked > 0 {
+    let is_held = [VolumeHome::RESTORING, VolumeHome::MOVING].iter().any(|reason| condition.reason.contains(reason));
+    if condition.blocked > 0 && is_held {
+        // The operation ends or fails by itself.
+        let evidence = format!("{process} waits for its volume; {}", condition.reason);
+        let found = Found::new(format!("blocked/{key}"), Fault::VolumeElsewhere, subject.clone(), Warning, &evidence);
+        report.add(found.next(format!("`slipway info --app {name}` lists the operation")).effect_if(true));
+    } else if condition.blocked > 0 {
         let code = Fault::stamped(&condition.reason).unwrap_or(Fault::NoCapacity);
         let evidence = format!("{process}: {} wait for a host; {}", condition.blocked, condition.reason);
         let found = Found::new(format!("blocked/{key}"), code, subject.clone(), Critical, &evidence);

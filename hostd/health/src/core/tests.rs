@@ -179,6 +179,11 @@ fn traffic(seen: &mut Observation, requests: u64, errors: u64) {
     objects(seen).traffic = Some([(id(SHOP), Traffic { requests, errors })].into());
 }
 
+fn hold(seen: &mut Observation, reason: &str) {
+    let held = ProcessCondition { blocked: 1, reason: reason.to_owned(), ..Default::default() };
+    seen.cluster.trouble.insert("shop/web".to_owned(), held);
+}
+
 fn block(seen: &mut Observation) {
     let blocked = ProcessCondition { blocked: 1, reason: Fault::NoMemoryLeft.stamp("none"), ..Default::default() };
     seen.cluster.trouble.insert("shop/web".to_owned(), blocked);

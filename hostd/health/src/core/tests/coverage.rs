@@ -62,6 +62,8 @@ fn routine_exits_and_overlaps_are_no_conditions() {
             fill_disk(seen, 1);
         },
         |seen| seen.jobs_up = Some([((id(SHOP), id("web")), 1)].into()),
+        |seen| hold(seen, types::cell::VolumeHome::RESTORING),
+        |seen| hold(seen, &Fault::VolumeElsewhere.stamp("its volume is moving from one to two")),
         |seen| daily(seen, Overlap::Skip, &[Outcome::Skipped]).active_ms = Some(NOW_MS - HOUR),
         |seen| daily(seen, Overlap::Allow, &[]).active_ms = Some(NOW_MS - DAY),
         |seen| daily(seen, Overlap::Skip, &[]).blocked = Some((NOW_MS - 30 * SECOND, "no memory".to_owned())),
