@@ -186,13 +186,14 @@ fn single_things_come_back(host: &Cluster, database: &Database, before: WallTime
 
     database.backed_up(host, 2);
     order(host, database, 5);
+    ok(host, &["network", "open", "9555"]);
     ok(host, &["backups", "create"]);
     ok(host, &["delete", "--yes"]);
     has(&refused(host, &["backups", "restore"]), "is in the trash");
     ok(host, &["trash", "purge", "shop", "--yes"]);
     let is_gone = || host.json(&["trash"]).as_array().unwrap().is_empty() && database.view(host).is_none();
     testkit::wait_until("the purge", PATIENCE, || is_gone().then_some(()));
-    ok(host, &["backups", "restore"]);
+    has(&ok(host, &["backups", "restore"]), "even if it was withdrawn later: the open host port 9555/tcp");
     host.wait_answer("shop", PATIENCE);
     assert_eq!((on_volume(host, "cat /data/file"), rows(host, database)), ("one\n".to_owned(), "205\n".to_owned()));
 }

@@ -85,6 +85,10 @@ pub(crate) fn run(
             task.warn(&format!("not restored, because the app keeps its present access: {access}"))?;
         }
         announce_returns(task, &objects)?;
+    } else if resource.is_none() {
+        for access in access::additional(task, &app, &objects)? {
+            task.warn(&format!("restored as it was then, even if it was withdrawn later: {access}"))?;
+        }
     }
     let plan = Plan::start(&target, &objects, true)?;
     target.restore(&objects)?;

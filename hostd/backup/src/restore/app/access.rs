@@ -8,45 +8,58 @@ use types::app::App;
 use crate::context::Result;
 use crate::task::Task;
 
-/// Remove the objects that give the app access, or give others access to it. Returns those that it no longer has, in words.
-pub(super) fn withhold(task: &Task<'_>, app: &App, objects: &mut Vec<BackupObject>) -> Result<Vec<String>> {
-    let store = &task.options.store;
-    let id = [app.id.as_str()];
-    let is_access = |object: &mut BackupObject| match object {
+/// Whether an object gives the app access, or gives others access to it.
+fn is_access(app: &App, object: &BackupObject) -> bool {
+    match object {
         BackupObject::Links { app: owner, .. } | BackupObject::AppNetwork { app: owner, .. } => *owner == app.id,
         BackupObject::AlertDestination(_) | BackupObject::Registries(_) | BackupObject::Connection(..) => true,
         _ => false,
-    };
-    let mut withdrawn = Vec::new();
-    for object in objects.extract_if(.., is_access) {
+    }
+}
+
+/// The access in these objects that the app does not have now, in words.
+pub(super) fn additional(task: &Task<'_>, app: &App, objects: &[BackupObject]) -> Result<Vec<String>> {
+    let store = &task.options.store;
+    let id = [app.id.as_str()];
+    let mut found = Vec::new();
+    for object in objects.iter().filter(|object| is_access(app, object)) {
         match object {
             BackupObject::Links { to, .. } => {
                 let present = LINKS.get(store, &id)?.map(|row| row.value).unwrap_or_default();
                 for other in to.difference(&present) {
                     // The link to a datastore returns with its resource.
                     let other = APPS.get(store, &[other.as_str()])?.filter(|row| row.value.datastore().is_none());
-                    withdrawn.extend(other.map(|row| format!("the link to {}", row.value.name)));
+                    found.extend(other.map(|row| format!("the link to {}", row.value.name)));
                 }
             }
             BackupObject::AppNetwork { network, .. } => {
-                if APP_NETWORKS.get(store, &id)?.map(|row| row.value).unwrap_or_default() != network {
-                    withdrawn.push("the open host ports and allowed addresses of that time".to_owned());
-                }
+                let present = APP_NETWORKS.get(store, &id)?.map(|row| row.value).unwrap_or_default();
+                let ports = network.host_ports.iter().filter(|port| !present.host_ports.contains(port));
+                found.extend(ports.map(|port| format!("the open host port {port}")));
+                let addresses = network.allow.iter().filter(|address| !present.allow.contains(address));
+                found.extend(addresses.map(|address| format!("the allowed address {address}")));
             }
             BackupObject::AlertDestination(record) => {
                 if api::alerts::DESTINATIONS.get(store, &[&record.key()])?.is_none() {
-                    withdrawn.push(format!("the alert destination {}", record.address));
+                    found.push(format!("the alert destination {}", record.address));
                 }
             }
             BackupObject::Registries(record) => {
                 let present = REGISTRIES.get(store, &id)?.map(|row| row.value.registries).unwrap_or_default();
                 let gone = record.registries.keys().filter(|name| !present.contains_key(*name));
-                withdrawn.extend(gone.map(|name| format!("the login to the registry {name}")));
+                found.extend(gone.map(|name| format!("the login to the registry {name}")));
             }
-            _ => withdrawn
+            _ => found
                 .extend(CONNECTIONS.get(store, &id)?.is_none().then(|| "the connection to a repository".to_owned())),
         }
     }
+    Ok(found)
+}
+
+/// Remove the objects with access. Returns that which the app no longer has, in words.
+pub(super) fn withhold(task: &Task<'_>, app: &App, objects: &mut Vec<BackupObject>) -> Result<Vec<String>> {
+    let mut withdrawn = additional(task, app, objects)?;
+    objects.retain(|object| !is_access(app, object));
     let mut kept = Vec::new();
     for object in objects.drain(..) {
         match of_resource(task, app, &object)? {
