@@ -46,6 +46,12 @@ fn translations_and_advice_name_commands_that_exist() {
 }
 
 #[test]
+fn wrong_value_is_not_taken_for_a_habit() {
+    let error = parse(&command(), "log keep --age 30").unwrap_err();
+    assert!(error.message.contains("the age needs a unit"), "{error}");
+}
+
+#[test]
 fn hidden_commands_are_never_suggested() {
     let root = command();
     for hidden in root.get_subcommands().filter(|command| command.is_hide_set()) {

@@ -101,7 +101,7 @@ impl Chosen<'_> {
         let view = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?.view;
         if view.state.is_some_and(|state| ended.unix_millis() < state.epoch) {
             term::note(&format!(
-                "that backup is from before the last restore, so it has the data which that restore replaced; \
+                "that backup is from before the last restore, so it may have the data which that restore replaced; \
                  `slipway {} backups {}` lists the others, for --at",
                 self.command(),
                 self.target()
