@@ -311,23 +311,47 @@ fn move_finishes_after_a_crash_at_any_write() {
     assert!(crashes >= 8, "{crashes}");
 }
 
+/// Create a Redis without members, and request its restore. Returns its id.
+fn request_restore(world: &World) -> String {
+    controller::install_providers(&world.store).unwrap();
+    world.app("shop");
+    let new = NewResource { apps: vec!["shop".into()], ..NewResource::default() };
+    let id = world.client.call(&endpoints::RESOURCE_CREATE, &["redis"], &new).unwrap().id.to_string();
+    api::datastore::STATES.put(&world.store, &[&id, api::datastore::STATE_ID], &ClusterState::default(), None).unwrap();
+    let restore = DatastoreChange::Restore("2026-01-01T00:00:00Z".to_owned());
+    wait_until("the restore is accepted", LIMIT, || {
+        world.client.call(&endpoints::DATASTORE_CHANGE, &["redis", &id], &restore).ok()
+    });
+    id
+}
+
+fn has_lapsed(world: &World, id: &str) -> bool {
+    let state = api::datastore::STATES.get(&world.store, &[id, api::datastore::STATE_ID]).unwrap().unwrap().value;
+    state.answered == 1 && state.refusal.is_some_and(|reason| reason.contains("unreachable"))
+}
+
 #[test]
 fn restore_of_a_datastore_lapses_with_a_crash_at_every_write() {
     let mut bench = Bench::new();
-    let store = bench.world.store.clone();
-    controller::install_providers(&store).unwrap();
-    bench.world.app("shop");
-    let new = NewResource { apps: vec!["shop".into()], ..NewResource::default() };
-    let id = bench.world.client.call(&endpoints::RESOURCE_CREATE, &["redis"], &new).unwrap().id.to_string();
-    let key = [id.as_str(), api::datastore::STATE_ID];
-    api::datastore::STATES.put(&store, &key, &ClusterState::default(), None).unwrap();
-    let restore = DatastoreChange::Restore("2026-01-01T00:00:00Z".to_owned());
-    wait_until("the restore is accepted", LIMIT, || {
-        bench.world.client.call(&endpoints::DATASTORE_CHANGE, &["redis", &id], &restore).ok()
-    });
+    let (id, store) = (request_restore(&bench.world), bench.world.store.clone());
     let lose_host = |_: &Client| assert!(api::cell::PRESENCE.delete(&store, &[crate::host::HOST]).unwrap().1);
     let is_over = |world: &World| DATASTORE_RESTORES.list(&world.store, &[]).unwrap().0.is_empty();
     bench.run((api::datastore::STATES.prefix(), Crashes::Everywhere), lose_host, is_over);
-    let state = api::datastore::STATES.get(&store, &key).unwrap().unwrap().value;
-    assert!(state.answered == 1 && state.refusal.unwrap().contains("unreachable"));
+    assert!(has_lapsed(&bench.world, &id));
+}
+
+#[test]
+fn restore_of_a_datastore_from_before_an_upgrade_lapses_too() {
+    let Bench { process, world, .. } = &mut Bench::new();
+    if let Some(binary) = std::env::var_os("EARLIER_BINARY") {
+        process.kill();
+        replace(world, process, || world.spawn_binary(&binary, JOB));
+    }
+    let id = request_restore(world);
+    process.kill();
+    // 103bc085 writes only the request to the members.
+    DATASTORE_RESTORES.delete(&world.store, &[&id]).unwrap();
+    api::cell::PRESENCE.delete(&world.store, &[crate::host::HOST]).unwrap();
+    replace(world, process, || world.spawn(JOB));
+    wait_until("the restore lapses", LIMIT, || has_lapsed(world, &id).then_some(()));
 }
