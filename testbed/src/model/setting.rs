@@ -35,7 +35,10 @@ pub(super) const SETTINGS: [Setting; 7] = [
     of_release("secrets set HIDDEN --file Procfile", "secrets unset HIDDEN", "\"HIDDEN\""),
     of_release("process set web memory=200M", "process set web memory=default", "209715200"),
     of_app("meta set team=marked", "meta unset team", ("", "\"marked\"")),
-    of_app("host-timeout set 7s", "host-timeout unset", ("/host-timeout", "\":7")),
+    Setting {
+        restore: Restore::Revives,
+        ..of_app("host-timeout set 7s", "host-timeout unset", ("/host-timeout", "\":7"))
+    },
     of_app("releases keep releases=77", "releases keep releases=default", ("", "\"releases\":77")),
     Setting {
         role: Caller::Deployer,
