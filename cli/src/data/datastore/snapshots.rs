@@ -102,9 +102,8 @@ impl Chosen<'_> {
         if view.state.is_some_and(|state| ended.unix_millis() < state.epoch) {
             term::note(&format!(
                 "that backup is from before the last restore, so it may have the data which that restore replaced; \
-                 `slipway {} backups {}` lists the others, for --at",
-                self.command(),
-                self.target()
+                 `slipway {} backups` lists the others, for --at",
+                self.command()
             ));
         }
         Ok(())
