@@ -1,5 +1,7 @@
 //! Shortens a sequence that breaks a rule.
 
+use std::mem::discriminant;
+
 use super::Failure;
 use super::state::State;
 use super::step::Move;
@@ -18,25 +20,37 @@ pub(super) fn shrink(
     mut play: impl FnMut(&[Move]) -> Option<Failure>,
 ) -> Failure {
     let mut left = replays;
+    let mut try_without = |failure: &mut Failure, is_removed: &dyn Fn(usize) -> bool| {
+        let kept = failure.moves.iter().enumerate().filter(|(at, _)| !is_removed(*at));
+        let candidate = fitting(kept.map(|(_, one)| *one));
+        if left == 0 || candidate.last() != failure.moves.last() {
+            return;
+        }
+        left -= 1;
+        let is_same =
+            |other: &Failure| other.violation.rule == failure.violation.rule && other.moves.last() == candidate.last();
+        if let Some(shorter) = play(&candidate).filter(is_same) {
+            *failure = shorter;
+        }
+    };
     let mut run = failure.moves.len().div_ceil(2);
     while run > 0 {
         // From the end, because later moves depend on earlier ones.
         let mut end = failure.moves.len().saturating_sub(1);
-        while end > 0 && left > 0 {
+        while end > 0 {
             let start = end.saturating_sub(run);
-            let candidate = fitting(failure.moves[..start].iter().chain(&failure.moves[end..]).copied());
-            end = start;
-            if candidate.last() != failure.moves.last() {
-                continue;
-            }
-            left -= 1;
-            let is_same = |other: &Failure| {
-                other.violation.rule == failure.violation.rule && other.moves.last() == candidate.last()
-            };
-            failure = play(&candidate).filter(is_same).unwrap_or(failure);
-            end = end.min(failure.moves.len() - 1);
+            try_without(&mut failure, &|at| (start..end).contains(&at));
+            end = start.min(failure.moves.len() - 1);
         }
         run /= 2;
+    }
+    // A move that another one takes back may go only together with it.
+    let kinds = Vec::from_iter(failure.moves.iter().map(|one| discriminant(&one.step)));
+    for (_, kind) in kinds.iter().enumerate().filter(|(at, kind)| kinds[..*at].contains(kind)) {
+        let is_of_kind = Vec::from_iter(failure.moves.iter().map(|one| discriminant(&one.step) == *kind));
+        if is_of_kind.contains(&true) {
+            try_without(&mut failure, &|at| is_of_kind[at]);
+        }
     }
     failure
 }
