@@ -30,7 +30,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// The steps that a run takes for each service at most. More mean that another caller undoes them.
 const STEPS_MAX: usize = 100;
 
-/// What a thread keeps between steps, to save reads.
+/// The state that a thread keeps between steps, to save reads.
 #[derive(Default)]
 pub(super) struct Memory {
     project: Option<ComposeProject>,

@@ -399,7 +399,7 @@ impl Target<'_> {
         })
     }
 
-    /// Which values of a release were already lost when the backup was made, in words.
+    /// A description of the values of a release that were already lost when the backup was made.
     fn lost(&self, release: &Release) -> Result<Option<String>, ApiError> {
         match secrets::check(self.controller, release) {
             Err(error) if error.code == Code::SecretKeyMissing => Ok(Some(error.message)),
