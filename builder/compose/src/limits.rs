@@ -26,7 +26,11 @@ const EXPANDED_BYTES_MAX: usize = 32 << 20;
 /// The memory that a node is assumed to need besides its text.
 pub(crate) const NODE_BYTES: usize = 128;
 
-/// The number of places at which `yaml::events` adjusts a file. The file is parsed again for each.
+/// The memory that a mapping and a list need besides their nodes: their first allocation has room for 11 and 4 of them.
+pub(crate) const MAP_BYTES: usize = 1_024;
+pub(crate) const LIST_BYTES: usize = 256;
+
+/// The number of places at which `yaml::repaired` adjusts a file. The file is parsed again for each.
 pub(crate) const REPAIRS_MAX: usize = 64;
 
 /// The memory that a project has used so far.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::limits::NODE_BYTES;
+use crate::limits::{LIST_BYTES, MAP_BYTES, NODE_BYTES};
 use crate::{Error, Finding, Location, units};
 
 /// Variables by name.
@@ -93,8 +93,10 @@ impl Node {
                 Value::Number { written: text, .. } | Value::Timestamp { written: text, .. } | Value::Text(text) => {
                     text.len()
                 }
-                Value::List(items) => items.iter().map(Node::bytes).sum(),
-                Value::Map(entries) => entries.iter().map(|(name, node)| name.len() + node.bytes()).sum(),
+                Value::List(items) => LIST_BYTES + items.iter().map(Node::bytes).sum::<usize>(),
+                Value::Map(entries) => {
+                    MAP_BYTES + entries.iter().map(|(name, node)| name.len() + node.bytes()).sum::<usize>()
+                }
             }
     }
 

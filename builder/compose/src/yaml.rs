@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use granit_parser::{Event, Parser, ScalarStyle, ScanError, Span, Tag};
 
-use crate::limits::{Budget, DEPTH_MAX, FILE_BYTES_MAX, NODE_BYTES, REPAIRS_MAX};
+use crate::limits::{Budget, DEPTH_MAX, FILE_BYTES_MAX, LIST_BYTES, MAP_BYTES, NODE_BYTES, REPAIRS_MAX};
 use crate::node::{MergeTag, Node, Origin, Value};
 use crate::{Error, Finding, Location};
 
@@ -43,13 +43,14 @@ pub(crate) fn parse(bytes: &[u8], origin: &Rc<Origin>, budget: &mut Budget) -> R
     let place = |line| Location { file: origin.name.clone(), line };
     check_size(bytes, &origin.name)?;
     let text = encoding::decode(bytes).map_err(|line| encoding::invalid(place(line)))?;
-    let events = events(text).map_err(|error| {
+    let text = repaired(text).map_err(|error| {
         let message = format!("invalid YAML at column {}: {}", error.marker().col() + 1, error.info());
         Finding::new(message)
             .at(place(line_number(error.marker().line())))
             .with_hint("Indent with spaces, and put values with special characters in quotes.")
     })?;
-    let mut tree = Tree { events: events.into_iter(), origin, budget, anchors: BTreeMap::new() };
+    // The text has been parsed once, so there is no error. Events are not collected: together they would exceed the budget.
+    let mut tree = Tree { events: &mut events(&text).map_while(Result::ok), origin, budget, anchors: BTreeMap::new() };
     let mut documents = Vec::new();
     while let Some(document) = tree.node(0)? {
         if !matches!(document.value, Value::Null) {
@@ -71,17 +72,17 @@ fn line_number(line: usize) -> u32 {
     u32::try_from(line).unwrap_or(u32::MAX)
 }
 
-/// Returns the events of nodes. Two forms that YAML forbids and Compose accepts are rewritten: a comment directly after a quote
+fn events(text: &str) -> impl Iterator<Item = Result<(Event<'static>, Span), ScanError>> {
+    let options = granit_parser::options! { block_scalar_eof_without_line_feed: true };
+    Parser::new_from_str_with_options(text, options).map(|item| item.map(|(event, span)| (event.into_owned(), span)))
+}
+
+/// Returns the text if it is valid. Two forms that YAML forbids and Compose accepts are rewritten: a comment directly after a quote
 /// or a bracket, and a lone `-` in brackets, as in `[wget, -O, -, URL]`.
-fn events(mut text: String) -> Result<Vec<(Event<'static>, Span)>, ScanError> {
+fn repaired(mut text: String) -> Result<String, ScanError> {
     let mut repairs = 0;
     loop {
-        let options = granit_parser::options! { block_scalar_eof_without_line_feed: true };
-        let parser = Parser::new_from_str_with_options(&text, options);
-        let error = match parser.map(|item| item.map(|(event, span)| (event.into_owned(), span))).collect() {
-            Ok(events) => return Ok(events),
-            Err(error) => error,
-        };
+        let Some(error) = events(&text).find_map(Result::err) else { return Ok(text) };
         let offset = text.char_indices().nth(error.marker().index()).map_or(text.len(), |(offset, _)| offset);
         let (before, after) = text.split_at(offset);
         repairs += 1;
@@ -98,7 +99,7 @@ fn events(mut text: String) -> Result<Vec<(Event<'static>, Span)>, ScanError> {
 }
 
 struct Tree<'a> {
-    events: std::vec::IntoIter<(Event<'static>, Span)>,
+    events: &'a mut dyn Iterator<Item = (Event<'static>, Span)>,
     origin: &'a Rc<Origin>,
     budget: &'a mut Budget,
     anchors: BTreeMap<usize, Node>,
@@ -109,7 +110,7 @@ impl Tree<'_> {
     fn node(&mut self, depth: usize) -> Result<Option<Node>, Error> {
         let is_content =
             |event: &Event| event.is_node() || matches!(event, Event::SequenceEnd { .. } | Event::MappingEnd { .. });
-        let Some((event, span)) = self.events.find(|(event, _)| is_content(event)) else { return Ok(None) };
+        let Some((event, span)) = (&mut self.events).find(|(event, _)| is_content(event)) else { return Ok(None) };
         let line = line_number(span.start.line());
         let mut node = Node { value: Value::Null, tag: merge_tag(event.tag()), origin: Rc::clone(self.origin), line };
         let mut bytes = NODE_BYTES;
@@ -133,10 +134,12 @@ impl Tree<'_> {
                 check_depth(&node, depth + 1)?;
                 let items = std::iter::from_fn(|| self.node(depth + 1).transpose());
                 node.value = Value::List(items.collect::<Result<_, _>>()?);
+                bytes += LIST_BYTES;
             }
             Event::MappingStart { .. } => {
                 check_depth(&node, depth + 1)?;
                 node.value = Value::Map(self.mapping(depth + 1)?);
+                bytes += MAP_BYTES;
             }
             _ => return Ok(None),
         }

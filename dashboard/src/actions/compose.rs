@@ -1,13 +1,14 @@
 //! Deploys a pasted Compose file. It has no directory beside it, so keys that need local files are refused.
 
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
-use api::controller::{self as endpoints, PullPolicy};
+use api::controller::{self as endpoints, PullPolicy, Whoami};
 use compose::{Converter, Findings, Memory, Options, Project};
 use image::Reference;
 use stdx::IntoTree as _;
 use types::compose::{ComposeEvent, ComposeProject, ComposeService};
-use types::{ApiError, Code};
+use types::{ApiError, Code, Fault};
 
 use super::create::{interrupted, pull};
 use crate::core::form::Form;
@@ -17,6 +18,9 @@ use crate::request::{Request, optional};
 const DIRECTORY: &str = "/project";
 
 const NEEDS_FILES: &str = "needs files from the project's directory";
+
+/// Held while a project is loaded, which may take most of the memory that the dashboard has.
+static LOADING: Mutex<()> = Mutex::new(());
 
 fn load(name: &str, file: &str, env: &str) -> Result<Project, ApiError> {
     let files =
@@ -71,9 +75,17 @@ fn convert(project: &Project) -> Result<(ComposeProject, Vec<String>), ApiError>
 }
 
 pub(super) fn up(request: &Request<'_>, form: &Form, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {
-    let project = load(form.required("name")?, form.required("file")?, form.raw("env"))?;
-    let (mut body, notes) = convert(&project)?;
-    let name = project.name.as_str();
+    let Whoami { name: user, grant, .. } = &request.user;
+    if !grant.apps.is_empty() {
+        return Err(Fault::RoleTooSmall
+            .error(format!("a new project needs a role for all apps, and {user} is limited to some")));
+    }
+    let (name, (mut body, notes)) = {
+        let _turn = LOADING.lock().unwrap_or_else(PoisonError::into_inner);
+        let project = load(form.required("name")?, form.required("file")?, form.raw("env"))?;
+        (project.name.clone(), convert(&project)?)
+    };
+    let name = name.as_str();
     if optional(request.api.call(&endpoints::COMPOSE, &[name], &()))?.is_some_and(|services| !services.is_empty()) {
         let error = ApiError::new(Code::Conflict, format!("the project {name} exists already"));
         return Err(error.hint("choose another name, or update it with `slipway compose up`"));

@@ -36,6 +36,7 @@ fn size_depth_and_aliases_are_limited() {
     let deep: String = (1..99).map(|index| level(index, "[%]")).collect();
     for (text, expected) in [
         (format!("a0: &a0 x\n{wide}"), "the input expands to more than 32 MiB"),
+        ("- a: b\n".repeat(40_000), "the input expands to more than 32 MiB"),
         (format!("a0: &a0 x\n{deep}"), "nested more than 32 deep"),
         ("[".repeat(40) + &"]".repeat(40), "nested more than 32 deep"),
         ("- ".repeat(100_000), "invalid YAML"),
