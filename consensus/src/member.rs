@@ -64,6 +64,8 @@ pub struct Settings {
     pub history_age: Duration,
     /// Approximate maximum number of changes in the history.
     pub history_changes_max: u64,
+    /// Approximate maximum size of the replaced and deleted values in the history.
+    pub history_bytes_max: u64,
     /// The quota for keys and values in bytes. Above it, only writes that free space are accepted.
     pub quota_bytes: u64,
     /// Approximate bytes of applied entries kept in memory, so that a slightly lagging member needs no snapshot.
@@ -105,6 +107,7 @@ impl Default for Settings {
             snapshot_piece_bytes: 64 << 10,
             history_age: Duration::from_secs(600),
             history_changes_max: 100_000,
+            history_bytes_max: 64 << 20,
             quota_bytes: 8 << 30,
             tail_bytes: 4 << 20,
             replace_after: Duration::from_secs(300),

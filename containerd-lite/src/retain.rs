@@ -67,8 +67,7 @@ pub(crate) fn unwanted_volumes(
     volumes: &Volumes,
     used: &BTreeSet<VolumeName>,
 ) -> Result<(), StoreError> {
-    let (mut rows, _) = VOLUMES.list(store, &[])?;
-    rows.retain(|row| row.value.unwanted && row.value.host == *host);
+    let rows = VOLUMES.select(store, |row| (row.value.unwanted && row.value.host == *host).then_some(row))?;
     if rows.is_empty() {
         return Ok(());
     }

@@ -269,6 +269,7 @@ fn host_record(options: &Options, known: Option<Host>) -> Host {
             _ => String::new(),
         },
         version: options.version.clone(),
+        store_format: host_types::host::STORE_FORMAT,
         started_ms: os::clock::wall().unix_millis(),
         restarting: false,
     }

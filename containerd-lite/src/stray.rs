@@ -111,7 +111,7 @@ fn has_database_header(dir: &Dir, name: &CString) -> bool {
 pub(crate) fn remove_kept(store: &StoreClient, jobs: &Path, all: bool) -> bool {
     let mut has_removed = false;
     let sources = LazyCell::new(|| {
-        let (rows, _) = VOLUMES.list(store, &[]).ok()?;
+        let rows = VOLUMES.select(store, Some).ok()?;
         let waiting = rows.into_iter().filter(|row| row.value.blank && !row.value.unwanted);
         Some(Vec::from_iter(waiting.filter_map(|row| Some(row.value.copy_of?.job))))
     });

@@ -4,6 +4,7 @@
 
 pub(crate) mod apps;
 pub(crate) mod container;
+pub(crate) mod credentials;
 pub(crate) mod datastores;
 pub(crate) mod deployments;
 pub(crate) mod formations;

@@ -13,6 +13,24 @@ pub(crate) const EVENTS_SLACK: usize = 200;
 /// Events kept in memory for streams: as many as the store usually has, and as many states of jobs. Older ones are read from the store.
 pub(crate) const RING_MAX: usize = 4_000;
 
+/// ... and the size of their JSON.
+pub(crate) const RING_BYTES_MAX: usize = 4 << 20;
+
+/// The size of one app's large events, and of those of all apps. Older ones keep only their object's id.
+pub(crate) const APP_EVENT_BYTES_MAX: usize = 4 << 20;
+pub(crate) const EVENT_BYTES_MAX: usize = 32 << 20;
+
+/// The size of the distinct variables, metadata and process types in one app's releases: 50 releases that each replace the largest
+/// environment, twice, because trimming waits for that.
+pub(crate) const RELEASE_BASES_BYTES_MAX: usize = 40 << 20;
+
+/// The size of the specs of one app's jobs, and of its waiting one-off jobs. Each has a copy of the environment, in the store and in
+/// the scheduler. It fits 1,000 jobs with 8 KiB of variables, or 45 with the largest environment.
+pub(crate) const JOB_SPECS_BYTES_MAX: usize = 16 << 20;
+
+/// Interval between repairs of the indexes when nothing calls for one. They also remove the entries of changed keys.
+pub(crate) const REPAIR_EVERY: Duration = Duration::from_secs(24 * 3_600);
+
 /// The leader's lease: another controller takes over after this long without a renewal.
 pub(crate) const LEADER_TTL: Duration = Duration::from_secs(5);
 
@@ -168,8 +186,11 @@ pub(crate) const GRPC_CALLS_EACH_MAX: usize = 64;
 /// How long `CreateScale` waits for the jobs: what Flynn's clients expect.
 pub(crate) const GRPC_SCALE_WAIT: Duration = Duration::from_secs(30);
 
-/// Tokens per cluster: each authenticated call costs a store read, and more are unmanageable.
+/// Unexpired tokens of one app, of the roles for all apps, and of the operators.
 pub(crate) const TOKENS_MAX: usize = 1_000;
+
+/// The time for which an expired token or key is still listed, and its users are told that it has expired.
+pub(crate) const EXPIRED_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// SSH keys for the apps of one app-admin: enough for a large team, too few to fill the store.
 pub(crate) const KEYS_MAX: usize = 500;

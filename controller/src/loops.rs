@@ -8,6 +8,7 @@ pub(crate) mod deployer;
 mod drains;
 pub(crate) mod garbage;
 pub(crate) mod leader;
+pub(crate) mod migration;
 mod previews;
 mod resources;
 pub(crate) mod sleep;

@@ -13,6 +13,7 @@ pub(crate) mod events;
 pub(crate) mod flynn;
 pub(crate) mod formations;
 pub(crate) mod ids;
+pub(crate) mod index;
 pub(crate) mod inputs;
 pub(crate) mod jobs;
 pub(crate) mod lookup;

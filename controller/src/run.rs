@@ -10,7 +10,7 @@ use types::{ApiError, JobId};
 
 use crate::endpoints::{access, table};
 use crate::limits::LAST_ANSWERS;
-use crate::loops::{deployer, leader, sleep};
+use crate::loops::{deployer, leader, migration, sleep};
 use crate::records::change::Writer;
 use crate::records::events::EventBus;
 use crate::records::flynn::Listener;
@@ -79,8 +79,6 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
         ssh_port: options.ssh_port,
         used: Mutex::default(),
         refused_at: Mutex::default(),
-        routes: Mutex::default(),
-        summary_tables: Mutex::default(),
         sign_ins: Mutex::default(),
         oidc_provider: Mutex::default(),
         oidc_requests: 0.into(),
@@ -100,6 +98,9 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
     let until = finished.clone();
     os::thread::spawn("view", move || viewer.view.follow(&viewer.store, &until)).map_err(RunError::Thread)?;
     let sleeper = sleep::start(&controller).map_err(RunError::Thread)?;
+    if let Err(error) = migration::announce(&controller) {
+        log::warn!(error:% = error; "failed to announce the store format");
+    }
     deployments::mend_lists(&controller.store).map_err(RunError::Store)?;
     let service = |listener| table::service(Arc::clone(&controller), listener).replaceable();
     let listening = service(Listener::Inside).guarded(access::inside).listen(&inside, shutdown)?;

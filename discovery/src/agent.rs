@@ -223,13 +223,9 @@ impl Agent {
     /// When the store cannot be read or written.
     pub fn retain(&self, live: &BTreeSet<JobId>) -> Result<usize, AgentError> {
         let Options { host, store, .. } = &self.shared.options;
-        let rows = INSTANCES.list(store, &[]);
-        let (rows, _) = rows.map_err(|source| AgentError::List { host: host.clone(), source: Box::new(source) })?;
-        let gone: Vec<Instance> = rows
-            .into_iter()
-            .map(|row| row.value)
-            .filter(|instance| instance.job.host().as_ref() == Some(host) && !live.contains(&instance.job))
-            .collect();
+        let is_gone = |instance: &Instance| instance.job.host().as_ref() == Some(host) && !live.contains(&instance.job);
+        let gone = INSTANCES.select(store, |row| Some(row.value).filter(is_gone));
+        let gone = gone.map_err(|source| AgentError::List { host: host.clone(), source: Box::new(source) })?;
         for instance in &gone {
             self.deregister(&instance.service, &instance.job)?;
         }

@@ -72,12 +72,17 @@ fn fits(instance: &Instance, wanted: &[(String, String)]) -> bool {
 
 impl State {
     fn registry(&self, parts: &[&str]) -> Result<(Registry, u64), ApiError> {
-        let (rows, revision) = INSTANCES.list(&self.store, parts)?;
+        let prefix = INSTANCES.key(&[parts, &[""]].concat());
+        let (rows, revision) = self.store.select(&prefix, |record| INSTANCES.decode(&record).map(Some))?;
         let mut registry = Registry::new();
         for row in rows {
             registry.apply(Event::Put(Entry { instance: row.value, since: row.created }));
         }
-        for row in SERVICES.list(&self.store, &[])?.0 {
+        let services = match parts {
+            [] => SERVICES.select(&self.store, Some)?,
+            name => Vec::from_iter(SERVICES.get(&self.store, name)?),
+        };
+        for row in services {
             if let Ok(service) = ServiceName::parse(&row.id) {
                 registry.choose(service, row.value.leader);
             }

@@ -111,7 +111,7 @@ fn lead(config: &Config, network: &TenantNetwork, unfenced: &StoreClient, term: 
 }
 
 fn observe(config: &Config, store: &StoreClient) -> Result<health::Observation> {
-    let records = store.list(HOSTS.prefix())?.records;
+    let records = store.scan(HOSTS.prefix()).keys_only().collect::<Result<Vec<_>, _>>()?;
     let ids = records.iter().filter_map(|record| HostId::parse(record.key.strip_prefix(HOSTS.prefix())?).ok());
     let seen = health::observe::<anyhow::Error>(&config.run_dir, store, ids.into_set())?;
     ensure!(seen.objects.is_some(), "the store has no leader");

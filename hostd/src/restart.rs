@@ -73,7 +73,7 @@ fn extend_own_leases(config: &Config, daemon: Daemon) -> Result<()> {
 fn extend_leases(store: &StoreClient, host: &HostId, daemon: Daemon) -> Result<()> {
     let is_own =
         |record: &Record| INSTANCES.decode(record).is_ok_and(|row| row.value.job.host().as_ref() == Some(host));
-    let instances = store.list(INSTANCES.prefix())?.records.into_iter().filter(is_own);
+    let instances = store.select(INSTANCES.prefix(), |record| Ok(Some(record).filter(is_own)))?.0.into_iter();
     let presence = store.get(&PRESENCE.key(&[host.as_str()]))?;
     let mut records: BTreeMap<String, Record> =
         instances.chain(presence).map(|record| (record.key.clone(), record)).into_map();

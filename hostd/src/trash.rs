@@ -12,7 +12,7 @@ pub(crate) struct StoredTrash;
 
 impl Trash for StoredTrash {
     fn entries(&self, store: &StoreClient) -> Result<Vec<TrashEntry>, ApiError> {
-        let rows = TRASH.list(store, &[])?.0.into_iter();
+        let rows = TRASH.select(store, Some)?.into_iter();
         Ok(rows.filter(|row| matches!(row.value.state, TrashState::Kept | TrashState::Deleting)).map(entry).collect())
     }
 

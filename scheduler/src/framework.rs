@@ -30,8 +30,8 @@ pub(crate) fn listen(options: &Options, store: &StoreClient, shutdown: &Shutdown
     let socket = host_api::paths::service_socket(&options.run_dir, host_api::scheduling::SERVICE, &options.job);
     Service::new(std::sync::Arc::new(state))
         .on(&CELL, |state, _, ()| {
-            let listing = state.store.list(feed::PREFIX)?;
-            Ok(whole(&listing.records, listing.revision))
+            let (rows, revision) = state.store.select(feed::PREFIX, |record| Ok(Some(row(&record))))?;
+            Ok(CellUpdate { revision, reset: true, rows })
         })
         .lines(&WATCH, |state, _, (), out| {
             for event in state.store.watch(feed::PREFIX, &state.shutdown) {

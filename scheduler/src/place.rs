@@ -88,7 +88,7 @@ pub(crate) fn load(store: &StoreClient, host: &HostId, cell: &mut Cell) -> Resul
     for row in &claims {
         cell.put_claim(Instant::START, row.revision, row.value.clone());
     }
-    let (volumes, _) = VOLUMES.list(store, &[])?;
+    let volumes = VOLUMES.select(store, Some)?;
     for row in volumes {
         if let Ok(volume) = row.id.parse() {
             cell.put_volume(volume, row.revision, row.value);

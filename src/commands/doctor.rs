@@ -186,7 +186,7 @@ fn router(port: u16) -> Result<(), String> {
 
 /// Routers that have not seen the latest change within the timeout.
 fn behind(store: &StoreClient) -> Result<Vec<String>> {
-    let newest = INSTANCES.list(store, &[])?.0.iter().map(|row| row.revision).max().unwrap_or(0);
+    let newest = INSTANCES.select(store, Some)?.iter().map(|row| row.revision).max().unwrap_or(0);
     let mut late = Vec::new();
     let _ = os::clock::wait_for(ANSWER_MAX, || {
         let routers = OBSERVERS.list(store, &[]).ok()?.0;

@@ -25,6 +25,11 @@ use cluster::Cluster;
 use plan::Seen;
 use source::Source;
 
+/// The time for which the store stays readable for earlier versions: for a downgrade by hand, and until this command's record of an
+/// unfinished upgrade does the same.
+const DOWNGRADE_BY_HAND: Duration = Duration::from_hours(24);
+const UNTIL_RECORDED: Duration = Duration::from_mins(10);
+
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "flags")]
 pub(crate) struct Options {
@@ -49,6 +54,9 @@ pub(crate) struct Options {
     /// Show the latest upgrade and the build of each host
     #[arg(long, conflicts_with_all = ["source", "rollback", "force"])]
     status: bool,
+    /// Rewrite the stored data for an earlier version, and keep it so for a day; for a downgrade by hand
+    #[arg(long, conflicts_with_all = ["source", "rollback", "force", "status"])]
+    prepare_downgrade: bool,
     /// Time to wait for an unreachable host, or for a new problem to pass
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = types::units::seconds)]
     timeout: u32,
@@ -60,6 +68,11 @@ pub(crate) fn upgrade(context: &Context, options: &Options) -> Result<()> {
     let cluster = Cluster::new(config);
     if options.status {
         return status(context, &cluster);
+    }
+    if options.prepare_downgrade {
+        cluster.unshare(DOWNGRADE_BY_HAND)?;
+        term::out("Earlier versions can read the store for the next 24 hours");
+        return Ok(());
     }
     let lock = cluster.lock()?;
     let seen = cluster.observe()?;
@@ -77,7 +90,10 @@ pub(crate) fn upgrade(context: &Context, options: &Options) -> Result<()> {
             check_health(&seen, options.force)?;
         }
         let hosts = stage(&cluster, source, options, &states, latest.as_ref())?;
+        let keeps_format = unfinished.as_ref().is_none_or(|unfinished| unfinished.keeps_format)
+            && api::releases::all_hosts_read_shared(&cluster.store)?;
         let upgrade = resume::choose(hosts, unfinished, options.force, os::clock::wall().unix_millis())?;
+        let upgrade = Upgrade { keeps_format, ..upgrade };
         if options.dry_run {
             term::out("Verified on every host; nothing was installed");
             return Ok(());
@@ -93,6 +109,10 @@ pub(crate) fn upgrade(context: &Context, options: &Options) -> Result<()> {
     };
     if options.force {
         upgrade.ignored.extend(seen.problems.keys().cloned());
+    }
+    let is_older = |change: &HostChange| release::is_older(&change.to.version, &change.from.version);
+    if if upgrade.is_rollback { !upgrade.keeps_format } else { upgrade.hosts.iter().any(is_older) } {
+        cluster.unshare(UNTIL_RECORDED)?;
     }
     rollout::run(&cluster, &lock, upgrade, &seen, Duration::from_secs(options.timeout.into()))
 }

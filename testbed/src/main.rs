@@ -10,8 +10,9 @@ use anyhow::{Context, Result, bail};
 use testbed::cluster::Options;
 use testbed::scenario::dockerfiles::{self, Selection};
 use testbed::scenario::{
-    crowd, density, deploys, errors, examples, hostile, idle, kills, large, losses, machine, matrix, move_faults,
-    overlay, power, previews, propagation, rollbacks, rollouts, rollovers, samples, scan, soak, starts, store,
+    crowd, density, deploys, errors, examples, growth, hostile, idle, kills, large, losses, machine, matrix,
+    move_faults, overlay, power, previews, propagation, rollbacks, rollouts, rollovers, samples, scan, soak, starts,
+    store,
 };
 use testbed::store::members::Maker;
 use testbed::{Cluster, Hosts, persistent, say};
@@ -62,6 +63,8 @@ cargo xtask testbed VERB
   density [N]                 memory overhead of each of N idle jobs (200)
   crowd [APPS]                APPS apps (1000) with 5 releases and 10 jobs each, on simulated hosts: listing time, and event
                               latency on 100 streams
+  growth [APPS] [ROUNDS]      common commands among APPS apps (1000) with variables and history, alternating with 20 such apps
+  growth-upgrade BINARY       break a cluster of an earlier release with large releases, events and tokens, and upgrade it
   dashboard [APPS]            the same crowd in Chromium: time and weight of each page, time until a change shows, a flood of
                               log lines, and memory
   errors [PART]               provoke some 95 failures (PART: apps, machine or hosts): each must report its code and a next step
@@ -165,6 +168,8 @@ fn run() -> Result<()> {
         Some("problems") => return inject_problems(&args[1..]),
         Some("image-transfer") => return image_transfer(number(1, 500)),
         Some("crowd") => crowded(number(1, 1_000)),
+        Some("growth") => println!("{}", growth::run(number(1, 1_000) as usize, number(2, 9))),
+        Some("growth-upgrade") => growth::upgrade::run(args.get(1).context("name the earlier binary")?.as_ref()),
         Some("dashboard") => testbed::scenario::dashboard::run(number(1, 1_000) as usize),
         Some("store") => return store(&args),
         Some("soak") => return soaked(&args),

@@ -70,14 +70,14 @@ fn store(cluster: &Cluster) -> StoreClient {
 /// Delete what tests usually create. Whatever stays shows in the state.
 fn reset(cluster: &Cluster) {
     let store = store(cluster);
-    let apps = objects::APPS.list(&store, &[]).unwrap().0.into_iter().map(|row| row.value);
+    let apps = objects::APPS.select(&store, |row| Some(row.value)).unwrap().into_iter();
     for app in apps.filter(|app| !app.is_system() && app.datastore().is_none()) {
         let _ = cluster.slipway(&["delete", app.name.as_str(), "--yes", "--purge"]);
     }
-    for entry in objects::TRASH.list(&store, &[]).unwrap().0 {
+    for entry in objects::TRASH.select(&store, Some).unwrap() {
         let _ = cluster.slipway(&["trash", "purge", &entry.id, "--yes"]);
     }
-    for token in objects::TOKENS.list(&store, &[]).unwrap().0 {
+    for token in objects::TOKENS.select(&store, Some).unwrap() {
         let _ = cluster.controller().call(&api::controller::TOKEN_DELETE, &[&token.id], &());
     }
     for image in images(&store) {
@@ -88,7 +88,7 @@ fn reset(cluster: &Cluster) {
 }
 
 fn images(store: &StoreClient) -> impl Iterator<Item = String> {
-    let artifacts = objects::ARTIFACTS.list(store, &[]).unwrap().0.into_iter().map(|row| row.value);
+    let artifacts = objects::ARTIFACTS.select(store, |row| Some(row.value)).unwrap().into_iter();
     artifacts.filter(types::app::Artifact::is_named_image).filter_map(|artifact| Some(artifact.image?.name))
 }
 
@@ -108,7 +108,7 @@ fn state(cluster: &Cluster) -> State {
         objects::NETWORK.prefix(),
         objects::SETTINGS.prefix(),
     ];
-    let records = prefixes.into_iter().flat_map(|prefix| store.list(prefix).unwrap().records);
+    let records = prefixes.into_iter().flat_map(|prefix| store.scan(prefix).map(Result::unwrap));
     // This setting counts the events.
     let records = records.filter(|record| record.key != objects::SETTINGS.key(&["events"]));
     records.map(|record| format!("{} at {}", record.key, record.revision)).chain(images(&store)).collect()

@@ -19,7 +19,7 @@ fn find(local: &LocalApp, kind: Kind, which: Option<&str>) -> Result<View> {
     let name = kind.as_str();
     let providers = PROVIDERS.list(&local.store, &[])?.0.into_iter().map(|row| row.value);
     let providers = Vec::from_iter(providers.filter(|provider| provider.built_in() == Some(kind)));
-    let mut all = Vec::from_iter(RESOURCES.list(&local.store, &[])?.0.into_iter().map(|row| row.value));
+    let mut all = RESOURCES.select(&local.store, |row| Some(row.value))?;
     all.retain(|one| one.apps.contains(&local.app.id) && providers.iter().any(|provider| provider.id == one.provider));
     if all.is_empty() {
         bail!(ApiError {

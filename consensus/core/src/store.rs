@@ -166,6 +166,14 @@ impl Store {
         self.keys.history.get(usize::try_from(skip).ok()?).map(|change| change.revision)
     }
 
+    /// The revision to compact to so that half of the history remains, if its values have more than `bytes_max`. None while an
+    /// earlier compaction is still being freed.
+    #[must_use]
+    pub fn revision_within(&self, bytes_max: u64) -> Option<u64> {
+        let is_freed = self.keys.history.front()?.revision >= self.keys.compacted();
+        (is_freed && self.keys.old_bytes() > bytes_max).then(|| self.revision_keeping(self.keys.history_len() / 2))?
+    }
+
     fn revoke(&mut self, id: LeaseId) -> Outcome {
         let Some(keys) = self.leases.revoke(id) else { return Outcome::Failed(Failure::LeaseNotFound) };
         let revision = self.keys.begin();

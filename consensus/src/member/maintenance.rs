@@ -26,6 +26,7 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Compactor {
     every: Duration,
     changes_max: u64,
+    bytes_max: u64,
     next: Instant,
     samples: VecDeque<u64>,
     proposed: bool,
@@ -37,6 +38,7 @@ impl Compactor {
         Compactor {
             every,
             changes_max: settings.history_changes_max,
+            bytes_max: settings.history_bytes_max,
             next: now.after(every),
             samples: VecDeque::new(),
             proposed: false,
@@ -70,6 +72,7 @@ impl Compactor {
         if status.history > self.changes_max {
             wanted = wanted.max(store.revision_keeping(self.changes_max / 2));
         }
+        wanted = wanted.max(store.revision_within(self.bytes_max));
         wanted.filter(|revision| *revision > status.compacted && !std::mem::replace(&mut self.proposed, true))
     }
 }

@@ -42,6 +42,19 @@ pub(super) fn key_value(kv: KeyValue) -> WireKeyValue {
     }
 }
 
+/// Drop the keys after the one at which a reply reaches `bytes`. Until here, values are only references.
+pub(super) fn cut(mut found: RangeReply, bytes: usize) -> RangeReply {
+    let mut sum = 0;
+    let last = found.kvs.iter().position(|kv| {
+        sum += kv.key.len() + kv.value.len();
+        sum >= bytes
+    });
+    let kept = last.map_or(found.kvs.len(), |last| last + 1);
+    found.more |= kept < found.kvs.len();
+    found.kvs.truncate(kept);
+    found
+}
+
 pub(super) fn range_reply(found: RangeReply, header: Header) -> WireRange {
     WireRange { header, kvs: found.kvs.into_iter().map(key_value).collect(), more: found.more, count: int(found.count) }
 }

@@ -12,7 +12,9 @@ use store_client::wire::{
 
 use super::Denial;
 use super::convert::{command_of_delete, command_of_put, query_of, txn_of, unsigned};
-use super::reply::{alarms, delete_reply, header, int, member_list, put_reply, range_reply, status_reply, txn_reply};
+use super::reply::{
+    alarms, cut, delete_reply, header, int, member_list, put_reply, range_reply, status_reply, txn_reply,
+};
 use crate::member::{ClientRequest, ClientResponse, Freshness, LeaderRequest, Refusal, ResponseHeader};
 use crate::permissions::marked;
 
@@ -35,6 +37,8 @@ pub(crate) enum Call {
 #[derive(Clone, Debug)]
 pub(crate) enum Form {
     Plain,
+    /// A range that ends after so many bytes.
+    Page(usize),
     KeepAlive(Int),
     TimeToLive {
         id: Int,
@@ -179,7 +183,8 @@ fn fresh_id() -> u64 {
 
 fn range(request: RangeRequest) -> Result<Call, Denial> {
     let freshness = if request.serializable { Freshness::Local } else { Freshness::Linearizable };
-    Ok(Call::ClientRequest(ClientRequest::Range(query_of(request)?, freshness), Form::Plain))
+    let form = usize::try_from(request.max_bytes.0).ok().filter(|bytes| *bytes > 0).map_or(Form::Plain, Form::Page);
+    Ok(Call::ClientRequest(ClientRequest::Range(query_of(request)?, freshness), form))
 }
 
 /// The shortest time to live, in seconds: one and a half of etcd's default election time, rounded up.
@@ -240,6 +245,9 @@ pub(crate) fn print(
     match (form, answer) {
         (_, ClientResponse::Refused(refusal)) => Err(refusal.into()),
         (_, ClientResponse::Outcome(outcome)) => outcome_of(outcome, heading, out),
+        (Form::Page(bytes), ClientResponse::Range(found)) => {
+            json(&range_reply(cut(found, *bytes), header(heading)), out)
+        }
         (_, ClientResponse::Range(found)) => json(&range_reply(found, header(heading)), out),
         (_, ClientResponse::Txn(done)) => json(&txn_reply(done, heading), out),
         (Form::KeepAlive(id), ClientResponse::KeptAlive(ttl)) => {

@@ -18,10 +18,10 @@ fn client_reads_what_it_wrote_also_after_a_restart() {
     assert_eq!(client.put("b/1", b"other", None).unwrap(), 4);
     assert_eq!(client.delete("b/1").unwrap(), (5, true));
     member.restart();
-    let listing = client.list("a/").unwrap();
-    let found: Vec<(&str, &[u8])> = listing.records.iter().map(|r| (r.key.as_str(), r.value.as_slice())).collect();
+    let (records, revision) = client.select("a/", |record| Ok(Some(record))).unwrap();
+    let found: Vec<(&str, &[u8])> = records.iter().map(|r| (r.key.as_str(), r.value.as_slice())).collect();
     assert_eq!(found, [("a/1", &b"one"[..]), ("a/2", b"two")]);
-    assert_eq!(listing.revision, 5);
+    assert_eq!(revision, 5);
     assert_eq!(client.get("b/1").unwrap(), None);
 }
 
@@ -78,27 +78,4 @@ fn keys(event: Option<WatchEvent>) -> Vec<String> {
             Change::Deleted { key, .. } => format!("-{key}"),
         })
         .collect()
-}
-
-#[test]
-fn table_cache_equals_the_table_after_any_changes() {
-    const TABLE: store_client::table::Table<u64> = store_client::table::Table::new("numbers/");
-    let member = Member::start();
-    let client = member.client();
-    let mut cache = store_client::cache::TableCache::default();
-    let mut expected = std::collections::BTreeMap::new();
-    let mut rng = stdx::Rng::new(7);
-    for step in 0..200 {
-        let id = rng.index(6).to_string();
-        if rng.chance(1, 3) {
-            TABLE.delete(&client, &[&id]).unwrap();
-            expected.remove(&id);
-        } else {
-            TABLE.put(&client, &[&id], &step, None).unwrap();
-            expected.insert(id, step);
-        }
-        if rng.chance(1, 2) {
-            assert_eq!(*cache.read(&TABLE, &client).unwrap(), expected, "step {step}");
-        }
-    }
 }

@@ -8,5 +8,6 @@ mod damage;
 mod election;
 mod kill;
 mod maintenance;
+mod pages;
 mod several;
 mod wire;

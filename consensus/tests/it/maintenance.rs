@@ -35,10 +35,10 @@ fn maintenance_bounds_log_and_history_and_keeps_the_keys() {
     let (_, answer) = member.replica().inbox().ask(ClientRequest::Status).unwrap();
     let ClientResponse::Status(status) = answer else { panic!("no status") };
     assert!(status.store.history < 300, "{:?}", status.store);
-    let before = client.list("k/").unwrap();
+    let before = client.select("k/", |record| Ok(Some(record))).unwrap();
     member.restart();
-    assert_eq!(client.list("k/").unwrap(), before);
-    assert_eq!((before.records.len(), before.revision), (40, 1001));
+    assert_eq!(client.select("k/", |record| Ok(Some(record))).unwrap(), before);
+    assert_eq!((before.0.len(), before.1), (40, 1001));
 }
 
 /// All versions of a key that nobody may forget yet are more than one piece of a snapshot holds.

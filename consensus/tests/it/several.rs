@@ -150,7 +150,7 @@ fn several_members_are_one_store() {
         let _ = group.client(at).put(&format!("k/{at}"), b"x", None).unwrap();
     }
     for at in 0..3 {
-        assert_eq!(group.client(at).list("k/").unwrap().records.len(), 3);
+        assert_eq!(group.client(at).count("k/").unwrap(), 3);
     }
     let clusters: BTreeSet<u64> = group.running.iter().flatten().map(Replica::cluster_id).collect();
     assert_eq!(clusters.len(), 1);
@@ -203,9 +203,9 @@ fn several_members_leave_every_acknowledged_write_in_a_recovered_copy() {
     drop(replica.serve(&group.socket(survivor)).unwrap());
     assert_eq!(replica.cluster_id(), 77);
     group.running[survivor] = Some(replica);
-    let listing = client.list("k/").unwrap();
-    assert_eq!(Vec::from_iter(listing.records.iter().map(|record| record.key.as_str())), ["k/last"]);
-    assert!(listing.revision > revision + consensus::limits::RECOVERY_REVISION_GAP && !client.is_in_outage());
+    let (records, read_at) = client.select("k/", |record| Ok(Some(record))).unwrap();
+    assert_eq!(Vec::from_iter(records.iter().map(|record| record.key.as_str())), ["k/last"]);
+    assert!(read_at > revision + consensus::limits::RECOVERY_REVISION_GAP && !client.is_in_outage());
     assert!(client.lease_keepalive(lease).unwrap());
     let event = client.watch("k/", &os::signal::Shutdown::new()).after(revision).next();
     assert!(
@@ -321,7 +321,7 @@ fn several_members_grow_out_of_a_snapshot() {
         old.client(0).put(&format!("k/{key}"), &[7; 300], None).unwrap();
     }
     // A follower's snapshot has only what it has applied, which a read brings up to date.
-    assert_eq!(old.client(1).list("k/").unwrap().records.len(), 500);
+    assert_eq!(old.client(1).count("k/").unwrap(), 500);
     let client = Client::socket(&old.socket(1));
     let bytes: Vec<u8> = maintenance::snapshot(&client).unwrap().flat_map(Result::unwrap).collect();
     // A client that sends `Connection: close` waits for the end of the connection.
@@ -341,7 +341,7 @@ fn several_members_grow_out_of_a_snapshot() {
     old.open(&[0, 1, 2]);
     assert_ne!(old.running[0].as_ref().unwrap().cluster_id(), cluster);
     for at in 0..3 {
-        assert_eq!(old.client(at).list("k/").unwrap().records.len(), 500, "at {at}");
+        assert_eq!(old.client(at).count("k/").unwrap(), 500, "at {at}");
     }
     // A joining member starts from the snapshot, whose membership lacks the current leader.
     old.client(0).put("before", b"yes", None).unwrap();
@@ -427,7 +427,7 @@ fn several_members_take_in_one_that_reads_an_old_log() {
     group.open(&[NEWEST]);
     let newest = StoreClient::new(&group.socket(NEWEST)).retry_timeout(SOON);
     assert_eq!(newest.get("first").unwrap().unwrap().value, b"yes");
-    assert_eq!(newest.list("k/").unwrap().records.len(), 200);
+    assert_eq!(newest.count("k/").unwrap(), 200);
 }
 
 #[test]

@@ -101,7 +101,7 @@ impl Maintenance {
     fn remove_stale_copy(&self, volume: &VolumeName, row: &Row<VolumeHome>) -> Result<bool, ApiError> {
         let removed = self.volumes.remove_stale_copy(volume, &|| {
             // In this order: a move that brings the volume here changes the record when it ends.
-            let moves = VOLUME_MOVES.list(&self.store, &[])?.0;
+            let moves = VOLUME_MOVES.select(&self.store, Some)?;
             let mut moves = moves.iter().map(|row| &row.value).filter(|one| one.phase.is_in_transit());
             let is_arriving = moves.any(|one| one.to == self.host && one.volumes.contains(volume));
             let is_current = VOLUMES.get(&self.store, &[&row.id])?.is_some_and(|now| now.revision == row.revision);

@@ -54,7 +54,7 @@ impl Upgrade {
 }
 
 fn mark_deleted(volumes: &Volumes, store: &StoreClient, host: &HostId) -> Result<(), ApiError> {
-    let rows = VOLUMES.list(store, &[])?.0;
+    let rows = VOLUMES.select(store, Some)?;
     let claims = CLAIMS.list(store, &[host.as_str()])?.0;
     for row in rows.iter().filter(|row| row.value == VolumeHome::on(host.clone())) {
         let Ok(volume) = VolumeName::parse(&row.id) else { continue };

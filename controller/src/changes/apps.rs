@@ -1,13 +1,19 @@
 //! Deletes an app and everything that belongs to it permanently. `trash` shares the first steps.
 
+use std::collections::BTreeSet;
+
 use api::cell::{self, ONEOFFS};
 use api::controller::Deleted;
 use api::discovery::SHARES;
+use api::indexes::SERVICES_BY_APP;
+use api::objects::APP_DEPLOYMENTS;
 use api::objects::{
-    ACTIVE_DEPLOYMENTS, APP_NAMES, APP_RELEASES, APPS, BUILDS, DELETING, DEPLOYMENTS, FORMATIONS, QUEUED_DEPLOYMENTS,
-    QUEUED_SCALES, RELEASES, REPOSITORIES, SCALES, SERVICES, TRASH, WATCHED_DEPLOYMENTS,
+    ACTIVE_DEPLOYMENTS, APP_NAMES, APP_RELEASES, APPS, BUILDS, DELETING, FORMATIONS, QUEUED_DEPLOYMENTS, QUEUED_SCALES,
+    REPOSITORIES, SCALES, SERVICES, TRASH, WATCHED_DEPLOYMENTS,
 };
+use api::releases::{RELEASE_BASES, RELEASE_ROWS};
 use store_client::{Repeat, StoreClient, Txn};
+use types::ArtifactId;
 use types::app::App;
 use types::cell::{OneOff, VolumeHome};
 use types::host::StopOrder;
@@ -16,13 +22,19 @@ use types::{ApiError, Code, Fault, VolumeName};
 use crate::changes::{garbage, shared_volumes};
 use crate::records::change::{By, Change, json};
 use crate::records::cluster::sinks;
+use crate::records::index;
 use crate::records::jobs::template::is_system;
+use crate::records::jobs::view::View;
+use crate::records::releases;
 use crate::records::resources::{self, datastores};
 use crate::records::state::Controller;
 use crate::records::{deployments, flynn, lookup, routes};
 
 /// Rows removed in one transaction; the store takes 128 operations.
 const ROWS_PER_TXN: usize = 60;
+
+/// The size at which a transaction takes no further request. With the largest on top, it is within the store's 1.5 MiB.
+const REQUEST_BYTES_PER_TXN: usize = 512 << 10;
 
 /// Routes removed in one transaction: three rows and an event each.
 const ROUTES_PER_TXN: usize = 24;
@@ -31,7 +43,7 @@ const ROUTES_PER_TXN: usize = 24;
 pub(crate) fn remove(controller: &Controller, by: By<'_>, app: &App) -> Result<Deleted, ApiError> {
     let ((deleted, app), _) = controller.writer.commit(by, || {
         shared_volumes::check_unshared(controller, by, app, None)?;
-        let (change, deleted, app) = hide(&controller.store, Change::new(), app)?;
+        let (change, deleted, app) = hide(controller, Change::new(), app)?;
         Ok((erase(controller, change, &app)?, (deleted, app)))
     })?;
     remove_rest(controller, &app)?;
@@ -41,7 +53,8 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, app: &App) -> Result<D
 
 /// Add the first step of every deletion to a change: the app cannot be found, and its formations and deployments end.
 /// Also returns the counts for the caller, and the app's current record.
-pub(crate) fn hide(store: &StoreClient, change: Change, app: &App) -> Result<(Change, Deleted, App), ApiError> {
+pub(crate) fn hide(controller: &Controller, change: Change, app: &App) -> Result<(Change, Deleted, App), ApiError> {
+    let store = &controller.store;
     let app = lookup::find_app_by_id(store, &app.id)?.ok_or_else(|| lookup::no_such_app(app.name.as_str()))?.value;
     if is_system(&app) {
         let error = Fault::PartOfPlatform.error(format!("app {} is a part of the platform", app.name));
@@ -53,10 +66,11 @@ pub(crate) fn hide(store: &StoreClient, change: Change, app: &App) -> Result<(Ch
         return Err(ApiError::retryable(Code::Conflict, text).hint("try again in a few seconds"));
     }
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    let asked = ONEOFFS.list(store, &[])?.0.into_iter().map(|row| row.value);
-    let asked = asked.filter(|one| one.spec.app == app.id && one.stop.is_none()).count();
-    let claims = cell::CLAIMS.list(store, &[])?.0.into_iter().map(|row| row.value.spec);
-    let claimed = claims.filter(|spec| spec.app == app.id && spec.release.is_some()).count();
+    let mut asked = 0;
+    for row in controller.view.requests(store, &app.id)? {
+        asked += usize::from(row?.value.stop.is_none());
+    }
+    let claimed = controller.view.claims(store, &app.id)?.iter().filter(|job| job.release.is_some()).count();
     let routes = routes::of_app(store, &app)?;
     let releases: Vec<_> = APP_RELEASES.list(store, &[id])?.0.into_iter().map(|row| row.value).collect();
     let resources = resources::of_app_alone(store, &app)?;
@@ -68,7 +82,7 @@ pub(crate) fn hide(store: &StoreClient, change: Change, app: &App) -> Result<(Ch
         resources: count(resources.len()),
     };
     let change = change.with(|txn| {
-        txn.delete(&APPS.key(&[id]))
+        APPS.delete_in(txn, &[id], &app)
             .delete(&ACTIVE_DEPLOYMENTS.key(&[id]))
             .delete(&WATCHED_DEPLOYMENTS.key(&[id]))
             .delete(&cell::LINKS.key(&[id]))
@@ -110,26 +124,18 @@ pub(crate) fn remove_rest(controller: &Controller, app: &App) -> Result<(), ApiE
     datastores::remove_rest(store, app)?;
     while controller.writer.commit(By::Platform, || some_routes(store, app))?.0 {}
     while controller.writer.commit(By::Platform, || resources::let_go(store, app))?.0 {}
-    while controller.writer.commit(By::Platform, || some_jobs(store, app))?.0 {}
+    while controller.writer.commit(By::Platform, || some_jobs(controller, app))?.0 {}
     // After its jobs: none is placed any more that could bring another volume.
-    while controller.writer.commit(By::Platform, || discard_volumes(store, |name| name.is_of(&app.id)))?.0 {}
-    let releases: Vec<_> = RELEASES.list(store, &[])?.0.into_iter().filter(|row| row.value.app_id == app.id).collect();
-    for part in releases.chunks(ROWS_PER_TXN) {
-        let txn = part.iter().fold(Txn::new(), |txn, row| txn.delete(&RELEASES.key(&[&row.id])));
-        store.txn(txn, Repeat::Harmless)?;
-    }
-    let deployments = DEPLOYMENTS.list(store, &[])?.0.into_iter().filter(|row| row.value.app == app.id);
-    let deployments: Vec<_> = deployments.flat_map(|row| deployments::keys(&app.id, &row.id)).collect();
-    for part in deployments.chunks(ROWS_PER_TXN) {
-        let txn = part.iter().fold(Txn::new(), |txn, key| txn.delete(key));
-        store.txn(txn, Repeat::Harmless)?;
-    }
+    let volumes = Vec::from_iter(cell::volumes_of(store, &app.id)?.into_iter().map(|(name, _)| name));
+    while controller.writer.commit(By::Platform, || discard_volumes(store, &volumes))?.0 {}
+    let artifacts = remove_history(store, app)?;
     while controller.writer.commit(By::Platform, || some_services(store, app))?.0 {}
     let id = app.id.as_str();
+    View::settle(store)?;
     controller.writer.commit(By::Platform, || {
         // Somebody else may have ended this, and the name may be another app's by now.
         let ours = APP_NAMES.get(store, &[app.name.as_str()])?.is_some_and(|row| row.value == app.id);
-        let drains = cell::CLAIMS.list(store, &[])?.0.iter().any(|row| row.value.spec.app == app.id);
+        let drains = !controller.view.claims(store, &app.id)?.is_empty();
         let change = Change::new().with(|txn| {
             let txn = txn.delete_prefix(&APP_RELEASES.key(&[id, ""]));
             // Each job leaves a record when it has drained. Until the last one has, the garbage collection comes back.
@@ -138,7 +144,25 @@ pub(crate) fn remove_rest(controller: &Controller, app: &App) -> Result<(), ApiE
         let name = APP_NAMES.key(&[app.name.as_str()]);
         Ok((change.with(|txn| if ours { txn.delete(&name) } else { txn }), ()))
     })?;
-    garbage::mark(controller)
+    garbage::artifacts::mark(controller, &artifacts)
+}
+
+/// Remove an app's releases and deployments; returns the artifacts that the releases had.
+fn remove_history(store: &StoreClient, app: &App) -> Result<BTreeSet<ArtifactId>, ApiError> {
+    let (mut artifacts, mut txn) = (BTreeSet::new(), Txn::new());
+    for row in releases::rows(store, &app.id) {
+        let row = row?;
+        txn = RELEASE_ROWS.delete_in(txn, &[&row.id], &row.value);
+        artifacts.extend(row.value.own.artifacts);
+        if txn.len() == ROWS_PER_TXN {
+            store.txn(std::mem::take(&mut txn), Repeat::Harmless)?;
+        }
+    }
+    store.txn(txn.delete_prefix(&RELEASE_BASES.key(&[app.id.as_str(), ""])), Repeat::Harmless)?;
+    let listed = APP_DEPLOYMENTS.list(store, &[app.id.as_str()])?.0;
+    let ids = listed.iter().filter_map(|row| row.id.rsplit('/').next());
+    garbage::delete_keys(store, &Vec::from_iter(ids.flat_map(|id| deployments::keys(&app.id, id))))?;
+    Ok(artifacts)
 }
 
 /// Remove some of an app's routes; whether there were any.
@@ -149,42 +173,52 @@ fn some_routes(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiErro
 }
 
 /// Stop some of the jobs that an app asked for once; whether there were any.
-pub(crate) fn some_jobs(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiError> {
-    let mut change = Change::new();
-    let mut rows = ONEOFFS.list(store, &[])?.0;
-    rows.retain(|row| row.value.spec.app == app.id && row.value.stop.is_none());
-    for row in rows.iter().take(ROWS_PER_TXN) {
-        let stopped = OneOff { stop: Some(StopOrder::Kill), ..row.value.clone() };
+pub(crate) fn some_jobs(controller: &Controller, app: &App) -> Result<(Change, bool), ApiError> {
+    // The scheduler makes the requests of tasks.
+    View::settle(&controller.store)?;
+    let (mut change, mut bytes) = (Change::new(), 0);
+    for row in controller.view.requests(&controller.store, &app.id)? {
+        let row = row?;
+        if row.value.stop.is_some() {
+            continue;
+        }
+        let stopped = OneOff { stop: Some(StopOrder::Kill), ..row.value };
+        bytes += json(&stopped).len();
         let key = ONEOFFS.key(&[&row.id]);
         change = change.with(|txn| ONEOFFS.put_in(txn.if_unchanged(&key, row.revision), &[&row.id], &stopped));
+        if change.txn.len() == ROWS_PER_TXN || bytes >= REQUEST_BYTES_PER_TXN {
+            break;
+        }
     }
-    Ok((change, !rows.is_empty()))
+    let has_any = !change.txn.is_empty();
+    Ok((change, has_any))
 }
 
-/// Mark some of the selected volumes for deletion by their hosts; whether there were any.
-pub(crate) fn discard_volumes(
+/// Mark some of these volumes for deletion by their hosts; whether there were any.
+pub(crate) fn discard_volumes<'a>(
     store: &StoreClient,
-    is_selected: impl Fn(&VolumeName) -> bool,
+    names: impl IntoIterator<Item = &'a VolumeName>,
 ) -> Result<(Change, bool), ApiError> {
-    let mut rows = cell::VOLUMES.list(store, &[])?.0;
-    let is_ours = |name: &str| VolumeName::parse(name).is_ok_and(|name| is_selected(&name));
-    rows.retain(|row| !row.value.unwanted && is_ours(&row.id));
     let mut change = Change::new();
-    for row in rows.iter().take(ROWS_PER_TXN) {
-        let unwanted = VolumeHome { unwanted: true, ..row.value.clone() };
-        let key = cell::VOLUMES.key(&[&row.id]);
-        change = change.with(|txn| cell::VOLUMES.put_in(txn.if_unchanged(&key, row.revision), &[&row.id], &unwanted));
+    for name in names {
+        let row = cell::VOLUMES.get(store, &[name.as_str()])?;
+        if let Some(row) = row.filter(|row| !row.value.unwanted && change.txn.len() < ROWS_PER_TXN) {
+            let unwanted = VolumeHome { unwanted: true, ..row.value };
+            let key = cell::VOLUMES.key(&[&row.id]);
+            change =
+                change.with(|txn| cell::VOLUMES.put_in(txn.if_unchanged(&key, row.revision), &[&row.id], &unwanted));
+        }
     }
-    Ok((change, !rows.is_empty()))
+    let has_any = !change.txn.is_empty();
+    Ok((change, has_any))
 }
 
 /// Let go of some of an app's services; whether there were any.
 pub(crate) fn some_services(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiError> {
-    let mut rows = SERVICES.list(store, &[])?.0;
-    rows.retain(|row| row.value == app.id);
+    let rows = index::rows(store, &SERVICES, &SERVICES_BY_APP, app.id.as_str())?;
     let some = rows.iter().take(ROWS_PER_TXN);
     let change = some.fold(Change::new(), |change, row| {
-        change.with(|txn| txn.delete(&SERVICES.key(&[&row.id])).delete(&SHARES.key(&[&row.id])))
+        change.with(|txn| SERVICES.delete_in(txn, &[&row.id], &row.value).delete(&SHARES.key(&[&row.id])))
     });
     Ok((change, !rows.is_empty()))
 }

@@ -181,7 +181,7 @@ fn create(
         if is_taken || APP_NAMES.get(store, &[app.name.as_str()])?.or(APP_NAMES.get(store, &[id.as_str()])?).is_some() {
             return Err(id_taken("resource", id.as_str()));
         }
-        let mut change = releases::add(apps::add(&app), &first);
+        let mut change = releases::add(&controller.store, apps::add(&app), &first)?;
         if let Some(parent) = &wanted.parent {
             change = datastores::want(
                 change,

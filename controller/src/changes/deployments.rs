@@ -45,6 +45,9 @@ pub(crate) fn begin(
 ) -> Result<(Change, Deployment), ApiError> {
     let queue = queue::of(controller, &app)?;
     let mut deployment = plan(controller, &app, release, id, &asked)?;
+    if queue.first().is_none() && asked.undoes.is_none() {
+        super::formations::check_bytes(controller, &app, release, &deployment.processes, app.release.as_ref())?;
+    }
     match (queue.first(), asked.how.when_busy) {
         (None, _) => start(controller, change, app, release, deployment),
         (Some(first), WhenBusy::Refuse) => Err(deployment_under_way(&app, first)),
@@ -91,7 +94,7 @@ pub(crate) fn start(
         change = first_step(controller, change, &app, release, &mut deployment)?;
     }
     // Jobs are counted by the deployment from here on.
-    let change = formations::cancel(controller, change, &[&app_key])?;
+    let change = formations::cancel(controller, change, &app_key)?;
     Ok((deployments::tell(change, &deployment), deployment))
 }
 

@@ -2,16 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use api::cell;
 use api::controller::{NewScale, ScaleRequest, ScaleState};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, QUEUED_SCALES, QueuedScale, SCALES};
 use controller_core::validate;
 use stdx::IntoTree as _;
 use store_client::table::Row;
+use types::ReleaseId;
 use types::app::{App, Map, Release, Wake};
+use types::cell::FormationSpec;
 use types::{ApiError, Code, Fault, ProcessType};
 
 use crate::changes::deployments::{nothing_to_run, queue};
 use crate::changes::shared_volumes;
+use crate::limits::JOB_SPECS_BYTES_MAX;
 use crate::limits::TAGS_BYTES_MAX;
 use crate::records::apps::services;
 use crate::records::apps::system::{self, META_CRITICAL};
@@ -174,7 +178,42 @@ pub(crate) fn check(
     }
     datastores::refuse(app, "pg set members=N")?;
     refuse_end_of_critical(app, old, new)?;
-    check_counts(app, release, new)
+    check_counts(app, release, new)?;
+    check_bytes(controller, app, release, new, None)
+}
+
+/// Refuse counts whose jobs would take more than an app's share of the store and the scheduler: each has a copy of its settings. They
+/// take the place of the release's own formation, and of that of `replaced`. An app that is above the limit already is let be.
+pub(crate) fn check_bytes(
+    controller: &Controller,
+    app: &App,
+    release: &Release,
+    counts: &Counts,
+    replaced: Option<&ReleaseId>,
+) -> Result<(), ApiError> {
+    let bytes_of = |spec: &FormationSpec| -> usize {
+        spec.processes.values().map(|want| json(&want.template).len() * want.count.max(1) as usize).sum()
+    };
+    let (mut before, mut after) =
+        (0, bytes_of(&template::formation(app, release, &controller.artifacts(release)?, counts)));
+    for row in cell::FORMATIONS.rows(controller.store.scan(&cell::FORMATIONS.key(&[app.id.as_str(), ""]))) {
+        let spec = row?.value;
+        let bytes = bytes_of(&spec);
+        before += bytes;
+        after += if spec.release == release.id || Some(&spec.release) == replaced { 0 } else { bytes };
+    }
+    if after <= JOB_SPECS_BYTES_MAX || before > JOB_SPECS_BYTES_MAX {
+        return Ok(());
+    }
+    let text = format!(
+        "the jobs of app {} would hold {} MiB of settings, one copy each; at most {} MiB are allowed",
+        app.name,
+        after.div_ceil(1 << 20),
+        JOB_SPECS_BYTES_MAX >> 20
+    );
+    Err(Fault::OverLimit
+        .error(text)
+        .hint("run fewer jobs, or keep large values in a volume instead of the environment"))
 }
 
 fn nonzero(counts: &Counts) -> Counts {

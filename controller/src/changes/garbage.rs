@@ -1,32 +1,26 @@
-//! Trims an app's old releases and deployments, and marks unused artifacts.
+//! Trims an app's old releases and deployments.
 
+pub(crate) mod artifacts;
 pub(crate) mod blob_store;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use api::objects::{ACTIVE_DEPLOYMENTS, APP_RELEASES, APPS, ARTIFACTS, DEPLOYMENTS, FORMATIONS, GARBAGE, RELEASES};
+use api::objects::{ACTIVE_DEPLOYMENTS, APP_RELEASES, FORMATIONS};
+use api::releases::RELEASE_ROWS;
 use controller_core::limits::DEPLOYMENTS_MAX;
 use controller_core::retention::{self, Past, surplus};
-use os::clock::WallTime;
 use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
-use types::app::{App, Artifact, Deployment, META_DOCKERFILE};
+use types::app::{App, Deployment};
 use types::retention::EffectiveRetention;
-use types::{ApiError, AppId, DeploymentId, Digest, ReleaseId};
+use types::{ApiError, AppId, DeploymentId, ReleaseId};
 
 use crate::changes;
 use crate::records::change::{By, Change};
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{self, deployments, releases};
-
-/// An artifact without a release is kept this long: its release may be about to be made.
-pub(crate) const ARTIFACT_GRACE: Duration = Duration::from_secs(3600);
-
-/// The same for a built image. A Compose project builds all of its images before it makes the first release.
-const BUILT_IMAGE_GRACE: Duration = Duration::from_secs(6 * 3600);
 
 /// Keys removed in one transaction.
 const KEYS_PER_TXN: usize = 100;
@@ -42,19 +36,13 @@ pub(crate) fn delete_keys(store: &StoreClient, keys: &[String]) -> Result<(), Ap
     Ok(())
 }
 
-/// Trim every app's history to its retention limits.
-pub(crate) fn trim(controller: &Controller) -> Result<(), ApiError> {
-    let store = &controller.store;
-    let kept = records::cluster::retention::of_cluster(store)?;
-    let mut deployments: BTreeMap<AppId, Vec<Row<Deployment>>> = BTreeMap::new();
-    for row in DEPLOYMENTS.list(store, &[])?.0 {
-        deployments.entry(row.value.app.clone()).or_default().push(row);
-    }
-    for app in APPS.list(store, &[])?.0 {
-        let mut of_app = deployments.remove(&app.value.id).unwrap_or_default();
-        of_app.sort_by_key(|row| std::cmp::Reverse(row.created));
-        let of_app: Vec<Deployment> = of_app.into_iter().map(|row| row.value).collect();
-        trim_app(controller, By::Platform, &app.value.id, &of_app, &kept)?;
+/// Trim the history of some apps to their retention limits.
+pub(crate) fn trim<'a>(controller: &Controller, apps: impl IntoIterator<Item = &'a AppId>) -> Result<(), ApiError> {
+    let kept = records::cluster::retention::of_cluster(&controller.store)?;
+    for id in apps {
+        if let Some(app) = find_app_by_id(&controller.store, id)? {
+            trim_app(controller, By::Platform, id, &deployments::of_app(controller, &app.value)?, &kept)?;
+        }
     }
     Ok(())
 }
@@ -75,6 +63,9 @@ pub(crate) fn trim_app(
             break some.deployments;
         }
     };
+    if !gone.is_empty() {
+        remove_bases(controller, app)?;
+    }
     // Ended ones never change, and nothing else is written of them.
     let keys: Vec<String> = old.iter().flat_map(|id| deployments::keys(app, id.as_str())).collect();
     delete_keys(&controller.store, &keys)?;
@@ -85,7 +76,7 @@ pub(crate) fn trim_app(
 pub(crate) fn hurry(controller: &Controller, app: &App) -> Result<(), ApiError> {
     let kept = records::cluster::retention::of_cluster(&controller.store)?;
     let most = 2 * retention::of_app(app, &kept).releases as usize;
-    if APP_RELEASES.list(&controller.store, &[app.id.as_str()])?.0.len() > most {
+    if APP_RELEASES.count(&controller.store, &[app.id.as_str()])? > most {
         trim_app(controller, By::Platform, &app.id, &deployments::of_app(controller, app)?, &kept)?;
     }
     Ok(())
@@ -117,7 +108,7 @@ fn some_releases(
     if numbers.len() <= kept.builds.min(kept.releases) as usize && deployments.len() <= DEPLOYMENTS_MAX {
         return Ok(Default::default());
     }
-    let releases = releases::of_app(store, &app)?;
+    let releases = releases::outlines(store, &app.id)?;
     let formations = FORMATIONS.list(store, &[app.id.as_str()])?.0;
     let asked = formations.into_iter().filter(|row| row.value.processes.values().any(|count| *count > 0));
     let mut deployments = deployments.to_vec();
@@ -136,8 +127,13 @@ fn some_releases(
     let some: BTreeSet<&ReleaseId> = surplus.releases.iter().take(RELEASES_PER_TXN).into_set();
     let (going, staying): (Vec<_>, Vec<_>) = releases.iter().partition(|release| some.contains(&release.id));
     let gone = going.iter().map(|release| release.id.clone()).collect();
-    let mut change =
-        going.into_iter().fold(Change::new(), |change, release| changes::releases::remove(change, &app, release));
+    let mut change = Change::new();
+    for outline in going {
+        // Its row has the keys of its entries in the indexes.
+        if let Some(row) = RELEASE_ROWS.get(store, &[outline.id.as_str()])? {
+            change = changes::releases::remove(change, &app, &row.value.own);
+        }
+    }
     // The last number stays, so that it never names another release.
     let older = &numbers[..numbers.len().saturating_sub(1)];
     let stale = |row: &&Row<ReleaseId>| staying.iter().all(|release| release.id != row.value);
@@ -148,42 +144,15 @@ fn some_releases(
     Ok((change, Trimmed { releases: gone, may_be_more, deployments: surplus.deployments }))
 }
 
-/// Remove artifacts that no release has, and remember their slugs as garbage.
-pub(crate) fn mark(controller: &Controller) -> Result<(), ApiError> {
-    while mark_some(controller)? {}
-    Ok(())
-}
-
-fn mark_some(controller: &Controller) -> Result<bool, ApiError> {
-    let now = os::clock::wall();
-    let old = |artifact: &Artifact| {
-        let made = artifact.created_at.as_deref().and_then(WallTime::parse);
-        let grace = if artifact.meta.contains_key(META_DOCKERFILE) { BUILT_IMAGE_GRACE } else { ARTIFACT_GRACE };
-        made.is_none_or(|made| now.since(made) >= grace)
+/// Delete the bases that none of an app's releases names.
+pub(crate) fn remove_bases(controller: &Controller, app: &AppId) -> Result<(), ApiError> {
+    let store = &controller.store;
+    let some = || {
+        let named = releases::rows(store, app).filter_map(|row| row.map(|row| row.value.base_id()).transpose());
+        let change = releases::bases::remove_others(store, Change::new(), app, &named.collect::<Result<_, _>>()?)?;
+        let may_be_more = !change.txn.is_empty();
+        Ok((change, may_be_more))
     };
-    let marked = controller.writer.commit(By::Platform, || {
-        let releases = RELEASES.list(&controller.store, &[])?.0;
-        let used: BTreeSet<&str> =
-            releases.iter().flat_map(|row| &row.value.artifacts).map(types::ArtifactId::as_str).into_set();
-        let artifacts = ARTIFACTS.list(&controller.store, &[])?.0;
-        // Images are pulled for releases to come.
-        let stays = |artifact: &Artifact| artifact.is_named_image() || !old(artifact);
-        let (kept, unused): (Vec<_>, Vec<_>) =
-            artifacts.iter().partition(|row| used.contains(row.id.as_str()) || stays(&row.value));
-        let mut needed: BTreeSet<&Digest> = kept.iter().flat_map(|row| &row.value.layers).into_set();
-        let mut change = Change::new();
-        let mut left = unused.iter();
-        while change.txn.len() < KEYS_PER_TXN / 2
-            && let Some(row) = left.next()
-        {
-            change = change.with(|txn| txn.delete(&ARTIFACTS.key(&[&row.id])));
-            // Slugs share layers, and a transaction writes a key once.
-            let layers = row.value.own_layers().iter().filter(|layer| needed.insert(layer));
-            change = change.with(|txn| {
-                txn.for_each(layers, |txn, layer| GARBAGE.put_in(txn, &[layer.as_str()], &now.unix_millis()))
-            });
-        }
-        Ok((change, left.next().is_some()))
-    });
-    marked.map(|(more, _)| more)
+    while controller.writer.commit(By::Platform, some)?.0 {}
+    Ok(())
 }

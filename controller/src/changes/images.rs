@@ -5,12 +5,14 @@
 //! when all layers exist. Creating it counts as storing them, so that a concurrent removal skips them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 use std::time::Duration;
 
 use api::blobs::BlobClient;
-use api::cell::{CLAIMS, ONEOFFS};
 use api::controller::{AppImages, KeptImage};
-use api::objects::{APPS, ARTIFACTS, GARBAGE, IMAGE_USES, RELEASES};
+use api::indexes::{ALL_IMAGES, ARTIFACTS_BY_LAYER, IMAGES, OPEN_IMAGES, RELEASES_BY_ARTIFACT, images_key};
+use api::objects::{ARTIFACTS, GARBAGE, IMAGE_USES};
+use api::releases::RELEASE_ROWS;
 use controller_core::validate;
 use os::clock::WallTime;
 use rpc_server::serve::Call;
@@ -19,50 +21,49 @@ use store_client::table::Row;
 use store_client::{Repeat, Txn};
 use types::access::{Grant, Role};
 use types::app::{App, Artifact, Image, ImageOrigin, ImageScope, Release};
-use types::job::{JobSpec, LayerForm, Lifecycle};
 use types::{ApiError, AppId, ArtifactId, Code, Digest, Fault};
 
+use crate::changes::garbage::artifacts;
 use crate::changes::garbage::blob_store::remove_blobs;
 use crate::limits::{IMAGE_AGE, IMAGE_GRACE, IMAGE_IN_USE, IMAGE_ROOM_PERCENT, IMAGES_MAX};
 use crate::records::apps::system;
 use crate::records::change::{By, Change, json};
+use crate::records::index::Lookup;
+use crate::records::lookup::find_app_by_id;
 use crate::records::permissions;
+use crate::records::releases;
 use crate::records::state::Controller;
 
-/// The users of images.
+/// The users of some artifacts.
 pub(crate) struct Needs {
-    /// The apps that are there.
+    /// Those of their apps that are there.
     apps: BTreeMap<AppId, App>,
-    releases: BTreeMap<ArtifactId, Vec<String>>,
-    /// The apps of those releases.
-    owners: BTreeMap<ArtifactId, BTreeSet<AppId>>,
+    /// The apps and numbers of their releases.
+    releases: BTreeMap<ArtifactId, Vec<(AppId, u64)>>,
     /// Jobs that run on an image which may be in no release.
     jobs: Vec<(Vec<Digest>, String)>,
 }
 
 impl Needs {
-    pub(crate) fn read(controller: &Controller) -> Result<Needs, ApiError> {
+    pub(crate) fn read(controller: &Controller, artifacts: &[Artifact]) -> Result<Needs, ApiError> {
         let store = &controller.store;
-        let apps: BTreeMap<AppId, App> =
-            APPS.list(store, &[])?.0.into_iter().map(|row| (row.value.id.clone(), row.value)).into_map();
-        let mut releases: BTreeMap<ArtifactId, Vec<String>> = BTreeMap::new();
-        let mut owners: BTreeMap<ArtifactId, BTreeSet<AppId>> = BTreeMap::new();
-        for release in RELEASES.list(store, &[])?.0.into_iter().map(|row| row.value) {
-            let app = apps.get(&release.app_id).map_or("a deleted app", |app| app.name.as_str());
-            for artifact in release.artifacts {
-                owners.entry(artifact.clone()).or_default().insert(release.app_id.clone());
-                releases.entry(artifact).or_default().push(format!("{app} v{}", release.version));
+        let ids = Vec::from_iter(artifacts.iter().map(|artifact| artifact.id.as_str()));
+        let mut releases: BTreeMap<ArtifactId, Vec<(AppId, u64)>> = BTreeMap::new();
+        for entry in Lookup::new(store, &RELEASE_ROWS, &RELEASES_BY_ARTIFACT)?.entries(&ids)? {
+            if let [artifact, app, version] = Vec::from_iter(entry.key.split('/'))[..]
+                && let (Ok(artifact), Ok(app), Ok(version)) = (artifact.parse(), app.parse(), version.parse())
+            {
+                releases.entry(artifact).or_default().push((app, version));
             }
         }
-        let mut jobs = Vec::new();
-        let mut add = |spec: JobSpec| {
-            if spec.layer_form == LayerForm::Image && (spec.release.is_none() || spec.lifecycle == Lifecycle::Batch) {
-                jobs.push((spec.layers, format!("a job of {}", spec.app_name)));
-            }
-        };
-        CLAIMS.list(store, &[])?.0.into_iter().for_each(|row| add(row.value.spec));
-        ONEOFFS.list(store, &[])?.0.into_iter().for_each(|row| add(row.value.spec));
-        Ok(Needs { apps, releases, owners, jobs })
+        let owners = artifacts.iter().flat_map(|artifact| &artifact.apps);
+        let mut apps = BTreeMap::new();
+        for id in owners.chain(releases.values().flatten().map(|(app, _)| app)).into_set() {
+            apps.extend(find_app_by_id(store, id)?.map(|row| (id.clone(), row.value)));
+        }
+        let jobs =
+            controller.view.on_images(store)?.into_iter().map(|(app, layers)| (layers, format!("a job of {app}")));
+        Ok(Needs { apps, releases, jobs: jobs.collect() })
     }
 
     /// Whether the caller may see and use it, since an image contains its app's code. An image of no existing app is only for callers
@@ -76,7 +77,7 @@ impl Needs {
     }
 
     fn owners_of<'a>(&'a self, artifact: &'a Artifact) -> impl Iterator<Item = &'a App> {
-        let of_releases = self.owners.get(&artifact.id).into_iter().flatten();
+        let of_releases = self.releases.get(&artifact.id).into_iter().flatten().map(|(app, _)| app);
         artifact.apps.iter().chain(of_releases).filter_map(|app| self.apps.get(app))
     }
 
@@ -100,9 +101,12 @@ impl Needs {
         }
     }
 
-    fn of(&self, artifact: &Artifact) -> Vec<String> {
+    pub(crate) fn of(&self, artifact: &Artifact) -> Vec<String> {
         let jobs = self.jobs.iter().filter(|(layers, _)| *layers == artifact.layers).map(|(_, job)| job.clone());
-        let mut all: Vec<String> = self.releases.get(&artifact.id).into_iter().flatten().cloned().chain(jobs).collect();
+        let releases = self.releases.get(&artifact.id).into_iter().flatten().map(|(app, version)| {
+            format!("{} v{version}", self.apps.get(app).map_or("a deleted app", |app| app.name.as_str()))
+        });
+        let mut all: Vec<String> = releases.chain(jobs).collect();
         all.dedup();
         all
     }
@@ -146,34 +150,34 @@ pub(crate) fn check_use(controller: &Controller, call: &Call, artifacts: &[Artif
     if grant.role == Role::ClusterAdmin {
         return Ok(());
     }
-    let mut needs = None;
     for id in artifacts {
         let missing = || ApiError::not_found("artifact", id.as_str());
-        let artifact = ARTIFACTS.get(&controller.store, &[id.as_str()])?.ok_or_else(missing)?.value;
-        if is_for(grant, &artifact) {
-            continue;
-        }
-        // One of a time before artifacts had apps is known by the releases that have it. To read them all takes its time.
-        let needs = match &mut needs {
-            Some(needs) => needs,
-            none => none.insert(Needs::read(controller)?),
-        };
-        if !needs.lets(grant, &artifact) {
+        if !may_use(controller, grant, &ARTIFACTS.get(&controller.store, &[id.as_str()])?.ok_or_else(missing)?.value)? {
             return Err(missing());
         }
     }
     Ok(())
 }
 
-/// The artifacts that somebody may use and that have one of these layers.
-pub(crate) fn usable(controller: &Controller, grant: &Grant, layers: &[Digest]) -> Result<Vec<Artifact>, ApiError> {
-    let all = ARTIFACTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
-    let mut found: Vec<Artifact> = all.filter(|one| one.layers.iter().any(|layer| layers.contains(layer))).collect();
-    if !found.iter().all(|one| is_for(grant, one)) {
-        let needs = Needs::read(controller)?;
-        found.retain(|one| is_for(grant, one) || needs.lets(grant, one));
-    }
-    Ok(found)
+/// An artifact from before artifacts had apps is known by the releases that have it.
+fn may_use(controller: &Controller, grant: &Grant, artifact: &Artifact) -> Result<bool, ApiError> {
+    Ok(is_for(grant, artifact) || Needs::read(controller, slice::from_ref(artifact))?.lets(grant, artifact))
+}
+
+/// An artifact that somebody may use and that has `layer` among those that `layers` returns.
+pub(crate) fn usable(
+    controller: &Controller,
+    grant: &Grant,
+    layer: &Digest,
+    layers: fn(&Artifact) -> &[Digest],
+) -> Result<Option<Artifact>, ApiError> {
+    let by_layer = Lookup::new(&controller.store, &ARTIFACTS, &ARTIFACTS_BY_LAYER)?;
+    let has_it = |row: &Row<Artifact>| layers(&row.value).contains(layer);
+    let found = match by_layer.find(layer.as_str(), |row| Ok(has_it(row) && is_for(grant, &row.value)))? {
+        None => by_layer.find(layer.as_str(), |row| Ok(has_it(row) && may_use(controller, grant, &row.value)?))?,
+        own => own,
+    };
+    Ok(found.map(|row| row.value))
 }
 
 /// Have an artifact be for these apps as well. It stays so when their releases are gone.
@@ -185,22 +189,44 @@ pub(crate) fn give(change: Change, artifact: &Artifact, apps: &BTreeSet<AppId>) 
     change.with(|txn| ARTIFACTS.put_in(txn, &[given.id.as_str()], &given))
 }
 
-pub(crate) fn all(controller: &Controller, needs: &Needs) -> Result<Vec<KeptImage>, ApiError> {
-    let mut rows = ARTIFACTS.list(&controller.store, &[])?.0;
-    rows.retain(is_image);
+/// The images under some keys of their index, newest first.
+fn indexed(controller: &Controller, keys: &[String]) -> Result<Vec<Row<Artifact>>, ApiError> {
+    let mut rows = Lookup::new(&controller.store, &ARTIFACTS, &IMAGES)?.rows(keys)?;
     rows.sort_by_key(|row| std::cmp::Reverse(row.created));
-    Ok(rows.into_iter().map(|row| KeptImage { used_by: needs.of(&row.value), artifact: row.value }).collect())
+    Ok(rows)
+}
+
+/// All images, newest first, with their users.
+pub(crate) fn all(controller: &Controller) -> Result<(Vec<KeptImage>, Needs), ApiError> {
+    let images = Vec::from_iter(indexed(controller, &[ALL_IMAGES.to_owned()])?.into_iter().map(|row| row.value));
+    let needs = Needs::read(controller, &images)?;
+    Ok((images.into_iter().map(|artifact| KeptImage { used_by: needs.of(&artifact), artifact }).collect(), needs))
 }
 
 /// The images that names refer to in an app. An image that was stored for other apps is not among them, whoever calls.
 pub(crate) fn of_app(controller: &Controller, grant: &Grant, app: &App) -> Result<AppImages, ApiError> {
-    let needs = Needs::read(controller)?;
+    let store = &controller.store;
+    let owners = Vec::from_iter([&app.id].into_iter().chain(app.trusting_parent()));
+    let mut rows =
+        indexed(controller, &Vec::from_iter(owners.iter().map(|id| images_key(id)).chain([OPEN_IMAGES.to_owned()])))?;
+    let mut released = BTreeSet::new();
+    for owner in &owners {
+        released.extend(releases::artifacts(store, owner)?);
+    }
+    for id in &released {
+        if rows.iter().all(|row| row.value.id != *id) {
+            rows.extend(ARTIFACTS.get(store, &[id.as_str()])?.filter(is_image));
+        }
+    }
+    rows.sort_by_key(|row| std::cmp::Reverse(row.created));
+    let images = Vec::from_iter(rows.into_iter().map(|row| scoped(row.value)));
+    let needs = (grant.role < Role::ClusterAdmin).then(|| Needs::read(controller, &images)).transpose()?;
     let mut found = AppImages::default();
-    let is_own = |owner: &App| owner.id == app.id || Some(&owner.id) == app.trusting_parent();
-    for artifact in all(controller, &needs)?.into_iter().map(|kept| scoped(kept.artifact)) {
-        let is_usable = grant.role == Role::ClusterAdmin || needs.lets(grant, &artifact);
+    for artifact in images {
+        let is_usable = needs.as_ref().is_none_or(|needs| needs.lets(grant, &artifact));
+        let is_own = released.contains(&artifact.id) || owners.iter().any(|owner| artifact.apps.contains(*owner));
         let list = match scope_of(&artifact) {
-            _ if needs.owners_of(&artifact).any(is_own) => &mut found.images,
+            _ if is_own => &mut found.images,
             ImageScope::Operator | ImageScope::Shared if is_usable => &mut found.images,
             ImageScope::OperatorForApps if is_usable => &mut found.others,
             _ => continue,
@@ -222,13 +248,9 @@ pub(crate) fn note_use(controller: &Controller, id: &ArtifactId) -> Result<(), A
 /// Announce layers that are about to be stored. Layers that an artifact needs are not garbage.
 pub(crate) fn announce(controller: &Controller, call: &Call, layers: &[Digest]) -> Result<(), ApiError> {
     validate::layers(layers.len())?;
-    let now = os::clock::wall().unix_millis();
-    controller.writer.commit(call, || {
-        let artifacts = ARTIFACTS.list(&controller.store, &[])?.0;
-        let needed: BTreeSet<&Digest> = artifacts.iter().flat_map(|row| &row.value.layers).into_set();
-        let new = layers.iter().filter(|layer| !needed.contains(layer)).into_set();
-        Ok((Change::new().with(|txn| txn.for_each(new, |txn, layer| GARBAGE.put_in(txn, &[layer.as_str()], &now))), ()))
-    })?;
+    let new =
+        || Ok((artifacts::add_garbage(Change::new(), &artifacts::unneeded(&controller.store, layers, None)?), ()));
+    controller.writer.commit(call, new)?;
     Ok(())
 }
 
@@ -264,12 +286,11 @@ pub(crate) fn check_release(release: &Release, artifacts: &[Artifact]) -> Result
 
 /// Remove an image, and at once the layers that nothing else has.
 pub(crate) fn remove(controller: &Controller, by: By<'_>, id: &ArtifactId) -> Result<(), ApiError> {
-    let now = os::clock::wall().unix_millis();
+    let started_ms = os::clock::wall().unix_millis();
     let (layers, _) = controller.writer.commit(by, || {
-        let artifacts = ARTIFACTS.list(&controller.store, &[])?.0;
-        let found = artifacts.iter().find(|row| row.id == id.as_str()).filter(|row| is_image(row));
+        let found = ARTIFACTS.get(&controller.store, &[id.as_str()])?.filter(is_image);
         let row = found.ok_or_else(|| ApiError::not_found("image", id.as_str()))?;
-        let mut needs = Needs::read(controller)?;
+        let mut needs = Needs::read(controller, slice::from_ref(&row.value))?;
         if let By::Call(call) = by
             && call.by().grant.role < Role::ClusterAdmin
         {
@@ -281,26 +302,21 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, id: &ArtifactId) -> Re
             let name = row.value.image.as_ref().map_or(id.as_str(), |image: &Image| &image.name);
             return Err(Fault::ImageInUse.error(format!("image {name} is used by {user}")));
         }
-        let others = artifacts.iter().filter(|other| other.id != row.id);
-        let needed: BTreeSet<&Digest> = others.flat_map(|other| &other.value.layers).into_set();
-        let unneeded: BTreeSet<Digest> =
-            row.value.layers.iter().filter(|one| !needed.contains(one)).cloned().into_set();
-        let mut change = Change::new().with(|txn| txn.delete(&ARTIFACTS.key(&[id.as_str()])));
-        change = change.with(|txn| txn.delete(&IMAGE_USES.key(&[id.as_str()])));
-        // In case the controller dies before they are removed.
-        change = change.with(|txn| txn.for_each(&unneeded, |txn, layer| GARBAGE.put_in(txn, &[layer.as_str()], &now)));
+        // The layers are listed as garbage in case the controller dies before they are removed.
+        let (change, unneeded) = artifacts::remove(&controller.store, &row.value)?;
+        let change = change.with(|txn| txn.delete(&IMAGE_USES.key(&[id.as_str()])));
         Ok((change.tell(None, "artifact_deletion", id.as_str(), json(&row.value)), unneeded))
     })?;
     let rows: Result<Vec<_>, _> =
         layers.iter().map(|layer| GARBAGE.get(&controller.store, &[layer.as_str()])).collect();
-    remove_blobs(controller, rows?.into_iter().flatten(), now)
+    remove_blobs(controller, rows?.into_iter().flatten(), started_ms)
 }
 
 /// Remove images that nothing needs: the old, those that are too many, and while space is short the oldest. The age of an image
 /// counts from its last use, and one in regular use is never among those that are too many.
 pub(crate) fn collect(controller: &Controller) -> Result<(), ApiError> {
     let now = os::clock::wall();
-    let uses = IMAGE_USES.list(&controller.store, &[])?.0.into_iter();
+    let uses = IMAGE_USES.select(&controller.store, Some)?.into_iter();
     let uses: BTreeMap<String, u64> = uses.map(|row| (row.id, row.value)).into_map();
     let unused_for = |image: &KeptImage| {
         uses.get(image.artifact.id.as_str()).map(|at| Duration::from_millis(now.unix_millis().saturating_sub(*at)))
@@ -310,7 +326,7 @@ pub(crate) fn collect(controller: &Controller) -> Result<(), ApiError> {
         let made = image.artifact.created_at.as_deref().and_then(WallTime::parse);
         unused_for(image).unwrap_or_else(|| made.map_or(IMAGE_AGE, |made| now.since(made)))
     };
-    let mut idle = all(controller, &Needs::read(controller)?)?;
+    let mut idle = all(controller)?.0;
     // An imported image may be the only copy, so it stays until a newer import takes its name in all of its apps.
     let mut newer: BTreeMap<String, BTreeSet<AppId>> = BTreeMap::new();
     idle.retain(|kept| {

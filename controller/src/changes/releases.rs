@@ -1,7 +1,7 @@
 //! Checks a release, deploys a change of variables, and deletes a release.
 
 use api::controller::HowToDeploy;
-use api::objects::RELEASES;
+use api::releases::{RELEASE_ROWS, StoredRelease};
 use controller_core::limits::RELEASE_BYTES_MAX;
 use controller_core::validate;
 use stdx::IntoTree as _;
@@ -45,7 +45,14 @@ pub(crate) fn deploy_env(
     let change = services::claim(&controller.store, Change::new(), app, services::of_release(app, &release))?;
     let id = DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id");
     let asked = DeployRequest { how: &HowToDeploy::default(), by, made_from: None, undoes: None };
-    deployments::begin(controller, releases::add(change, &release), app.clone(), &release, id, asked)
+    deployments::begin(
+        controller,
+        releases::add(&controller.store, change, &release)?,
+        app.clone(),
+        &release,
+        id,
+        asked,
+    )
 }
 
 /// Let a newly deployed image run without an init. A release with the image of `base`, the release that it was made from, runs as
@@ -117,7 +124,8 @@ fn port_is_set(field: &str) -> ApiError {
 /// another release.
 pub(crate) fn remove(change: Change, app: &App, release: &Release) -> Change {
     let id = release.id.as_str();
-    change.with(|txn| formations::remove(txn.delete(&RELEASES.key(&[id])), app, id)).tell(
+    let row = StoredRelease::whole(release.clone());
+    change.with(|txn| formations::remove(RELEASE_ROWS.delete_in(txn, &[id], &row), app, id)).tell(
         Some(&app.id),
         "release_deletion",
         id,

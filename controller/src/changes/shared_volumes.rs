@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use api::indexes::RELEASES_BY_MOUNT;
 use api::objects::RELEASES;
+use api::releases::RELEASE_ROWS;
 use types::access::{Principal, Role};
 use types::app::{App, Release};
 use types::compose::META_PROJECT;
@@ -10,6 +12,7 @@ use types::{ApiError, AppId, Fault};
 
 use crate::changes::deployments::queue;
 use crate::records::change::By;
+use crate::records::index::Lookup;
 use crate::records::lookup::find_app_by_id;
 use crate::records::permissions;
 use crate::records::state::Controller;
@@ -86,8 +89,10 @@ pub(crate) fn check_unshared(
     owner: &App,
     volume: Option<&str>,
 ) -> Result<(), ApiError> {
-    let releases = RELEASES.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
-    for release in releases.filter(|release| release.app_id != owner.id) {
+    let store = &controller.store;
+    for entry in Lookup::new(store, &RELEASE_ROWS, &RELEASES_BY_MOUNT)?.entries(&[owner.id.as_str()])? {
+        let release = RELEASES.get(store, &[&entry.id])?.map(|row| row.value);
+        let Some(release) = release.filter(|release| release.app_id != owner.id) else { continue };
         let is_deleted = |(app, name): &(&AppId, &str)| **app == owner.id && volume.is_none_or(|one| one == *name);
         let Some((_, name)) = mounted(&release).into_keys().find(is_deleted) else { continue };
         let Some(app) = find_app_by_id(&controller.store, &release.app_id)?.map(|row| row.value) else { continue };

@@ -6,7 +6,6 @@ use std::time::Duration;
 use api::host::{STACK, STACK_PRUNE, StackProgress};
 use api::objects::{ARTIFACTS, STACK_LAYERS};
 use rpc::CallError;
-use stdx::IntoTree as _;
 use types::stack::{Distribution, Layer};
 use types::{ApiError, Code};
 
@@ -18,12 +17,10 @@ const QUIET_MAX: Duration = Duration::from_secs(300);
 
 /// Have all hosts remove the layers that no artifact has: those of generations before `before`, and those of apps' packages.
 pub(crate) fn prune(controller: &Controller, before: u64) -> Result<(), ApiError> {
-    let used: BTreeSet<_> = ARTIFACTS
-        .list(&controller.store, &[])?
-        .0
-        .into_iter()
-        .flat_map(|row| row.value.stack_layers().to_vec())
-        .into_set();
+    let mut used = BTreeSet::new();
+    for row in ARTIFACTS.scan(&controller.store) {
+        used.extend(row?.value.stack_layers().iter().cloned());
+    }
     let used = Vec::from_iter(used);
     for (host, client) in hosts(controller, QUIET_MAX)? {
         if let Err(error) = client.call(&STACK_PRUNE, &[&before.to_string()], &used) {

@@ -152,7 +152,8 @@ fn install(store: &StoreClient, wanted: &SystemApp) -> Result<(Change, Formation
     app.strategy = wanted.strategy;
     app.updated_at = Some(now_text());
     let change = services::claim(store, Change::new(), &app, services::of_release(&app, &release))?;
-    let change = releases::add(change, &release).with(|txn| ARTIFACTS.put_in(txn, &[artifact.id.as_str()], &artifact));
+    let change =
+        releases::add(store, change, &release)?.with(|txn| ARTIFACTS.put_in(txn, &[artifact.id.as_str()], &artifact));
     match known {
         Some(known) if !AT_ONCE.contains(&app.name.as_str()) => roll(store, change, &app, &release, strategy, known),
         known => swap(store, change, app, &release, &[artifact], wanted, known),
@@ -230,7 +231,7 @@ fn keep_settings(store: &StoreClient, app: &App, now: &Release, next: &mut Relea
     for (name, value) in &now.env {
         next.env.entry(name.clone()).or_insert_with(|| value.clone());
     }
-    let made = releases::of_app(store, app)?.into_iter().find(|release| release.created_by.is_empty());
+    let made = releases::find(store, app, |release| release.created_by.is_empty())?;
     for (process_type, spec) in &mut next.processes {
         let Some(now) = now.processes.get(process_type) else { continue };
         let made = made.as_ref().and_then(|release| release.processes.get(process_type));

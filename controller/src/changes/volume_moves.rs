@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api::cell::{CLAIMS, FORMATIONS, HOSTS, LEDGERS, PRESENCE, TASKS, VOLUMES};
 use api::controller::VolumeMove;
-use api::objects::{APPS, VOLUME_MOVES};
+use api::objects::VOLUME_MOVES;
 use api::overview::{ANSWER_MAX, ask_all};
 use controller_core::compose;
 use controller_core::volume_move::placement::{self, Candidate};
@@ -20,6 +20,7 @@ use types::host::Host;
 use types::job::JobSpec;
 use types::{ApiError, AppId, Code, Fault, HostId, VolumeName};
 
+use crate::records::apps;
 use crate::records::change::{By, Change};
 use crate::records::lookup::{find_app_by_id, find_release};
 use crate::records::state::Controller;
@@ -50,8 +51,7 @@ pub(crate) fn draft(app: &AppId, volumes: Vec<VolumeName>, from: &HostId) -> Vol
 fn siblings(store: &StoreClient, app: &AppId) -> Result<Vec<App>, ApiError> {
     let project = find_app_by_id(store, app)?.and_then(|mut row| row.value.meta.remove(META_PROJECT));
     let Some(project) = project else { return Ok(Vec::new()) };
-    let all = APPS.list(store, &[])?.0.into_iter().map(|row| row.value);
-    Ok(all.filter(|other| other.id != *app && other.meta.get(META_PROJECT) == Some(&project)).collect())
+    Ok(apps::of_project(store, &project)?.into_iter().filter(|other| other.id != *app).collect())
 }
 
 /// The rows of a table for an app and its siblings.
@@ -69,9 +69,10 @@ fn with_siblings<T: Serialize + DeserializeOwned>(
 
 /// The moves that may have volumes of an app. They are one read, because a move can replace that of a sibling at any time.
 fn near(store: &StoreClient, app: &AppId) -> Result<Vec<Row<VolumeMove>>, ApiError> {
-    let is_service = find_app_by_id(store, app)?.is_some_and(|row| row.value.meta.contains_key(META_PROJECT));
-    let own = [app.as_str()];
-    Ok(VOLUME_MOVES.list(store, if is_service { &[] } else { &own })?.0)
+    match find_app_by_id(store, app)?.is_some_and(|row| row.value.meta.contains_key(META_PROJECT)) {
+        true => Ok(VOLUME_MOVES.select(store, Some)?),
+        false => Ok(VOLUME_MOVES.list(store, &[app.as_str()])?.0),
+    }
 }
 
 /// The running or latest move of a volume.

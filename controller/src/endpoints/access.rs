@@ -129,7 +129,7 @@ fn known(controller: &Controller, secret: &str) -> Result<TokenRecord, ApiError>
     let row = TOKENS.get(&controller.store, &[id.as_str()])?;
     // Digests are compared, not secrets, so timing reveals nothing useful.
     let record = row.map(|row| row.value).filter(|record| record.proof == proof(secret)).ok_or_else(unknown)?;
-    if record.expires_ms > 0 && record.expires_ms <= os::clock::wall().unix_millis() {
+    if crate::changes::credentials::is_expired_token(&record, os::clock::wall()) {
         return Err(Fault::TokenExpired.error(format!("token {} has expired", record.token.name)));
     }
     Ok(record)
@@ -169,6 +169,7 @@ fn note_use(controller: &Controller, id: &KeyId) {
         if used.get(id).is_some_and(|last| now.since(*last) < USED_EVERY) {
             return;
         }
+        used.retain(|_, last| now.since(*last) < USED_EVERY);
         used.insert(id.clone(), now);
     }
     // This write must neither delay nor fail the request.

@@ -8,7 +8,7 @@ pub(crate) mod summaries;
 use std::collections::BTreeSet;
 
 use api::controller::{Deleted, MetaUpdate, NewApp};
-use api::objects::{APP_NAMES, APPS, SERVICES};
+use api::objects::{APP_NAMES, SERVICES};
 use controller_core::{names, retention, validate};
 use rpc_server::serve::Call;
 use stdx::Rng;
@@ -32,19 +32,16 @@ use crate::records::state::Controller;
 const NAME_TRIES: usize = 8;
 
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<App>, ApiError> {
-    let (rows, _) = APPS.list(&controller.store, &[])?;
-    let wanted = |app: &App| match call.query("system") {
-        Some("only") => Ok(is_system(app) || app.datastore().is_some()),
-        Some("none") => Ok(!is_system(app) && app.datastore().is_none()),
-        None | Some("" | "all") => Ok(true),
-        Some(_) => Err(ApiError::invalid("system", "must be only, none or all")),
+    let is_system_wanted = match call.query("system") {
+        Some("only") => Some(true),
+        Some("none") => Some(false),
+        None | Some("" | "all") => None,
+        Some(_) => return Err(ApiError::invalid("system", "must be only, none or all")),
     };
-    let mut apps = Vec::new();
-    for row in rows {
-        if wanted(&row.value)? && call.by().grant.allows(Role::AppRead, &row.value) {
-            apps.push(row.value);
-        }
-    }
+    let is_wanted =
+        |app: &App| is_system_wanted.is_none_or(|wanted| wanted == (is_system(app) || app.datastore().is_some()));
+    let mut apps =
+        crate::records::permissions::apps_of(&controller.store, &call.by().grant, |app| Some(app).filter(is_wanted))?;
     apps.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(apps)
 }

@@ -170,7 +170,7 @@ fn records(controller: &Controller, call: &Call) -> Result<Vec<ConnectionRecord>
     let store = &controller.store;
     let rows = match call.query("app") {
         Some(app) => CONNECTIONS.get(store, &[app])?.into_iter().collect(),
-        None => CONNECTIONS.list(store, &[])?.0,
+        None => CONNECTIONS.select(store, Some)?,
     };
     let mut records = Vec::new();
     if api::objects::is_paused(store)? {

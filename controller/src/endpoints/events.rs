@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::controller::Event;
 use api::objects::EVENTS;
 use rpc_server::serve::{Call, Exchange};
+use store_client::scan::PAGE_BYTES;
 use types::access::{Grant, Role};
 use types::{ApiError, Code};
 
@@ -97,22 +98,17 @@ pub(crate) fn get(controller: &Controller, call: &Call, exchange: &mut Exchange<
     let accept = call.header("accept").unwrap_or("");
     let lines = call.query("stream") == Some("lines") || accept.contains("application/x-ndjson");
     if accept.contains("application/json") && !lines {
-        return exchange.json(200, &list(controller, call)?);
+        return list(controller, call, exchange);
     }
     stream(controller, call, exchange, if lines { Form::Lines } else { Form::ServerSent })
 }
 
-fn list(controller: &Controller, call: &Call) -> Result<Vec<Event>, ApiError> {
+fn list(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let filter = Filter::of(controller, call);
-    let (before, since) = (call.number("before_id")?, call.number("since_id")?);
-    let count = call.number("count")?.unwrap_or(u64::MAX);
-    let matches = |event: &types::app::Event| {
-        before.is_none_or(|id| event.id < id)
-            && since.is_none_or(|id| event.id > id)
-            && filter.matches(&event.clone().into())
-    };
-    let events = change::newest(&controller.store, &EVENTS, change::last_event(&controller.store)?, count, matches)?;
-    Ok(events.into_iter().map(Event::from).collect())
+    let between = (call.number("since_id")?, call.number("before_id")?);
+    let count = call.number("count")?.and_then(|count| count.try_into().ok()).unwrap_or(usize::MAX);
+    let events = change::newest(&controller.store, &EVENTS, between, count).map(|event| event.map(Event::from));
+    exchange.json_list(events.filter(|event| event.as_ref().map_or(true, |event| filter.matches(event))).take(count))
 }
 
 /// `GET /events/:event`
@@ -200,11 +196,17 @@ fn follow(
             if after > 0 {
                 check_whole(controller, after)?;
             }
-            for row in EVENTS.list(&controller.store, &[])?.0 {
-                let event = Event::from(row.value);
-                if event.id > after && event.id < before && filter.matches(&event) {
+            let [from, until] = [after.saturating_add(1), before].map(|number| EVENTS.key(&[&event_key(number)]));
+            for row in EVENTS.rows(controller.store.scan_between(&from, until.as_bytes())) {
+                let event = Event::from(row?.value);
+                if filter.matches(&event) {
                     let json = change::json(&event);
                     write_event(&mut text, &EncodedEvent { event, json, is_kept: true }, form);
+                }
+                if text.len() >= PAGE_BYTES
+                    && exchange.resume_stream().write_all(std::mem::take(&mut text).as_bytes()).is_err()
+                {
+                    return Ok(());
                 }
             }
         }

@@ -11,14 +11,14 @@ use rpc_server::serve::Call;
 use types::access::Role;
 use types::{ApiError, ArtifactId};
 
-use crate::changes::images::{self, Needs};
+use crate::changes::images::{self};
 use crate::records::state::Controller;
 
 /// `GET /images`. Which apps have or need one is for those alone who may see all apps.
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<KeptImage>, ApiError> {
-    let needs = Needs::read(controller)?;
+    let (images, needs) = images::all(controller)?;
     let scoped = |kept: KeptImage| KeptImage { artifact: images::scoped(kept.artifact), ..kept };
-    let mut images = Vec::from_iter(images::all(controller, &needs)?.into_iter().map(scoped));
+    let mut images = Vec::from_iter(images.into_iter().map(scoped));
     let grant = &call.by().grant;
     if grant.role < Role::ClusterAdmin {
         images.retain(|image| needs.lets(grant, &image.artifact));

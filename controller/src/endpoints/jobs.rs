@@ -26,6 +26,7 @@ use types::{ApiError, AppId, ArtifactId, Code, Fault, ProcessType};
 
 use crate::changes::images;
 use crate::changes::previews::sleep::need_awake;
+use crate::limits::JOB_SPECS_BYTES_MAX;
 use crate::limits::{COMMIT_TRIES_MAX, PLACEMENT_WAIT, PLACEMENT_WAIT_MAX, WAITING_MAX};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::jobs::{self, convert, template, view};
@@ -250,7 +251,16 @@ fn on_artifacts(controller: &Controller, call: &Call, app: &App, new: &NewJob) -
 /// Submit the request to the scheduler.
 pub(crate) fn ask(controller: &Controller, call: &Call, request: &OneOff) -> Result<Job, ApiError> {
     let uuid = request.id.uuid();
-    if controller.view.waiting(&request.spec.app) >= WAITING_MAX {
+    let (count, bytes) = controller.view.waiting(&request.spec.app);
+    if bytes >= JOB_SPECS_BYTES_MAX {
+        let text = format!(
+            "the {count} one-off jobs of app {} hold {} MiB of settings, which is the limit",
+            request.spec.app_name,
+            JOB_SPECS_BYTES_MAX >> 20
+        );
+        return Err(Fault::OverLimit.error(text).hint("`slipway ps` lists them, `slipway kill` cancels them"));
+    }
+    if count >= WAITING_MAX {
         let text = format!("{WAITING_MAX} jobs of app {} are already waiting for a host", request.spec.app_name);
         return Err(Fault::OverLimit.error(text).hint("`slipway ps` lists them, `slipway kill` cancels them"));
     }

@@ -6,19 +6,17 @@ pub(crate) mod plans;
 pub(crate) mod promotion;
 pub(crate) mod stack;
 
-use std::collections::BTreeMap;
-
 use api::controller::{Deleted, NewRelease, ReleaseChoice};
-use api::objects::{ACTIVE_DEPLOYMENTS, APPS, ARTIFACTS, FORMATIONS, RELEASES};
+use api::objects::{ACTIVE_DEPLOYMENTS, APP_RELEASES, APPS, ARTIFACTS, FORMATIONS, RELEASES};
+use api::releases::Reader;
 use controller_core::validate;
 use rpc_server::serve::{Call, Exchange};
 use stdx::IntoTree as _;
 use store_client::StoreClient;
-use store_client::table::Row;
 use types::access::Role;
 use types::app::{App, Map, Release};
 use types::rollout::WhenBusy;
-use types::{ApiError, AppId, ArtifactId, Code, DeploymentId, ReleaseId};
+use types::{ApiError, ArtifactId, Code, DeploymentId, ReleaseId};
 
 use crate::changes::deployments::queue::{self, Queue};
 use crate::changes::deployments::{self, DeployRequest};
@@ -115,8 +113,8 @@ fn draft_from(
     let change = services::claim(&controller.store, Change::new(), &app, services::of_release(&app, &release))?;
     let made_from = coming.filter(|_| new.expects.is_some()).cloned();
     let own = [app.id.clone()].into();
-    let change =
-        artifacts.iter().fold(releases::add(change, &release), |change, artifact| images::give(change, artifact, &own));
+    let change = releases::add(&controller.store, change, &release)?;
+    let change = artifacts.iter().fold(change, |change, artifact| images::give(change, artifact, &own));
     Ok(Draft { app, change, release, made_from })
 }
 
@@ -177,8 +175,7 @@ fn complete(
     release: &mut Release,
 ) -> Result<Option<Release>, ApiError> {
     let Some(read_at) = new.created_at.as_deref() else { return Ok(None) };
-    let read =
-        releases::of_app(&controller.store, app)?.into_iter().find(|known| flynn::is_source(known, Some(read_at)));
+    let read = releases::find(&controller.store, app, |known| flynn::is_source(known, Some(read_at)))?;
     for (process_type, known) in read.iter().flat_map(|read| &read.processes) {
         if let Some(spec) = release.processes.get_mut(process_type) {
             *spec = flynn::restore(std::mem::take(spec), known);
@@ -219,14 +216,20 @@ fn artifact(store: &StoreClient, text: &str) -> Result<ArtifactId, ApiError> {
 }
 
 /// Those of all apps that the caller may see. Lists have the names of variables: who needs their values asks for one release.
-pub(crate) fn all(controller: &Controller, call: &Call) -> Result<Vec<Release>, ApiError> {
-    let apps: BTreeMap<AppId, App> =
-        APPS.list(&controller.store, &[])?.0.into_iter().map(|row| (row.value.id.clone(), row.value)).into_map();
-    let (mut rows, _) = RELEASES.list(&controller.store, &[])?;
-    rows.sort_by_key(|row| std::cmp::Reverse(row.created));
-    let is_visible =
-        |row: &&Row<Release>| apps.get(&row.value.app_id).is_some_and(|app| call.by().grant.allows(Role::AppRead, app));
-    Ok(rows.iter().filter(is_visible).map(|row| releases::without_secrets(&row.value)).collect())
+pub(crate) fn all<'a>(
+    controller: &'a Controller,
+    call: &Call,
+) -> Result<impl Iterator<Item = Result<Release, ApiError>> + use<'a>, ApiError> {
+    let store = &controller.store;
+    let mut numbers = Vec::new();
+    for app in permissions::apps_of(store, &call.by().grant, |app| Some(app.id))? {
+        // A number is written with its release.
+        numbers.extend(APP_RELEASES.list(store, &[app.as_str()])?.0.into_iter().map(|row| (row.created, row.value)));
+    }
+    numbers.sort();
+    let mut reader = Reader::new(store);
+    let found = numbers.into_iter().rev().filter_map(move |(_, id)| reader.get(id.as_str()).transpose());
+    Ok(found.map(|row| Ok(releases::without_secrets(&row?.value))))
 }
 
 /// `GET /releases/:release`
@@ -239,9 +242,12 @@ pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Release, ApiEr
 }
 
 /// `GET /apps/:app/releases`
-pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Release>, ApiError> {
+pub(crate) fn list<'a>(
+    controller: &'a Controller,
+    call: &Call,
+) -> Result<impl Iterator<Item = Result<Release, ApiError>> + use<'a>, ApiError> {
     let app = controller.app(call.param(0))?.value;
-    Ok(releases::of_app(&controller.store, &app)?.iter().map(releases::without_secrets).collect())
+    Ok(releases::of_app(&controller.store, &app).map(|release| Ok(releases::without_secrets(&release?))))
 }
 
 /// Flynn's clients know "there is none yet" by a bare 404 alone.
@@ -282,7 +288,7 @@ pub(crate) fn choose(controller: &Controller, call: &Call, choice: &ReleaseChoic
 }
 
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
-    let (id, _) = controller.writer.commit(call, || {
+    let (release, _) = controller.writer.commit(call, || {
         let app = controller.app(call.param(0))?.value;
         let release = controller.release_of(&app, call.param(1))?.value;
         let in_use = |why: &str| Err(ApiError::new(Code::Conflict, format!("release v{} is {why}", release.version)));
@@ -296,8 +302,9 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
         if formation.is_some_and(|row| row.value.processes.values().any(|count| *count > 0)) {
             return in_use("scaled: scale it to zero first");
         }
-        Ok((changes::releases::remove(Change::new(), &app, &release), release.id))
+        Ok((changes::releases::remove(Change::new(), &app, &release), release))
     })?;
-    garbage::mark(controller)?;
-    Ok(Deleted { id: id.to_string(), releases: 1, ..Deleted::default() })
+    garbage::remove_bases(controller, &release.app_id)?;
+    garbage::artifacts::mark(controller, &release.artifacts)?;
+    Ok(Deleted { id: release.id.to_string(), releases: 1, ..Deleted::default() })
 }

@@ -74,7 +74,8 @@ pub(crate) fn forget(controller: &Controller, call: &Call) -> Result<Deleted, Ap
             .hint("remove some of them first"));
         }
         let change = Change::new().with(|txn| txn.delete(&PROVIDERS.key(&[provider.id.as_str()])));
-        let change = made.iter().fold(change, |change, row| change.with(|txn| txn.delete(&RESOURCES.key(&[&row.id]))));
+        let change =
+            made.iter().fold(change, |change, row| change.with(|txn| RESOURCES.delete_in(txn, &[&row.id], &row.value)));
         let change = deleted.iter().fold(change, trash::remove);
         let count = u32::try_from(made.len() + deleted.len()).unwrap_or(u32::MAX);
         let deleted = Deleted { id: provider.id.to_string(), resources: count, ..Deleted::default() };
@@ -86,28 +87,25 @@ pub(crate) fn forget(controller: &Controller, call: &Call) -> Result<Deleted, Ap
 fn seen(
     controller: &Controller,
     call: &Call,
-    is_wanted: impl Fn(&Resource) -> bool,
+    rows: Vec<store_client::table::Row<Resource>>,
 ) -> Result<Vec<Resource>, ApiError> {
-    let wanted = resources::rows(&controller.store)?
-        .into_iter()
-        .map(|row| row.value)
-        .filter(|one| !one.unwanted && is_wanted(one));
+    let wanted = rows.into_iter().map(|row| row.value).filter(|one| !one.unwanted);
     let seen = wanted.map(|resource| changes::resources::seen_by(controller, call.by(), resource));
     Ok(seen.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
 }
 
 pub(crate) fn all(controller: &Controller, call: &Call) -> Result<Vec<Resource>, ApiError> {
-    seen(controller, call, |_| true)
+    seen(controller, call, resources::select(&controller.store, |_| true)?)
 }
 
 pub(crate) fn of_app(controller: &Controller, call: &Call) -> Result<Vec<Resource>, ApiError> {
     let app = controller.app(call.param(0))?.value;
-    seen(controller, call, |resource| resource.apps.contains(&app.id))
+    seen(controller, call, resources::of_app(&controller.store, &app.id)?)
 }
 
 pub(crate) fn made_by(controller: &Controller, call: &Call) -> Result<Vec<Resource>, ApiError> {
     let provider = resources::find_provider(controller, call.param(0))?;
-    seen(controller, call, |resource| resource.provider == provider.id)
+    seen(controller, call, resources::of_provider(&controller.store, &provider.id)?)
 }
 
 pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {

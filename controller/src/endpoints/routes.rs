@@ -10,9 +10,11 @@ pub(crate) mod quota;
 pub(crate) mod traffic;
 
 use api::controller::{Deleted, NewRoute};
+use api::indexes::ROUTES_BY_APP;
 use api::objects::ROUTES;
 use controller_core::validate;
 use rpc_server::serve::Call;
+use types::AppId;
 use types::access::Role;
 use types::app::App;
 use types::route::{ANY_HOST, Route, RouteKind};
@@ -21,18 +23,22 @@ use types::{ApiError, Code, Fault, ServiceName};
 use crate::limits::{POLICY_BYTES_MAX, WEIGHTS_MAX};
 use crate::records::apps::services;
 use crate::records::change::{Change, json, now_text};
+use crate::records::index::Lookup;
 use crate::records::jobs::template::service_name;
-use crate::records::routes::{self, PARENT};
+use crate::records::routes::{self};
 use crate::records::state::Controller;
 use crate::records::{flynn, permissions};
 
 pub(crate) fn all(controller: &Controller, call: &Call) -> Result<Vec<Route>, ApiError> {
-    let (rows, _) = ROUTES.list(&controller.store, &[])?;
-    let mut routes: Vec<Route> = rows.into_iter().map(|row| row.value).collect();
-    if let Some(apps) = permissions::visible_apps(controller, call.by())? {
-        let parents: Vec<String> = apps.iter().map(|app| format!("{PARENT}{app}")).collect();
-        routes.retain(|route| parents.contains(&route.parent_ref));
-    }
+    let store = &controller.store;
+    let mut routes = match permissions::visible_apps(controller, call.by())? {
+        Some(apps) => {
+            let rows =
+                Lookup::new(store, &ROUTES, &ROUTES_BY_APP)?.rows(&Vec::from_iter(apps.iter().map(AppId::as_str)))?;
+            rows.into_iter().map(|row| row.value).collect()
+        }
+        None => ROUTES.select(store, |row| Some(row.value))?,
+    };
     routes::sort(&mut routes);
     certificates::show_all(&controller.store, routes)
 }

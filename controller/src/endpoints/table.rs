@@ -182,8 +182,9 @@ fn with_storage(service: Service<Controller>) -> Service<Controller> {
 fn with_releases(service: Service<Controller>, listener: Listener) -> Service<Controller> {
     let one =
         move |exchange: &mut Exchange<'_>, release: &Release| exchange.json(200, &flynn::release(release, listener));
-    let many = move |exchange: &mut Exchange<'_>, releases: &[Release]| {
-        exchange.json(200, &releases.iter().map(|release| flynn::release(release, listener)).collect::<Vec<_>>())
+    let many = move |exchange: &mut Exchange<'_>,
+                     releases: &mut dyn Iterator<Item = Result<Release, types::ApiError>>| {
+        exchange.json_list(releases.map(|release| Ok(serde_json::json!(flynn::release(&release?, listener)))))
     };
     service
         .raw(&endpoints::APP_RELEASE, move |c, call, exchange| match releases::current(c, call)? {
@@ -202,8 +203,8 @@ fn with_releases(service: Service<Controller>, listener: Listener) -> Service<Co
             one(exchange, &releases::create(c, call, &body)?)
         })
         .raw(&endpoints::RELEASE, move |c, call, exchange| one(exchange, &releases::one(c, call)?))
-        .raw(&endpoints::APP_RELEASES, move |c, call, exchange| many(exchange, &releases::list(c, call)?))
-        .raw(&endpoints::RELEASES, move |c, call, exchange| many(exchange, &releases::all(c, call)?))
+        .raw(&endpoints::APP_RELEASES, move |c, call, exchange| many(exchange, &mut releases::list(c, call)?))
+        .raw(&endpoints::RELEASES, move |c, call, exchange| many(exchange, &mut releases::all(c, call)?))
 }
 
 fn with_resources(service: Service<Controller>) -> Service<Controller> {

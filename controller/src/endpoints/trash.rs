@@ -26,8 +26,8 @@ fn is_listed(call: &Call, record: &TrashRecord) -> bool {
 /// `GET /trash`
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<TrashEntry>, ApiError> {
     let days = retention::of_cluster(&controller.store)?.trash_days;
-    let rows = trash::rows(&controller.store)?;
-    Ok(rows.iter().filter(|row| is_listed(call, &row.value)).map(|row| trash::entry(&row.value, days)).collect())
+    let rows = trash::select(&controller.store, |record| is_listed(call, record))?;
+    Ok(rows.iter().map(|row| trash::entry(&row.value, days)).collect())
 }
 
 /// The entry that the path names.

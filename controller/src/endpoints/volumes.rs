@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
+use types::AppId;
 use types::access::Role;
 use types::app::App;
 use types::cell::{OneOffState, VolumeHome};
@@ -30,17 +31,23 @@ use crate::records::permissions;
 use crate::records::state::Controller;
 use crate::records::{flynn, formations, releases};
 
-/// The volumes that there are, with the jobs that may have them.
+/// The volumes of an app, with the jobs that may have them.
 struct There {
     homes: Vec<(VolumeName, Row<VolumeHome>)>,
     claims: Vec<Claim>,
 }
 
 impl There {
-    fn read(store: &StoreClient) -> Result<There, ApiError> {
-        let claims = CLAIMS.list(store, &[])?.0.into_iter().map(|row| row.value).collect();
-        let rows = VOLUMES.list(store, &[])?.0.into_iter();
-        Ok(There { homes: rows.filter_map(|row| Some((VolumeName::parse(&row.id).ok()?, row))).collect(), claims })
+    fn read(store: &StoreClient, app: &AppId) -> Result<There, ApiError> {
+        let homes = api::cell::volumes_of(store, app)?;
+        let is_user = |claim: &Claim| claim.spec.volumes.iter().any(|mount| mount.volume.is_of(app));
+        let mut claims = Vec::new();
+        for host in homes.iter().map(|(_, row)| &row.value.host).into_set() {
+            for row in CLAIMS.rows(store.scan(&CLAIMS.key(&[host.as_str(), ""]))) {
+                claims.extend(Some(row?.value).filter(is_user));
+            }
+        }
+        Ok(There { homes, claims })
     }
 
     fn of_app<'a>(&'a self, app: &'a App) -> impl Iterator<Item = (&'a VolumeName, AppVolume)> {
@@ -69,7 +76,7 @@ impl There {
 /// `GET /apps/:app/volumes`
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<AppVolume>, ApiError> {
     let app = controller.app(call.param(0))?.value;
-    Ok(There::read(&controller.store)?.of_app(&app).map(|(_, volume)| volume).collect())
+    Ok(There::read(&controller.store, &app.id)?.of_app(&app).map(|(_, volume)| volume).collect())
 }
 
 fn missing(name: &str) -> ApiError {
@@ -80,18 +87,25 @@ fn missing(name: &str) -> ApiError {
 pub(crate) fn one(controller: &Controller, call: &Call) -> Result<AppVolume, ApiError> {
     let app = controller.app(call.param(0))?.value;
     let wanted = call.param(1);
-    let there = There::read(&controller.store)?;
+    let there = There::read(&controller.store, &app.id)?;
     let found = there.of_app(&app).find(|(name, volume)| volume.id == wanted || name.as_str() == wanted);
     Ok(found.ok_or_else(|| missing(wanted))?.1)
 }
 
 /// The volumes of the apps that a caller may see, by their whole names: those within an app are another's, too.
 fn visible(controller: &Controller, call: &Call) -> Result<Vec<AppVolume>, ApiError> {
-    let there = There::read(&controller.store)?;
-    let apps = APPS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
-    let apps = apps.filter(|app| call.by().grant.allows(Role::AppRead, app));
+    let store = &controller.store;
+    let homes = VOLUMES.select(store, |row| Some((VolumeName::parse(&row.id).ok()?, row)))?;
+    let claims = CLAIMS.select(store, |row| {
+        let mut claim = Some(row.value).filter(|claim| !claim.spec.volumes.is_empty())?;
+        claim.spec.drop_values();
+        Some(claim)
+    })?;
+    let there = There { homes, claims };
     let whole = |(name, volume): (&VolumeName, AppVolume)| AppVolume { id: name.to_string(), ..volume };
-    Ok(apps.flat_map(|app| there.of_app(&app).map(whole).collect::<Vec<_>>()).collect())
+    let of_apps =
+        permissions::apps_of(store, &call.by().grant, |app| Some(Vec::from_iter(there.of_app(&app).map(whole))))?;
+    Ok(of_apps.concat())
 }
 
 /// `GET /volumes`
@@ -114,8 +128,8 @@ pub(crate) fn all(controller: &Controller, call: &Call, exchange: &mut Exchange<
 fn gone(controller: &Controller, call: &Call, id: &str) -> Result<Option<Value>, ApiError> {
     let Ok(name) = VolumeName::parse(id) else { return Ok(None) };
     let is_gone = VOLUMES.get(&controller.store, &[id])?.is_none();
-    let apps = APPS.list(&controller.store, &[])?.0;
-    let app = apps.iter().map(|row| &row.value).find(|app| name.is_of(&app.id));
+    let apps = APPS.select(&controller.store, |row| Some(row.value).filter(|app| name.is_of(&app.id)))?;
+    let app = apps.first();
     let sees = permissions::may(&call.by().grant, Role::AppRead, app.into());
     let told = || json!({ "id": id, "type": "data", "state": "destroyed", "app": app.map(|app| &app.id) });
     Ok((is_gone && sees).then(told))
@@ -145,7 +159,7 @@ pub(crate) fn decommission(controller: &Controller, call: &Call) -> Result<AppVo
     let store = &controller.store;
     controller.writer.commit(call, || {
         let mut app = controller.app(call.param(0))?.value;
-        let there = There::read(store)?;
+        let there = There::read(store, &app.id)?;
         let wanted = call.param(1);
         let is_meant =
             |name: &VolumeName| name.is_of(&app.id) && (name.within(&app.id) == wanted || name.as_str() == wanted);
@@ -178,14 +192,16 @@ pub(crate) fn decommission(controller: &Controller, call: &Call) -> Result<AppVo
     if let Some(release) = &app.release {
         tasks::follow(controller, &app, &controller.release(release.as_str())?.value)?;
     }
-    redirect_waiting_jobs(store, &app)?;
+    redirect_waiting_jobs(controller, &app)?;
     one(controller, call)
 }
 
 /// Give the one-off jobs that a decommissioned volume blocks its successor. A blocked run would keep its task from running.
-fn redirect_waiting_jobs(store: &StoreClient, app: &App) -> Result<(), ApiError> {
-    for row in ONEOFFS.list(store, &[])?.0 {
-        if row.value.spec.app != app.id || !matches!(row.value.state, OneOffState::Blocked { .. }) {
+fn redirect_waiting_jobs(controller: &Controller, app: &App) -> Result<(), ApiError> {
+    let store = &controller.store;
+    for row in controller.view.requests(store, &app.id)? {
+        let row = row?;
+        if !matches!(row.value.state, OneOffState::Blocked { .. }) {
             continue;
         }
         let mut request = row.value.clone();
@@ -228,8 +244,8 @@ fn check(controller: &Controller, app: &App, name: &str, home: &VolumeHome) -> R
 /// Names that mean something in this app: of volumes that are there, and that releases ask for.
 fn taken(store: &StoreClient, app: &App, there: &There) -> Result<BTreeSet<String>, ApiError> {
     let mut names: BTreeSet<String> = there.of_app(app).map(|(_, volume)| volume.id).into_set();
-    for release in releases::of_app(store, app)? {
-        names.extend(release.processes.into_values().flat_map(|spec| spec.volumes).filter_map(|volume| volume.name));
+    for release in releases::of_app(store, app) {
+        names.extend(release?.processes.into_values().flat_map(|spec| spec.volumes).filter_map(|volume| volume.name));
     }
     names.extend(tasks::rows(store, app)?.into_iter().flat_map(|row| row.value.work.volumes).map(|volume| volume.name));
     names.extend(

@@ -42,7 +42,7 @@ const AGAIN: Duration = Duration::from_millis(200);
 const LOOK: Duration = Duration::from_millis(500);
 
 enum Message {
-    Cell(WatchEvent),
+    Cell(WatchEvent<mirror::CellRow>),
     Discovery(WatchEvent),
     Active(TableEvent<DeploymentId>),
     Queued(TableEvent<DeploymentId>),
@@ -94,7 +94,8 @@ pub(crate) fn start(controller: &Arc<Controller>) -> std::io::Result<impl Fn(Lea
 
 fn follow(controller: &Arc<Controller>, tell: &SyncSender<Message>) -> std::io::Result<()> {
     let (store, shutdown) = (&controller.store, &controller.shutdown);
-    let cell = store.watch("cell/", shutdown);
+    let cell = store.watch("cell/", shutdown).without_state_of(api::cell::ENDED.prefix());
+    let cell = cell.keeping(|record| mirror::CellRow::of(&record));
     let discovery = store.watch(routers::PREFIX, shutdown);
     let active = ACTIVE_DEPLOYMENTS.watch(store, &[], shutdown);
     let queued = QUEUED_DEPLOYMENTS.watch(store, &[], shutdown);
@@ -137,6 +138,12 @@ impl Deployer {
             // The mirror must have all writes of earlier leaders.
             let is_ready = |leading: &Leading| self.mirror.caught_up(leading.since) && self.routers.ready();
             if let Some(Leading { controller, .. }) = self.leading.clone().filter(is_ready) {
+                let apps = self.active.keys().chain(self.watches.apps()).collect();
+                if let Err(error) = self.mirror.follow(&controller.store, &apps) {
+                    log::warn!(error:% = os::text::chain(&error); "failed to read ended jobs; retrying");
+                    controller.shutdown.wait_for(AGAIN);
+                    continue;
+                }
                 self.advance(&controller);
                 self.adopt(&controller);
                 self.step_all(&controller);

@@ -50,7 +50,7 @@ pub(crate) fn run(controller: &Controller) {
 
 /// Delete the records of deleted volumes whose host was removed and cannot delete them.
 fn sweep(store: &StoreClient) -> Result<(), ApiError> {
-    for row in VOLUMES.list(store, &[])?.0.iter().filter(|row| row.value.unwanted) {
+    for row in VOLUMES.select(store, |row| row.value.unwanted.then_some(row))? {
         if HOSTS.get(store, &[row.value.host.as_str()])?.is_none() {
             let key = VOLUMES.key(&[&row.id]);
             store.txn(Txn::new().if_unchanged(&key, row.revision).delete(&key), Repeat::Harmless)?;
@@ -72,8 +72,7 @@ fn start_moves(controller: &Controller) -> Result<(), ApiError> {
 }
 
 fn empty(controller: &Controller, host: &HostId) -> Result<(), ApiError> {
-    let mut moves: Vec<VolumeMove> =
-        VOLUME_MOVES.list(&controller.store, &[])?.0.into_iter().map(|row| row.value).collect();
+    let mut moves: Vec<VolumeMove> = VOLUME_MOVES.select(&controller.store, |row| Some(row.value))?;
     let is_copying = |one: &&VolumeMove| one.from == *host && one.phase.is_in_transit() && one.error.is_none();
     let mut copying = moves.iter().filter(is_copying).count();
     let by_app = volumes_by_app(&controller.store, host)?;
@@ -134,15 +133,14 @@ fn with_tied(
 
 /// The volumes that must be copied off a host. The members of datastores that replicate move by themselves.
 fn volumes_by_app(store: &StoreClient, host: &HostId) -> Result<BTreeMap<AppId, Vec<VolumeName>>, ApiError> {
-    let mut rows = VOLUMES.list(store, &[])?.0;
+    let mut rows = VOLUMES.select(store, Some)?;
     rows.retain(|row| row.value.host == *host && !row.value.is_disposable(&row.id) && !row.value.missing);
     let mut found: BTreeMap<AppId, Vec<VolumeName>> = BTreeMap::new();
     if rows.is_empty() {
         return Ok(found);
     }
-    let apps = APPS.list(store, &[])?.0;
-    let deleted: Vec<AppId> =
-        TRASH.list(store, &[])?.0.into_iter().filter_map(|row| Some(row.value.app?.app.id)).collect();
+    let apps = APPS.select(store, Some)?;
+    let deleted: Vec<AppId> = TRASH.select(store, |row| Some(row.value.app?.app.id))?;
     let nobody = AppId::parse("deleted").expect("a literal that obeys the rule");
     for volume in rows.iter().filter_map(|row| VolumeName::parse(&row.id).ok()) {
         let owner = match apps.iter().map(|row| &row.value).find(|app| volume.is_of(&app.id)) {

@@ -4,34 +4,53 @@
 //! Only blobs that an artifact once referred to, or that were announced for one, are removed from the blob store, so other users' blobs
 //! are safe. A grace period protects pushes in progress.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::objects::{AUDIT, DELETING, EVENTS};
+use api::indexes::ALL_EVENTS;
+use api::objects::{APP_NAMES, AUDIT, DELETING, EVENTS, KEEP_SETTING, SETTINGS};
 use os::clock::WallTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use store_client::StoreClient;
+use stdx::{Instant, IntoTree as _};
 use store_client::table::Table;
-use types::ApiError;
+use store_client::{Repeat, StoreClient, Txn};
+use types::{ApiError, AppId};
 
 use crate::changes::garbage::{self, blob_store};
-use crate::changes::{apps, images, stack};
-use crate::limits::{AUDIT_AGE, AUDIT_MAX, EVENTS_SLACK, GARBAGE_EVERY};
+use crate::changes::{apps, credentials, images, stack};
+use crate::limits::{AUDIT_AGE, AUDIT_MAX, EVENTS_SLACK, GARBAGE_EVERY, REPAIR_EVERY};
+use crate::records::change;
 use crate::records::cluster::{restore, retention};
+use crate::records::events::large;
 use crate::records::state::Controller;
 
 /// Interval between checks of the event count and of the remains of deleted apps.
 const TRIM_EVERY: Duration = Duration::from_secs(30);
 
+/// Rows deleted in one transaction.
+const ROWS_PER_TXN: usize = 60;
+
+/// The state of the cluster at the start of the last trimming of histories.
+#[derive(Clone, Copy)]
+struct Trimmed {
+    event: u64,
+    /// The revision of the cluster's retention.
+    retention: u64,
+    /// The time of the next trimming of all apps.
+    all_at: Instant,
+}
+
 /// Collect until the term ends.
 pub(crate) fn run(controller: &Controller) {
     let mut sweep_at = os::clock::now().after(GARBAGE_EVERY);
+    let mut trimmed = None;
     while !controller.shutdown.wait_for(TRIM_EVERY) {
         told(often(controller));
         let now = os::clock::now();
         if now >= sweep_at {
             sweep_at = now.after(GARBAGE_EVERY);
-            told(sweep(controller));
+            told(sweep(controller, &mut trimmed));
         }
     }
 }
@@ -46,10 +65,12 @@ fn told(result: Result<(), ApiError>) {
 pub(crate) fn trim_events(store: &StoreClient) -> Result<(), ApiError> {
     let kept = retention::of_cluster(store)?;
     let age = Duration::from_secs(u64::from(kept.event_days) * 24 * 3_600);
-    trim_table(store, &EVENTS, kept.events as usize, age, |event| event.created_at.as_deref())
+    trim_table(store, &EVENTS, kept.events as usize, age, |event| event.created_at.as_deref())?;
+    Ok(large::trim(store, ALL_EVENTS)?)
 }
 
 /// Keep the newest rows of a table whose ids are numbers that grow, and none that is older than `age`. `at` tells when one was made.
+/// Only the rows that go are read, and one more.
 fn trim_table<T: Serialize + DeserializeOwned>(
     store: &StoreClient,
     table: &Table<T>,
@@ -57,40 +78,73 @@ fn trim_table<T: Serialize + DeserializeOwned>(
     age: Duration,
     at: impl Fn(&T) -> Option<&str>,
 ) -> Result<(), ApiError> {
-    let (rows, _) = table.list(store, &[])?;
     let millis = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
     // As text, times of one form are in their order.
     let first = WallTime::from_unix_millis(os::clock::wall().unix_millis().saturating_sub(millis)).to_string();
-    let aged = rows.iter().take_while(|row| at(&row.value).is_some_and(|at| at < first.as_str())).count();
-    let old = if rows.len() <= most + EVENTS_SLACK { aged } else { aged.max(rows.len() - most) };
-    if old == 0 {
-        return Ok(());
+    let count = table.count(store, &[])?;
+    let excess = if count <= most + EVENTS_SLACK { 0 } else { count - most };
+    let mut txn = Txn::new();
+    for (place, row) in table.rows(store.scan(table.prefix()).expecting(excess + 1)).enumerate() {
+        let row = row?;
+        if place >= excess && at(&row.value).is_none_or(|at| at >= first.as_str()) {
+            break;
+        }
+        txn = table.delete_in(txn, &[&row.id], &row.value);
+        if txn.len() == ROWS_PER_TXN {
+            store.txn(std::mem::take(&mut txn), Repeat::Harmless)?;
+        }
     }
-    let keys: Vec<String> = rows.iter().take(old).map(|row| table.key(&[&row.id])).collect();
-    garbage::delete_keys(store, &keys)
+    if !txn.is_empty() {
+        store.txn(txn, Repeat::Harmless)?;
+    }
+    Ok(())
 }
 
 fn often(controller: &Controller) -> Result<(), ApiError> {
     trim_events(&controller.store)?;
+    trim_table(&controller.store, &AUDIT, AUDIT_MAX, AUDIT_AGE, |entry| Some(&entry.at))?;
     end_removals(controller)
 }
 
-fn sweep(controller: &Controller) -> Result<(), ApiError> {
-    trim_table(&controller.store, &AUDIT, AUDIT_MAX, AUDIT_AGE, |entry| Some(&entry.at))?;
+fn sweep(controller: &Controller, trimmed: &mut Option<Trimmed>) -> Result<(), ApiError> {
     if restore::is_unfinished(controller)? {
         return Ok(());
     }
-    garbage::trim(controller)?;
-    garbage::mark(controller)?;
+    credentials::remove_expired(controller, os::clock::wall())?;
+    trim_histories(controller, trimmed)?;
+    garbage::artifacts::mark_all(controller)?;
     blob_store::remove_slugs(controller)?;
     images::collect(controller)?;
     stack::prune(controller, 0)
 }
 
+/// Trim the histories of the apps that have changed since the last time. Reading all of them takes two reads for each release.
+fn trim_histories(controller: &Controller, trimmed: &mut Option<Trimmed>) -> Result<(), ApiError> {
+    let (store, now) = (&controller.store, os::clock::now());
+    let retention = SETTINGS.get(store, &[KEEP_SETTING])?.map_or(0, |row| row.revision);
+    let event = change::last_event(store)?;
+    let last = trimmed.filter(|last| last.retention == retention && now < last.all_at);
+    let changed = last.map(|last| changed_apps(store, last.event, event)).transpose()?.flatten();
+    let all_at = last.filter(|_| changed.is_some()).map_or(now.after(REPAIR_EVERY), |last| last.all_at);
+    let all = || Ok::<_, ApiError>(APP_NAMES.select(store, |row| Some(row.value))?.into_iter().into_set());
+    garbage::trim(controller, &changed.map_or_else(all, Ok)?)?;
+    *trimmed = Some(Trimmed { event, retention, all_at });
+    Ok(())
+}
+
+/// The apps of the events after `since`, up to `last`; none if some of those are gone.
+fn changed_apps(store: &StoreClient, since: u64, last: u64) -> Result<Option<BTreeSet<AppId>>, ApiError> {
+    let (mut apps, mut count) = (BTreeSet::new(), 0);
+    for event in change::newest(store, &EVENTS, (Some(since), Some(last + 1)), usize::MAX) {
+        apps.extend(event?.app);
+        count += 1;
+    }
+    Ok((since + count == last).then_some(apps))
+}
+
 /// A controller may have died between the parts of an app's removal.
 pub(crate) fn end_removals(controller: &Controller) -> Result<(), ApiError> {
-    let (rows, _) = DELETING.list(&controller.store, &[])?;
-    rows.iter().try_for_each(|row| apps::remove_rest(controller, &row.value))
+    DELETING.scan(&controller.store).try_for_each(|row| apps::remove_rest(controller, &row?.value))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::cell::{LEADERS, Leader};
 use store_client::{Election, Term};
 
-use super::{datastores, drains, garbage, previews, resources, trash};
+use super::{datastores, drains, garbage, migration, previews, resources, trash};
 use crate::limits::LEADER_TTL;
 use crate::records::cluster::leader::LEADER;
 use crate::records::state::Controller;
@@ -54,6 +54,7 @@ fn start(controller: &Controller, term: &Term) -> std::io::Result<Leading> {
     // Each has a thread, so that a slow provider or host delays no other.
     let loops = [
         ("garbage", garbage::run as fn(&Controller)),
+        ("migration", migration::run),
         ("drains", drains::run),
         ("resources", resources::run),
         ("trash", trash::run),

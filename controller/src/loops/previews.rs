@@ -26,7 +26,9 @@ const IDLE_INTERVAL: Duration = Duration::from_hours(1);
 /// Start the loop. It runs until the term ends.
 pub(crate) fn run(controller: &Arc<Controller>) -> std::io::Result<()> {
     let (sender, inbox) = sync_channel(INBOX_MAX);
-    forward("watch-previews", APPS.watch(&controller.store, &[], &controller.shutdown), sender, &controller.shutdown)?;
+    let apps = APPS.watch(&controller.store, &[], &controller.shutdown);
+    let apps = apps.keeping(|row| Some(row.value).filter(|app| app.preview.is_some() || app.previews.is_some()));
+    forward("watch-previews", apps, sender, &controller.shutdown)?;
     let controller = Arc::clone(controller);
     os::thread::spawn("previews", move || supervise(&controller, &inbox)).map(drop)
 }
@@ -40,7 +42,6 @@ fn supervise(controller: &Controller, inbox: &Receiver<TableEvent<App>>) {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        apps.retain(|_, row| row.value.preview.is_some() || row.value.previews.is_some());
         if let Err(error) = check(controller, &apps) {
             log::warn!(error:% = error; "previews not checked; retrying");
         }

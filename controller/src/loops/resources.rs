@@ -24,7 +24,7 @@ pub(crate) fn run(controller: &Controller) {
 
 /// One that does not answer is told again later.
 fn collect(controller: &Controller) -> Result<(), ApiError> {
-    for row in resources::rows(&controller.store)?.into_iter().filter(|row| row.value.unwanted) {
+    for row in resources::select(&controller.store, |resource| resource.unwanted)? {
         if operation::running(&controller.store)?.iter().any(|operation| operation.resource == row.value.id) {
             continue;
         }

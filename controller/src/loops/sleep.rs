@@ -55,7 +55,9 @@ struct Sleeper {
 pub(crate) fn start(controller: &Arc<Controller>) -> std::io::Result<impl Fn(Leading) + use<>> {
     let (tell, inbox) = sync_channel(INBOX_MAX);
     let (store, shutdown) = (&controller.store, &controller.shutdown);
-    forward("watch-apps", APPS.watch(store, &[], shutdown).map(Message::Apps), tell.clone(), shutdown)?;
+    let is_watched = |app: &App| !app.wake.is_empty() || !app.autoscale.is_empty() || app.preview.is_some();
+    let apps = APPS.watch(store, &[], shutdown).keeping(move |row| Some(row.value).filter(is_watched));
+    forward("watch-apps", apps.map(Message::Apps), tell.clone(), shutdown)?;
     forward("watch-loads", LOADS.watch(store, &[], shutdown).map(Message::Loads), tell.clone(), shutdown)?;
     let sleeper = Sleeper {
         controller: Arc::clone(controller),
@@ -98,11 +100,7 @@ impl Sleeper {
 
     fn take(&mut self, message: Message) {
         match message {
-            Message::Apps(event) => {
-                event.apply(&mut self.apps);
-                let is_watched = |app: &App| !app.wake.is_empty() || !app.autoscale.is_empty() || app.preview.is_some();
-                self.apps.retain(|_, row| is_watched(&row.value));
-            }
+            Message::Apps(event) => drop(event.apply(&mut self.apps)),
             Message::Loads(event) => drop(event.apply(&mut self.loads)),
             Message::Elected(leading) => self.scalers = Some((leading, Scalers::default())),
         }

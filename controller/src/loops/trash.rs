@@ -25,7 +25,7 @@ pub(crate) fn run(controller: &Controller) {
 }
 
 fn check(controller: &Controller) -> Result<(), ApiError> {
-    let rows = trash::rows(&controller.store)?;
+    let rows = trash::select(&controller.store, |_| true)?;
     if rows.is_empty() {
         return Ok(());
     }

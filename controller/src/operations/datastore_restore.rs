@@ -128,7 +128,8 @@ impl Operation for Restore {
 
     fn of_app(controller: &Controller, app: &App) -> Result<Open<Self>, ApiError> {
         let mut found = Vec::new();
-        for row in DATASTORE_RESTORES.list(&controller.store, &[])?.0 {
+        for row in DATASTORE_RESTORES.scan(&controller.store) {
+            let row = row?;
             let Some(view) = open(controller, &row)?.filter(|_| row.value.apps.contains(&app.id)) else { continue };
             let can_cancel = waiting(&view, &row.value).is_some();
             let progress = if can_cancel { "waiting for a member" } else { "replacing its data" };

@@ -91,7 +91,7 @@ impl Operation for Import {
     }
 
     fn of_app(controller: &Controller, app: &App) -> Result<Open<Self>, ApiError> {
-        let rows = IMPORTS.list(&controller.store, &[])?.0.into_iter();
+        let rows = IMPORTS.select(&controller.store, Some)?.into_iter();
         let open = rows.filter(|row| row.value.app == app.id && Import::state(&row.value) == State::Open);
         let describe = |row: Row<ImportRecord>| {
             let is_running = row.value.state == ImportState::Running;

@@ -140,19 +140,22 @@ struct Update {
 }
 
 fn watch<O: Operation>(controller: &Controller, kind: usize, sender: SyncSender<Update>) -> std::io::Result<()> {
-    let put = |row: Row<O::Record>| (row.id, O::state(&row.value), row.revision);
-    let updates = O::TABLE.watch(&controller.store, &[], &controller.shutdown).map(move |event| match event {
-        TableEvent::Reset { rows, .. } => {
-            Update { kind, is_complete: true, rows: rows.into_values().map(put).collect() }
-        }
-        TableEvent::Changes { changes, .. } => {
-            let rows = changes.into_iter().map(|change| match change {
-                RowChange::Put(row) => put(row),
-                RowChange::Deleted { id, revision } => (id, State::Idle, revision),
-            });
-            Update { kind, is_complete: false, rows: rows.collect() }
-        }
-    });
+    let put = |row: Row<State>| (row.id, row.value, row.revision);
+    let updates = O::TABLE
+        .watch(&controller.store, &[], &controller.shutdown)
+        .keeping(|row| Some(O::state(&row.value)))
+        .map(move |event| match event {
+            TableEvent::Reset { rows, .. } => {
+                Update { kind, is_complete: true, rows: rows.into_values().map(put).collect() }
+            }
+            TableEvent::Changes { changes, .. } => {
+                let rows = changes.into_iter().map(|change| match change {
+                    RowChange::Put(row) => put(row),
+                    RowChange::Deleted { id, revision } => (id, State::Idle, revision),
+                });
+                Update { kind, is_complete: false, rows: rows.collect() }
+            }
+        });
     forward("watch-operations", updates, sender, &controller.shutdown)
 }
 

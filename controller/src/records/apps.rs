@@ -6,14 +6,19 @@ pub(crate) mod system;
 
 use std::collections::BTreeMap;
 
+use api::indexes::{PROJECT_APPS, project_key};
 use api::objects::{APP_NAMES, APPS};
+use store_client::StoreClient;
 use store_client::Txn;
+use types::ApiError;
 use types::app::{App, Map};
+use types::compose::META_PROJECT;
 use types::retention::Retention;
 use types::rollout::Rollout;
 use types::{AppId, AppName};
 
 use crate::records::change::{Change, json, now_text};
+use crate::records::index;
 
 /// A new app with default settings.
 pub(crate) fn blank(id: AppId, name: AppName) -> App {
@@ -56,4 +61,10 @@ pub(crate) fn add_to(change: Change, app: &App) -> Change {
 
 pub(crate) fn put(txn: Txn, app: &App) -> Txn {
     APPS.put_in(txn, &[app.id.as_str()], app)
+}
+
+/// The apps whose metadata names a Compose project.
+pub(crate) fn of_project(store: &StoreClient, name: &str) -> Result<Vec<App>, ApiError> {
+    let apps = index::rows(store, &APPS, &PROJECT_APPS, &project_key(name))?.into_iter().map(|row| row.value);
+    Ok(apps.filter(|app| app.meta.get(META_PROJECT).is_some_and(|own| own == name)).collect())
 }

@@ -3,7 +3,9 @@
 //! Every change takes its event numbers from one counter, so changes are totally ordered and an event stream can neither lose nor
 //! invent one. A change that loses a conflict is rebuilt from the current state.
 
-use std::sync::{Arc, Mutex, PoisonError};
+mod line;
+
+use std::sync::Arc;
 
 use api::controller::AuditEntry;
 use api::objects::{AUDIT, EVENTS, SETTINGS, Setting};
@@ -14,7 +16,9 @@ use types::access::Principal;
 use types::app::Event;
 use types::{ApiError, AppId, Code};
 
+use self::line::Line;
 use crate::limits::COMMIT_TRIES_MAX;
+use crate::records::events::large;
 use crate::records::jobs::view;
 
 /// A request as the audit log records it: without the query, which may hold secrets.
@@ -28,6 +32,25 @@ const COUNTER: &str = "events";
 
 /// The number of other changes that may come between a commit and its retry after a lost response.
 const MARKS_MAX: usize = 8;
+
+/// The state of the indexes. The first character of the latest mark shows it, so a change by a version without indexes resets it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Indexes {
+    Incomplete,
+    /// A repair has begun, and every change since has written its entries.
+    Repairing,
+    Complete,
+}
+
+impl Indexes {
+    fn sign(self) -> &'static str {
+        match self {
+            Indexes::Incomplete => "",
+            Indexes::Repairing => "~",
+            Indexes::Complete => "+",
+        }
+    }
+}
 
 /// The initiator of a change.
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +77,17 @@ impl Caller {
     }
 }
 
+impl<'a> By<'a> {
+    /// The first app of a caller that is limited to some.
+    fn tenant(self) -> Option<&'a AppId> {
+        match self {
+            By::Call(call) => call.by().grant.apps.first(),
+            By::Caller(caller) => caller.principal.grant.apps.first(),
+            By::Platform => None,
+        }
+    }
+}
+
 impl<'a> From<&'a Call> for By<'a> {
     fn from(call: &'a Call) -> By<'a> {
         By::Call(call)
@@ -66,6 +100,7 @@ pub(crate) struct Change {
     pub(crate) txn: Txn,
     events: Vec<Event>,
     entry: Option<AuditEntry>,
+    indexes: Option<Indexes>,
 }
 
 impl Change {
@@ -76,6 +111,11 @@ impl Change {
     /// One that changes nothing and is written down all the same.
     pub(crate) fn noting(entry: AuditEntry) -> Change {
         Change { entry: Some(entry), ..Change::default() }
+    }
+
+    /// One that records a new state of the indexes.
+    pub(crate) fn of_indexes(state: Indexes) -> Change {
+        Change { indexes: Some(state), ..Change::default() }
     }
 
     /// Add to the transaction.
@@ -135,37 +175,22 @@ pub(crate) fn last_event(store: &StoreClient) -> Result<u64, ApiError> {
     Ok(SETTINGS.get(store, &[COUNTER])?.map_or(0, |row| Counter::read(&row.value).events))
 }
 
-/// The number of the latest entry of the audit log, or 0 if that is unknown.
-pub(crate) fn last_entry(store: &StoreClient) -> Result<u64, ApiError> {
-    Ok(SETTINGS.get(store, &[COUNTER])?.and_then(|row| Counter::read(&row.value).entries).unwrap_or(0))
+/// The state of the indexes.
+pub(crate) fn indexes(store: &StoreClient) -> Result<Indexes, ApiError> {
+    Ok(SETTINGS.get(store, &[COUNTER])?.map_or_else(Counter::default, |row| Counter::read(&row.value)).indexes())
 }
 
-/// The newest `count` matching rows of a table that is keyed by [`event_key`]. `last` is about the highest number. The table is
-/// read backwards in growing parts, so a short list does not cost a read of all rows.
+/// The rows of a table that is keyed by [`event_key`], newest first, whose numbers are between `after` and `before`. The first page
+/// has `count` rows, so a short list does not cost a read of all.
 pub(crate) fn newest<T: serde::Serialize + serde::de::DeserializeOwned>(
     store: &StoreClient,
     table: &Table<T>,
-    last: u64,
-    count: u64,
-    mut matches: impl FnMut(&T) -> bool,
-) -> Result<Vec<T>, ApiError> {
-    let mut found = Vec::new();
-    let mut span = count.max(32);
-    let mut start = last.saturating_sub(span);
-    let mut end = u64::MAX;
-    while end > 0 && (found.len() as u64) < count {
-        let [from, until] = [start, end].map(|number| table.key(&[&event_key(number)]));
-        for record in store.list_between(&from, until.as_bytes())?.records.iter().rev() {
-            let row = table.decode(record)?.value;
-            if (found.len() as u64) < count && matches(&row) {
-                found.push(row);
-            }
-        }
-        span = span.saturating_mul(4);
-        end = start;
-        start = start.saturating_sub(span);
-    }
-    Ok(found)
+    (after, before): (Option<u64>, Option<u64>),
+    count: usize,
+) -> impl Iterator<Item = Result<T, ApiError>> + use<T> {
+    let numbers = [after.map_or(0, |number| number.saturating_add(1)), before.unwrap_or(u64::MAX)];
+    let [from, until] = numbers.map(|number| table.key(&[&event_key(number)]));
+    table.rows(store.scan_between(&from, until.as_bytes()).backwards().expecting(count)).map(|row| Ok(row?.value))
 }
 
 /// JSON for an event.
@@ -177,7 +202,7 @@ pub(crate) fn json<T: serde::Serialize>(value: &T) -> String {
 #[derive(Debug)]
 pub(crate) struct Writer {
     store: StoreClient,
-    line: Arc<Mutex<()>>,
+    line: Arc<Line>,
 }
 
 impl Writer {
@@ -202,20 +227,21 @@ impl Writer {
             // Without a quorum, changes fail here side by side instead of queueing for the lock.
             SETTINGS.get(&self.store, &[COUNTER])?;
         }
-        let _turn = self.line.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.line.enter(by.tenant());
         for _ in 0..COMMIT_TRIES_MAX {
             let counter = SETTINGS.get(&self.store, &[COUNTER])?;
             let (change, given) = build()?;
-            if change.txn.is_empty() && change.events.is_empty() && change.entry.is_none() {
+            if change.txn.is_empty() && change.events.is_empty() && change.entry.is_none() && change.indexes.is_none() {
                 return Ok((given, counter.map_or(0, |row| row.revision)));
             }
             let change = change.signed(by);
             let mut last = counter.as_ref().map_or(Counter::default(), |row| Counter::read(&row.value));
             if last.entries.is_none() {
                 // A version without an audit log has written here: those of others are still there.
-                last.entries = AUDIT.list(&self.store, &[])?.0.iter().map(|row| row.value.id).max();
+                last.entries = newest(&self.store, &AUDIT, (None, None), 1).next().transpose()?.map(|entry| entry.id);
             }
-            let mark = os::entropy::uuid();
+            let mark = format!("{}{}", change.indexes.unwrap_or(last.indexes()).sign(), os::entropy::uuid());
+            let large = large::owners(&change.events);
             let txn = finish(change, last, counter.map_or(0, |row| row.revision), &mark);
             let outcome = self.store.txn(txn, Repeat::Harmless)?;
             let ours = || {
@@ -224,6 +250,7 @@ impl Writer {
                 found.into_iter().any(|row| Counter::read(&row.value).marks.contains(&mark))
             };
             if outcome.succeeded || ours() {
+                large.iter().for_each(|app| large::keep_within_share(&self.store, app.as_ref()));
                 return Ok((given, outcome.revision));
             }
         }
@@ -247,6 +274,13 @@ impl Counter {
         let events = words.next().and_then(|text| text.parse().ok()).unwrap_or(0);
         let entries = words.next_if(|text| text.parse::<u64>().is_ok()).and_then(|text| text.parse().ok());
         Counter { events, entries, marks: words.map(str::to_owned).collect() }
+    }
+
+    /// A store without any change has nothing to index.
+    fn indexes(&self) -> Indexes {
+        let Some(mark) = self.marks.last() else { return Indexes::Complete };
+        let mut states = [Indexes::Complete, Indexes::Repairing].into_iter();
+        states.find(|state| mark.starts_with(state.sign())).unwrap_or(Indexes::Incomplete)
     }
 
     fn write(mut self, mark: &str) -> Setting {

@@ -2,7 +2,7 @@
 
 use api::certificates::CERTIFICATES;
 use api::dashboard::{APP, APP_ID, HOST, SESSIONS, is_localhost};
-use api::objects::{APP_NAMES, APPS, ROUTES};
+use api::objects::{APP_NAMES, APPS};
 use store_client::StoreClient;
 use types::app::App;
 use types::route::Route;
@@ -23,11 +23,9 @@ pub(crate) fn app(store: &StoreClient) -> Result<App, ApiError> {
 
 /// The first of its host names below `domain` that no app has, and under which no other route would share its cookies.
 fn free_name(store: &StoreClient, domain: &str, labels: &[&str]) -> Result<Option<String>, ApiError> {
-    let all = ROUTES.list(store, &[])?.0;
     for label in labels {
         let name = format!("{label}.{domain}");
-        let below = format!(".{name}");
-        let is_routed = all.iter().any(|row| row.value.domain == name || row.value.domain.ends_with(&below));
+        let is_routed = !routes::within(store, &name)?.is_empty();
         if !is_routed && APP_NAMES.get(store, &[label])?.is_none_or(|row| row.value.as_str() == APP_ID) {
             return Ok(Some(name));
         }
@@ -67,7 +65,7 @@ pub(crate) fn vacate(controller: &Controller, name: &str) -> Result<Change, ApiE
 
 /// Whether an app listens on another port of the dashboard's host name. Cookies do not distinguish ports.
 pub(crate) fn has_tcp_routes(store: &StoreClient) -> Result<bool, ApiError> {
-    Ok(ROUTES.list(store, &[])?.0.iter().any(|row| row.value.domain.is_empty()))
+    Ok(!routes::within(store, "")?.is_empty())
 }
 
 /// An address of the dashboard.

@@ -51,9 +51,9 @@ pub(crate) fn of_app(controller: &Controller, app: &App) -> Result<Vec<Deploymen
 
 /// Put those on their apps' lists that a version without such lists has made, and take those off that are gone.
 pub(crate) fn mend_lists(store: &StoreClient) -> Result<(), ApiError> {
-    let listed: BTreeSet<String> = APP_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id).into_set();
-    let there = DEPLOYMENTS.list(store, &[])?.0.into_iter();
-    let there: BTreeSet<String> = there.map(|row| format!("{}/{}", row.value.app, row.id)).into_set();
+    let listed: BTreeSet<String> = APP_DEPLOYMENTS.select(store, |row| Some(row.id))?.into_iter().into_set();
+    let there = DEPLOYMENTS.select(store, |row| Some(format!("{}/{}", row.value.app, row.id)))?;
+    let there: BTreeSet<String> = there.into_iter().into_set();
     let wrong: Vec<&String> = listed.symmetric_difference(&there).collect();
     for part in wrong.chunks(MENDED_PER_TXN) {
         let txn = part.iter().fold(Txn::new(), |txn, id| match there.contains(*id) {

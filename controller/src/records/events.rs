@@ -1,5 +1,7 @@
 //! The latest events, mirrored in memory for streams.
 
+pub(crate) mod large;
+
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,7 +12,7 @@ use os::signal::Shutdown;
 use store_client::StoreClient;
 use store_client::table::{RowChange, TableEvent};
 
-use crate::limits::RING_MAX;
+use crate::limits::{RING_BYTES_MAX, RING_MAX};
 use crate::records::change;
 
 pub(crate) const LOOK: Duration = Duration::from_millis(500);
@@ -34,7 +36,9 @@ pub(crate) struct EncodedEvent {
 #[derive(Debug, Default)]
 struct Buffer {
     events: VecDeque<Arc<EncodedEvent>>,
-    /// How many were dropped in front.
+    /// The size of their JSON.
+    bytes: usize,
+    /// How many were dropped in front, or never loaded.
     dropped: u64,
     /// The highest stored event number in the buffer.
     last: u64,
@@ -97,19 +101,26 @@ impl EventBus {
 
     /// Keep the buffer in sync with the store until the shutdown.
     pub(crate) fn follow(&self, store: &StoreClient, shutdown: &Shutdown) {
-        for seen in EVENTS.watch(store, &[], shutdown) {
-            let mut fresh: Vec<Event> = match seen {
-                TableEvent::Reset { rows, .. } => rows.into_values().map(|row| row.value.into()).collect(),
-                TableEvent::Changes { changes, .. } => changes
-                    .into_iter()
-                    .filter_map(|change| match change {
+        for seen in EVENTS.watch(store, &[], shutdown).without_state() {
+            let (mut fresh, is_cut) = match seen {
+                TableEvent::Reset { .. } => loop {
+                    match latest(store) {
+                        Ok(latest) => break latest,
+                        Err(_) if shutdown.wait_for(LOOK) => return self.changed.notify_all(),
+                        Err(error) => log::debug!(error:% = error; "failed to read the events; retrying"),
+                    }
+                },
+                TableEvent::Changes { changes, .. } => {
+                    let written = changes.into_iter().filter_map(|change| match change {
                         RowChange::Put(row) => Some(row.value.into()),
                         RowChange::Deleted { .. } => None,
-                    })
-                    .collect(),
+                    });
+                    (written.collect(), false)
+                }
             };
             fresh.sort_by_key(|event| event.id);
             let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
+            buffer.dropped += u64::from(is_cut && !buffer.ready);
             for event in fresh {
                 if event.id > buffer.last {
                     buffer.push(event, true);
@@ -122,6 +133,20 @@ impl EventBus {
     }
 }
 
+/// The newest stored events that fit the buffer, and whether there are older ones.
+fn latest(store: &StoreClient) -> Result<(Vec<Event>, bool), types::ApiError> {
+    let (mut events, mut bytes) = (Vec::new(), 0);
+    for record in store.scan(EVENTS.prefix()).backwards() {
+        let record = record?;
+        if events.len() == RING_MAX || bytes >= RING_BYTES_MAX {
+            return Ok((events, true));
+        }
+        bytes += record.value.len();
+        events.extend(EVENTS.readable(&record).map(|row| row.value.into()));
+    }
+    Ok((events, false))
+}
+
 impl Buffer {
     fn end(&self) -> u64 {
         self.dropped + self.events.len() as u64
@@ -132,12 +157,14 @@ impl Buffer {
             // The store was away for so long that some are no longer kept: each stream is to find out that it has missed them.
             self.dropped = self.end();
             self.events.clear();
+            self.bytes = 0;
         }
         self.last = self.last.max(event.id);
         let json = change::json(&event);
+        self.bytes += json.len();
         self.events.push_back(Arc::new(EncodedEvent { event, json, is_kept }));
-        if self.events.len() > RING_MAX {
-            self.events.pop_front();
+        while self.events.len() > RING_MAX || self.bytes > RING_BYTES_MAX {
+            self.bytes -= self.events.pop_front().map_or(0, |oldest| oldest.json.len());
             self.dropped += 1;
         }
     }

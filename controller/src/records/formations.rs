@@ -107,8 +107,8 @@ pub(crate) fn remove(txn: Txn, app: &App, release: &str) -> Txn {
 }
 
 /// Give up the changes of counts of an app that wait for their jobs.
-pub(crate) fn cancel(controller: &Controller, change: Change, of: &[&str]) -> Result<Change, ApiError> {
-    let rows = SCALES.list(&controller.store, of)?.0.into_iter();
+pub(crate) fn cancel(controller: &Controller, change: Change, app: &str) -> Result<Change, ApiError> {
+    let rows = SCALES.list(&controller.store, &[app])?.0.into_iter();
     Ok(rows.fold(change, |change, row| tell_cancelled(change.with(|txn| txn.delete(&SCALES.key(&[&row.id]))), row)))
 }
 

@@ -91,9 +91,9 @@ pub(crate) fn delete_item(txn: Txn, id: &str, item: u64) -> Txn {
 pub(crate) fn expire(controller: &Controller) -> Result<(), ApiError> {
     let limit_ms = os::clock::wall().unix_millis().saturating_sub(OPERATION_AGE.as_secs() * 1_000);
     let until = INPUTS.key(&[&event_key(limit_ms)]);
-    for record in controller.store.list_between(INPUTS.prefix(), until.as_bytes())?.records {
-        let row = INPUTS.decode(&record)?;
-        let id = row.id.split('/').next().unwrap_or_default();
+    for record in controller.store.scan_between(INPUTS.prefix(), until.as_bytes()).keys_only() {
+        let key = record?.key;
+        let id = key[INPUTS.prefix().len()..].split('/').next().unwrap_or_default();
         controller.store.txn(delete(Txn::new(), id), Repeat::Harmless)?;
     }
     Ok(())

@@ -26,7 +26,9 @@ pub(crate) fn by_version(store: &StoreClient, app: &App, version: u64) -> Result
 /// The newest release of an app that is older than `version`.
 pub(crate) fn before_version(store: &StoreClient, app: &App, version: u64) -> Result<Option<Release>, ApiError> {
     let [first, end] = [0, version].map(|version| APP_RELEASES.key(&[app.id.as_str(), &version_key(version)]));
-    let Some(record) = store.list_between(&first, end.as_bytes())?.records.pop() else { return Ok(None) };
+    let Some(record) = store.scan_between(&first, end.as_bytes()).backwards().expecting(1).next().transpose()? else {
+        return Ok(None);
+    };
     Ok(RELEASES.get(store, &[APP_RELEASES.decode(&record)?.value.as_str()])?.map(|row| row.value))
 }
 

@@ -2,13 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use api::indexes::PREVIEWS;
 use api::objects::APPS;
 use stdx::IntoTree as _;
+use store_client::StoreClient;
+use store_client::table::Row;
 use types::access::{Grant, Principal, Role};
 use types::app::App;
 use types::{ApiError, AppId, Fault};
 
 use crate::records::apps::system;
+use crate::records::index::Lookup;
 use crate::records::lookup::{find_app_by_id, no_such_app};
 use crate::records::state::Controller;
 
@@ -91,8 +95,26 @@ pub(crate) fn visible_apps(controller: &Controller, by: &Principal) -> Result<Op
     if by.grant.role == Role::ClusterAdmin {
         return Ok(None);
     }
-    let apps = APPS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
-    Ok(Some(apps.filter(|app| by.grant.allows(Role::AppRead, app)).map(|app| app.id).into_set()))
+    Ok(Some(apps_of(&controller.store, &by.grant, |app| Some(app.id))?.into_iter().into_set()))
+}
+
+/// The results of `pick` for the apps that a grant may see. A grant for some apps costs only the reads of those.
+pub(crate) fn apps_of<T>(
+    store: &StoreClient,
+    grant: &Grant,
+    mut pick: impl FnMut(App) -> Option<T>,
+) -> Result<Vec<T>, ApiError> {
+    let mut seen = |row: Row<App>| grant.allows(Role::AppRead, &row.value).then(|| pick(row.value))?;
+    if grant.apps.is_empty() || grant.role == Role::ClusterAdmin {
+        return Ok(APPS.select(store, seen)?);
+    }
+    let mut found = Vec::new();
+    for id in &grant.apps {
+        found.extend(find_app_by_id(store, id)?.and_then(&mut seen));
+    }
+    let previews = Lookup::new(store, &APPS, &PREVIEWS)?.rows(&Vec::from_iter(grant.apps.iter().map(AppId::as_str)))?;
+    found.extend(previews.into_iter().filter(|row| !grant.apps.contains(&row.value.id)).filter_map(seen));
+    Ok(found)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Lookups of previews, and changes of their state.
 
 use api::cell::LINKS;
+use api::indexes::PREVIEWS;
 use api::objects::APPS;
 use store_client::StoreClient;
 use types::app::App;
@@ -10,12 +11,15 @@ use types::{ApiError, AppId};
 
 use crate::records::apps;
 use crate::records::change::{Change, json};
+use crate::records::index;
 use crate::records::lookup::{find_app_by_id, no_such_app};
 
 /// The previews of an app, by branch and pull request.
 pub(crate) fn of_app(store: &StoreClient, parent: &AppId) -> Result<Vec<(App, Preview)>, ApiError> {
     let with_preview = |app: App| Some((*app.preview.clone().filter(|preview| preview.parent == *parent)?, app));
-    let mut found = Vec::from_iter(APPS.list(store, &[])?.0.into_iter().filter_map(|row| with_preview(row.value)));
+    let mut found = Vec::from_iter(
+        index::rows(store, &APPS, &PREVIEWS, parent.as_str())?.into_iter().filter_map(|row| with_preview(row.value)),
+    );
     found.sort_by_key(|(preview, _)| (preview.pull_request, preview.branch.clone()));
     Ok(found.into_iter().map(|(preview, app)| (app, preview)).collect())
 }

@@ -6,6 +6,7 @@ pub(crate) mod operation;
 use std::collections::BTreeSet;
 
 use api::cell::LINKS;
+use api::indexes::RESOURCES_BY_APP;
 use api::objects::{PROVIDERS, RESOURCES, SERVICES};
 use controller_core::validate;
 use serde::Deserialize;
@@ -19,6 +20,7 @@ use types::{ApiError, AppId, Code, Fault, ProviderId, ResourceId};
 
 use crate::limits::{PROVIDERS_MAX, RESOURCES_MAX};
 use crate::records::change::{By, Change, json};
+use crate::records::index;
 use crate::records::state::Controller;
 
 /// A resource as its provider returns it.
@@ -70,16 +72,33 @@ pub(crate) fn add_provider(controller: &Controller, provider: &Provider) -> Resu
     Ok(change.with(|txn| PROVIDERS.put_in(txn, &[id], provider)).tell(None, "provider", id, json(provider)))
 }
 
-pub(crate) fn rows(store: &StoreClient) -> Result<Vec<Row<Resource>>, ApiError> {
-    let mut rows = RESOURCES.list(store, &[])?.0;
+fn newest_first(mut rows: Vec<Row<Resource>>) -> Vec<Row<Resource>> {
     rows.sort_by_key(|row| std::cmp::Reverse(row.created));
+    rows
+}
+
+/// The wanted ones among all resources, newest first.
+pub(crate) fn select(
+    store: &StoreClient,
+    is_wanted: impl Fn(&Resource) -> bool,
+) -> Result<Vec<Row<Resource>>, ApiError> {
+    Ok(newest_first(RESOURCES.select(store, |row| is_wanted(&row.value).then_some(row))?))
+}
+
+/// The resources that an app uses or is linked to, newest first.
+fn related(store: &StoreClient, app: &AppId) -> Result<Vec<Row<Resource>>, ApiError> {
+    Ok(newest_first(index::rows(store, &RESOURCES, &RESOURCES_BY_APP, app.as_str())?))
+}
+
+/// The resources that an app uses, newest first.
+pub(crate) fn of_app(store: &StoreClient, app: &AppId) -> Result<Vec<Row<Resource>>, ApiError> {
+    let mut rows = related(store, app)?;
+    rows.retain(|row| row.value.apps.contains(app));
     Ok(rows)
 }
 
 pub(crate) fn of_provider(store: &StoreClient, provider: &ProviderId) -> Result<Vec<Row<Resource>>, ApiError> {
-    let mut rows = rows(store)?;
-    rows.retain(|row| row.value.provider == *provider);
-    Ok(rows)
+    select(store, |resource| resource.provider == *provider)
 }
 
 /// A resource without its secrets, which only callers who can change its app may see.
@@ -106,7 +125,9 @@ fn owner(store: &StoreClient, provider: &Provider, resource: &Resource) -> Resul
 /// The apps that `app` was linked to when it got its resources.
 pub(crate) fn linked_owners(store: &StoreClient, app: &AppId) -> Result<BTreeSet<AppId>, ApiError> {
     let mut owners = BTreeSet::new();
-    for resource in rows(store)?.into_iter().map(|row| row.value).filter(|resource| resource.linked.contains(app)) {
+    for resource in
+        related(store, app)?.into_iter().map(|row| row.value).filter(|resource| resource.linked.contains(app))
+    {
         if let Some(provider) = PROVIDERS.get(store, &[resource.provider.as_str()])? {
             owners.extend(owner(store, &provider.value, &resource)?);
         }
@@ -131,10 +152,7 @@ pub(crate) fn join(
     {
         return Err(ApiError::new(Code::Conflict, format!("resource {} is being removed", resource.id)));
     }
-    let others = rows(store)?
-        .into_iter()
-        .map(|row| row.value)
-        .filter(|other| other.apps.contains(&app.id) && other.id != resource.id);
+    let others = of_app(store, &app.id)?.into_iter().map(|row| row.value).filter(|other| other.id != resource.id);
     let others: Vec<Resource> = others.collect();
     if others.len() >= RESOURCES_MAX {
         return Err(ApiError::new(Code::OverLimit, format!("app {} has {RESOURCES_MAX} resources already", app.name)));
@@ -174,7 +192,7 @@ pub(crate) fn part(
     let needs_it =
         |other: &Resource| other.id != resource.id && other.provider == resource.provider && other.linked.contains(app);
     let Some(provider) = PROVIDERS.get(store, &[resource.provider.as_str()])? else { return Ok(change) };
-    if provider.value.built_in().is_none() && rows(store)?.iter().any(|row| needs_it(&row.value)) {
+    if provider.value.built_in().is_none() && related(store, app)?.iter().any(|row| needs_it(&row.value)) {
         return Ok(change);
     }
     let (owner, links) = (owner(store, &provider.value, resource)?, LINKS.get(store, &[app.as_str()])?);
@@ -193,7 +211,7 @@ pub(crate) fn drop_row(controller: &Controller, by: By<'_>, id: &ResourceId) -> 
         for app in &row.value.apps {
             change = part(&controller.store, change, &mut resource, app)?;
         }
-        let change = change.with(|txn| txn.delete(&RESOURCES.key(&[id.as_str()])));
+        let change = change.with(|txn| RESOURCES.delete_in(txn, &[id.as_str()], &row.value));
         let told = json(&without_secrets(&row.value));
         Ok((change.tell(row.value.apps.first(), "resource_deletion", id.as_str(), told), ()))
     })?;
@@ -202,20 +220,20 @@ pub(crate) fn drop_row(controller: &Controller, by: By<'_>, id: &ResourceId) -> 
 
 /// The resources that nobody has when an app is gone.
 pub(crate) fn of_app_alone(store: &StoreClient, app: &App) -> Result<Vec<ResourceId>, ApiError> {
-    let alone = rows(store)?.into_iter().filter(|row| row.value.apps == [app.id.clone()]);
+    let alone = of_app(store, &app.id)?.into_iter().filter(|row| row.value.apps == [app.id.clone()]);
     Ok(alone.map(|row| row.value.id).collect())
 }
 
 /// Take resources from an app that is being deleted; whether there were any. Those that nobody uses then are not wanted.
 pub(crate) fn let_go(store: &StoreClient, app: &App) -> Result<(Change, bool), ApiError> {
-    let mut rows = rows(store)?;
-    rows.retain(|row| row.value.apps.contains(&app.id));
+    let rows = of_app(store, &app.id)?;
     let mut change = Change::new();
     for row in rows.iter().take(ROWS_PER_TXN) {
         let apps: Vec<AppId> = row.value.apps.iter().filter(|other| **other != app.id).cloned().collect();
         let linked = row.value.linked.iter().filter(|other| **other != app.id).cloned().collect();
         let resource = Resource { unwanted: apps.is_empty(), apps, linked, ..row.value.clone() };
-        change = change.with(|txn| RESOURCES.put_in(txn, &[&row.id], &resource));
+        change =
+            change.with(|txn| RESOURCES.put_in(RESOURCES.unindex(txn, &[&row.id], &row.value), &[&row.id], &resource));
     }
     Ok((change, !rows.is_empty()))
 }

@@ -6,14 +6,17 @@ pub(crate) mod ports;
 pub(crate) mod receiver;
 
 use api::certificates::CERTIFICATES;
+use api::indexes::{ROUTES_BY_APP, ROUTES_BY_ZONE, zone_key};
 use api::objects::{ROUTE_NAMES, ROUTES};
 use rpc::endpoint::percent_encode;
 use store_client::StoreClient;
+use store_client::table::Row;
 use types::app::App;
 use types::route::{Policy, Route};
 use types::{ApiError, RouteId, ServiceName};
 
 use crate::records::change::{Change, json, now_text};
+use crate::records::index;
 use crate::records::jobs::template::service_name;
 use crate::records::state::Controller;
 
@@ -25,9 +28,8 @@ pub(crate) fn parent_of(app: &App) -> String {
 }
 
 pub(crate) fn of_app(store: &StoreClient, app: &App) -> Result<Vec<Route>, ApiError> {
-    let parent = parent_of(app);
-    let (rows, _) = ROUTES.list(store, &[])?;
-    let mut routes: Vec<Route> = rows.into_iter().map(|row| row.value).filter(|r| r.parent_ref == parent).collect();
+    let rows = index::rows(store, &ROUTES, &ROUTES_BY_APP, app.id.as_str())?;
+    let mut routes: Vec<Route> = rows.into_iter().map(|row| row.value).collect();
     sort(&mut routes);
     Ok(routes)
 }
@@ -43,11 +45,20 @@ pub(crate) fn name_key(route: &Route) -> String {
 
 /// The routes whose names begin so.
 pub(crate) fn named(store: &StoreClient, prefix: &str) -> Result<Vec<Route>, ApiError> {
-    let mut routes = Vec::new();
-    for record in store.list(&ROUTE_NAMES.key(&[&percent_encode(prefix)]))?.records {
-        routes.extend(ROUTES.get(store, &[ROUTE_NAMES.decode(&record)?.value.as_str()])?.map(|row| row.value));
+    Ok(rows_named(store, prefix)?.into_iter().map(|row| row.value).collect())
+}
+
+pub(crate) fn rows_named(store: &StoreClient, prefix: &str) -> Result<Vec<Row<Route>>, ApiError> {
+    let mut rows = Vec::new();
+    for name in ROUTE_NAMES.rows(store.scan(&ROUTE_NAMES.key(&[&percent_encode(prefix)]))) {
+        rows.extend(ROUTES.get(store, &[name?.value.as_str()])?);
     }
-    Ok(routes)
+    Ok(rows)
+}
+
+/// The routes for a name and for the names below it; the TCP routes for an empty name.
+pub(crate) fn within(store: &StoreClient, zone: &str) -> Result<Vec<Row<Route>>, ApiError> {
+    index::rows(store, &ROUTES, &ROUTES_BY_ZONE, &zone_key(zone))
 }
 
 pub(crate) fn of_domain(store: &StoreClient, domain: &str) -> Result<Vec<Route>, ApiError> {
@@ -117,7 +128,7 @@ pub(crate) fn without_policy(route: &Route) -> Route {
 /// Remove a route as a part of a change.
 pub(crate) fn remove(change: Change, app: &App, route: &Route) -> Change {
     change
-        .with(|txn| txn.delete(&ROUTES.key(&[route.id.as_str()])))
+        .with(|txn| ROUTES.delete_in(txn, &[route.id.as_str()], route))
         .with(|txn| txn.delete(&ROUTE_NAMES.key(&[&name_key(route)])))
         .with(|txn| if route.owns_domain() { txn.delete(&CERTIFICATES.key(&[&route.domain])) } else { txn })
         .tell(Some(&app.id), "route_deletion", route.id.as_str(), json(&without_policy(route)))

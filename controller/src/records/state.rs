@@ -9,7 +9,6 @@ use api::objects::{DEPLOYMENTS, FORMATIONS, RELEASES};
 use os::signal::Shutdown;
 use rpc::Client;
 use stdx::Instant;
-use store_client::cache::TableCache;
 use store_client::table::Row;
 use store_client::{StoreClient, Term};
 use types::app::{App, Artifact, Deployment, Formation, Release};
@@ -42,10 +41,6 @@ pub(crate) struct Controller {
     pub(crate) used: Mutex<BTreeMap<KeyId, Instant>>,
     /// When a refusal was last kept.
     pub(crate) refused_at: Mutex<Option<Instant>>,
-    /// All routes, for the quota of an app: reading them from the store would slow each new route down.
-    pub(crate) routes: Mutex<TableCache<types::route::Route>>,
-    /// All apps and formations, for summaries. Empty until the first one is requested.
-    pub(crate) summary_tables: Mutex<(TableCache<App>, TableCache<Formation>)>,
     /// The sign-ins and links by minute and user.
     pub(crate) sign_ins: Mutex<std::collections::BTreeMap<(u64, String), u32>>,
     /// The id of the OpenID settings, and the provider's discovery document with the time at which it was fetched.
@@ -70,8 +65,6 @@ impl Controller {
             shutdown: term.end().clone(),
             used: Mutex::default(),
             refused_at: Mutex::default(),
-            routes: Mutex::default(),
-            summary_tables: Mutex::default(),
             sign_ins: Mutex::default(),
             oidc_provider: Mutex::default(),
             oidc_requests: 0.into(),

@@ -1,16 +1,19 @@
 //! Records of deleted apps, resources and volumes.
 
+use api::indexes::TRASH_BY_OBJECT;
 use api::objects::{TRASH, TRASH_PARTS};
 use controller_core::trash::expiry_ms;
 use os::clock::WallTime;
 use store_client::StoreClient;
 use store_client::table::Row;
+use types::AppId;
 use types::app::App;
 use types::trash::{TrashEntry, TrashRecord, TrashState};
 use types::{ApiError, Code, ProviderId};
 
 use crate::records::change::{By, Change, json};
 use crate::records::cluster::retention;
+use crate::records::index;
 
 /// A record without content, deleted now.
 pub(crate) fn blank(id: String, name: String, by: By<'_>, owners: Vec<App>) -> TrashRecord {
@@ -33,25 +36,39 @@ pub(crate) fn blank(id: String, name: String, by: By<'_>, owners: Vec<App>) -> T
     }
 }
 
-/// All records, newest first.
-pub(crate) fn rows(store: &StoreClient) -> Result<Vec<Row<TrashRecord>>, ApiError> {
-    let mut rows = TRASH.list(store, &[])?.0;
+fn newest_first(mut rows: Vec<Row<TrashRecord>>) -> Vec<Row<TrashRecord>> {
     rows.sort_by_key(|row| std::cmp::Reverse(row.created));
-    Ok(rows)
+    rows
+}
+
+/// The wanted ones among all records, newest first.
+pub(crate) fn select(
+    store: &StoreClient,
+    is_wanted: impl Fn(&TrashRecord) -> bool,
+) -> Result<Vec<Row<TrashRecord>>, ApiError> {
+    Ok(newest_first(TRASH.select(store, |row| is_wanted(&row.value).then_some(row))?))
+}
+
+/// The records of what belonged to an app, newest first.
+pub(crate) fn of_owner(store: &StoreClient, app: &AppId) -> Result<Vec<Row<TrashRecord>>, ApiError> {
+    let mut rows = index::rows(store, &TRASH, &TRASH_BY_OBJECT, app.as_str())?;
+    rows.retain(|row| row.value.owners.iter().any(|owner| owner.id == *app));
+    Ok(newest_first(rows))
 }
 
 /// The record of the app or the resource with this id.
 pub(crate) fn of_object(store: &StoreClient, id: &str) -> Result<Option<Row<TrashRecord>>, ApiError> {
     let is_resource =
         |record: &TrashRecord| record.resource.as_ref().is_some_and(|resource| resource.id.as_str() == id);
-    Ok(rows(store)?.into_iter().find(|row| row.id == id || is_resource(&row.value)))
+    let mut rows = index::rows(store, &TRASH, &TRASH_BY_OBJECT, id)?;
+    rows.retain(|row| is_resource(&row.value));
+    rows.extend(TRASH.get(store, &[id])?);
+    Ok(newest_first(rows).into_iter().next())
 }
 
 /// The records of a provider's resources.
 pub(crate) fn of_provider(store: &StoreClient, provider: &ProviderId) -> Result<Vec<Row<TrashRecord>>, ApiError> {
-    let mut rows = rows(store)?;
-    rows.retain(|row| row.value.resource.as_ref().is_some_and(|resource| resource.provider == *provider));
-    Ok(rows)
+    select(store, |record| record.resource.as_ref().is_some_and(|resource| resource.provider == *provider))
 }
 
 /// Refuse a new app or resource with the id of one in the trash, whose volumes and backups it would take over.
@@ -98,7 +115,8 @@ pub(crate) fn enter(change: Change, row: &Row<TrashRecord>, state: TrashState) -
 
 /// Delete a record with its parts.
 pub(crate) fn remove(change: Change, row: &Row<TrashRecord>) -> Change {
-    guard(change, row).with(|txn| txn.delete(&TRASH.key(&[&row.id])).delete_prefix(&TRASH_PARTS.key(&[&row.id, ""])))
+    guard(change, row)
+        .with(|txn| TRASH.delete_in(txn, &[&row.id], &row.value).delete_prefix(&TRASH_PARTS.key(&[&row.id, ""])))
 }
 
 /// Add an event with the record's entry and a human-readable message.

@@ -28,7 +28,7 @@ fn ids(client: &Client) -> Vec<String> {
 }
 
 fn assert_sealed(world: &World) {
-    for row in world.store.list("objects/").unwrap().records {
+    for row in world.store.scan("objects/").map(Result::unwrap) {
         let text = String::from_utf8_lossy(&row.value);
         assert!(!text.contains("s3cret") && !text.contains("whsec_"), "{} is not sealed", row.key);
     }
@@ -72,7 +72,7 @@ fn admin_of_an_app_manages_only_its_destinations() {
     (1..5).for_each(|_| drop(create(&blog, &webhook("blog")).unwrap()));
     assert_eq!(refusal(create(&blog, &webhook("blog"))).code, Code::OverLimit);
     blog.call(&endpoints::ALERT_DESTINATION_DELETE, &[&own.id], &()).unwrap();
-    assert!(world.store.list(alerts::PREFIX).unwrap().records.iter().all(|row| !row.key.contains(&own.id)));
+    assert!(world.store.scan(alerts::PREFIX).map(Result::unwrap).all(|row| !row.key.contains(&own.id)));
 }
 
 #[test]
@@ -105,5 +105,5 @@ fn destinations_survive_a_backup_and_the_trash_but_not_a_purge() {
     assert!(DESTINATIONS.get(&old.store, &[&key]).unwrap().is_some());
     assert_eq!((ids(&old.client).len(), saved(&old).len(), alerts::failing(&old.store).unwrap()), (1, 1, Vec::new()));
     old.client.call(&endpoints::TRASH_PURGE, &[&id], &()).unwrap();
-    assert_eq!(old.store.list(alerts::PREFIX).unwrap().records.len(), 1, "the cluster's destination");
+    assert_eq!(old.store.count(alerts::PREFIX).unwrap(), 1, "the cluster's destination");
 }

@@ -159,7 +159,7 @@ fn restore_that_is_interrupted_after_each_object_gives_the_same_cluster() {
     }
     assert_eq!(get(&new.world, "/images")[0]["image"]["name"], "idle:1");
     assert_eq!(outside(new.world.dir.path(), &secret).call(&endpoints::APPS, &[], &()).unwrap().len(), 1);
-    for row in ["objects/", "cell/"].into_iter().flat_map(|prefix| new.world.store.list(prefix).unwrap().records) {
+    for row in ["objects/", "cell/"].into_iter().flat_map(|prefix| new.world.store.scan(prefix).map(Result::unwrap)) {
         assert!(!String::from_utf8_lossy(&row.value).contains("s3cret"), "{} is not sealed", row.key);
     }
     assert_eq!(release(&new, "third slug", json!({})).version, 3);
@@ -206,7 +206,7 @@ fn restore_refuses_an_app_that_is_in_the_trash_until_it_is_purged() {
     let deleted = Vec::from_iter(deleted);
     let refused = refusal(backup.send(&old, &backup.objects));
     assert!(refused.message.contains("is in the trash") && refused.advice().contains("trash purge"), "{refused:?}");
-    let is_stopped = || api::cell::CLAIMS.list(&old.world.store, &[]).unwrap().0.is_empty().then_some(());
+    let is_stopped = || api::cell::CLAIMS.select(&old.world.store, Some).unwrap().is_empty().then_some(());
     wait_until("the jobs stop", LIMIT, is_stopped);
     deleted.iter().for_each(|id| drop(client.call(&endpoints::TRASH_PURGE, &[id], &()).unwrap()));
     backup.send(&old, &backup.objects).unwrap();

@@ -182,7 +182,7 @@ fn a_user_is_looked_up_in_compressed_layers_before_anything_changes() {
 
     project.services.get_mut("web").unwrap().user = Some("app".into());
     up(&world.client, "shop", &project).unwrap();
-    let claims = CLAIMS.list(&world.store, &[]).unwrap().0;
+    let claims = CLAIMS.select(&world.store, Some).unwrap();
     let web = claims.into_iter().map(|row| row.value.spec).find(|spec| spec.process_type.as_str() == "web").unwrap();
     assert_eq!((web.uid, web.gid), (70, 71));
     assert_unchanged(world, "shop", &project);
@@ -231,7 +231,7 @@ fn volumes_that_a_service_mounts_together_share_a_host_and_move_together() {
     crate::host::add(&world.store, "h3", &[]);
     let project = mounting(&image, &[("app", &["media"]), ("db", &["data"]), ("nightly", &["media", "data"])]);
     assert_eq!(summary(&up(&world.client, "shop", &project).unwrap()), [("running", 1, 1, 0); 3]);
-    let homes = VOLUMES.list(&world.store, &[]).unwrap().0;
+    let homes = VOLUMES.select(&world.store, Some).unwrap();
     let host = &homes[0].value.host;
     assert!(homes.len() == 2 && homes[1].value.host == *host, "{homes:?}");
 
@@ -288,7 +288,7 @@ fn a_cancelled_run_deploys_no_further_service_and_stores_no_secret() {
     }
     let mut events = world.client.lines(&endpoints::COMPOSE_UP, &["shop"], &[], &project).unwrap();
     assert!(events.any(|event| matches!(event, Ok(ComposeEvent::Progress { text, .. }) if text == "deploying v1")));
-    let inputs = || world.store.list(api::objects::INPUTS.prefix()).unwrap().records;
+    let inputs = || world.store.select(api::objects::INPUTS.prefix(), |record| Ok(Some(record))).unwrap().0;
     assert!(inputs().len() > 1 && inputs().iter().all(|row| !String::from_utf8_lossy(&row.value).contains("s3cret")));
     let id = world.client.call(&endpoints::OPERATIONS, &["shop-web"], &()).unwrap().remove(0).id;
     let limited = outside(world.dir.path(), &token(&world, "limited", Role::AppAdmin, &["shop-web"]));

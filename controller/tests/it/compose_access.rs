@@ -147,7 +147,7 @@ fn imported_service_leaves_its_project_and_gets_its_own_volume() {
         let deployment = world.client.call(&endpoints::DEPLOYMENT, &[imported.deployment.unwrap().as_str()], &());
         assert_eq!(world.ended(&deployment.unwrap()).status, DeploymentStatus::Complete);
         world.wait_up("clone", &current(world, "clone"), 1);
-        let claims = api::cell::CLAIMS.list(&world.store, &[]).unwrap().0;
+        let claims = api::cell::CLAIMS.select(&world.store, Some).unwrap();
         let job = claims.into_iter().map(|row| row.value.spec).find(|spec| spec.app == imported.app).unwrap();
         assert_eq!(job.volumes[0].volume, VolumeName::of_app(&imported.app, "data").unwrap());
         assert_eq!(job.layers, layers);
@@ -232,8 +232,13 @@ fn built_image_waits_hours_for_its_release() {
         rewrite(world, &artifact);
         artifact.id
     });
-    // A purge collects artifacts.
+    // A purge collects the artifacts of the app's releases.
     world.app("blog");
+    for id in &built {
+        let new =
+            endpoints::NewRelease { app_id: "blog".into(), artifacts: vec![id.to_string()], ..Default::default() };
+        world.client.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap();
+    }
     world.purge("blog");
     assert_eq!(built.map(|id| ARTIFACTS.get(&world.store, &[id.as_str()]).unwrap().is_some()), [true, false]);
 }

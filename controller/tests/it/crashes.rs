@@ -106,7 +106,7 @@ impl Bench {
         let unfenced = std::mem::take(&mut relay.state().unfenced);
         assert!(unfenced.is_empty() || earlier.is_some(), "a leader has written without its fence: {unfenced:?}");
         assert!(caught.len() >= 3 || matches!(crashes, Crashes::Once { .. }), "{caught:?}");
-        assert!(INPUTS.list(&world.store, &[]).unwrap().0.is_empty());
+        assert!(INPUTS.select(&world.store, Some).unwrap().is_empty());
         caught.len()
     }
 }
@@ -157,11 +157,9 @@ fn resource_changes_finish_with_a_crash_at_every_write() {
         let new = endpoints::NewResourceOperation { action, resource, ..resource_operations::add(Value::Null) };
         let find = |world: &World| {
             RESOURCE_OPERATIONS
-                .list(&world.store, &[])
+                .select(&world.store, |row| Some(row.value.operation))
                 .unwrap()
-                .0
                 .into_iter()
-                .map(|row| row.value.operation)
                 .find(|one| one.id == new.id)
         };
         bench.run(
@@ -216,10 +214,10 @@ fn restore_of_a_file_finishes_with_a_crash_at_every_write() {
             .call_query(&endpoints::RESTORE_OBJECT, &id, &[("stage", &number.to_string())], object)
             .unwrap();
     }
-    assert!(APPS.list(&bench.world.store, &[]).unwrap().0.is_empty(), "staging changes nothing");
+    assert!(APPS.select(&bench.world.store, Some).unwrap().is_empty(), "staging changes nothing");
     let count = backup.objects.len();
     let end = |client: &Client| client.call_query(&endpoints::RESTORE_END, &id, &[("staged", &count.to_string())], &());
-    let is_over = |world: &World| RESTORE_RUNS.list(&world.store, &[]).unwrap().0[0].value.ended_ms.is_some();
+    let is_over = |world: &World| RESTORE_RUNS.select(&world.store, Some).unwrap()[0].value.ended_ms.is_some();
     assert!(bench.run((RESTORE_RUNS.prefix(), Crashes::Everywhere), |client| drop(end(client)), is_over) > count * 2);
     assert!(end(&bench.world.client).unwrap().completed_at.is_some());
     for path in ["/apps", "/routes", "/apps/blog/release", "/apps/shop/release"] {
@@ -242,7 +240,7 @@ fn delete_undelete_and_preview_finish_with_a_crash_at_every_write() {
     let delete = |client: &Client| drop(client.call(&endpoints::APP_DELETE, &[&id], &()));
     bench.run(trash, delete, |world| state(world) == Some(TrashState::Kept));
     wait_until("its jobs stop", LIMIT, || {
-        api::cell::CLAIMS.list(&bench.world.store, &[]).unwrap().0.is_empty().then_some(())
+        api::cell::CLAIMS.select(&bench.world.store, Some).unwrap().is_empty().then_some(())
     });
     let undelete = |client: &Client| drop(client.call(&endpoints::TRASH_UNDELETE, &[&id], &NewUndelete::default()));
     bench.run(trash, undelete, |world| state(world).is_none());
@@ -254,7 +252,7 @@ fn delete_undelete_and_preview_finish_with_a_crash_at_every_write() {
     let new = NewPreview { branch: "fix".to_owned(), ..NewPreview::default() };
     let phases = |world: &World| {
         Vec::from_iter(
-            APPS.list(&world.store, &[]).unwrap().0.into_iter().filter_map(|row| Some(row.value.preview?.phase)),
+            APPS.select(&world.store, Some).unwrap().into_iter().filter_map(|row| Some(row.value.preview?.phase)),
         )
     };
     let create = |client: &Client| drop(client.call(&endpoints::PREVIEW_CREATE, &["wiki"], &new));
@@ -293,7 +291,7 @@ fn move_finishes_after_a_crash_at_any_write() {
     let _hosts = crate::host_storage::start_movers(&bench.world);
     let crashes = sweep(|crashes| {
         let latest =
-            |world: &World| VOLUME_MOVES.list(&world.store, &[]).unwrap().0.into_iter().max_by_key(|row| row.revision);
+            |world: &World| VOLUME_MOVES.select(&world.store, Some).unwrap().into_iter().max_by_key(|row| row.revision);
         let earlier = latest(&bench.world).map(|row| row.value.id);
         let start = |client: &Client| {
             drop(client.call(&endpoints::VOLUME_MOVE_START, &["shop-db", "data"], &NewVolumeMove::default()))
@@ -304,7 +302,7 @@ fn move_finishes_after_a_crash_at_any_write() {
         let count = bench.run((VOLUME_MOVES.prefix(), crashes), start, is_over);
         let moved = latest(&bench.world).unwrap().value;
         assert_eq!(moved.phase, MovePhase::Complete, "{crashes:?}: {moved:?}");
-        let [claim] = &api::cell::CLAIMS.list(&bench.world.store, &[]).unwrap().0[..] else { panic!("{crashes:?}") };
+        let [claim] = &api::cell::CLAIMS.select(&bench.world.store, Some).unwrap()[..] else { panic!("{crashes:?}") };
         assert_eq!(claim.value.host, moved.to);
         count
     });
@@ -335,7 +333,7 @@ fn restore_of_a_datastore_lapses_with_a_crash_at_every_write() {
     let mut bench = Bench::new();
     let (id, store) = (request_restore(&bench.world), bench.world.store.clone());
     let lose_host = |_: &Client| assert!(api::cell::PRESENCE.delete(&store, &[crate::host::HOST]).unwrap().1);
-    let is_over = |world: &World| DATASTORE_RESTORES.list(&world.store, &[]).unwrap().0.is_empty();
+    let is_over = |world: &World| DATASTORE_RESTORES.select(&world.store, Some).unwrap().is_empty();
     bench.run((api::datastore::STATES.prefix(), Crashes::Everywhere), lose_host, is_over);
     assert!(has_lapsed(&bench.world, &id));
 }

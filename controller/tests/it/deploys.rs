@@ -21,7 +21,7 @@ fn first_deployment_brings_one_web_job_up() {
     assert_eq!((ended.status, ended.error.as_deref()), (DeploymentStatus::Complete, None));
     let jobs = world.wait_up("blog", &release, 1);
     assert_eq!(jobs[0].args, ["/usr/local/bin/slipway", "start", "web"]);
-    let (claims, _) = api::cell::CLAIMS.list(&world.store, &[]).unwrap();
+    let claims = api::cell::CLAIMS.select(&world.store, Some).unwrap();
     let spec = &claims[0].value.spec;
     let env = crate::keyring::environment(world.dir.path(), spec);
     assert_eq!((env["GREETING"].as_str(), env["SLIPWAY_RELEASE_VERSION"].as_str()), ("hello", "v1"));

@@ -91,7 +91,7 @@ fn release_too_large_to_deploy_is_refused() {
     bad.env.extend((0..14).map(|at| (format!("E{at}"), value.clone())));
     // With other values in one process type, the other two do not share theirs.
     bad.processes.values_mut().next().unwrap().env = (0..14).map(|at| (format!("E{at}"), String::new())).collect();
-    RELEASES.put(&world.store, &["bad"], &bad, None).unwrap();
+    RELEASES.put(&world.store, &["bad"], &bad).unwrap();
     APP_RELEASES.put(&world.store, &[world.app_id("blog").as_str(), "000000000009"], &bad.id, None).unwrap();
     let ended = world.ended(&world.deploy("blog", &bad).unwrap());
     let error = ended.error.unwrap();
@@ -110,7 +110,7 @@ fn app_is_deleted_in_the_middle_of_its_deployment() {
     world.client.call(&endpoints::APP_DELETE, &["blog"], &()).unwrap();
     let gone = refusal(world.client.call(&endpoints::DEPLOYMENT, &[deployment.id.as_str()], &()));
     assert_eq!(gone.code, Code::NotFound);
-    wait_until("its jobs are gone", LIMIT, || CLAIMS.list(&world.store, &[]).unwrap().0.is_empty().then_some(()));
+    wait_until("its jobs are gone", LIMIT, || CLAIMS.select(&world.store, Some).unwrap().is_empty().then_some(()));
     world.app("blog");
     let next = world.release("blog", &["web"], &[]);
     assert_eq!(world.ended(&world.deploy("blog", &next).unwrap()).status, DeploymentStatus::Complete);

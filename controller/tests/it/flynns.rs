@@ -124,7 +124,7 @@ fn with_volumes(world: &World) -> Release {
 /// The names of the volumes that the app's only job has.
 fn mounted(world: &World, but: &str) -> Option<Vec<String>> {
     let app = world.app_id("blog");
-    let claims = CLAIMS.list(&world.store, &[]).unwrap().0.into_iter().map(|row| row.value);
+    let claims = CLAIMS.select(&world.store, |row| Some(row.value)).unwrap().into_iter();
     let mut claims = claims.filter(|claim| claim.spec.app == app && claim.stop.is_none() && claim.job.uuid() != but);
     let claim = claims.next()?;
     Some(claim.spec.volumes.iter().map(|mount| mount.volume.within(&app).to_owned()).collect())
@@ -157,7 +157,7 @@ fn decommissioned_volume_stays_and_the_next_job_gets_another() {
     world.client.call(&endpoints::VOLUME_DECOMMISSION, &["blog", "notes"], &()).unwrap();
     let app = world.client.call(&endpoints::APP, &["blog"], &()).unwrap();
     assert_eq!((app.volume_for("web-0"), app.volume_for("notes")), ("web-0_2", "notes_2"));
-    assert!(VOLUMES.list(&world.store, &[]).unwrap().0.iter().all(|row| !row.value.unwanted));
+    assert!(VOLUMES.select(&world.store, Some).unwrap().iter().all(|row| !row.value.unwanted));
 }
 
 #[test]

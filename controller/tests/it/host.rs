@@ -48,6 +48,7 @@ pub(crate) fn add(store: &StoreClient, name: &str, tags: &[(&str, &str)]) -> Hos
         port: None,
         subnet: String::new(),
         version: String::new(),
+        store_format: types::host::STORE_FORMAT,
         started_ms: 0,
         restarting: false,
     };

@@ -96,7 +96,7 @@ impl Gallery {
 
     fn spec_of(&self, process_type: &str) -> JobSpec {
         wait_until("the claim", LIMIT, || {
-            let claims = api::cell::CLAIMS.list(&self.world.store, &[]).unwrap().0;
+            let claims = api::cell::CLAIMS.select(&self.world.store, Some).unwrap();
             claims.into_iter().map(|row| row.value.spec).find(|spec| spec.process_type.as_str() == process_type)
         })
     }
@@ -229,7 +229,7 @@ fn layers_of_a_pull_that_never_ends_are_garbage() {
     gallery.create("a:1", std::slice::from_ref(&known), &[]).unwrap();
     let announced = NewLayers { layers: vec![new.clone(), known], ..NewLayers::default() };
     world.client.call(&endpoints::IMAGE_LAYERS, &[], &announced).unwrap();
-    let garbage = || GARBAGE.list(&world.store, &[]).unwrap().0.into_iter().map(|row| row.id).collect::<Vec<_>>();
+    let garbage = || GARBAGE.select(&world.store, |row| Some(row.id)).unwrap().into_iter().collect::<Vec<_>>();
     assert_eq!(garbage(), [new.to_string()]);
     gallery.create("b:1", &[new], &[]).unwrap();
     assert_eq!(garbage(), Vec::<String>::new(), "it is needed now");

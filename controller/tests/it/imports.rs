@@ -88,7 +88,7 @@ fn import_creates_every_part_and_warns_about_skipped_ones() {
     let audit = world.client.call(&endpoints::AUDIT, &[], &()).unwrap();
     let entry = audit.iter().find(|entry| entry.changed == [format!("app_import {}", new.id)]).unwrap();
     assert_eq!((entry.by.as_str(), entry.request.as_str()), ("token mover", "POST /imports"));
-    let stored = world.store.list("objects/").unwrap().records;
+    let stored = world.store.select("objects/", |record| Ok(Some(record))).unwrap().0;
     assert!(!stored.iter().any(|record| String::from_utf8_lossy(&record.value).contains("s3cret")));
 }
 

@@ -81,7 +81,7 @@ fn layers_count_against_their_app_for_as_long_as_they_are_stored() {
     let world = &gallery.world;
     let [blog, shop] = tenants(world);
     let colleague = outside(world.dir.path(), &token(world, "colleague", Role::AppDeploy, &["blog"]));
-    let rows = || PUSHED.list(&world.store, &[]).unwrap().0;
+    let rows = || PUSHED.select(&world.store, Some).unwrap();
     let first = upload(&blog, "first").unwrap();
     let row = rows().remove(0);
     assert_eq!(row.value.bytes, 5);

@@ -180,11 +180,13 @@ fn credentials_are_sealed_and_never_shown() {
     let bearer = world.client.call(&endpoints::SINK_CREATE, &[], &new).unwrap();
     assert_eq!([basic.auth.as_deref(), bearer.auth.as_deref()], [Some("basic"), Some("bearer")]);
     let listed = world.client.call(&endpoints::SINKS, &[], &()).unwrap();
-    assert!(SINKS.list(&world.store, &[]).unwrap().0.iter().all(|row| types::secret::is_sealed(&row.value.config.url)));
+    assert!(
+        SINKS.select(&world.store, Some).unwrap().iter().all(|row| types::secret::is_sealed(&row.value.config.url))
+    );
     let removed = world.client.call(&endpoints::SINK_DELETE, &[basic.sink.id.as_str()], &()).unwrap();
     assert!(
         listed.iter().chain([&basic, &bearer, &removed]).all(|known| known.sink.config.url == "https://logs.test/in")
     );
-    let events = format!("{:?}", api::objects::EVENTS.list(&world.store, &[]).unwrap().0);
+    let events = format!("{:?}", api::objects::EVENTS.select(&world.store, Some).unwrap());
     assert!(events.contains("logs.test:443") && !events.contains("s3cret") && !events.contains("bWU6"), "{events}");
 }

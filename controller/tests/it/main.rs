@@ -11,6 +11,7 @@ mod deploys;
 mod events;
 mod failures;
 mod flynns;
+mod growth;
 mod grpc;
 mod host;
 mod host_storage;

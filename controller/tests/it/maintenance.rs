@@ -23,7 +23,7 @@ fn add_route(world: &World, domain: &str) {
 
 /// The number of routes in maintenance mode, and the revisions that wrote them.
 fn closed(world: &World) -> (usize, BTreeSet<u64>) {
-    let mut rows = ROUTES.list(&world.store, &[]).unwrap().0;
+    let mut rows = ROUTES.select(&world.store, Some).unwrap();
     rows.retain(|row| row.value.policy.maintenance);
     (rows.len(), rows.iter().map(|row| row.revision).collect())
 }

@@ -66,7 +66,7 @@ fn password_goes_only_where_its_owner_sends_it() {
     let admin = outside(world.dir.path(), &token(&world, "admin", Role::ClusterAdmin, &[]));
     let refused = refusal(admin.call(&endpoints::REGISTRY_ACCESS, &["blog"], &"reg.example/blog/web".to_owned()));
     assert_eq!(refused.code, Code::Forbidden);
-    for row in world.store.list("objects/").unwrap().records {
+    for row in world.store.scan("objects/").map(Result::unwrap) {
         assert!(!String::from_utf8_lossy(&row.value).contains("s3cret"), "{} is not sealed", row.key);
     }
 }
@@ -109,7 +109,7 @@ fn logins_survive_a_backup_and_the_trash_but_not_a_purge() {
     }
     assert_eq!(access(&new, "blog", "reg.example/web").1.unwrap(), "s3cret");
     assert_eq!(access(&new, "blog", "docker.io/library/node"), (Some("hub.example".into()), None, false));
-    for row in new.store.list(REGISTRIES.prefix()).unwrap().records {
+    for row in new.store.scan(REGISTRIES.prefix()).map(Result::unwrap) {
         assert!(!String::from_utf8_lossy(&row.value).contains("s3cret"), "{} is not sealed", row.key);
     }
 

@@ -1,11 +1,13 @@
-//! A relay in front of the store, which stops a controller's process at a chosen write.
+//! A relay in front of the store, which stops a controller's process at a chosen write, and counts what it reads.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use api::releases::{CONTROLLER_FORMATS, RELEASE_FORMAT};
 use serde_json::Value;
 
 use crate::world::World;
@@ -29,6 +31,8 @@ pub(crate) struct State {
     pub(crate) caught: Option<Write>,
     /// The keys of the writes without a fence.
     pub(crate) unfenced: Vec<String>,
+    /// The size of the responses that controllers got, other than those of watches.
+    pub(crate) read_bytes: usize,
     /// The process whose write was caught. The store hears nothing more from it.
     stopped: Option<i32>,
     is_closed: bool,
@@ -57,8 +61,12 @@ impl Write {
             _ => return None,
         };
         let election = api::cell::LEADERS.key(&["deployer"]);
+        // The migration's writes belong to no operation.
+        let is_migration = |key: &String| {
+            [RELEASE_FORMAT.prefix(), CONTROLLER_FORMATS.prefix()].iter().any(|table| key.starts_with(table))
+        };
         let is_fenced = list("compare").any(|guard| key(&guard["key"]).as_ref() == Some(&election));
-        (!keys.is_empty() && !keys.contains(&election)).then(|| Write {
+        (!keys.is_empty() && !keys.contains(&election) && !keys.iter().all(is_migration)).then(|| Write {
             path: path.into(),
             body: body.into(),
             keys,
@@ -96,10 +104,12 @@ impl Relay {
             for client in listener.incoming().flatten().take_while(|_| !shared.lock().unwrap().is_closed) {
                 let (store, state) = (UnixStream::connect(&back).unwrap(), Arc::clone(&shared));
                 let (responses, out) = (store.try_clone().unwrap(), client.try_clone().unwrap());
-                let respond = move || io::copy(&mut &responses, &mut &out).and(out.shutdown(Shutdown::Both));
+                let is_counted = Arc::new(AtomicBool::new(false));
+                let (counts, counter) = (Arc::clone(&is_counted), Arc::clone(&shared));
+                let respond = move || respond(&responses, &out, &counts, &counter).and(out.shutdown(Shutdown::Both));
                 os::thread::spawn("responses", respond).unwrap();
                 os::thread::spawn("requests", move || {
-                    pass(&client, &store, &state).and(store.shutdown(Shutdown::Both))
+                    pass(&client, &store, &state, &is_counted).and(store.shutdown(Shutdown::Both))
                 })
                 .unwrap();
             }
@@ -120,7 +130,21 @@ impl Drop for Relay {
     }
 }
 
-fn pass(client: &UnixStream, mut store: &UnixStream, state: &Mutex<State>) -> io::Result<()> {
+fn respond(
+    mut store: &UnixStream,
+    mut client: &UnixStream,
+    is_counted: &AtomicBool,
+    state: &Mutex<State>,
+) -> io::Result<()> {
+    let mut buffer = vec![0; 64 << 10];
+    while let bytes @ 1.. = store.read(&mut buffer)? {
+        state.lock().unwrap().read_bytes += if is_counted.load(Ordering::SeqCst) { bytes } else { 0 };
+        client.write_all(&buffer[..bytes])?;
+    }
+    Ok(())
+}
+
+fn pass(client: &UnixStream, mut store: &UnixStream, state: &Mutex<State>, is_counted: &AtomicBool) -> io::Result<()> {
     let pid = os::socket::peer_pid(client).unwrap();
     let mut input = BufReader::new(client);
     if pid.cast_unsigned() == std::process::id() {
@@ -136,7 +160,9 @@ fn pass(client: &UnixStream, mut store: &UnixStream, state: &Mutex<State>) -> io
         let length = head.to_lowercase().lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut body = vec![0; length.unwrap_or(0)];
         input.read_exact(&mut body)?;
-        let write = Write::parse(head.split(' ').nth(1).unwrap(), &body);
+        let path = head.split(' ').nth(1).unwrap();
+        is_counted.store(path.starts_with("/v3/kv/"), Ordering::SeqCst);
+        let write = Write::parse(path, &body);
         if state.lock().unwrap().admit(pid, write) {
             store.write_all(&[head.as_bytes(), &body].concat())?;
         }

@@ -257,7 +257,7 @@ fn add_is_undone_when_it_cannot_finish() {
     provider.hold(Some("create"));
     start(&admin, "blog", &add(json!({ "password": "hunter2" }))).unwrap();
     provider.wait_holding();
-    let records = world.store.list("objects/").unwrap().records;
+    let records = world.store.select("objects/", |record| Ok(Some(record))).unwrap().0;
     assert!(records.iter().all(|record| !String::from_utf8_lossy(&record.value).contains("hunter2")));
     world.client.call(&endpoints::APP_DELETE, &["blog"], &()).unwrap();
     provider.hold(None);
@@ -401,7 +401,7 @@ fn controller_that_was_frozen_and_deposed_writes_nothing() {
         let name = |thread: std::fs::DirEntry| std::fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
         all.all(|thread| name(thread) != "resource\n").then_some(())
     });
-    let written = world.store.list("objects/").unwrap().records.into_iter().filter(|row| row.revision > deposed_at);
+    let written = world.store.scan("objects/").map(Result::unwrap).filter(|row| row.revision > deposed_at);
     assert_eq!(Vec::from_iter(written.map(|row| row.key)), [""; 0]);
     api::cell::LEADERS.delete(&world.store, &["deployer"]).unwrap();
     assert_eq!(ended(&world.client, &operation).phase, OperationPhase::Complete);
@@ -422,7 +422,7 @@ fn operations_finish_however_often_the_controller_is_killed() {
         provider.hold(kills[0]);
         let operation = start(&admin, "blog", &new).unwrap();
         for (index, kill) in kills.iter().enumerate() {
-            let revision = || world.store.list("none/").unwrap().revision;
+            let revision = || world.store.revision("none/").unwrap();
             let due = revision() + rng.below(12);
             wait_until("the moment of the kill", LIMIT, || {
                 let now = admin.call(&endpoints::RESOURCE_OPERATION, &["blog", &operation.id], &()).ok()?;

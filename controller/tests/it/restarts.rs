@@ -106,10 +106,10 @@ fn deployments_end_well_however_often_the_controller_is_killed() {
         let deployment = world.deploy("blog", &next).unwrap();
         for _ in 0..1 + rng.below(3) {
             // So many changes of the store later, or at the end: between any two of the deployer's steps.
-            let enough = world.store.list("none/").unwrap().revision + rng.below(14);
+            let enough = world.store.revision("none/").unwrap() + rng.below(14);
             wait_until("the moment of the kill", LIMIT, || {
                 let ended = world.client.call(&endpoints::DEPLOYMENT, &[deployment.id.as_str()], &()).ok()?;
-                let due = world.store.list("none/").unwrap().revision >= enough;
+                let due = world.store.revision("none/").unwrap() >= enough;
                 (due || ended.status.is_final()).then_some(())
             });
             drop(child);

@@ -113,7 +113,7 @@ fn canary_that_is_aborted_gets_no_requests_any_more() {
     world.waits_for(&deployment, "50 % of the requests");
     world.client.call(&endpoints::DEPLOYMENT_ABORT, &[deployment.id.as_str()], &AbortDeployment::default()).unwrap();
     assert_eq!(world.ended(&deployment).status, DeploymentStatus::Failed);
-    assert_eq!(SHARES.list(&world.store, &[]).unwrap().0, []);
+    assert_eq!(SHARES.select(&world.store, Some).unwrap(), []);
     world.wait_up("blog", &first, 2);
     let change = NewApp { strategy: Some(Strategy::OneDownOneUp), ..NewApp::default() };
     let refused = refusal(world.client.call(&endpoints::APP_UPDATE, &["blog"], &change));
@@ -148,7 +148,7 @@ fn release_command_runs_once_before_anything_serves() {
         let ended = ENDED.list(&world.store, &[world.app_id("blog").as_str()]).unwrap().0;
         ended.into_iter().filter(|row| row.value.process_type.as_str() == "release").count()
     };
-    assert_eq!((ran(), ONEOFFS.list(&world.store, &[]).unwrap().0.len()), (1, 0));
+    assert_eq!((ran(), ONEOFFS.count(&world.store, &[]).unwrap()), (1, 0));
     // Back and forth again: it has run.
     assert_eq!(world.ended(&world.deploy("blog", &first).unwrap()).status, DeploymentStatus::Complete);
     assert_eq!(world.ended(&world.deploy("blog", &next).unwrap()).status, DeploymentStatus::Complete);
@@ -179,7 +179,7 @@ fn release_command_that_fails_leaves_the_old_release_alone() {
     world.waits_for(&deployment, "the release command");
     world.client.call(&endpoints::DEPLOYMENT_ABORT, &[deployment.id.as_str()], &AbortDeployment::default()).unwrap();
     assert_eq!(world.ended(&deployment).status, DeploymentStatus::Failed);
-    assert_eq!(ONEOFFS.list(&world.store, &[]).unwrap().0.len(), 0);
+    assert_eq!(ONEOFFS.count(&world.store, &[]).unwrap(), 0);
 }
 
 #[test]

@@ -132,7 +132,8 @@ fn certificate_is_checked_and_its_key_is_seen_nowhere() {
         both
     );
     let secret = key.lines().nth(1).unwrap();
-    for record in ["objects/", "routes/", "certificates/"].iter().flat_map(|all| world.store.list(all).unwrap().records)
+    for record in
+        ["objects/", "routes/", "certificates/"].iter().flat_map(|all| world.store.scan(all).map(Result::unwrap))
     {
         assert!(!String::from_utf8_lossy(&record.value).contains(secret), "{}", record.key);
     }

@@ -77,7 +77,7 @@ fn store_never_has_a_value_in_plain() {
         assert_eq!(found(&world.dir.path().join("store"), text), [] as [&str; 0]);
     }
     assert!(!found(&world.dir.path().join("store"), job.uuid.as_str()).is_empty(), "the search finds what is there");
-    let claims = CLAIMS.list(&world.store, &[]).unwrap().0;
+    let claims = CLAIMS.select(&world.store, Some).unwrap();
     let claim = claims.iter().find(|row| row.value.spec.process_type.as_str() == "web").unwrap();
     assert_eq!(environment(world.dir.path(), &claim.value.spec)["PASSWORD"], SECRET);
 }
@@ -202,7 +202,7 @@ fn plan_checks_everything_and_changes_nothing() {
     // Every change of the controller's counts events.
     let quiet = || SETTINGS.get(&world.store, &["events"]).unwrap().unwrap().revision;
     wait_until("the scale is complete", LIMIT, || {
-        api::objects::SCALES.list(&world.store, &[]).unwrap().0.is_empty().then_some(())
+        api::objects::SCALES.select(&world.store, Some).unwrap().is_empty().then_some(())
     });
     let before = quiet();
     let plan = |new: &NewPlan| world.client.call(&endpoints::PLAN, &["blog"], new);

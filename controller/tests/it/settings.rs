@@ -83,7 +83,7 @@ fn only_job_of_a_volume_of_an_image_stops_first_unless_sharing_was_chosen() {
     let crashing = NewRelease { env: map(&[("BEHAVE", "crash")]), ..new.clone() };
     assert_eq!(phases(&crashing), (DeploymentStatus::Failed, "stop web, start web=1, go back".to_owned()));
     world.wait_up("blog", &world.client.call(&endpoints::APP_RELEASE, &["blog"], &()).unwrap(), 1);
-    let wanted = WANTED.list(&world.store, &[]).unwrap().0;
+    let wanted = WANTED.select(&world.store, Some).unwrap();
     assert!(wanted.iter().all(|row| !row.id.ends_with("/deployment")), "{wanted:?}");
     let rollout = Some(RolloutChange { share_volumes: Some(true), ..RolloutChange::default() });
     let shared = NewRelease { how: HowToDeploy { rollout, ..HowToDeploy::default() }, ..new };
@@ -103,7 +103,7 @@ fn new_image_gets_no_init_and_an_old_release_keeps_its_own() {
     let (mut stored, _) = deploy(world, &request(Some(old.as_str()), &json!({ "web": {} })));
     // A release of an earlier version has no such field.
     stored.processes.values_mut().for_each(|spec| assert_eq!(spec.init.take(), Some(false)));
-    api::objects::RELEASES.put(&world.store, &[stored.id.as_str()], &stored, None).unwrap();
+    api::objects::RELEASES.put(&world.store, &[stored.id.as_str()], &stored).unwrap();
     assert_eq!(inits(&old, &json!({ "web": {}, "worker": {} })), [None, None]);
     assert_eq!(inits(&newer, &json!({ "web": {}, "worker": { "init": true } })), [Some(false), Some(true)]);
     assert_eq!(inits(&newer, &json!({ "added": {}, "web": {}, "worker": {} })), [Some(false), Some(false), Some(true)]);

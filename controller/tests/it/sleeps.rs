@@ -21,7 +21,7 @@ fn tell(world: &World, waiting: u64) {
 
 /// The services that routers let requests wait for.
 fn wanted(world: &World) -> Vec<ServiceName> {
-    WANTED.list(&world.store, &[]).unwrap().0.into_iter().flat_map(|row| row.value).collect()
+    WANTED.select(&world.store, Some).unwrap().into_iter().flat_map(|row| row.value).collect()
 }
 
 #[test]

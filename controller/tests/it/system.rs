@@ -35,13 +35,17 @@ fn system_apps_are_installed_once_and_brought_up_to_date() {
     assert_eq!((template.lifecycle, template.isolation), (Lifecycle::System, Isolation::Platform));
     assert_eq!((template.network, template.platform), (NetworkMode::Host, PlatformAccess::Sockets));
     assert_eq!((template.uid, template.priority), (0, 0));
-    let before = world.store.list("objects/").unwrap().records;
+    let before = world.store.select("objects/", |record| Ok(Some(record))).unwrap().0;
     assert_eq!(install_system_app(&world.store, &wanted).unwrap(), spec);
-    assert_eq!(world.store.list("objects/").unwrap().records, before, "the second time changes nothing");
+    assert_eq!(
+        world.store.select("objects/", |record| Ok(Some(record))).unwrap().0,
+        before,
+        "the second time changes nothing"
+    );
     let newer = router(&["/usr/local/bin/slipway", "router", "--fast"]);
     let newer = install_system_app(&world.store, &newer).unwrap();
     assert_eq!(newer, spec, "a deployment brings the new one");
-    let active = api::objects::ACTIVE_DEPLOYMENTS.list(&world.store, &[]).unwrap().0;
+    let active = api::objects::ACTIVE_DEPLOYMENTS.select(&world.store, Some).unwrap();
     assert_eq!(active.len(), 1);
     // What deployments need themselves cannot wait for one.
     let scheduler = |args| SystemApp { name: "scheduler".parse().unwrap(), ..router(args) };
@@ -163,7 +167,7 @@ fn jobs_that_forbade_an_overlap_are_replaced_without_one() {
     for (flag, strategy) in [("--new", Strategy::OneDownOneUp), ("--newer", Strategy::OneByOne)] {
         let wanted = SystemApp { strategy: Strategy::OneByOne, ..router(&["slipway", "router", flag]) };
         install_system_app(&world.store, &wanted).unwrap();
-        let active = api::objects::ACTIVE_DEPLOYMENTS.list(&world.store, &[]).unwrap().0.remove(0).value;
+        let active = api::objects::ACTIVE_DEPLOYMENTS.select(&world.store, Some).unwrap().remove(0).value;
         let deployment = api::objects::DEPLOYMENTS.get(&world.store, &[active.as_str()]).unwrap().unwrap().value;
         assert_eq!(deployment.strategy, strategy);
     }

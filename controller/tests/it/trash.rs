@@ -3,7 +3,7 @@
 use api::cell::{CLAIMS, HOSTS, PRESENCE, VOLUMES};
 use api::controller::{self as endpoints, KnownResource, NewProvider, NewResource, NewUndelete, Undeleted};
 use api::datastore::{ARCHIVE, WANTED, WANTED_ID};
-use api::objects::{DELETING, RELEASES, TRASH, TRASH_PARTS};
+use api::objects::{DELETING, TRASH, TRASH_PARTS};
 use http1::Method;
 use os::signal::Shutdown;
 use rpc::client::Body;
@@ -100,9 +100,9 @@ fn undeleted_app_is_back_whole() {
     let before = read(&world);
     let id = delete(&world, "blog");
     assert_eq!(names(&admin), ["pg-own", "blog"]);
-    wait_until("its jobs stop", LIMIT, || CLAIMS.list(&world.store, &[]).unwrap().0.is_empty().then_some(()));
+    wait_until("its jobs stop", LIMIT, || CLAIMS.select(&world.store, Some).unwrap().is_empty().then_some(()));
     for prefix in ["certificates/", "cell/tasks/", "cell/formations/", "cell/links/", "objects/sinks/"] {
-        assert!(world.store.list(prefix).unwrap().records.is_empty(), "{prefix}");
+        assert!(world.store.select(prefix, |record| Ok(Some(record))).unwrap().0.is_empty(), "{prefix}");
     }
     assert_eq!(get(&world, "/routes").as_array().unwrap().len(), 1);
     let used = refusal(world.client.call(&endpoints::RESOURCE_SET, &["pg", "own"], &KnownResource::default()));
@@ -112,7 +112,7 @@ fn undeleted_app_is_back_whole() {
     assert_eq!(read(&world), before);
     world.wait_up("blog", &release, 2);
     assert_eq!(admin.call(&endpoints::APP, &["blog"], &()).unwrap().id.as_str(), id);
-    assert!(names(&world.client).is_empty() && TRASH_PARTS.list(&world.store, &[]).unwrap().0.is_empty());
+    assert!(names(&world.client).is_empty() && TRASH_PARTS.select(&world.store, Some).unwrap().is_empty());
 }
 
 #[test]
@@ -138,7 +138,10 @@ fn undelete_yields_to_the_new_owners_of_its_names() {
     }
     assert_eq!(routes(&world, "old"), ["n0.a.org/ old-web", "old.example.org/ old-web", "/ old-web"]);
     assert_eq!(routes(&world, "blog"), ["blog.example.org/ blog-web", "www.a.org/ blog-web"]);
-    assert!(world.store.list("certificates/").unwrap().records.is_empty(), "the new owner gets no certificate");
+    assert!(
+        world.store.select("certificates/", |record| Ok(Some(record))).unwrap().0.is_empty(),
+        "the new owner gets no certificate"
+    );
     world.wait_up("old", &release, 1);
     assert_eq!(world.ended(&stuck).status, DeploymentStatus::Failed);
     let next = world.release("old", &["web"], &[]);
@@ -159,7 +162,7 @@ fn renamed_undelete_takes_no_traffic_by_an_explicit_service_name() {
     world.app("blog");
     undelete(&world.client, &id, "blog-old", "").unwrap();
     world.wait_up("blog-old", &release, 1);
-    let claims = CLAIMS.list(&world.store, &[]).unwrap().0.into_iter();
+    let claims = CLAIMS.select(&world.store, Some).unwrap().into_iter();
     let services = Vec::from_iter(claims.filter_map(|row| row.value.spec.service).map(|service| service.name));
     assert_eq!(services, ["blog-old-web".parse().unwrap()]);
     assert_eq!(routes(&world, "blog-old"), ["blog-old.example.org/ blog-old-web"]);
@@ -234,7 +237,9 @@ fn external_resource_is_deleted_at_its_provider_only_on_expiry() {
     wait_until("both expire", LIMIT, || {
         (databases.count() == 1 && names(&world.client) == [young.name.clone()]).then_some(())
     });
-    wait_until("the releases are gone", LIMIT, || RELEASES.list(&world.store, &[]).unwrap().0.is_empty().then_some(()));
+    wait_until("the releases are gone", LIMIT, || {
+        api::releases::RELEASE_ROWS.select(&world.store, Some).unwrap().is_empty().then_some(())
+    });
     assert!(refusal(undelete(&world.client, &young.id, "", "")).advice().contains("--to APP"));
     world.client.call(&endpoints::TRASH_PURGE, &[&young.id], &()).unwrap();
     wait_until("the provider deletes it", LIMIT, || (databases.count() == 0).then_some(()));
@@ -253,8 +258,8 @@ fn datastore_keeps_its_volumes_and_archive_until_it_is_evicted() {
     ARCHIVE.put(&world.store, &[id, "base"], &digest('c'), None).unwrap();
     let wanted = || WANTED.get(&world.store, &[id, WANTED_ID]).unwrap().map(|row| row.value);
     let has_data = || {
-        let volumes = VOLUMES.list(&world.store, &[]).unwrap().0;
-        (volumes.iter().any(|row| !row.value.unwanted), !ARCHIVE.list(&world.store, &[]).unwrap().0.is_empty())
+        let volumes = VOLUMES.select(&world.store, Some).unwrap();
+        (volumes.iter().any(|row| !row.value.unwanted), !ARCHIVE.select(&world.store, Some).unwrap().is_empty())
     };
     let before = wanted();
     let shop = delete(&world, "shop");
@@ -304,7 +309,7 @@ fn deleted_volume_frees_its_name_and_returns() {
     edit(&world, &id, |_| ());
     world.purge("blog");
     assert!(names(&world.client).is_empty());
-    assert!(VOLUMES.list(&world.store, &[]).unwrap().0.iter().all(|row| row.value.unwanted));
+    assert!(VOLUMES.select(&world.store, Some).unwrap().iter().all(|row| row.value.unwanted));
 }
 
 /// Create the volume `notes` of a new app `blog` and delete it. Returns the entry and the volume's full name.
@@ -313,7 +318,7 @@ fn deleted_notes(world: &World) -> (TrashRecord, types::VolumeName) {
     let lines = world.client.lines(&endpoints::VOLUME_CREATE, &["blog", "notes"], &[], &Default::default());
     lines.unwrap().for_each(|line| drop(line.unwrap()));
     world.client.call(&endpoints::VOLUME_DELETE, &["blog", "notes"], &()).unwrap();
-    (TRASH.list(&world.store, &[]).unwrap().0.remove(0).value, types::VolumeName::of_app(&app.id, "notes").unwrap())
+    (TRASH.select(&world.store, Some).unwrap().remove(0).value, types::VolumeName::of_app(&app.id, "notes").unwrap())
 }
 
 #[test]
@@ -333,7 +338,7 @@ fn volume_on_a_lost_host_leaves_no_unfinished_entry() {
     HOSTS.delete(&world.store, &["h2"]).unwrap();
     assert!(back().message.contains("was lost with its host"));
     edit(&world, &entry.id, |record| record.state = TrashState::Renaming { since_ms: 0 });
-    wait_until("the entry is settled", LIMIT, || TRASH.list(&world.store, &[]).unwrap().0.is_empty().then_some(()));
+    wait_until("the entry is settled", LIMIT, || TRASH.select(&world.store, Some).unwrap().is_empty().then_some(()));
     assert_eq!(VOLUMES.get(&world.store, &[notes.as_str()]).unwrap().unwrap().value, home);
 }
 
@@ -370,7 +375,7 @@ fn delete_and_undelete_survive_a_killed_controller() {
         std::thread::scope(|scope| {
             scope.spawn(move || request(&client));
             wait_until("the first write", LIMIT, || (state() != first).then_some(()));
-            let revision = || world.store.list("none/").unwrap().revision;
+            let revision = || world.store.revision("none/").unwrap();
             let (begun, due) = (state(), revision() + rng.below(4));
             let is_over = || matches!(state(), None | Some(TrashState::Kept)) || state() != begun;
             wait_until("the moment of the kill", LIMIT, || (revision() >= due || is_over()).then_some(()));
@@ -384,5 +389,5 @@ fn delete_and_undelete_survive_a_killed_controller() {
     wait_until("the undelete ends", LIMIT * 2, || state().is_none().then_some(()));
     assert_eq!(read(&world), before);
     world.wait_up("blog", &release, 1);
-    assert!(DELETING.list(&world.store, &[]).unwrap().0.is_empty());
+    assert!(DELETING.select(&world.store, Some).unwrap().is_empty());
 }

@@ -65,10 +65,10 @@ fn lost_lease_takes_instances_away_and_the_agent_brings_them_back() {
     host.agent.deregister(&service, &job("h1-c")).unwrap();
     let lost = host.lease.id();
     store.lose_lease(lost);
-    assert!(INSTANCES.list(&store.client, &[]).unwrap().0.is_empty());
+    assert!(INSTANCES.select(&store.client, Some).unwrap().is_empty());
 
     let rows = wait_until("the instances are back", LIMIT, || {
-        let (rows, _) = INSTANCES.list(&store.client, &[]).unwrap();
+        let rows = INSTANCES.select(&store.client, Some).unwrap();
         (rows.len() >= 2).then_some(rows)
     });
     assert_ne!(host.lease.id(), lost);
@@ -94,7 +94,7 @@ fn restart_keeps_instances_of_live_jobs_and_of_other_hosts() {
     after.agent.register(instance("blog-web", "h1-a")).unwrap();
     // The lease of the daemon that died runs out; what was registered again stays.
     store.lose_lease(before.lease.id());
-    let (rows, _) = INSTANCES.list(&store.client, &[]).unwrap();
+    let rows = INSTANCES.select(&store.client, Some).unwrap();
     let ids: Vec<&str> = rows.iter().map(|row| row.id.as_str()).collect();
     assert_eq!(ids, ["blog-web/h1-a", "blog-web/h2-a"]);
     assert_eq!(rows[0].created, created, "a restart of the daemon does not make a job younger");

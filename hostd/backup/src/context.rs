@@ -75,7 +75,7 @@ pub(crate) fn time(at_ms: u64) -> os::clock::WallTime {
 impl Options {
     /// The tag that orders the snapshots of a history, whatever the clocks of its hosts do.
     pub(crate) fn order_tag(&self) -> Result<String> {
-        Ok(format!("revision={}", self.store.list(api::backup_tables::SETTINGS.prefix())?.revision))
+        Ok(format!("revision={}", self.store.revision(api::backup_tables::SETTINGS.prefix())?))
     }
 
     pub(crate) fn dir(&self) -> PathBuf {

@@ -111,7 +111,7 @@ fn expire(task: &Task<'_>, repository: &Repository, settings: &Settings) -> Resu
         return Ok(());
     }
     datastores::expire(task, repository, settings)?;
-    let saved = SAVED_VOLUMES.list(&options.store, &[])?.0;
+    let saved = SAVED_VOLUMES.select(&options.store, Some)?;
     let pinned = saved.iter().map(|row| row.value.snapshot.as_str()).into_set();
     let catalog = repository.catalog(alive)?;
     let expired = catalog.expired(&settings.history, settings.schedule.keep_days, &pinned, now_ms());

@@ -33,9 +33,9 @@ impl std::fmt::Display for Volume {
 
 /// All volumes except caches, those in the trash or of previews, and those of the platform and of datastores, which have backups of their own.
 pub(crate) fn covered(store: &StoreClient) -> Result<Vec<Volume>> {
-    let mut apps = APPS.list(store, &[])?.0;
+    let mut apps = APPS.select(store, Some)?;
     apps.retain(|row| !row.value.is_system() && !row.value.is_temporary() && row.value.datastore().is_none());
-    let mut rows = VOLUMES.list(store, &[])?.0;
+    let mut rows = VOLUMES.select(store, Some)?;
     rows.retain(|row| !row.value.is_disposable(&row.id) && !row.value.blank);
     let volumes = rows.into_iter().filter_map(|row| {
         let name = VolumeName::parse(&row.id).ok()?;
@@ -47,7 +47,7 @@ pub(crate) fn covered(store: &StoreClient) -> Result<Vec<Volume>> {
 
 /// Release the volumes of restores that were cancelled or have failed, so that their jobs start again.
 pub(crate) fn release_abandoned(options: &Options) -> Result<()> {
-    let mut held = VOLUMES.list(&options.store, &[])?.0;
+    let mut held = VOLUMES.select(&options.store, Some)?;
     held.retain(|row| row.value.held.as_deref() == Some(RESTORING));
     for row in held {
         // Read after the volumes: a step exists before its hold does.

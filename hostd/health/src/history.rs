@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use api::cell::{CLAIMS, ENDED, STATUS};
@@ -10,7 +11,7 @@ use os::clock::WallTime;
 use os::signal::Shutdown;
 use stdx::IntoTree as _;
 use store_client::StoreClient;
-use store_client::table::{Row, RowChange, TableEvent};
+use store_client::table::{Row, RowChange, TableEvent, TableWatch};
 use types::app::Deployment;
 use types::host::{EndCause, EndedJob};
 use types::job::{DownReason, JobState};
@@ -80,25 +81,36 @@ impl History {
 
 /// `summarise` receives the time of a change that was seen as it happened.
 fn mirror<T: 'static, S: Send + 'static>(
-    events: impl Iterator<Item = TableEvent<T>> + Send + 'static,
+    watch: TableWatch<T>,
     summarise: fn(Row<T>, Option<u64>) -> Option<S>,
 ) -> io::Result<Mirror<S>> {
+    // Rows are summarised as they are read. Those up to the last delivered revision are not news.
+    let loaded = Arc::new(AtomicU64::new(u64::MAX));
+    let since = Arc::clone(&loaded);
+    let events = watch.keeping(move |row| {
+        let is_live = row.revision > since.load(Ordering::Relaxed);
+        summarise(row, is_live.then(|| os::clock::wall().unix_millis()))
+    });
     let mirror = Mirror::default();
     let shared = Arc::clone(&mirror);
     os::thread::spawn("health-watch", move || {
         for event in events {
             let mut rows = shared.lock().unwrap_or_else(PoisonError::into_inner);
             let changes = match event {
-                TableEvent::Reset { rows: all, .. } => {
-                    *rows = Some(all.into_iter().filter_map(|(id, row)| Some((id, summarise(row, None)?))).into_map());
+                TableEvent::Reset { rows: all, revision } => {
+                    *rows = Some(all.into_iter().map(|(id, row)| (id, row.value)).into_map());
+                    loaded.store(revision, Ordering::Relaxed);
                     continue;
                 }
-                TableEvent::Changes { changes, .. } => changes,
+                TableEvent::Changes { changes, revision } => {
+                    loaded.store(revision, Ordering::Relaxed);
+                    changes
+                }
             };
             let rows = rows.get_or_insert_default();
             for change in changes {
                 let (id, summary) = match change {
-                    RowChange::Put(row) => (row.id.clone(), summarise(row, Some(os::clock::wall().unix_millis()))),
+                    RowChange::Put(row) => (row.id, Some(row.value)),
                     RowChange::Deleted { id, .. } => (id, None),
                 };
                 rows.remove(&id);

@@ -89,14 +89,10 @@ fn objects(
     gaps: &mut Gaps,
 ) -> Result<Objects, StoreError> {
     let start = os::clock::now();
-    let deploying = gaps.allow(OF_APPS, ACTIVE_DEPLOYMENTS.list(store, &[]))?.0;
-    let deploying = deploying.into_iter().map(|row| row.id).into_set();
+    let deploying = gaps.allow(OF_APPS, ACTIVE_DEPLOYMENTS.select(store, |row| Some(row.id)))?.into_iter().into_set();
     let read_ms = u64::try_from(os::clock::now().since(start).as_millis()).unwrap_or(u64::MAX);
-    let formations =
-        Vec::from_iter(gaps.allow(OF_APPS, FORMATIONS.list(store, &[]))?.0.into_iter().map(|row| row.value));
-    let routes = Vec::from_iter(
-        gaps.allow(&["certificate/", "errors/"], ROUTES.list(store, &[]))?.0.into_iter().map(|row| row.value),
-    );
+    let formations = gaps.allow(OF_APPS, FORMATIONS.select(store, |row| Some(row.value.without_values())))?;
+    let routes = gaps.allow(&["certificate/", "errors/"], ROUTES.select(store, |row| Some(row.value)))?;
     let hosts = Vec::from_iter(cluster.hosts.iter().filter_map(|host| Some(&host.status.as_ref()?.host)));
     let controller = Client::service(run_dir, api::controller::SERVICE).timeout(Some(ANSWER_MAX));
     let alerts = gaps.allow(&["alert/"], api::alerts::failing(store))?.into_iter();
@@ -121,7 +117,7 @@ fn objects(
 }
 
 fn starting(store: &StoreClient) -> Result<BTreeSet<String>, StoreError> {
-    let all = api::objects::RESOURCE_OPERATIONS.list(store, &[])?.0.into_iter().map(|row| row.value.operation);
+    let all = api::objects::RESOURCE_OPERATIONS.select(store, |row| Some(row.value.operation))?.into_iter();
     let adding =
         all.filter(|one| one.action == types::resource_operation::ResourceAction::Add && !one.phase.is_final());
     Ok(adding.map(|one| one.resource.to_string()).into_set())
@@ -134,7 +130,8 @@ fn apps(
     deploying: &BTreeSet<String>,
 ) -> Result<BTreeMap<AppId, AppState>, StoreError> {
     let mut apps = BTreeMap::new();
-    for row in APPS.list(store, &[])?.0 {
+    for row in APPS.scan(store) {
+        let row = row?;
         let resource = row.value.datastore().map(|_| RESOURCES.get(store, &[&row.id])).transpose()?.flatten();
         let state = AppState {
             name: row.value.name,
@@ -178,7 +175,7 @@ fn without_router(
 }
 
 fn router_behind(store: &StoreClient) -> Result<BTreeSet<HostId>, StoreError> {
-    let newest = store.list(INSTANCES.prefix())?.records.iter().map(|record| record.revision).max().unwrap_or(0);
+    let newest = store.select(INSTANCES.prefix(), |record| Ok(Some(record.revision)))?.0.into_iter().max().unwrap_or(0);
     let behind = OBSERVERS.list(store, &[])?.0.into_iter().filter(|row| row.value.seen < newest);
     Ok(behind.filter_map(|row| JobId::parse(&row.id).ok()?.host()).into_set())
 }
@@ -192,7 +189,10 @@ fn lacks_scheduler(store: &StoreClient, formations: &[FormationSpec]) -> Result<
 
 /// The oldest shard of each task that waits for a host, by the task's id. A missing volume is a condition of its own.
 fn blocked_shards(store: &StoreClient) -> Result<BTreeMap<String, (u64, String)>, StoreError> {
-    let mut requests = Vec::from_iter(ONEOFFS.list(store, &[])?.0.into_iter().map(|row| row.value));
+    let mut requests = ONEOFFS.select(store, |mut row| {
+        row.value.spec.drop_values();
+        Some(row.value).filter(|request| request.part.is_some())
+    })?;
     requests.sort_by_key(|request| request.created_ms);
     let mut blocked = BTreeMap::new();
     for request in requests {
@@ -207,10 +207,12 @@ fn blocked_shards(store: &StoreClient) -> Result<BTreeMap<String, (u64, String)>
 
 fn tasks(store: &StoreClient) -> Result<Vec<ScheduledTask>, StoreError> {
     let mut blocked = blocked_shards(store)?;
-    let mut progress = TASK_PROGRESS.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
-    let scheduled =
-        TASKS.list(store, &[])?.0.into_iter().filter(|row| !row.value.schedule.is_empty() && !row.value.paused);
-    let all = scheduled.map(|row| {
+    let mut progress = TASK_PROGRESS.select(store, |row| Some((row.id, row.value)))?.into_iter().into_map();
+    let scheduled = TASKS.select(store, |mut row| {
+        row.value.template.spec.drop_values();
+        Some(row).filter(|row| !row.value.schedule.is_empty() && !row.value.paused)
+    })?;
+    let all = scheduled.into_iter().map(|row| {
         let task = row.value;
         let progress = progress.remove(&row.id).filter(|progress| progress.task_id == task.id);
         let active_ms = progress.as_ref().and_then(|progress| progress.live.first()).map(|run| run.began_ms);
@@ -232,9 +234,9 @@ fn tasks(store: &StoreClient) -> Result<Vec<ScheduledTask>, StoreError> {
 
 fn domains(store: &StoreClient, routes: &[Route]) -> Result<Vec<Domain>, StoreError> {
     let settings = acme::SETTINGS.get(store, &[acme::OWN])?;
-    let certificates = CERTIFICATES.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
+    let certificates = CERTIFICATES.select(store, |row| Some((row.id, row.value)))?.into_iter().into_map();
     let orders =
-        acme::ORDERS.list(store, &[])?.0.into_iter().filter(|row| settings.is_some() && row.value.failures > 0);
+        acme::ORDERS.select(store, Some)?.into_iter().filter(|row| settings.is_some() && row.value.failures > 0);
     let mut errors = orders.map(|row| (row.id, row.value)).into_map();
     let all = routes.iter().filter(|route| route.owns_domain()).filter_map(|route| {
         let certificate = certificates.get(&route.domain);
@@ -274,7 +276,8 @@ fn traffic(run_dir: &Path, hosts: &[&Host], routes: &[Route]) -> Option<BTreeMap
 fn sinks(store: &StoreClient) -> Result<Vec<FailingDelivery>, StoreError> {
     let now_ms = os::clock::wall().unix_millis();
     let mut failing = BTreeMap::new();
-    for row in SINK_STATES.list(store, &[])?.0 {
+    for row in SINK_STATES.scan(store) {
+        let row = row?;
         let id = row.id.split('/').next().unwrap_or_default();
         let Some(error) = row.value.problem(now_ms).filter(|_| !failing.contains_key(id)) else { continue };
         // The row of a host that is gone is never cleared.

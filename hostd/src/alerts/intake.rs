@@ -14,7 +14,7 @@ use crate::core::alerts::outbox::{Coverage, wants_deployment};
 pub(super) type Guard<'a> = &'a dyn Fn(Txn) -> Txn;
 
 pub(super) fn waiting_transitions(records: &Records) -> Result<Vec<Record>> {
-    Ok(records.store.list(TRANSITIONS.prefix())?.records)
+    Ok(records.store.scan(TRANSITIONS.prefix()).collect::<Result<_, _>>()?)
 }
 
 /// Consumes one transition.

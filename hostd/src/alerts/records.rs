@@ -66,10 +66,10 @@ impl Records {
 
     /// Reads the destinations and tests, and the queues that are new or stale.
     pub(super) fn refresh(&mut self) -> Result<()> {
-        let (rows, revision) = DESTINATIONS.list(&self.store, &[])?;
+        let revision = self.store.revision(DESTINATIONS.prefix())?;
         let store = self.store.clone().at(revision);
-        let mut tests: BTreeMap<_, _> =
-            TESTS.list(&store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
+        let rows = DESTINATIONS.select(&store, Some)?;
+        let mut tests: BTreeMap<_, _> = TESTS.select(&store, |row| Some((row.id, row.value)))?.into_iter().into_map();
         let mut known = std::mem::take(&mut self.entries);
         // After an error below, the copy is incomplete.
         if std::mem::replace(&mut self.is_stale, true) {

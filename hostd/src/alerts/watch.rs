@@ -50,7 +50,11 @@ pub(super) fn start(store: &StoreClient, end: &Shutdown, wake: &SyncSender<Wake>
     };
     follow(PREFIX, of_alerts)?;
     follow(TRANSITIONS.prefix(), of_transitions)?;
-    follow(EVENTS.prefix(), of_events)
+    let (events, wake) = (store.watch(EVENTS.prefix(), end).keeping(|record| of_event(&record)), wake.clone());
+    let forward = move || {
+        let _ = events.flat_map(written).map(Wake::Event).chain([Wake::Changed]).all(|one| wake.send(one).is_ok());
+    };
+    os::thread::spawn("alerts-watch", forward).map(drop)
 }
 
 fn of_alerts(event: WatchEvent) -> Vec<Wake> {
@@ -68,7 +72,7 @@ fn of_alerts(event: WatchEvent) -> Vec<Wake> {
 }
 
 /// The records that an event shows to exist, in the order of their keys or writes.
-fn written(event: WatchEvent) -> Vec<Record> {
+fn written<R>(event: WatchEvent<R>) -> Vec<R> {
     match event {
         WatchEvent::Reset { records, .. } => records,
         WatchEvent::Changes { changes, .. } => changes
@@ -82,14 +86,11 @@ fn of_transitions(event: WatchEvent) -> Vec<Wake> {
     if written(event).is_empty() { Vec::new() } else { vec![Wake::Changed] }
 }
 
-fn of_events(event: WatchEvent) -> Vec<Wake> {
-    let translate = |record: &Record| {
-        let found = decode(record).inspect_err(|error| {
-            log::error!(key:% = record.key, error:% = format!("{error:#}"); "an unreadable event causes no alert");
-        });
-        found.ok().flatten().map(Wake::Event)
-    };
-    written(event).iter().filter_map(translate).collect()
+fn of_event(record: &Record) -> Option<Event> {
+    let found = decode(record).inspect_err(|error| {
+        log::error!(key:% = record.key, error:% = format!("{error:#}"); "an unreadable event causes no alert");
+    });
+    found.ok().flatten()
 }
 
 fn decode(record: &Record) -> anyhow::Result<Option<Event>> {

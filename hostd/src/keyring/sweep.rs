@@ -12,14 +12,16 @@ use api::certificates::CERTIFICATES;
 use api::controller::TrashPart;
 use api::keyring::ROUTERS;
 use api::objects::{APPS, HOST_KEYS, REGISTRIES, RELEASES, RESOURCE_OPERATIONS, RESOURCES, SINKS, TRASH, TRASH_PARTS};
+use api::releases::{RELEASE_BASES, RELEASE_ROWS, StoredRelease};
 use api::trust::{AUTHORITY, OUTSIDE};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use stdx::IntoTree as _;
 use store_client::table::Table;
-use store_client::{Repeat, StoreClient, Txn};
+use store_client::{Repeat, StoreClient, StoreError, Txn};
 use trust::Keyring;
+use types::ReleaseId;
 use types::app::{META_SYSTEM_APP, Map, Release};
 use types::job::{FileSource, Isolation, JobSpec};
 use types::secret::{is_sealed, key_of};
@@ -52,8 +54,10 @@ struct Sweep<'a> {
     found: Found,
     /// Resealed texts by their old text, so that a value has the same text in every row.
     renewed: BTreeMap<String, String>,
-    /// The variable names of each release. A job's other plain variables are set by the platform and stay plain.
-    names: BTreeMap<String, BTreeSet<String>>,
+    /// The variable names of the last job's release. A job's other plain variables are set by the platform and stay plain.
+    names: Option<(ReleaseId, BTreeSet<String>)>,
+    /// The first failure to read a release.
+    failure: Option<StoreError>,
 }
 
 /// Scans all tables.
@@ -61,22 +65,30 @@ struct Sweep<'a> {
 /// # Errors
 /// When the store does not respond.
 pub(super) fn sweep(store: &StoreClient, ring: &Keyring, seals: &str, mode: Mode) -> Result<Found> {
-    let (found, renewed, names) = (Found::default(), BTreeMap::new(), BTreeMap::new());
-    let mut sweep = Sweep { store, ring, seals, mode, found, renewed, names };
+    let mut sweep = Sweep {
+        store,
+        ring,
+        seals,
+        mode,
+        found: Found::default(),
+        renewed: BTreeMap::new(),
+        names: None,
+        failure: None,
+    };
     let is_platform = |meta: &Map| meta.get(META_SYSTEM_APP).is_some_and(|value| value == "true");
-    let (apps, _) = APPS.list(store, &[])?;
-    let platform: BTreeSet<String> =
-        apps.into_iter().filter(|app| is_platform(&app.value.meta)).map(|app| app.id).into_set();
-    // Rows move into and out of the trash during a sweep, so it is scanned first and last. Only the last scan counts the
-    // values that need no work.
+    let platform = APPS.select(store, |app| is_platform(&app.value.meta).then_some(app.id))?.into_iter().into_set();
+    // Values move into and out of the trash and the bases of releases during a sweep, so those are scanned before and after.
+    // Only the last scan counts the values that need no work.
     sweep.trash()?;
+    sweep.rows(&RELEASE_BASES, Sweep::release)?;
     sweep.found.values.remove(seals);
     sweep.found.plain = 0;
-    sweep.rows(&RELEASES, |sweep, release| {
-        if !platform.contains(release.app_id.as_str()) {
-            sweep.release(release);
+    sweep.rows(&RELEASE_ROWS, |sweep, StoredRelease { own, .. }| {
+        if !platform.contains(own.app_id.as_str()) {
+            sweep.release(own);
         }
     })?;
+    sweep.rows(&RELEASE_BASES, Sweep::release)?;
     // Releases come first, so that specs derived from them from now on have the new seals.
     sweep.rows(&FORMATIONS, |sweep, spec| {
         spec.processes.values_mut().for_each(|want| sweep.job(&mut want.template.spec))
@@ -150,10 +162,12 @@ impl Sweep<'_> {
     where
         T: Clone + PartialEq + Serialize + DeserializeOwned,
     {
-        for record in self.store.list(table.prefix())?.records {
+        for record in self.store.scan(table.prefix()) {
+            let record = record?;
             let before = table.decode(&record)?.value;
             let mut after = before.clone();
             visit(self, &mut after);
+            self.failure.take().map_or(Ok(()), Err)?;
             if after == before {
                 continue;
             }
@@ -186,13 +200,22 @@ impl Sweep<'_> {
 
     fn release(&mut self, release: &mut Release) {
         let owner = release.app_id.to_string();
-        let envs = || release.processes.values().map(|process| &process.env).chain([&release.env]);
-        let names = envs().flat_map(|env| env.keys().cloned()).into_set();
-        self.names.insert(release.id.to_string(), names);
         let processes = release.processes.values_mut().map(|process| &mut process.env);
         for value in processes.chain([&mut release.env]).flat_map(BTreeMap::values_mut) {
             self.text(&owner, value);
         }
+    }
+
+    fn names_of(&mut self, id: &ReleaseId) -> BTreeSet<String> {
+        if self.names.as_ref().is_none_or(|(known, _)| known != id) {
+            let release =
+                RELEASES.get(self.store, &[id.as_str()]).map_err(|error| self.failure = Some(error)).ok().flatten();
+            let envs = release
+                .iter()
+                .flat_map(|row| row.value.processes.values().map(|process| &process.env).chain([&row.value.env]));
+            self.names = Some((id.clone(), envs.flat_map(|env| env.keys().cloned()).into_set()));
+        }
+        self.names.as_ref().map(|(_, names)| names.clone()).unwrap_or_default()
     }
 
     fn destination(&mut self, destination: &mut api::controller::BackupDestination) {
@@ -205,7 +228,7 @@ impl Sweep<'_> {
             return;
         }
         let owner = spec.app.to_string();
-        let of_release = spec.release.as_ref().and_then(|release| self.names.get(release.as_str())).cloned();
+        let of_release = spec.release.as_ref().map(|release| self.names_of(release));
         let is_set = |name: &String| of_release.as_ref().is_some_and(|names| names.contains(name));
         for (name, value) in &mut spec.env {
             if is_sealed(value) || is_set(name) {

@@ -101,8 +101,8 @@ pub fn spread_stack(
     let has = |host: &HostId, digest: &Digest| {
         client(host).request(&STACK_FILES.method, &STACK_FILES.fill(&[digest.as_str()]), &[], Body::None).is_ok()
     };
-    let artifacts = ARTIFACTS.list(store, &[])?.0.into_iter().filter(|row| row.value.image.is_none());
-    let layers: BTreeSet<Digest> = artifacts.flat_map(|row| row.value.layers).into_set();
+    let artifacts = ARTIFACTS.select(store, |row| row.value.image.is_none().then_some(row.value.layers))?;
+    let layers: BTreeSet<Digest> = artifacts.into_iter().flatten().into_set();
     for digest in layers.iter().filter(|digest| has(host, digest) && !others.iter().any(|other| has(other, digest))) {
         report(&format!("copying the stack layer {}, which only {host} has", digest.short()));
         let mut result = Err(Fault::NoOtherHost.error("no other host takes jobs"));

@@ -30,7 +30,7 @@ fn keys_of_this_host_outlive_their_short_leases_and_no_others() {
         let patient = hold(&store, 60, &["cache/h1-b".to_owned()], &LIVE_MEMBERS.key(&["cache", "1"]));
         let foreign = hold(&store, 14, &["web/h2-a".to_owned()], &PRESENCE.key(&["h2"]));
         let contents = || {
-            let records = store.list(INSTANCES.prefix()).unwrap().records.into_iter();
+            let records = store.scan(INSTANCES.prefix()).map(Result::unwrap);
             records.map(|record| (record.key, record.value, record.created)).collect::<Vec<_>>()
         };
         let before = contents();

@@ -5,7 +5,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use store_client::table::Table;
+use store_client::table::{SmallTable, Table};
 use types::HostId;
 
 use crate::keyring::Confidential;
@@ -17,7 +17,7 @@ pub const LEADER: Table<HostId> = Table::new("acme/leader/");
 /// The id of those rows.
 pub const OWN: &str = "own";
 /// Accounts, by the URL of their directory, percent-encoded.
-pub const ACCOUNTS: Table<Account> = Table::new("acme/accounts/");
+pub const ACCOUNTS: SmallTable<Account> = SmallTable::new("acme/accounts/");
 /// The latest attempt for each domain, by domain.
 pub const ORDERS: Table<Order> = Table::new("acme/orders/");
 /// The server's renewal information (RFC 9773) for each automatic certificate, by domain.

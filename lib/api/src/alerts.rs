@@ -22,7 +22,8 @@ pub use validate::{AlertTarget, MailSecurity};
 /// The prefix of all tables here, except [`CURSOR`].
 pub const PREFIX: &str = "objects/alerts/";
 /// Destinations. Those of a deleted app stay until its purge.
-pub const DESTINATIONS: Table<DestinationRecord> = Table::new("objects/alerts/destinations/");
+pub const DESTINATIONS: Table<DestinationRecord> =
+    Table::new("objects/alerts/destinations/").indexed(&[crate::indexes::DESTINATIONS_BY_ID]);
 /// Requested tests, at most one for each destination. A row is deleted after its one attempt.
 pub const TESTS: Table<AlertDelivery> = Table::new("objects/alerts/tests/");
 /// The delivery state of each destination. Every change of its queue also writes this row.
@@ -383,7 +384,8 @@ pub struct Failing {
 /// If the store cannot be read.
 pub fn failing(store: &StoreClient) -> Result<Vec<Failing>, StoreError> {
     let mut found = Vec::new();
-    for row in STATES.list(store, &[])?.0 {
+    for row in STATES.scan(store) {
+        let row = row?;
         let Some(AlertFailure { since_ms, error }) = row.value.failure else { continue };
         let Some(record) = DESTINATIONS.get(store, &[&row.id])? else { continue };
         let DestinationRecord { id, app, address, .. } = record.value;

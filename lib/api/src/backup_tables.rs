@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use store_client::table::Table;
+use store_client::table::{SmallTable, Table};
 use store_client::{StoreClient, StoreError};
 use types::datastore::{Source, Status, View};
 
@@ -17,7 +17,7 @@ pub const SETTINGS: Table<Settings> = Table::new("objects/backup-settings/");
 /// The latest results: one row, [`LATEST`].
 pub const RESULTS: Table<BackupResults> = Table::new("objects/backup-results/");
 /// Operations, by id. The id of a step is that of its operation, a dot and a name.
-pub const OPERATIONS: Table<OperationRecord> = Table::new("objects/backup-operations/");
+pub const OPERATIONS: SmallTable<OperationRecord> = SmallTable::new("objects/backup-operations/");
 /// The latest backup of each volume, by the volume's name.
 pub const SAVED_VOLUMES: Table<SavedVolume> = Table::new("objects/backup-volumes/");
 /// The datastores that have archives at the destination, by app id.

@@ -1,7 +1,7 @@
 //! The names of the dashboard, and the tables of its sessions and sign-in settings.
 
 use serde::{Deserialize, Serialize};
-use store_client::table::Table;
+use store_client::table::{SmallTable, Table};
 use types::access::Grant;
 
 use crate::controller::sessions::{OidcSettings, Session};
@@ -25,7 +25,7 @@ pub const LINK_PATH: &str = "/sign-in/link";
 pub const OIDC_PATH: &str = "/sign-in/oidc";
 
 /// Sessions and unused sign-in links, by id.
-pub const SESSIONS: Table<SessionRecord> = Table::new("objects/sessions/");
+pub const SESSIONS: SmallTable<SessionRecord> = SmallTable::new("objects/sessions/");
 
 /// The OpenID Connect settings: one row, [`crate::objects::LATEST`].
 pub const OIDC: Table<OidcRecord> = Table::new("objects/oidc/");

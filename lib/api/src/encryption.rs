@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use stdx::IntoTree as _;
-use store_client::table::Table;
+use store_client::table::{SmallTable, Table};
 use store_client::{StoreClient, StoreError, Txn};
 use types::HostId;
 use types::encryption::{Encryption, EncryptionAction, EncryptionState, TunnelReport};
@@ -17,7 +17,7 @@ use crate::objects::LATEST;
 pub const STATE: Table<EncryptionState> = Table::new("objects/encryption/");
 
 /// The public keys and the progress of each host, by its id. Only daemons may write here.
-pub const REPORTS: Table<TunnelReport> = Table::new("trust/tunnels/");
+pub const REPORTS: SmallTable<TunnelReport> = SmallTable::new("trust/tunnels/");
 
 /// A change of the encryption between hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -89,8 +89,7 @@ pub struct Transition {
 /// # Errors
 /// If the store cannot be read.
 pub fn tracked(store: &StoreClient) -> Result<Vec<Tracked>, StoreError> {
-    let records = store.list(CONDITIONS.prefix())?.records;
-    Ok(records.iter().filter_map(|record| Some(CONDITIONS.decode(record).ok()?.value)).collect())
+    Ok(store.select(CONDITIONS.prefix(), |record| Ok(CONDITIONS.decode(&record).ok().map(|row| row.value)))?.0)
 }
 
 /// The open conditions, most urgent first.

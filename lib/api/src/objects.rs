@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 pub use host_api::objects::{LATEST, NETWORK, SETTINGS, Setting, VOLUME_MOVES};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use store_client::table::Table;
+use store_client::table::{SmallTable, Table};
 use store_client::{StoreClient, StoreError};
 use types::access::Token;
-use types::app::{App, Artifact, Deployment, Event, Formation, Release, SshKey};
+use types::app::{App, Artifact, Deployment, Event, Formation, SshKey};
 use types::provider::{Provider, Resource};
 use types::route::Route;
 use types::sink::Sink;
@@ -19,20 +19,21 @@ use crate::controller::bodies::{AuditEntry, NewScale, ScaleRequest};
 use crate::controller::builds::{Build, Repository};
 use crate::controller::resource_operations::OperationRecord;
 use crate::controller::sinks::SinkState;
+use crate::indexes;
 use crate::keyring::Confidential;
+pub use crate::releases::RELEASES;
 
 /// Apps, by id.
-pub const APPS: Table<App> = Table::new("objects/apps/");
+pub const APPS: Table<App> = Table::new("objects/apps/").indexed(&[indexes::PREVIEWS, indexes::PROJECT_APPS]);
 /// App ids, by name. The transaction that creates an app requires its row to be absent.
 pub const APP_NAMES: Table<AppId> = Table::new("objects/app-names/");
 /// Artifacts, by id.
-pub const ARTIFACTS: Table<Artifact> = Table::new("objects/artifacts/");
+pub const ARTIFACTS: Table<Artifact> =
+    Table::new("objects/artifacts/").indexed(&[indexes::ARTIFACTS_BY_LAYER, indexes::IMAGES]);
 /// The time at which a build or a job last used an image, by artifact id, in Unix milliseconds.
 pub const IMAGE_USES: Table<u64> = Table::new("objects/image-uses/");
 /// The settings of registries, by app id or `cluster`. The row of a deleted app stays until its purge.
 pub const REGISTRIES: Table<crate::controller::images::RegistryRecord> = Table::new("objects/registries/");
-/// Releases, by id.
-pub const RELEASES: Table<Release> = Table::new("objects/releases/");
 /// Release ids, by app id and zero-padded version number.
 pub const APP_RELEASES: Table<ReleaseId> = Table::new("objects/app-releases/");
 /// Formations, by app id and release id.
@@ -50,19 +51,19 @@ pub const QUEUED_DEPLOYMENTS: Table<DeploymentId> = Table::new("objects/queued-d
 /// Scale requests that wait for an app's deployments to finish, by app id.
 pub const QUEUED_SCALES: Table<QueuedScale> = Table::new("objects/queued-scales/");
 /// Routes, by id. Routers follow this table.
-pub const ROUTES: Table<Route> = Table::new("routes/");
+pub const ROUTES: Table<Route> = Table::new("routes/").indexed(&[indexes::ROUTES_BY_APP, indexes::ROUTES_BY_ZONE]);
 /// Route ids, by percent-encoded `DOMAIN/PATH` or `tcp:PORT`.
 pub const ROUTE_NAMES: Table<types::RouteId> = Table::new("objects/route-names/");
 /// The owner of each service name: the first app to claim it, until that app is deleted.
-pub const SERVICES: Table<AppId> = Table::new("objects/services/");
+pub const SERVICES: Table<AppId> = Table::new("objects/services/").indexed(&[indexes::SERVICES_BY_APP]);
 /// Apps that are being deleted, by id. Deletion takes several transactions, and releases the name last.
 pub const DELETING: Table<App> = Table::new("objects/deleting/");
 /// Deleted apps, resources and volumes that can be undeleted, by id. A host with a nearly full disk marks rows as evicted.
-pub const TRASH: Table<types::trash::TrashRecord> = Table::new("objects/trash/");
+pub const TRASH: Table<types::trash::TrashRecord> = Table::new("objects/trash/").indexed(&[indexes::TRASH_BY_OBJECT]);
 /// The rows that are set aside for a deleted app, by its id and a key whose order is the order of the undelete.
 pub const TRASH_PARTS: Table<crate::controller::trash::TrashPart> = Table::new("objects/trash-parts/");
 /// SSH keys, by id.
-pub const SSH_KEYS: Table<SshKey> = Table::new("objects/ssh-keys/");
+pub const SSH_KEYS: Table<SshKey> = Table::new("objects/ssh-keys/").indexed(&[indexes::KEYS_BY_HOLDER]);
 /// The private SSH key of git receivers, sealed for [`receiver::SERVICE`](crate::receiver::SERVICE): one row, [`LATEST`].
 pub const HOST_KEYS: Table<Confidential> = Table::new("objects/host-keys/");
 
@@ -78,7 +79,7 @@ pub const CONNECTION_STATES: Table<crate::controller::connections::ConnectionSta
 pub const BUILDS: Table<Build> = Table::new("objects/builds/");
 
 /// Tokens, by id.
-pub const TOKENS: Table<TokenRecord> = Table::new("objects/tokens/");
+pub const TOKENS: Table<TokenRecord> = Table::new("objects/tokens/").indexed(&[indexes::TOKENS_BY_HOLDER]);
 /// Token ids, by name.
 pub const TOKEN_NAMES: Table<KeyId> = Table::new("objects/token-names/");
 /// When keys and tokens were last used, by id, in Unix milliseconds.
@@ -86,13 +87,13 @@ pub const USED: Table<u64> = Table::new("objects/used/");
 /// The audit log, by zero-padded sequence number.
 pub const AUDIT: Table<AuditEntry> = Table::new("objects/audit/");
 /// Events, by the controller's event number with leading zeros.
-pub const EVENTS: Table<Event> = Table::new("objects/events/");
+pub const EVENTS: Table<Event> = Table::new("objects/events/").indexed(&[indexes::LARGE_EVENTS]);
 /// Scale requests in progress, by app id and release id.
 pub const SCALES: Table<ScaleRequest> = Table::new("objects/scales/");
 /// Resource providers, by id.
-pub const PROVIDERS: Table<Provider> = Table::new("objects/providers/");
+pub const PROVIDERS: SmallTable<Provider> = SmallTable::new("objects/providers/");
 /// Resources, by id.
-pub const RESOURCES: Table<Resource> = Table::new("objects/resources/");
+pub const RESOURCES: Table<Resource> = Table::new("objects/resources/").indexed(&[indexes::RESOURCES_BY_APP]);
 /// Imports of apps, by ID.
 pub const IMPORTS: Table<crate::controller::imports::ImportRecord> = Table::new("objects/imports/");
 /// The latest run of each Compose project, by the project's name.
@@ -109,7 +110,7 @@ pub const DATASTORE_RESTORES: Table<crate::controller::datastores::DatastoreRest
 /// Additional network access of apps, by app id. Hosts follow this table.
 pub const APP_NETWORKS: Table<types::network::AppNetwork> = Table::new("objects/app-networks/");
 /// Log sinks, by id. Hosts watch this table.
-pub const SINKS: Table<Sink> = Table::new("objects/sinks/");
+pub const SINKS: Table<Sink> = Table::new("objects/sinks/").indexed(&[indexes::SINKS_BY_APP]);
 /// Delivery status, by sink and host. A row exists only after a delivery error.
 pub const SINK_STATES: Table<SinkState> = Table::new("objects/sink-states/");
 /// Slugs that no artifact needs any more, by digest, with the time in milliseconds since 1970 when that began.
@@ -118,7 +119,7 @@ pub const GARBAGE: Table<u64> = Table::new("objects/garbage/");
 pub const STACK_LAYERS: Table<()> = Table::new("objects/stack-layers/");
 /// The apps whose quota a layer counts against, by digest and an id of the apps or of one upload. The rows are deleted
 /// with the blob.
-pub const PUSHED: Table<PushedLayer> = Table::new("objects/pushed/");
+pub const PUSHED: Table<PushedLayer> = Table::new("objects/pushed/").indexed(&[indexes::UPLOADS_BY_APP]);
 /// The backup that began last: one row, [`LATEST`].
 pub const BACKUPS: Table<ClusterBackup> = Table::new("objects/backups/");
 /// The restore that began last: one row, [`LATEST`].

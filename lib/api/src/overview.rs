@@ -220,7 +220,7 @@ pub fn draining(run_dir: &Path) -> Result<BTreeSet<HostId>, StoreError> {
 /// If the store cannot be read.
 pub fn trouble(run_dir: &Path) -> Result<BTreeMap<String, ProcessCondition>, StoreError> {
     let store = client(run_dir);
-    let formations = FORMATIONS.list(&store, &[])?.0;
+    let formations = FORMATIONS.select(&store, |row| Some(row.map(types::cell::FormationSpec::without_values)))?;
     let names: BTreeMap<AppId, AppName> =
         formations.iter().map(|row| (row.value.app.clone(), row.value.app_name.clone())).into_map();
     let mut found = BTreeMap::new();
@@ -239,12 +239,13 @@ pub fn trouble(run_dir: &Path) -> Result<BTreeMap<String, ProcessCondition>, Sto
             }
         }
     }
-    for trouble in TROUBLE.list(&store, &[])?.0.into_iter().map(|row| row.value) {
+    for trouble in TROUBLE.select(&store, |row| Some(row.value))?.into_iter() {
         let app = names.get(&trouble.app).map_or(trouble.app.as_str(), AppName::as_str);
         found.extend(trouble.processes.into_iter().map(|(kind, process)| (format!("{app}/{kind}"), process)));
     }
     // A task has no formation, and waits for its volume unattended.
-    for request in crate::cell::ONEOFFS.list(&store, &[])?.0.into_iter().map(|row| row.value) {
+    for request in crate::cell::ONEOFFS.scan(&store) {
+        let request = request?.value;
         if let types::cell::OneOffState::Blocked { reason } = request.state
             && Fault::stamped(&reason) == Some(Fault::VolumeMissing)
         {

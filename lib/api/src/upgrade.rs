@@ -102,6 +102,8 @@ pub struct Upgrade {
     pub started_ms: u64,
     /// The end, in Unix milliseconds.
     pub finished_ms: Option<u64>,
+    /// Whether the earlier builds read releases that share their values, so that a rollback need not rewrite them.
+    pub keeps_format: bool,
 }
 
 /// One host's part of an upgrade.

@@ -11,15 +11,15 @@ use host_types::host::{Claim, EndedJob, Host, HostTimeouts, Ledger};
 use host_types::job::JobStatus;
 use host_types::{AppId, HostId, JobId};
 use serde::{Deserialize, Serialize};
-use store_client::table::Table;
+use store_client::table::{SmallTable, Table};
 use store_client::{StoreClient, StoreError};
 
 /// Hosts, by id.
-pub const HOSTS: Table<Host> = Table::new("cell/hosts/");
+pub const HOSTS: SmallTable<Host> = SmallTable::new("cell/hosts/");
 /// Live hosts, by id, each under its lease.
-pub const PRESENCE: Table<Presence> = Table::new("cell/presence/");
+pub const PRESENCE: SmallTable<Presence> = SmallTable::new("cell/presence/");
 /// Each host's reserved capacity, by host id.
-pub const LEDGERS: Table<Ledger> = Table::new("cell/ledger/");
+pub const LEDGERS: SmallTable<Ledger> = SmallTable::new("cell/ledger/");
 /// Claims, by host id and job id.
 pub const CLAIMS: Table<Claim> = Table::new("cell/claims/");
 /// Job status as reported by hosts, by host id and job id.
@@ -88,4 +88,25 @@ pub fn host_timeout_s(store: &StoreClient, app: &str) -> Result<Option<u32>, Sto
 pub struct Leader {
     /// The leading job.
     pub job: JobId,
+}
+
+/// The volumes of one app, with its build caches.
+///
+/// # Errors
+/// When the store does not answer.
+pub fn volumes_of(
+    store: &store_client::StoreClient,
+    app: &AppId,
+) -> Result<Vec<(host_types::VolumeName, store_client::table::Row<VolumeHome>)>, store_client::StoreError> {
+    let mut found = Vec::new();
+    for prefix in host_types::VolumeName::prefixes_of(app) {
+        for row in VOLUMES.rows(store.scan(&VOLUMES.key(&[&prefix]))) {
+            let row = row?;
+            found.extend(
+                host_types::VolumeName::parse(&row.id).ok().filter(|name| name.is_of(app)).map(|name| (name, row)),
+            );
+        }
+    }
+    found.sort_by(|(one, _), (other, _)| one.cmp(other));
+    Ok(found)
 }

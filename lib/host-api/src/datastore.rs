@@ -137,8 +137,8 @@ pub fn view_of<'a>(records: impl IntoIterator<Item = &'a Record>, revision: u64)
 /// # Errors
 /// See [`StoreError`].
 pub fn view(store: &StoreClient, app: &str) -> Result<Option<View>, StoreError> {
-    let listing = store.list(&prefix(app))?;
-    view_of(&listing.records, listing.revision)
+    let (records, revision) = store.select(&prefix(app), |record| Ok(Some(record)))?;
+    view_of(&records, revision)
 }
 
 /// The views of all datastores.
@@ -146,9 +146,9 @@ pub fn view(store: &StoreClient, app: &str) -> Result<Option<View>, StoreError> 
 /// # Errors
 /// See [`StoreError`].
 pub fn views(store: &StoreClient) -> Result<Vec<View>, StoreError> {
-    let listing = store.list(LIVE)?;
-    let each = listing.records.chunk_by(|one, next| one.key.split('/').nth(2) == next.key.split('/').nth(2));
-    each.filter_map(|records| view_of(records, listing.revision).transpose()).collect()
+    let (records, revision) = store.select(LIVE, |record| Ok(Some(record)))?;
+    let each = records.chunk_by(|one, next| one.key.split('/').nth(2) == next.key.split('/').nth(2));
+    each.filter_map(|records| view_of(records, revision).transpose()).collect()
 }
 
 /// A service record with no leader. Without a record, the oldest instance would lead.

@@ -5,12 +5,12 @@ use host_types::{AppId, JobId, ReleaseId, ServiceName};
 use serde::{Deserialize, Serialize};
 
 use rpc::endpoint::{Endpoint, Lines};
-use store_client::table::Table;
+use store_client::table::{SmallTable, Table};
 
 /// Instances, by service and job id, each under its host's lease.
 pub const INSTANCES: Table<Instance> = Table::new("discovery/instances/");
 /// The progress of each observer, by its job id, under its own lease.
-pub const OBSERVERS: Table<Observer> = Table::new("discovery/observers/");
+pub const OBSERVERS: SmallTable<Observer> = SmallTable::new("discovery/observers/");
 /// The split of new requests between a service's releases, by service name. Without a row, all instances are treated
 /// equally.
 pub const SHARES: Table<Share> = Table::new("discovery/shares/");

@@ -3,7 +3,7 @@
 use host_types::HostId;
 use rpc::endpoint::Endpoint;
 use serde::{Deserialize, Serialize};
-use store_client::table::Table;
+use store_client::table::{SmallTable, Table};
 
 use crate::keyring::Confidential;
 
@@ -18,14 +18,14 @@ pub const AUTHORITY_ID: &str = "own";
 /// never changes, because clients pin its digest.
 pub const OUTSIDE: Table<OutsideRecord> = Table::new("trust/outside/");
 /// Tokens that were not used yet, by their names.
-pub const TOKENS: Table<TokenRecord> = Table::new("trust/tokens/");
+pub const TOKENS: SmallTable<TokenRecord> = SmallTable::new("trust/tokens/");
 /// Hosts that belong to the cluster, by id.
-pub const HOSTS: Table<HostRecord> = Table::new("trust/hosts/");
+pub const HOSTS: SmallTable<HostRecord> = SmallTable::new("trust/hosts/");
 /// The host that owns each subnet, by subnet number.
-pub const SUBNETS: Table<HostId> = Table::new("trust/subnets/");
+pub const SUBNETS: SmallTable<HostId> = SmallTable::new("trust/subnets/");
 
 /// Quarantined subnets of removed hosts, by number, each with the Unix milliseconds until which it is not reassigned.
-pub const RESTING: Table<u64> = Table::new("trust/resting/");
+pub const RESTING: SmallTable<u64> = SmallTable::new("trust/resting/");
 
 /// Become a host of the cluster, with a token.
 pub const JOIN: Endpoint<JoinRequest, JoinReply> = Endpoint::post("/join");

@@ -27,6 +27,15 @@ pub struct FormationSpec {
     pub processes: BTreeMap<ProcessType, DesiredProcess>,
 }
 
+impl FormationSpec {
+    /// The same without the values of its templates. See [`JobSpec::drop_values`].
+    #[must_use]
+    pub fn without_values(mut self) -> FormationSpec {
+        self.processes.values_mut().for_each(|process| process.template.spec.drop_values());
+        self
+    }
+}
+
 /// Bytes of variables, over all process types, above which a stored formation has the shared ones only once. Smaller
 /// formations keep the form that earlier schedulers read.
 const REPEATED_ENV_BYTES_MAX: usize = 680 * 1024;

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::id::{AppId, AppName, HostId, JobId, ProcessType, ReleaseId};
 use crate::job::{DownReason, JobSpec};
 
+/// The newest format of store rows that this version reads. Format 2 lets releases share their unchanged values.
+pub const STORE_FORMAT: u32 = 2;
+
 /// A host of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Host {
@@ -40,6 +43,9 @@ pub struct Host {
     /// The Slipway version.
     #[serde(default)]
     pub version: String,
+    /// The newest format of store rows that the daemon reads, [`STORE_FORMAT`]; 0 for a daemon that reads only the first.
+    #[serde(default)]
+    pub store_format: u32,
     /// Start time of the daemon, in Unix milliseconds.
     #[serde(default)]
     pub started_ms: u64,

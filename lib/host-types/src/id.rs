@@ -202,6 +202,13 @@ impl VolumeName {
         let app = app.as_str().to_ascii_lowercase();
         name.strip_prefix(app.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
     }
+
+    /// The texts with which the names of an app's volumes begin.
+    #[must_use]
+    pub fn prefixes_of(app: &AppId) -> [String; 2] {
+        let app = app.as_str().to_ascii_lowercase();
+        [format!("{BUILD_CACHE}{app}"), app]
+    }
 }
 
 fn host(text: &str) -> bool {

@@ -337,6 +337,12 @@ pub struct PublishedPort {
 pub const DYNO: &str = "DYNO";
 
 impl JobSpec {
+    /// Drop the sealed variables and the files, which are most of a spec's size. This is for copies that start no job.
+    pub fn drop_values(&mut self) {
+        self.env.retain(|_, value| !crate::secret::is_sealed(value));
+        self.files = Vec::new();
+    }
+
     /// The job's health check, if it has one.
     #[must_use]
     pub fn health_check(&self) -> Option<&HealthCheck> {

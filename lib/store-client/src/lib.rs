@@ -3,6 +3,9 @@
 //! Calls retry an unreachable store until a deadline, since the daemon that runs it may be restarting. A call that may have taken
 //! effect is repeated only if that is harmless. While the store has no leader, the deadline counts from the start of the outage, so
 //! that later calls fail promptly.
+//!
+//! No call reads an unbounded range into memory. A [`Scan`] holds one page; a [`table::Table`] lists only the rows of one owner, or
+//! those that an [`index::Index`] names; only a [`table::SmallTable`] can be listed whole.
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
@@ -16,10 +19,11 @@ use rpc::endpoint::{Endpoint, Lines};
 use rpc::remote::Remote;
 use stdx::Instant;
 
-pub mod cache;
 pub mod election;
+pub mod index;
 pub mod lease;
 pub mod maintenance;
+pub mod scan;
 pub mod table;
 pub mod txn;
 pub mod watch;
@@ -28,6 +32,7 @@ pub mod wire;
 pub use election::{Election, Term};
 pub use lease::{LeaseId, LeaseKeeper};
 pub use rpc::client::Repeat;
+pub use scan::Scan;
 pub use txn::{Txn, TxnOutcome};
 pub use watch::{Change, Watch, WatchEvent};
 
@@ -42,12 +47,6 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Timeout for a check of the quorum: longer than a member waits for a leader.
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Records per page of a listing: a response is read into memory, and some records are large.
-const LIST_PAGE: i64 = 1_000;
-
-/// Attempts at a listing whose revision is compacted between pages.
-const LIST_TRIES_MAX: u32 = 4;
 
 /// The gRPC code for a compacted revision.
 const OUT_OF_RANGE: u32 = 11;
@@ -105,15 +104,6 @@ pub struct Record {
     pub revision: u64,
 }
 
-/// Keys and the revision at which they were read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listing {
-    /// The records, in the order of their keys.
-    pub records: Vec<Record>,
-    /// The store's revision at the time of the read.
-    pub revision: u64,
-}
-
 /// A failed call to the store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
@@ -161,6 +151,10 @@ impl StoreError {
     #[must_use]
     pub fn is_no_quorum(&self) -> bool {
         matches!(self, StoreError::Refused { code: 4 | 14, message } if message.contains(NO_LEADER))
+    }
+
+    fn is_reply_too_large(&self) -> bool {
+        matches!(self, StoreError::Refused { message, .. } if message.starts_with("the body is over"))
     }
 
     /// Whether the call may succeed once more members are reachable.
@@ -260,7 +254,7 @@ impl StoreClient {
         }
     }
 
-    /// The same client, whose `get` and `list` read the member's own copy. They need no quorum, and may be out of date.
+    /// The same client, whose reads use the member's own copy. They need no quorum, and may be out of date.
     #[must_use]
     pub fn stale(mut self) -> StoreClient {
         self.is_stale = true;
@@ -292,7 +286,7 @@ impl StoreClient {
         self
     }
 
-    /// The same client, whose `get` and `list` see the store as it was at `revision`. They fail once that revision is compacted.
+    /// The same client, whose reads see the store as it was at `revision`. They fail once that revision is compacted.
     #[must_use]
     pub fn at(mut self, revision: u64) -> StoreClient {
         self.revision = i64::try_from(revision).unwrap_or(i64::MAX);
@@ -304,76 +298,38 @@ impl StoreClient {
     /// # Errors
     /// See [`StoreError`].
     pub fn get(&self, key: &str) -> Result<Option<Record>, StoreError> {
-        let request = RangeRequest {
-            key: key.into(),
-            revision: Int(self.revision),
-            serializable: self.is_stale,
-            ..RangeRequest::default()
-        };
+        let request = RangeRequest { key: key.into(), ..self.read() };
         let reply = self.call(&endpoints::RANGE, &request, Repeat::Harmless)?;
         Ok(reply.kvs.into_iter().next().map(Record::from))
     }
 
-    /// Every record whose key begins with `prefix`, all as of one revision.
+    /// The store's current revision. `key` is any that the client may read.
     ///
     /// # Errors
     /// See [`StoreError`].
-    pub fn list(&self, prefix: &str) -> Result<Listing, StoreError> {
-        self.list_between(prefix, &prefix_end(prefix))
+    pub fn revision(&self, key: &str) -> Result<u64, StoreError> {
+        Ok(unsigned(self.count_only(key.into(), wire::Bytes::default())?.header.revision))
     }
 
-    /// Every record from the key `start` up to the key `end`, which is excluded, all as of one revision.
+    /// The number of keys that begin with `prefix`. None of them is transferred.
     ///
     /// # Errors
     /// See [`StoreError`].
-    pub fn list_between(&self, start: &str, end: &[u8]) -> Result<Listing, StoreError> {
-        for _ in 1..LIST_TRIES_MAX {
-            match self.list_once(start, end) {
-                // History was compacted between two pages.
-                Err(StoreError::Refused { code: OUT_OF_RANGE, .. }) => {}
-                listed => return listed,
-            }
-        }
-        self.list_once(start, end)
+    pub fn count(&self, prefix: &str) -> Result<usize, StoreError> {
+        Ok(usize::try_from(self.count_only(prefix.into(), prefix_end(prefix).into())?.count.0).unwrap_or(0))
     }
 
-    /// Up to a page of the records below `prefix` that changed after `revision`, and the number of all records there. `None` if
-    /// more have changed.
-    fn changed_after(&self, prefix: &str, revision: u64) -> Result<Option<(Listing, u64)>, StoreError> {
-        let request = RangeRequest {
-            key: prefix.into(),
-            range_end: prefix_end(prefix).into(),
-            limit: Int(LIST_PAGE),
-            min_mod_revision: Int(revision.saturating_add(1).cast_signed()),
-            ..RangeRequest::default()
-        };
-        let reply = self.call(&endpoints::RANGE, &request, Repeat::Harmless)?;
-        let records = reply.kvs.into_iter().map(Record::from).collect();
-        let listing = Listing { records, revision: unsigned(reply.header.revision) };
-        Ok((!reply.more).then_some((listing, unsigned(reply.count))))
+    fn count_only(&self, key: wire::Bytes, range_end: wire::Bytes) -> Result<RangeReply, StoreError> {
+        self.call(
+            &endpoints::RANGE,
+            &RangeRequest { key, range_end, count_only: true, ..self.read() },
+            Repeat::Harmless,
+        )
     }
 
-    fn list_once(&self, start: &str, end: &[u8]) -> Result<Listing, StoreError> {
-        let mut request = RangeRequest {
-            key: start.into(),
-            range_end: end.to_vec().into(),
-            limit: Int(LIST_PAGE),
-            revision: Int(self.revision),
-            serializable: self.is_stale,
-            ..RangeRequest::default()
-        };
-        let mut records: Vec<Record> = Vec::new();
-        loop {
-            let reply = self.call(&endpoints::RANGE, &request, Repeat::Harmless)?;
-            if request.revision.0 == 0 {
-                request.revision = reply.header.revision;
-            }
-            records.extend(reply.kvs.into_iter().map(Record::from));
-            match records.last().filter(|_| reply.more) {
-                Some(last) => request.key = format!("{}\0", last.key).as_str().into(),
-                None => return Ok(Listing { records, revision: unsigned(request.revision) }),
-            }
-        }
+    /// A read at this client's revision and freshness.
+    fn read(&self) -> RangeRequest {
+        RangeRequest { revision: Int(self.revision), serializable: self.is_stale, ..RangeRequest::default() }
     }
 
     /// Write a record and return the revision. Only for records with one writer: after a broken connection the write is repeated,

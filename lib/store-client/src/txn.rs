@@ -1,10 +1,15 @@
 //! Transactions: compare, then write.
 
+use std::collections::BTreeMap;
+
 use super::wire::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, Int, PutRequest, RangeRequest, RequestOp, TxnReply,
     TxnRequest,
 };
 use super::{LeaseId, Record, prefix_end, unsigned};
+
+/// The writes of one nested transaction. etcd allows it only the operations that its parent leaves of 128.
+const NESTED_MAX: usize = 32;
 
 /// A transaction builder. A transaction without comparisons always runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,6 +17,8 @@ pub struct Txn {
     compares: Vec<Compare>,
     then: Vec<RequestOp>,
     otherwise: Vec<RequestOp>,
+    /// Entries of indexes, with their values or to be deleted. The last write of a key counts.
+    entries: BTreeMap<String, Option<Vec<u8>>>,
 }
 
 /// The result of a transaction.
@@ -123,17 +130,15 @@ impl Txn {
     /// Add the writes of `write` for each item. Many go into nested transactions, which count as one write each.
     #[must_use]
     pub fn for_each<T>(mut self, items: impl IntoIterator<Item = T>, write: impl Fn(Txn, T) -> Txn) -> Txn {
-        /// etcd allows a nested transaction only the operations that its parent leaves of 128.
-        const NESTED_MAX: usize = 32;
-        let writes = items.into_iter().fold(Txn::new(), write).then;
-        if writes.len() <= NESTED_MAX {
-            self.then.extend(writes);
-            return self;
-        }
-        for group in writes.chunks(NESTED_MAX) {
-            let nested = Txn { then: group.to_vec(), ..Txn::new() }.into_request();
-            self.then.push(RequestOp { request_txn: Some(nested), ..RequestOp::default() });
-        }
+        let Txn { then: writes, entries, .. } = items.into_iter().fold(Txn::new(), write);
+        self.entries.extend(entries);
+        self.then.extend(if writes.len() <= NESTED_MAX { writes } else { nested(writes) });
+        self
+    }
+
+    /// Write or delete an entry of an index. Entries do not count as writes.
+    pub(crate) fn entry(mut self, key: String, value: Option<Vec<u8>>) -> Txn {
+        self.entries.insert(key, value);
         self
     }
 
@@ -159,9 +164,28 @@ impl Txn {
         self.then.is_empty()
     }
 
-    pub(super) fn into_request(self) -> TxnRequest {
-        TxnRequest { compare: self.compares, success: self.then, failure: self.otherwise }
+    pub(super) fn into_request(mut self) -> TxnRequest {
+        let has_entries = !self.entries.is_empty();
+        for (key, value) in std::mem::take(&mut self.entries) {
+            self = match value {
+                Some(value) => self.put(&key, value),
+                None => self.delete(&key),
+            };
+        }
+        let success = if has_entries && self.then.len() > 2 * NESTED_MAX { nested(self.then) } else { self.then };
+        TxnRequest { compare: self.compares, success, failure: self.otherwise }
     }
+}
+
+/// The same writes in nested transactions.
+fn nested(writes: Vec<RequestOp>) -> Vec<RequestOp> {
+    let mut writes = writes.into_iter().peekable();
+    let mut groups = Vec::new();
+    while writes.peek().is_some() {
+        let group = TxnRequest { success: writes.by_ref().take(NESTED_MAX).collect(), ..TxnRequest::default() };
+        groups.push(RequestOp { request_txn: Some(group), ..RequestOp::default() });
+    }
+    groups
 }
 
 impl From<TxnReply> for TxnOutcome {

@@ -1,5 +1,6 @@
 //! Watches: the current state first, then every change, across restarts of the store.
 
+use std::fmt;
 use std::time::Duration;
 
 use os::signal::Shutdown;
@@ -8,20 +9,20 @@ use rpc::client::{LineReader, Polled};
 use super::wire::{EventType, Int, StreamReply, WatchCreate, WatchReply, WatchRequest};
 use super::{Record, StoreClient, StoreError, endpoints, prefix_end, unsigned};
 
-/// An event of a watch.
+/// An event of a watch. `R` is a record, or what the watcher keeps of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WatchEvent {
+pub enum WatchEvent<R = Record> {
     /// The full state at `revision`, which replaces all earlier state. Sent first, and again after changes were missed.
     Reset {
         /// The records.
-        records: Vec<Record>,
+        records: Vec<R>,
         /// The revision.
         revision: u64,
     },
     /// Changes in order, in whole revisions.
     Changes {
         /// The changes.
-        changes: Vec<Change>,
+        changes: Vec<Change<R>>,
         /// The revision of the last one.
         revision: u64,
     },
@@ -29,9 +30,9 @@ pub enum WatchEvent {
 
 /// A change to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum Change<R = Record> {
     /// It was written.
-    Put(Record),
+    Put(R),
     /// It was deleted at `revision`.
     Deleted {
         /// The key.
@@ -42,14 +43,22 @@ pub enum Change {
 }
 
 /// The events under a prefix. The stream ends only at shutdown.
-#[derive(Debug)]
-pub struct Watch {
+pub struct Watch<R = Record> {
     store: StoreClient,
     prefix: String,
     shutdown: Shutdown,
     stream: Option<LineReader<StreamReply<WatchReply>>>,
     /// The last revision delivered; `None` before the first reset.
     seen: Option<u64>,
+    /// The prefix of the records that a reset leaves out.
+    omitted: Option<&'static str>,
+    keep: Box<dyn FnMut(Record) -> Option<R> + Send>,
+}
+
+impl<R> fmt::Debug for Watch<R> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Watch").field("prefix", &self.prefix).field("seen", &self.seen).finish_non_exhaustive()
+    }
 }
 
 /// The wait for the rest of a partial line before the shutdown is checked again.
@@ -60,14 +69,22 @@ impl StoreClient {
     #[must_use]
     pub fn watch(&self, prefix: &str, shutdown: &Shutdown) -> Watch {
         let store = self.clone().retry_timeout(Duration::from_secs(1));
-        Watch { store, prefix: prefix.to_owned(), shutdown: shutdown.clone(), stream: None, seen: None }
+        Watch {
+            store,
+            prefix: prefix.to_owned(),
+            shutdown: shutdown.clone(),
+            stream: None,
+            seen: None,
+            omitted: None,
+            keep: Box::new(Some),
+        }
     }
 }
 
-impl Iterator for Watch {
-    type Item = WatchEvent;
+impl<R: 'static> Iterator for Watch<R> {
+    type Item = WatchEvent<R>;
 
-    fn next(&mut self) -> Option<WatchEvent> {
+    fn next(&mut self) -> Option<WatchEvent<R>> {
         while !self.shutdown.asked() {
             match self.step() {
                 Ok(Some(event)) => return Some(event),
@@ -83,18 +100,46 @@ impl Iterator for Watch {
     }
 }
 
-impl Watch {
+impl<R: 'static> Watch<R> {
     /// Deliver only the changes after `revision`, or a reset if those have been compacted.
     #[must_use]
-    pub fn after(self, revision: u64) -> Watch {
+    pub fn after(self, revision: u64) -> Watch<R> {
         Watch { seen: Some(revision), ..self }
     }
 
-    fn step(&mut self) -> Result<Option<WatchEvent>, StoreError> {
+    /// Leave the records under `prefix` out of resets, for a watcher that reads those that it needs itself.
+    #[must_use]
+    pub fn without_state_of(self, prefix: &'static str) -> Watch<R> {
+        Watch { omitted: Some(prefix), ..self }
+    }
+
+    /// Deliver only what `keep` returns for each record. It is applied page by page, so a reset never holds the records
+    /// themselves. A write for which it returns nothing is delivered as a deletion.
+    #[must_use]
+    pub fn keeping<S>(self, mut keep: impl FnMut(R) -> Option<S> + Send + 'static) -> Watch<S> {
+        let Watch { store, prefix, shutdown, stream, seen, omitted, keep: mut first } = self;
+        Watch {
+            store,
+            prefix,
+            shutdown,
+            stream,
+            seen,
+            omitted,
+            keep: Box::new(move |record| first(record).and_then(&mut keep)),
+        }
+    }
+
+    fn step(&mut self) -> Result<Option<WatchEvent<R>>, StoreError> {
         let Some(seen) = self.seen else {
-            let listing = self.store.list(&self.prefix)?;
-            self.seen = Some(listing.revision);
-            return Ok(Some(WatchEvent::Reset { records: listing.records, revision: listing.revision }));
+            let (records, revision) = match self.omitted {
+                Some(omitted) if omitted == self.prefix => (Vec::new(), self.store.revision(omitted)?),
+                omitted => self.store.select(&self.prefix, |record| {
+                    let is_omitted = omitted.is_some_and(|prefix| record.key.starts_with(prefix));
+                    Ok(if is_omitted { None } else { (self.keep)(record) })
+                })?,
+            };
+            self.seen = Some(revision);
+            return Ok(Some(WatchEvent::Reset { records, revision }));
         };
         let stream = match &mut self.stream {
             Some(stream) => stream,
@@ -130,25 +175,22 @@ impl Watch {
         Ok(self.take(reply.result.unwrap_or_default()))
     }
 
-    fn take(&mut self, reply: WatchReply) -> Option<WatchEvent> {
+    fn take(&mut self, reply: WatchReply) -> Option<WatchEvent<R>> {
         if reply.canceled {
             // History was compacted, or the watch was too slow: begin again with the whole state.
             self.stream = None;
             self.seen = None;
             return None;
         }
-        let changes: Vec<Change> = reply
-            .events
-            .into_iter()
-            .map(|event| match event.r#type {
-                EventType::Put => Change::Put(Record::from(event.kv)),
-                EventType::Delete => Change::Deleted {
-                    key: String::from_utf8_lossy(&event.kv.key.0).into_owned(),
-                    revision: unsigned(event.kv.mod_revision),
-                },
-            })
-            .collect();
-        let revision = changes.iter().map(Change::revision).max()?;
+        let revision = reply.events.iter().map(|event| unsigned(event.kv.mod_revision)).max()?;
+        let changes = Vec::from_iter(reply.events.into_iter().map(|event| {
+            let record = Record::from(event.kv);
+            let deleted = Change::Deleted { key: record.key.clone(), revision: record.revision };
+            match event.r#type {
+                EventType::Put => (self.keep)(record).map_or(deleted, Change::Put),
+                EventType::Delete => deleted,
+            }
+        }));
         self.seen = Some(revision);
         Some(WatchEvent::Changes { changes, revision })
     }

@@ -285,6 +285,8 @@ messages! {
         min_create_revision: Int, "minCreateRevision";
         /// Only keys created at or before it.
         max_create_revision: Int, "maxCreateRevision";
+        /// Ours, which etcd ignores: end the reply with the key at which its keys and values reach this size; 0 is no limit.
+        max_bytes: Int, "maxBytes";
     }
     /// The response to a range.
     RangeReply {

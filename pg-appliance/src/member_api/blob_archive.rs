@@ -30,7 +30,7 @@ pub(super) fn broken(error: io::Error) -> ApiError {
 impl BlobArchive<'_> {
     pub(super) fn list(&self, prefix: &str) -> Result<Vec<String>, ApiError> {
         let key = ARCHIVE.key(&[self.app, prefix]);
-        let records = self.store.list(&key)?.records;
+        let records = self.store.scan(&key).keys_only().collect::<Result<Vec<_>, _>>()?;
         Ok(records.iter().map(|record| record.key[key.len() - prefix.len()..].to_owned()).collect())
     }
 

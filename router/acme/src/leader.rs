@@ -81,12 +81,12 @@ impl Leader<'_> {
         let settings = SETTINGS.get(store, &[OWN])?.ok_or(Error::Interrupted)?;
         let account = ACCOUNTS.get(store, &[&percent_encode(&settings.value.directory)])?;
         let account = account.map(|row| row.value).unwrap_or_default();
-        let routes: Vec<Route> = by_id(ROUTES.list(store, &[])?.0)
+        let routes: Vec<Route> = by_id(ROUTES.select(store, Some)?)
             .into_values()
             .filter(|route| route.owns_domain() && !route.skips_acme)
             .collect();
-        let certificates = by_id(CERTIFICATES.list(store, &[])?.0);
-        let stored = by_id(RENEWALS.list(store, &[])?.0);
+        let certificates = by_id(CERTIFICATES.select(store, Some)?);
+        let stored = by_id(RENEWALS.select(store, Some)?);
         let seen = Snapshot {
             renewals: renewal_info::current(&certificates, &settings.value.directory, &stored),
             settings: settings.value,
@@ -94,7 +94,7 @@ impl Leader<'_> {
             retry_after_ms: account.retry_after_ms,
             domains: routes.iter().map(|route| (route.domain.clone(), route.parent_ref.clone())).into_map(),
             certificates,
-            orders: by_id(ORDERS.list(store, &[])?.0),
+            orders: by_id(ORDERS.select(store, Some)?),
         };
         let plan = plan(&seen, os::clock::wall().unix_millis());
         for domain in plan.forget {

@@ -73,6 +73,7 @@ impl Cell {
             port: None,
             subnet: String::new(),
             version: String::new(),
+            store_format: host_types::host::STORE_FORMAT,
             started_ms: 0,
             restarting: false,
         };
@@ -110,7 +111,7 @@ impl Cell {
     }
 
     pub(crate) fn claims(&self) -> Vec<Claim> {
-        CLAIMS.list(&self.client, &[]).unwrap().0.into_iter().map(|row| row.value).collect()
+        CLAIMS.select(&self.client, |row| Some(row.value)).unwrap().into_iter().collect()
     }
 
     fn wait_claims(&self, count: usize) -> Vec<Claim> {

@@ -172,8 +172,8 @@ fn report(config: &Config) -> Result<()> {
     for host in hosts.iter().filter(|host| !present.contains(*host)) {
         term::note(&format!("next, on {host}: slipway host recover"));
     }
-    let apps = api::objects::APPS.list(&store, &[])?.0;
-    for row in VOLUMES.list(&store, &[])?.0.iter().filter(|row| !hosts.contains(&row.value.host)) {
+    let apps = api::objects::APPS.select(&store, Some)?;
+    for row in VOLUMES.select(&store, Some)?.iter().filter(|row| !hosts.contains(&row.value.host)) {
         let name = VolumeName::parse(&row.id)?;
         for app in apps.iter().map(|row| &row.value).filter(|app| name.is_of(&app.id)) {
             let text = types::cell::lost_volume_message(name.within(&app.id), "has lost its host");
@@ -195,7 +195,7 @@ fn present(store: &StoreClient) -> Result<BTreeSet<HostId>> {
 /// The names of the datastores that are not in their desired state, except those that wait for a host to follow.
 fn unready_datastores(store: &StoreClient) -> Result<Vec<String>> {
     let present = present(store)?;
-    let formations = FORMATIONS.list(store, &[])?.0.into_iter().map(|row| row.value);
+    let formations = FORMATIONS.select(store, |row| Some(row.value))?.into_iter();
     let running = formations.filter(|formation| formation.processes.values().any(|process| process.count > 0));
     let running: BTreeSet<_> = running.map(|formation| formation.app).into_set();
     let mut views = api::datastore::views(store)?;

@@ -44,6 +44,16 @@ impl Cluster {
         Cluster { config, store }
     }
 
+    /// Rewrites the releases for a version that reads only whole ones, and keeps them so for some time.
+    pub(super) fn unshare(&self, time: Duration) -> Result<()> {
+        let until_ms = os::clock::wall().unix_millis() + time.as_secs() * 1_000;
+        if api::releases::RELEASE_BASES.count(&self.store, &[])? > 0 {
+            cli::support::term::step("Rewriting the releases for the earlier version");
+        }
+        api::releases::unshare(&self.store, until_ms)?;
+        Ok(())
+    }
+
     pub(super) fn download_dir(&self) -> PathBuf {
         self.config.data_dir.join("upgrade/download")
     }

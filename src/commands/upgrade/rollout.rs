@@ -31,7 +31,12 @@ pub(super) fn run(cluster: &Cluster, lock: &Lock, mut upgrade: Upgrade, first: &
     let mut has_acted = false;
     let mut seen = first.clone();
     loop {
-        let planned = cluster.observe().map(|now| {
+        // A build with the same version number may be an earlier one. Its first daemon shows that.
+        let prepared = || match api::releases::must_unshare(&cluster.store)? {
+            true => cluster.unshare(Duration::ZERO),
+            false => Ok(()),
+        };
+        let planned = prepared().and_then(|()| cluster.observe()).map(|now| {
             seen = now;
             attempt.observe(&upgrade, &seen);
             plan::next(&upgrade, &attempt, &seen)

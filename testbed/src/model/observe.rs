@@ -199,18 +199,18 @@ pub(super) fn pending(host: &Cluster) -> Result<Vec<String>> {
         objects::QUEUED_DEPLOYMENTS.prefix(),
         objects::DATASTORE_RESTORES.prefix(),
     ] {
-        found.extend(store.list(prefix)?.records.into_iter().map(|record| record.key));
+        found.extend(store.select(prefix, |record| Ok(Some(record)))?.0.into_iter().map(|record| record.key));
     }
     let mut add = |kind: &str, is_open: bool| found.extend(is_open.then(|| kind.to_owned()));
-    add("a build", objects::BUILDS.list(store, &[])?.0.iter().any(|row| row.value.status == BuildStatus::Running));
+    add("a build", objects::BUILDS.select(store, Some)?.iter().any(|row| row.value.status == BuildStatus::Running));
     add(
         "a resource",
-        objects::RESOURCE_OPERATIONS.list(store, &[])?.0.iter().any(|row| !row.value.operation.phase.is_final()),
+        objects::RESOURCE_OPERATIONS.select(store, Some)?.iter().any(|row| !row.value.operation.phase.is_final()),
     );
-    add("Compose", objects::COMPOSE_RUNS.list(store, &[])?.0.iter().any(|row| row.value.ended_ms.is_none()));
-    add("an input", !objects::INPUTS.list(store, &[])?.0.is_empty());
-    add("a move", objects::VOLUME_MOVES.list(store, &[])?.0.iter().any(|row| !row.value.phase.is_final()));
-    add("the trash", objects::TRASH.list(store, &[])?.0.iter().any(|row| row.value.state != TrashState::Kept));
+    add("Compose", objects::COMPOSE_RUNS.select(store, Some)?.iter().any(|row| row.value.ended_ms.is_none()));
+    add("an input", !objects::INPUTS.select(store, Some)?.is_empty());
+    add("a move", objects::VOLUME_MOVES.select(store, Some)?.iter().any(|row| !row.value.phase.is_final()));
+    add("the trash", objects::TRASH.select(store, Some)?.iter().any(|row| row.value.state != TrashState::Kept));
     let mut backups = api::backup_tables::OPERATIONS.list(store, &[])?.0.into_iter().map(|row| row.value.operation);
     let is_restore =
         |work: &BackupWork| matches!(work, BackupWork::RestoreApp { .. } | BackupWork::RestoreVolume { .. });

@@ -102,7 +102,7 @@ impl World {
     pub fn stop(mut self) {
         let store = observe::store(self.host());
         let is_removed =
-            || api::cell::VOLUMES.list(&store, &[]).ok()?.0.iter().all(|row| !row.value.unwanted).then_some(());
+            || api::cell::VOLUMES.select(&store, Some).ok()?.iter().all(|row| !row.value.unwanted).then_some(());
         testkit::wait_until("the removal of deleted volumes", LIMIT * 2, is_removed);
         self.hosts.purge();
     }
@@ -335,19 +335,17 @@ impl World {
                 controller.call(&endpoints::TOKEN_DELETE, &[&token.name], &())?;
             }
             let (system, others): (Vec<_>, Vec<_>) =
-                api::objects::APPS.list(&store, &[])?.0.into_iter().partition(|row| row.value.is_system());
+                api::objects::APPS.select(&store, Some)?.into_iter().partition(|row| row.value.is_system());
             let is_of_platform = |id: &str| system.iter().any(|row| id.starts_with(&row.id));
             let claims = api::cell::CLAIMS
-                .list(&store, &[])?
-                .0
+                .select(&store, Some)?
                 .into_iter()
                 .filter(|row| !is_of_platform(row.value.spec.app.as_str()));
             let volumes = api::cell::VOLUMES
-                .list(&store, &[])?
-                .0
+                .select(&store, Some)?
                 .into_iter()
                 .filter(|row| !is_of_platform(&row.id) && !row.value.unwanted);
-            let trash = api::objects::TRASH.list(&store, &[])?.0.into_iter().map(|row| row.id);
+            let trash = api::objects::TRASH.select(&store, |row| Some(row.id))?.into_iter();
             let left =
                 others.into_iter().map(|row| row.id).chain(claims.map(|row| row.id)).chain(volumes.map(|row| row.id));
             let left = Vec::from_iter(left.chain(trash));

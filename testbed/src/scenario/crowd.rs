@@ -25,7 +25,7 @@ use types::{Digest, HostId, ProcessType};
 use crate::Cluster;
 
 /// The tag of hosts that only pretend: the real one must not get these jobs.
-const TAG: (&str, &str) = ("kind", "pretended");
+pub(super) const TAG: (&str, &str) = ("kind", "pretended");
 
 /// Jobs that a pretended host takes.
 const JOBS_PER_HOST: usize = 250;
@@ -276,7 +276,7 @@ fn hear(heard: &Receiver<(usize, Instant)>, number: usize, streams: usize, limit
 }
 
 /// Hosts that say of each job that it is up.
-fn pretend(store: &StoreClient, count: usize, shutdown: &Shutdown) {
+pub(super) fn pretend(store: &StoreClient, count: usize, shutdown: &Shutdown) {
     for number in 0..count {
         let host = HostId::parse(&format!("crowd{number}")).unwrap();
         let record = Host {
@@ -290,6 +290,7 @@ fn pretend(store: &StoreClient, count: usize, shutdown: &Shutdown) {
             port: None,
             subnet: String::new(),
             version: String::new(),
+            store_format: types::host::STORE_FORMAT,
             started_ms: 0,
             restarting: false,
         };

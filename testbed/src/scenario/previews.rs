@@ -87,7 +87,7 @@ fn store(cluster: &Cluster) -> StoreClient {
 
 /// The number of jobs of previews and of their datastores, which are all apps but the older ones.
 fn jobs_of_newer_apps(cluster: &Cluster, older: &Inventory) -> usize {
-    let claims = api::cell::CLAIMS.list(&store(cluster), &[]).unwrap().0;
+    let claims = api::cell::CLAIMS.select(&store(cluster), Some).unwrap();
     claims.iter().filter(|claim| !older.apps.contains(&claim.value.spec.app.to_string())).count()
 }
 
@@ -103,7 +103,7 @@ impl Inventory {
     /// If the host does not answer.
     #[must_use]
     pub fn of(cluster: &Cluster) -> Inventory {
-        let apps = api::objects::APPS.list(&store(cluster), &[]).unwrap().0;
+        let apps = api::objects::APPS.select(&store(cluster), Some).unwrap();
         let host = rpc::Client::socket(&api::paths::host_socket(&cluster.path("run")));
         let volumes = host.call(&api::host::VOLUMES, &[], &()).unwrap();
         Inventory {
@@ -149,7 +149,7 @@ impl Inventory {
             "acme/",
             "health/conditions/",
         ];
-        let rows = rows.into_iter().flat_map(|prefix| store(cluster).list(prefix).unwrap().records);
+        let rows = rows.into_iter().flat_map(|prefix| store(cluster).scan(prefix).map(Result::unwrap));
         let rows = rows.filter(|row| !HISTORY.iter().any(|prefix| row.key.starts_with(prefix)));
         let rows = Vec::from_iter(rows.map(|row| format!("{} {}", row.key, String::from_utf8_lossy(&row.value))));
         // An artifact without a release is collected after an hour, and a cleared condition is remembered for a while.

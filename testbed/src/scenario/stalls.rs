@@ -102,7 +102,7 @@ fn store_of(host: &Cluster) -> StoreClient {
 }
 
 fn claims(store: &StoreClient) -> Vec<Claim> {
-    CLAIMS.list(store, &[]).unwrap().0.into_iter().map(|row| row.value).collect()
+    CLAIMS.select(store, |row| Some(row.value)).unwrap().into_iter().collect()
 }
 
 /// The jobs of all formations that have no stop order.

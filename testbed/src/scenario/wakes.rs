@@ -35,7 +35,7 @@ pub fn run(count: u32, hosts: usize) {
     for _ in 0..count {
         let _ = app.slipway_here(&["scale", "web=0", "--wake"]).ok();
         wait_until("the app sleeps", LIMIT, || {
-            let claims = CLAIMS.list(&store, &[]).unwrap().0;
+            let claims = CLAIMS.select(&store, Some).unwrap();
             claims.iter().all(|claim| claim.value.spec.app_name.as_str() != "site").then_some(())
         });
         os::clock::pause(REST);

@@ -338,8 +338,8 @@ fn cluster_rehearsal_contacts_nothing_until_it_is_resumed() {
     copy.wait_answer("shop", PATIENCE);
     let store = store_client::StoreClient::new(&api::paths::store_socket(&copy.path("run")));
     let activity = || {
-        let outboxes = store.list(api::alerts::STATES.prefix()).unwrap().records;
-        let sinks = store.list(api::objects::SINK_STATES.prefix()).unwrap().records;
+        let outboxes = store.select(api::alerts::STATES.prefix(), |record| Ok(Some(record))).unwrap().0;
+        let sinks = store.select(api::objects::SINK_STATES.prefix(), |record| Ok(Some(record))).unwrap().0;
         let has_failed = |rows: Vec<store_client::Record>| {
             rows.iter().any(|row| String::from_utf8_lossy(&row.value).contains("refused"))
         };

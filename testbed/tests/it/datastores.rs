@@ -217,7 +217,7 @@ fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
     shop.remove(host);
     testkit::wait_until("its volume's end", PATIENCE, || (!std::fs::exists(&volume).unwrap()).then_some(()));
     let store = store_client::StoreClient::new(&api::paths::store_socket(&host.path("run")));
-    assert_eq!(store.list("datastores/").unwrap().records, []);
+    assert_eq!(store.select("datastores/", |record| Ok(Some(record))).unwrap().0, []);
 }
 
 #[test]

@@ -106,11 +106,14 @@ fn cluster_has_no_secret_in_plain_on_any_disk() {
 
     // What an older version has left in plain is sealed, too.
     let store = store_client::StoreClient::new(&cluster.path("run/store.sock"));
-    let releases = || RELEASES.list(&store, &[]).unwrap().0;
+    let releases = || {
+        let ids = api::releases::RELEASE_ROWS.select(&store, |row| Some(row.id)).unwrap();
+        Vec::from_iter(ids.iter().filter_map(|id| RELEASES.get(&store, &[id]).unwrap()))
+    };
     let with_password = releases().into_iter().filter(|row| row.value.env.contains_key("PASSWORD"));
     let mut old = with_password.min_by_key(|row| row.value.version).unwrap();
     old.value.env.insert("PASSWORD".to_owned(), "an-older-password".to_owned());
-    RELEASES.put(&store, &[&old.id], &old.value, None).unwrap();
+    RELEASES.put(&store, &[&old.id], &old.value).unwrap();
 
     let [chain, key] = cluster.certificate(&["vault.example.org"]);
     let _ = app.slipway_here(&["route", "add", "vault.example.org", "-c", &chain, "-k", &key]).ok();

@@ -153,11 +153,21 @@ pub(super) struct Keys {
     compacted: u64,
     live: u64,
     bytes: u64,
+    /// The part of `bytes` in values that have been replaced or deleted.
+    old_bytes: u64,
 }
 
 impl Default for Keys {
     fn default() -> Keys {
-        Keys { index: BTreeMap::new(), history: VecDeque::new(), revision: 1, compacted: 0, live: 0, bytes: 0 }
+        Keys {
+            index: BTreeMap::new(),
+            history: VecDeque::new(),
+            revision: 1,
+            compacted: 0,
+            live: 0,
+            bytes: 0,
+            old_bytes: 0,
+        }
     }
 }
 
@@ -176,6 +186,10 @@ impl Keys {
 
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub(super) fn old_bytes(&self) -> u64 {
+        self.old_bytes
     }
 
     pub(super) fn history_len(&self) -> u64 {
@@ -226,6 +240,7 @@ impl Keys {
         };
         record.push(version);
         self.live += u64::from(previous.is_none());
+        self.old_bytes += previous.as_ref().map_or(0, |old| old.value.len() as u64);
         self.history.push_back(Change { revision, key: shared });
         previous
     }
@@ -237,6 +252,7 @@ impl Keys {
         let previous = key_value(&shared, record.current());
         record.push(Version { modified: revision, created: 0, version: 0, lease: NO_LEASE, value: None });
         self.live -= 1;
+        self.old_bytes += previous.value.len() as u64;
         self.history.push_back(Change { revision, key: shared });
         Some(previous)
     }
@@ -302,6 +318,7 @@ impl Keys {
             if let Some(record) = self.index.get_mut(&*change.key) {
                 let (freed, gone) = record.prune(self.compacted);
                 self.bytes -= freed as u64;
+                self.old_bytes = self.old_bytes.saturating_sub(freed as u64);
                 if gone {
                     self.bytes -= change.key.len() as u64;
                     self.index.remove(&*change.key);
@@ -329,6 +346,7 @@ impl Keys {
         for (key, record) in &records {
             let values = record.slots().filter_map(|slot| slot.value).map(|value| value.len()).sum::<usize>();
             self.bytes += (key.len() + values) as u64;
+            self.old_bytes += (values - record.value.as_ref().map_or(0, |value| value.len())) as u64;
             self.live += u64::from(record.value.is_some());
         }
         self.index.append(&mut records.into_iter().collect());

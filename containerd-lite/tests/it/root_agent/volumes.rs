@@ -116,7 +116,7 @@ fn root_names_of_volumes_lead_nowhere_else() {
         assert_eq!(refused.code(), Some(host_types::Code::Validation), "{name}");
     }
     assert!(bench.client().call(&endpoints::VOLUMES, &[], &()).expect("list the volumes").is_empty());
-    assert!(VOLUMES.list(&bench.store.client, &[]).expect("list the homes").0.is_empty());
+    assert!(VOLUMES.select(&bench.store.client, Some).expect("list the homes").is_empty());
 }
 
 #[test]

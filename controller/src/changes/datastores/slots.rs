@@ -71,7 +71,7 @@ pub(super) fn provide(
         (host.id.clone(), CandidateHost { zone: host.zone, room, is_left, is_draining })
     };
     let hosts: BTreeMap<_, _> = HOSTS.list(store, &[])?.0.into_iter().map(|row| berth(row.value)).into_map();
-    let homes = VOLUMES.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
+    let homes = api::cell::volumes_of(store, &app.id)?.into_iter().map(|(_, row)| (row.id, row.value)).into_map();
     let volume = |seat| VolumeName::of_process(&app.id, &process_type(seat), 0).map(String::from).unwrap_or_default();
     // A slot is where its volume is, which may have moved while the datastore was in the trash.
     for (seat, slot) in &mut view.wanted.seats {

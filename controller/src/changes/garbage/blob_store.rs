@@ -13,7 +13,7 @@ use crate::records::state::Controller;
 pub(crate) fn remove_slugs(controller: &Controller) -> Result<(), ApiError> {
     let grace = u64::try_from(GARBAGE_GRACE.as_millis()).unwrap_or(u64::MAX);
     let limit = os::clock::wall().unix_millis().saturating_sub(grace);
-    let old = GARBAGE.list(&controller.store, &[])?.0.into_iter().filter(|row| row.value <= limit);
+    let old = GARBAGE.select(&controller.store, |row| (row.value <= limit).then_some(row))?;
     remove_blobs(controller, old, limit)
 }
 
@@ -23,8 +23,12 @@ pub(crate) fn remove_blobs(
     rows: impl IntoIterator<Item = Row<u64>>,
     limit: u64,
 ) -> Result<(), ApiError> {
+    let mut rows = rows.into_iter().peekable();
+    if rows.peek().is_none() {
+        return Ok(());
+    }
     let (blobs, held) = (BlobClient::service(&controller.run_dir), builds::held(&controller.store)?);
-    let mut unheld = rows.into_iter().filter(|row| !Digest::parse(&row.id).is_ok_and(|blob| held.contains(&blob)));
+    let mut unheld = rows.filter(|row| !Digest::parse(&row.id).is_ok_and(|blob| held.contains(&blob)));
     unheld.try_for_each(|row| remove_blob(controller, &blobs, &row, limit))
 }
 
@@ -38,7 +42,9 @@ fn remove_blob(controller: &Controller, blobs: &BlobClient, row: &Row<u64>, limi
     let key = GARBAGE.key(&[&row.id]);
     let unchanged = Txn::new().if_unchanged(&key, row.revision);
     let change = if is_gone || blobs.stat(&digest)?.is_none() {
-        unchanged.delete(&key).delete_prefix(&PUSHED.key(&[&row.id]))
+        let uploads = PUSHED.list(&controller.store, &[&row.id])?.0;
+        let txn = uploads.iter().fold(unchanged, |txn, upload| PUSHED.unindex(txn, &[&upload.id], &upload.value));
+        txn.delete(&key).delete_prefix(&PUSHED.key(&[&row.id]))
     } else {
         // Whoever stored it again takes it off the list with an artifact, or has given up.
         GARBAGE.put_in(unchanged, &[&row.id], &os::clock::wall().unix_millis())

@@ -28,7 +28,7 @@ fn idle_images_go_when_they_are_old_or_too_many() {
     ids.iter().for_each(|id| image(&fixture, id, IMAGE_GRACE * 2));
     image(&fixture, "young", Duration::ZERO);
     collect(&fixture.controller).unwrap();
-    let left: Vec<String> = ARTIFACTS.list(fixture.store(), &[]).unwrap().0.into_iter().map(|row| row.id).collect();
+    let left: Vec<String> = ARTIFACTS.select(fixture.store(), |row| Some(row.id)).unwrap().into_iter().collect();
     let room = BlobClient::service(&fixture.controller.run_dir).status().unwrap();
     let short = room.free_bytes < room.all_bytes / 100 * IMAGE_ROOM_PERCENT;
     let idle: &[String] = if short { &[] } else { &ids[2..] };
@@ -42,9 +42,9 @@ fn base_image_in_regular_use_outlives_its_age() {
     note_use(&fixture.controller, &ArtifactId::parse("base").unwrap()).unwrap();
     IMAGE_USES.put(fixture.store(), &["forgotten"], &1, None).unwrap();
     collect(&fixture.controller).unwrap();
-    let left: Vec<String> = ARTIFACTS.list(fixture.store(), &[]).unwrap().0.into_iter().map(|row| row.id).collect();
+    let left: Vec<String> = ARTIFACTS.select(fixture.store(), |row| Some(row.id)).unwrap().into_iter().collect();
     assert_eq!(left, ["base"]);
-    assert_eq!(IMAGE_USES.list(fixture.store(), &[]).unwrap().0.len(), 1);
+    assert_eq!(IMAGE_USES.count(fixture.store(), &[]).unwrap(), 1);
 }
 
 #[test]
@@ -59,6 +59,6 @@ fn import_stays_until_a_newer_one_takes_its_name_in_the_same_app() {
         ARTIFACTS.put(fixture.store(), &[id], &artifact, None).unwrap();
     }
     collect(&fixture.controller).unwrap();
-    let left: Vec<String> = ARTIFACTS.list(fixture.store(), &[]).unwrap().0.into_iter().map(|row| row.id).collect();
+    let left: Vec<String> = ARTIFACTS.select(fixture.store(), |row| Some(row.id)).unwrap().into_iter().collect();
     assert_eq!(left, ["elsewhere", "newest"]);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::cell::{CLAIMS, ONEOFFS, PRESENCE, TASKS};
+use api::cell::{CLAIMS, PRESENCE, TASKS};
 use api::objects::ACTIVE_DEPLOYMENTS;
 use types::app::App;
 use types::datastore::{Datastore, MemberSlot, Status, View};
@@ -163,7 +163,7 @@ fn is_in_use(controller: &Controller, app: &App, preview: &Preview) -> Result<bo
     Ok(preview.phase != PreviewPhase::Ready
         || os::clock::wall().unix_millis() < preview.used_ms.max(preview.pushed_ms) + idle_ms
         || ACTIVE_DEPLOYMENTS.get(store, &[app.id.as_str()])?.is_some()
-        || ONEOFFS.list(store, &[])?.0.iter().any(|row| row.value.spec.app == app.id))
+        || controller.view.requests(store, &app.id)?.next().is_some())
 }
 
 /// The change that stores the app, and gives its current release these counts.

@@ -7,8 +7,7 @@ use api::certificates::CERTIFICATES;
 use api::controller::{Build, BuildStatus, Deleted, TrashPart};
 use api::datastore::{WANTED, WANTED_ID};
 use api::objects::{
-    ACTIVE_DEPLOYMENTS, APP_NAMES, APP_NETWORKS, APPS, BUILDS, FORMATIONS, PROVIDERS, RESOURCES, SINKS, TRASH,
-    TRASH_PARTS,
+    ACTIVE_DEPLOYMENTS, APP_NAMES, APP_NETWORKS, APPS, BUILDS, FORMATIONS, PROVIDERS, RESOURCES, TRASH, TRASH_PARTS,
 };
 use stdx::IntoTree as _;
 use store_client::StoreClient;
@@ -47,13 +46,13 @@ fn app_after(
 ) -> Result<Deleted, ApiError> {
     let (deleted, _) = controller.writer.commit(by, || {
         check()?;
-        let (change, deleted, app) = apps::hide(&controller.store, Change::new(), app)?;
+        let (change, deleted, app) = apps::hide(controller, Change::new(), app)?;
         let record = trash::blank(app.id.to_string(), app.name.to_string(), by, vec![app.clone()]);
         Ok((trash::add(change, &with_app(controller, record, app)?), deleted))
     })?;
     finish(controller, app.id.as_str())?;
     // Its datastores, so that their names and jobs are gone when the request returns.
-    for row in trash::rows(&controller.store)?.iter().filter(|row| row.value.follows_app) {
+    for row in trash::of_owner(&controller.store, &app.id)?.iter().filter(|row| row.value.follows_app) {
         if row.value.state == TrashState::Deleting {
             finish(controller, &row.id)?;
         }
@@ -74,9 +73,8 @@ fn with_app(controller: &Controller, record: TrashRecord, app: App) -> Result<Tr
         formations.extend(deployment.old_release.map(|old| (old, deployment.old_processes)));
     }
     let cache = VolumeName::build_cache(&app.id).ok();
-    let homes = cell::VOLUMES.list(store, &[])?.0.into_iter().filter(|row| !row.value.unwanted);
-    let names = homes.filter_map(|row| VolumeName::parse(&row.id).ok());
-    let volumes = names.filter(|name| name.is_of(&app.id) && Some(name) != cache.as_ref()).collect();
+    let homes = cell::volumes_of(store, &app.id)?.into_iter().filter(|(_, row)| !row.value.unwanted);
+    let volumes = homes.map(|(name, _)| name).filter(|name| Some(name) != cache.as_ref()).collect();
     let deleted = DeletedApp {
         domain: controller.domain()?,
         formations,
@@ -117,7 +115,7 @@ fn add_resource(
     let provider = PROVIDERS.get(store, &[resource.provider.as_str()])?.map(|row| row.value);
     let name = format!("{}-{id:.8}", provider.as_ref().map_or("resource", |provider| &provider.name));
     let event = json(&resources::without_secrets(&resource));
-    let change = change.with(|txn| txn.delete(&RESOURCES.key(&[id])));
+    let change = change.with(|txn| RESOURCES.delete_in(txn, &[id], &resource));
     let change = change.tell(record.owners.first().map(|app| &app.id), "resource_deletion", id, event);
     let is_built_in = provider.is_some_and(|provider| provider.built_in().is_some());
     let datastore = if is_built_in { APPS.get(store, &[&resource.external_id])? } else { None };
@@ -126,7 +124,7 @@ fn add_resource(
     let Some(app) = datastore.map(|row| row.value).filter(|app| app.datastore().is_some()) else {
         return Ok(trash::add(change, &record));
     };
-    let (change, _, app) = apps::hide(store, change, &app)?;
+    let (change, _, app) = apps::hide(controller, change, &app)?;
     // The members stop as in a power cut: without the desired state, none of them can change the recorded roles.
     let change = change.with(|txn| txn.delete(&WANTED.key(&[app.id.as_str(), WANTED_ID])));
     Ok(trash::add(change, &with_app(controller, TrashRecord { id: app.id.to_string(), ..record }, app)?))
@@ -141,7 +139,7 @@ pub(crate) fn finish(controller: &Controller, id: &str) -> Result<(), ApiError> 
         |controller, _, app| some_routes(&controller.store, app),
         |controller, _, app| a_sink(&controller.store, app),
         a_resource,
-        |controller, _, app| Ok(apps::some_jobs(&controller.store, app)?.0),
+        |controller, _, app| Ok(apps::some_jobs(controller, app)?.0),
         |controller, _, app| unfinished_work(controller, app),
         |controller, _, app| build_cache(&controller.store, app),
         // A datastore keeps its generated names, which the variables of its apps contain.
@@ -218,15 +216,16 @@ fn some_routes(store: &StoreClient, app: &App) -> Result<Change, ApiError> {
 }
 
 fn a_sink(store: &StoreClient, app: &App) -> Result<Change, ApiError> {
-    let mut all = SINKS.list(store, &[])?.0.into_iter().map(|row| row.value);
-    let Some(sink) = all.find(|sink| sink.app.as_ref() == Some(&app.id)) else { return Ok(Change::new()) };
+    let Some(sink) = sinks::of(store, Some(&app.id))?.into_iter().next().map(|row| row.value) else {
+        return Ok(Change::new());
+    };
     Ok(put_part(sinks::remove(Change::new(), &sink), app, &TrashPart::Sink(Box::new(sink))))
 }
 
 /// Detach a resource from the app. If no other app uses it, it goes to the trash too.
 fn a_resource(controller: &Controller, record: &TrashRecord, app: &App) -> Result<Change, ApiError> {
-    let mut all = resources::rows(&controller.store)?.into_iter().map(|row| row.value);
-    let Some(mut resource) = all.find(|resource| resource.apps.contains(&app.id)) else { return Ok(Change::new()) };
+    let mut all = resources::of_app(&controller.store, &app.id)?.into_iter().map(|row| row.value);
+    let Some(mut resource) = all.next() else { return Ok(Change::new()) };
     let part = TrashPart::Attachment { resource: resource.id.clone(), is_linked: resource.linked.contains(&app.id) };
     let change = put_part(Change::new(), app, &part);
     resource.apps.retain(|other| *other != app.id);
@@ -258,5 +257,5 @@ fn unfinished_work(controller: &Controller, app: &App) -> Result<Change, ApiErro
 
 fn build_cache(store: &StoreClient, app: &App) -> Result<Change, ApiError> {
     let cache = VolumeName::build_cache(&app.id).ok();
-    Ok(apps::discard_volumes(store, |name| Some(name) == cache.as_ref())?.0)
+    Ok(apps::discard_volumes(store, &cache)?.0)
 }

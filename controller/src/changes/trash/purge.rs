@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use api::objects::{ARTIFACTS, BUILDS, GARBAGE, REPOSITORIES, RESOURCES, TRASH};
-use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::Row;
 use types::app::App;
@@ -43,7 +42,7 @@ pub(crate) fn entry(controller: &Controller, by: By<'_>, row: &Row<TrashRecord>)
             (None, Some(resource)) => Change::new().with(|txn| {
                 RESOURCES.put_in(txn, &[resource.id.as_str()], &Resource { unwanted: true, ..resource.clone() })
             }),
-            (None, None) => apps::discard_volumes(store, |name| record.volumes.contains(name))?.0,
+            (None, None) => apps::discard_volumes(store, &record.volumes)?.0,
         };
         Ok((trash::announce(store, trash::remove(change, row), event, record, &message)?, ()))
     })?;
@@ -57,7 +56,7 @@ pub(crate) fn entry(controller: &Controller, by: By<'_>, row: &Row<TrashRecord>)
 
 /// Purge the entries of the resources and volumes that belonged to this app alone.
 pub(crate) fn belongings(controller: &Controller, by: By<'_>, app: &AppId) -> Result<(), ApiError> {
-    for row in trash::rows(&controller.store)? {
+    for row in trash::of_owner(&controller.store, app)? {
         let record = &row.value;
         let is_own = record.kind() != TrashKind::App && matches!(record.owners.as_slice(), [only] if only.id == *app);
         if is_own && matches!(record.state, TrashState::Kept | TrashState::Deleting) {
@@ -71,8 +70,7 @@ pub(crate) fn belongings(controller: &Controller, by: By<'_>, app: &AppId) -> Re
 fn blobs_of(store: &StoreClient, app: &App) -> Result<BTreeSet<Digest>, ApiError> {
     let id = [app.id.as_str()];
     let mut blobs = BTreeSet::new();
-    let artifacts: BTreeSet<_> = releases::of_app(store, app)?.into_iter().flat_map(|one| one.artifacts).into_set();
-    for artifact in artifacts {
+    for artifact in releases::artifacts(store, &app.id)? {
         blobs
             .extend(ARTIFACTS.get(store, &[artifact.as_str()])?.iter().flat_map(|row| row.value.own_layers().to_vec()));
     }

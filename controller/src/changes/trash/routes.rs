@@ -1,8 +1,6 @@
 //! Puts a route of an undeleted app back, with its certificate.
 
-use api::cell::FORMATIONS;
 use api::certificates::{CERTIFICATES, CertificateRecord};
-use api::objects::{APPS, ROUTES};
 use controller_core::trash::{ExistingRoute, RouteConflict, route_conflict, with_prefix};
 use stdx::IntoTree as _;
 use types::ApiError;
@@ -48,9 +46,9 @@ pub(super) fn restore(
         claimed => claimed?,
     };
     let domain = controller.domain()?;
-    let existing = existing(target)?;
     let mut notes = Vec::new();
     for candidate in candidates(target, &route, &domain) {
+        let existing = related(target, &candidate)?;
         let is_own = |other: &Route| other.parent_ref == route.parent_ref && other.to_string() == candidate.to_string();
         if existing.iter().any(|other| is_own(&other.route)) {
             continue;
@@ -84,14 +82,21 @@ fn candidates(target: &Target<'_>, route: &Route, domain: &str) -> Vec<Route> {
     original.into_iter().chain([routes::twin(route, default)]).collect()
 }
 
-fn existing(target: &Target<'_>) -> Result<Vec<ExistingRoute>, ApiError> {
+/// The routes that may conflict with `route`: those at or below its name, and those for the names and wildcards above it.
+fn related(target: &Target<'_>, route: &Route) -> Result<Vec<ExistingRoute>, ApiError> {
     let Target { controller, grant, .. } = target;
-    let apps = APPS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
-    let parents =
-        Vec::from_iter(apps.filter(|app| grant.allows(Role::AppAdmin, app)).map(|app| routes::parent_of(&app)));
-    let rows = ROUTES.list(&controller.store, &[])?.0.into_iter();
-    let existing = rows.map(|row| ExistingRoute {
-        is_foreign: row.created > target.deleted_revision && !parents.contains(&row.value.parent_ref),
+    let (store, zone) = (&controller.store, route.domain.trim_start_matches("*."));
+    let mut rows = routes::within(store, zone)?;
+    for (dot, _) in zone.match_indices('.') {
+        let above = &zone[dot + 1..];
+        rows.extend(routes::rows_named(store, &format!("{above}/"))?);
+        rows.extend(routes::rows_named(store, &format!("*.{above}/"))?);
+    }
+    rows.extend(routes::rows_named(store, "*/")?);
+    let is_managed =
+        |route: &Route| routes::owner(controller, route).is_some_and(|app| grant.allows(Role::AppAdmin, &app));
+    let existing = rows.into_iter().map(|row| ExistingRoute {
+        is_foreign: row.created > target.deleted_revision && !is_managed(&row.value),
         route: row.value,
     });
     Ok(existing.collect())
@@ -102,7 +107,5 @@ fn is_published(controller: &Controller, route: &Route) -> Result<bool, ApiError
     if route.kind != RouteKind::Tcp {
         return Ok(false);
     }
-    let (formations, _) = FORMATIONS.list(&controller.store, &[])?;
-    let processes = formations.iter().flat_map(|row| row.value.processes.values());
-    Ok(processes.flat_map(|process| &process.template.spec.published).any(|port| port.host == route.port))
+    Ok(routes::ports::published(&controller.store)?.contains(&route.port))
 }

@@ -53,8 +53,8 @@ pub(crate) fn begin(
         _ => error,
     })?;
     let mut notes = check_volumes(store, &row.value)?;
-    for other in trash::rows(store)?.into_iter().map(|row| row.value) {
-        if other.follows_app && other.owners.iter().any(|owner| owner.id == deleted.app.id) {
+    for other in trash::of_owner(store, &deleted.app.id)?.into_iter().map(|row| row.value) {
+        if other.follows_app {
             check_volumes(store, &other)?;
         }
     }
@@ -70,9 +70,16 @@ pub(crate) fn begin(
 /// Refuse while a stopping job still uses a volume of the object, which its successor would share. Returns a note for each lost volume.
 pub(super) fn check_volumes(store: &StoreClient, record: &TrashRecord) -> Result<Vec<String>, ApiError> {
     let present = PRESENCE.list(store, &[])?.0;
-    let claims = CLAIMS.list(store, &[])?.0.into_iter().map(|row| row.value);
-    let mut live = claims.filter(|claim| present.iter().any(|row| row.value.host == claim.host));
-    if live.any(|claim| claim.spec.volumes.iter().any(|mount| record.volumes.contains(&mount.volume))) {
+    let mut homes = BTreeSet::new();
+    for volume in &record.volumes {
+        homes.extend(cell::VOLUMES.get(store, &[volume.as_str()])?.map(|row| row.value.host));
+    }
+    let mut is_mounted = false;
+    for host in present.iter().map(|row| &row.value.host).filter(|host| homes.contains(*host)) {
+        let mut mounts = CLAIMS.list(store, &[host.as_str()])?.0.into_iter().flat_map(|row| row.value.spec.volumes);
+        is_mounted |= mounts.any(|mount| record.volumes.contains(&mount.volume));
+    }
+    if is_mounted {
         let text = format!("the jobs of {} are still stopping", record.name);
         return Err(ApiError::retryable(Code::Conflict, text).hint("try again when they have stopped"));
     }
@@ -95,13 +102,12 @@ fn with_free_services(
     name: &AppName,
 ) -> Result<(App, BTreeSet<ServiceName>), ApiError> {
     let unique = names::parse(&format!("{:.20}-{:.6}", name.as_str(), old.id.as_str()).replace("--", "-"))?;
-    let all = releases::of_app(store, old)?;
     for prefix in [old.service_prefix(), name, &unique] {
         let service_prefix = Some(prefix.clone()).filter(|prefix| prefix != name);
         let app = App { name: name.clone(), service_prefix, updated_at: Some(now_text()), ..old.clone() };
         let mut wanted = template::service_name(&app, "web").into_set();
-        for release in &all {
-            wanted.extend(services::of_release(&app, &with_services_of(release.clone(), old, &app)));
+        for release in releases::of_app(store, old) {
+            wanted.extend(services::of_release(&app, &with_services_of(release?, old, &app)));
         }
         let owners = wanted.iter().map(|service| services::owned_by_another(store, Some(&app), service));
         if owners.collect::<Result<Vec<_>, _>>()?.iter().all(Option::is_none) {
@@ -173,7 +179,10 @@ pub(crate) fn finish(controller: &Controller, id: &str) -> Result<Vec<String>, A
         })?);
     }
     // Its datastores start before its own jobs.
-    for row in trash::rows(store)?.iter().filter(|row| row.value.follows_app && deleted.datastore.is_none()) {
+    for row in trash::of_owner(store, &deleted.app.id)?
+        .iter()
+        .filter(|row| row.value.follows_app && deleted.datastore.is_none())
+    {
         if matches!(row.value.state, TrashState::Restoring { .. }) {
             notes.extend(finish(controller, &row.id)?);
         }

@@ -113,8 +113,8 @@ fn check_variables(
     resource: &Resource,
     app: &App,
 ) -> Result<(), ApiError> {
-    let others = resources::rows(&controller.store)?.into_iter().map(|row| row.value);
-    let mut names = others.filter(|other| other.apps.contains(&app.id)).flat_map(|other| other.env.into_keys());
+    let others = resources::of_app(&controller.store, &app.id)?.into_iter().map(|row| row.value);
+    let mut names = others.flat_map(|other| other.env.into_keys());
     let Some(name) = names.find(|name| resource.env.contains_key(name)) else { return Ok(()) };
     let rename = if record.app.is_some() { "rename the variables with --as NAME, " } else { "" };
     let error = Fault::NameTaken.error(format!("another resource of app {} has the variable {name}", app.name));

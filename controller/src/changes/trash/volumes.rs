@@ -204,8 +204,7 @@ fn check_snapshots(
 }
 
 fn check_count(controller: &Controller, app: &App) -> Result<(), ApiError> {
-    let names = VOLUMES.list(&controller.store, &[])?.0.into_iter().filter_map(|row| VolumeName::parse(&row.id).ok());
-    if names.filter(|name| name.is_of(&app.id)).count() < VOLUMES_MAX {
+    if api::cell::volumes_of(&controller.store, &app.id)?.len() < VOLUMES_MAX {
         return Ok(());
     }
     let text = format!("{} has {VOLUMES_MAX} volumes, and no app may have more", app.name);

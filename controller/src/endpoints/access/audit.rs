@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use api::controller::AuditEntry;
-use api::objects::{APPS, AUDIT};
+use api::objects::AUDIT;
 use rpc_server::serve::Call;
-use stdx::IntoTree as _;
+use types::ApiError;
 use types::access::Role;
-use types::app::App;
-use types::{ApiError, AppId};
 
 use crate::limits::AUDIT_COUNT;
 use crate::records::change;
+use crate::records::lookup::find_app_by_id;
 use crate::records::permissions;
 use crate::records::state::Controller;
 
@@ -22,20 +21,27 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<AuditEntr
     // One that is gone still has entries, under its id.
     let id = |text: &str| controller.app(text).map_or_else(|_| text.to_owned(), |row| row.value.id.to_string());
     let wanted = call.query("app").filter(|app| !app.is_empty()).map(id);
-    let apps: BTreeMap<AppId, App> =
-        APPS.list(&controller.store, &[])?.0.into_iter().map(|row| (row.value.id.clone(), row.value)).into_map();
-    let by = call.by();
-    let owner = |entry: &AuditEntry| entry.app.as_ref().and_then(|id| apps.get(id));
-    let visible = |entry: &AuditEntry| permissions::may(&by.grant, Role::AppAdmin, owner(entry).into());
-    let matches = |entry: &AuditEntry| {
-        let app = wanted.as_ref().is_none_or(|wanted| entry.app.as_ref().is_some_and(|app| app.as_str() == wanted));
-        let who = call.query("by").is_none_or(|text| entry.by.contains(text));
-        app && who && before.is_none_or(|before| entry.id < before) && visible(entry)
-    };
-    let entries = change::newest(&controller.store, &AUDIT, change::last_entry(&controller.store)?, count, matches)?;
-    let named = entries.into_iter().map(|entry| {
-        let app_name = entry.app.as_ref().and_then(|id| apps.get(id)).map(|app| app.name.clone());
-        AuditEntry { app_name: app_name.or(entry.app_name), ..entry }
-    });
-    Ok(named.collect())
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    let (mut found, mut owners) = (Vec::new(), BTreeMap::new());
+    for entry in change::newest(&controller.store, &AUDIT, (None, before), count) {
+        if found.len() == count {
+            break;
+        }
+        let entry = entry?;
+        let is_of_app =
+            wanted.as_ref().is_none_or(|wanted| entry.app.as_ref().is_some_and(|app| app.as_str() == wanted));
+        if !is_of_app || call.query("by").is_some_and(|text| !entry.by.contains(text)) {
+            continue;
+        }
+        if !owners.contains_key(&entry.app) {
+            let app = entry.app.as_ref().map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
+            let app = app.map(|row| row.value);
+            let is_visible = permissions::may(&call.by().grant, Role::AppAdmin, app.as_ref().into());
+            owners.insert(entry.app.clone(), (is_visible, app.map(|app| app.name)));
+        }
+        if let (true, name) = &owners[&entry.app] {
+            found.push(AuditEntry { app_name: name.clone().or(entry.app_name), ..entry });
+        }
+    }
+    Ok(found)
 }

@@ -1,9 +1,9 @@
 //! Public SSH keys, which authorize pushes. As with tokens, a caller sees and changes only keys with at most its own permissions.
 
 use api::controller::{Deleted, NewSshKey};
-use api::objects::{SSH_KEYS, USED};
+use api::indexes::KEYS_BY_HOLDER;
+use api::objects::SSH_KEYS;
 use data_encoding::{BASE64, BASE64_NOPAD, HEXLOWER};
-use os::clock::WallTime;
 use rpc_server::serve::Call;
 use sha2::{Digest as _, Sha256};
 use types::access::{Grant, Role};
@@ -11,6 +11,7 @@ use types::app::SshKey;
 use types::{ApiError, Fault, KeyId};
 
 use super::tokens;
+use crate::changes::credentials;
 use crate::limits::KEYS_MAX;
 use crate::records::change::{Change, json, now_text};
 use crate::records::state::Controller;
@@ -117,42 +118,53 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewSshKey) -> R
     let key = SshKey { expires_at, ..parse(&new.key, tokens::grant(controller, call, new.role, &new.apps)?)? };
     let (key, _) = controller.writer.commit(call, || {
         let known = SSH_KEYS.get(&controller.store, &[key.id.as_str()])?;
-        check_new(controller, &call.by().grant, known.as_ref().map(|row| &row.value))?;
+        let change = check_new(controller, &call.by().grant, known.as_ref().map(|row| &row.value))?;
         let same = |known: &SshKey| (&known.grant, &known.expires_at) == (&key.grant, &key.expires_at);
-        if let Some(row) = known.filter(|row| same(&row.value)) {
-            return Ok((Change::new(), row.value));
-        }
-        Ok((add(&key), key.clone()))
+        let change = match known {
+            Some(row) if same(&row.value) => return Ok((Change::new(), row.value)),
+            Some(row) => change.with(|txn| SSH_KEYS.unindex(txn, &[&row.id], &row.value)),
+            None => change,
+        };
+        Ok((add_to(change, &key), key.clone()))
     })?;
     Ok(key)
 }
 
 /// The change that registers a key.
 pub(crate) fn add(key: &SshKey) -> Change {
+    add_to(Change::new(), key)
+}
+
+fn add_to(change: Change, key: &SshKey) -> Change {
     let id = key.id.as_str();
-    Change::new().with(|txn| SSH_KEYS.put_in(txn, &[id], key)).tell(None, "key", id, json(key))
+    change.with(|txn| SSH_KEYS.put_in(txn, &[id], key)).tell(None, "key", id, json(key))
 }
 
 /// Public keys are public: adding one again must not take it away from the apps of somebody else.
-fn check_new(controller: &Controller, by: &Grant, known: Option<&SshKey>) -> Result<(), ApiError> {
+/// Returns the removal of an expired key, if the new one needs its place.
+fn check_new(controller: &Controller, by: &Grant, known: Option<&SshKey>) -> Result<Change, ApiError> {
     if let Some(known) = known.filter(|known| !by.includes(&known.grant)) {
         let text = format!("key {} is already registered, with permissions that you cannot change", known.fingerprint);
         return Err(Fault::ObjectExists.error(text).hint("use another key, or ask a cluster-admin"));
     }
-    if known.is_none() && by.role < Role::ClusterAdmin {
-        let rows = SSH_KEYS.list(&controller.store, &[])?.0;
-        if rows.iter().filter(|row| by.includes(&row.value.grant)).count() >= KEYS_MAX {
-            let error = Fault::OverLimit.error(format!("your apps have {KEYS_MAX} keys already"));
-            return Err(error.hint("remove unused keys: `slipway key list` shows when each was last used"));
-        }
+    if known.is_some() || by.role == Role::ClusterAdmin {
+        return Ok(Change::new());
     }
-    Ok(())
+    let mut rows = tokens::candidates(&controller.store, &SSH_KEYS, &KEYS_BY_HOLDER, by)?;
+    rows.retain(|row| by.includes(&row.value.grant));
+    if rows.len() < KEYS_MAX {
+        return Ok(Change::new());
+    }
+    let Some(expired) = rows.iter().rfind(|row| credentials::is_expired_key(&row.value, os::clock::wall())) else {
+        let error = Fault::OverLimit.error(format!("your apps have {KEYS_MAX} keys already"));
+        return Err(error.hint("remove unused keys: `slipway key list` shows when each was last used"));
+    };
+    Ok(credentials::remove_key(Change::new(), &expired.value))
 }
 
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<SshKey>, ApiError> {
-    let (mut rows, _) = SSH_KEYS.list(&controller.store, &[])?;
+    let mut rows = tokens::candidates(&controller.store, &SSH_KEYS, &KEYS_BY_HOLDER, &call.by().grant)?;
     rows.retain(|row| call.by().grant.includes(&row.value.grant));
-    rows.sort_by_key(|row| std::cmp::Reverse(row.created));
     let used = |key: SshKey| Ok(SshKey { last_used_at: tokens::last_used(controller, &key.id)?, ..key });
     rows.into_iter().map(|row| used(row.value)).collect()
 }
@@ -177,9 +189,7 @@ pub(crate) fn valid(controller: &Controller, text: &str) -> Result<SshKey, ApiEr
 }
 
 fn unexpired(key: SshKey) -> Result<SshKey, ApiError> {
-    // An end that cannot be read is over.
-    let is_over = |end: &str| WallTime::parse(end).is_none_or(|end| end <= os::clock::wall());
-    match key.expires_at.as_deref().filter(|end| is_over(end)) {
+    match key.expires_at.as_deref().filter(|_| credentials::is_expired_key(&key, os::clock::wall())) {
         Some(end) => Err(Fault::KeyNotFound.error(format!("key {} expired at {end}", key.fingerprint))),
         None => Ok(key),
     }
@@ -192,9 +202,7 @@ pub(crate) fn one(controller: &Controller, call: &Call) -> Result<SshKey, ApiErr
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
     let (id, _) = controller.writer.commit(call, || {
         let key = find(controller, &call.by().grant, call.param(0))?;
-        let change = Change::new()
-            .with(|txn| txn.delete(&SSH_KEYS.key(&[key.id.as_str()])).delete(&USED.key(&[key.id.as_str()])));
-        Ok((change.tell(None, "key_deletion", key.id.as_str(), json(&key)), key.id))
+        Ok((credentials::remove_key(Change::new(), &key), key.id))
     })?;
     Ok(Deleted { id: id.to_string(), ..Deleted::default() })
 }

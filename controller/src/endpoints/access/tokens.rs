@@ -1,15 +1,23 @@
 //! Creates, lists and revokes tokens. A token can create others with at most its own permissions.
 
 use api::controller::{Deleted, MadeToken, NewToken, Whoami};
+use api::indexes::{TOKENS_BY_HOLDER, holder};
 use api::objects::{TOKEN_NAMES, TOKENS, TokenRecord, USED};
 use os::clock::WallTime;
 use rpc_server::serve::Call;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use store_client::StoreClient;
+use store_client::index::Index;
+use store_client::table::{Row, Table};
 use types::access::{Grant, METRICS_SCOPE, Principal, Role, Token};
 use types::{ApiError, Code, Fault, KeyId};
 
+use crate::changes::credentials::{is_expired_token, remove_token};
 use crate::endpoints::access;
 use crate::limits::{TOKEN_LASTS_MAX, TOKEN_NAME_CHARS_MAX, TOKENS_MAX};
 use crate::records::change::{Change, json, now_text};
+use crate::records::index::Lookup;
 use crate::records::permissions;
 use crate::records::state::Controller;
 
@@ -90,20 +98,51 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewToken) -> Re
         last_used_at: None,
     };
     let record = TokenRecord { token: token.clone(), proof, expires_ms: end.map_or(0, WallTime::unix_millis) };
-    controller.writer.commit(call, || {
-        if TOKEN_NAMES.get(&controller.store, &[&new.name])?.is_some() {
-            let error = ApiError::new(Code::ObjectExists, format!("token {} already exists", new.name));
-            return Err(
-                error.hint(format!("choose another name, or remove it first: slipway token remove {}", new.name))
-            );
-        }
-        if TOKENS.list(&controller.store, &[])?.0.len() >= TOKENS_MAX {
-            let error = ApiError::new(Code::OverLimit, format!("there are {TOKENS_MAX} tokens already"));
-            return Err(error.hint("remove unused tokens: `slipway token list` shows when each was last used"));
-        }
-        Ok((add(&record), ()))
-    })?;
+    while !controller.writer.commit(call, || add_or_make_room(&controller.store, &record))?.0 {}
     Ok(MadeToken { token, secret })
+}
+
+/// The change that adds a token, and true; or one that removes an expired token that is in its way, and false.
+fn add_or_make_room(store: &StoreClient, record: &TokenRecord) -> Result<(Change, bool), ApiError> {
+    let (name, now) = (&record.token.name, os::clock::wall());
+    if let Some(id) = TOKEN_NAMES.get(store, &[name])? {
+        let named = TOKENS.get(store, &[id.value.as_str()])?.filter(|row| is_expired_token(&row.value, now));
+        let error = ApiError::new(Code::ObjectExists, format!("token {name} already exists"));
+        let hint = format!("choose another name, or remove it first: slipway token remove {name}");
+        return Ok((remove_token(Change::new(), &named.ok_or_else(|| error.hint(hint))?.value), false));
+    }
+    let (by_holder, holder) = (Lookup::new(store, &TOKENS, &TOKENS_BY_HOLDER)?, holder(&record.token.grant));
+    if by_holder.entries(&[&holder])?.len() < TOKENS_MAX {
+        return Ok((add(record), true));
+    }
+    let Some(expired) = by_holder.find(&holder, |row| Ok(is_expired_token(&row.value, now)))? else {
+        let whose = if record.token.grant.apps.is_empty() { "with this scope" } else { "for this app" };
+        let error = ApiError::new(Code::OverLimit, format!("there are {TOKENS_MAX} tokens {whose} already"));
+        return Err(error.hint("remove unused tokens: `slipway token list` shows when each was last used"));
+    };
+    Ok((remove_token(Change::new(), &expired.value), false))
+}
+
+/// The number of tokens that count against the same limit as one with this grant.
+pub(crate) fn count_beside(store: &StoreClient, grant: &Grant) -> Result<usize, ApiError> {
+    Ok(Lookup::new(store, &TOKENS, &TOKENS_BY_HOLDER)?.entries(&[holder(grant)])?.len())
+}
+
+/// The rows of a table of credentials that may be within `grant`, newest first.
+pub(super) fn candidates<T: Serialize + DeserializeOwned>(
+    store: &StoreClient,
+    table: &Table<T>,
+    by_holder: &Index<T>,
+    grant: &Grant,
+) -> Result<Vec<Row<T>>, ApiError> {
+    let mut rows = match grant.apps.is_empty() || grant.role == Role::ClusterAdmin {
+        true => table.select(store, Some)?,
+        false => {
+            Lookup::new(store, table, by_holder)?.rows(&Vec::from_iter(grant.apps.iter().map(|app| app.as_str())))?
+        }
+    };
+    rows.sort_by_key(|row| std::cmp::Reverse(row.created));
+    Ok(rows)
 }
 
 /// The change that adds a token and gives it its name.
@@ -117,8 +156,7 @@ pub(crate) fn add(record: &TokenRecord) -> Change {
 
 /// List only the tokens that the caller could have created.
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Token>, ApiError> {
-    let (mut rows, _) = TOKENS.list(&controller.store, &[])?;
-    rows.sort_by_key(|row| std::cmp::Reverse(row.created));
+    let rows = candidates(&controller.store, &TOKENS, &TOKENS_BY_HOLDER, &call.by().grant)?;
     let mut tokens = Vec::new();
     for row in rows {
         let mut token = row.value.token;
@@ -146,12 +184,8 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
         let named = TOKEN_NAMES.get(&controller.store, &[text])?.map(|row| row.value.to_string());
         let id = named.unwrap_or_else(|| text.to_owned());
         let row = TOKENS.get(&controller.store, &[&id])?;
-        let token = row.map(|row| row.value.token).filter(|token| call.by().grant.includes(&token.grant));
-        let token = token.ok_or_else(missing)?;
-        let change = Change::new().with(|txn| {
-            txn.delete(&TOKENS.key(&[&id])).delete(&TOKEN_NAMES.key(&[&token.name])).delete(&USED.key(&[&id]))
-        });
-        Ok((change.tell(None, "token_deletion", &id, json(&token)), id))
+        let row = row.filter(|row| call.by().grant.includes(&row.value.token.grant)).ok_or_else(missing)?;
+        Ok((remove_token(Change::new(), &row.value), id))
     })?;
     Ok(Deleted { id, ..Deleted::default() })
 }

@@ -1,23 +1,26 @@
 //! One page of apps with their state. Only the apps of the page cost reads of their own.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use api::cell::PRESENCE;
 use api::controller::{AppState, AppSummaries, AppSummary, DeploymentSummary};
+use api::indexes::ROUTES_BY_APP;
 use api::metrics::{HOST_HISTORIES, HistoryQuery};
+use api::objects::APP_NAMES;
 use api::objects::{ACTIVE_DEPLOYMENTS, APP_DEPLOYMENTS, APPS, DEPLOYMENTS, FORMATIONS, RELEASES, ROUTES};
 use api::overview::ask_all;
 use rpc_server::serve::Call;
 use stdx::IntoTree as _;
 use types::access::Role;
 use types::app::App;
+use types::app::Map;
 use types::route::{Route, RouteKind};
 use types::{ApiError, AppId, ProcessType};
 
 use crate::endpoints::routes::certificates;
-use crate::records::routes;
+use crate::records::index::Lookup;
+use crate::records::permissions;
 use crate::records::state::Controller;
 
 const COUNT_DEFAULT: u64 = 25;
@@ -54,7 +57,7 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<AppSummaries,
 fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Option<types::ReleaseId>)>, ApiError> {
     let store = &controller.store;
     let search = call.query("search").unwrap_or("").trim().to_lowercase();
-    let is_selected = |app: &&App| match call.query("app") {
+    let is_selected = |app: &App| match call.query("app") {
         Some(name) => app.name.as_str() == name,
         None => {
             // Previews are listed with their parent, unless they are searched for.
@@ -65,12 +68,25 @@ fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Opt
                 && app.name.as_str().contains(&search)
         }
     };
-    let deploying = ACTIVE_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id).into_set();
-    let mut tables = controller.summary_tables.lock().unwrap_or_else(PoisonError::into_inner);
-    let (apps, formations) = &mut *tables;
-    let apps = apps.read(&APPS, store)?.values().filter(is_selected);
-    let apps = Vec::from_iter(apps.filter(|app| call.by().grant.allows(Role::AppRead, *app)));
-    let formations = formations.read(&FORMATIONS, store)?;
+    // Metadata can be large.
+    let slim = |app: App| is_selected(&app).then(|| App { meta: Map::new(), ..app });
+    let (apps, deploying, formations) = match call.query("app") {
+        Some(name) => {
+            let id = APP_NAMES.get(store, &[name])?.map(|row| row.value);
+            let id = [id.as_ref().map_or(name, AppId::as_str)];
+            let app =
+                APPS.get(store, &id)?.map(|row| row.value).filter(|app| call.by().grant.allows(Role::AppRead, app));
+            let deploying = ACTIVE_DEPLOYMENTS.get(store, &id)?.map(|row| row.id);
+            (Vec::from_iter(app.and_then(slim)), Vec::from_iter(deploying), FORMATIONS.list(store, &id)?.0)
+        }
+        None => (
+            permissions::apps_of(store, &call.by().grant, slim)?,
+            ACTIVE_DEPLOYMENTS.select(store, |row| Some(row.id))?,
+            FORMATIONS.select(store, Some)?,
+        ),
+    };
+    let deploying = deploying.into_iter().into_set();
+    let formations = formations.into_iter().map(|row| (row.id, row.value)).into_map();
     let up = controller.view.up_counts(store, apps.iter().map(|app| &app.id))?;
     let summarize = |(app, up): (&App, BTreeMap<ProcessType, u32>)| {
         let formation = app.release.as_ref().and_then(|release| formations.get(&format!("{}/{release}", app.id)));
@@ -98,7 +114,7 @@ fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Opt
         };
         (summary, app.release.clone())
     };
-    Ok(apps.into_iter().zip(up).map(summarize).collect())
+    Ok(apps.iter().zip(up).map(summarize).collect())
 }
 
 /// Adds the current release and the latest deployment.
@@ -125,12 +141,9 @@ fn complete(
 }
 
 fn add_urls(controller: &Controller, apps: &mut [AppSummary]) -> Result<(), ApiError> {
-    let parents = apps.iter().map(|app| format!("{}{}", routes::PARENT, app.id)).into_set();
-    let is_page = |route: &&Route| route.kind == RouteKind::Http && !route.domain.starts_with('*');
-    let mut cache = controller.routes.lock().unwrap_or_else(PoisonError::into_inner);
-    let all = cache.read(&ROUTES, &controller.store)?.values().filter(is_page);
-    let mut found = Vec::from_iter(all.filter(|route| parents.contains(&route.parent_ref)).cloned());
-    drop(cache);
+    let ids = Vec::from_iter(apps.iter().map(|app| app.id.as_str()));
+    let all = Lookup::new(&controller.store, &ROUTES, &ROUTES_BY_APP)?.rows(&ids)?.into_iter().map(|row| row.value);
+    let mut found = Vec::from_iter(all.filter(|route| route.kind == RouteKind::Http && !route.domain.starts_with('*')));
     // A custom domain is the address that people know.
     let default = format!(".{}", controller.domain()?);
     let rank =

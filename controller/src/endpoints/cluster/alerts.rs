@@ -5,6 +5,7 @@ use api::alerts::{
     NewAlertDestination, QUEUE, SIGNING_SECRET_PREFIX, STATES, TESTS,
 };
 use api::controller::Restored;
+use api::indexes::DESTINATIONS_BY_ID;
 use api::keyring::Confidential;
 use data_encoding::BASE64;
 use rpc_server::serve::Call;
@@ -17,6 +18,7 @@ use types::{ApiError, AppId, Code};
 use crate::limits::{APP_ALERT_DESTINATIONS_MAX, CLUSTER_ALERT_DESTINATIONS_MAX};
 use crate::records::change::{Change, now_text};
 use crate::records::ids::{id_taken, new_id};
+use crate::records::index;
 use crate::records::lookup::{find_app_by_id, no_such_app};
 use crate::records::state::Controller;
 use crate::records::{permissions, secrets};
@@ -36,7 +38,15 @@ fn managed(
     is_selected: impl Fn(&DestinationRecord) -> bool,
 ) -> Result<Vec<Found>, ApiError> {
     let grant = &call.by().grant;
-    let mut rows = DESTINATIONS.list(&controller.store, &[])?.0;
+    let mut rows = Vec::new();
+    match permissions::visible_apps(controller, call.by())?.filter(|_| !grant.apps.is_empty()) {
+        Some(apps) => {
+            for app in apps {
+                rows.extend(DESTINATIONS.list(&controller.store, &[app.as_str()])?.0);
+            }
+        }
+        None => rows = DESTINATIONS.select(&controller.store, Some)?,
+    }
     rows.sort_by_key(|row| row.created);
     let mut found = Vec::new();
     for record in rows.into_iter().map(|row| row.value).filter(is_selected) {
@@ -48,6 +58,11 @@ fn managed(
         }
     }
     Ok(found)
+}
+
+/// The destination with that id, whoever has it.
+fn with_id(controller: &Controller, id: &str) -> Result<Option<store_client::table::Row<DestinationRecord>>, ApiError> {
+    Ok(index::rows(&controller.store, &DESTINATIONS, &DESTINATIONS_BY_ID, id)?.pop())
 }
 
 /// The destination whose id begins with the call's parameter.
@@ -121,8 +136,7 @@ pub(crate) fn create(
             created_at: now_text(),
         };
         record.address = record.check()?.address.to_owned();
-        let rows = DESTINATIONS.list(&controller.store, &[])?.0;
-        let Some(row) = rows.into_iter().find(|row| row.value.id == id) else {
+        let Some(row) = with_id(controller, &id)? else {
             check_count(controller, record.app.as_ref())?;
             return Ok((add(controller, record.clone())?, Found { record, app }));
         };
@@ -152,8 +166,7 @@ fn check_count(controller: &Controller, app: Option<&AppId>) -> Result<(), ApiEr
         Some(_) => ("an app", APP_ALERT_DESTINATIONS_MAX),
         None => ("the cluster", CLUSTER_ALERT_DESTINATIONS_MAX),
     };
-    let rows = DESTINATIONS.list(&controller.store, &[])?.0;
-    if rows.iter().filter(|row| row.value.app.as_ref() == app).count() < limit {
+    if DESTINATIONS.count(&controller.store, &[app.map_or("cluster", AppId::as_str)])? < limit {
         return Ok(());
     }
     let error = ApiError::new(Code::OverLimit, format!("{owner} can have {limit} alert destinations"));
@@ -238,7 +251,7 @@ pub(crate) fn restore(controller: &Controller, call: &Call, record: &Destination
     }
     record.address = record.check()?.address.to_owned();
     let build = || {
-        if DESTINATIONS.list(&controller.store, &[])?.0.iter().any(|row| row.value.id == id) {
+        if with_id(controller, &id)?.is_some() {
             return Ok((Change::new(), Restored::default()));
         }
         if let Some(app) = &record.app {

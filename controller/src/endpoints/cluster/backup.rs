@@ -13,8 +13,7 @@ use api::certificates::CERTIFICATES;
 use api::controller::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup, Repository};
 use api::objects::{
     ACTIVE_DEPLOYMENTS, APP_DEPLOYMENTS, APP_NETWORKS, APP_RELEASES, APPS, ARTIFACTS, BACKUPS, DEPLOYMENTS, FORMATIONS,
-    LATEST, NETWORK, PROVIDERS, REGISTRIES, RELEASES, REPOSITORIES, RESOURCES, ROUTES, SINKS, SSH_KEYS, TOKENS,
-    chosen_domain,
+    LATEST, NETWORK, PROVIDERS, REGISTRIES, REPOSITORIES, RESOURCES, ROUTES, SINKS, SSH_KEYS, TOKENS, chosen_domain,
 };
 use rpc_server::serve::{Call, Exchange, LineWriter};
 use serde::Serialize;
@@ -116,10 +115,9 @@ pub(crate) fn objects(
         let change = || Ok((Change::new().tell(None, "backup_objects", LATEST, json(&())), ()));
         controller.writer.commit(call, change)?;
     }
-    let (apps, revision) = APPS.list(&controller.store, &[])?;
-    let store = controller.store.clone().at(revision);
+    let store = controller.store.clone().at(controller.store.revision(APPS.prefix())?);
     Walk { controller, store: &store, out: &mut |object| out.send(object) }.objects()?;
-    for app in apps.into_iter().filter(|row| !row.value.is_temporary()).map(|row| row.value.id) {
+    for app in APPS.select(&store, |row| (!row.value.is_temporary()).then_some(row.value.id))? {
         if let Some(row) = REPOSITORIES.get(&store, &[app.as_str()])? {
             let repository = Box::new(Repository { cache: None, steps: Vec::new(), built: None, ..row.value });
             out.send(&BackupObject::Repository { app, repository })?;
@@ -130,7 +128,7 @@ pub(crate) fn objects(
 
 /// Oldest first: lists are sorted by when their rows were made, and are to have the same order after a restore.
 fn oldest_first<T: Serialize + DeserializeOwned>(store: &StoreClient, table: &Table<T>) -> Result<Vec<T>, ApiError> {
-    let mut rows = table.list(store, &[])?.0;
+    let mut rows = table.select(store, Some)?;
     rows.sort_by_key(|row| row.created);
     Ok(rows.into_iter().map(|row| row.value).collect())
 }
@@ -147,8 +145,9 @@ fn each_release(
     app: &App,
     mut visit: impl FnMut(Release) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
+    let mut reader = api::releases::Reader::new(store);
     for number in APP_RELEASES.list(store, &[app.id.as_str()])?.0 {
-        if let Some(row) = RELEASES.get(store, &[number.value.as_str()])? {
+        if let Some(row) = reader.get(number.value.as_str())? {
             visit(row.value)?;
         }
     }
@@ -223,12 +222,12 @@ impl Walk<'_> {
     /// The artifacts of releases, and all images.
     fn artifacts(&mut self, apps: &[App]) -> Result<BTreeMap<Digest, String>, ApiError> {
         let (mut users, mut layers) = (BTreeMap::new(), BTreeMap::new());
-        for app in apps {
-            each_release(self.store, app, |release| {
-                users
-                    .extend(release.artifacts.into_iter().map(|id| (id, format!("{} v{}", app.name, release.version))));
-                Ok(())
-            })?;
+        let names = apps.iter().map(|app| (&app.id, &app.name)).into_map();
+        for row in api::releases::RELEASE_ROWS.scan(self.store) {
+            let release = row?.value.own;
+            if let Some(name) = names.get(&release.app_id) {
+                users.extend(release.artifacts.into_iter().map(|id| (id, format!("{name} v{}", release.version))));
+            }
         }
         for artifact in oldest_first(self.store, &ARTIFACTS)? {
             let image = || (artifact.kind == ArtifactKind::Image).then(|| format!("image {}", artifact.id));

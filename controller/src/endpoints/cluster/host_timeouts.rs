@@ -110,7 +110,7 @@ fn put(app: Option<&App>, timeouts: &HostTimeouts) -> Result<Change, ApiError> {
 
 /// The timeouts of the cluster and of `apps`, for a backup.
 pub(crate) fn backup(store: &StoreClient, apps: &[App]) -> Result<Vec<BackupObject>, ApiError> {
-    let rows = HOST_TIMEOUTS.list(store, &[])?.0.into_iter();
+    let rows = HOST_TIMEOUTS.select(store, Some)?.into_iter();
     let objects = rows.filter_map(|row| {
         let app = apps.iter().find(|app| app.id.as_str() == row.id).map(|app| app.id.clone());
         (app.is_some() || row.id == CLUSTER).then_some(BackupObject::HostTimeouts { app, timeouts: row.value })

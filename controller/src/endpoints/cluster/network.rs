@@ -41,7 +41,8 @@ pub(crate) fn put_policy(policy: &NetworkPolicy) -> Change {
 /// `GET /network/apps`
 pub(crate) fn of_apps(controller: &Controller) -> Result<BTreeMap<String, AppNetwork>, ApiError> {
     let mut all = BTreeMap::new();
-    for row in APP_NETWORKS.list(&controller.store, &[])?.0 {
+    for row in APP_NETWORKS.scan(&controller.store) {
+        let row = row?;
         // The app may have been deleted since the list was read.
         if let Some(app) = api::objects::APPS.get(&controller.store, &[&row.id])? {
             all.insert(app.value.name.to_string(), row.value);

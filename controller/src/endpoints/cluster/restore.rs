@@ -34,7 +34,11 @@ pub(crate) fn begin(controller: &Controller, call: &Call, head: &BackupHead) -> 
         ..*head
     };
     let (restore, _) = controller.writer.commit(call, || {
-        let Some(app) = APPS.list(&controller.store, &[])?.0.into_iter().find(|row| !row.value.is_system()) else {
+        let Some(app) = APPS
+            .scan(&controller.store)
+            .find(|row| !row.as_ref().is_ok_and(|row| row.value.is_system()))
+            .transpose()?
+        else {
             let restore = ClusterRestore {
                 backup: backup.clone(),
                 started_at: now_text(),

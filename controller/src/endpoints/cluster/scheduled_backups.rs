@@ -93,11 +93,11 @@ pub(crate) fn resume(controller: &Controller, call: &Call) -> Result<ScheduledBa
     if let Some(restore) = running(controller)?.iter().find(|one| matches!(one.work, BackupWork::RestoreCluster(_))) {
         return Err(busy(restore));
     }
-    for paused in TASKS.list(store, &[])?.0.iter().filter(|row| row.value.paused) {
+    for paused in TASKS.select(store, |row| row.value.paused.then_some(row.id))? {
         controller.writer.commit(call, || {
             // The runs that were due meanwhile are not made up for.
             let since_ms = os::clock::wall().unix_millis();
-            let task = TASKS.get(store, &[&paused.id])?.map(|row| Task { paused: false, since_ms, ..row.value });
+            let task = TASKS.get(store, &[&paused])?.map(|row| Task { paused: false, since_ms, ..row.value });
             Ok((task.map_or_else(Change::new, |task| tasks::put(Change::new(), &task, "task")), ()))
         })?;
     }

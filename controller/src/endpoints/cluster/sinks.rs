@@ -1,6 +1,7 @@
 //! Log sinks. Hosts watch the table and report their delivery status in it.
 
 use api::controller::{KnownSink, NewSink, SinkState};
+use api::indexes::SINKS_BY_APP;
 use api::objects::{SINK_STATES, SINKS};
 use api::sink_destination::{SinkDestination, SinkNetwork};
 use rpc_server::serve::{Call, Exchange};
@@ -14,6 +15,7 @@ use crate::limits::SINKS_PER_APP_MAX;
 use crate::records::change::{Change, now_text};
 use crate::records::cluster::sinks;
 use crate::records::ids::{id_taken, new_id};
+use crate::records::index::Lookup;
 use crate::records::state::Controller;
 use crate::records::{permissions, secrets};
 
@@ -70,9 +72,13 @@ pub(crate) fn all(controller: &Controller, call: &Call, exchange: &mut Exchange<
 }
 
 fn list(controller: &Controller, by: &Principal) -> Result<Vec<KnownSink>, ApiError> {
-    let apps = permissions::visible_apps(controller, by)?;
-    let mut rows = SINKS.list(&controller.store, &[])?.0;
-    rows.retain(|row| apps.as_ref().is_none_or(|apps| row.value.app.as_ref().is_some_and(|app| apps.contains(app))));
+    let store = &controller.store;
+    let mut rows = match permissions::visible_apps(controller, by)? {
+        Some(apps) => {
+            Lookup::new(store, &SINKS, &SINKS_BY_APP)?.rows(&Vec::from_iter(apps.iter().map(|app| app.as_str())))?
+        }
+        None => SINKS.select(store, Some)?,
+    };
     rows.sort_by_key(|row| row.created);
     rows.into_iter().map(|row| known(controller, by, row.value)).collect()
 }

@@ -93,7 +93,7 @@ pub(crate) fn all(
             ids.iter().filter_map(|id| of_row(controller, call, listener, id).transpose()).collect()
         });
     }
-    let mut rows = FORMATIONS.list(store, &[])?.0;
+    let mut rows = FORMATIONS.select(store, Some)?;
     if call.flag("active") {
         rows.retain(|row| row.value.processes.values().any(|count| *count > 0));
     }

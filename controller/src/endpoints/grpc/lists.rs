@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::controller::{ScaleRequest, ScaleState};
-use api::objects::{APPS, DEPLOYMENTS, EVENTS, QUEUED_SCALES, RELEASES, SCALES};
+use api::objects::{APPS, EVENTS, QUEUED_SCALES, RELEASES, SCALES};
 use rpc_server::serve::{Call, Rpc};
 use stdx::IntoTree as _;
 use types::app::{App, Deployment, Release};
@@ -62,8 +62,10 @@ pub(super) fn releases(
     query::check_labels(&request.label_filters)?;
     let (mut query, apps) = Query::new::<Release>(controller, call, asked!(request))?;
     let all = match apps.as_slice() {
-        [app] => records::releases::of_app(&controller.store, app)?.iter().map(without_secrets).collect(),
-        _ => releases::all(controller, call)?,
+        [app] => records::releases::of_app(&controller.store, app)
+            .map(|one| Ok(without_secrets(&one?)))
+            .collect::<Result<Vec<_>, ApiError>>()?,
+        _ => releases::all(controller, call)?.collect::<Result<_, _>>()?,
     };
     let matches = |release: &Release| query::has_labels(&request.label_filters, &release.meta);
     // As in the HTTP API, lists have the names of variables: who needs their values asks for that release.
@@ -99,9 +101,9 @@ pub(super) fn scales(
     let (mut query, apps) = Query::new::<ScaleRequest>(controller, call, asked!(request))?;
     // Only those that are pending have a row. The others are known for as long as their events are kept.
     let store = &controller.store;
-    let queued = QUEUED_SCALES.list(store, &[])?.0.into_iter().map(|row| row.value.request);
-    let pending = SCALES.list(store, &[])?.0.into_iter().map(|row| row.value);
-    let told = EVENTS.list(store, &[])?.0.into_iter().filter_map(|row| convert::scale_of(&row.value.into()));
+    let queued = QUEUED_SCALES.select(store, |row| Some(row.value.request))?.into_iter();
+    let pending = SCALES.select(store, |row| Some(row.value))?;
+    let told = EVENTS.select(store, |row| convert::scale_of(&row.value.into()))?;
     let mut latest = BTreeMap::new();
     latest.extend(queued.chain(pending).chain(told).map(|scale| (scale.id.clone(), scale)));
     let show = |scale| Some(convert::scale(scale)).filter(|scale| is_among(&request.state_filters, scale.state));
@@ -118,10 +120,10 @@ pub(super) fn deployments(
     query::check_values::<wire::ReleaseType>("type_filters", &request.type_filters)?;
     query::check_values::<wire::DeploymentStatus>("status_filters", &request.status_filters)?;
     let (mut query, apps) = Query::new::<Deployment>(controller, call, asked!(request))?;
-    let all = match apps.as_slice() {
-        [app] => deployments::of_app(controller, app)?,
-        _ => DEPLOYMENTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value).collect(),
-    };
+    let mut all = Vec::new();
+    for app in &apps {
+        all.extend(deployments::of_app(controller, app)?);
+    }
     let release = |id: &ReleaseId| {
         RELEASES.get(&controller.store, &[id.as_str()]).map(|row| row.map(|row| without_secrets(&row.value)))
     };

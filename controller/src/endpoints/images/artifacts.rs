@@ -115,7 +115,7 @@ pub(crate) fn create_for(
 }
 
 pub(crate) fn list(controller: &Controller) -> Result<Vec<Artifact>, ApiError> {
-    let (mut rows, _) = ARTIFACTS.list(&controller.store, &[])?;
+    let mut rows = ARTIFACTS.select(&controller.store, Some)?;
     rows.sort_by_key(|row| std::cmp::Reverse(row.created));
     Ok(rows.into_iter().map(|row| row.value).collect())
 }

@@ -1,12 +1,9 @@
 //! Downloads of layers, for moving an app to another cluster.
 
-use std::collections::BTreeSet;
-
 use api::blobs::BlobClient;
 use api::objects::ARTIFACTS;
 use rpc_server::serve::{Call, Exchange};
-use stdx::IntoTree as _;
-use types::{ApiError, ArtifactId, Code, Digest};
+use types::{ApiError, Code, Digest};
 
 use crate::records::releases;
 use crate::records::state::Controller;
@@ -16,8 +13,7 @@ pub(crate) fn layer(controller: &Controller, call: &Call, exchange: &mut Exchang
     let app = controller.app(call.param(0))?.value;
     let digest = Digest::parse(call.param(1)).map_err(|error| ApiError::invalid("layer", error.rule))?;
     let missing = || ApiError::not_found(&format!("layer of app {}", app.name), digest.short());
-    let releases = releases::of_app(&controller.store, &app)?;
-    let artifacts: BTreeSet<&ArtifactId> = releases.iter().flat_map(|release| &release.artifacts).into_set();
+    let artifacts = releases::artifacts(&controller.store, &app.id)?;
     let mut has_it = false;
     for id in artifacts {
         let artifact = ARTIFACTS.get(&controller.store, &[id.as_str()])?;

@@ -181,11 +181,11 @@ fn check_named(controller: &Controller, app: &App, call: &Call) -> Result<Option
     let job = call.query("job_id").filter(|job| !job.is_empty()).map(|job| jobs::find(controller, app, job));
     let host = job.transpose()?.and_then(|job| job.host_id);
     let Some(wanted) = call.query("process_type").filter(|one| !one.is_empty()) else { return Ok(host) };
-    let releases = releases::of_app(&controller.store, app)?;
-    let of_releases = releases.iter().flat_map(|release| release.processes.keys());
-    let jobs = jobs::of_app(controller, app, true)?;
-    let known: BTreeSet<&str> =
-        of_releases.chain(jobs.iter().map(|job| &job.process_type)).map(types::ProcessType::as_str).into_set();
+    let mut types = jobs::of_app(controller, app, true)?.into_iter().map(|job| job.process_type).into_set();
+    for release in releases::of_app(&controller.store, app) {
+        types.extend(release?.processes.into_keys());
+    }
+    let known: BTreeSet<&str> = types.iter().map(types::ProcessType::as_str).into_set();
     // One-off jobs of these types may have ended longer ago than their records are kept.
     if known.contains(wanted) || ["run", "build"].contains(&wanted) || wanted.starts_with("task-") {
         return Ok(host);

@@ -42,6 +42,8 @@ impl<R: Serialize + DeserializeOwned, T: Clone + Send + Sync + 'static> Mirror<R
         if !state.is_watched {
             let mirror = Arc::clone(self);
             let watch = self.table.watch(&controller.store, &[], &controller.shutdown);
+            let summarize = self.summarize;
+            let watch = watch.keeping(move |row| Some(summarize(row)));
             os::thread::spawn("metrics-mirror", move || watch.for_each(|event| mirror.apply(event))).map_err(
                 |error| ApiError::retryable(Code::Unavailable, format!("failed to start a thread: {error}")),
             )?;
@@ -58,17 +60,17 @@ impl<R: Serialize + DeserializeOwned, T: Clone + Send + Sync + 'static> Mirror<R
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn apply(&self, event: TableEvent<R>) {
+    fn apply(&self, event: TableEvent<T>) {
         let mut state = self.state();
         let own = Arc::make_mut(state.rows.get_or_insert_default());
         match event {
             TableEvent::Reset { rows, .. } => {
-                *own = rows.into_iter().map(|(id, row)| (id, (self.summarize)(row))).into_map();
+                *own = rows.into_iter().map(|(id, row)| (id, row.value)).into_map();
             }
             TableEvent::Changes { changes, .. } => {
                 for change in changes {
                     match change {
-                        RowChange::Put(row) => own.insert(row.id.clone(), (self.summarize)(row)),
+                        RowChange::Put(row) => own.insert(row.id, row.value),
                         RowChange::Deleted { id, .. } => own.remove(&id),
                     };
                 }

@@ -126,7 +126,7 @@ impl Sources {
             routes: self.routes.rows(controller)?,
             certificates: self.certificates.rows(controller)?,
             builds: self.builds.rows(controller)?,
-            deploying: ACTIVE_DEPLOYMENTS.list(store, &[])?.0.into_iter().map(|row| row.id).into_set(),
+            deploying: ACTIVE_DEPLOYMENTS.select(store, |row| Some(row.id))?.into_iter().into_set(),
             datastores: datastores(store)?,
             conditions: api::health::conditions(store)?,
             evaluated_ms: api::health::EVALUATED.get(store, &[LATEST])?.map_or(0, |row| row.value),
@@ -140,7 +140,7 @@ fn values<T: Serialize + DeserializeOwned>(
     table: &Table<T>,
     store: &StoreClient,
 ) -> Result<impl Iterator<Item = T> + use<T>, ApiError> {
-    Ok(table.list(store, &[])?.0.into_iter().map(|row| row.value))
+    Ok(table.select(store, |row| Some(row.value))?.into_iter())
 }
 
 fn cluster(store: &StoreClient, present: BTreeSet<HostId>) -> Result<Cluster, ApiError> {

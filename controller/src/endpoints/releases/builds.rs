@@ -169,8 +169,9 @@ pub(crate) fn receiver_starts(
         return Err(ApiError::invalid("the body", "is not a private SSH key"));
     }
     let store = &controller.store;
-    let builds = if call.flag("key_only") { Vec::new() } else { BUILDS.list(store, &[])?.0 };
-    for row in builds.into_iter().filter(|row| row.value.status == BuildStatus::Running) {
+    let is_running = |row: store_client::table::Row<Build>| (row.value.status == BuildStatus::Running).then_some(row);
+    let builds = if call.flag("key_only") { Vec::new() } else { BUILDS.select(store, is_running)? };
+    for row in builds {
         let error =
             Some("the git receiver ended during this push; `slipway releases` shows the current release".to_owned());
         let unchanged = Txn::new().if_unchanged(&BUILDS.key(&[&row.id]), row.revision);

@@ -82,7 +82,7 @@ pub(crate) fn changes(controller: &Controller, call: &Call) -> Result<Changes, A
     let old = match named("from") {
         Some(text) => Some(controller.release_of(&app, text)?.value),
         // The one before it, as far as it is kept.
-        None => releases::of_app(&controller.store, &app)?.into_iter().find(|one| one.version < new.version),
+        None => releases::find(&controller.store, &app, |one| one.version < new.version)?,
     };
     let old = old.map(|old| secrets::open(controller, old)).transpose()?;
     let values = match call.flag("values") && visibility(call, &app) == Visibility::Values {
@@ -103,29 +103,30 @@ fn environment<'a>(release: &'a Release, process_type: Option<&ProcessType>) -> 
 pub(crate) fn variables(controller: &Controller, call: &Call) -> Result<Vec<Variable>, ApiError> {
     let app: App = controller.app(call.param(0))?.value;
     let Some(current) = &app.release else { return Ok(Vec::new()) };
-    let all = releases::of_app(&controller.store, &app)?;
-    // A value that did not change has kept its text, sealed or not.
-    let history: Vec<&Release> = all.iter().skip_while(|release| release.id != *current).collect();
-    let Some(now) = history.first() else { return Ok(Vec::new()) };
+    let now = controller.release(current.as_str())?.value;
+    let set_in = |release: &Release, place: Option<&ProcessType>, name: &String| Variable {
+        name: name.clone(),
+        process_type: place.cloned(),
+        file: now.files.get(name).cloned(),
+        since: release.version,
+        set_at: release.created_at.clone(),
+        set_by: release.created_by.clone(),
+    };
     let places = std::iter::once(None).chain(now.processes.keys().map(Some));
-    let variable = |process_type: Option<&ProcessType>, name: &String, text: &String| {
-        let has_it =
-            |release: &&&Release| environment(release, process_type).and_then(|env| env.get(name)) == Some(text);
-        let first = history.iter().take_while(has_it).last().unwrap_or(now);
-        Variable {
-            name: name.clone(),
-            process_type: process_type.cloned(),
-            file: now.files.get(name).cloned(),
-            since: first.version,
-            set_at: first.created_at.clone(),
-            set_by: first.created_by.clone(),
+    let of_place = |place| environment(&now, place).into_iter().flatten().map(move |(name, text)| (place, name, text));
+    let mut open = Vec::from_iter(places.flat_map(of_place).enumerate());
+    let mut variables = Vec::from_iter(open.iter().map(|(_, (place, name, _))| set_in(&now, *place, name)));
+    for release in releases::of_app(&controller.store, &app) {
+        let release = release?;
+        if release.version < now.version {
+            // A value that did not change has kept its text, sealed or not.
+            open.retain(|(_, (place, name, text))| {
+                environment(&release, *place).and_then(|env| env.get(*name)) == Some(text)
+            });
+            open.iter().for_each(|(at, (place, name, _))| variables[*at] = set_in(&release, *place, name));
         }
-    };
-    let of_place = |place: Option<&ProcessType>| {
-        let env = environment(now, place).into_iter().flatten();
-        env.map(|(name, text)| variable(place, name, text)).collect::<Vec<_>>()
-    };
-    Ok(places.flat_map(of_place).collect())
+    }
+    Ok(variables)
 }
 
 /// `GET /apps/:app/variables/:variable`

@@ -18,7 +18,8 @@ pub(crate) fn show(controller: &Controller, call: &Call) -> Result<Stack, ApiErr
     if call.flag("layers") {
         let mut used =
             vec![(Distribution::CURRENT, LayerName::Run.into()), (Distribution::CURRENT, LayerName::Git.into())];
-        for row in ARTIFACTS.list(&controller.store, &[])?.0 {
+        for row in ARTIFACTS.scan(&controller.store) {
+            let row = row?;
             let names = row.value.meta.get(META_LAYERS).into_iter().flat_map(|names| names.split(','));
             used.extend(names.filter_map(Layer::parse).map(|layer| (Distribution::of(&row.value.meta), layer)));
         }

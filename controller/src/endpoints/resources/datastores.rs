@@ -238,7 +238,7 @@ fn restart(
     }
     controller_core::validate::release(&new)?;
     secrets::seal(controller, &app, &mut new, Some(&old))?;
-    let (change, how) = (releases::add(Change::new(), &new), HowToDeploy::default());
+    let (change, how) = (releases::add(&controller.store, Change::new(), &new)?, HowToDeploy::default());
     let id = os::entropy::uuid().parse().expect("a UUID is an id");
     Ok(changes::deployments::begin(
         controller,

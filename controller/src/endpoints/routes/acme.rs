@@ -28,8 +28,8 @@ pub(crate) fn status(controller: &Controller, call: &Call) -> Result<AcmeStatus,
         settings.value.binding = None;
     }
     settings.value.binding.iter_mut().for_each(|binding| binding.key.0.clear());
-    let orders = ORDERS.list(&controller.store, &[])?.0.into_iter().map(|row| (row.id, row.value));
-    let mut failed: BTreeMap<_, _> = orders.filter(|(_, order)| order.failures > 0).into_map();
+    let failed = ORDERS.select(&controller.store, |row| (row.value.failures > 0).then_some((row.id, row.value)))?;
+    let mut failed: BTreeMap<_, _> = failed.into_iter().into_map();
     let failure = |route: Route| {
         let is_ordered = route.owns_domain() && route.certificate.is_none_or(|certificate| certificate.automatic);
         let order = failed.remove(&route.domain).filter(|_| is_ordered)?;
@@ -88,10 +88,9 @@ pub(crate) fn enable(controller: &Controller, call: &Call, new: &AcmeSettings) -
 
 /// The change that makes one more route redirect, if any is left. A policy can be large, so a transaction has one.
 fn redirect_one(controller: &Controller, settings: &AcmeSettings) -> Result<Option<Change>, ApiError> {
-    let all = ROUTES.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
-    let mut plain = all
-        .filter(|route| route.kind == RouteKind::Http && !route.policy.https_only && settings.redirects(&route.domain));
-    Ok(plain.find_map(|mut route| {
+    let is_plain =
+        |route: &Route| route.kind == RouteKind::Http && !route.policy.https_only && settings.redirects(&route.domain);
+    Ok(ROUTES.select(&controller.store, |row| Some(row.value).filter(is_plain))?.into_iter().find_map(|mut route| {
         let app = routes::owner(controller, &route)?;
         route.policy.https_only = true;
         route.updated_at = Some(now_text());

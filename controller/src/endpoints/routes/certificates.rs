@@ -1,6 +1,6 @@
 //! Route certificates. A private key passes through here once, to be encrypted for the routers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::controller::NewRoute;
@@ -15,6 +15,9 @@ use crate::records::change::Change;
 use crate::records::ids::uuid_of;
 use crate::records::secrets::seal_texts;
 use crate::records::state::Controller;
+
+/// For more routes than this, the domains with a certificate are listed first.
+const FEW_ROUTES: usize = 100;
 
 fn kept(store: &StoreClient, route: &Route) -> Result<Option<CertificateRecord>, ApiError> {
     if !route.owns_domain() {
@@ -43,10 +46,17 @@ pub(crate) fn show(store: &StoreClient, route: Route) -> Result<Route, ApiError>
 
 /// The same for the routes of many apps, with one question to the store.
 pub(super) fn show_all(store: &StoreClient, routes: Vec<Route>) -> Result<Vec<Route>, ApiError> {
-    let mut kept: BTreeMap<_, _> =
-        CERTIFICATES.list(store, &[])?.0.into_iter().map(|row| (row.id, row.value)).into_map();
-    let show = |route: Route| if route.owns_domain() { with(kept.remove(&route.domain), route) } else { route };
-    Ok(routes.into_iter().map(show).collect())
+    let mut certified = BTreeSet::new();
+    if routes.len() > FEW_ROUTES {
+        let keys = store.scan(CERTIFICATES.prefix()).keys_only().map(|record| record.map(|record| record.key));
+        certified = keys.collect::<Result<_, _>>()?;
+    }
+    let is_few = routes.len() <= FEW_ROUTES;
+    let shown = |route: Route| match is_few || certified.contains(&CERTIFICATES.key(&[&route.domain])) {
+        true => show(store, route),
+        false => Ok(route),
+    };
+    routes.into_iter().map(shown).collect()
 }
 
 /// The chain, key and staple in a request.
@@ -61,9 +71,9 @@ pub(super) fn uploaded_bytes<'a>(
     routes: impl Iterator<Item = &'a Route>,
 ) -> Result<usize, ApiError> {
     let domains: BTreeSet<&String> = routes.filter(|route| route.owns_domain()).map(|route| &route.domain).into_set();
-    let (rows, _) = CERTIFICATES.list(store, &[])?;
-    let own =
-        rows.iter().filter(|row| row.value.directory.is_none() && domains.contains(&row.id)).map(|row| &row.value);
+    let rows = domains.iter().filter_map(|domain| CERTIFICATES.get(store, &[domain]).transpose());
+    let rows = rows.collect::<Result<Vec<_>, _>>()?;
+    let own = rows.iter().map(|row| &row.value).filter(|record| record.directory.is_none());
     Ok(own.flat_map(|record| [&record.chain, &record.key.0].into_iter().chain(&record.ocsp)).map(String::len).sum())
 }
 

@@ -84,7 +84,7 @@ pub(crate) fn some_routes(controller: &Controller, migration: &DomainMigration) 
     let below_new = format!(".{}", migration.domain);
     let is_twin = |domain: &str| below_new.ends_with(&below) && domain.ends_with(&below_new);
     let (mut change, mut left) = (Change::new(), ROUTES_PER_TXN);
-    let mut rows = ROUTES.list(&controller.store, &[])?.0;
+    let mut rows = ROUTES.select(&controller.store, Some)?;
     // Those of a path need that of their domain.
     rows.sort_by(|a, b| (&a.value.domain, &a.value.path).cmp(&(&b.value.domain, &b.value.path)));
     let acme = acme::current(&controller.store)?;

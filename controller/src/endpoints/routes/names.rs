@@ -1,6 +1,5 @@
 //! Ownership of host names.
 
-use api::objects::ROUTES;
 use rpc_server::serve::Call;
 use store_client::StoreClient;
 use types::access::Role;
@@ -9,6 +8,7 @@ use types::route::Route;
 use types::{ApiError, Fault};
 
 use super::duplicate;
+use crate::records::routes::within;
 use crate::records::routes::{of_domain, owner};
 use crate::records::state::Controller;
 use crate::records::{apps, permissions};
@@ -34,14 +34,7 @@ pub(super) fn check(controller: &Controller, call: &Call, app: &App, route: &Rou
                 permissions::need_cluster_admin(call.by(), &format!("the wildcard {domain}"))?
             }
             // It would keep the apps that are there from adding further names.
-            Some(zone) => others.extend(
-                ROUTES
-                    .list(&controller.store, &[])?
-                    .0
-                    .into_iter()
-                    .map(|row| row.value)
-                    .filter(|other| is_within(&other.domain, zone)),
-            ),
+            Some(zone) => others.extend(within(&controller.store, zone)?.into_iter().map(|row| row.value)),
             None => {}
         }
         // Below an app's name in the cluster's domain no DNS of its owner stands in the way of a stranger.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::cell::{FORMATIONS, HOSTS};
+use api::cell::HOSTS;
 use rpc_server::serve::Call;
 use stdx::IntoTree as _;
 use types::app::App;
@@ -51,8 +51,6 @@ fn used(controller: &Controller) -> Result<BTreeMap<u16, &'static str>, ApiError
         hosts.iter().filter_map(|row| row.value.port).flat_map(|listener| [listener, listener.saturating_add(1)]);
     let own = [controller.http_port, controller.ssh_port].into_iter().chain(controller.https_port);
     let own = own.chain(RESERVED).chain(doors).map(|port| (port, "reserved for the platform"));
-    let (formations, _) = FORMATIONS.list(&controller.store, &[])?;
-    let wants = formations.iter().flat_map(|row| row.value.processes.values());
-    let published = wants.flat_map(|want| &want.template.spec.published);
-    Ok(published.map(|port| (port.host, "published by an app as a port of its hosts")).chain(own).into_map())
+    let published = crate::records::routes::ports::published(&controller.store)?.into_iter();
+    Ok(published.map(|port| (port, "published by an app as a port of its hosts")).chain(own).into_map())
 }

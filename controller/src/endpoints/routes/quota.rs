@@ -1,9 +1,6 @@
 //! The share of the routers and the store that one app's routes may take. A cluster administrator may exceed it.
 
-use std::sync::PoisonError;
-
 use api::controller::NewRoute;
-use api::objects::ROUTES;
 use rpc_server::serve::Call;
 use types::ApiError;
 use types::access::Role;
@@ -27,9 +24,8 @@ pub(super) fn check(
     if call.by().grant.role == Role::ClusterAdmin {
         return Ok(());
     }
-    let parent = routes::parent_of(app);
-    let mut cache = controller.routes.lock().unwrap_or_else(PoisonError::into_inner);
-    let all = Vec::from_iter(cache.read(&ROUTES, &controller.store)?.values().filter(|one| one.parent_ref == parent));
+    let all = routes::of_app(&controller.store, app)?;
+    let all = Vec::from_iter(&all);
     check_totals(call, &all, std::slice::from_ref(route))?;
     let others = all.iter().copied().filter(|other| other.id != route.id);
     if let given @ 1.. = certificates::given_bytes(new)

@@ -57,19 +57,14 @@ fn known(controller: &Controller, app: &App, name: &str) -> Result<(VolumeName, 
 
 /// The hosts of an app's volumes, one for each.
 fn homes(controller: &Controller, app: &App) -> Result<Vec<HostId>, ApiError> {
-    let rows = VOLUMES.list(&controller.store, &[])?.0.into_iter();
-    let own = rows.filter(|row| VolumeName::parse(&row.id).is_ok_and(|name| name.is_of(&app.id)));
-    Ok(own.map(|row| row.value.host).collect())
+    Ok(api::cell::volumes_of(&controller.store, &app.id)?.into_iter().map(|(_, row)| row.value.host).collect())
 }
 
 /// `GET /apps/:app/storage`
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Storage, ApiError> {
     let app = controller.app(call.param(0))?.value;
     let homes: BTreeSet<HostId> = homes(controller, &app)?.into_iter().into_set();
-    let rows = VOLUMES.list(&controller.store, &[])?.0.into_iter();
-    let rows = Vec::from_iter(
-        rows.filter_map(|row| Some((VolumeName::parse(&row.id).ok().filter(|name| name.is_of(&app.id))?, row))),
-    );
+    let rows = api::cell::volumes_of(&controller.store, &app.id)?;
     let mut asked = homes.clone();
     for host in rows.iter().flat_map(|(_, row)| &row.value.other_copies) {
         asked.extend(api::cell::PRESENCE.get(&controller.store, &[host.as_str()])?.map(|_| host.clone()));

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use api::cell::{self, ENDED, ONEOFFS};
 use api::discovery::{SHARES, WANTED};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, DEPLOYMENTS, RELEASES, WATCHED_DEPLOYMENTS};
+use api::releases::{RELEASE_BASES, Reader};
 use controller_core::deployment::{Counts, Report};
 use stdx::IntoTree as _;
 use store_client::table::Row;
@@ -71,8 +72,10 @@ impl Subject {
         let app = app.ok_or_else(|| ApiError::not_found("app", record.app.as_str()))?.value;
         let mut rows = Vec::new();
         let mut whole = |id: &ReleaseId| {
-            let row = controller.release(id.as_str())?;
+            let mut reader = Reader::new(&controller.store);
+            let row = reader.get(id.as_str())?.ok_or_else(|| ApiError::not_found("release", id.as_str()))?;
             rows.push((RELEASES.key(&[id.as_str()]), row.revision));
+            rows.extend(reader.base().map(|base| (RELEASE_BASES.key(&[&base.id]), base.revision)));
             let artifacts = controller.artifacts(&row.value)?;
             Ok::<_, ApiError>((row.value, artifacts))
         };

@@ -1,16 +1,16 @@
 //! An in-memory mirror of the cell, and each deployment's observation of it.
 
-use std::collections::BTreeMap;
+mod rows;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::cell::{CLAIMS, ENDED, FORMATIONS, HOSTS, ONEOFFS, PRESENCE, Presence, STATUS, TROUBLE};
 use api::controller::{Job, ScaleRequest};
 use controller_core::deployment::{Command, Counts, Failure, Observed, Pause, Seen, Side};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use stdx::IntoTree as _;
-use store_client::table::{Row, Table};
-use store_client::{Change, Record, WatchEvent};
+use store_client::table::Row;
+use store_client::{Change, StoreClient, StoreError, WatchEvent};
 use types::app::Deployment;
 use types::cell::{FormationCondition, FormationSpec, JobTemplate, OneOff, OneOffState};
 use types::host::{Claim, EndCause, EndedJob, Host, HostState};
@@ -20,8 +20,8 @@ use types::readiness::{FirstAnswer, FirstRequest};
 use types::rollout::CommandState;
 use types::{AppId, Fault, JobId, ProcessType, ReleaseId};
 
+pub(super) use self::rows::{CellRow, read, remove};
 use super::routers::Routers;
-use crate::records::deployments::COMMAND_TYPE;
 use crate::records::jobs::convert::{from_claim, from_ended};
 
 /// The rows of one table.
@@ -37,27 +37,12 @@ pub(super) struct Mirror {
     status: Rows<JobStatus>,
     formations: Rows<FormationSpec>,
     trouble: Rows<FormationCondition>,
+    /// The ended jobs of the `followed` apps. Those of all apps would be most of the mirror.
     ended: Rows<EndedJob>,
+    followed: BTreeSet<String>,
     /// Requests for release commands, not those for anything else.
     commands: Rows<OneOff>,
     revision: Option<u64>,
-}
-
-pub(super) fn put<T: Serialize + DeserializeOwned>(table: &Table<T>, rows: &mut Rows<T>, record: &Record) -> bool {
-    if !record.key.starts_with(table.prefix()) {
-        return false;
-    }
-    match table.decode(record) {
-        Ok(row) => drop(rows.insert(row.id.clone(), row)),
-        Err(error) => log::error!(key:% = record.key, error:% = os::text::chain(&error); "record not readable"),
-    }
-    true
-}
-
-pub(super) fn remove<T: Serialize + DeserializeOwned>(table: &Table<T>, rows: &mut Rows<T>, key: &str) {
-    if let Some(id) = key.strip_prefix(table.prefix()) {
-        rows.remove(id);
-    }
 }
 
 /// The fields of a job whose change causes an event.
@@ -76,20 +61,25 @@ impl JobSummary {
 
 impl Mirror {
     /// Apply a watch event; returns the jobs that changed.
-    pub(super) fn apply(&mut self, event: WatchEvent) -> Vec<Job> {
+    pub(super) fn apply(&mut self, event: WatchEvent<CellRow>) -> Vec<Job> {
         let mut told = Vec::new();
         match event {
             WatchEvent::Reset { records, revision } => {
                 *self = Mirror { revision: Some(revision), ..Mirror::default() };
-                records.iter().for_each(|record| self.put(record));
+                records.into_iter().for_each(|row| self.put(row));
             }
             WatchEvent::Changes { changes, revision } => {
                 for change in changes {
                     match change {
-                        Change::Put(record) => {
-                            let before = self.summary_of(&record.key);
-                            self.put(&record);
-                            told.extend(self.changed(&record.key, before));
+                        Change::Put(row) => {
+                            if let CellRow::Ended(end) = &row {
+                                told.extend(self.untold(&end.value));
+                            }
+                            let job = row.job().map(|id| (id.to_owned(), self.job(id).map(|job| JobSummary::of(&job))));
+                            self.put(row);
+                            told.extend(job.and_then(|(id, before)| {
+                                self.job(&id).filter(|job| before != Some(JobSummary::of(job)))
+                            }));
                         }
                         Change::Deleted { key, .. } => self.remove(&key),
                     }
@@ -100,17 +90,36 @@ impl Mirror {
         told
     }
 
-    fn put(&mut self, record: &Record) {
-        let _ = put(&STATUS, &mut self.status, record)
-            || put(&CLAIMS, &mut self.claims, record)
-            || put(&FORMATIONS, &mut self.formations, record)
-            || put(&ENDED, &mut self.ended, record)
-            || put(&TROUBLE, &mut self.trouble, record)
-            || put(&HOSTS, &mut self.hosts, record)
-            || put(&PRESENCE, &mut self.presence, record)
-            || put(&ONEOFFS, &mut self.commands, record);
-        if let Some(id) = record.key.strip_prefix(ONEOFFS.prefix()) {
-            self.commands.retain(|known, row| known != id || row.value.spec.process_type.as_str() == COMMAND_TYPE);
+    /// Hold the ended jobs of these apps from now on, and of no others.
+    pub(super) fn follow(&mut self, store: &StoreClient, apps: &BTreeSet<&String>) -> Result<(), StoreError> {
+        let before = self.followed.len();
+        self.followed.retain(|app| apps.contains(app));
+        if self.followed.len() < before {
+            self.ended.retain(|_, row| self.followed.contains(row.value.app.as_str()));
+        }
+        for app in apps {
+            if !self.followed.contains(*app) {
+                self.ended.extend(ENDED.list(store, &[app.as_str()])?.0.into_iter().map(|row| (row.id.clone(), row)));
+                self.followed.insert(String::clone(app));
+            }
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, row: CellRow) {
+        fn insert<T>(rows: &mut Rows<T>, row: Row<T>) {
+            rows.insert(row.id.clone(), row);
+        }
+        match row {
+            CellRow::Host(row) => insert(&mut self.hosts, *row),
+            CellRow::Presence(row) => insert(&mut self.presence, *row),
+            CellRow::Claim(row) => insert(&mut self.claims, *row),
+            CellRow::Status(row) => insert(&mut self.status, *row),
+            CellRow::Formation(row) => insert(&mut self.formations, *row),
+            CellRow::Trouble(row) => insert(&mut self.trouble, *row),
+            CellRow::Command(row) => insert(&mut self.commands, *row),
+            CellRow::Ended(row) if self.followed.contains(row.value.app.as_str()) => insert(&mut self.ended, *row),
+            CellRow::Ended(_) => {}
         }
     }
 
@@ -130,21 +139,11 @@ impl Mirror {
         Some(from_claim(&claim.value, self.status.get(id).map(|row| &row.value)))
     }
 
-    fn summary_of(&self, key: &str) -> Option<JobSummary> {
-        let id = key.strip_prefix(STATUS.prefix()).or_else(|| key.strip_prefix(CLAIMS.prefix()))?;
-        self.job(id).map(|job| JobSummary::of(&job))
-    }
-
-    fn changed(&self, key: &str, before: Option<JobSummary>) -> Option<Job> {
-        if let Some(id) = key.strip_prefix(ENDED.prefix()) {
-            // The status has told it, unless the host went away before it could.
-            let end = &self.ended.get(id)?.value;
-            let host = end.job.host().map(|host| format!("{host}/{}", end.job));
-            let told = host.and_then(|id| self.status.get(&id)).is_some_and(|row| row.value.state.is_down());
-            return (!told).then(|| from_ended(end));
-        }
-        let id = key.strip_prefix(STATUS.prefix()).or_else(|| key.strip_prefix(CLAIMS.prefix()))?;
-        self.job(id).filter(|job| before != Some(JobSummary::of(job)))
+    /// An ended job, unless its status has told of its end. Its host may have gone away before it could.
+    fn untold(&self, end: &EndedJob) -> Option<Job> {
+        let host = end.job.host().map(|host| format!("{host}/{}", end.job));
+        let told = host.and_then(|id| self.status.get(&id)).is_some_and(|row| row.value.state.is_down());
+        (!told).then(|| from_ended(end))
     }
 
     /// Whether everything up to a revision of the cell has been seen.

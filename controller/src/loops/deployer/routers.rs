@@ -4,7 +4,7 @@ use api::discovery::{INSTANCES, Instance, InstanceState, OBSERVERS, Observer};
 use store_client::{Change, Record, WatchEvent};
 use types::host::Claim;
 
-use super::mirror::{Rows, put, remove};
+use super::mirror::{Rows, read, remove};
 
 /// Where instances and observers are in the store.
 pub(super) const PREFIX: &str = "discovery/";
@@ -40,7 +40,8 @@ impl Routers {
     }
 
     fn put(&mut self, record: &Record) {
-        let _ = put(&INSTANCES, &mut self.instances, record) || put(&OBSERVERS, &mut self.observers, record);
+        self.instances.extend(read(&INSTANCES, record).map(|row| (row.id.clone(), row)));
+        self.observers.extend(read(&OBSERVERS, record).map(|row| (row.id.clone(), row)));
     }
 
     pub(super) fn ready(&self) -> bool {

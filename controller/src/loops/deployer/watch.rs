@@ -45,6 +45,10 @@ impl Watches {
         self.records.retain(|app, record| self.rows.get(app).is_some_and(|row| row.value.deployment == record.id));
     }
 
+    pub(super) fn apps(&self) -> impl Iterator<Item = &String> {
+        self.rows.keys()
+    }
+
     /// Start the rollbacks that are due, and end the watches whose time is over. Whatever fails is done again at the next look.
     pub(super) fn look(&mut self, controller: &Arc<Controller>, mirror: &Mirror) {
         let now = os::clock::now();
@@ -141,7 +145,7 @@ fn loses_resource(
     new: &Release,
     old: &Release,
 ) -> Result<bool, ApiError> {
-    let own = resources::rows(&controller.store)?.into_iter().filter(|row| row.value.apps.contains(&failed.app));
+    let own = resources::of_app(&controller.store, &failed.app)?.into_iter();
     let own = own.map(|row| secrets::open_resource(controller, row.value)).collect::<Result<Vec<_>, _>>()?;
     let (new, old) = (secrets::open(controller, new.clone())?, secrets::open(controller, old.clone())?);
     Ok(appspec::next_release::lost_resources(&own, &new.env, &old.env).next().is_some())

@@ -10,8 +10,9 @@ use types::Digest;
 use types::app::{Artifact, ArtifactKind, Map, Release};
 
 use super::*;
+use crate::changes::garbage::artifacts::{ARTIFACT_GRACE, mark_all as mark};
 use crate::changes::garbage::blob_store::{remove_blobs, remove_slugs};
-use crate::changes::garbage::{ARTIFACT_GRACE, mark, trim};
+use crate::changes::garbage::trim;
 use crate::records::change::{self, By, Change, Writer};
 use crate::records::events::EventBus;
 use crate::records::{releases, secrets};
@@ -56,8 +57,6 @@ impl Fixture {
             ssh_port: 2222,
             used: std::sync::Mutex::default(),
             refused_at: std::sync::Mutex::default(),
-            routes: std::sync::Mutex::default(),
-            summary_tables: std::sync::Mutex::default(),
             sign_ins: std::sync::Mutex::default(),
             oidc_provider: std::sync::Mutex::default(),
             oidc_requests: 0.into(),
@@ -65,7 +64,9 @@ impl Fixture {
             version: String::new(),
             shutdown: shutdown.clone(),
         };
-        wait_until("the store", Duration::from_secs(20), || SETTINGS.list(&controller.store, &[]).ok());
+        wait_until("the store", Duration::from_secs(20), || SETTINGS.count(&controller.store, &[]).ok());
+        let (view, store, until) = (Arc::clone(&controller.view), controller.store.clone(), shutdown.clone());
+        os::thread::spawn("view", move || view.follow(&store, &until)).unwrap();
         wait_until("the blobs", Duration::from_secs(20), || BlobClient::service(&controller.run_dir).list(None).ok());
         Fixture {
             controller,
@@ -115,7 +116,8 @@ impl Fixture {
             files: Map::new(),
             created_at: None,
         };
-        RELEASES.put(self.store(), &["r1"], &release, None).unwrap();
+        RELEASES.put(self.store(), &["r1"], &release).unwrap();
+        api::objects::APP_RELEASES.put(self.store(), &["a1", "000000000001"], &release.id, None).unwrap();
     }
 }
 
@@ -138,9 +140,9 @@ fn mark_spares_what_is_used_young_or_shared() {
     fixture.artifact("young", b"young", Duration::ZERO);
     let gone = fixture.artifact("gone", b"gone", old);
     mark(&fixture.controller).unwrap();
-    let left: Vec<String> = ARTIFACTS.list(fixture.store(), &[]).unwrap().0.into_iter().map(|row| row.id).collect();
+    let left: Vec<String> = ARTIFACTS.select(fixture.store(), |row| Some(row.id)).unwrap().into_iter().collect();
     assert_eq!(left, ["used", "young"]);
-    let garbage: Vec<String> = GARBAGE.list(fixture.store(), &[]).unwrap().0.into_iter().map(|row| row.id).collect();
+    let garbage: Vec<String> = GARBAGE.select(fixture.store(), |row| Some(row.id)).unwrap().into_iter().collect();
     assert_eq!(garbage, [gone.layers[1].to_string()], "neither the stack's layer nor the shared slug");
 }
 
@@ -160,7 +162,7 @@ fn slug_goes_after_its_grace_and_only_when_it_is_as_old() {
     blobs.delete(&slug, None).unwrap();
     GARBAGE.put(fixture.store(), &[slug.as_str()], &1, None).unwrap();
     remove_slugs(&fixture.controller).unwrap();
-    assert!(GARBAGE.list(fixture.store(), &[]).unwrap().0.is_empty(), "what is not there needs no removal");
+    assert!(GARBAGE.select(fixture.store(), Some).unwrap().is_empty(), "what is not there needs no removal");
 }
 
 #[test]
@@ -183,14 +185,14 @@ fn events_are_kept_up_to_their_number() {
         fixture.store().txn(txn, Repeat::Harmless).unwrap();
     }
     trim_events(fixture.store()).unwrap();
-    let (rows, _) = EVENTS.list(fixture.store(), &[]).unwrap();
+    let rows = EVENTS.select(fixture.store(), Some).unwrap();
     assert_eq!((rows.len(), rows[0].value.id), (EVENTS_MAX, (total - EVENTS_MAX) as u64));
 
     let mut old = rows[0].value.clone();
     old.created_at = Some("2020-01-01T00:00:00Z".to_owned());
     EVENTS.put(fixture.store(), &[&change::event_key(old.id)], &old, None).unwrap();
     trim_events(fixture.store()).unwrap();
-    assert_eq!(EVENTS.list(fixture.store(), &[]).unwrap().0.len(), EVENTS_MAX - 1, "what is old goes all the same");
+    assert_eq!(EVENTS.count(fixture.store(), &[]).unwrap(), EVENTS_MAX - 1, "what is old goes all the same");
 }
 
 fn blog() -> types::app::App {
@@ -231,8 +233,8 @@ fn record_of_a_deleted_apps_last_job_goes_too() {
     api::cell::ENDED.put(store, &["a1", "h1-1"], &serde_json::from_value(json).unwrap(), None).unwrap();
     api::cell::CLAIMS.delete(store, &["h1", "h1-1"]).unwrap();
     end_removals(&fixture.controller).unwrap();
-    assert!(api::cell::ENDED.list(store, &[]).unwrap().0.is_empty());
-    assert!(DELETING.list(store, &[]).unwrap().0.is_empty());
+    assert!(api::cell::ENDED.select(store, Some).unwrap().is_empty());
+    assert!(DELETING.select(store, Some).unwrap().is_empty());
 }
 
 #[test]
@@ -245,9 +247,12 @@ fn removal_that_was_cut_off_is_ended() {
     api::objects::SERVICES.put(store, &["blog-web"], &app.id, None).unwrap();
     fixture.release(&fixture.artifact("used", b"used", Duration::ZERO));
     end_removals(&fixture.controller).unwrap();
-    assert!(DELETING.list(store, &[]).unwrap().0.is_empty() && RELEASES.list(store, &[]).unwrap().0.is_empty());
+    assert!(
+        DELETING.select(store, Some).unwrap().is_empty()
+            && api::releases::RELEASE_ROWS.select(store, Some).unwrap().is_empty()
+    );
     for prefix in ["objects/app-names/", "objects/services/"] {
-        assert!(store.list(prefix).unwrap().records.is_empty(), "{prefix}");
+        assert!(store.select(prefix, |record| Ok(Some(record))).unwrap().0.is_empty(), "{prefix}");
     }
 }
 
@@ -274,21 +279,21 @@ fn trim_keeps_the_newest_releases_and_what_is_in_use() {
         fixture
             .controller
             .writer
-            .commit(By::Platform, || Ok((releases::add(Change::new(), &release(version)), ())))
+            .commit(By::Platform, || Ok((releases::add(store, Change::new(), &release(version))?, ())))
             .unwrap();
     }
     let mut app: types::app::App =
         serde_json::from_value(serde_json::json!({ "id": "a1", "name": "blog", "release": "r3" })).unwrap();
     APPS.put(store, &["a1"], &app, None).unwrap();
-    trim(&fixture.controller).unwrap();
-    let left = releases::of_app(store, &app).unwrap();
+    trim(&fixture.controller, [&app.id]).unwrap();
+    let left = releases::outlines(store, &app.id).unwrap();
     let versions: Vec<u64> = left.iter().map(|release| release.version).collect();
     let newest: Vec<u64> = (41..=count).rev().chain([3]).collect();
     assert_eq!(versions, newest);
     assert_eq!(APP_RELEASES.list(store, &["a1"]).unwrap().0.len(), newest.len(), "no number without a release");
     // The last number is never given out again, whatever happened to its release.
-    RELEASES.delete(store, &[&format!("r{count}")]).unwrap();
-    trim(&fixture.controller).unwrap();
+    api::releases::RELEASE_ROWS.delete(store, &[&format!("r{count}")]).unwrap();
+    trim(&fixture.controller, [&app.id]).unwrap();
     app.release = None;
     assert_eq!(releases::next_version(store, &app).unwrap(), count + 1);
 }
@@ -305,8 +310,22 @@ fn pack_stays_for_as_long_as_a_repository_has_it() {
     let repository = Repository { packs: vec![Content { digest: digest.clone(), bytes: 6 }], ..Repository::default() };
     REPOSITORIES.put(fixture.store(), &["a1"], &repository, None).unwrap();
     for stays in [true, false] {
-        remove_blobs(&fixture.controller, GARBAGE.list(fixture.store(), &[]).unwrap().0, u64::MAX).unwrap();
+        remove_blobs(&fixture.controller, GARBAGE.select(fixture.store(), Some).unwrap(), u64::MAX).unwrap();
         assert_eq!(BlobClient::service(&fixture.controller.run_dir).stat(&digest).unwrap().is_some(), stays);
         REPOSITORIES.delete(fixture.store(), &["a1"]).unwrap();
+    }
+}
+
+#[test]
+fn expired_token_goes_a_week_later() {
+    let fixture = Fixture::new();
+    let (store, now) = (fixture.store(), os::clock::wall().unix_millis());
+    let token = serde_json::json!({"id": "ab", "name": "run", "role": "app-read"});
+    let record = serde_json::from_value(serde_json::json!({"token": token, "proof": "", "expires_ms": now})).unwrap();
+    api::objects::TOKENS.put(store, &["ab"], &record, None).unwrap();
+    for (days, left) in [(6, 1), (8, 0)] {
+        let then = os::clock::WallTime::from_unix_millis(now + days * 86_400_000);
+        credentials::remove_expired(&fixture.controller, then).unwrap();
+        assert_eq!(store.count("objects/tokens/").unwrap() + store.count("objects/index/").unwrap(), 2 * left);
     }
 }

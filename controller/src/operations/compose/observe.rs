@@ -1,7 +1,7 @@
 //! Reads the apps of a project from the store.
 
-use api::cell::{ENDED, LINKS, VOLUMES};
-use api::objects::{APPS, ARTIFACTS};
+use api::cell::{ENDED, LINKS};
+use api::objects::ARTIFACTS;
 use controller_core::compose::{self, Cluster, Member, is_member};
 use rpc_server::serve::Call;
 use stdx::IntoTree as _;
@@ -42,22 +42,23 @@ pub(crate) fn cluster(
     let store = &controller.store;
     // Before everything else: an app that is not busy then has the result of its last deployment.
     let mut apps = Vec::new();
-    for app in APPS.list(store, &[])?.0.into_iter().map(|row| row.value) {
+    for app in crate::records::apps::of_project(store, name)? {
         if let Some(service) = is_member(name, &app) {
             apps.push((service.clone(), is_busy(controller, &app)?, app.id.clone()));
         }
     }
-    let homes = VOLUMES.list(store, &[])?.0.into_iter().filter(|row| !row.value.unwanted);
-    let volumes = Vec::from_iter(homes.filter_map(|row| Some((VolumeName::parse(&row.id).ok()?, row.value))));
-    let all_resources = resources::rows(store)?;
+    let mut volumes = Vec::new();
+    for (_, _, id) in &apps {
+        let homes = api::cell::volumes_of(store, id)?.into_iter().filter(|(_, row)| !row.value.unwanted);
+        volumes.extend(homes.map(|(name, row)| (name, row.value)));
+    }
     let mut cluster = Cluster::default();
     for (service, is_busy, id) in apps {
         let Some(app) = find_app_by_id(store, &id)?.map(|row| row.value) else { continue };
         let mut release =
             app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?.map(|row| row.value);
         let formation = release.as_ref().map(|release| controller.formation(&app, release)).transpose()?.flatten();
-        let mut resources =
-            Vec::from_iter(all_resources.iter().map(|row| &row.value).filter(|one| one.apps.contains(&id)).cloned());
+        let mut resources = Vec::from_iter(resources::of_app(store, &id)?.into_iter().map(|row| row.value));
         if request.is_some() {
             release = release.map(|release| secrets::open(controller, release)).transpose()?;
             resources =

@@ -46,7 +46,7 @@ impl Model {
         let app = controller.app(id.as_str())?.value;
         let release = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
         let release = release.map(|row| secrets::open(controller, row.value)).transpose()?;
-        let own = resources::rows(&controller.store)?.into_iter().rev().filter(|row| row.value.apps.contains(id));
+        let own = resources::of_app(&controller.store, id)?.into_iter().rev();
         let resources = own.map(|row| secrets::open_resource(controller, row.value)).collect::<Result<_, _>>()?;
         Ok(Model { app, release, resources })
     }
@@ -153,7 +153,7 @@ fn configure(controller: &Controller, app: &App, preview: &Preview, source: Opti
         }
         preview.notes.extend(notes.clone());
         let app = App { release: Some(release.id.clone()), ..previews::with(app, preview) };
-        Ok((previews::put(releases::add(Change::new(), &release), &app), ()))
+        Ok((previews::put(releases::add(&controller.store, Change::new(), &release)?, &app), ()))
     });
     stored.map(drop)
 }

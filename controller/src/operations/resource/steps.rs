@@ -96,7 +96,7 @@ pub(super) fn deleted(snapshot: &Snapshot) -> Change {
     let change = snapshot.resource.iter().fold(Change::new(), |change, resource| {
         let id = resource.id.as_str();
         let event = json(&resources::without_secrets(resource));
-        let change = change.with(|txn| txn.delete(&RESOURCES.key(&[id])));
+        let change = change.with(|txn| RESOURCES.delete_in(txn, &[id], resource));
         change.tell(Some(&snapshot.record.operation.app), "resource_deletion", id, event)
     });
     finish(change, snapshot)

@@ -121,7 +121,7 @@ fn pending_rename(store: &StoreClient, record: &VolumeMove) -> Result<Option<Api
             || deleted.volumes.iter().any(|volume| record.volumes.contains(volume));
         is_related && matches!(deleted.state, TrashState::Renaming { .. })
     };
-    Ok(TRASH.list(store, &[])?.0.into_iter().map(|row| row.value).find(is_renaming).map(|deleted| {
+    Ok(TRASH.select(store, |row| Some(row.value).filter(is_renaming))?.pop().map(|deleted| {
         ApiError::new(Code::Conflict, format!("volume {} is being deleted or undeleted", deleted.name))
             .hint("the move continues when that volume's host has responded, or is removed")
     }))

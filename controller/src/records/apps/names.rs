@@ -1,6 +1,6 @@
 //! The names that an app may take, and the host names that belong to the platform.
 
-use api::objects::{APP_NAMES, APPS, ROUTES, SERVICES};
+use api::objects::{APP_NAMES, APPS, SERVICES};
 use store_client::StoreClient;
 use types::app::App;
 use types::{ApiError, AppId, AppName, Fault};
@@ -43,11 +43,8 @@ pub(crate) fn check_free(controller: &Controller, name: &AppName, app: Option<&A
     let domain = format!("{name}.{}", controller.domain()?);
     let own = app.map(routes::parent_of);
     // A route below the name would share its cookies with the app.
-    let below = format!(".{domain}");
-    let mut all = ROUTES.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
-    if let Some(route) = all.find(|route| {
-        (route.domain == domain || route.domain.ends_with(&below)) && Some(&route.parent_ref) != own.as_ref()
-    }) {
+    let mut all = routes::within(&controller.store, &domain)?.into_iter().map(|row| row.value);
+    if let Some(route) = all.find(|route| Some(&route.parent_ref) != own.as_ref()) {
         let error =
             Fault::NameTaken.error(format!("app name {name} is taken: another app has a route for {}", route.domain));
         return Err(error.hint("choose another name, or have that app's admin remove the route"));

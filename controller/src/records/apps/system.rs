@@ -19,6 +19,11 @@ pub(crate) fn is_system_id(app: &AppId) -> bool {
     app.as_str().starts_with(ID)
 }
 
+/// Whether an id is that of the system app with this name.
+pub(crate) fn is_named(app: &AppId, name: &str) -> bool {
+    app.as_str().strip_prefix(ID) == Some(name)
+}
+
 /// The apps that own a volume or a port of which there is one: a second job would have an empty store of its own,
 /// or not come up.
 const SINGLE: [&str; 2] = ["gitd", "blobs"];

@@ -1,19 +1,27 @@
 //! Log sink records.
 
+use api::indexes::{SINKS_BY_APP, app_key};
 use api::objects::{SINK_STATES, SINKS};
 use api::sink_destination::SinkDestination;
+use store_client::StoreClient;
+use store_client::table::Row;
 use types::sink::Sink;
 use types::{ApiError, AppId};
 
 use crate::limits::SINKS_PER_APP_MAX;
 use crate::records::change::{self, Change};
+use crate::records::index;
 use crate::records::secrets;
 use crate::records::state::Controller;
 
 /// Whether an app can have no further sink. The sinks for all apps count as those of one more app.
 pub(crate) fn is_full(controller: &Controller, app: Option<&AppId>) -> Result<bool, ApiError> {
-    let (rows, _) = SINKS.list(&controller.store, &[])?;
-    Ok(rows.iter().filter(|row| row.value.app.as_ref() == app).count() >= SINKS_PER_APP_MAX)
+    Ok(of(&controller.store, app)?.len() >= SINKS_PER_APP_MAX)
+}
+
+/// The sinks of an app, or those for all apps.
+pub(crate) fn of(store: &StoreClient, app: Option<&AppId>) -> Result<Vec<Row<Sink>>, ApiError> {
+    index::rows(store, &SINKS, &SINKS_BY_APP, &app_key(app))
 }
 
 /// The change that adds a sink, sealed.
@@ -33,13 +41,11 @@ fn told(sink: &Sink) -> String {
 
 /// Send nothing of an app that is being deleted.
 pub(crate) fn leave(controller: &Controller, change: Change, app: &AppId) -> Result<Change, ApiError> {
-    let rows = SINKS.list(&controller.store, &[])?.0.into_iter();
-    let of_app = rows.map(|row| row.value).filter(|sink| sink.app.as_ref() == Some(app));
-    Ok(of_app.fold(change, |change, sink| remove(change, &sink)))
+    Ok(of(&controller.store, Some(app))?.iter().fold(change, |change, row| remove(change, &row.value)))
 }
 
 pub(crate) fn remove(change: Change, sink: &Sink) -> Change {
     let id = sink.id.as_str();
-    let change = change.with(|txn| txn.delete(&SINKS.key(&[id])).delete_prefix(&SINK_STATES.key(&[id, ""])));
+    let change = change.with(|txn| SINKS.delete_in(txn, &[id], sink).delete_prefix(&SINK_STATES.key(&[id, ""])));
     change.tell(sink.app.as_ref(), "sink_deletion", id, told(sink))
 }

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::cell::{CLAIMS, MARK, ONEOFFS, PRESENCE, STATUS};
+use api::cell::{CLAIMS, ENDED, MARK, ONEOFFS, PRESENCE, STATUS};
 use api::controller::Job;
 use os::signal::Shutdown;
-use serde::de::DeserializeOwned;
-use store_client::table::Table;
-use store_client::{Change, Record, StoreClient, Txn, WatchEvent};
-use types::job::{JobState, JobStatus};
-use types::{ApiError, AppId, Code, Fault, HostId, JobId, ProcessType};
+use store_client::table::Row;
+use store_client::{Change, Record, Repeat, StoreClient, StoreError, Txn, WatchEvent};
+use types::cell::OneOff;
+use types::job::{JobSpec, JobState, JobStatus, LayerForm, Lifecycle};
+use types::{ApiError, AppId, AppName, Code, Digest, Fault, HostId, JobId, ProcessType};
 
 use super::convert::{Placed, from_oneoff};
 use crate::records::change;
@@ -35,6 +35,59 @@ pub(crate) struct View {
 struct Made<T> {
     created: u64,
     row: T,
+    footprint: Footprint,
+}
+
+/// The parts of a job's spec that other checks than its own need.
+#[derive(Debug)]
+struct Footprint {
+    /// The size of its row.
+    bytes: usize,
+    /// The name of its app and its layers, if it runs on an image that may be in no release.
+    image: Option<(AppName, Vec<Digest>)>,
+}
+
+impl Footprint {
+    fn of(record: &Record, spec: &JobSpec) -> Footprint {
+        let is_loose = spec.release.is_none() || spec.lifecycle == Lifecycle::Batch;
+        let image =
+            (spec.layer_form == LayerForm::Image && is_loose).then(|| (spec.app_name.clone(), spec.layers.clone()));
+        Footprint { bytes: record.value.len(), image }
+    }
+}
+
+/// The part of a record that the view keeps, with the record's key.
+struct Summary {
+    key: String,
+    row: SummaryRow,
+}
+
+enum SummaryRow {
+    Status(String, Box<JobStatus>),
+    Placed(String, Box<Made<Placed>>),
+    Asked(String, Box<Made<Job>>),
+    Present(String),
+}
+
+impl Summary {
+    fn of(record: Record) -> Option<Summary> {
+        let (created, is_of) = (record.created, |prefix: &str| record.key.starts_with(prefix));
+        let row = if is_of(STATUS.prefix()) {
+            let row = STATUS.readable(&record)?;
+            SummaryRow::Status(row.id, Box::new(row.value))
+        } else if is_of(CLAIMS.prefix()) {
+            let row = CLAIMS.readable(&record)?;
+            let footprint = Footprint::of(&record, &row.value.spec);
+            SummaryRow::Placed(row.id, Box::new(Made { created, row: Placed::of(&row.value), footprint }))
+        } else if is_of(ONEOFFS.prefix()) {
+            let row = ONEOFFS.readable(&record)?;
+            let footprint = Footprint::of(&record, &row.value.spec);
+            SummaryRow::Asked(row.id, Box::new(Made { created, row: from_oneoff(&row.value), footprint }))
+        } else {
+            SummaryRow::Present(record.key.strip_prefix(PRESENCE.prefix())?.to_owned())
+        };
+        Some(Summary { key: record.key, row })
+    }
 }
 
 #[derive(Debug, Default)]
@@ -68,7 +121,7 @@ struct CachedJob {
 impl View {
     /// Keep it true to the store until the shutdown.
     pub(crate) fn follow(&self, store: &StoreClient, shutdown: &Shutdown) {
-        for event in store.watch("cell/", shutdown) {
+        for event in store.watch("cell/", shutdown).without_state_of(ENDED.prefix()).keeping(Summary::of) {
             self.state().apply(event);
             self.changed.notify_all();
         }
@@ -109,10 +162,45 @@ impl View {
 }
 
 impl View {
-    /// How many jobs of an app that run once wait for a host.
-    pub(crate) fn waiting(&self, app: &AppId) -> usize {
+    /// The number and the stored size of an app's requests for jobs that run once.
+    pub(crate) fn waiting(&self, app: &AppId) -> (usize, usize) {
         let state = self.state();
-        state.of_app.get(app).into_iter().flatten().filter(|key| state.asked.contains_key(*key)).count()
+        let asked = state.of_app.get(app).into_iter().flatten().filter_map(|key| state.asked.get(key));
+        asked.fold((0, 0), |(count, bytes), made| (count + 1, bytes + made.footprint.bytes))
+    }
+
+    /// Let later reads reflect the changes that schedulers and hosts have made until now, too. This costs a write.
+    pub(crate) fn settle(store: &StoreClient) -> Result<(), ApiError> {
+        store.txn(marked(Txn::new()), Repeat::Harmless)?;
+        Ok(())
+    }
+
+    /// The claims of an app.
+    pub(crate) fn claims(&self, store: &StoreClient, app: &AppId) -> Result<Vec<Job>, ApiError> {
+        let state = self.current(store)?;
+        let placed = state.of_app.get(app).into_iter().flatten().filter_map(|key| state.placed.get(key));
+        Ok(placed.map(|made| made.row.job.clone()).collect())
+    }
+
+    /// The rows of an app's requests for jobs that run once, read one at a time.
+    pub(crate) fn requests<'a>(
+        &self,
+        store: &'a StoreClient,
+        app: &AppId,
+    ) -> Result<impl Iterator<Item = Result<Row<OneOff>, StoreError>> + use<'a>, ApiError> {
+        let state = self.current(store)?;
+        let ids = Vec::from_iter(
+            state.of_app.get(app).into_iter().flatten().filter(|key| state.asked.contains_key(*key)).cloned(),
+        );
+        Ok(ids.into_iter().filter_map(|id| ONEOFFS.get(store, &[&id]).transpose()))
+    }
+
+    /// The jobs that run on an image which may be in no release: the names of their apps, and their layers.
+    pub(crate) fn on_images(&self, store: &StoreClient) -> Result<Vec<(AppName, Vec<Digest>)>, ApiError> {
+        let state = self.current(store)?;
+        let all =
+            state.placed.values().map(|made| &made.footprint).chain(state.asked.values().map(|made| &made.footprint));
+        Ok(all.filter_map(|footprint| footprint.image.clone()).collect())
     }
 }
 
@@ -205,27 +293,17 @@ pub(crate) fn marked(txn: Txn) -> Txn {
     MARK.put_in(txn, &[MARK_ID], &())
 }
 
-fn decode<T: DeserializeOwned + serde::Serialize>(table: &Table<T>, record: &Record) -> Option<(String, T)> {
-    match table.decode(record) {
-        Ok(row) => Some((row.id, row.value)),
-        Err(error) => {
-            log::error!(key:% = record.key, error:% = os::text::chain(&error); "record not readable");
-            None
-        }
-    }
-}
-
 impl State {
-    fn apply(&mut self, event: WatchEvent) {
+    fn apply(&mut self, event: WatchEvent<Summary>) {
         match event {
             WatchEvent::Reset { records, revision } => {
                 *self = State { revision, ..State::default() };
-                records.iter().for_each(|record| self.put(record));
+                records.into_iter().for_each(|summary| self.put(summary));
             }
             WatchEvent::Changes { changes, revision } => {
                 for change in changes {
                     match change {
-                        Change::Put(record) => self.put(&record),
+                        Change::Put(summary) => self.put(summary),
                         Change::Deleted { key, .. } => self.remove(&key),
                     }
                 }
@@ -257,21 +335,19 @@ impl State {
         }
     }
 
-    fn put(&mut self, record: &Record) {
-        self.forget_told(&record.key);
-        let is_of = |prefix: &str| record.key.starts_with(prefix);
-        if is_of(STATUS.prefix()) {
-            self.status.extend(decode(&STATUS, record));
-        } else if is_of(CLAIMS.prefix()) {
-            let Some((id, claim)) = decode(&CLAIMS, record) else { return };
-            self.of_app.entry(claim.spec.app.clone()).or_default().insert(id.clone());
-            self.placed.insert(id, Made { created: record.created, row: Placed::of(&claim) });
-        } else if is_of(ONEOFFS.prefix()) {
-            let Some((id, request)) = decode(&ONEOFFS, record) else { return };
-            self.of_app.entry(request.spec.app.clone()).or_default().insert(id.clone());
-            self.asked.insert(id, Made { created: record.created, row: from_oneoff(&request) });
-        } else if is_of(PRESENCE.prefix()) {
-            self.present.extend(record.key.strip_prefix(PRESENCE.prefix()).map(str::to_owned));
+    fn put(&mut self, summary: Summary) {
+        self.forget_told(&summary.key);
+        match summary.row {
+            SummaryRow::Status(id, status) => drop(self.status.insert(id, *status)),
+            SummaryRow::Placed(id, made) => {
+                self.of_app.entry(made.row.job.app.clone()).or_default().insert(id.clone());
+                self.placed.insert(id, *made);
+            }
+            SummaryRow::Asked(id, made) => {
+                self.of_app.entry(made.row.app.clone()).or_default().insert(id.clone());
+                self.asked.insert(id, *made);
+            }
+            SummaryRow::Present(host) => drop(self.present.insert(host)),
         }
     }
 

@@ -9,9 +9,9 @@ use types::{ApiError, Digest};
 
 /// The blobs that are no layers and are needed all the same.
 pub(crate) fn held(store: &StoreClient) -> Result<BTreeSet<Digest>, ApiError> {
-    let mut held: BTreeSet<Digest> = BUILDS.list(store, &[])?.0.into_iter().filter_map(|row| row.value.log).into_set();
-    for repository in REPOSITORIES.list(store, &[])?.0.into_iter().map(|row| row.value) {
-        held.extend(repository.blobs().cloned());
+    let mut held: BTreeSet<Digest> = BUILDS.select(store, |row| row.value.log)?.into_iter().into_set();
+    for repository in REPOSITORIES.scan(store) {
+        held.extend(repository?.value.blobs().cloned());
     }
     Ok(held)
 }

@@ -18,8 +18,8 @@ pub(crate) fn of_app(store: &StoreClient, app: &AppId) -> Result<Vec<ResourceOpe
 
 /// The operations of all apps that have not ended.
 pub(crate) fn running(store: &StoreClient) -> Result<Vec<ResourceOperation>, ApiError> {
-    let all = RESOURCE_OPERATIONS.list(store, &[])?.0.into_iter().map(|row| row.value.operation);
-    Ok(all.filter(|operation| !operation.phase.is_final()).collect())
+    Ok(RESOURCE_OPERATIONS
+        .select(store, |row| Some(row.value.operation).filter(|operation| !operation.phase.is_final()))?)
 }
 
 pub(crate) fn id_parts(operation: &ResourceOperation) -> [&str; 2] {

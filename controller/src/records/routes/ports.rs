@@ -16,3 +16,13 @@ pub(crate) fn check_release(controller: &Controller, release: &Release) -> Resul
     }
     Ok(())
 }
+
+/// The ports of hosts that apps publish.
+pub(crate) fn published(store: &store_client::StoreClient) -> Result<std::collections::BTreeSet<u16>, ApiError> {
+    let mut ports = std::collections::BTreeSet::new();
+    for row in api::cell::FORMATIONS.scan(store) {
+        ports
+            .extend(row?.value.processes.values().flat_map(|want| &want.template.spec.published).map(|port| port.host));
+    }
+    Ok(ports)
+}

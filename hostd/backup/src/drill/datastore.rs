@@ -81,7 +81,8 @@ pub(super) fn verify(task: &Task<'_>, release: &Release) -> Result<String> {
 fn clean_up(task: &Task<'_>, release: &Release) -> Result<()> {
     let store = &task.options.store;
     let mut txn = Txn::new();
-    for row in ONEOFFS.list(store, &[])?.0 {
+    for row in ONEOFFS.scan(store) {
+        let row = row?;
         if row.value.spec.app == release.app_id
             && row.value.spec.process_type.as_str() == DRILL
             && row.value.stop.is_none()
@@ -90,7 +91,7 @@ fn clean_up(task: &Task<'_>, release: &Release) -> Result<()> {
             txn = ONEOFFS.put_in(txn.if_unchanged(&ONEOFFS.key(&[&row.id]), row.revision), &[&row.id], &stopped);
         }
     }
-    for row in VOLUMES.list(store, &[])?.0.into_iter().filter(|row| !row.value.unwanted) {
+    for row in VOLUMES.select(store, Some)?.into_iter().filter(|row| !row.value.unwanted) {
         if VolumeName::parse(&row.id)
             .is_ok_and(|name| name.is_of(&release.app_id) && name.within(&release.app_id).starts_with(DRILL))
         {

@@ -46,7 +46,7 @@ pub(crate) fn run(
         selection::rename(&mut all, &app, &current.name, &manifest.head.domain);
         app.name = current.name.clone();
     }
-    let mut existing = APPS.list(&options.store, &[])?.0.into_iter().map(|row| row.value.id).into_set();
+    let mut existing = APPS.select(&options.store, |row| Some(row.value.id))?.into_iter().into_set();
     let ids = match resource {
         Some(text) => [deleted_datastore(task, &all, &app, text, &existing)?].into(),
         None => selection::resources(&all, &app.id)

@@ -29,14 +29,14 @@ pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(VolumeName, &String, u6
     let answers = ask_all(&options.run_dir, open, ANSWER_MAX, |host| host.call(&api::host::STATUS, &[], &()));
     let mut free =
         answers.into_iter().filter_map(|(host, status)| Some((host, status.ok()?.disk_free_bytes))).into_map();
-    let apps = api::objects::APPS.list(&options.store, &[])?.0;
+    let apps = api::objects::APPS.select(&options.store, Some)?;
     for id in apps.iter().filter_map(|app| app.value.release.as_ref()) {
         if let Some(row) = api::objects::RELEASES.get(&options.store, &[id.as_str()])? {
             shares.extend(shared_volumes::of_release(&row.value));
         }
     }
     let mut homes = BTreeMap::<VolumeName, HostId>::new();
-    for row in VOLUMES.list(&options.store, &[])?.0.into_iter().filter(|row| present.contains(&row.value.host)) {
+    for row in VOLUMES.select(&options.store, Some)?.into_iter().filter(|row| present.contains(&row.value.host)) {
         homes.extend(
             VolumeName::parse(&row.id)
                 .ok()
@@ -67,7 +67,7 @@ pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(VolumeName, &String, u6
 
 /// The volume that jobs mount for `name`: its replacement if it was decommissioned.
 pub(super) fn mounted_for(task: &Task<'_>, name: &VolumeName) -> Result<VolumeName> {
-    let apps = api::objects::APPS.list(&task.options.store, &[])?.0;
+    let apps = api::objects::APPS.select(&task.options.store, Some)?;
     let app = apps.iter().map(|row| &row.value).find(|app| name.is_of(&app.id));
     let mounted = app.and_then(|app| VolumeName::of_app(&app.id, app.volume_for(name.within(&app.id))).ok());
     Ok(mounted.unwrap_or_else(|| name.clone()))

@@ -83,7 +83,8 @@ fn back_up(task: &Task<'_>, view: &View, was_saved: bool) -> Result<()> {
 pub(super) fn expire(task: &Task<'_>, repository: &Repository, settings: &Settings) -> Result<()> {
     let store = &task.options.store;
     let keep_ms = u64::from(settings.schedule.keep_days) * 86_400_000 + 2 * settings.schedule.every_s * 1_000;
-    for row in SAVED_DATASTORES.list(store, &[])?.0 {
+    for row in SAVED_DATASTORES.scan(store) {
+        let row = row?;
         let id = [row.id.as_str()];
         if now_ms() < row.value.seen_ms + keep_ms || APPS.get(store, &id)?.is_some() || TRASH.get(store, &id)?.is_some()
         {

@@ -56,7 +56,9 @@ pub(crate) fn fingerprint(store: &StoreClient) -> Result<String> {
     ];
     let mut hash = Sha256::new();
     for prefix in prefixes {
-        store.list(prefix)?.records.iter().for_each(|record| hash.update(record.revision.to_le_bytes()));
+        for record in store.scan(prefix).keys_only() {
+            hash.update(record?.revision.to_le_bytes());
+        }
     }
     for view in api::datastore::views(store)? {
         hash.update(
@@ -186,7 +188,8 @@ pub(super) fn save(task: &Task<'_>, repository: &Repository, settings: &Settings
     let options = task.options;
     let alive = &|| task.check();
     let covered = volumes::covered(&options.store)?;
-    for row in SAVED_VOLUMES.list(&options.store, &[])?.0 {
+    for row in SAVED_VOLUMES.scan(&options.store) {
+        let row = row?;
         if covered.iter().all(|volume| volume.name.as_str() != row.id) {
             SAVED_VOLUMES.delete(&options.store, &[&row.id])?;
         }

@@ -26,7 +26,7 @@ pub(crate) fn run(task: &Task<'_>, volume: &VolumeName, snapshot: &str, bytes: u
         replaced => replaced.map(Some),
     })?;
     if let Some(snapshot) = kept {
-        let mut apps = api::objects::APPS.list(&options.store, &[])?.0.into_iter().map(|row| row.value);
+        let mut apps = api::objects::APPS.select(&options.store, |row| Some(row.value))?.into_iter();
         let owner = apps.find(|app| volume.is_of(&app.id));
         let target = owner.map_or_else(
             || format!("VOLUME@{snapshot}"),

@@ -8,7 +8,7 @@ use crate::core::observation::Repository;
 
 pub(super) fn read(store: &StoreClient) -> Result<Vec<Repository>, StoreError> {
     let mut all = Vec::new();
-    for record in CONNECTIONS.list(store, &[])?.0.into_iter().map(|row| row.value) {
+    for record in CONNECTIONS.select(store, |row| Some(row.value))?.into_iter() {
         let id = [record.app.as_str()];
         // An app in the trash keeps its connection.
         let Some(app) = APPS.get(store, &id)? else { continue };

@@ -149,6 +149,38 @@ impl<'a> Exchange<'a> {
         Ok(())
     }
 
+    /// Respond with a JSON array. A long one is sent in parts as its items come, so that it is never in memory whole.
+    ///
+    /// # Errors
+    /// The first error among the items. After the first part, it cuts the response short.
+    pub fn json_list<R: Serialize>(
+        &mut self,
+        items: impl Iterator<Item = Result<R, ApiError>>,
+    ) -> Result<(), ApiError> {
+        const PART_BYTES: usize = 1 << 20;
+        let (mut body, mut is_streamed) = (vec![b'['], false);
+        for (at, item) in items.enumerate() {
+            body.extend((at > 0).then_some(b','));
+            serde_json::to_writer(&mut body, &item?)
+                .map_err(|error| ApiError::new(Code::Internal, format!("cannot serialize the response: {error}")))?;
+            if body.len() >= PART_BYTES {
+                if !std::mem::replace(&mut is_streamed, true) {
+                    drop(self.stream("application/json"));
+                }
+                if self.resume_stream().write_all(&body).is_err() {
+                    return Ok(());
+                }
+                body.clear();
+            }
+        }
+        body.push(b']');
+        match is_streamed {
+            true => drop(self.resume_stream().write_all(&body)),
+            false => self.whole(200, "application/json", &body),
+        }
+        Ok(())
+    }
+
     /// Add a header field to the response, before it begins. Bytes that a field cannot have are left out.
     pub fn add_header(&mut self, name: &'static str, value: &str) {
         self.fields.push((name, value.replace(|c: char| c != ' ' && !c.is_ascii_graphic(), "").trim().to_owned()));

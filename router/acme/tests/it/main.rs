@@ -22,7 +22,7 @@ fn three_hosts_make_one_order_and_renew_it() {
     let kept = || CERTIFICATES.get(&world.store, &["a.example.org"]).unwrap().unwrap().value;
     let first = kept();
     assert!(is_sealed(&first.key.0) && is_sealed(&ACCOUNTS.list(&world.store, &[]).unwrap().0[0].value.key.0));
-    assert!(CHALLENGES.list(&world.store, &[]).unwrap().0.is_empty());
+    assert!(CHALLENGES.select(&world.store, Some).unwrap().is_empty());
     let renewal = wait_until("the request", LIMIT, || RENEWALS.get(&world.store, &["a.example.org"]).unwrap());
     assert_eq!(Some(renewal.value.certificate), first.renewal_id());
 

@@ -149,7 +149,7 @@ impl World {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "--noproxy", "*"]).args(args).current_dir(self.dir.path());
         let done = os::clock::wait_for(LIMIT, || curl.output().unwrap().status.success().then_some(()));
-        assert!(done.is_some(), "{:?}\n{:?}", curl.output(), ORDERS.list(&self.store, &[]));
+        assert!(done.is_some(), "{:?}\n{:?}", curl.output(), ORDERS.select(&self.store, Some));
     }
 
     pub(crate) fn dns(&self, verb: &str, body: &str) {

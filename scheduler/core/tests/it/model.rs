@@ -214,6 +214,7 @@ pub(crate) fn host(id: &str, zone: &str, capacity: Capacity) -> Host {
         port: None,
         subnet: String::new(),
         version: String::new(),
+        store_format: host_types::host::STORE_FORMAT,
         started_ms: 0,
         restarting: false,
     }

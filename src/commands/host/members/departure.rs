@@ -79,7 +79,7 @@ impl Drain<'_> {
     /// `stalled` is the time since the last progress.
     fn left(&self, stalled: Duration) -> Result<Left> {
         let holdings = holdings::of_host(self.store, self.host)?;
-        let moves = if holdings.is_empty() { Vec::new() } else { VOLUME_MOVES.list(self.store, &[])?.0 };
+        let moves = if holdings.is_empty() { Vec::new() } else { VOLUME_MOVES.select(self.store, Some)? };
         let is_present = PRESENCE.get(self.store, &[self.host])?.is_some();
         // A job that follows its volume is covered by that volume.
         let follows = |claim: &Claim| {
@@ -134,7 +134,7 @@ impl Drain<'_> {
 
 /// Wait until nothing but the router is on a host that has been marked as draining.
 pub(super) fn follow(store: &StoreClient, host: &str) -> Result<()> {
-    let drain = Drain { store, host, revision: HOSTS.list(store, &[])?.1 };
+    let drain = Drain { store, host, revision: store.revision(HOSTS.prefix())? };
     let mut progress = (usize::MAX, usize::MAX, 0);
     let mut progress_at = os::clock::now();
     let mut report_at = progress_at.after(SLOW);

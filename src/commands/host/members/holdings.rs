@@ -28,13 +28,13 @@ pub(super) struct Member {
 
 /// The volumes of a host, without caches and per-host volumes.
 pub(super) fn of_host(store: &StoreClient, host: &str) -> Result<Vec<Holding>> {
-    let mut rows = VOLUMES.list(store, &[])?.0;
+    let mut rows = VOLUMES.select(store, Some)?;
     rows.retain(|row| row.value.host.as_str() == host && !row.value.is_disposable(&row.id));
     if rows.is_empty() {
         return Ok(Vec::new());
     }
-    let apps = APPS.list(store, &[])?.0;
-    let trash = TRASH.list(store, &[])?.0;
+    let apps = APPS.select(store, Some)?;
+    let trash = TRASH.select(store, Some)?;
     let views = api::datastore::views(store)?;
     let mut found = Vec::new();
     for row in rows {

@@ -169,13 +169,12 @@ impl Run<'_> {
     fn kill(&self, app: &str) -> &'static str {
         let store = store(self.cluster);
         let pid = testkit::wait_until("a process to kill", LIMIT, || {
-            let claims = CLAIMS.list(&store, &[]).unwrap().0;
+            let claims = CLAIMS.select(&store, Some).unwrap();
             let is_victim =
                 |job| claims.iter().any(|claim| claim.value.job == job && claim.value.spec.app_name.as_str() == app);
             STATUS
-                .list(&store, &[])
+                .select(&store, Some)
                 .unwrap()
-                .0
                 .into_iter()
                 .find_map(|row| row.value.pid.filter(|_| is_victim(row.value.job)))
         });

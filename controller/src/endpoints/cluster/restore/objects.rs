@@ -12,7 +12,7 @@ use api::controller::{
 };
 use api::objects::{
     APP_NAMES, APP_NETWORKS, APPS, ARTIFACTS, DELETING, DEPLOYMENTS, FORMATIONS, KEEP_SETTING, LATEST, NETWORK,
-    PROVIDERS, REGISTRIES, RELEASES, REPOSITORIES, RESOURCES, ROUTES, SETTINGS, SINKS, SSH_KEYS, TOKEN_NAMES, TOKENS,
+    PROVIDERS, REGISTRIES, REPOSITORIES, RESOURCES, ROUTES, SETTINGS, SINKS, SSH_KEYS, TOKEN_NAMES, TOKENS,
     TokenRecord,
 };
 use controller_core::{retention, validate};
@@ -175,7 +175,7 @@ impl Target<'_> {
         if lookup::version(&format!("v{}", release.version)).is_none() {
             return Err(ApiError::invalid("version", "is too large"));
         }
-        self.if_absent(&RELEASES, &[release.id.as_str()], || {
+        self.if_absent(&api::releases::RELEASE_ROWS, &[release.id.as_str()], || {
             let app = self.owner(&release.app_id)?;
             if lookup::by_version(&controller.store, &app, release.version)?.is_some() {
                 let text = format!("app {} got another v{} during the restore", app.name, release.version);
@@ -187,7 +187,7 @@ impl Target<'_> {
             let previous = lookup::before_version(&controller.store, &app, release.version)?;
             let sealed = secrets::seal_restored(controller, release.clone(), previous.as_ref())?;
             changes::releases::check_size(controller, &app, &sealed)?;
-            let change = records::releases::add(Change::new(), &sealed);
+            let change = records::releases::add(&controller.store, Change::new(), &sealed)?;
             whole(services::claim(&controller.store, change, &app, services::of_release(&app, release))?)
         })
     }
@@ -357,7 +357,7 @@ impl Target<'_> {
             if TOKEN_NAMES.get(store, &[&token.name])?.is_some() {
                 return left_out(&what, "this cluster has another of that name");
             }
-            if TOKEN_NAMES.list(store, &[])?.0.len() >= TOKENS_MAX {
+            if tokens::count_beside(store, &token.grant)? >= TOKENS_MAX {
                 return left_out(&what, "there are too many");
             }
             whole(tokens::add(record))

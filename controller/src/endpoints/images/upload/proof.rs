@@ -2,7 +2,6 @@
 //! the content or already have an artifact with it. Any other layer is treated as nonexistent.
 
 use std::io::{self, Read};
-use std::slice;
 
 use api::objects::{PUSHED, STACK_LAYERS};
 use data_encoding::HEXLOWER;
@@ -25,8 +24,7 @@ pub(super) fn has(controller: &Controller, grant: &Grant, layer: &Digest) -> Res
     if grant.role == Role::ClusterAdmin || was_sent(controller, grant, layer)? {
         return Ok(true);
     }
-    let usable = images::usable(controller, grant, slice::from_ref(layer))?;
-    Ok(usable.iter().any(|one| one.own_layers().contains(layer)))
+    Ok(images::usable(controller, grant, layer, Artifact::own_layers)?.is_some())
 }
 
 /// Refuse a new artifact that names a layer which is not the caller's.
@@ -34,17 +32,23 @@ pub(crate) fn check_named(controller: &Controller, grant: &Grant, artifact: &Art
     if grant.role == Role::ClusterAdmin {
         return Ok(());
     }
-    let usable = images::usable(controller, grant, &artifact.layers)?;
     let refused =
         |layer: &Digest, why| ApiError::new(Code::PreconditionFailed, format!("layer {} {why}", layer.short()));
     for layer in artifact.stack_layers() {
-        let is_known = usable.iter().any(|one| one.stack_layers().contains(layer));
-        if !is_known && STACK_LAYERS.get(&controller.store, &[layer.as_str()])?.is_none() {
+        if STACK_LAYERS.get(&controller.store, &[layer.as_str()])?.is_none()
+            && images::usable(controller, grant, layer, Artifact::stack_layers)?.is_none()
+        {
             return Err(refused(layer, "is not a stack layer").hint("POST /stack/NAME returns the digest of one"));
         }
     }
+    // An artifact that has one layer usually has the next ones too.
+    let mut known: Option<Artifact> = None;
     for layer in artifact.own_layers() {
-        if !usable.iter().any(|one| one.own_layers().contains(layer)) && !was_sent(controller, grant, layer)? {
+        if known.as_ref().is_some_and(|one| one.own_layers().contains(layer)) || was_sent(controller, grant, layer)? {
+            continue;
+        }
+        known = images::usable(controller, grant, layer, Artifact::own_layers)?;
+        if known.is_none() {
             return Err(
                 refused(layer, "was not uploaded for this app").hint("upload it, then create the artifact again")
             );

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 
 use api::blobs::BlobClient;
+use api::indexes::{NO_APP, UPLOADS_BY_APP};
 use api::objects::{APP_NAMES, PUSHED, PushedLayer};
 use store_client::StoreClient;
 use types::{ApiError, AppId, Code, Digest};
@@ -14,11 +15,13 @@ use types::{ApiError, AppId, Code, Digest};
 use crate::limits::{GARBAGE_GRACE, PUSHED_BYTES_MAX, PUSHED_LAYERS_MAX, PUSHED_STEP_BYTES};
 use crate::records::change::json;
 use crate::records::ids::uuid_of;
+use crate::records::index::Lookup;
 
 /// How many layers and bytes count against these apps. Rows of abandoned uploads are removed.
 fn held(store: &StoreClient, apps: &BTreeSet<AppId>) -> Result<(usize, u64), ApiError> {
     let now = os::clock::wall().unix_millis();
-    let rows = PUSHED.list(store, &[])?.0;
+    let keys = Vec::from_iter(apps.iter().map(AppId::as_str).chain([NO_APP]));
+    let rows = Lookup::new(store, &PUSHED, &UPLOADS_BY_APP)?.rows(&keys)?;
     let mut layers: BTreeMap<&str, u64> = BTreeMap::new();
     for row in &rows {
         let pushed = &row.value;
@@ -57,7 +60,7 @@ impl<'a> Reservation<'a> {
         layer: &'a Digest,
     ) -> Result<Reservation<'a>, ApiError> {
         let shares = match apps.len() {
-            0 => APP_NAMES.list(store, &[])?.0.len().max(1),
+            0 => APP_NAMES.count(store, &[])?.max(1),
             some => some,
         };
         let (layers, bytes) = held(store, apps)?;

@@ -41,7 +41,8 @@ pub(super) fn find(
     };
     // A change of the config builds nothing, so the oldest release with this code has the build's values.
     let first =
-        releases::of_app(&controller.store, source)?.into_iter().rfind(|one| one.artifacts == release.artifacts);
+        releases::outlines(&controller.store, &source.id)?.into_iter().rfind(|one| one.artifacts == release.artifacts);
+    let first = first.map(|one| controller.release(one.id.as_str())).transpose()?.map(|row| row.value);
     let built = secrets::open(controller, first.unwrap_or_else(|| release.clone()))?.env;
     let target: Map =
         target.map(|one| secrets::open(controller, one)).transpose()?.map(|one| one.env).unwrap_or_default();

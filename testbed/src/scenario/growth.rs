@@ -1,0 +1,210 @@
+//! Common commands in a cluster of many ordinary apps with a history, against the same commands in a small one.
+//!
+//! The apps' jobs run on simulated hosts. One real app takes the pushes.
+
+pub mod upgrade;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::cell::ENDED;
+use api::controller::{self as endpoints, NewApp, NewArtifact, NewFormation, NewRelease};
+use http1::Method;
+use os::signal::Shutdown;
+use rpc::Client;
+use rpc::client::Body;
+use serde_json::json;
+use store_client::{Repeat, StoreClient, Txn};
+use types::app::{ArtifactKind, Map, ProcessSpec, Release};
+use types::host::{EndCause, EndedJob, History};
+use types::job::DownReason;
+use types::{Digest, ProcessType};
+
+use super::crowd::{TAG, pretend};
+use super::percentile;
+use crate::cluster::Options;
+use crate::{App, Cluster, say};
+
+const FEW_APPS: usize = 20;
+const VARIABLES: usize = 50;
+const CHANGES: usize = 55;
+
+/// Every so many changes, one is a new build.
+const CHANGES_PER_BUILD: usize = 6;
+
+/// Clients that fill a cluster side by side.
+const WRITERS: usize = 4;
+
+/// The roles whose memory is reported, as their command lines name them. The daemon holds the store.
+const ROLES: [&str; 4] = ["controller", "scheduler", "slipway-dashboard", "host"];
+
+/// A report of the median times of so many `rounds` in both clusters, and their memory.
+///
+/// # Panics
+/// If a command fails, or a system app is restarted.
+#[must_use]
+pub fn run(apps: usize, rounds: u32) -> String {
+    let shutdown = Shutdown::new();
+    let sizes = [FEW_APPS, apps];
+    let mut clusters = sizes.map(|_| Cluster::start(Options::default()));
+    let sites = [0, 1].map(|at| fill(&clusters[at], sizes[at], &shutdown));
+    let mut times: BTreeMap<&str, [Vec<Duration>; 2]> = BTreeMap::new();
+    for round in 0..rounds {
+        for at in 0..2 {
+            for (command, took) in measure(&clusters[at], &sites[at], round) {
+                times.entry(command).or_default()[at].push(took);
+            }
+        }
+    }
+    let mut lines =
+        vec![format!("| command | {FEW_APPS} apps (ms) | {apps} apps (ms) | ratio |\n|---|---:|---:|---:|")];
+    for (command, times) in times {
+        let [few, many] = times.map(|times| percentile(times, 50).as_secs_f64() * 1_000.0);
+        lines.push(format!("| {command} | {few:.0} | {many:.0} | {:.2} |", many / few));
+    }
+    for role in ROLES {
+        let [few, many] = [0, 1].map(|at| peak_mb(&clusters[at], role));
+        lines.push(format!("peak resident memory of {role}: {few} MB and {many} MB"));
+    }
+    clusters.iter().for_each(assert_no_restart);
+    shutdown.ask();
+    drop(sites);
+    clusters.iter_mut().for_each(Cluster::purge);
+    lines.join("\n")
+}
+
+fn fill<'a>(cluster: &'a Cluster, apps: usize, shutdown: &Shutdown) -> App<'a> {
+    let site = App::from_example(cluster, "site", "static");
+    let _ = site.push().ok();
+    let (store, controller) = (StoreClient::new(&cluster.path("run/store.sock")), cluster.controller());
+    pretend(&store, apps / 250 + 1, shutdown);
+    std::thread::scope(|scope| {
+        for writer in 0..WRITERS {
+            let (store, controller) = (&store, &controller);
+            scope.spawn(move || {
+                for number in (writer..apps).step_by(WRITERS) {
+                    add_app(store, controller, &format!("app{number}"));
+                    if (number + 1) % 100 == 0 {
+                        say(&format!("{} apps", number + 1));
+                    }
+                }
+            });
+        }
+    });
+    site
+}
+
+/// An app with its history, a route, a task and one job. Its changes are deployed before it has a job, which takes no time, and the
+/// records of the jobs that they would have replaced are written directly.
+fn add_app(store: &StoreClient, controller: &Client, name: &str) {
+    let app =
+        controller.call(&endpoints::APP_CREATE, &[], &NewApp { name: Some(name.into()), ..NewApp::default() }).unwrap();
+    let worker = ProcessType::parse("worker").unwrap();
+    let spec = ProcessSpec { tags: [(TAG.0.into(), TAG.1.into())].into(), ..ProcessSpec::default() };
+    let value = || os::entropy::secret()[..60].to_owned();
+    let mut new = NewRelease {
+        app_id: name.into(),
+        env: (0..VARIABLES).map(|number| (format!("VARIABLE_{number}"), value())).collect(),
+        processes: [(worker.clone(), spec)].into(),
+        deploy: true,
+        ..NewRelease::default()
+    };
+    let mut releases: Vec<Release> = Vec::new();
+    for change in 0..CHANGES {
+        if change % CHANGES_PER_BUILD == 0 {
+            let layers = vec![Digest::parse(&"a".repeat(64)).unwrap(), Digest::parse(&os::entropy::secret()).unwrap()];
+            let (id, app, meta) = (String::new(), name.to_owned(), Map::new());
+            let slug = NewArtifact { id, kind: ArtifactKind::Slug, layers, size: 1, meta, image: None, app };
+            new.artifacts = vec![controller.call(&endpoints::ARTIFACT_CREATE, &[], &slug).unwrap().id.to_string()];
+        }
+        new.env.insert(format!("VARIABLE_{}", change % VARIABLES), value());
+        releases.push(controller.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap());
+    }
+    let now = os::clock::wall().unix_millis();
+    let ended = releases.iter().fold(Txn::new(), |txn, release| {
+        let job = EndedJob {
+            job: format!("crowd0-{}", os::entropy::uuid()).parse().unwrap(),
+            app: app.id.clone(),
+            app_name: app.name.clone(),
+            release: Some(release.id.clone()),
+            process_type: worker.clone(),
+            reason: DownReason::Exited { code: 0 },
+            cause: EndCause::Asked,
+            started_ms: now - 86_400_000,
+            ended_ms: now - 3_600_000,
+            created_ms: now - 86_400_000,
+            history: History::default(),
+        };
+        ENDED.put_in(txn, &[app.id.as_str(), job.job.as_str()], &job)
+    });
+    store.txn(ended, Repeat::Harmless).unwrap();
+    let formation = NewFormation { processes: [(worker, 1)].into(), ..NewFormation::default() };
+    controller.call(&endpoints::FORMATION_SET, &[name, releases[CHANGES - 1].id.as_str()], &formation).unwrap();
+    let route = json!({"type": "http", "domain": format!("www.{name}.example.com"), "service": format!("{name}-web")});
+    let task = json!({"args": ["true"], "schedule": "0 3 29 2 *"});
+    for (method, path, body) in [(Method::Post, "routes", route), (Method::Put, "tasks/report", task)] {
+        let (path, body) = (format!("/apps/{name}/{path}"), body.to_string());
+        controller
+            .request(&method, &path, &[("Content-Type", "application/json")], Body::Bytes(body.as_bytes()))
+            .unwrap();
+    }
+}
+
+fn measure(cluster: &Cluster, site: &App<'_>, round: u32) -> Vec<(&'static str, Duration)> {
+    let took = |output: crate::shell::Output| {
+        let took = output.took;
+        let _ = output.ok();
+        took
+    };
+    let run = |line: String| took(cluster.slipway(&Vec::from_iter(line.split(' '))));
+    let doomed = format!("doomed{round}");
+    add_app(&StoreClient::new(&cluster.path("run/store.sock")), &cluster.controller(), &doomed);
+    site.change(&[("round.txt", &round.to_string())]);
+    let snapshot = os::clock::now();
+    let objects = cluster.controller().request(&Method::Get, endpoints::BACKUP_OBJECTS.path, &[], Body::None);
+    assert!(std::io::copy(&mut objects.unwrap(), &mut std::io::sink()).unwrap() > 0);
+    vec![
+        ("a backup's snapshot of all objects", os::clock::now().since(snapshot)),
+        ("`create`", run(format!("create new{round} --no-remote"))),
+        ("`delete`", run(format!("delete {doomed} --yes"))),
+        ("`env set`", run(format!("env set ROUND={round} --app site"))),
+        ("a push", took(site.push())),
+        ("`image list`", run("image list".into())),
+        ("`releases`", run("releases --app app7".into())),
+        ("`status`", cluster.slipway(&["status"]).took),
+        ("the dashboard's page of an app", page(cluster, "/apps/app7")),
+    ]
+}
+
+/// The time of a page of the dashboard, after signing in.
+fn page(cluster: &Cluster, path: &str) -> Duration {
+    let link = cluster.json(&["dashboard"]);
+    let (url, code) = link["url"].as_str().unwrap().split_once('#').unwrap();
+    let origin = &url[..url.match_indices('/').nth(2).unwrap().0];
+    let script = format!(
+        r#"cd "$(mktemp -d)"; c() {{ curl -fsS --noproxy '*' --connect-to ::127.0.0.1: -b jar -c jar "$@"; }}
+        csrf=$(c {origin}/sign-in | sed -n 's/.*name="csrf" value="\([^"]*\)".*/\1/p' | head -1)
+        c -o /dev/null -H 'Origin: {origin}' -d "csrf=$csrf&code={code}" {origin}/sign-in/link
+        c -o /dev/null -w '%{{http_code}} %{{time_total}}' {origin}{path}; rm -r "$PWD""#
+    );
+    let printed = cluster.inside("bash", &["-ec", &script]).ok();
+    Duration::from_secs_f64(printed.trim().strip_prefix("200 ").unwrap_or_else(|| panic!("{printed}")).parse().unwrap())
+}
+
+/// The highest resident memory that a role's process has had, with the pages of the binary.
+fn peak_mb(cluster: &Cluster, role: &str) -> u64 {
+    let script = format!(
+        "for p in /proc/[0-9]*; do tr '\\0' ' ' <$p/cmdline 2>/dev/null | grep -Eq '^[^ ]*slipway[^ ]* (--[^ ]+ [^ ]+ )*{role} ' \
+         && sed -n 's/^VmHWM:[^0-9]*\\([0-9]*\\).*/\\1/p' $p/status; done; true"
+    );
+    let lines = cluster.inside("bash", &["-c", &script]).ok();
+    lines.lines().filter_map(|line| line.parse::<u64>().ok()).max().unwrap_or_else(|| panic!("no {role}")) * 1_024
+        / 1_000_000
+}
+
+fn assert_no_restart(cluster: &Cluster) {
+    for app in ["controller", "scheduler", "router", "slipway-dashboard"] {
+        let jobs = cluster.controller().call(&endpoints::JOBS, &[app], &()).unwrap();
+        assert!(jobs.iter().all(|job| job.restarts == 0 && job.state == "up"), "{jobs:#?}");
+    }
+}
