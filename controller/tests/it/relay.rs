@@ -61,12 +61,14 @@ impl Write {
             _ => return None,
         };
         let election = api::cell::LEADERS.key(&["deployer"]);
-        // The migration's writes belong to no operation.
-        let is_migration = |key: &String| {
-            [RELEASE_FORMAT.prefix(), CONTROLLER_FORMATS.prefix()].iter().any(|table| key.starts_with(table))
+        // The migration's writes belong to no operation, and the mark alone is only a barrier for reads.
+        let is_aside = |key: &String| {
+            [RELEASE_FORMAT.prefix(), CONTROLLER_FORMATS.prefix(), api::cell::MARK.prefix()]
+                .iter()
+                .any(|table| key.starts_with(table))
         };
         let is_fenced = list("compare").any(|guard| key(&guard["key"]).as_ref() == Some(&election));
-        (!keys.is_empty() && !keys.contains(&election) && !keys.iter().all(is_migration)).then(|| Write {
+        (!keys.is_empty() && !keys.contains(&election) && !keys.iter().all(is_aside)).then(|| Write {
             path: path.into(),
             body: body.into(),
             keys,
