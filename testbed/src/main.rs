@@ -74,6 +74,10 @@ cargo xtask testbed VERB
                               alert and one resolution
   routine [MINUTES]           deployments, scaling and restarts of daemons on 3 hosts under load for MINUTES (30): no alert may be sent
   idle [APPS] [HOSTS]         memory and CPU of the platform on each of HOSTS idle hosts (3) with APPS web apps (50) and alerts
+  peers [ROUNDS] [--jobs N] [--updated N] [--batch N] [--rate N] [--rest SECONDS] [--only SYSTEM,..] [--default-timeouts]
+                              ROUNDS rounds (5) of slipway, nomad and swarm on 3 hosts: the start of N jobs (200), a lost host, an
+                              update of N jobs (30) in batches (5) under N requests a second (200), and SECONDS (60) at rest;
+                              the peers wait for a silent host as long as Slipway, or as long as they do by default
   store [--minutes N] [--members N] [--seed S] [--only FAULT,..] [--peer etcd|careless]
                               N minutes (30) of faults on a replicated store of 3 or 5 members, and a check of its history;
                               `careless` is etcd used incorrectly, which the check must detect
@@ -162,6 +166,7 @@ fn run() -> Result<()> {
         Some("errors") => return explained(args.get(1).map(String::as_str)),
         Some("log-search") => print!("{}", testbed::scenario::log_search::run(number(1, 1_024), number(2, 7))),
         Some("idle") => idle::measure(number(1, 50), number(2, 3).try_into()?),
+        Some("peers") => return peers(&args, number(1, 5)),
         Some("scrapes") => return testbed::scenario::scrapes::run(number(1, 200)),
         Some("route-cost") => return testbed::scenario::route_cost::run(number(1, 1_000)),
         Some("routine") => return routine(number(1, 30)),
@@ -217,6 +222,33 @@ fn disasters(count: u32, megabytes: u32, is_bare: bool) {
     for number in 1..=count {
         println!("run {number}: {}", run(Size { hosts: 3, apps: 10, megabytes, is_bare }));
     }
+}
+
+fn peers(args: &[String], rounds: u32) -> Result<()> {
+    use testbed::scenario::peers::{HostTimeout, Options, SYSTEMS, run};
+    let number = |name, default| -> Result<u64> {
+        Some(number_flag(args, name)?.unwrap_or(default))
+            .filter(|number| *number > 0)
+            .with_context(|| format!("{name} takes a number from 1"))
+    };
+    let options = Options {
+        rounds: rounds.try_into()?,
+        systems: names_flag(args, "--only", &SYSTEMS)?.unwrap_or(SYSTEMS.to_vec()),
+        jobs: number("--jobs", 200)?.try_into()?,
+        updated_jobs: number("--updated", 30)?.try_into()?,
+        batch: number("--batch", 5)?.try_into()?,
+        rate: number("--rate", 200)?.try_into()?,
+        rest: Duration::from_secs(number("--rest", 60)?),
+        host_timeout: if args.iter().any(|arg| arg == "--default-timeouts") {
+            HostTimeout::Default
+        } else {
+            HostTimeout::Equal
+        },
+    };
+    let report = run(&options);
+    print!("{report}");
+    anyhow::ensure!(report.leftovers.is_empty(), "left behind: {:#?}", report.leftovers);
+    Ok(())
 }
 
 fn upgrades(args: &[String]) -> Result<()> {

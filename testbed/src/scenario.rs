@@ -23,6 +23,7 @@ pub mod matrix;
 pub mod move_faults;
 pub mod moves;
 pub mod overlay;
+pub mod peers;
 pub mod pg;
 pub mod power;
 pub mod previews;
