@@ -177,6 +177,12 @@ pub(crate) fn join(
     Ok(change.with(|txn| LINKS.put_in(txn, &[app.id.as_str()], &links)))
 }
 
+/// Add to a change that a resource is not found among an app's any more.
+pub(crate) fn unindex(change: Change, resource: &Resource, app: &AppId) -> Change {
+    let of_app = Resource { apps: vec![app.clone()], linked: Vec::new(), ..resource.clone() };
+    change.with(|txn| RESOURCES.unindex(txn, &[resource.id.as_str()], &of_app))
+}
+
 /// Detach a resource from an app, and remove the links that existed for it.
 pub(crate) fn part(
     store: &StoreClient,
@@ -184,6 +190,7 @@ pub(crate) fn part(
     resource: &mut Resource,
     app: &AppId,
 ) -> Result<Change, ApiError> {
+    let change = unindex(change, resource, app);
     resource.apps.retain(|other| other != app);
     if !resource.linked.contains(app) {
         return Ok(change);

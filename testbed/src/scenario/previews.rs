@@ -24,7 +24,14 @@ pub const LIMIT: Duration = Duration::from_secs(180);
 const LAYERS: [&str; 7] = ["run", "git", "static", "python-3.13", "installer", "build", "postgresql-18"];
 
 /// The history, which may name an app that is gone, and the uploads that wait for the collection of their blobs.
-const HISTORY: [&str; 4] = ["objects/events/", "objects/audit/", "cell/ended/", "objects/pushed/"];
+const HISTORY: [&str; 6] = [
+    "objects/events/",
+    api::indexes::LARGE_EVENTS.prefix(),
+    "objects/audit/",
+    "cell/ended/",
+    "objects/pushed/",
+    api::indexes::UPLOADS_BY_APP.prefix(),
+];
 
 /// A cluster for [`notes_app`].
 #[must_use]
@@ -153,7 +160,9 @@ impl Inventory {
         let rows = rows.filter(|row| !HISTORY.iter().any(|prefix| row.key.starts_with(prefix)));
         let rows = Vec::from_iter(rows.map(|row| format!("{} {}", row.key, String::from_utf8_lossy(&row.value))));
         // An artifact without a release is collected after an hour, and a cleared condition is remembered for a while.
-        let is_due = |row: &str| row.starts_with("objects/artifacts/") || row.contains(r#""cleared_ms":1"#);
+        let of_artifacts = ["objects/artifacts/", api::indexes::IMAGES.prefix()];
+        let is_due =
+            |row: &str| of_artifacts.iter().any(|prefix| row.starts_with(prefix)) || row.contains(r#""cleared_ms":1"#);
         let named = rows.iter().filter(|row| !is_due(row) && ids.iter().any(|id| row.contains(id)));
         let apps = now.apps.iter().filter(|id| !self.apps.contains(id)).map(|id| format!("app {id}"));
         let volumes =

@@ -227,7 +227,7 @@ fn a_resource(controller: &Controller, record: &TrashRecord, app: &App) -> Resul
     let mut all = resources::of_app(&controller.store, &app.id)?.into_iter().map(|row| row.value);
     let Some(mut resource) = all.next() else { return Ok(Change::new()) };
     let part = TrashPart::Attachment { resource: resource.id.clone(), is_linked: resource.linked.contains(&app.id) };
-    let change = put_part(Change::new(), app, &part);
+    let change = resources::unindex(put_part(Change::new(), app, &part), &resource, &app.id);
     resource.apps.retain(|other| *other != app.id);
     resource.linked.retain(|other| *other != app.id);
     if !resource.apps.is_empty() {
