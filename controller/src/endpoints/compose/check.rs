@@ -20,16 +20,37 @@ use crate::records::permissions;
 use crate::records::state::Controller;
 
 pub(super) fn plan(controller: &Controller, call: &Call, project: &ComposeProject) -> Result<Plan, ApiError> {
+    let observe = || observe::cluster(controller, call.param(0), Some(project));
+    let mut cluster = observe()?;
+    // A run in progress creates apps during the checks, which take their names for those of other apps. It creates each once.
+    for _ in 0..project.services.len() {
+        let refusal = match plan_for(controller, call, project, &cluster) {
+            Err(error) if error.fault == Some(Fault::NameTaken) => error,
+            other => return other,
+        };
+        let before = std::mem::replace(&mut cluster, observe()?);
+        if before.members.keys().eq(cluster.members.keys()) {
+            return Err(refusal);
+        }
+    }
+    plan_for(controller, call, project, &cluster)
+}
+
+fn plan_for(
+    controller: &Controller,
+    call: &Call,
+    project: &ComposeProject,
+    cluster: &Cluster,
+) -> Result<Plan, ApiError> {
     let name = call.param(0);
-    let cluster = observe::cluster(controller, name, Some(project))?;
-    role(call, &cluster, Role::AppDeploy)?;
+    role(call, cluster, Role::AppDeploy)?;
     for artifact in project.services.values().flat_map(|service| &service.artifact) {
         images::check_use(controller, call, std::slice::from_ref(artifact))?;
         if !cluster.images.contains_key(artifact) {
             return Err(ApiError::not_found("image", artifact.as_str()));
         }
     }
-    let plan = compose::plan(name, project, &cluster)?;
+    let plan = compose::plan(name, project, cluster)?;
     let is_deployment = |step: &Step| match step {
         Step::Image | Step::Deploy(_) | Step::Scale(_) => true,
         Step::Configure(settings) => settings.is_bookkeeping(),
@@ -45,7 +66,7 @@ pub(super) fn plan(controller: &Controller, call: &Call, project: &ComposeProjec
     for service in &plan.services {
         let name = &service.change.service;
         let Some(spec) = project.services.get(name) else { continue };
-        check_service(controller, call, &cluster, spec, service).map_err(|error| of_service(name, error))?;
+        check_service(controller, call, cluster, spec, service).map_err(|error| of_service(name, error))?;
     }
     Ok(plan)
 }
