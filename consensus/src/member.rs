@@ -97,6 +97,13 @@ pub enum Canary {
     SnapshotUnsynced,
 }
 
+impl Settings {
+    /// The silence within which a member still counts as responsive.
+    fn in_touch(&self) -> Duration {
+        consensus_core::raft::learner_heartbeat(self.election) + self.heartbeat * 3
+    }
+}
+
 impl Default for Settings {
     fn default() -> Settings {
         Settings {

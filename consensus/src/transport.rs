@@ -1,5 +1,5 @@
-//! Connections between members. Each member opens one to every peer and sends on it, and receives on the peers'
-//! connections.
+//! Connections between members. A member sends on those that it has opened, and receives on its peers'. A voter opens one
+//! to every peer, and a learner only to those that may lead, so that their number grows with the cluster and not with its square.
 //!
 //! A member that has just joined, or was offline for long, may not know its leader's address or identity yet. It
 //! replies on the incoming connection.
@@ -9,7 +9,7 @@
 
 pub(crate) mod frame;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use consensus_core::raft::{MemberId, Membership};
 use mio::{Registry, Token};
 use rpc::tls::Connector;
 use slab::Slab;
-use stdx::Instant;
+use stdx::{Instant, IntoTree as _};
 
 use self::frame::{Frame, PREFACE};
 use crate::limits::PEER_BACKLOG_BYTES_MAX;
@@ -39,6 +39,10 @@ const RETRY_MAX: Duration = Duration::from_millis(500);
 /// Clock skew in milliseconds above which a warning is logged. Certificates and logs depend on clocks; the store does
 /// not.
 const CLOCK_DIFFERENCE: u64 = 5_000;
+
+/// The learners that other learners connect to. They are promoted first, so a member whose voters have all been replaced can
+/// still ask somebody whether it belongs to the cluster.
+const NEXT_VOTERS: usize = 4;
 
 /// A connection that a thread has made.
 pub(crate) type Dialed = io::Result<(TcpStream, Option<rustls::ClientConnection>)>;
@@ -94,8 +98,16 @@ pub(crate) struct Incoming {
 #[derive(Debug)]
 pub(crate) struct Peers {
     identity: Identity,
+    /// The other members.
+    members: BTreeSet<MemberId>,
     links: BTreeMap<MemberId, Link>,
+    /// The member of each link that is up, by the link's serial number.
+    by_serial: BTreeMap<usize, MemberId>,
+    /// The earliest time at which a link is to be dialed.
+    dial_at: Option<Instant>,
     incoming: Slab<Incoming>,
+    /// The connections with something to write.
+    unflushed: (BTreeSet<MemberId>, BTreeSet<usize>),
     next_serial: usize,
     peer_authorizer: Option<PeerAuthorizer>,
     /// The members' names.
@@ -120,7 +132,11 @@ impl Peers {
             identity,
             peer_authorizer,
             names: Vec::new(),
+            members: BTreeSet::new(),
             links: BTreeMap::new(),
+            by_serial: BTreeMap::new(),
+            dial_at: None,
+            unflushed: Default::default(),
             incoming: Slab::new(),
             next_serial: 0,
             told: None,
@@ -129,16 +145,19 @@ impl Peers {
         }
     }
 
-    /// Track the membership and return the peers to connect to now. Members that appear only in `told` are admitted
+    /// Follow a change of the membership. Members that appear only in `told` are admitted
     /// too: an old log holds an old membership, which would lock out a leader that joined later.
-    pub(crate) fn maintain(&mut self, now: Instant, members: &Membership, told: &Membership) -> Vec<Dial> {
+    pub(crate) fn set_members(&mut self, now: Instant, members: &Membership, told: &Membership) {
         if self.peer_authorizer.is_some() {
             let all = members.members.values().chain(told.members.values());
             self.names = all.map(|member| member.name.clone()).collect();
         }
         let own = MemberId(self.identity.member_id);
-        self.links.retain(|id, _| members.members.contains_key(id));
-        for (id, member) in members.members.iter().filter(|(id, _)| **id != own) {
+        self.members = members.members.keys().copied().filter(|id| *id != own).into_set();
+        let wanted = dialed_by(own, members);
+        self.links.retain(|id, _| wanted.contains(id));
+        self.by_serial.retain(|_, id| wanted.contains(id));
+        for (id, member) in members.members.iter().filter(|(id, _)| wanted.contains(id)) {
             let Some(address) = member.peer_urls.first() else { continue };
             let address = address.rsplit_once("://").map_or(address.as_str(), |(_, address)| address);
             let away = || State::Away { retry_at: now };
@@ -156,20 +175,41 @@ impl Peers {
                 link.state = away();
             }
         }
-        let due = |link: &Link| matches!(link.state, State::Away { retry_at } if retry_at <= now);
+        self.plan_dials();
+    }
+
+    /// The peers to connect to now.
+    pub(crate) fn due(&mut self, now: Instant) -> Vec<Dial> {
+        if self.dial_at.is_none_or(|at| at > now) {
+            return Vec::new();
+        }
+        let is_due = |link: &Link| matches!(link.state, State::Away { retry_at } if retry_at <= now);
         let start = |(id, link): (&MemberId, &mut Link)| {
             link.state = State::Dialing;
             Dial { to: *id, address: link.address.clone() }
         };
-        self.links.iter_mut().filter(|(_, link)| due(link)).map(start).collect()
+        let due = self.links.iter_mut().filter(|(_, link)| is_due(link)).map(start).collect();
+        self.plan_dials();
+        due
     }
 
-    pub(crate) fn deadline(&self) -> Option<Instant> {
+    fn plan_dials(&mut self) {
         let due = self.links.values().filter_map(|link| match link.state {
             State::Away { retry_at } => Some(retry_at),
             _ => None,
         });
-        due.min()
+        self.dial_at = due.min();
+    }
+
+    fn lose(&mut self, now: Instant, member: MemberId) {
+        if let Some(link) = self.links.get_mut(&member) {
+            link.lost(now);
+            self.plan_dials();
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.dial_at
     }
 
     /// Handle the result of a connection attempt. Returns true if the peer has stopped listening. An exiting process
@@ -190,7 +230,8 @@ impl Peers {
             unix_millis: os::clock::wall().unix_millis(),
         };
         self.next_serial += 1;
-        link.serial = self.next_serial;
+        self.by_serial.remove(&std::mem::replace(&mut link.serial, self.next_serial));
+        self.by_serial.insert(link.serial, to);
         let up = dialed.and_then(|(socket, tls)| {
             let mut stream = Stream::tcp(socket, tls.map(Into::into))?;
             stream.set_user_timeout()?;
@@ -210,9 +251,10 @@ impl Peers {
             }
             Err(error) => {
                 log::debug!(peer:% = to, address:% = link.address, error:% = error; "failed to connect to a member of the store");
-                link.lost(now);
                 let is_refused = error.kind() == ErrorKind::ConnectionRefused;
-                !std::mem::replace(&mut link.is_refused, is_refused) && is_refused
+                let was_refused = std::mem::replace(&mut link.is_refused, is_refused);
+                self.lose(now, to);
+                is_refused && !was_refused
             }
         }
     }
@@ -226,33 +268,40 @@ impl Peers {
         if let Some(link) = self.links.get_mut(&to)
             && let State::Up(stream) = &mut link.state
         {
+            self.unflushed.0.insert(to);
             if !takes(stream) {
                 log::warn!(peer:% = to; "a member is not reading; closing its connection");
-                link.lost(now);
+                self.lose(now, to);
             }
-        } else if let Some((key, theirs)) = self.incoming.iter_mut().find(|(_, theirs)| theirs.from == Some(to))
-            && !takes(&mut theirs.stream)
-        {
-            self.incoming.remove(key);
+        } else if let Some((key, theirs)) = self.incoming.iter_mut().find(|(_, theirs)| theirs.from == Some(to)) {
+            self.unflushed.1.insert(key);
+            if !takes(&mut theirs.stream) {
+                self.incoming.remove(key);
+            }
         }
     }
 
-    /// Send the queued messages.
+    /// Send the queued messages. The rest of one that does not fit follows when its connection is ready.
     pub(crate) fn flush(&mut self, now: Instant) {
-        for link in self.links.values_mut() {
-            if let State::Up(stream) = &mut link.state
+        while let Some(member) = self.unflushed.0.pop_first() {
+            if let Some(Link { state: State::Up(stream), .. }) = self.links.get_mut(&member)
                 && stream.flush().is_err()
             {
-                link.lost(now);
+                self.lose(now, member);
             }
         }
-        self.incoming.retain(|_, theirs| theirs.stream.flush().is_ok());
+        while let Some(key) = self.unflushed.1.pop_first() {
+            if self.incoming.get_mut(key).is_some_and(|theirs| theirs.stream.flush().is_err()) {
+                self.incoming.remove(key);
+            }
+        }
     }
 
     /// Handle readiness of an outgoing connection: a reply from a peer without its own connection, writability, or a
     /// close.
     pub(crate) fn link_ready(&mut self, now: Instant, serial: usize, frames: &mut Vec<Frame>) {
-        let Some(link) = self.links.values_mut().find(|link| link.serial == serial) else { return };
+        let Some(&member) = self.by_serial.get(&serial) else { return };
+        let Some(link) = self.links.get_mut(&member) else { return };
         let State::Up(stream) = &mut link.state else { return };
         let got = loop {
             match stream.read(&mut link.input, &mut self.scratch) {
@@ -262,7 +311,7 @@ impl Peers {
         };
         let heard = take_messages(&mut link.input, frames);
         if heard.is_err() || !matches!(got, Ok(Got::All)) || stream.flush().is_err() {
-            link.lost(now);
+            self.lose(now, member);
         }
     }
 
@@ -289,17 +338,18 @@ impl Peers {
                 got => break got,
             }
         };
+        self.unflushed.1.insert(key);
         let known = incoming.from;
         // A peer that is not a current member is authorized again on each input.
-        let is_member = incoming.from.is_some_and(|from| self.links.contains_key(&from));
+        let is_member = incoming.from.is_some_and(|from| self.members.contains(&from));
         if !is_member && !incoming.input.is_empty() {
             let names: Vec<&str> = self.names.iter().map(String::as_str).collect();
             let admits = |peer_authorizer: &PeerAuthorizer| peer_authorizer.admits(&incoming.stream.caller(), &names);
             incoming.is_unauthorized =
                 self.peer_authorizer.as_ref().is_some_and(|peer_authorizer| !admits(peer_authorizer));
         }
-        let links = &self.links;
-        let taken = incoming.take(&self.identity, |id| links.contains_key(&id), frames);
+        let members = &self.members;
+        let taken = incoming.take(&self.identity, |id| members.contains(&id), frames);
         let from = incoming.from;
         if let Err(error) = &taken
             && self.told.as_ref() != Some(error)
@@ -379,6 +429,13 @@ impl Incoming {
     }
 }
 
+/// The members to which `own` keeps a connection.
+fn dialed_by(own: MemberId, members: &Membership) -> BTreeSet<MemberId> {
+    let (voters, learners): (Vec<_>, Vec<_>) = members.members.keys().copied().partition(|id| members.is_voter(*id));
+    let most = if members.is_voter(own) { usize::MAX } else { NEXT_VOTERS };
+    voters.into_iter().chain(learners.into_iter().take(most)).filter(|id| *id != own).into_set()
+}
+
 /// Decode the messages that a peer sent on this member's outgoing connection.
 fn take_messages(input: &mut Vec<u8>, frames: &mut Vec<Frame>) -> Result<(), frame::FrameError> {
     let mut start = 0;
@@ -429,6 +486,21 @@ mod tests {
         let mut frames = Vec::new();
         let own = Identity { cluster_id: 7, member_id: 1 };
         peer.take(&own, |id| id == MemberId(2), &mut frames).map(|()| frames.len())
+    }
+
+    #[test]
+    fn learner_dials_a_fixed_number_of_members_and_a_voter_all() {
+        let member = |number| {
+            let role = if number > 95 { MemberRole::Voter } else { MemberRole::Learner };
+            (
+                MemberId(number),
+                Description { role, name: String::new(), peer_urls: Vec::new(), client_urls: Vec::new() },
+            )
+        };
+        let members = Membership { members: (1..=100).map(member).collect() };
+        let dialed = |own| Vec::from_iter(dialed_by(MemberId(own), &members).into_iter().map(|id| id.0));
+        assert_eq!(dialed(50), [1, 2, 3, 4, 96, 97, 98, 99, 100]);
+        assert_eq!(dialed(100), Vec::from_iter(1..100));
     }
 
     #[test]

@@ -93,6 +93,12 @@ impl Config {
     }
 }
 
+/// The interval between heartbeats to a learner that has everything. One may be lost before the learner gives up its leader.
+#[must_use]
+pub fn learner_heartbeat(election: Duration) -> Duration {
+    election * 2 / 5
+}
+
 /// The only member of a cluster keeps this fraction of [`Config::tail_bytes`].
 const STANDALONE_TAIL_DIVISOR: usize = 8;
 
@@ -295,7 +301,7 @@ impl Raft {
 
     /// The current membership.
     #[must_use]
-    pub fn membership(&self) -> &Membership {
+    pub fn membership(&self) -> &Arc<Membership> {
         self.log.membership()
     }
 
@@ -650,7 +656,8 @@ impl Machine for Raft {
             Event::ProposeMembership { id, change, silence_max } => {
                 self.propose_membership(now, id, &change, silence_max, effects);
             }
-            Event::Read { id } => self.read(id, effects),
+            Event::Read { id } => self.read(id, true, effects),
+            Event::ReadLater { id } => self.read(id, false, effects),
             Event::Persisted { index, term } => self.persisted(now, index, term, effects),
             Event::SnapshotChunk { to, meta, offset, bytes, last } => {
                 self.send_snapshot(now, to, meta, offset, bytes, last, effects);

@@ -179,6 +179,12 @@ impl Member {
                 return;
             }
             (Operation::Lead(_), None) => return self.park(now, waiting),
+            // Every host renews leases all the time. Only one that is about to expire is worth a round of its own.
+            (Operation::Lead(LeaderRequest::KeepAlive(lease)), _)
+                if self.lease_clock.remaining(*lease, now).is_some_and(|left| left > self.settings.election) =>
+            {
+                Event::ReadLater { id }
+            }
             _ => Event::Read { id },
         };
         self.enlist(waiting);

@@ -82,7 +82,7 @@ impl Member {
         let is_named = |other: &Description| !member.name.is_empty() && other.name == member.name;
         let same = members.iter().find(|(_, other)| is_there(other) || is_named(other));
         let Some((old, other)) = same else { return Some(Change::AddLearner { id, member: member.clone() }) };
-        let gone_after = if is_there(other) { self.settings.heartbeat * 4 } else { self.settings.replace_after };
+        let gone_after = if is_there(other) { self.settings.in_touch() } else { self.settings.replace_after };
         let peers = self.raft.peers(now);
         let is_gone = peers.iter().any(|peer| peer.id == *old && peer.silent > gone_after);
         is_gone.then_some(Change::Remove(*old))

@@ -134,6 +134,9 @@ impl Member {
 
     /// Whether so many voters have full disks that the others are no majority.
     pub(super) fn most_are_short(&self) -> bool {
+        if self.short.is_empty() {
+            return false;
+        }
         let voters = self.raft.membership().voters();
         let (short, all) =
             voters.fold((0, 0), |(short, all), id| (short + usize::from(self.short.contains_key(&id)), all + 1));

@@ -50,7 +50,7 @@ impl Member {
         self.check_voters_at = now.after(self.settings.election);
         let peers = self.raft.peers(now);
         let advice =
-            advise(self.id(), self.raft.membership(), &peers, self.settings.replace_after, self.settings.heartbeat * 4);
+            advise(self.id(), self.raft.membership(), &peers, self.settings.replace_after, self.settings.in_touch());
         if let Some(change) = advice {
             log::info!(change:? = change; "changing the store's voters");
             let (operation, until) = (Operation::Lead(LeaderRequest::Change(change)), now.after(REQUEST_TIMEOUT));

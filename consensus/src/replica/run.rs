@@ -77,7 +77,9 @@ pub(super) struct Run {
     writing: Option<Writing>,
     metrics: Metrics,
     frames: Vec<Frame>,
-    members: Membership,
+    members: Arc<Membership>,
+    /// The membership that peers have reported, as `peers` knows it.
+    reported: Membership,
     log_slow_at: Instant,
 }
 
@@ -122,7 +124,8 @@ impl Run {
             writing: None,
             metrics: Metrics::default(),
             frames: Vec::new(),
-            members: Membership::default(),
+            members: Arc::default(),
+            reported: Membership::default(),
             log_slow_at: Instant::START,
             started: Shell { identity, disk, dir, description, peer_tls, announcement, _lock: lock },
             poll,
@@ -366,23 +369,28 @@ impl Run {
         }
     }
 
-    /// Keep a connection to every member, and remember them.
+    /// Keep the connections to other members, and remember those.
     fn follow_members(&mut self, now: Instant) {
         if self.member.is_removed() {
-            self.peers.maintain(now, &Membership::default(), &Membership::default());
+            self.peers.set_members(now, &Membership::default(), &Membership::default());
             self.clients.end_watches(&mut self.member);
             return;
         }
-        let members = self.member.raft().membership();
+        let (members, reported) = (self.member.raft().membership(), self.member.reported_members());
         let own = self.member.id();
-        if *members != self.members {
-            self.members = members.clone();
+        let is_new = !Arc::ptr_eq(members, &self.members);
+        // A report is rare, and empty until then.
+        if is_new || *reported != self.reported {
+            self.peers.set_members(now, members, reported);
+            self.reported = reported.clone();
+        }
+        if is_new && std::mem::replace(&mut self.members, Arc::clone(members)) != self.members {
             if self.started.peer_tls.is_some() || members.members.len() > 1 {
                 remember_peers(&self.started.dir, own, members);
             }
             self.correct_description(now, own);
         }
-        for dialing in self.peers.maintain(now, &self.members, self.member.reported_members()) {
+        for dialing in self.peers.due(now) {
             let (queue, tls) = (self.queue.clone(), self.started.peer_tls.as_ref().map(|tls| tls.client.clone()));
             let started = os::thread::spawn("store-dial", move || {
                 let dialed = dial(&dialing.address, tls.as_ref());

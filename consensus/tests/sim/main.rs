@@ -88,8 +88,9 @@ fn disturb(cluster: &mut Cluster) {
 fn damage(cluster: &mut Cluster, pick: u64) {
     let ids = cluster.ids();
     let all: Vec<_> = ids.iter().filter_map(|id| cluster.member(*id)).collect();
-    let agreed =
-        |members: &&consensus_core::raft::Membership| all.iter().all(|member| member.raft().membership() == *members);
+    let agreed = |members: &&std::sync::Arc<consensus_core::raft::Membership>| {
+        all.iter().all(|member| member.raft().membership() == *members)
+    };
     let well = all.first().map(|member| member.raft().membership()).filter(agreed);
     // All members are up and have the same data.
     let level = all.iter().all(|member| member.raft().status().commit + 5 > all[0].raft().status().last_index);

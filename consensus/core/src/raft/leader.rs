@@ -12,7 +12,7 @@ use super::membership::Membership;
 use super::message::{Body, Effect, Entry, MemberId, Message, Payload, RequestId, SnapshotMeta};
 use super::progress::{Pace, Progress};
 use super::quorum::reached;
-use super::{Config, Raft, Role};
+use super::{Config, Raft, Role, learner_heartbeat};
 
 /// A read that waits for proof that this member still leads.
 #[derive(Debug)]
@@ -24,6 +24,8 @@ pub(super) struct PendingRead {
     pub(super) index: u64,
     /// The heartbeat round that proves it.
     pub(super) round: u64,
+    /// Whether it starts a round, instead of waiting for the next heartbeat.
+    is_urgent: bool,
 }
 
 /// A leadership transfer in progress.
@@ -48,6 +50,10 @@ pub(super) struct Leader {
     /// not far behind, whatever the write rate.
     level: (u64, u64),
     round: u64,
+    /// When learners that have everything get their next heartbeat.
+    learners_due: Instant,
+    /// The last index and the commit index when every peer had been sent all that it can take.
+    sent: Option<(u64, u64)>,
     pub(super) reads: VecDeque<PendingRead>,
     pub(super) transfer: Option<Transfer>,
     /// Bytes of entries that are not committed yet.
@@ -65,6 +71,8 @@ impl Leader {
             silence_max: config.election * 10,
             level: (first_index, first_index),
             round: 0,
+            learners_due: now,
+            sent: None,
             reads: VecDeque::new(),
             transfer: None,
             waiting_bytes: 0,
@@ -121,15 +129,15 @@ impl Leader {
         durable.map_or(u64::MAX, |durable| last_index - durable)
     }
 
-    pub(super) fn ask_read(&mut self, from: Option<MemberId>, id: RequestId, index: u64) {
-        self.reads.push_back(PendingRead { from, id, index, round: self.round + 1 });
+    pub(super) fn ask_read(&mut self, from: Option<MemberId>, id: RequestId, index: u64, is_urgent: bool) {
+        self.reads.push_back(PendingRead { from, id, index, round: self.round + 1, is_urgent });
     }
 
     /// Whether a round should start for the reads that wait: only once the previous one is acknowledged, so that
-    /// reads share rounds. A lost round is followed by the next heartbeat.
+    /// reads share rounds. A lost round is followed by the next heartbeat, and a leader without peers sends none.
     pub(super) fn wants_round(&self) -> bool {
-        let mut waiting = self.reads.iter().filter(|read| read.round <= self.round);
-        waiting.next().is_none() && self.reads.back().is_some_and(|read| read.round > self.round)
+        self.reads.front().is_some_and(|read| read.round > self.round)
+            && (self.progress.is_empty() || self.reads.iter().rev().any(|read| read.is_urgent))
     }
 }
 
@@ -150,7 +158,11 @@ impl Raft {
 
     /// Send each peer its next entries, or else the new commit index.
     pub(super) fn send_all(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        let Role::Leader(leader) = &self.role else { return };
+        let now_at = Some((self.log.last_index(), self.commit));
+        let Role::Leader(leader) = &mut self.role else { return };
+        if core::mem::replace(&mut leader.sent, now_at) == now_at {
+            return;
+        }
         let peers: Vec<MemberId> = leader.progress.keys().copied().collect();
         for to in peers {
             self.send_entries(now, to, effects);
@@ -225,13 +237,23 @@ impl Raft {
         }
     }
 
-    /// Send a heartbeat to every peer, with a new round number that the replies echo.
+    /// Send a heartbeat with a new round number, which the replies echo. A learner that has everything proves nothing with its
+    /// reply, and gets only enough of them to keep its leader.
     pub(super) fn start_round(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let term = self.hard.term;
         let Role::Leader(leader) = &mut self.role else { return };
         leader.round += 1;
         leader.heartbeat_due = now.after(leader.heartbeat);
+        let is_for_all = now >= leader.learners_due;
+        if is_for_all {
+            leader.learners_due =
+                now.after(learner_heartbeat(self.config.election).saturating_sub(leader.heartbeat / 2));
+        }
         for (to, progress) in &mut leader.progress {
+            let has_all = progress.durable == self.log.last_index() && progress.told == self.commit;
+            if !is_for_all && has_all && !self.log.membership().is_voter(*to) {
+                continue;
+            }
             // Where the logs agree is shown by the entry before the next one; a gap shows itself as a mismatch.
             let prev_index = progress.next - 1;
             let prev_term = self.log.term(prev_index);
@@ -309,6 +331,9 @@ impl Raft {
         let current = leader.round;
         let progress = leader.progress.get_mut(&from)?;
         progress.heard_at = now;
+        if progress.pace != Pace::Stream || progress.durable < self.log.last_index() {
+            leader.sent = None;
+        }
         if round.min(current) > progress.round {
             (progress.round, progress.round_at) = (round.min(current), now);
         }

@@ -261,6 +261,11 @@ pub enum Event {
         /// The request id.
         id: RequestId,
     },
+    /// The same without haste: a leader gets its proof from the next heartbeat, and sends no message for it.
+    ReadLater {
+        /// The request id.
+        id: RequestId,
+    },
     /// The log is on disk up to and including this entry.
     Persisted {
         /// The entry's index.

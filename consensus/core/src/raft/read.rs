@@ -14,12 +14,12 @@ use super::{Raft, Role};
 const READS_MAX: usize = 16_384;
 
 impl Raft {
-    pub(super) fn read(&mut self, id: RequestId, effects: &mut Vec<Effect>) {
+    pub(super) fn read(&mut self, id: RequestId, is_urgent: bool, effects: &mut Vec<Effect>) {
         let commit = self.commit;
         match &mut self.role {
             Role::Leader(leader) if leader.reads.len() < READS_MAX => {
                 let index = commit.max(leader.first_index);
-                leader.ask_read(None, id, index);
+                leader.ask_read(None, id, index, is_urgent);
             }
             Role::Leader(_) => effects.push(Effect::Reject { id, reason: Reason::Busy }),
             _ if self.leader.is_none() => effects.push(Effect::Reject { id, reason: Reason::NotLeader(None) }),
@@ -48,7 +48,7 @@ impl Raft {
         {
             // An earlier leader's commits are known to be committed once this leader's first entry is.
             let index = commit.max(leader.first_index);
-            leader.ask_read(Some(from), id, index);
+            leader.ask_read(Some(from), id, index, true);
         }
     }
 

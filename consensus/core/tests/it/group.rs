@@ -188,7 +188,11 @@ impl Group {
     pub(crate) fn read(&mut self, id: u64) {
         self.next_request += 1;
         self.reads.insert(self.next_request, self.acked);
-        self.feed(id, Event::Read { id: self.next_request });
+        let request = self.next_request;
+        self.feed(
+            id,
+            if request.is_multiple_of(3) { Event::ReadLater { id: request } } else { Event::Read { id: request } },
+        );
     }
 
     /// Snapshot the applied state and drop the log before it.
