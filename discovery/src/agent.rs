@@ -300,8 +300,7 @@ impl Shared {
     fn guard_lease(&self, first: LeaseId) {
         let mut kept = first;
         while !self.options.shutdown.asked() {
-            os::clock::pause(SHUTDOWN_CHECK);
-            let now = self.options.lease.id();
+            let now = self.options.lease.wait_for_other(kept);
             if now == kept {
                 continue;
             }
@@ -312,7 +311,10 @@ impl Shared {
                     log::info!(instances = registered.len(); "instances registered again under a new lease");
                     kept = now;
                 }
-                Err(error) => log::warn!(error:% = os::text::chain(&error); "instances not registered again yet"),
+                Err(error) => {
+                    log::warn!(error:% = os::text::chain(&error); "instances not registered again yet");
+                    os::clock::pause(SHUTDOWN_CHECK);
+                }
             }
         }
     }

@@ -9,6 +9,7 @@ pub(crate) mod gateway;
 pub(crate) mod history;
 pub(crate) mod keyring;
 pub(crate) mod membership;
+pub(crate) mod paths;
 pub(crate) mod permissions;
 pub(crate) mod subnet;
 pub(crate) mod system_apps;

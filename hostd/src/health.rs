@@ -10,8 +10,8 @@ use api::cell::{HOSTS, PRESENCE};
 use api::health::{CONDITIONS, EVALUATED, LEADER, TRANSITIONS};
 use api::objects::LATEST;
 use api::probes::HostProbes;
-use health::History;
 use health::core::tracker::{self, Update};
+use health::{History, Tables};
 use os::signal::Shutdown;
 use stdx::IntoTree as _;
 use store_client::{Election, Repeat, StoreClient, StoreError, Term, Txn};
@@ -72,12 +72,13 @@ fn lead(config: &Config, network: &TenantNetwork, unfenced: &StoreClient, term: 
     log::info!("this host evaluates the cluster's conditions");
     let (store, end) = (term.store(), term.end());
     let history = History::follow(store, end)?;
+    let tables = Tables::follow(store, end)?;
     let probes = start_probes(config, store, end)?;
     start_alerts(config, network, unfenced, term)?;
     let mut recorded_ms = 0;
     let mut failures = 0;
     loop {
-        let mut seen = match observe(config, store) {
+        let mut seen = match observe(config, store, &tables) {
             Ok(seen) => seen,
             Err(error) if failures == FAILURES_MAX => return Err(error),
             Err(error) => {
@@ -110,10 +111,10 @@ fn lead(config: &Config, network: &TenantNetwork, unfenced: &StoreClient, term: 
     }
 }
 
-fn observe(config: &Config, store: &StoreClient) -> Result<health::Observation> {
+fn observe(config: &Config, store: &StoreClient, tables: &Tables) -> Result<health::Observation> {
     let records = store.scan(HOSTS.prefix()).keys_only().collect::<Result<Vec<_>, _>>()?;
     let ids = records.iter().filter_map(|record| HostId::parse(record.key.strip_prefix(HOSTS.prefix())?).ok());
-    let seen = health::observe::<anyhow::Error>(&config.run_dir, store, ids.into_set())?;
+    let seen = health::observe::<anyhow::Error>(&config.run_dir, store, tables, ids.into_set())?;
     ensure!(seen.objects.is_some(), "the store has no leader");
     Ok(seen)
 }

@@ -1,9 +1,11 @@
-//! The kernel's notifications of changes to links, addresses, routes, neighbours and forwarding settings.
+//! The kernel's notifications of changes to links, addresses, routes, neighbours, forwarding settings and the ruleset.
 
 use std::collections::BTreeSet;
 use std::io;
+use std::os::fd::{AsFd as _, BorrowedFd};
 
-use netlink_sys::{Socket, protocols::NETLINK_ROUTE};
+use netlink_sys::Socket;
+use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
 
 use crate::error::NetError;
 use crate::limits::{EVENTS_PER_TICK_MAX, NFT_REPLY_BYTES};
@@ -11,6 +13,7 @@ use crate::nft::messages;
 
 /// `RTNLGRP_LINK`, `NEIGH`, `IPV4_IFADDR`, `IPV4_ROUTE` and `IPV4_NETCONF`.
 const GROUPS: [u32; 5] = [1, 3, 5, 7, 24];
+const NFNLGRP_NFTABLES: u32 = 7;
 const RTM_NEWLINK: u16 = 16;
 const RTM_NEWNEIGH: u16 = 28;
 const RTM_DELNEIGH: u16 = 29;
@@ -28,20 +31,40 @@ pub(crate) struct Changes {
 
 pub(crate) struct Events {
     socket: Socket,
+    ruleset: Socket,
     buffer: Vec<u8>,
 }
 
 impl Events {
     pub(crate) fn open() -> Result<Events, NetError> {
-        let open = || {
-            let mut socket = Socket::new(NETLINK_ROUTE)?;
+        let open = |protocol, groups: &[u32]| {
+            let mut socket = Socket::new(protocol)?;
             socket.bind_auto()?;
-            GROUPS.into_iter().try_for_each(|group| socket.add_membership(group))?;
+            groups.iter().try_for_each(|group| socket.add_membership(*group))?;
             socket.set_non_blocking(true)?;
             Ok(socket)
         };
-        let failed = |source| NetError::Netlink { action: "subscribe to", subject: "route events".to_owned(), source };
-        Ok(Events { socket: open().map_err(failed)?, buffer: Vec::with_capacity(NFT_REPLY_BYTES) })
+        let failed =
+            |source| NetError::Netlink { action: "subscribe to", subject: "network events".to_owned(), source };
+        Ok(Events {
+            socket: open(NETLINK_ROUTE, &GROUPS).map_err(failed)?,
+            ruleset: open(NETLINK_NETFILTER, &[NFNLGRP_NFTABLES]).map_err(failed)?,
+            buffer: Vec::with_capacity(NFT_REPLY_BYTES),
+        })
+    }
+
+    /// The sockets, which are readable while notifications are pending.
+    pub(crate) fn sockets(&self) -> [BorrowedFd<'_>; 2] {
+        [self.socket.as_fd(), self.ruleset.as_fd()]
+    }
+
+    /// Discard the pending notifications about the ruleset. Returns whether there were any, or some were lost.
+    pub(crate) fn drain_ruleset(&mut self) -> bool {
+        let mut has_next = || {
+            self.buffer.clear();
+            !self.ruleset.recv(&mut self.buffer, 0).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        };
+        (0..EVENTS_PER_TICK_MAX).take_while(|_| has_next()).count() > 0
     }
 
     /// Add the pending notifications to `changes`. ARP entries count only on the links `own`: others change all the time.

@@ -12,7 +12,9 @@ use stdx::IntoTree as _;
 use crate::core::firewalld::Wanted;
 use crate::core::{overlay, tunnel};
 use crate::error::NetError;
-use crate::limits::{FIREWALLD_INTERVAL, LEGACY_INTERVAL, RETRY_INTERVAL, TICK, TOOL_RETRY_INTERVAL, TOOL_TRIES_QUICK};
+use crate::limits::{
+    FULL_CHECK_INTERVAL, LEGACY_INTERVAL, RETRY_INTERVAL, TICK, TOOL_RETRY_INTERVAL, TOOL_TRIES_QUICK,
+};
 use crate::nft::Reader;
 use crate::options::Options;
 
@@ -25,7 +27,7 @@ pub(crate) use self::firewalld::TABLE as FIREWALLD_TABLE;
 /// The running threads. They end when this is dropped, and leave the exemptions in place.
 pub(crate) struct Exemptions {
     shared: Arc<Mutex<Shared>>,
-    /// Each thread runs until its sender is dropped.
+    /// Each thread runs until its sender is dropped, and takes a step for each message.
     threads: Vec<(SyncSender<()>, JoinHandle<()>)>,
 }
 
@@ -62,13 +64,13 @@ impl Exemptions {
     pub(crate) fn start(options: &Options) -> Result<Exemptions, NetError> {
         let shared = Arc::new(Mutex::new(Shared { wanted: wanted(options), errors: Default::default() }));
         let steps: [(&str, Step, Duration); 3] = [
-            ("net-nftables", Worker::nftables, TICK),
+            ("net-nftables", Worker::nftables, FULL_CHECK_INTERVAL),
             ("net-iptables", |worker| legacy::ensure(&worker.owner), LEGACY_INTERVAL),
-            ("net-firewalld", Worker::firewalld, FIREWALLD_INTERVAL),
+            ("net-firewalld", Worker::firewalld, FULL_CHECK_INTERVAL),
         ];
         let mut threads = Vec::new();
         for (index, (name, step, interval)) in steps.into_iter().enumerate() {
-            let (running, ended) = sync_channel(0);
+            let (running, ended) = sync_channel(1);
             let worker = Worker {
                 reader: Reader::open()?,
                 owner: options.table.clone(),
@@ -87,6 +89,12 @@ impl Exemptions {
     /// Follow a change of the other hosts.
     pub(crate) fn update(&self, options: &Options) {
         lock(&self.shared).wanted = wanted(options);
+        self.wake();
+    }
+
+    /// Check again, because the ruleset has changed.
+    pub(crate) fn wake(&self) {
+        self.threads.iter().for_each(|(running, _)| _ = running.try_send(()));
     }
 
     /// The errors that persist.
@@ -140,12 +148,19 @@ impl Worker {
                 log::warn!(error = error.as_str(); "cannot exempt jobs in the host's firewall");
             }
             let wait = match failures {
-                0 | 1 => interval,
+                0 => interval,
+                1 => TICK,
                 2..=TOOL_TRIES_QUICK => RETRY_INTERVAL,
                 _ => TOOL_RETRY_INTERVAL,
             };
-            if ended.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
-                return;
+            // A change of the ruleset does not hasten the retry of a program that keeps failing.
+            let until = os::clock::now().after(wait);
+            loop {
+                match ended.recv_timeout(until.since(os::clock::now())) {
+                    Err(RecvTimeoutError::Disconnected) => return,
+                    Ok(()) if failures > 0 => {}
+                    Ok(()) | Err(RecvTimeoutError::Timeout) => break,
+                }
             }
         }
     }

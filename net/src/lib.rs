@@ -44,6 +44,7 @@ mod events;
 mod exempt;
 mod forwarding;
 mod group_namespace;
+mod inbox;
 mod limits;
 mod netlink;
 mod netns;

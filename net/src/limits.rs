@@ -26,7 +26,7 @@ pub(crate) const NFT_REPLY_BYTES: usize = 64 * 1024;
 /// Timeout for a netlink reply; the kernel replies immediately or not at all.
 pub(crate) const NETLINK_WAIT: Duration = Duration::from_secs(10);
 
-/// Interval for reading the ruleset's generation and the kernel's notifications. Jobs are unfiltered for this long after a flush.
+/// Minimum time between two readings of the kernel's notifications. Jobs can be unfiltered for this long after a flush.
 pub(crate) const TICK: Duration = Duration::from_millis(200);
 
 /// Minimum time between two checks of links and routes. Every start of a job causes one.
@@ -46,9 +46,6 @@ pub(crate) const REPLACE_TRIES: u32 = 3;
 
 /// Polling interval for iptables-legacy, on hosts that use it.
 pub(crate) const LEGACY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Interval between checks of firewalld's table. A repair takes about as long.
-pub(crate) const FIREWALLD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Timeout for another firewall's program. `firewall-cmd` waits while firewalld reloads.
 pub(crate) const TOOL_TIMEOUT: Duration = Duration::from_secs(20);

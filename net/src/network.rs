@@ -16,6 +16,7 @@ use crate::core::subnet::Subnet;
 use crate::core::tunnel::{self, Transports};
 use crate::core::virtual_address::Backends;
 use crate::error::NetError;
+use crate::inbox::{self, Outbox};
 use crate::limits::{ANSWER_WAIT, CALLS_MAX, ECHO_TRIES};
 use crate::netlink::{Netlink, Route};
 use crate::options::Options;
@@ -98,7 +99,7 @@ pub struct Reconciled {
 /// The network of this host. Clones share one owner thread; calls block until they are done.
 #[derive(Clone, Debug)]
 pub struct Network {
-    calls: SyncSender<Call>,
+    calls: Outbox<Call>,
     groups: Groups,
     gateway: Ipv4Addr,
     subnet: Subnet,
@@ -116,7 +117,7 @@ impl Network {
         options.check()?;
         let (gateway, subnet, dns_port) = (options.gateway(), options.subnet, options.dns_port);
         let vxlan = overlay::link(&options.bridge).into();
-        let (calls, inbox) = sync_channel(CALLS_MAX);
+        let (calls, inbox) = inbox::queue(CALLS_MAX).map_err(|source| NetError::Thread { source })?;
         let (opened, outcome) = sync_channel(1);
         let groups = Groups::default();
         let written = groups.clone();
@@ -286,11 +287,12 @@ impl Network {
     /// Route directly, without the overlay, to hosts on the uplink's segment that respond to unencapsulated packets,
     /// and fall back to the overlay for those that do not. Call it periodically; it may block for the probe timeout.
     ///
-    /// Returns the overlay addresses of the directly routed hosts.
+    /// `known` has the results that still hold, by overlay address; those hosts are not probed. Returns the overlay addresses of
+    /// the directly routed hosts.
     ///
     /// # Errors
     /// If a route cannot be changed; the call can be retried.
-    pub fn straighten(&self) -> Result<BTreeSet<Ipv4Addr>, NetError> {
+    pub fn straighten(&self, known: &BTreeMap<Ipv4Addr, bool>) -> Result<BTreeSet<Ipv4Addr>, NetError> {
         let near = self.call(|reply| Call::Near { reply })?;
         let mtu = self.mtu()?;
         let answers = |route: &Route| {
@@ -300,9 +302,13 @@ impl Network {
             TcpStream::connect_timeout(&resolver, ANSWER_WAIT).is_ok()
                 && (0..ECHO_TRIES).any(|_| ping(gateway, mtu, ANSWER_WAIT).unwrap_or(false))
         };
+        let known = |route: &Route| known.get(&overlay::endpoint(route.to)).copied();
         let routes: BTreeSet<Route> = std::thread::scope(|scope| {
-            let asked: Vec<_> = near.iter().map(|route| (*route, scope.spawn(|| answers(route)))).collect();
-            asked.into_iter().filter_map(|(route, asked)| asked.join().is_ok_and(|is| is).then_some(route)).into_set()
+            let unknown = near.iter().filter(|route| known(route).is_none());
+            let asked: Vec<_> = unknown.map(|route| (*route, scope.spawn(|| answers(route)))).collect();
+            let passed =
+                asked.into_iter().filter_map(|(route, asked)| asked.join().is_ok_and(|is| is).then_some(route));
+            passed.chain(near.iter().copied().filter(|route| known(route) == Some(true))).into_set()
         });
         let ends = routes.iter().map(|route| overlay::endpoint(route.to)).into_set();
         self.call(|reply| Call::Straighten { routes, reply })??;
@@ -344,7 +350,7 @@ impl Network {
 
     pub(crate) fn call<T>(&self, make: impl FnOnce(SyncSender<T>) -> Call) -> Result<T, NetError> {
         let (reply, answer) = sync_channel(1);
-        self.calls.send(make(reply)).map_err(|_| NetError::Closed)?;
+        self.calls.send(make(reply)).then_some(()).ok_or(NetError::Closed)?;
         answer.recv().map_err(|_| NetError::Closed)
     }
 }

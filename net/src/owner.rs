@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsFd;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 
 use host_types::JobId;
 use host_types::job::PublishedPort;
@@ -22,6 +22,7 @@ use crate::core::virtual_address::Backends;
 use crate::error::NetError;
 use crate::events::{Changes, Events};
 use crate::exempt::{self, Exemptions};
+use crate::inbox::Inbox;
 use crate::limits::{ADDRESS_REST, ALIAS_BYTES_MAX, BURIAL_WAIT, CALLS_MAX, LIVE_WAIT, REAPER_WAIT, TICK};
 use crate::netlink::{self, Inside, Link as Port, Netlink, Route, Wire, is};
 use crate::netns::Netns;
@@ -193,21 +194,28 @@ impl Owner {
     }
 
     /// Serve calls until the network is torn down or nobody is left to call.
-    pub(crate) fn run(mut self, inbox: &Receiver<Call>) {
-        let mut look_at = os::clock::now().after(TICK);
+    pub(crate) fn run(mut self, inbox: &Inbox<Call>) {
+        let mut rest_until = os::clock::now().after(TICK);
         loop {
-            match inbox.recv_timeout(look_at.since(os::clock::now())) {
+            let now = os::clock::now();
+            // Notifications wait until the rest after a tick is over, so that a series of them is handled at once.
+            let is_resting = now < rest_until;
+            let is_notified = match is_resting {
+                true => inbox.wait(&[], rest_until.since(now)),
+                false => inbox.wait(&self.events.sockets(), self.check_due().since(now)),
+            };
+            match inbox.take() {
                 Ok(call) => {
                     if self.serve(call) == Next::End {
                         return;
                     }
                 }
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
+                Err(TryRecvError::Empty) => {}
+                Err(TryRecvError::Disconnected) => return,
             }
-            if os::clock::now() >= look_at {
+            if !is_resting && (is_notified || os::clock::now() >= self.check_due()) {
                 self.tick();
-                look_at = os::clock::now().after(TICK);
+                rest_until = os::clock::now().after(TICK);
             }
         }
     }
@@ -232,8 +240,10 @@ impl Owner {
                 drop(reply.send(if is_plain { self.ways.near.clone() } else { Vec::new() }));
             }
             Call::Straighten { routes, reply } => {
-                self.ways.straight = routes;
-                drop(reply.send(overlay::lead(&self.netlink, &self.options, &self.ways).map(drop)));
+                // The checks repair routes that are missing.
+                let is_same = std::mem::replace(&mut self.ways.straight, routes) == self.ways.straight;
+                let lead = || overlay::lead(&self.netlink, &self.options, &self.ways).map(drop);
+                drop(reply.send(if is_same { Ok(()) } else { lead() }));
             }
             Call::Narrow { narrow, reply } => {
                 self.ways.narrow = narrow;

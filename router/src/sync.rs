@@ -233,7 +233,9 @@ impl Reporter {
         }
         let (mut loads_at, mut waits, mut gap_from) = (Instant::START, 0, Instant::START);
         while !self.shutdown.asked() {
-            match progress_changed.recv_timeout(Duration::from_millis(200)) {
+            // Workers signal their progress and each request that starts waiting.
+            let wait = if is_open { loads_at.since(os::clock::now()) } else { Duration::from_millis(200) };
+            match progress_changed.recv_timeout(wait) {
                 Ok(()) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }

@@ -14,6 +14,10 @@ pub mod findings;
 
 use findings::{Finding, Seen, Weight};
 
+/// The findings of one code that are printed, and the probes that were not run. One cause can concern every host.
+const ALIKE_LISTED_MAX: usize = 12;
+const SKIPPED_LISTED_MAX: usize = 6;
+
 #[derive(Debug, Serialize)]
 struct Report {
     findings: Vec<Finding>,
@@ -40,12 +44,21 @@ pub(crate) fn doctor(context: &Context) -> Result<ExitCode> {
 }
 
 fn print(report: &Report, wrong: usize) {
+    let mut counts = std::collections::BTreeMap::<&str, usize>::new();
     for finding in &report.findings {
+        let count = counts.entry(finding.code.as_str()).or_default();
+        *count += 1;
+        if *count > ALIKE_LISTED_MAX {
+            continue;
+        }
         let mark = if finding.weight == Weight::Wrong { term::paint("1;31", " !") } else { "  ".to_owned() };
         term::out_verbatim(&format!("{mark} {}", term::field(&finding.code.stamp(&finding.what))));
         for todo in &finding.todo {
             term::out(&format!("     {todo}"));
         }
+    }
+    for (code, count) in counts.into_iter().filter(|(_, count)| *count > ALIKE_LISTED_MAX) {
+        term::out(&format!("   {} more with the code {code}; --json lists them", count - ALIKE_LISTED_MAX));
     }
     if !report.findings.is_empty() {
         term::out("");
@@ -53,8 +66,11 @@ fn print(report: &Report, wrong: usize) {
     for fine in &report.fine {
         term::out(&format!("ok {fine}"));
     }
-    for skipped in &report.skipped {
+    for skipped in report.skipped.iter().take(SKIPPED_LISTED_MAX) {
         term::out(&format!("-- not tested on {skipped}"));
+    }
+    if let more @ 1.. = report.skipped.len().saturating_sub(SKIPPED_LISTED_MAX) {
+        term::out(&format!("-- {more} more probes were not run; --json lists them"));
     }
     term::note(&match wrong {
         0 => "nothing is wrong".to_owned(),

@@ -11,6 +11,9 @@ use crate::support::context::Context;
 use crate::support::failure;
 use crate::support::term::{self, Format};
 
+/// The hosts that `status` lists. Of more, it lists only those that need attention.
+const HOSTS_LISTED_MAX: usize = 20;
+
 pub(crate) fn status(context: &Context) -> Result<()> {
     let cluster = look(context)?;
     match context.format {
@@ -50,8 +53,20 @@ fn print(cluster: &ClusterStatus) {
         print_condition(&condition, 10);
     }
     term::out("");
-    let rows: Vec<Vec<String>> = cluster.hosts.iter().map(|host| row(cluster, host)).collect();
-    term::table(&["HOST", "STATUS", "JOBS", "DISK FREE", "NOTES"], &rows);
+    let is_well = |host: &SeenHost| {
+        let has_notes = |status: &api::host::HostStatus| !status.warnings.is_empty() || status.jobs_not_up > 0;
+        !cluster.draining.contains(&host.id) && host.status.as_ref().is_some_and(|status| !has_notes(status))
+    };
+    let is_small = cluster.hosts.len() <= HOSTS_LISTED_MAX;
+    let (shown, well): (Vec<_>, Vec<_>) = cluster.hosts.iter().partition(|host| is_small || !is_well(host));
+    if is_small || !shown.is_empty() {
+        let rows = Vec::from_iter(shown.into_iter().map(|host| row(cluster, host)));
+        term::table(&["HOST", "STATUS", "JOBS", "DISK FREE", "NOTES"], &rows);
+    }
+    if !well.is_empty() {
+        let jobs: u64 = well.iter().flat_map(|host| &host.status).map(|status| u64::from(status.jobs_up)).sum();
+        term::out(&format!("{} hosts are well, with {jobs} jobs up; `slipway host list` lists all", well.len()));
+    }
 }
 
 /// Print a condition after a label of `width` characters, and its next step below it.

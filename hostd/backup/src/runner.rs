@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::mpsc::sync_channel;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -19,8 +18,11 @@ use crate::core::schedule;
 use crate::task::{self, Task};
 use crate::{drill, restore, save, setup, volumes};
 
-/// Interval between checks of the schedule and of the other hosts.
+/// Interval between checks of the schedule, and of this host's operations.
 const TICK: Duration = Duration::from_secs(10);
+
+/// The pause of a host with neither. A change of the operations, the settings or the hosts ends it.
+const IDLE: Duration = Duration::from_secs(3_600);
 
 /// Delay before a restore is repeated after a transient failure.
 const RETRY: Duration = Duration::from_secs(5);
@@ -39,18 +41,18 @@ const SCHEDULE: &str = "schedule";
 /// # Errors
 /// If a thread cannot be started.
 pub fn run(options: Options, shutdown: &Shutdown) -> std::io::Result<()> {
-    let (wake, woken) = sync_channel(1);
-    let changes = OPERATIONS.watch(&options.store, &[], shutdown);
-    os::thread::spawn("backup-watch", move || changes.for_each(|_| _ = wake.try_send(())))?;
+    let tables = [OPERATIONS.prefix(), backup_tables::SETTINGS.prefix(), api::cell::PRESENCE.prefix()];
+    let changed = options.store.changed(&tables, shutdown)?;
     let shutdown = shutdown.clone();
     os::thread::spawn("backups", move || {
         crate::restic::remove_leftovers(&options.dir());
         let mut runner = Runner { options: Arc::new(options), shutdown, threads: BTreeMap::new() };
         while !runner.shutdown.asked() {
-            if let Err(error) = runner.pass() {
+            let pause = runner.pass().unwrap_or_else(|error| {
                 log::debug!(error:% = error; "cannot check for backup operations");
-            }
-            let _ = woken.recv_timeout(TICK);
+                TICK
+            });
+            let _ = changed.wait(if runner.threads.is_empty() { pause } else { TICK });
         }
     })
     .map(drop)
@@ -76,7 +78,8 @@ fn must_wait(operation: &BackupOperation, open: &[Row<OperationRecord>]) -> bool
 }
 
 impl Runner {
-    fn pass(&mut self) -> Result<()> {
+    /// Returns the pause until the next pass.
+    fn pass(&mut self) -> Result<Duration> {
         let options = &self.options;
         self.threads.retain(|_, thread| !thread.is_finished());
         let mut rows = OPERATIONS.list(&options.store, &[])?.0;
@@ -94,21 +97,21 @@ impl Runner {
         }
         let settings = backup_tables::settings(&options.store)?;
         if open.is_empty() && settings.is_none() {
-            return Ok(());
+            return Ok(IDLE);
         }
         let present = task::present(options)?;
         if present.first() != Some(&options.id) {
-            return Ok(());
+            return Ok(IDLE);
         }
         self.take_over(&open, &present)?;
         volumes::release_abandoned(options)?;
         for row in ended.iter().filter(|row| !row.id.contains('.')).rev().skip(ENDED_MAX) {
             OPERATIONS.delete(&options.store, &[&row.id])?;
         }
-        let Some(settings) = settings.filter(|settings| !settings.read_only) else { return Ok(()) };
+        let Some(settings) = settings.filter(|settings| !settings.read_only) else { return Ok(TICK) };
         let has = |is_it: fn(&BackupWork) -> bool| open.iter().any(|row| is_it(&row.value.operation.work));
         if has(|work| matches!(work, BackupWork::Backup(_) | BackupWork::Setup(_) | BackupWork::RestoreCluster(_))) {
-            return Ok(());
+            return Ok(TICK);
         }
         let results = backup_tables::results(&options.store)?;
         let backup = schedule::backup(&settings.schedule, &results, &save::fingerprint(&options.store)?, now_ms());
@@ -118,7 +121,7 @@ impl Runner {
             let record = OperationRecord::new(os::entropy::uuid(), work, SCHEDULE);
             OPERATIONS.put(&options.store, &[&record.operation.id], &record, None)?;
         }
-        Ok(())
+        Ok(TICK)
     }
 
     /// Take the operations that have no host, or whose host is gone. A step stays with its host.

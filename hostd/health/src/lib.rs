@@ -30,7 +30,7 @@ use types::condition::Condition;
 pub use self::core::observation::Observation;
 pub use self::core::report::Report;
 pub use history::History;
-pub use observe::observe;
+pub use observe::{Tables, observe};
 
 /// Collect the status and the conditions from the host with this run directory. `known` lists the expected hosts.
 ///
@@ -41,7 +41,7 @@ pub fn status<E: From<CallError> + From<StoreError>>(
     known: BTreeSet<HostId>,
 ) -> Result<ClusterStatus, E> {
     let store = StoreClient::new(&api::paths::store_socket(run_dir)).retry_timeout(ANSWER_MAX);
-    let seen = observe::<E>(run_dir, &store, known)?;
+    let seen = observe::<E>(run_dir, &store, &Tables::default(), known)?;
     let mut report = core::check(&seen);
     let mut stored = Vec::new();
     if seen.cluster.store.leader.is_some() {

@@ -1,15 +1,15 @@
 //! Reads the cluster for the checks.
 
 mod repositories;
+mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use api::acme;
-use api::cell::{FORMATIONS, LEADERS, ONEOFFS, TASK_PROGRESS, TASKS};
-use api::certificates::CERTIFICATES;
-use api::discovery::{INSTANCES, OBSERVERS};
-use api::objects::{ACTIVE_DEPLOYMENTS, APPS, RESOURCES, ROUTES, SINK_STATES, SINKS};
+use api::cell::{LEADERS, ONEOFFS};
+use api::discovery::OBSERVERS;
+use api::objects::{ACTIVE_DEPLOYMENTS, RESOURCES, SINK_STATES, SINKS};
 use api::overview::{ANSWER_MAX, ClusterStatus, Part, ask_all};
 use rpc::{CallError, Client};
 use stdx::IntoTree as _;
@@ -19,6 +19,7 @@ use types::host::Host;
 use types::route::Route;
 use types::{AppId, Fault, HostId, JobId};
 
+pub use self::tables::Tables;
 use crate::core::observation::{
     AppState, Domain, FailingDelivery, Objects, Observation, Process, ScheduledTask, Traffic, Unread,
 };
@@ -67,10 +68,12 @@ impl Gaps {
 pub fn observe<E: From<CallError> + From<StoreError>>(
     run_dir: &Path,
     store: &StoreClient,
+    tables: &Tables,
     known: BTreeSet<HostId>,
 ) -> Result<Observation, E> {
     let mut gaps = Gaps::default();
-    let cluster = ClusterStatus::look::<E>(run_dir, known, |part, error| {
+    let formations = || tables.formations.get(store);
+    let cluster = ClusterStatus::look::<E>(run_dir, known, formations, |part, error| {
         let checks: &[&str] = match part {
             Part::Trouble => &["blocked/", "crash/"],
             Part::Draining => &["host/"],
@@ -78,37 +81,39 @@ pub fn observe<E: From<CallError> + From<StoreError>>(
         };
         gaps.allow(checks, Err(error))
     })?;
-    let objects = cluster.store.leader.is_some().then(|| objects(run_dir, store, &cluster, &mut gaps)).transpose()?;
+    let objects =
+        cluster.store.leader.is_some().then(|| objects(run_dir, store, tables, &cluster, &mut gaps)).transpose()?;
     Ok(Observation { objects, unread: gaps.0, ..Observation::new(os::clock::wall().unix_millis(), cluster) })
 }
 
 fn objects(
     run_dir: &Path,
     store: &StoreClient,
+    tables: &Tables,
     cluster: &ClusterStatus,
     gaps: &mut Gaps,
 ) -> Result<Objects, StoreError> {
     let start = os::clock::now();
     let deploying = gaps.allow(OF_APPS, ACTIVE_DEPLOYMENTS.select(store, |row| Some(row.id)))?.into_iter().into_set();
     let read_ms = u64::try_from(os::clock::now().since(start).as_millis()).unwrap_or(u64::MAX);
-    let formations = gaps.allow(OF_APPS, FORMATIONS.select(store, |row| Some(row.value.without_values())))?;
-    let routes = gaps.allow(&["certificate/", "errors/"], ROUTES.select(store, |row| Some(row.value)))?;
+    let formations = gaps.allow(OF_APPS, tables.formations.get(store))?;
+    let routes = gaps.allow(&["certificate/", "errors/"], tables.routes.get(store))?;
     let hosts = Vec::from_iter(cluster.hosts.iter().filter_map(|host| Some(&host.status.as_ref()?.host)));
     let controller = Client::service(run_dir, api::controller::SERVICE).timeout(Some(ANSWER_MAX));
     let alerts = gaps.allow(&["alert/"], api::alerts::failing(store))?.into_iter();
     Ok(Objects {
         read_ms,
-        apps: gaps.allow(OF_APPS, apps(store, &formations, &routes, &deploying))?,
+        apps: gaps.allow(OF_APPS, apps(store, tables, &formations, &routes, &deploying))?,
         controller_error: controller.call(&api::controller::PING, &[], &()).err().map(|error| error.to_string()),
         // A daemon of an earlier version does not let the controller read these rows.
         has_interrupted_upgrade: api::upgrade::is_interrupted(store).unwrap_or(false),
         without_router: gaps.allow(&["router/"], without_router(store, &formations, &hosts))?,
-        router_behind: gaps.allow(&["router/"], router_behind(store))?,
+        router_behind: gaps.allow(&["router/"], router_behind(store, tables))?,
         lacks_scheduler: lacks_scheduler(store, &formations)?,
         datastores: gaps.allow(&["datastore/"], api::datastore::views(store))?,
         starting: gaps.allow(&["datastore/"], starting(store))?,
-        tasks: gaps.allow(&["task/"], tasks(store))?,
-        domains: gaps.allow(&["certificate/"], domains(store, &routes))?,
+        tasks: gaps.allow(&["task/"], tasks(store, tables))?,
+        domains: gaps.allow(&["certificate/"], domains(store, tables, &routes))?,
         traffic: traffic(run_dir, &hosts, &routes),
         sinks: gaps.allow(&["sink/"], sinks(store))?,
         alerts: alerts.map(FailingDelivery::of_alerts).collect(),
@@ -125,23 +130,23 @@ fn starting(store: &StoreClient) -> Result<BTreeSet<String>, StoreError> {
 
 fn apps(
     store: &StoreClient,
+    tables: &Tables,
     formations: &[FormationSpec],
     routes: &[Route],
     deploying: &BTreeSet<String>,
 ) -> Result<BTreeMap<AppId, AppState>, StoreError> {
     let mut apps = BTreeMap::new();
-    for row in APPS.scan(store) {
-        let row = row?;
-        let resource = row.value.datastore().map(|_| RESOURCES.get(store, &[&row.id])).transpose()?.flatten();
+    for app in tables.apps.get(store)?.iter() {
+        let resource = app.datastore().map(|_| RESOURCES.get(store, &[app.id.as_str()])).transpose()?.flatten();
         let state = AppState {
-            name: row.value.name,
-            release: row.value.release,
-            preview: row.value.preview,
+            name: app.name.clone(),
+            release: app.release.clone(),
+            preview: app.preview.clone(),
             running: BTreeMap::new(),
-            is_deploying: deploying.contains(&row.id),
+            is_deploying: deploying.contains(app.id.as_str()),
             users: resource.map(|resource| resource.value.apps).unwrap_or_default(),
         };
-        apps.insert(row.value.id, state);
+        apps.insert(app.id.clone(), state);
     }
     let routed = routes.iter().map(|route| &route.service).into_set();
     for formation in formations {
@@ -174,8 +179,8 @@ fn without_router(
     Ok(hosts.iter().map(|host| &host.id).filter(|id| is_everywhere && !reporting.contains(*id)).cloned().into_set())
 }
 
-fn router_behind(store: &StoreClient) -> Result<BTreeSet<HostId>, StoreError> {
-    let newest = store.select(INSTANCES.prefix(), |record| Ok(Some(record.revision)))?.0.into_iter().max().unwrap_or(0);
+fn router_behind(store: &StoreClient, tables: &Tables) -> Result<BTreeSet<HostId>, StoreError> {
+    let newest = *tables.newest_instance.get(store)?;
     let behind = OBSERVERS.list(store, &[])?.0.into_iter().filter(|row| row.value.seen < newest);
     Ok(behind.filter_map(|row| JobId::parse(&row.id).ok()?.host()).into_set())
 }
@@ -205,36 +210,30 @@ fn blocked_shards(store: &StoreClient) -> Result<BTreeMap<String, (u64, String)>
     Ok(blocked)
 }
 
-fn tasks(store: &StoreClient) -> Result<Vec<ScheduledTask>, StoreError> {
+fn tasks(store: &StoreClient, tables: &Tables) -> Result<Vec<ScheduledTask>, StoreError> {
     let mut blocked = blocked_shards(store)?;
-    let mut progress = TASK_PROGRESS.select(store, |row| Some((row.id, row.value)))?.into_iter().into_map();
-    let scheduled = TASKS.select(store, |mut row| {
-        row.value.template.spec.drop_values();
-        Some(row).filter(|row| !row.value.schedule.is_empty() && !row.value.paused)
-    })?;
-    let all = scheduled.into_iter().map(|row| {
-        let task = row.value;
-        let progress = progress.remove(&row.id).filter(|progress| progress.task_id == task.id);
-        let active_ms = progress.as_ref().and_then(|progress| progress.live.first()).map(|run| run.began_ms);
-        let (processed_ms, ended) = progress.map(|progress| (progress.due_ms, progress.ended)).unwrap_or_default();
-        let due_ms = calendar::timetable::next(&task.schedule, processed_ms.max(task.since_ms));
+    let (scheduled, progress) = (tables.tasks.get(store)?, tables.progress.get(store)?);
+    let all = scheduled.iter().map(|row| {
+        let task = &row.value;
+        let progress = progress.get(&row.id).filter(|progress| progress.task_id == task.id);
+        let processed_ms = progress.map_or(0, |progress| progress.due_ms);
         ScheduledTask {
-            app: task.app,
+            app: task.app.clone(),
             name: task.name.to_string(),
-            due_ms,
+            due_ms: calendar::timetable::next(&task.schedule, processed_ms.max(task.since_ms)),
             processed_ms,
             overlap: task.overlap,
-            active_ms,
+            active_ms: progress.and_then(|progress| progress.live.first()).map(|run| run.began_ms),
             blocked: blocked.remove(&task.id),
-            ended,
+            ended: progress.map(|progress| progress.ended.clone()).unwrap_or_default(),
         }
     });
     Ok(all.collect())
 }
 
-fn domains(store: &StoreClient, routes: &[Route]) -> Result<Vec<Domain>, StoreError> {
+fn domains(store: &StoreClient, tables: &Tables, routes: &[Route]) -> Result<Vec<Domain>, StoreError> {
     let settings = acme::SETTINGS.get(store, &[acme::OWN])?;
-    let certificates = CERTIFICATES.select(store, |row| Some((row.id, row.value)))?.into_iter().into_map();
+    let certificates = tables.certificates.get(store)?;
     let orders =
         acme::ORDERS.select(store, Some)?.into_iter().filter(|row| settings.is_some() && row.value.failures > 0);
     let mut errors = orders.map(|row| (row.id, row.value)).into_map();

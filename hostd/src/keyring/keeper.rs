@@ -16,7 +16,7 @@ use os::signal::Shutdown;
 use rpc::Client;
 use rpc::remote::Remote;
 use stdx::IntoTree as _;
-use store_client::{Repeat, StoreClient, Txn};
+use store_client::{Changed, Repeat, StoreClient, Txn};
 use trust::Keyring;
 use types::{ApiError, Code};
 
@@ -27,7 +27,7 @@ use crate::core::keyring::{self as decide, Member, Sealing, Step, Timers, View};
 use crate::membership::members::Members;
 use crate::tls::ca;
 
-/// Poll interval while the keyring is idle.
+/// Interval between checks of the keyring's file, and of the store if it has changed.
 const POLL: Duration = Duration::from_secs(3);
 
 /// Poll interval during a change.
@@ -86,11 +86,22 @@ impl Keeper {
         Ok(self.store.txn(RING.put_in(txn, &[RING_ID], record), Repeat::Harmless)?.succeeded)
     }
 
-    pub(super) fn run(&self, agent: &Agent, shutdown: &Shutdown) {
+    /// The changes that can call for a step.
+    pub(super) fn changes(&self, shutdown: &Shutdown) -> std::io::Result<Changed> {
+        self.store.changed(&[RING.prefix(), HOSTS.prefix(), PRESENCE.prefix()], shutdown)
+    }
+
+    pub(super) fn run(&self, agent: &Agent, changed: &Changed, shutdown: &Shutdown) {
         let mut timers = Timers::default();
         let mut pace = Duration::ZERO;
+        // The keys that this host had when no step was left.
+        let mut settled = None;
         while !shutdown.wait_for(pace) {
-            pace = match self.poll(&mut timers, agent) {
+            if !changed.take() && settled.is_some() && settled == self.ring().ok().as_ref().map(key_ids) {
+                continue;
+            }
+            settled = None;
+            pace = match self.poll(&mut timers, &mut settled, agent) {
                 Ok(pace) => pace,
                 Err(error) => {
                     log::debug!(error:% = format!("{error:#}"); "keyring maintenance failed; retrying");
@@ -121,7 +132,7 @@ impl Keeper {
     }
 
     /// Runs the steps that are due. Returns the delay until the next poll.
-    fn poll(&self, timers: &mut Timers, agent: &Agent) -> Result<Duration> {
+    fn poll(&self, timers: &mut Timers, settled: &mut Option<BTreeSet<String>>, agent: &Agent) -> Result<Duration> {
         let ring = self.ring();
         if let Err(error) = &ring {
             agent.set_condition(CONDITION, Some(os::text::chain(error)));
@@ -141,6 +152,8 @@ impl Keeper {
         if !steps.contains(&Step::Fetch) {
             agent.set_condition(CONDITION, None);
         }
+        // The setting that lets the first key seal is among many others, and is not watched.
+        *settled = (steps.is_empty() && seals && !view.hosts.is_empty()).then(|| view.held.clone());
         let mut pace = POLL;
         for step in steps {
             log::debug!(step:? = step; "keyring step");

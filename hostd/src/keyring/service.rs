@@ -58,8 +58,8 @@ pub(crate) fn start(
     let service = Service::new(Arc::clone(&keeper)).on(&OPEN_ROUTE_KEYS, |keeper, _, keys| keeper.open(ROUTERS, &keys));
     let opening = service.listen_to(peers(Socket::RouteKeys), &paths::route_keys_socket(&config.run_dir), shutdown)?;
     let agent = agent.clone();
-    let shutdown = shutdown.clone();
-    os::thread::spawn("ring", move || keeper.run(&agent, &shutdown))?;
+    let (changed, shutdown) = (keeper.changes(shutdown)?, shutdown.clone());
+    os::thread::spawn("ring", move || keeper.run(&agent, &changed, &shutdown))?;
     Ok(vec![sealing, giving, opening])
 }
 

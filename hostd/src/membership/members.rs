@@ -155,6 +155,11 @@ impl Members {
         self.state().is_store_peer(caller, store_members)
     }
 
+    /// Whether the roster has this host as a member.
+    pub(crate) fn lists(&self, host: &HostId) -> bool {
+        self.state().roster().members.contains_key(host)
+    }
+
     /// See [`Membership::is_removed`].
     pub(crate) fn is_removed(&self, is_listed: bool) -> bool {
         self.state().is_removed(is_listed)

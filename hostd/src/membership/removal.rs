@@ -15,8 +15,11 @@ use types::{ApiError, Fault};
 use crate::config::Config;
 use crate::membership::members::Members;
 
-/// Interval between checks of the member list.
+/// Interval between checks of the roster.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Interval between reads of the store while the roster lists this host. A member that is removed may never see its row deleted.
+const READ_INTERVAL: Duration = Duration::from_secs(14);
 
 const REMOVED: &str = "this host was removed from its cluster";
 
@@ -69,9 +72,16 @@ pub(crate) fn stop(agent: Option<&Agent>, shutdown: &Shutdown) {
 /// Stops all jobs and the daemon once this host is removed.
 pub(crate) fn watch(config: &Config, members: &Members, store: &StoreClient, agent: &Agent, shutdown: &Shutdown) {
     let own = config.host.as_str();
+    let mut read_at = os::clock::now();
     while !shutdown.wait_for(CHECK_INTERVAL) {
+        if os::clock::now() < read_at && members.lists(&config.host) {
+            continue;
+        }
         let is_gone = match HOSTS.get(store, &[own]) {
-            Ok(row) => members.is_removed(row.is_some()),
+            Ok(row) => {
+                read_at = os::clock::now().after(READ_INTERVAL);
+                members.is_removed(row.is_some())
+            }
             Err(error) => error.is_removed(),
         };
         if !is_gone {

@@ -24,6 +24,9 @@ use crate::{identity, keyring};
 /// Interval between checks of the certificates.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Interval between comparisons of this host's files with the store, once they agree.
+const SYNC_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The name of the warning about a renewal that keeps failing.
 const CONDITION: &str = "certificate";
 
@@ -66,8 +69,8 @@ fn sync_api_certificate(config: &Config, store: &StoreClient) -> Result<()> {
             // Jobs cannot read the CA's row, so the controller serves its certificate from this setting.
             let known = Setting { value: authority.certificate().to_owned() };
             if !store.txn(SETTINGS.put_in(txn, &[AUTHORITY_SETTING], &known), Repeat::Harmless)?.succeeded {
-                // Another host was first, or a response was lost: the next check finds the row.
-                return Ok(());
+                // The next check finds the row.
+                anyhow::bail!("another host was first, or a response was lost");
             }
             record
         }
@@ -156,13 +159,10 @@ fn maintain(config: &Config, agent: &Agent, store: &StoreClient, shutdown: &Shut
             return;
         }
     }
-    let mut first = true;
+    let (mut first, mut sync_at) = (true, os::clock::now());
     while !shutdown.wait_for(if std::mem::take(&mut first) { Duration::ZERO } else { CHECK_INTERVAL }) {
-        if let Err(error) = sync_api_certificate(config, store) {
-            log::debug!(error:% = format!("{error:#}"); "the API certificate is not available yet");
-        }
-        if let Err(error) = publish_key(config, store) {
-            log::debug!(error:% = format!("{error:#}"); "this host's key is not in the list yet");
+        if os::clock::now() >= sync_at && sync(config, store) {
+            sync_at = os::clock::now().after(SYNC_INTERVAL);
         }
         let written = std::fs::metadata(path(config, "host.crt")).map_or(0, |metadata| metadata.mtime());
         let written = u64::try_from(written).unwrap_or(0);
@@ -178,6 +178,15 @@ fn maintain(config: &Config, agent: &Agent, store: &StoreClient, shutdown: &Shut
             Err(error) => log::warn!(error:% = format!("{error:#}"); "cannot renew this host's certificate; retrying"),
         }
     }
+}
+
+/// Exchanges the API's certificate and this host's key with the store. Returns whether both are done.
+fn sync(config: &Config, store: &StoreClient) -> bool {
+    let synced = sync_api_certificate(config, store)
+        .inspect_err(|error| log::debug!(error:% = format!("{error:#}"); "the API certificate is not available yet"));
+    let published = publish_key(config, store)
+        .inspect_err(|error| log::debug!(error:% = format!("{error:#}"); "this host's key is not in the list yet"));
+    synced.is_ok() && published.is_ok()
 }
 
 /// Adds this host's key to the member list, if it joined under a version that recorded none.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rpc::client::{CallError, Client};
@@ -12,11 +13,11 @@ use stdx::IntoTree as _;
 use store_client::maintenance::MemberInfo;
 use store_client::wire::Int;
 use store_client::{StoreClient, StoreError, maintenance};
-use types::cell::{ProcessCondition, engine_without_log, lost_mount_message};
+use types::cell::{FormationSpec, ProcessCondition, engine_without_log, lost_mount_message};
 use types::host::HostState;
 use types::{AppId, AppName, Fault, HostId};
 
-use crate::cell::{FORMATIONS, HOSTS, TROUBLE, VOLUMES};
+use crate::cell::{HOSTS, TROUBLE, VOLUMES};
 use crate::host::{self, HostStatus};
 use crate::paths;
 
@@ -104,19 +105,20 @@ pub enum Part {
 
 impl ClusterStatus {
     /// Collect the status, without conditions, from the host with this run directory. `known` lists the expected hosts.
-    /// `unread` receives the error of a part that cannot be read, and decides whether that part may stay empty.
+    /// `formations` are those of the cell, without values. `unread` receives the error of a part that cannot be read, and decides whether that part may stay empty.
     ///
     /// # Errors
     /// If the local store member does not respond, or has a leader but cannot be read.
     pub fn look<E: From<CallError> + From<StoreError>>(
         run_dir: &Path,
         known: BTreeSet<HostId>,
+        formations: impl FnOnce() -> Result<Arc<Vec<FormationSpec>>, StoreError>,
         mut unread: impl FnMut(Part, StoreError) -> Result<(), StoreError>,
     ) -> Result<ClusterStatus, E> {
         let store = store(run_dir)?;
         let hosts = hosts(run_dir, known);
         let is_led = store.leader.is_some();
-        let trouble = if is_led { trouble(run_dir) } else { Ok(BTreeMap::new()) };
+        let trouble = if is_led { formations().and_then(|all| trouble(run_dir, &all)) } else { Ok(BTreeMap::new()) };
         let trouble = trouble.or_else(|error| unread(Part::Trouble, error).map(|()| BTreeMap::new()))?;
         let draining = if is_led { draining(run_dir) } else { Ok(BTreeSet::new()) };
         let draining = draining.or_else(|error| unread(Part::Draining, error).map(|()| BTreeSet::new()))?;
@@ -146,7 +148,17 @@ pub fn ask_all<T: Send>(
     limit: Duration,
     ask: impl Fn(&Client) -> Result<T, CallError> + Sync,
 ) -> Vec<(HostId, Result<T, CallError>)> {
-    let ask = |host: &HostId| ask(&Client::socket(&paths::host_socket_of(run_dir, host)).timeout(Some(limit)));
+    ask_each(run_dir, hosts, limit, |_, client| ask(client))
+}
+
+/// The same with a request that depends on the host.
+pub fn ask_each<T: Send>(
+    run_dir: &Path,
+    hosts: impl IntoIterator<Item = HostId>,
+    limit: Duration,
+    ask: impl Fn(&HostId, &Client) -> Result<T, CallError> + Sync,
+) -> Vec<(HostId, Result<T, CallError>)> {
+    let ask = |host: &HostId| ask(host, &Client::socket(&paths::host_socket_of(run_dir, host)).timeout(Some(limit)));
     let ask = &ask;
     std::thread::scope(|scope| {
         let begin = |host: HostId| {
@@ -215,17 +227,12 @@ pub fn draining(run_dir: &Path) -> Result<BTreeSet<HostId>, StoreError> {
 }
 
 /// The process types that cannot run as desired, by `APP/TYPE`.
-///
-/// # Errors
-/// If the store cannot be read.
-pub fn trouble(run_dir: &Path) -> Result<BTreeMap<String, ProcessCondition>, StoreError> {
+fn trouble(run_dir: &Path, formations: &[FormationSpec]) -> Result<BTreeMap<String, ProcessCondition>, StoreError> {
     let store = client(run_dir);
-    let formations = FORMATIONS.select(&store, |row| Some(row.map(types::cell::FormationSpec::without_values)))?;
-    let names: BTreeMap<AppId, AppName> =
-        formations.iter().map(|row| (row.value.app.clone(), row.value.app_name.clone())).into_map();
+    let names: BTreeMap<&AppId, &AppName> = formations.iter().map(|one| (&one.app, &one.app_name)).into_map();
     let mut found = BTreeMap::new();
     // A datastore's member is restarted by its host, so the scheduler does not see it wait.
-    for (kind, process) in formations.iter().flat_map(|row| &row.value.processes) {
+    for (kind, process) in formations.iter().flat_map(|formation| &formation.processes) {
         let spec = &process.template.spec;
         for mount in spec.volumes.iter().filter(|_| engine_without_log(spec).is_some()) {
             if let Some(home) = VOLUMES.get(&store, &[mount.volume.as_str()])?.filter(|row| row.value.missing) {
@@ -240,7 +247,7 @@ pub fn trouble(run_dir: &Path) -> Result<BTreeMap<String, ProcessCondition>, Sto
         }
     }
     for trouble in TROUBLE.select(&store, |row| Some(row.value))?.into_iter() {
-        let app = names.get(&trouble.app).map_or(trouble.app.as_str(), AppName::as_str);
+        let app = names.get(&trouble.app).map_or(trouble.app.as_str(), |name| name.as_str());
         found.extend(trouble.processes.into_iter().map(|(kind, process)| (format!("{app}/{kind}"), process)));
     }
     // A task has no formation, and waits for its volume unattended.

@@ -11,7 +11,10 @@ use types::HostId;
 use types::network::{Probe, ProbeOutcome};
 
 use crate::host::{PROBE, PROBE_LISTEN, PROBE_TIMEOUT, ProbeRequest};
-use crate::overview::{ANSWER_MAX, ask_all};
+use crate::overview::{ANSWER_MAX, ask_all, ask_each};
+
+/// The other hosts whose listeners one host probes. A rule that blocks jobs does so for most of them.
+const PEERS_MAX: usize = 4;
 
 /// The probes of one host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -36,11 +39,35 @@ pub fn run(run_dir: &Path, hosts: &[HostId]) -> Vec<HostProbes> {
         Some((host.clone(), answer.as_ref().ok()?.as_ref()?.0))
     };
     let peers: BTreeMap<HostId, SocketAddrV4> = listeners.iter().filter_map(address).into_map();
-    let request = ProbeRequest { peers };
-    let answers = ask_all(run_dir, hosts.to_vec(), PROBE_TIMEOUT, |host| host.call(&PROBE, &[], &request));
+    let answers = ask_each(run_dir, hosts.to_vec(), PROBE_TIMEOUT, |id, host| {
+        host.call(&PROBE, &[], &ProbeRequest { peers: following(&peers, id) })
+    });
     let skipped = |error| {
         let detail = format!("the host did not run the probes: {error}");
         vec![Probe { name: "setup".to_owned(), outcome: ProbeOutcome::Skipped, detail, commands: Vec::new() }]
     };
     answers.into_iter().map(|(host, answer)| HostProbes { host, probes: answer.unwrap_or_else(skipped) }).collect()
+}
+
+/// The hosts that follow `host` in a ring, so that each is probed as often as it probes.
+fn following<T: Copy>(all: &BTreeMap<HostId, T>, host: &HostId) -> BTreeMap<HostId, T> {
+    let ring = all.range(host.clone()..).chain(all.range(..host.clone())).filter(|(other, _)| *other != host);
+    ring.take(PEERS_MAX).map(|(other, address)| (other.clone(), *address)).into_map()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_host_is_probed_by_a_few_others() {
+        for count in [2, 5, 100] {
+            let all = (0..count).map(|number| (format!("host{number}").parse().unwrap(), ())).into_map();
+            let probed = Vec::from_iter(all.keys().flat_map(|host| following(&all, host).into_keys()));
+            for host in all.keys() {
+                assert!(!following(&all, host).contains_key(host));
+                assert_eq!(probed.iter().filter(|other| *other == host).count(), PEERS_MAX.min(count - 1));
+            }
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! Leases, and the thread that renews one.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use os::signal::Shutdown;
@@ -63,6 +63,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug)]
 pub struct LeaseKeeper {
     current: Arc<Mutex<LeaseId>>,
+    replaced: Arc<Condvar>,
 }
 
 impl LeaseKeeper {
@@ -76,7 +77,7 @@ impl LeaseKeeper {
         shutdown: &Shutdown,
         renewed: impl Fn(LeaseId) -> Result<(), StoreError> + Send + 'static,
     ) -> Result<LeaseKeeper, StoreError> {
-        let keeper = LeaseKeeper { current: Arc::new(Mutex::new(store.lease_grant(ttl)?)) };
+        let keeper = LeaseKeeper { current: Arc::new(Mutex::new(store.lease_grant(ttl)?)), replaced: Arc::default() };
         let (keep, store, shutdown) = (keeper.clone(), store.clone().retry_timeout(ttl), shutdown.clone());
         let started = os::thread::spawn("lease", move || keep.run(&store, ttl, &shutdown, &renewed));
         started.map(|_| keeper).map_err(|source| StoreError::Refused { code: 8, message: source.to_string() })
@@ -86,6 +87,14 @@ impl LeaseKeeper {
     #[must_use]
     pub fn id(&self) -> LeaseId {
         *self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The current lease, once it is not `known`. It may return `known` after some seconds, so that the caller can end.
+    #[must_use]
+    pub fn wait_for_other(&self, known: LeaseId) -> LeaseId {
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = self.replaced.wait_timeout_while(current, Duration::from_secs(10), |current| *current == known);
+        *waited.unwrap_or_else(PoisonError::into_inner).0
     }
 
     fn run(
@@ -104,6 +113,7 @@ impl LeaseKeeper {
                     if let Ok(lease) = store.lease_grant(ttl) {
                         log::warn!("the lease expired; granted a new one");
                         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = lease;
+                        self.replaced.notify_all();
                         needs_keys = true;
                         wait = ttl / 4;
                     }

@@ -19,6 +19,7 @@ use rpc::endpoint::{Endpoint, Lines};
 use rpc::remote::Remote;
 use stdx::Instant;
 
+pub mod changed;
 pub mod election;
 pub mod index;
 pub mod lease;
@@ -29,6 +30,7 @@ pub mod txn;
 pub mod watch;
 pub mod wire;
 
+pub use changed::Changed;
 pub use election::{Election, Term};
 pub use lease::{LeaseId, LeaseKeeper};
 pub use rpc::client::Repeat;

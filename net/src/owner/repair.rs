@@ -17,20 +17,26 @@ use crate::{bridge, forwarding, overlay};
 type Restored = Vec<String>;
 
 impl Owner {
-    /// Costs two system calls and one query while nothing changes.
+    /// Handle the kernel's notifications, and check everything if that is due.
     pub(super) fn tick(&mut self) {
         let own = [self.bridge, self.overlay.unwrap_or(self.bridge)];
         self.events.drain(&own, &mut self.changes);
-        let interval = match (self.errors.is_empty(), self.changes.any) {
+        if self.events.drain_ruleset() {
+            self.exemptions.iter().for_each(Exemptions::wake);
+        }
+        // A new failure is tried again and reported by the full check.
+        let has_failed = self.table.repair().is_err() && self.errors.is_empty();
+        if has_failed || os::clock::now() >= self.check_due() {
+            self.check();
+        }
+    }
+
+    pub(super) fn check_due(&self) -> stdx::Instant {
+        self.checked_at.after(match (self.errors.is_empty(), self.changes.any) {
             (_, true) => CHECK_GAP,
             (false, _) => RETRY_INTERVAL,
             _ => FULL_CHECK_INTERVAL,
-        };
-        // A new failure is tried again and reported by the full check.
-        let has_failed = self.table.repair().is_err() && self.errors.is_empty();
-        if has_failed || os::clock::now().since(self.checked_at) >= interval {
-            self.check();
-        }
+        })
     }
 
     /// Check everything. A step that fails does not keep the others from running.

@@ -125,7 +125,7 @@ fn root_packets_go_straight_to_hosts_on_the_same_segment_where_they_arrive() {
     // One host has changed over, the other has not yet: connections go on, and new ones come.
     let straighten = |n: usize| {
         let network = networks[n].clone();
-        lan.hosts[n].run(move || network.straighten()).unwrap();
+        lan.hosts[n].run(move || network.straighten(&[].into())).unwrap();
     };
     straighten(0);
     assert_eq!(way(a), "plain");

@@ -1,8 +1,6 @@
 //! Leader election: only the host whose lease holds the leader row orders certificates.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::acme::{ACCOUNTS, LEADER, ORDERS, OWN, RENEWALS, SETTINGS};
@@ -35,8 +33,7 @@ pub fn run(options: &Options, shutdown: &Shutdown) {
     let election = election.until_resigned();
     loop {
         let mut pause = LEADER_CHECK_INTERVAL;
-        let is_enabled = matches!(SETTINGS.get(&options.store, &[OWN]), Ok(Some(_)));
-        if let Some(term) = is_enabled.then(|| election.campaign(shutdown)).flatten() {
+        if let Some(term) = await_settings(options, shutdown).and_then(|()| election.campaign(shutdown)) {
             let ended = lead(options, shutdown, &term)
                 .inspect_err(|error| log::debug!(error:% = chain(error); "this host stops ordering certificates"));
             term.resign();
@@ -51,18 +48,23 @@ pub fn run(options: &Options, shutdown: &Shutdown) {
     }
 }
 
+/// Wait until ACME is enabled. Returns `None` at shutdown.
+fn await_settings(options: &Options, shutdown: &Shutdown) -> Option<()> {
+    let mut rows = BTreeMap::new();
+    SETTINGS.watch(&options.store, &[], shutdown).find_map(|event| {
+        event.apply(&mut rows);
+        rows.contains_key(OWN).then_some(())
+    })
+}
+
 /// Work until the term ends. The watches end with it.
 fn lead(options: &Options, shutdown: &Shutdown, term: &Term) -> Result<(), Error> {
     log::info!("this host orders the cluster's certificates");
-    let has_changes = Arc::new(AtomicBool::new(false));
-    for prefix in [ROUTES.prefix(), CERTIFICATES.prefix(), SETTINGS.prefix()] {
-        let (watch, has_changes) = (term.store().watch(prefix, term.end()), Arc::clone(&has_changes));
-        os::thread::spawn("acme-watch", move || watch.for_each(|_| has_changes.store(true, Ordering::Release)))
-            .map_err(|error| Error::new(Cause::Unfinished, format!("start a thread: {error}")))?;
-    }
+    let changed = term.store().changed(&[ROUTES.prefix(), CERTIFICATES.prefix(), SETTINGS.prefix()], term.end());
+    let changed = changed.map_err(|error| Error::new(Cause::Unfinished, format!("start a thread: {error}")))?;
     let (leader, mut next_ms) = (Leader { options, shutdown, term }, 0);
     loop {
-        if has_changes.swap(false, Ordering::AcqRel) || os::clock::wall().unix_millis() >= next_ms {
+        if changed.take() || os::clock::wall().unix_millis() >= next_ms {
             next_ms = leader.run_once()?;
         }
         leader.pause(PLAN_GAP)?;

@@ -91,8 +91,7 @@ impl Fence {
         let mut hosts = self.members.contacts();
         // Without a leader, the presence of hosts is out of date.
         if !hosts.is_empty() && peers::has_leader(&self.config) {
-            let present = self.members.present();
-            hosts.retain(|host, _| present.iter().all(|other| other.host != *host));
+            self.members.present().iter().for_each(|present| drop(hosts.remove(&present.host)));
         }
         let age = |recovery: &Recovery| os::clock::wall().since(WallTime::from_unix_millis(recovery.at_ms));
         let recent = files::recoveries(&self.config).into_iter().filter(|recovery| age(recovery) < SPLIT_WATCH);
