@@ -340,6 +340,11 @@ impl Cluster {
         }
     }
 
+    /// The host's own `/proc`, while it has power.
+    pub(crate) fn processes(&self) -> Option<PathBuf> {
+        Some(format!("/proc/{}/root/proc", self.first_pid()?).into())
+    }
+
     /// The daemon's process id inside, found without its help: it may be paused or cut off.
     pub(crate) fn daemon_pid(&self) -> Option<u32> {
         let is_daemon = |entry: &std::fs::DirEntry| {
@@ -347,7 +352,7 @@ impl Cluster {
             let words: Vec<&[u8]> = line.split(|byte| *byte == 0).filter(|word| !word.is_empty()).collect();
             matches!(words[..], [program, b"host"] | [program, b"--config", _, b"host"] if program.ends_with(b"slipway"))
         };
-        let processes = std::fs::read_dir(format!("/proc/{}/root/proc", self.first_pid()?)).ok()?;
+        let processes = std::fs::read_dir(self.processes()?).ok()?;
         // A child that it has just forked looks the same, and is younger.
         processes.flatten().filter(is_daemon).filter_map(|entry| entry.file_name().to_str()?.parse().ok()).min()
     }

@@ -104,6 +104,13 @@ impl Hosts {
         host
     }
 
+    /// Add a host with default options, and wait until it takes jobs.
+    pub fn add(&mut self) {
+        let host = self.join(Options::default());
+        let _ = host.slipway(&["host", "start", "--wait"]).ok();
+        self.hosts.push(host);
+    }
+
     /// A new host in the place of one that was removed from the cluster.
     pub fn replace(&mut self, host: usize) {
         let new = self.join(self.hosts[host].equipment());

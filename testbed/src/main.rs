@@ -74,6 +74,8 @@ cargo xtask testbed VERB
                               alert and one resolution
   routine [MINUTES]           deployments, scaling and restarts of daemons on 3 hosts under load for MINUTES (30): no alert may be sent
   idle [APPS] [HOSTS]         memory and CPU of the platform on each of HOSTS idle hosts (3) with APPS web apps (50) and alerts
+  hosts [N] [SECONDS]         a cluster with 50 apps grows from 3 hosts to N (100): CPU during SECONDS (60) at rest, `status`,
+                              `doctor`, a deployment to all hosts, and the loss of a tenth of them under load
   peers [ROUNDS] [--jobs N] [--updated N] [--batch N] [--rate N] [--rest SECONDS] [--only SYSTEM,..] [--default-timeouts]
                               ROUNDS rounds (5) of slipway, nomad and swarm on 3 hosts: the start of N jobs (200), a lost host, an
                               update of N jobs (30) in batches (5) under N requests a second (200), and SECONDS (60) at rest;
@@ -166,6 +168,10 @@ fn run() -> Result<()> {
         Some("errors") => return explained(args.get(1).map(String::as_str)),
         Some("log-search") => print!("{}", testbed::scenario::log_search::run(number(1, 1_024), number(2, 7))),
         Some("idle") => idle::measure(number(1, 50), number(2, 3).try_into()?),
+        Some("hosts") => testbed::scenario::many_hosts::run(
+            number(1, 100).max(4).try_into()?,
+            Duration::from_secs(number(2, 60).into()),
+        ),
         Some("peers") => return peers(&args, number(1, 5)),
         Some("scrapes") => return testbed::scenario::scrapes::run(number(1, 200)),
         Some("route-cost") => return testbed::scenario::route_cost::run(number(1, 1_000)),

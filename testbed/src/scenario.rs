@@ -19,6 +19,7 @@ pub mod large;
 pub mod log_search;
 pub mod losses;
 pub mod machine;
+pub mod many_hosts;
 pub mod matrix;
 pub mod move_faults;
 pub mod moves;

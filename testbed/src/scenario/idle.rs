@@ -1,6 +1,7 @@
 //! Resource use of an idle control plane.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use super::problems::Rig;
@@ -45,26 +46,32 @@ pub fn measure(apps: u32, hosts: usize) {
         assert_eq!(first.get_host(&domain).unwrap().status, 200);
     }
     os::clock::pause(SPAN);
-    let before = Vec::from_iter(rig.hosts.hosts.iter().map(|host| (sample(host), os::clock::now())));
-    os::clock::pause(SPAN);
-    let number = |value: u64| f64::from(u32::try_from(value).unwrap());
-    for (host, (before, start)) in rig.hosts.hosts.iter().zip(before) {
-        let seconds = os::clock::now().since(start).as_secs_f64();
-        let show = |name: &str, used: Usage| {
-            let megabytes = number(used.pss_kib) * 1.024 / 1_000.0;
-            say(&format!("{name:<24} {megabytes:>6.1} MB {:>5.2} % of a core", number(used.cpu_ms) / seconds / 10.0));
+    for programs in shares(&rig.hosts.hosts, SPAN) {
+        let show = |name: &str, (megabytes, percent)| {
+            say(&format!("{name:<24} {megabytes:>6.1} MB {percent:>5.2} % of a core"))
         };
-        let mut total = Usage::default();
-        for (name, mut used) in sample(host) {
-            used.cpu_ms = used.cpu_ms.saturating_sub(before.get(&name).map_or(0, |before| before.cpu_ms));
-            total.add(used);
-            show(&format!("  {name}"), used);
-        }
-        show("the host's total", total);
+        programs.iter().for_each(|(name, used)| show(&format!("  {name}"), *used));
+        show("the host's total", programs.values().fold((0.0, 0.0), |sum, used| (sum.0 + used.0, sum.1 + used.1)));
     }
     say(&format!("the binary has {} bytes", std::fs::metadata(shell::binary()).unwrap().len()));
     assert_eq!(rig.alerts(), Vec::<serde_json::Value>::new());
     rig.hosts.purge();
+}
+
+/// For each host and program, the megabytes of proportional memory after `span`, and the percentage of a core during it.
+pub(super) fn shares(hosts: &[Cluster], span: Duration) -> Vec<BTreeMap<String, (f64, f64)>> {
+    let before = Vec::from_iter(hosts.iter().map(|host| (sample(host), os::clock::now())));
+    os::clock::pause(span);
+    let number = |value: u64| f64::from(u32::try_from(value).unwrap());
+    let of_host = |(host, (before, start)): (&Cluster, (BTreeMap<String, Usage>, stdx::Instant))| {
+        let (after, seconds) = (sample(host), os::clock::now().since(start).as_secs_f64());
+        let share = |(name, used): (String, Usage)| {
+            let cpu_ms = used.cpu_ms.saturating_sub(before.get(&name).map_or(0, |before| before.cpu_ms));
+            (name, (number(used.pss_kib) * 1.024 / 1_000.0, number(cpu_ms) / seconds / 10.0))
+        };
+        after.into_iter().map(share).collect()
+    };
+    hosts.iter().zip(before).map(of_host).collect()
 }
 
 /// The use of each program of the platform in a host's pid namespace.
@@ -73,20 +80,24 @@ pub fn measure(apps: u32, hosts: usize) {
 /// If `/proc` cannot be read.
 #[must_use]
 pub fn sample(cluster: &Cluster) -> BTreeMap<String, Usage> {
-    // Fields 14 to 17 of `stat` are in ticks of 10 ms.
-    let script = r#"for p in /proc/[0-9]*; do
-        pss=$(sed -n 's/^Pss\(_Anon\)\?: *\([0-9]*\).*/\2/p' $p/smaps_rollup 2>/dev/null)
-        [ -n "$pss" ] && set -- $(sed 's/.*) //' $p/stat) || continue
-        echo $pss "$(((${12:-0} + ${13:-0} + ${14:-0} + ${15:-0}) * 10)) $(tr '\0\n' '  ' <$p/cmdline | cut -c 1-200)"
-    done"#;
     let mut programs: BTreeMap<String, Usage> = BTreeMap::new();
-    for line in cluster.inside("bash", &["-c", script]).ok().lines() {
-        let [pss, anonymous, cpu, words] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else { continue };
-        let Some(name) = program(words) else { continue };
-        let [pss_kib, anonymous_kib, cpu_ms] = [pss, anonymous, cpu].map(|number| number.parse().unwrap());
-        programs.entry(name).or_default().add(Usage { pss_kib, anonymous_kib, cpu_ms });
+    let processes = std::fs::read_dir(cluster.processes().expect("the host has power")).unwrap();
+    for (name, usage) in processes.flatten().filter_map(|entry| process(&entry.path())) {
+        programs.entry(name).or_default().add(usage);
     }
     programs
+}
+
+/// The program and the use of the process with this directory, unless it has ended or is no part of the platform.
+fn process(dir: &Path) -> Option<(String, Usage)> {
+    dir.file_name()?.to_str()?.parse::<u32>().ok()?;
+    let read = |name| std::fs::read(dir.join(name)).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let name = program(&read("cmdline")?.replace('\0', " "))?;
+    let (memory, stat) = (read("smaps_rollup")?, read("stat")?);
+    let kib = |field| memory.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next()?.parse().ok());
+    // Fields 14 to 17 are in ticks of 10 ms.
+    let ticks = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4).filter_map(|ticks| ticks.parse::<u64>().ok());
+    Some((name, Usage { pss_kib: kib("Pss:")?, anonymous_kib: kib("Pss_Anon:")?, cpu_ms: ticks.sum::<u64>() * 10 }))
 }
 
 /// The part of the platform that has this command line.
