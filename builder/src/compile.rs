@@ -34,23 +34,6 @@ pub(crate) const BUILD_CPU_WEIGHT: u32 = 10;
 /// The command of a build job.
 pub(crate) const JOB_ARGS: [&str; 2] = [BINARY, "builder"];
 
-/// A build job that has sent its slug, and has yet to send its cache.
-pub(crate) struct PendingCache<'a> {
-    context: &'a Context<'a>,
-    job: AttachedJob<'a>,
-    mark: String,
-}
-
-impl PendingCache<'_> {
-    pub(crate) fn store(mut self) -> Result<BuildCache, ApiError> {
-        let options = &self.context.builder.options;
-        let mut file = spool::part(&options.spool_dir, &mut self.job, options.limits.disk_bytes / 3)?;
-        let hosts = [self.job.host.clone()].into();
-        self.job.finish()?;
-        Ok(BuildCache { content: self.context.store(&mut file)?, mark: self.mark, hosts })
-    }
-}
-
 impl Context<'_> {
     fn artifact(&self, kind: ArtifactKind, layers: Vec<Digest>, size: u64, meta: Map) -> Result<ArtifactId, ApiError> {
         let new = NewArtifact {
@@ -96,16 +79,13 @@ impl Context<'_> {
     }
 }
 
-impl<'a> Pipeline<'a> {
-    pub(crate) fn compile(
-        &mut self,
-        id: &str,
-        env: &Map,
-        generation: u64,
-    ) -> Result<(Product, Option<PendingCache<'a>>), ApiError> {
+impl Pipeline<'_> {
+    pub(crate) fn compile(&mut self, id: &str, env: &Map, generation: u64) -> Result<Product, ApiError> {
         let Pipeline { context, output, .. } = *self;
         let current = self.current_slug()?.map_or_else(|| self.parent_slug(), |slug| Ok(Some(slug)))?;
         self.state.steps.clear();
+        let saved = context.builder.cache_saves.abandon(context.builder, &context.app.id);
+        self.state.cache = saved.or(self.state.cache.take());
         let stack = Stack { generation, distribution: self.distribution(current.as_ref(), env)? };
         let reusable = current.as_ref().filter(|_| !self.options.contains(&BuildOption::NoCache));
         let known = reusable.map(layers::reusable).unwrap_or_default();
@@ -130,7 +110,9 @@ impl<'a> Pipeline<'a> {
         let mut layers = self.first_layers(stack)?;
         for attempt in 0..ATTEMPTS_MAX {
             self.enter(if attempt == 0 { "Starting the build" } else { "Restarting on the app's layers" });
-            let mut job = AttachedJob::start(context, context.new_job(layers.clone(), stack)?, "build", output)?;
+            let previous_slug = reusable.map(|slug| slug.id.to_string()).unwrap_or_default();
+            let job = NewJob { previous_slug, ..context.new_job(layers.clone(), stack)? };
+            let mut job = AttachedJob::start(context, job, "build", output)?;
             self.feed(&job, BuildRequest { layers: self.state.layers.clone(), ..request.clone() })?;
             match api::build::read_reply(&mut job).map_err(failed("read the build's reply"))? {
                 BuildReply::Built(mut built) => {
@@ -151,10 +133,11 @@ impl<'a> Pipeline<'a> {
                         pins: built.pins,
                         default_env: built.default_env,
                     };
-                    return match built.cache_mark {
-                        Some(mark) => Ok((slug, Some(PendingCache { context, job, mark }))),
-                        None => job.finish().and(Ok((slug, None))),
-                    };
+                    match built.cache_mark {
+                        Some(mark) => context.builder.cache_saves.start(context, job, mark)?,
+                        None => job.finish()?,
+                    }
+                    return Ok(slug);
                 }
                 BuildReply::Failed(failure) => {
                     // Output may follow the reply. The exit code adds nothing.
@@ -162,12 +145,11 @@ impl<'a> Pipeline<'a> {
                     if !layers::is_retried(&failure.wants) {
                         return Err(failure.into());
                     }
-                    let create = |layer: &Layer| {
-                        stack
-                            .layer(layer, context, output, &mut self.phases)
-                            .map_err(|error| Box::new((layer.clone(), error)))
+                    let made = stack.layers(&failure.wants, context, output, &mut self.phases)?;
+                    let named = |(layer, made): (&Layer, Result<Digest, ApiError>)| {
+                        made.map_err(|error| Box::new((layer.clone(), error)))
                     };
-                    match failure.wants.iter().map(create).collect::<Result<Vec<_>, _>>() {
+                    match failure.wants.iter().zip(made).map(named).collect::<Result<Vec<_>, _>>() {
                         Ok(digests) => {
                             layers = digests;
                             self.state.layers = failure.wants;

@@ -2,14 +2,16 @@
 
 use std::io::{Read, Seek};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use api::blobs::BlobClient;
 use api::controller::{self as endpoints, Content, NewLayers};
 use rpc::Client;
 use types::app::{App, Release};
 use types::stack::BuildLimits;
-use types::{ApiError, HostId};
+use types::{ApiError, AppId, HostId};
 
+use crate::cache_save::CacheSaves;
 use crate::cancel::Cancel;
 use crate::error::failed;
 use crate::limits::CONTROLLER_TIMEOUT;
@@ -31,17 +33,19 @@ pub struct Options {
     pub limits: BuildLimits,
 }
 
-/// The state that all builds share. A cluster has one, because the build locks are in memory.
+/// The state that all builds share. A cluster has one, because the build locks are in memory. Clones share it.
+#[derive(Clone)]
 pub struct Builder {
     /// The controller, with the platform's permissions.
     pub controller: Client,
     /// The blob store.
     pub blobs: BlobClient,
     /// The builds in progress.
-    pub running: RunningBuilds,
+    pub running: Arc<RunningBuilds>,
     pub(crate) host: Client,
     pub(crate) options: Options,
-    locks: BuildLocks,
+    pub(crate) locks: BuildLocks,
+    pub(crate) cache_saves: CacheSaves,
 }
 
 impl Builder {
@@ -55,8 +59,18 @@ impl Builder {
             host: Client::socket(&api::paths::host_socket(&options.run_dir)),
             options,
             locks: BuildLocks::default(),
-            running: RunningBuilds::default(),
+            cache_saves: CacheSaves::default(),
+            running: Arc::default(),
         }
+    }
+
+    /// See [`Context::store`].
+    pub(crate) fn store(&self, app: &AppId, file: &mut (impl Read + Seek)) -> Result<Content, ApiError> {
+        let content = spool::measure(file).map_err(failed("read a blob"))?;
+        let new = NewLayers { layers: vec![content.digest.clone()], app: app.to_string(), size: content.bytes };
+        self.controller.call(&endpoints::IMAGE_LAYERS, &[], &new)?;
+        self.blobs.put(&content.digest, file)?;
+        Ok(content)
     }
 
     /// A client for any host of the cluster.
@@ -105,10 +119,6 @@ impl<'a> Context<'a> {
     /// # Errors
     /// If the quota is exceeded, or the blob store fails.
     pub fn store(&self, file: &mut (impl Read + Seek)) -> Result<Content, ApiError> {
-        let content = spool::measure(file).map_err(failed("read a blob"))?;
-        let new = NewLayers { layers: vec![content.digest.clone()], app: self.app.id.to_string(), size: content.bytes };
-        self.builder.controller.call(&endpoints::IMAGE_LAYERS, &[], &new)?;
-        self.builder.blobs.put(&content.digest, file)?;
-        Ok(content)
+        self.builder.store(&self.app.id, file)
     }
 }

@@ -111,6 +111,7 @@ impl Pipeline<'_> {
         let root = stages.build(&plan);
         // The steps before a failed one are kept too.
         self.state.steps = cache.into_entries(context.builder.options.limits.disk_bytes / 4);
+        self.context.builder.cache_saves.abandon(self.context.builder, &self.context.app.id);
         self.state.cache = None;
         let root = root?;
         self.enter("Publishing");

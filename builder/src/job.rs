@@ -40,7 +40,7 @@ pub(crate) struct AttachedJob<'a> {
     output: &'a Output<'a>,
     frames: Chain<Cursor<Vec<u8>>, UnixStream>,
     unread: VecDeque<u8>,
-    _watch: SyncSender<()>,
+    watch: SyncSender<()>,
 }
 
 /// A job that is stopped when this is dropped, unless it has ended.
@@ -118,7 +118,7 @@ impl<'a> AttachedJob<'a> {
             output,
             frames: Cursor::new(early).chain(stream),
             unread: VecDeque::new(),
-            _watch: watch,
+            watch,
         };
         while terminal.receive()? != Frame::Attached {}
         Ok(terminal)
@@ -127,6 +127,15 @@ impl<'a> AttachedJob<'a> {
     /// The connection for the job's input frames.
     pub(crate) fn input(&self) -> Result<UnixStream, ApiError> {
         self.frames.get_ref().1.try_clone().map_err(failed("connect to a job"))
+    }
+
+    /// Lets the job outlast its build. Returns its connection, and the rest of its standard output.
+    pub(crate) fn detach(mut self) -> Result<(UnixStream, impl Read + Send + use<>), ApiError> {
+        let connection = self.input()?;
+        // Neither this handle nor the build's client ends the job from here on.
+        let _ = self.watch.send(());
+        self.job.status = Some(0);
+        Ok((connection, Stdout { frames: self.frames, unread: self.unread }))
     }
 
     /// Closes the job's input, and prints all of its output.
@@ -194,18 +203,40 @@ impl Read for AttachedJob<'_> {
     }
 }
 
-/// Closes the connection on cancellation, on timeout, or when the returned sender is dropped. This unblocks its users.
+/// The standard output of a job that no build follows.
+struct Stdout {
+    frames: Chain<Cursor<Vec<u8>>, UnixStream>,
+    unread: VecDeque<u8>,
+}
+
+impl Read for Stdout {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.unread.is_empty() {
+            match read_frame(&mut self.frames).ok().flatten() {
+                Some(Frame::Bytes(Stream::Stdout, bytes)) => self.unread = bytes.into(),
+                Some(Frame::Exit(_) | Frame::Error(_)) | None => break,
+                Some(_) => {}
+            }
+        }
+        self.unread.read(out)
+    }
+}
+
+/// Closes the connection on cancellation, on timeout, or when the returned sender is dropped. This unblocks its users. A message
+/// ends the watch without that.
 fn watch(context: &Context<'_>, stream: &UnixStream, timeout: Duration) -> io::Result<SyncSender<()>> {
     let stream = stream.try_clone()?;
     let cancel = context.cancel.clone();
     let (end, ended) = mpsc::sync_channel(0);
     let deadline = clock::now().after(timeout);
     os::thread::spawn("job-watch", move || {
-        while ended.recv_timeout(SLOW_POLL_INTERVAL) == Err(RecvTimeoutError::Timeout)
-            && !cancel.is_cancelled()
-            && clock::now() < deadline
-        {}
-        stream.shutdown(std::net::Shutdown::Both)
+        loop {
+            match ended.recv_timeout(SLOW_POLL_INTERVAL) {
+                Ok(()) => return Ok(()),
+                Err(RecvTimeoutError::Timeout) if !cancel.is_cancelled() && clock::now() < deadline => {}
+                Err(_) => return stream.shutdown(std::net::Shutdown::Both),
+            }
+        }
     })?;
     Ok(end)
 }

@@ -16,6 +16,7 @@
 mod addons;
 mod archive;
 mod build_context;
+mod cache_save;
 pub mod cancel;
 mod compile;
 mod context;

@@ -1,7 +1,7 @@
 //! The lock that allows one build per app at a time.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use os::clock;
@@ -14,8 +14,8 @@ use crate::output::Output;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The apps that are being built, each with the client that holds its lock.
-#[derive(Default)]
-pub(crate) struct BuildLocks(Mutex<BTreeMap<AppId, Cancel>>);
+#[derive(Clone, Default)]
+pub(crate) struct BuildLocks(Arc<Mutex<BTreeMap<AppId, Cancel>>>);
 
 /// The exclusive right to build an app and to change its source. Released on drop.
 pub struct BuildLock<'a> {
@@ -28,17 +28,24 @@ impl BuildLocks {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The lock, if it is free.
+    pub(crate) fn try_acquire(&self, app: &AppId, cancel: &Cancel) -> Option<BuildLock<'_>> {
+        let mut holders = self.holders();
+        (!holders.contains_key(app)).then(|| {
+            holders.insert(app.clone(), cancel.clone());
+            BuildLock { locks: self, app: app.clone() }
+        })
+    }
+
     pub(crate) fn acquire(&self, app: &AppId, cancel: &Cancel, output: &Output<'_>) -> Result<BuildLock<'_>, ApiError> {
         let deadline = clock::now().after(LOCK_TIMEOUT);
         let mut is_reported = false;
         loop {
             cancel.check()?;
-            let mut holders = self.holders();
-            let Some(is_holder_cancelled) = holders.get(app).map(Cancel::is_cancelled) else {
-                holders.insert(app.clone(), cancel.clone());
-                return Ok(BuildLock { locks: self, app: app.clone() });
-            };
-            drop(holders);
+            if let Some(lock) = self.try_acquire(app, cancel) {
+                return Ok(lock);
+            }
+            let Some(is_holder_cancelled) = self.holders().get(app).map(Cancel::is_cancelled) else { continue };
             if !is_holder_cancelled && clock::now() >= deadline {
                 let error = Fault::PushUnderWay.error("another push or build of this app is in progress");
                 return Err(ApiError { retryable: true, ..error });

@@ -2,6 +2,7 @@
 //!
 //! Only a job of the app connects to the registry. This process verifies all that the job sends, and stores it.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use api::controller::{self as endpoints, NewArtifact, PullPolicy};
 use image::transfer::{Destination, Transfer};
 use image::{Platform, Reference, names};
 use os::clock;
+use stdx::IntoTree as _;
 use types::app::{Artifact, ArtifactKind, Image, ImageOrigin, ImageScope, Map};
 use types::units::format_size;
 use types::{ApiError, Digest, Fault};
@@ -99,14 +101,14 @@ fn pull(
         let registries = &registries.unwrap_or_default();
         Advice { registries, name, location: &location, app: app.name.as_str(), by_client: &by_client }.add_to(error)
     };
-    let relay = job::start(context, output, &location, access.settings).map_err(advise)?;
+    let relay = job::start(context, output, &location, access.settings.clone()).map_err(advise)?;
     let transfer = Transfer {
         name,
         origin: ImageOrigin::Registry,
         scope: ImageScope::Apps,
         platform: Platform::host(),
         source: &relay,
-        destination: &Store { context, known },
+        destination: &Store { context, known, of_project: project_layers(context, name, access.mirror.as_deref()) },
         known,
         concurrency: 1,
     };
@@ -129,17 +131,38 @@ fn pull(
     Ok(transferred.artifact)
 }
 
+/// The layers that other apps of the app's Compose project have pulled from the same registry, as far as the user may use them. That
+/// registry names only layers that it would send. One that this app alone has chosen as its mirror could name any.
+fn project_layers(context: &Context<'_>, name: &Reference, mirror: Option<&str>) -> BTreeSet<Digest> {
+    let Some(project) = context.app.meta.get(types::compose::META_PROJECT) else { return BTreeSet::new() };
+    let services = context.user_controller.call(&endpoints::COMPOSE, &[project], &()).unwrap_or_default();
+    let is_alike = |artifact: &Artifact| {
+        let pulled = artifact.image.as_ref().filter(|image| image.origin == ImageOrigin::Registry);
+        pulled
+            .and_then(|image| Reference::parse(&image.name).ok())
+            .is_some_and(|other| other.registry() == name.registry())
+    };
+    let of_app = |app: &str| {
+        let access = context.builder.controller.call(&endpoints::REGISTRY_ACCESS, &[app], &name.location()).ok()?;
+        let images = context.user_controller.call(&endpoints::APP_IMAGES, &[app], &()).ok()?.images;
+        (access.mirror.as_deref() == mirror).then_some(images)
+    };
+    let images = services.iter().filter_map(|service| of_app(service.app.as_str())).flatten();
+    images.filter(is_alike).flat_map(|artifact| artifact.layers).into_set()
+}
+
 /// The blob store, as one app may use it.
 struct Store<'a> {
     context: &'a Context<'a>,
     known: &'a [Artifact],
+    of_project: BTreeSet<Digest>,
 }
 
 impl Destination for Store<'_> {
-    /// A manifest can name any digest, so the layer of another app must be downloaded again.
+    /// A manifest can name any digest, so the layer of an unrelated app must be downloaded again.
     fn has(&self, layer: &Digest) -> Result<bool, ApiError> {
-        Ok(self.known.iter().any(|artifact| artifact.layers.contains(layer))
-            && self.context.builder.blobs.touch(layer)?)
+        let is_own = self.known.iter().any(|artifact| artifact.layers.contains(layer));
+        Ok((is_own || self.of_project.contains(layer)) && self.context.builder.blobs.touch(layer)?)
     }
 
     fn put(&self, _: &Digest, content: &mut dyn Read) -> Result<(), ApiError> {

@@ -13,14 +13,13 @@ use types::stack::{Distribution, NO_PROCFILE};
 use types::{ApiError, ArtifactId, Code, Fault};
 
 use crate::cancel;
-use crate::compile::{JOB_ARGS, PendingCache};
+use crate::compile::JOB_ARGS;
 use crate::context::{Builder, Context};
 use crate::core::changes::{Base, Changes};
 use crate::core::choice::Method;
 use crate::core::release::{self, Product, ReleaseSpec};
 use crate::core::secrets::Secrets;
 use crate::core::{failure, missing, rollout};
-use crate::error::failed;
 use crate::image_build::Purpose;
 use crate::limits::{ERROR_CHARS_MAX, SUBJECT_CHARS_MAX};
 use crate::lock::BuildLock;
@@ -138,6 +137,8 @@ impl Pipeline<'_> {
     }
 
     fn save(&mut self, outcome: Outcome) {
+        let saved = self.context.builder.cache_saves.take(&self.context.app.id);
+        self.state.cache = saved.or(self.state.cache.take());
         if let Err(error) = self.source.save(&self.state, outcome) {
             self.output.warn(&format!("tags, pins and the cache were not saved: {error}"));
         }
@@ -187,13 +188,13 @@ impl Pipeline<'_> {
         let tree = self.revision.tree.clone();
         let built = |release: &Release| BuiltTree { tree: tree.clone(), generation, release: release.id.clone() };
         let is_same = |current: &&Release| self.state.built == Some(built(current)) && base.keeps(current);
-        let (mut product, cache) = match self.current.as_ref().filter(is_same).filter(|_| self.options.is_empty()) {
+        let mut product = match self.current.as_ref().filter(is_same).filter(|_| self.options.is_empty()) {
             Some(current) => {
                 output.detail(&format!(
                     "Cache hit: v{} has the same files and settings; `slipway rebuild` builds anyway",
                     current.version
                 ));
-                (Product::of(current, &self.state.pins), None)
+                Product::of(current, &self.state.pins)
             }
             None => match self.method(env, manifest.as_ref())? {
                 Method::Buildpacks => self.compile(&build.id, env, generation)?,
@@ -201,14 +202,15 @@ impl Pipeline<'_> {
                     if manifest.is_none() {
                         output.warn("app.json is not used, because it is not valid");
                     }
-                    (self.build_image(env, Purpose::Release)?, None)
+                    self.build_image(env, Purpose::Release)?
                 }
             },
         };
         product.default_env.extend(defaults);
         let checks = manifest.as_ref().map(|manifest| &manifest.healthchecks);
         let spec = ReleaseSpec { product: &product, changes, base, checks, start_timeout_ms, web_port: None };
-        let release = match self.release_and_save_cache(cache, &spec, build) {
+        self.enter("Deploying");
+        let release = match self.release(&spec, build) {
             // A Procfile beside a Dockerfile is often written for a buildpack, whose programs the image lacks.
             Err(error) if product.overrides_command && self.is_first() && rollout::lacks_web_program(&error) => {
                 self.warn_of_procfile(&error, &product);
@@ -241,31 +243,6 @@ impl Pipeline<'_> {
         self.output.warn(&error.message);
         self.output.warn(&format!("the Procfile's web command was not found in the image: setting {NO_PROCFILE}=1"));
         self.output.warn(&format!("the image's own command replaces these process types: {types}"));
-    }
-
-    /// Releases and deploys, while another thread stores the build cache.
-    fn release_and_save_cache(
-        &mut self,
-        cache: Option<PendingCache<'_>>,
-        spec: &ReleaseSpec<'_>,
-        build: &mut Build,
-    ) -> Result<Release, ApiError> {
-        std::thread::scope(|scope| {
-            let saving = cache.map(|cache| os::thread::scoped(scope, "cache", || cache.store()));
-            let saving = saving.transpose().map_err(failed("start a thread"))?;
-            self.enter("Deploying");
-            let released = self.release(spec, build);
-            if let Some(saving) = saving {
-                if released.is_ok() {
-                    self.enter("Saving the cache");
-                }
-                match saving.join().expect("a panic aborts") {
-                    Ok(cache) => self.state.cache = Some(cache),
-                    Err(error) => self.output.warn(&format!("the build cache was not saved for other hosts: {error}")),
-                }
-            }
-            released
-        })
     }
 
     /// Notes a failure in the build record, and adds the app's resulting state to the error.

@@ -1,5 +1,6 @@
 //! Looks up the stack of the running slug, and has the host create the stack layers that a build needs.
 
+use std::collections::BTreeSet;
 use std::sync::mpsc::SyncSender;
 
 use api::controller::{self as endpoints, BuiltTree};
@@ -105,7 +106,7 @@ impl Pipeline<'_> {
 
     /// Returns the digests of these layers. The host creates the missing ones, and its progress is printed.
     pub(crate) fn stack_layers(&mut self, layers: &[Layer], stack: Stack) -> Result<Vec<Digest>, ApiError> {
-        layers.iter().map(|layer| stack.layer(layer, self.context, self.output, &mut self.phases)).collect()
+        stack.layers(layers, self.context, self.output, &mut self.phases)?.into_iter().collect()
     }
 }
 
@@ -124,32 +125,53 @@ impl Stack {
         output: &Output<'_>,
         phases: &mut Phases,
     ) -> Result<Digest, ApiError> {
+        self.layers(std::slice::from_ref(layer), context, output, phases)?.remove(0)
+    }
+
+    /// Returns the digest of each layer. The host creates the missing ones side by side.
+    pub(crate) fn layers(
+        self,
+        layers: &[Layer],
+        context: &Context<'_>,
+        output: &Output<'_>,
+        phases: &mut Phases,
+    ) -> Result<Vec<Result<Digest, ApiError>>, ApiError> {
         let host = context.builder.host.clone().timeout(Some(LAYER_IDLE_TIMEOUT));
-        let name = layer.to_string();
-        // The host may be silent for minutes. It finishes the layer for the next build even if this one is cancelled.
+        let names = Vec::from_iter(layers.iter().map(Layer::to_string));
+        // The host may be silent for minutes. It finishes a layer for the next build even if this one is cancelled.
         let create = move |sender: &SyncSender<_>| {
             let query = [("generation", &*self.generation.to_string()), ("distribution", self.distribution.as_str())];
-            match host.lines(&host_api::STACK, &[&name], &query, &()) {
-                Ok(mut lines) => drop(lines.try_for_each(|line| sender.send(line).ok())),
-                Err(error) => drop(sender.send(Err(error))),
-            }
+            let one = |at: usize| match host.lines(&host_api::STACK, &[&names[at]], &query, &()) {
+                Ok(mut lines) => drop(lines.try_for_each(|line| sender.send((at, line)).ok())),
+                Err(error) => drop(sender.send((at, Err(error)))),
+            };
+            std::thread::scope(|scope| {
+                for at in 0..names.len() {
+                    let one = &one;
+                    if os::thread::scoped(scope, "layer", move || one(at)).is_err() {
+                        one(at);
+                    }
+                }
+            });
         };
-        let label = layer.label();
-        let mut started = Some(clock::now());
-        let mut digest = None;
-        context.cancel.follow("layer", create, &mut |progress| {
-            match progress? {
-                StackProgress::Step(step) => {
-                    if let Some(started) = started.take() {
-                        phases.enter(started, &format!("Creating the stack layer {label}"));
-                        output.step(&format!("Creating the stack layer {label} (only the first time)"));
+        let missing = |layer: &Layer| format!("the host did not create the layer {}", layer.label());
+        let mut made = Vec::from_iter(layers.iter().map(|layer| Err(ApiError::new(Code::LayerFailed, missing(layer)))));
+        let (mut started, mut announced) = (Some(clock::now()), BTreeSet::new());
+        context.cancel.follow("layers", create, &mut |(at, progress)| {
+            match progress {
+                Ok(StackProgress::Step(step)) => {
+                    if announced.insert(at) {
+                        let title = format!("Creating the stack layer {}", layers[at].label());
+                        started.take().into_iter().for_each(|started| phases.enter(started, &title));
+                        output.step(&format!("{title} (only the first time)"));
                     }
                     output.detail(&step);
                 }
-                StackProgress::Ready(layer) => digest = Some(layer.digest),
+                Ok(StackProgress::Ready(layer)) => made[at] = Ok(layer.digest),
+                Err(error) => made[at] = Err(error.into()),
             }
             Ok(())
         })?;
-        digest.ok_or_else(|| ApiError::new(Code::LayerFailed, format!("the host did not create the layer {label}")))
+        Ok(made)
     }
 }

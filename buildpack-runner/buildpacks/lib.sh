@@ -60,9 +60,38 @@ keep_tree() {
     local new="$2/.new"
     rm -rf "$new"
     mkdir -p "$2"
+    echo "$3" >"$1/.slipway-tree"
     cp -a "$1" "$new"
     find "$2" -mindepth 1 -maxdepth 1 ! -name .new -exec rm -rf {} +
     mv "$new" "$2/$3"
+}
+
+# Each entry of a tree, after the facts by which a change shows.
+listing() { find "$1" -mindepth 1 -type d -printf 'd\t%P\0' -o -type l -printf 'l %s %l\t%P\0' -o -printf '%m %s %Ts\t%P\0' | LC_ALL=C sort -z; }
+
+# Make TREE, which is below /app, equal to one that keep_tree has kept. If the running slug has a tree from the same one, that
+# is moved into place, and only the entries that its build changed or removed are copied.
+# restore_tree KEPT TREE
+restore_tree() {
+    local tree previous lists
+    tree=$(realpath -m "$2")
+    previous=/build/previous${tree#/app}
+    [ -f "$1/.slipway-tree" ] || basename "$1" >"$1/.slipway-tree"
+    mkdir -p "$tree"
+    if cmp -s "$1/.slipway-tree" "$previous/.slipway-tree" && [ ! -L "$previous" ] && rmdir "$tree" 2>/dev/null; then
+        mv -T "$previous" "$tree"
+        lists=$(mktemp -d)
+        listing "$1" >"$lists/kept" &
+        listing "$tree" >"$lists/found"
+        wait $!
+        LC_ALL=C comm -z -13 "$lists/kept" "$lists/found" | cut -z -f 2- | (cd "$tree" && xargs -0r rm -rf --)
+        LC_ALL=C comm -z -23 "$lists/kept" "$lists/found" | cut -z -f 2- | LC_ALL=C sort -z |
+            tar -C "$1" --null --no-recursion -T - -cf - | tar -C "$tree" -xpf -
+        rm -r "$lists"
+    else
+        # The copy is most of the time that a small change takes, so it uses all cores.
+        find "$1" -mindepth 1 -maxdepth 1 -print0 | sort -z | xargs -0r -n 12 -P "$(nproc)" cp -a -t "$tree"
+    fi
 }
 
 # detect APP TITLE FILE...: the app is of this kind if it has one of the files.

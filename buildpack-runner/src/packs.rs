@@ -34,7 +34,7 @@ pub(crate) fn unpack(pack: Pack, into: &Path) -> io::Result<()> {
         Pack::Ruby => pack!("ruby", "databases.sh"),
         Pack::Java => pack!("java", "Trust.java"),
         Pack::Php => pack!("php", "serve", "laravel.sh"),
-        Pack::Nodejs => pack!("nodejs", "version.js"),
+        Pack::Nodejs => pack!("nodejs", "version.js", "prune.js"),
         Pack::Deno => pack!("deno"),
         Pack::Static => pack!("static"),
     };

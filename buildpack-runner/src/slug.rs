@@ -106,11 +106,20 @@ impl Slug {
     }
 }
 
+/// The file that `keep_tree` in `lib.sh` adds to installed dependencies. It names them, and is newer than all their files.
+const TREE_MARK: &str = ".slipway-tree";
+
+/// A digest that changes with the entries. An installed file that no build has written to since is not read.
 fn content(top: &Path, entries: &[Entry]) -> io::Result<String> {
+    let marks = entries.iter().filter(|entry| entry.path.ends_with(TREE_MARK));
+    let trees = Vec::from_iter(marks.filter_map(|mark| Some((mark.path.parent()?, mark.meta.mtime()))));
     let mut hash = Sha256::new();
     for Entry { path, meta } in entries {
         hash.update([path.as_os_str().as_bytes(), b"\0", &meta.mode().to_be_bytes()].concat());
-        if meta.is_file() {
+        let installed = trees.iter().find(|(tree, installed)| meta.mtime() < *installed && path.starts_with(tree));
+        if let Some((_, installed)) = installed.filter(|_| meta.is_file()) {
+            hash.update(format!("{installed} {} {}", meta.mtime(), meta.len()));
+        } else if meta.is_file() {
             hash.update(files::sha256(&top.join(path))?);
         } else if meta.is_symlink() {
             hash.update(Sha256::digest(fs::read_link(top.join(path))?.as_os_str().as_bytes()));

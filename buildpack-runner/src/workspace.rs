@@ -22,6 +22,9 @@ const ELSEWHERE: &str = "/build/source";
 /// Files that foreign buildpacks have put into `/app`, kept here while the source is there.
 const SET_ASIDE: &str = "/build/set-aside";
 
+/// The dependencies of the running slug, from which `restore_tree` in `lib.sh` takes those that are unchanged.
+const PREVIOUS: &str = "/build/previous";
+
 /// The home directory of our buildpacks, so that the files of tools stay out of the slug.
 pub(crate) const HOME: &str = "/build/home";
 
@@ -48,6 +51,13 @@ impl Workspace {
         for folder in [&workspace.env, &workspace.packs, Path::new(HOME), Path::new(SET_ASIDE)] {
             files::remove_tree(folder).map_err(at("remove", folder))?;
             fs::create_dir_all(folder).map_err(at("create", folder))?;
+        }
+        let (app, previous) = (Path::new(APP_DIR), Path::new(PREVIOUS));
+        fs::create_dir_all(previous).map_err(at("create", previous))?;
+        for entry in fs::read_dir(app).map_err(at("read", app))?.flatten() {
+            let moved = fs::rename(entry.path(), previous.join(entry.file_name()));
+            let removed = |_| fs::remove_file(entry.path()).or_else(|_| files::remove_tree(&entry.path()));
+            moved.or_else(removed).map_err(at("remove", &entry.path()))?;
         }
         symlink(APP_DIR, ELSEWHERE).map_err(at("create", Path::new(ELSEWHERE)))?;
         Ok(workspace)

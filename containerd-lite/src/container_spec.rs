@@ -223,9 +223,14 @@ pub fn container_spec(job: &JobId, spec: &JobSpec, resources: &RunResources) -> 
     let root = if resources.layers.is_empty() {
         Root::Empty { size_bytes: limits::EMPTY_ROOT_BYTES }
     } else {
+        let (upper, work) = (resources.upper.clone(), resources.work.clone());
         Root::Overlay {
             layers: resources.layers.clone(),
-            upper: Upper::Dirs { upper: resources.upper.clone(), work: resources.work.clone() },
+            upper: if spec.previous_layer.is_some() {
+                Upper::Redirecting { upper, work }
+            } else {
+                Upper::Dirs { upper, work }
+            },
             ownership: Ownership::Mapped,
         }
     };

@@ -183,7 +183,9 @@ impl Tools {
         }
         // Checked here so that a key that has not arrived yet causes a retry.
         secrets::check(&self.ring, spec).map_err(|error| Failure::from(ApiError::from(error)))?;
-        let layers = self.layers_of(&spec.layers, spec.layer_form)?;
+        let mut layers = self.layers_of(&spec.layers, spec.layer_form)?;
+        let previous = spec.previous_layer.iter().filter(|layer| self.layers.path(layer, LayerForm::Plain).is_dir());
+        layers.extend(previous.filter_map(|layer| self.layers.ensure(layer, LayerForm::Plain).ok()));
         let user_base = match spec.isolation {
             Isolation::Tenant => self.users.base(&spec.app).map_err(|error| Failure::never(&error))?,
             Isolation::Platform => 0,

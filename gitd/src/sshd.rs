@@ -58,6 +58,11 @@ fn configure() -> io::Result<()> {
     ] {
         fs::write(file, fs::read_to_string(file)?.replace(&line, "") + &line)?;
     }
+    // sshd handles a new connection as this user. Only a layer whose packages ran their scripts has it.
+    let users = fs::read_to_string("/etc/passwd")?;
+    if !users.lines().any(|line| line.starts_with("sshd:")) {
+        fs::write("/etc/passwd", users + "sshd:*:100:65534::/run/sshd:/usr/sbin/nologin\n")?;
+    }
     ["/run/sshd", "/run/gitd"].iter().try_for_each(fs::create_dir_all)?;
     fs::write("/etc/pam.d/sshd", pam())?;
     fs::write(CONFIG, config())

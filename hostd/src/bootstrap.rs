@@ -125,33 +125,41 @@ fn execute(config: &Config, store: &StoreClient, step: &Step, observed: &mut Obs
             observed.has_settings = true;
         }
         Step::MakeLayers => {
-            observed.generation = stack_generation(store)?;
-            observed.git_layers = make_layers(config, observed.generation, &[LayerName::Run, LayerName::Git])?;
+            // The identity of a restored cluster reaches the store before its file is removed.
+            let restored = crate::identity::initial(config)?.map_or(0, |identity| identity.stack_generation);
+            observed.generation = stack_generation(store)?.max(restored);
+            observed.git_layers = git_layers(config, observed.generation)?;
         }
     }
     Ok(())
 }
 
-/// Builds stack layers through the host's API; the first time takes a minute or two.
-fn make_layers(config: &Config, generation: u64, layers: &[LayerName]) -> Result<Vec<Digest>> {
-    let host = Client::socket(&api::paths::host_socket(&config.run_dir)).timeout(Some(Duration::from_secs(1_200)));
-    let mut digests = Vec::new();
-    for layer in layers {
-        let mut ready = None;
-        for progress in host.lines(
-            &host_api::STACK,
-            &[layer.as_str()],
-            &[("generation", &generation.to_string()), ("distribution", Distribution::CURRENT.as_str())],
-            &(),
-        )? {
-            match progress? {
-                StackProgress::Step(step) => log::info!(layer:% = layer, step:% = step; "building a stack layer"),
-                StackProgress::Ready(layer) => ready = Some(layer.digest),
-            }
-        }
-        digests.push(ready.with_context(|| format!("the host did not build the stack layer {layer}"))?);
+/// The layers of the git receiver. A host that has to build the base also builds the layer of static sites, beside that of git.
+fn git_layers(config: &Config, generation: u64) -> Result<Vec<Digest>> {
+    let (base, is_new) = make_layer(config, generation, LayerName::Run)?;
+    if is_new {
+        let config = config.clone();
+        // After a failure, the first build that needs the layer tries again.
+        os::thread::spawn("static-layer", move || make_layer(&config, generation, LayerName::Static))?;
     }
-    Ok(digests)
+    Ok(vec![base, make_layer(config, generation, LayerName::Git)?.0])
+}
+
+/// The digest of a stack layer, and whether the host has built it just now.
+fn make_layer(config: &Config, generation: u64, layer: LayerName) -> Result<(Digest, bool)> {
+    let host = Client::socket(&api::paths::host_socket(&config.run_dir)).timeout(Some(Duration::from_secs(1_200)));
+    let query = [("generation", &*generation.to_string()), ("distribution", Distribution::CURRENT.as_str())];
+    let mut is_new = false;
+    for progress in host.lines(&host_api::STACK, &[layer.as_str()], &query, &())? {
+        match progress? {
+            StackProgress::Step(step) => {
+                log::info!(layer:% = layer, step:% = step; "building a stack layer");
+                is_new = true;
+            }
+            StackProgress::Ready(layer) => return Ok((layer.digest, is_new)),
+        }
+    }
+    anyhow::bail!("the host did not build the stack layer {layer}")
 }
 
 /// The desired state of a system app in this version.

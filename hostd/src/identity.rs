@@ -68,6 +68,8 @@ pub(crate) fn apply_initial(config: &Config, store: &StoreClient) -> Result<()> 
     let Some(identity) = initial(config)? else { return Ok(()) };
     let identity = sealed(config, store, identity)?;
     add(store, &SETTINGS, AUTHORITY_SETTING, identity.ca.map(|ca| Setting { value: ca.certificate }).as_ref())?;
+    let generation = (identity.stack_generation > 0).then(|| Setting { value: identity.stack_generation.to_string() });
+    add(store, &SETTINGS, api::objects::STACK_SETTING, generation.as_ref())?;
     add(store, &OUTSIDE, AUTHORITY_ID, identity.api.as_ref())?;
     add(store, &HOST_KEYS, LATEST, identity.ssh_key.as_ref())?;
     Ok(os::file::remove_if_exists(&file(config))?)
@@ -88,6 +90,7 @@ pub(crate) fn current(config: &Config, store: &StoreClient) -> Result<Identity> 
         http_port: config.http_port,
         https_port: config.https_port,
         ssh_port: config.ssh_port,
+        stack_generation: api::objects::stack_generation(store)?,
         port: config.port,
         encrypted: crate::encryption::current(config, store)?.target.generation().is_some(),
         ca: AUTHORITY.get(store, &[AUTHORITY_ID])?.map(|row| row.value),

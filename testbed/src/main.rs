@@ -97,7 +97,7 @@ cargo xtask testbed VERB
                               backups and restores: each must be reported, lose nothing and resume by itself
   disasters [N] [MB] [--bare] N times (5), 3 hosts with 10 apps, databases and MB megabytes (2048) of volumes are destroyed under
                               writes, and restored from a bucket: time, lost commits, and the size of an incremental backup;
-                              with --bare, the new hosts build their stack layers
+                              with --bare, the new hosts have no stack layers and no package mirror
   upgrade BINARY              a cluster of an earlier release, with data and a bucket that a rehearsal has written to, is upgraded
                               host by host: all of its data must open, and must survive a backup and a restore
   released BINARY DIR         write a data directory, backups and an export with the binary of a release, for the tests of later ones

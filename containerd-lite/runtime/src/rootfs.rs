@@ -143,7 +143,8 @@ struct Changes {
     upper: OwnedFd,
     work: OwnedFd,
     place: UpperLocation,
-    is_self_contained: bool,
+    /// The features of overlayfs that do not follow the kernel's defaults.
+    features: &'static [(&'static CStr, &'static CStr)],
 }
 
 /// The location of the two directories, for a kernel that accepts only paths in the caller's mount namespace.
@@ -186,9 +187,8 @@ fn overlay(layers: &[PathBuf], upper: &Upper, own: Ownership, ids: &Ids<'_>) -> 
 
 /// The options that depend on the writable layer, besides its directories.
 fn options(changes: &Changes) -> Vec<(&'static CStr, Option<&'static CStr>)> {
-    let features = [c"metacopy", c"redirect_dir", c"index"].into_iter().filter(|_| changes.is_self_contained);
     // No fsync on unmount: upper belongs to one run and is thrown away after a crash anyway.
-    features.map(|feature| (feature, Some(c"off"))).chain([(c"volatile", None)]).collect()
+    changes.features.iter().map(|(feature, value)| (*feature, Some(*value))).chain([(c"volatile", None)]).collect()
 }
 
 fn overlay_of_detached(layers: &[OwnedFd], changes: Option<&Changes>) -> io::Result<OwnedFd> {
@@ -255,10 +255,14 @@ fn in_private_mounts<T: Send>(body: impl FnOnce() -> io::Result<T> + Send) -> io
 }
 
 fn changes(upper: &Upper, ids: &Ids<'_>) -> Result<Option<Changes>, CreateError> {
-    let is_self_contained = matches!(upper, Upper::SelfContained { .. });
+    let features: &[_] = match upper {
+        Upper::SelfContained { .. } => &[(c"metacopy", c"off"), (c"redirect_dir", c"off"), (c"index", c"off")],
+        Upper::Redirecting { .. } => &[(c"redirect_dir", c"on")],
+        _ => &[],
+    };
     match upper {
         Upper::None => Ok(None),
-        Upper::Dirs { upper, work } | Upper::SelfContained { upper, work } => {
+        Upper::Dirs { upper, work } | Upper::SelfContained { upper, work } | Upper::Redirecting { upper, work } => {
             if work.join("work/incompat/volatile").exists() {
                 return Err(CreateError::StaleWork { work: work.clone() });
             }
@@ -266,7 +270,7 @@ fn changes(upper: &Upper, ids: &Ids<'_>) -> Result<Option<Changes>, CreateError>
             let open =
                 |path: &PathBuf| open_path(path).map_err(|source| CreateError::Open { path: path.clone(), source });
             let place = UpperLocation::Paths(upper.clone(), work.clone());
-            Ok(Some(Changes { upper: open(upper)?, work: open(work)?, place, is_self_contained }))
+            Ok(Some(Changes { upper: open(upper)?, work: open(work)?, place, features }))
         }
         Upper::Memory { size_bytes } => memory_changes(*size_bytes, ids).map(Some).map_err(step("memory")),
     }
@@ -292,7 +296,7 @@ fn memory_changes(size_bytes: u64, ids: &Ids<'_>) -> io::Result<Changes> {
     let (uid, gid) = (nix::unistd::Uid::from_raw(root), nix::unistd::Gid::from_raw(root));
     let flags = nix::fcntl::AtFlags::empty();
     nix::unistd::fchownat(&memory, "upper", Some(uid), Some(gid), flags)?;
-    Ok(Changes { upper, work, place: UpperLocation::Memory(memory), is_self_contained: false })
+    Ok(Changes { upper, work, place: UpperLocation::Memory(memory), features: &[] })
 }
 
 fn open_path(path: &Path) -> io::Result<OwnedFd> {

@@ -138,6 +138,13 @@ pub enum Upper {
         /// An empty directory on the same file system.
         work: PathBuf,
     },
+    /// Like `Dirs`, and a directory of a layer can be renamed without a copy.
+    Redirecting {
+        /// The directory that receives the changes.
+        upper: PathBuf,
+        /// An empty directory on the same file system.
+        work: PathBuf,
+    },
     /// Stored in memory, and discarded with the container.
     Memory {
         /// Its size limit.

@@ -39,8 +39,11 @@ path-exclude=/usr/share/locale/*
 path-exclude=/usr/share/lintian/*
 EOF
 
+# The bare packages and the locales are fetched beside mmdebstrap, which uses one core.
+sh "$work/unpack.sh" fetch &
+fetching=$!
 say "unpacking the essential packages"
-TMPDIR=$work mmdebstrap --verbose --mode=root --variant=essential --format=directory \
+TMPDIR=$work mmdebstrap --skip=update --verbose --mode=root --variant=essential --format=directory \
     --include="$packages" --aptopt="$apt/acquire.conf" --aptopt='APT::Install-Recommends "false"' \
     --aptopt='Acquire::Languages "none"' --setup-hook="$work/setup" --extract-hook="$work/unpacked" \
     "$codename" "$work/root" "$apt/sources.list" 2>&1 | while IFS= read -r line; do
@@ -54,6 +57,7 @@ done
 
 root=$work/root
 chroot "$root" dpkg-query -W -f '${Package} ${Version}\n' >"$work/packages"
+wait $fetching
 sh "$work/unpack.sh"
 echo 'app:x:1000:1000:app:/app:/bin/bash' >>"$root/etc/passwd"
 echo 'app:x:1000:' >>"$root/etc/group"

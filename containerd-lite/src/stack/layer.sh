@@ -40,7 +40,7 @@ cat >"$work/apt.conf" <<EOF
 Dir::Etc::Parts "$work/none"; Dir::Etc::Main "/dev/null"; Dir::Etc::SourceParts "$work/none"; Dir::Etc::PreferencesParts "$work/none";
 Dir::Etc::Preferences "/dev/null"; Dir::Etc::SourceList "$apt/sources.list";
 Dir::State::Lists "$apt/lists"; Dir::State::status "$root/var/lib/dpkg/status"; Dir::State::extended_states "$root/var/lib/apt/extended_states";
-Dir::Cache "$work"; Dir::Cache::pkgcache ""; Dir::Cache::srcpkgcache "$apt/srcpkgcache.bin"; Dir::Cache::archives "$root/var/cache/apt/archives";
+Dir::Cache "$work"; Dir::Cache::pkgcache "pkgcache.bin"; Dir::Cache::srcpkgcache "$apt/srcpkgcache.bin"; Dir::Cache::archives "$root/var/cache/apt/archives";
 Dir::Log "$root/var/log/apt";
 DPkg::Chroot-Directory "$root"; DPkg::Use-Pty "false"; Dir::Bin::dpkg "/tmp/dpkg"; APT::Cmd::Pattern-Only "true";
 APT::Install-Recommends "false"; APT::Sandbox::User "root"; APT::Keep-Downloaded-Packages "true"; APT::Get::Assume-Yes "true";
@@ -69,7 +69,7 @@ if [ -n "$STACK_KIB_MAX" ]; then
 fi
 say "installing packages"
 # apt's locks are off, because each layer has its own dpkg; only the shared folder of archives needs one.
-flock "$archives.lock" apt-get -o APT::Status-Fd=3 --download-only install "$@" $unpacked
+[ -z "$*$unpacked" ] || flock "$archives.lock" apt-get -o APT::Status-Fd=3 --download-only install "$@" $unpacked
 [ $# = 0 ] || unshare --net --ipc --uts apt-get -o APT::Status-Fd=3 --no-download --no-remove install "$@"
 
 chroot "$root" dpkg-query -W -f '${Package} ${Version}\n' >"$work/packages"
@@ -78,15 +78,17 @@ if [ -n "$unpacked" ]; then
     # What apt would install, as `Inst NAME (VERSION SUITE [ARCHITECTURE])`; the colon of an epoch is escaped in file names.
     apt-get --simulate --no-download install $unpacked |
         sed -n 's/^Inst \([^ ]*\) (\([^ ]*\) .*\[\([a-z0-9]*\)\]).*/\1 \2 \3/p' >"$work/unpacked"
+    mkdir "$work/tars"
+    sed 's/:/%3a/' "$work/unpacked" | xargs -r -L 1 -P "$(nproc)" sh -c 'dpkg-deb --fsys-tarfile "$0/$2_$3_$4.deb" >"$1/$2"' "$archives" "$work/tars"
     while read -r name version arch; do
-        deb=$archives/${name}_$(echo "$version" | sed 's/:/%3a/')_$arch.deb
-        dpkg-deb --fsys-tarfile "$deb" >"$work/tar"
-        tar -C "$root" -xpf "$work/tar" --keep-directory-symlink --exclude-from="$work/exclude"
+        tar -C "$root" -xpf "$work/tars/$name" --keep-directory-symlink --exclude-from="$work/exclude"
+        rm "$work/tars/$name"
         echo "$name $version" >>"$work/packages"
     done <"$work/unpacked"
 fi
 sh "$work/unpack.sh"
 umount -R "$root"
+rm -f "$work/pkgcache.bin"
 # In the upper folder, not in the mounted root: there, removing what the layers below have would leave marks.
 upper=$work/upper
 rm -rf "$upper/usr/sbin/policy-rc.d" "$upper"/var/cache/* "$upper"/var/log/* "$upper/var/lib/apt" "$upper"/tmp/* "$upper"/run/* \

@@ -60,6 +60,15 @@ impl Recipe<'_> {
             Layer::Named(LayerName::Run) if distribution == Distribution::Debian13 => {
                 Recipe { packages: RUN.to_vec(), bare: GL, locales: vec!["en_*"], ..Recipe::default() }
             }
+            // A new host waits for these two. The scripts of their packages would only set up services.
+            Layer::Named(LayerName::Git) if distribution == Distribution::Debian13 => Recipe {
+                unpacked: &["git", "openssh-server", "systemd-standalone-sysusers"],
+                exclude: &["/usr/lib/*/perl/*", "/usr/lib/*/libperl*", "/usr/share/perl/*"],
+                ..Recipe::default()
+            },
+            Layer::Named(LayerName::Static) if distribution == Distribution::Debian13 => {
+                Recipe { unpacked: &["nginx-light"], ..Recipe::default() }
+            }
             Layer::Named(name) => named(*name),
             Layer::Packages(wanted) => Recipe {
                 packages: wanted.names().iter().map(String::as_str).collect(),

@@ -89,6 +89,13 @@ pub(super) fn receive(
     Ok(None)
 }
 
+/// Move a layer's directory, as restored from a backup, into place. It must be on the same file system.
+pub fn adopt(options: &StackOptions, folder: &Path) -> Result<StackLayer, StackError> {
+    vet(folder, None).map_err(at("check", folder))?;
+    fs::create_dir_all(&options.dir).map_err(at("make", &options.dir))?;
+    keep(options, folder)
+}
+
 /// Returns the tar's single top-level directory.
 fn unpack(content: &mut dyn Read, work: &Path) -> io::Result<PathBuf> {
     let mut tar = Command::new("tar");

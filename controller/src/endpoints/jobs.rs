@@ -241,7 +241,14 @@ fn on_artifacts(controller: &Controller, call: &Call, app: &App, new: &NewJob) -
     let artifacts = named(controller, call, new)?;
     let label = if new.process_type.is_empty() { "run" } else { &new.process_type };
     let label = ProcessType::parse(label).map_err(|error| ApiError::invalid("process_type", &error.to_string()))?;
-    let spec = template::on_artifacts(app, &artifacts, new, label);
+    let mut spec = template::on_artifacts(app, &artifacts, new, label);
+    let previous = (!new.previous_slug.is_empty()).then(|| ARTIFACTS.get(&controller.store, &[&new.previous_slug]));
+    if let Some(slug) = previous.transpose()?.flatten().map(|row| row.value) {
+        images::check_use(controller, call, std::slice::from_ref(&slug.id))?;
+        // The lower of a slug's two layers has its dependencies.
+        let own = Some(slug.own_layers()).filter(|own| own.len() == 2 && slug.image.is_none() && spec.image.is_none());
+        spec.previous_layer = own.map(|own| own[0].clone());
+    }
     match &new.step {
         Some(step) => steps::job(call, spec, step),
         None => Ok(spec),

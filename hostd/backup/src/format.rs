@@ -1,7 +1,7 @@
 //! The files in a snapshot of the cluster: format version 1.
 //!
 //! ```text
-//! manifest.json    the snapshots that hold its volumes and blobs, and the histories of its datastores
+//! manifest.json    the snapshots that hold its volumes, blobs and stack layers, and the histories of its datastores
 //! objects.jsonl    one BackupObject per line, in the order in which they are restored
 //! identity.json    the cluster's id, domain, ports and private keys
 //! ```
@@ -40,6 +40,9 @@ pub(crate) struct Manifest {
     pub(crate) blobs: BTreeMap<Digest, String>,
     /// The number that identifies the history of each datastore that has a bucket of its own.
     pub(crate) buckets: BTreeMap<AppId, u64>,
+    /// The stack layers of its artifacts and of the git receiver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stack: Option<crate::layers::SavedLayers>,
 }
 
 /// Everything by which clients recognize a cluster.
@@ -60,6 +63,8 @@ pub struct Identity {
     pub port: Option<u16>,
     /// Whether job traffic between hosts is encrypted.
     pub encrypted: bool,
+    /// The generation of the stack.
+    pub stack_generation: u64,
     /// The CA.
     pub ca: Option<CaRecord>,
     /// The API's certificate, which clients pin.

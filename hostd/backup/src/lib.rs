@@ -6,7 +6,7 @@
 //! controller, core::schedule --> operation in the store --> runner (one host) --> setup, save, drill, restore
 //!                                                              \--> a step for each host --> volumes --> restic
 //!
-//! DESTINATION/restic/          snapshots of the cluster's objects, of batches of blobs, and of each volume
+//! DESTINATION/restic/          snapshots of the cluster's objects, of batches of blobs, of its stack layers, and of each volume
 //! DESTINATION/datastores/ID/   the archive of each datastore, which its members write through their hosts
 //! ```
 //!
@@ -26,6 +26,7 @@ mod context;
 mod core;
 mod drill;
 mod format;
+mod layers;
 mod restic;
 mod restore;
 mod runner;

@@ -260,11 +260,24 @@ impl Repository {
 
     /// Save `tree` under `name`. It is read through a mount at a fixed path, by which restic finds the previous snapshot.
     pub(crate) fn save(&self, tree: &Path, name: &str, tags: &[String], alive: Alive<'_>) -> Result<Saved> {
+        self.save_parts(tree, name, &[], tags, alive)
+    }
+
+    /// The same for only these entries of `tree`, if there are any.
+    pub(crate) fn save_parts(
+        &self,
+        tree: &Path,
+        name: &str,
+        parts: &[String],
+        tags: &[String],
+        alive: Alive<'_>,
+    ) -> Result<Saved> {
         let parent = self.dir.join("work/view");
         os::file::make_dir_unsynced(&parent.join(name), 0o700).map_err(failed("prepare a mount point"))?;
         let command = || {
             let mut command = self.command(&["backup", "--json", "--host", "slipway"]);
-            command.args(tags.iter().map(|tag| format!("--tag={tag}"))).args(["--", name]).current_dir(&parent);
+            command.args(tags.iter().map(|tag| format!("--tag={tag}"))).arg("--").current_dir(&parent);
+            command.args(parts.iter().map(|part| format!("{name}/{part}"))).args(parts.is_empty().then_some(name));
             command
         };
         let (output, unread) = self.write(&command, Some((tree, &parent.join(name))), alive)?;
@@ -278,8 +291,20 @@ impl Repository {
 
     /// Restore a snapshot into an empty directory, and return the tree that was saved.
     pub(crate) fn load(&self, snapshot: &str, into: &Path, alive: Alive<'_>) -> Result<PathBuf> {
+        self.load_parts(snapshot, &[], into, alive)
+    }
+
+    /// The same for only these paths of the snapshot, if there are any.
+    pub(crate) fn load_parts(
+        &self,
+        snapshot: &str,
+        parts: &[String],
+        into: &Path,
+        alive: Alive<'_>,
+    ) -> Result<PathBuf> {
         let target = format!("--target={}", into.display());
         let mut args = vec!["restore", &target];
+        args.extend(parts.iter().flat_map(|part| ["--include", part]));
         args.extend((self.version >= VERSION_SPARSE).then_some("--sparse"));
         args.extend(self.is_sandboxed.then_some("--verify"));
         self.read(&[&args[..], &["--", snapshot]].concat(), alive)?;

@@ -15,6 +15,7 @@ use crate::context::{Result, past, time};
 use crate::core::catalog::{CLUSTER, Catalog, Snapshot};
 use crate::core::shared_volumes::Shares;
 use crate::format::{self, Identity};
+use crate::layers;
 use crate::restic::Repository;
 use crate::task::Task;
 
@@ -84,6 +85,20 @@ pub struct Inspected {
     pub hosts: usize,
     /// The identity of its cluster.
     pub identity: Identity,
+    stack: Option<layers::SavedLayers>,
+}
+
+impl Inspected {
+    /// Put the layers of the git receiver into the data directory of a host that has not started, so that it need not build them.
+    ///
+    /// # Errors
+    /// If they cannot be downloaded, or are damaged.
+    pub fn load_first_layers(&self, destination: BackupDestination, data_dir: &Path) -> Result<()> {
+        let Some(saved) = &self.stack else { return Ok(()) };
+        let repository = Repository::open(destination, &data_dir.join("backup"))?;
+        let is_wanted = |_: &types::Digest, folder: &str| layers::is_of_receiver(folder);
+        layers::load(&layers::of_host(data_dir), &repository, (saved, is_wanted), &|| Ok(()))
+    }
 }
 
 /// Choose and read a backup without a cluster. `dir` is for temporary files.
@@ -95,8 +110,13 @@ pub fn inspect(destination: BackupDestination, choice: &RestoreChoice, dir: &Pat
     let alive = &|| Ok(());
     let catalog = repository.catalog(alive)?;
     let snapshot = choose_cluster(&catalog, choice)?;
-    let hosts = format::manifest(&repository, &snapshot.id, alive)?.hosts;
-    Ok(Inspected { entry: snapshot.entry(), hosts, identity: format::identity(&repository, &snapshot.id, alive)? })
+    let format::Manifest { hosts, stack, .. } = format::manifest(&repository, &snapshot.id, alive)?;
+    Ok(Inspected {
+        entry: snapshot.entry(),
+        hosts,
+        stack,
+        identity: format::identity(&repository, &snapshot.id, alive)?,
+    })
 }
 
 pub(crate) fn volume(task: &Task<'_>, volume: &VolumeName, at_ms: Option<u64>) -> Result<()> {

@@ -103,6 +103,9 @@ pub struct JobSpec {
     /// The settings of a Dockerfile's step, if the job is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<BuildStep>,
+    /// A layer of an earlier build. A host that has it adds it to the root, and lets the job rename its directories.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_layer: Option<Digest>,
     /// The settings of a Compose service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<crate::container::Container>,
@@ -351,7 +354,7 @@ impl JobSpec {
 
     /// The layers of its root and of its mounts.
     pub fn all_layers(&self) -> impl Iterator<Item = &Digest> {
-        self.layers.iter().chain(self.step.iter().flat_map(BuildStep::mounted_layers))
+        self.layers.iter().chain(&self.previous_layer).chain(self.step.iter().flat_map(BuildStep::mounted_layers))
     }
 
     /// The number in its [`DYNO`].

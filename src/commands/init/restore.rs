@@ -69,6 +69,11 @@ impl Restore {
 
     /// Start the host, invite the others, and follow the restore.
     pub(super) fn run(self, context: &Context, config: &Config) -> Result<()> {
+        if !hostd::datadir::is_locked(config)
+            && let Err(error) = self.backup.load_first_layers(self.destination.clone(), &config.data_dir)
+        {
+            term::note(&format!("the stack layers are built again, because those of the backup are unusable: {error}"));
+        }
         host::start(config, true)?;
         let store = StoreClient::new(&api::paths::store_socket(&config.run_dir));
         let missing = (self.choice.hosts as usize).saturating_sub(HOSTS.list(&store, &[])?.0.len());

@@ -15,6 +15,9 @@ use crate::{App, Cluster, Hosts, say, shell};
 /// The cached stack layers that the hosts start with. Building them takes as long as the package mirrors do.
 const LAYERS: &[&str] = &["run", "git", "static", "installer", "pgbouncer", "postgresql", "redis", "mysql"];
 
+/// Settings with which no mirror is found.
+const NO_RESOLVER: &str = "nameserver 127.0.0.1\n";
+
 /// Apps that have a volume, at most.
 const VOLUMES_MAX: u32 = 4;
 
@@ -35,7 +38,7 @@ pub struct Size {
     pub apps: u32,
     /// Megabytes in all volumes together.
     pub megabytes: u32,
-    /// Whether the new hosts lack the cached stack layers, and build them from the package mirrors.
+    /// Whether the new hosts have neither stack layers nor a package mirror, and so depend on the layers in the backup.
     pub is_bare: bool,
 }
 
@@ -211,6 +214,9 @@ fn restore(first: Cluster, size: Size, url: &str, key: &str) -> Vec<Cluster> {
         let options =
             Options { joins: Some(invitation), layers: Some(LAYERS), is_bare: size.is_bare, ..Options::default() };
         let mut host = Cluster::make(options);
+        if size.is_bare {
+            host.set_resolv_conf(NO_RESOLVER);
+        }
         host.boot();
         hosts.push(host);
     }
@@ -233,7 +239,7 @@ fn restore(first: Cluster, size: Size, url: &str, key: &str) -> Vec<Cluster> {
 pub fn run(size: Size) -> Report {
     let minio = Minio::start(false);
     let url = minio.url("backups/prod");
-    let options = Options { layers: Some(LAYERS), ..Options::default() };
+    let options = Options { layers: Some(LAYERS), has_real_layers: size.is_bare, ..Options::default() };
     let mut old = Hosts::start_with(&vec![options; size.hosts]);
     let host = &old.hosts[0];
     let apps = Vec::from_iter((1..=size.apps).map(|number| format!("app{number}")));
@@ -253,7 +259,9 @@ pub fn run(size: Size) -> Report {
     let pushed = App::again(host, &apps[0]).git(&["rev-parse", "HEAD"]).ok();
     let remote = App::again(host, &apps[0]).git(&["remote", "get-url", "slipway"]).ok();
     let first = if size.is_bare {
-        Cluster::make(Options { is_blank: true, ..Options::default() })
+        let host = Cluster::make(Options { is_blank: true, ..Options::default() });
+        host.set_resolv_conf(NO_RESOLVER);
+        host
     } else {
         blank_host(&std::fs::read(host.data().join(".slipway")).unwrap())
     };

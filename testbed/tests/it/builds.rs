@@ -248,18 +248,12 @@ fn repository_host_key_and_cache_outlive_their_hosts() {
         })
     };
     is_served(&app);
-    says(&app.deploy(&[]), &["Received 1.0 MB", "Saving the cache"]);
+    says(&app.deploy(&[]), &["Received 1.0 MB"]);
     steer(&hosts, "undrain", "host1");
     let receiver = hosts.hosts[0].json(&["ps", "--app", "gitd"])[0]["host_id"].as_str().unwrap().to_owned();
-    let builder = hosts.hosts[0]
-        .controller()
-        .call(&REPOSITORY, &["outlives"], &())
-        .unwrap()
-        .cache
-        .unwrap()
-        .hosts
-        .pop_first()
-        .unwrap();
+    let builder = wait_until("the saved cache", SOON, || {
+        hosts.hosts[0].controller().call(&REPOSITORY, &["outlives"], &()).ok()?.cache?.hosts.pop_first()
+    });
     let mut elsewhere = None;
     if builder.as_str() != receiver {
         steer(&hosts, "drain", builder.as_str());

@@ -88,6 +88,13 @@ impl Plan {
             .map(|(name, _)| name.as_str())
             .filter(is_development);
         self.set_if("NODE_KEEP", self.assets.is_some() && assets::runs_nodejs(&system::build_commands(project)));
+        // An app that was deployed with all packages may use one that it does not declare.
+        let is_pruned = match project.setting("SLIPWAY_PRUNE") {
+            Some(value) => !["0", "false", "no", "off"].contains(&&*value.to_ascii_lowercase()),
+            None => *context.deployed == Default::default() || context.pins.contains_key("pruned"),
+        };
+        self.pins.extend(is_pruned.then(|| ("pruned".to_owned(), "yes".to_owned())));
+        self.set_if("NODE_PRUNE", is_pruned);
         self.set("NODE_KEEP_FOR", needed.find(|name| is_program(name)).unwrap_or_default());
         self.set_if(
             "NODE_DISCARD",

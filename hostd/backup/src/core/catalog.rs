@@ -17,6 +17,8 @@ pub(crate) const CLUSTER: &str = "cluster";
 pub(crate) const VOLUME: &str = "volume";
 /// The same for a batch of blobs.
 pub(crate) const BLOBS: &str = "blobs";
+/// The same for the stack layers.
+pub(crate) const STACK: &str = "stack";
 
 /// A snapshot. Its tags have the form `NAME=VALUE`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]
@@ -170,7 +172,8 @@ impl Catalog {
         let mut used = pinned.clone();
         used.extend(stay.iter().flat_map(|snapshot| snapshot.values("uses")));
         // A day allows for a backup that has not written its snapshot of the cluster yet.
-        for (kind, before_ms) in [(VOLUME, horizon_ms), (BLOBS, now_ms.saturating_sub(DAY_MS))] {
+        let yesterday_ms = now_ms.saturating_sub(DAY_MS);
+        for (kind, before_ms) in [(VOLUME, horizon_ms), (BLOBS, yesterday_ms), (STACK, yesterday_ms)] {
             let own = self.of_kind(kind).into_iter().filter(|snapshot| snapshot.text("history") == history);
             go.extend(own.filter(|snapshot| snapshot.at_ms() < before_ms && !snapshot.is_among(&used)));
         }

@@ -11,7 +11,7 @@ use pg_appliance::member_api::folder_of;
 use pg_appliance_core::archive::{BACKUPS, Backup, Piece, gap};
 use pg_appliance_core::lineage;
 use stdx::IntoTree as _;
-use types::app::{Artifact, ArtifactKind};
+use types::app::Artifact;
 use types::datastore::{Datastore, Origin};
 use types::stack::{Distribution, META_LAYERS};
 use types::{ApiError, Digest};
@@ -46,6 +46,7 @@ impl Target<'_> {
     pub(super) fn restore(&self, objects: &[BackupObject]) -> Result<()> {
         self.task.step("Restoring slugs, images and repositories")?;
         let lost = self.load_blobs(objects)?;
+        let present = self.load_layers(objects)?;
         self.task.step("Restoring releases, routes and datastores")?;
         let stores =
             selection::apps(objects).filter(|app| app.datastore().is_some()).map(|app| app.id.to_string()).into_set();
@@ -68,7 +69,11 @@ impl Target<'_> {
                 BackupObject::Artifact(artifact)
                     if ARTIFACTS.get(&self.task.options.store, &[artifact.id.as_str()])?.is_none() =>
                 {
-                    self.send(&BackupObject::Artifact(Box::new(self.rebased(artifact, &mut layers, &lost)?)))?;
+                    self.send(&BackupObject::Artifact(Box::new(self.rebased(
+                        artifact,
+                        &mut layers,
+                        (&present, &lost),
+                    )?)))?;
                 }
                 BackupObject::Datastore(wanted, release) => match self.history(wanted)? {
                     Some(history) => {
@@ -157,12 +162,28 @@ impl Target<'_> {
         Ok(lost)
     }
 
-    /// An artifact on the stack layers of this cluster, which are built if they are missing.
+    /// Get the stack layers of these objects from the backup. Returns those that this host then has.
+    fn load_layers(&self, objects: &[BackupObject]) -> Result<BTreeSet<Digest>> {
+        let stack = crate::layers::of_cluster(self.task.options);
+        let Some(saved) = &self.manifest.stack else { return Ok(BTreeSet::new()) };
+        let is_used = |layer: &Digest, _: &str| {
+            objects
+                .iter()
+                .any(|object| matches!(object, BackupObject::Artifact(one) if one.stack_layers().contains(layer)))
+        };
+        if let Err(error) = crate::layers::load(&stack, self.repository, (saved, is_used), &|| self.task.check()) {
+            self.task
+                .warn(&format!("stack layers are built again, because those of the backup are unusable: {error}"))?;
+        }
+        Ok(crate::layers::present(&stack))
+    }
+
+    /// An artifact on its own stack layers if they are `present`, and otherwise on this cluster's, which are built if they are missing.
     fn rebased(
         &self,
         artifact: &Artifact,
         built: &mut BTreeMap<String, Digest>,
-        lost: &BTreeSet<Digest>,
+        (present, lost): (&BTreeSet<Digest>, &BTreeSet<Digest>),
     ) -> Result<Artifact> {
         if artifact.own_layers().iter().any(|layer| lost.contains(layer)) {
             self.task.warn(&format!(
@@ -170,7 +191,8 @@ impl Target<'_> {
                 artifact.id
             ))?;
         }
-        let Some(names) = artifact.meta.get(META_LAYERS).filter(|_| artifact.kind != ArtifactKind::Image) else {
+        let lacks_layers = !artifact.stack_layers().iter().all(|layer| present.contains(layer));
+        let Some(names) = artifact.meta.get(META_LAYERS).filter(|_| lacks_layers) else {
             return Ok(artifact.clone());
         };
         let distribution = Distribution::of(&artifact.meta).as_str();

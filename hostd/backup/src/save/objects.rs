@@ -22,7 +22,7 @@ use crate::core::selection;
 use crate::format::{self, IDENTITY, MANIFEST, Manifest, OBJECTS};
 use crate::restic::Repository;
 use crate::task::{Task, combined};
-use crate::volumes;
+use crate::{layers, volumes};
 
 /// Blobs are copied to this host and saved in batches of about this size.
 const BATCH_BYTES: u64 = 256 << 20;
@@ -76,6 +76,7 @@ struct Seen {
     /// The apps without a release, such as one whose restore has not finished.
     unreleased: Vec<String>,
     blobs: BTreeSet<Digest>,
+    stack_layers: BTreeSet<Digest>,
     /// The releases that name a bucket, and the datastores that run them.
     with_bucket: BTreeSet<types::ReleaseId>,
     buckets: BTreeSet<AppId>,
@@ -92,6 +93,7 @@ fn write_objects(task: &Task<'_>, path: &Path) -> Result<Seen> {
                 seen.apps.push(app.name.to_string());
                 seen.unreleased.extend(app.release.is_none().then(|| app.name.to_string()));
             }
+            BackupObject::Artifact(artifact) => seen.stack_layers.extend(artifact.stack_layers().iter().cloned()),
             BackupObject::Release(release) if release.env.contains_key("BACKUP_URL") => {
                 seen.with_bucket.insert(release.id.clone());
             }
@@ -157,7 +159,7 @@ pub(super) fn save_if_changed(task: &Task<'_>, repository: &Repository, settings
     save(task, repository, settings, false)
 }
 
-/// The manifest without its blobs.
+/// The manifest without its blobs and layers.
 fn manifest(task: &Task<'_>, settings: &Settings, seen: &Seen, head: BackupHead) -> Result<Manifest> {
     let store = &task.options.store;
     let mut volumes = BTreeMap::new();
@@ -179,6 +181,7 @@ fn manifest(task: &Task<'_>, settings: &Settings, seen: &Seen, head: BackupHead)
         ancestors: settings.ancestors.clone(),
         volumes,
         blobs: BTreeMap::new(),
+        stack: None,
         buckets: views.map(|view| (view.wanted.app.clone(), view.history())).into_map(),
     })
 }
@@ -212,18 +215,28 @@ pub(super) fn save(task: &Task<'_>, repository: &Repository, settings: &Settings
     };
     let mut manifest = manifest(task, settings, &seen, head)?;
     // If the previous snapshot is gone or a drill has failed, all blobs are read again. restic uploads only those that it lacks.
-    let previous = results.latest.as_ref().filter(|_| results.drill_error.is_none() && !seen.blobs.is_empty());
-    manifest.blobs = previous
-        .and_then(|latest| format::manifest(repository, &latest.id, alive).ok())
-        .map(|old| old.blobs)
-        .unwrap_or_default();
+    let previous = results
+        .latest
+        .as_ref()
+        .filter(|_| results.drill_error.is_none() && (!seen.blobs.is_empty() || !seen.stack_layers.is_empty()));
+    let previous = previous.and_then(|latest| format::manifest(repository, &latest.id, alive).ok());
+    (manifest.blobs, manifest.stack) = previous.map(|old| (old.blobs, old.stack)).unwrap_or_default();
     let mut tags = vec![format!("history={}", settings.history), format!("at={at_ms}"), options.order_tag()?];
     let mut added_bytes = save_blobs(task, repository, &tags, &seen.blobs, &mut manifest.blobs)?;
+    if !seen.stack_layers.is_empty() {
+        match layers::save(options, repository, (&seen.stack_layers, manifest.stack.clone()), &tags, alive) {
+            Ok((saved, bytes)) => (manifest.stack, added_bytes) = (saved, added_bytes + bytes),
+            Err(error) => {
+                task.warn(&format!("new stack layers were not saved, so a restore would build them: {error}"))?
+            }
+        }
+    }
     let saved_volumes = manifest.volumes.values().flatten();
     let previous_ms = results.latest.as_ref().map_or(0, |latest| latest.at_ms);
     added_bytes +=
         saved_volumes.clone().filter(|saved| saved.at_ms > previous_ms).map(|saved| saved.added_bytes).sum::<u64>();
-    let used = manifest.blobs.values().chain(saved_volumes.map(|saved| &saved.snapshot)).into_set();
+    let others = saved_volumes.map(|saved| &saved.snapshot).chain(manifest.stack.as_ref().map(|saved| &saved.snapshot));
+    let used = manifest.blobs.values().chain(others).into_set();
     tags.extend([format!("kind={CLUSTER}"), format!("added={added_bytes}")]);
     tags.extend(settings.ancestors.first().map(|(parent, _)| format!("parent={parent}")));
     tags.extend(seen.apps.iter().map(|app| format!("app={app}")).chain(used.iter().map(|id| format!("uses={id}"))));

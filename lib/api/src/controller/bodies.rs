@@ -513,6 +513,9 @@ pub struct NewJob {
     /// Run a step of a Dockerfile instead of a release or artifacts. It needs the role `cluster-admin`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step: Option<super::builds::NewStep>,
+    /// With `artifacts`: a slug whose dependencies the job finds below `/app`, if its host has them already.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub previous_slug: String,
     /// Flynn's profiles of host privileges. Not supported.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "or_null")]
     pub profiles: Vec<String>,

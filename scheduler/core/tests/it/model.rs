@@ -252,6 +252,7 @@ pub(crate) fn spec(app: &str, release: Option<&str>, process_type: &str, lifecyc
         drain_ms: 0,
         files: Vec::new(),
         step: None,
+        previous_layer: None,
         container: None,
         priority: if lifecycle == Lifecycle::System { 0 } else { 50 },
         meta: BTreeMap::new(),
