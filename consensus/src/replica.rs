@@ -59,10 +59,8 @@ impl Options {
     /// Default options for a standalone member.
     #[must_use]
     pub fn new(data_dir: &Path, name: &str) -> Options {
-        let mut settings = Settings::default();
-        // All keys are in memory with 50 % overhead, and are held twice while a snapshot is installed.
-        let fits = os::memory::total_bytes().map_or(u64::MAX, |bytes| bytes / 4);
-        settings.quota_bytes = settings.quota_bytes.min(fits);
+        let quota_bytes = store_client::maintenance::quota_bytes(os::memory::total_bytes().unwrap_or(u64::MAX));
+        let settings = Settings { quota_bytes, ..Settings::default() };
         Options {
             data_dir: data_dir.to_path_buf(),
             name: name.to_owned(),

@@ -113,8 +113,15 @@ fn status(agent: &Agent) -> Result<HostStatus, ApiError> {
         inodes_free: inodes.free,
         inodes_total: inodes.all,
         memory_available_bytes: os::memory::available_bytes().unwrap_or(0),
+        system_memory: jobs.iter().filter_map(system_memory).collect(),
         clock_ms: os::clock::wall().unix_millis(),
     })
+}
+
+fn system_memory(job: &JobView) -> Option<endpoints::SystemMemory> {
+    let spec = Some(&job.claim.spec).filter(|spec| spec.lifecycle == Lifecycle::System)?;
+    let bytes = os::memory::anonymous_bytes(job.status.pid?.try_into().ok()?);
+    Some(endpoints::SystemMemory { app: spec.app_name.to_string(), bytes, limit_bytes: spec.resources.memory_bytes? })
 }
 
 /// Restarts after which a crash-looping system job is reported.

@@ -299,3 +299,16 @@ pub(crate) const OIDC_REQUESTS_MAX: usize = 16;
 
 /// Time that a deployment waits for hosts to report the data that old jobs have outside their volumes, before it stops those jobs.
 pub(crate) const STRAY_DATA_WAIT: Duration = Duration::from_secs(1);
+
+/// Artifacts that the tokens of one app create, and the size of their records. Each build has a few, and unused ones go within hours.
+pub(crate) const ARTIFACTS_MAX: usize = 2_000;
+pub(crate) const ARTIFACTS_BYTES_MAX: usize = 16 << 20;
+
+/// The service names that one app has ever claimed.
+pub(crate) const SERVICE_NAMES_MAX: usize = 1_000;
+
+/// The entries of one app in the trash, beyond which none of its volumes is added.
+pub(crate) const TRASH_MAX: usize = 500;
+
+/// The sessions and links of the users of one app. A further one replaces the oldest.
+pub(crate) const SESSIONS_PER_APP_MAX: usize = 200;

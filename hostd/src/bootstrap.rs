@@ -72,8 +72,13 @@ pub(crate) fn run(config: &Config, agent: &Agent, activity: &Activity, shutdown:
             log::info!("bootstrap complete");
             activity.end();
             let is_updated = || stack_generation(&store).is_ok_and(|now| now != observed.generation);
-            while !shutdown.wait_for(STACK_POLL) && !is_updated() {
+            let limit = |needed| growing_memory_bytes(needed, host_memory_bytes());
+            let is_outgrown = || needed_bytes(&store).is_ok_and(|now| limit(now) > limit(observed.needed_bytes));
+            while !shutdown.wait_for(STACK_POLL) && !is_updated() && !is_outgrown() {
                 is_settled = is_settled || dashboard::install(config, &store);
+            }
+            if is_outgrown() {
+                observed.formations.retain(|name, _| !GROWING.contains(name));
             }
             observed.git_layers.clear();
             observed.formations.remove(receiver::SERVICE);
@@ -102,7 +107,12 @@ fn incomplete(step: &Step, error: &anyhow::Error) -> String {
 fn execute(config: &Config, store: &StoreClient, step: &Step, observed: &mut Observed) -> Result<()> {
     match step {
         Step::Install(name) => {
-            let app = desired(config, name, &observed.git_layers)?;
+            let mut app = desired(config, name, &observed.git_layers)?;
+            if GROWING.contains(name) {
+                observed.needed_bytes = observed.needed_bytes.max(needed_bytes(store)?);
+                let bytes = growing_memory_bytes(observed.needed_bytes, host_memory_bytes());
+                app.processes.values_mut().for_each(|process| process.resources.memory_bytes = Some(bytes));
+            }
             if *name == api::controller::SERVICE {
                 controller::install_providers(store)?;
             }
@@ -266,6 +276,21 @@ fn memory_bytes(name: &str, host_bytes: u64) -> u64 {
     if name == "gitd" { share * 4 } else { share }
 }
 
+/// The system apps that keep something of every app in memory.
+const GROWING: [&str; 2] = ["controller", "scheduler"];
+
+/// The memory that each of those needs, with room to spare. It grows in steps, because each change restarts them.
+fn needed_bytes(store: &StoreClient) -> Result<u64> {
+    let apps = api::objects::APP_NAMES.count(store, &[])? as u64;
+    Ok(((32 << 20) + apps * (128 << 10)).next_power_of_two())
+}
+
+/// Their limit: the usual one, or what they need, up to an eighth of the host.
+fn growing_memory_bytes(needed_bytes: u64, host_bytes: u64) -> u64 {
+    let most = memory_bytes("controller", host_bytes).max((host_bytes / 8) >> 25 << 25);
+    memory_bytes("controller", host_bytes).max(if needed_bytes > 64 << 20 { needed_bytes.min(most) } else { 0 })
+}
+
 /// The host's total memory, or 4 GiB if the kernel does not report it.
 fn host_memory_bytes() -> u64 {
     os::memory::total_bytes().unwrap_or(4 << 30)
@@ -300,6 +325,13 @@ mod tests {
         let text = incomplete(&Step::Place("router"), &anyhow::anyhow!("no").context("ask the store"));
         assert!(text.contains("ask the store: no"), "{text}");
         assert_eq!(Fault::stamped(&text), Some(Fault::PlatformIncomplete));
+    }
+
+    #[test]
+    fn controller_grows_with_its_need_within_a_share_of_the_host() {
+        let megabytes = |needed: u64, host: u64| growing_memory_bytes(needed << 20, host << 20) >> 20;
+        assert_eq!([megabytes(64, 1_000), megabytes(64, 1_950), megabytes(64, 16_000)], [32, 64, 256]);
+        assert_eq!([megabytes(128, 1_950), megabytes(512, 1_950), megabytes(512, 16_000)], [128, 224, 512]);
     }
 
     #[test]

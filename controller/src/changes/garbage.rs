@@ -5,7 +5,7 @@ pub(crate) mod blob_store;
 
 use std::collections::BTreeSet;
 
-use api::objects::{ACTIVE_DEPLOYMENTS, APP_RELEASES, FORMATIONS};
+use api::objects::{ACTIVE_DEPLOYMENTS, APP_DEPLOYMENTS, APP_RELEASES, FORMATIONS};
 use api::releases::RELEASE_ROWS;
 use controller_core::limits::DEPLOYMENTS_MAX;
 use controller_core::retention::{self, Past, surplus};
@@ -72,11 +72,12 @@ pub(crate) fn trim_app(
     Ok(gone)
 }
 
-/// Trim an app's excess history when releases are created faster than the periodic collection runs.
+/// Trim an app's excess history when releases or deployments are created faster than the periodic collection runs.
 pub(crate) fn hurry(controller: &Controller, app: &App) -> Result<(), ApiError> {
     let kept = records::cluster::retention::of_cluster(&controller.store)?;
     let most = 2 * retention::of_app(app, &kept).releases as usize;
-    if APP_RELEASES.count(&controller.store, &[app.id.as_str()])? > most {
+    let (store, id) = (&controller.store, [app.id.as_str()]);
+    if APP_RELEASES.count(store, &id)? > most || APP_DEPLOYMENTS.count(store, &id)? > most + 2 * DEPLOYMENTS_MAX {
         trim_app(controller, By::Platform, &app.id, &deployments::of_app(controller, app)?, &kept)?;
     }
     Ok(())

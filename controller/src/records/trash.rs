@@ -11,6 +11,7 @@ use types::app::App;
 use types::trash::{TrashEntry, TrashRecord, TrashState};
 use types::{ApiError, Code, ProviderId};
 
+use crate::limits::TRASH_MAX;
 use crate::records::change::{By, Change, json};
 use crate::records::cluster::retention;
 use crate::records::index;
@@ -78,6 +79,16 @@ pub(crate) fn check_absent(store: &StoreClient, id: &str) -> Result<(), ApiError
     let hint =
         format!("`slipway undelete {0:.8}` brings it back; `slipway trash purge {0:.8}` frees its id", record.id);
     Err(ApiError::new(Code::ObjectExists, text).hint(hint))
+}
+
+/// Refuse a further entry of an app that has its share.
+pub(crate) fn check_room(store: &StoreClient, app: &App) -> Result<(), ApiError> {
+    if index::Lookup::new(store, &TRASH, &TRASH_BY_OBJECT)?.entries(&[app.id.as_str()])?.len() < TRASH_MAX {
+        return Ok(());
+    }
+    let text = format!("app {} has {TRASH_MAX} entries in the trash, which is the limit", app.name);
+    Err(ApiError::new(Code::OverLimit, text)
+        .hint("`slipway trash` lists them, and `slipway trash purge ID` removes one"))
 }
 
 /// The error for an entry that does not exist or that the caller may not see.

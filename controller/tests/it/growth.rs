@@ -259,3 +259,61 @@ fn tokens_count_against_their_app_until_they_expire() {
     assert_eq!(refusal(create("run-0")).code, Code::ObjectExists);
     assert_eq!(TOKENS.count(&world.store, &[]).unwrap(), 1_002);
 }
+
+#[test]
+fn open_requests_of_one_app_are_limited_and_leave_room_for_another() {
+    let world = World::new();
+    let [busy, other] = ["busy", "other"].map(|name| {
+        world.app(name);
+        outside(world.dir.path(), &token(&world, name, Role::AppRead, &[name]))
+    });
+    let follow = |client: &Client| {
+        let mut stream = client.lines(&endpoints::EVENT_LINES, &[], &[("stream", "lines"), ("past", "true")], &())?;
+        stream.next().unwrap().map(|_| stream)
+    };
+    let mut streams = Vec::from_iter((0..128).map(|_| follow(&busy).unwrap()));
+    assert_eq!(refusal(follow(&busy).map(drop)).code, Code::RateLimited);
+    follow(&other).unwrap();
+    streams.clear();
+    wait_until("room for a request", LIMIT, || busy.call(&endpoints::APPS, &[], &()).ok());
+}
+
+#[test]
+fn artifacts_of_one_app_are_limited_in_bytes() {
+    let world = World::new();
+    let [busy, other] = ["busy", "other"].map(|name| {
+        world.app(name);
+        outside(world.dir.path(), &token(&world, name, Role::AppDeploy, &[name]))
+    });
+    let new = serde_json::from_value(json!({"type": "system", "layers": [], "meta": variables(30, 16_000)})).unwrap();
+    let create = |client: &Client| client.call(&endpoints::ARTIFACT_CREATE, &[], &new);
+    let made = (0..100).take_while(|_| create(&busy).is_ok()).count();
+    assert_eq!((made, refusal(create(&busy)).code), (35, Code::OverLimit));
+    create(&other).unwrap();
+}
+
+#[test]
+fn shards_and_service_names_of_one_app_are_limited() {
+    let world = World::new();
+    let base = with_history(&world, "big", &variables(5, 49_000), 1).remove(0);
+    let task = |parallel: u32| {
+        let new = serde_json::from_value(json!({"args": ["true"], "parts": 200, "parallel": parallel})).unwrap();
+        world.client.call(&endpoints::TASK_SET, &["big", "report"], &new)
+    };
+    assert_eq!(refusal(task(200)).code, Code::OverLimit);
+    task(10).unwrap();
+
+    let release = |round: usize| {
+        let process = |number| {
+            (
+                format!("p{round}x{number}"),
+                json!({"service": format!("big-s{round}x{number}"), "ports": [{"port": 80, "proto": "tcp"}]}),
+            )
+        };
+        let new = json!({"app_id": "big", "artifacts": base.artifacts, "processes": BTreeMap::from_iter((0..25).map(process))});
+        world.client.call(&endpoints::RELEASE_CREATE, &[], &serde_json::from_value(new).unwrap())
+    };
+    (0..39).for_each(|round| drop(release(round).unwrap()));
+    assert_eq!(refusal(release(39)).message, "app big has used 1000 service names, which is the limit");
+    release(0).unwrap();
+}

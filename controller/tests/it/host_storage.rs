@@ -44,6 +44,7 @@ fn status(host: &Host) -> HostStatus {
         inodes_free: 1 << 20,
         inodes_total: 1 << 21,
         memory_available_bytes: 1 << 30,
+        system_memory: Vec::new(),
         clock_ms: os::clock::wall().unix_millis(),
     }
 }

@@ -81,3 +81,6 @@ pub(crate) const CERTIFICATE_NOTICE_MS: u64 = 14 * DAY;
 
 /// Duration of a change of the encryption between hosts after which it is stalled. It includes several retries of a handshake.
 pub(crate) const ENCRYPTION_CHANGE_MS_MAX: u64 = 30 * SECOND;
+
+/// The share of its memory that the store or a system app may use without a warning.
+pub(crate) const MEMORY_PERCENT_MAX: u64 = 80;

@@ -21,6 +21,8 @@ pub(super) struct Observed {
     pub git_layers: Vec<Digest>,
     /// The stack generation of those layers.
     pub generation: u64,
+    /// The memory that the controller and the scheduler need for the most apps that this daemon has seen.
+    pub needed_bytes: u64,
 }
 
 /// One idempotent action.

@@ -66,6 +66,10 @@ pub const SERVICES_BY_APP: Index<AppId> = Index::new("objects/index/app-services
 pub const ARTIFACTS_BY_LAYER: Index<Artifact> =
     Index::new("objects/index/layer-artifacts/", |artifact| artifact.layers.iter().map(ToString::to_string).collect());
 
+/// Artifacts by the first of their apps.
+pub const ARTIFACTS_BY_APP: Index<Artifact> =
+    Index::new("objects/index/app-artifacts/", |artifact| Vec::from_iter(artifact.apps.first().map(AppId::to_string)));
+
 /// Named images: under [`images_key`] if only their own apps resolve their names, and otherwise under [`OPEN_IMAGES`].
 pub const IMAGES: Index<Artifact> = Index::new("objects/index/images/", |artifact| match &artifact.image {
     _ if !artifact.is_named_image() => Vec::new(),

@@ -28,8 +28,11 @@ pub const APPS: Table<App> = Table::new("objects/apps/").indexed(&[indexes::PREV
 /// App ids, by name. The transaction that creates an app requires its row to be absent.
 pub const APP_NAMES: Table<AppId> = Table::new("objects/app-names/");
 /// Artifacts, by id.
-pub const ARTIFACTS: Table<Artifact> =
-    Table::new("objects/artifacts/").indexed(&[indexes::ARTIFACTS_BY_LAYER, indexes::IMAGES]);
+pub const ARTIFACTS: Table<Artifact> = Table::new("objects/artifacts/").indexed(&[
+    indexes::ARTIFACTS_BY_LAYER,
+    indexes::ARTIFACTS_BY_APP,
+    indexes::IMAGES,
+]);
 /// The time at which a build or a job last used an image, by artifact id, in Unix milliseconds.
 pub const IMAGE_USES: Table<u64> = Table::new("objects/image-uses/");
 /// The settings of registries, by app id or `cluster`. The row of a deleted app stays until its purge.

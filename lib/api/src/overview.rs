@@ -56,6 +56,9 @@ pub struct StoreStatus {
     /// The hosts that should vote and do not yet. Until they do, the store survives fewer failures than its size suggests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaited: Vec<String>,
+    /// The size of its keys and values with their history, in bytes; 0 if not reported.
+    #[serde(default)]
+    pub bytes: u64,
 }
 
 impl StoreStatus {
@@ -69,6 +72,7 @@ impl StoreStatus {
             leader: members.iter().find(|member| member.id == leader).map(name),
             voters: voters.into_iter().map(name).collect(),
             awaited: learners.into_iter().filter(|_| lacks_voters).map(name).collect(),
+            bytes: 0,
         }
     }
 
@@ -136,8 +140,9 @@ impl ClusterStatus {
 /// If the member does not respond.
 pub fn store(run_dir: &Path) -> Result<StoreStatus, CallError> {
     let client = Client::socket(&paths::store_socket(run_dir)).timeout(Some(ANSWER_MAX));
-    let leader = maintenance::status(&client)?.leader;
-    Ok(StoreStatus::of(leader, &maintenance::members(&client)?.members))
+    let status = maintenance::status(&client)?;
+    let bytes = u64::try_from(status.db_size_in_use.0).unwrap_or(0);
+    Ok(StoreStatus { bytes, ..StoreStatus::of(status.leader, &maintenance::members(&client)?.members) })
 }
 
 /// Send a request to all hosts in parallel, so that unreachable hosts time out together. `limit` is the timeout of

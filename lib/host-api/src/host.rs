@@ -144,6 +144,20 @@ pub struct HostStatus {
     /// Memory that is available without swapping (`MemAvailable`), in bytes; 0 if not reported.
     #[serde(default)]
     pub memory_available_bytes: u64,
+    /// The memory of the platform's jobs on this host.
+    #[serde(default)]
+    pub system_memory: Vec<SystemMemory>,
+}
+
+/// The memory of a system app's job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SystemMemory {
+    /// The app's name.
+    pub app: String,
+    /// The memory in use, without the page cache, in bytes.
+    pub bytes: u64,
+    /// The job's limit, in bytes.
+    pub limit_bytes: u64,
 }
 
 /// A job as reported by its host.

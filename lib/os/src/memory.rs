@@ -1,4 +1,4 @@
-//! The machine's memory size.
+//! The machine's memory size, and the use of a process.
 
 /// Total memory of this machine in bytes, as reported by the kernel.
 #[must_use]
@@ -12,8 +12,25 @@ pub fn available_bytes() -> Option<u64> {
     meminfo("MemAvailable:")
 }
 
+/// The memory of a process and of its children that no file backs, in bytes. Unlike the page cache, it cannot be reclaimed.
+#[must_use]
+pub fn anonymous_bytes(pid: u32) -> u64 {
+    let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
+    let pid = pid.to_string();
+    children
+        .split_whitespace()
+        .chain([&*pid])
+        .filter_map(|pid| kilobytes(&format!("/proc/{pid}/status"), "RssAnon:"))
+        .sum()
+}
+
 fn meminfo(field: &str) -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    kilobytes("/proc/meminfo", field)
+}
+
+/// The bytes of a field that is given in kilobytes.
+fn kilobytes(file: &str, field: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(file).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(field))?;
     let kilobytes: u64 = line.split_whitespace().next()?.parse().ok()?;
     Some(kilobytes * 1024)

@@ -314,9 +314,7 @@ impl<S: Send + Sync + 'static> Service<S> {
                 (Some(open_calls), Some(socket)) => Some(open_calls.add(&call, entry.needs, socket)),
                 _ => None,
             };
-            let _registration = registration.transpose().map_err(|error| {
-                ApiError::retryable(Code::Unavailable, format!("too many open connections: {error}"))
-            })?;
+            let _registration = registration.transpose()?;
             return (entry.respond)(&self.state, &call, exchange);
         }
         if let Some(respond) = &self.fallback {

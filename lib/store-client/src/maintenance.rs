@@ -58,6 +58,13 @@ pub struct StatusReply {
     pub errors: Vec<String>,
 }
 
+/// The default quota for keys and values on a machine with this much memory. All of them are in memory with 50 % overhead, and are
+/// held twice while a snapshot is installed.
+#[must_use]
+pub fn quota_bytes(memory_bytes: u64) -> u64 {
+    (memory_bytes / 4).min(8 << 30)
+}
+
 #[derive(Debug, Serialize)]
 struct ById {
     #[serde(rename = "ID")]

@@ -121,6 +121,13 @@ pub(crate) fn advance(controller: &Controller, row: &Row<DeploymentId>) -> Resul
     }
     let begun = controller.release(deployment.new_release.as_str()).and_then(|release| {
         goal::set(controller, &app, &release.value, &mut deployment)?;
+        crate::changes::formations::check_bytes(
+            controller,
+            &app,
+            &release.value,
+            &deployment.processes,
+            app.release.as_ref(),
+        )?;
         start(controller, change.clone(), app, &release.value, deployment.clone())
     });
     match begun {

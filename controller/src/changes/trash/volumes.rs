@@ -55,6 +55,7 @@ pub(crate) fn delete(controller: &Controller, by: By<'_>, app: &App, volume: &Vo
         let home = home.ok_or_else(|| ApiError::not_found("volume", name))?.value;
         check_idle(&home, name)?;
         check_reachable(&controller.store, &home.host, name)?;
+        trash::check_room(&controller.store, app)?;
         let blank = trash::blank(id.clone(), format!("{}/{name}", app.name), by, vec![app.clone()]);
         let record = TrashRecord { state: renaming(), volumes: vec![kept.clone()], ..blank };
         let change = Change::new().with(|txn| VOLUMES.put_in(txn, &[kept.as_str()], &new_home(&home)));

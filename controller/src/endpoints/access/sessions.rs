@@ -12,7 +12,9 @@ use types::access::{Grant, Principal, Role};
 use types::{ApiError, Code, KeyId};
 
 use super::Credential;
-use crate::limits::{LINK_LASTS_MS, SESSION_LASTS_MS, SESSIONS_MAX, SESSIONS_PER_USER_MAX, SIGN_INS_PER_MINUTE_MAX};
+use crate::limits::{
+    LINK_LASTS_MS, SESSION_LASTS_MS, SESSIONS_MAX, SESSIONS_PER_APP_MAX, SESSIONS_PER_USER_MAX, SIGN_INS_PER_MINUTE_MAX,
+};
 use crate::records::change::{self, By, Caller, Change, json};
 use crate::records::state::Controller;
 use crate::records::{dashboard, sessions};
@@ -92,9 +94,17 @@ fn add(controller: &Controller, change: Change, record: &SessionRecord) -> Resul
     // Nobody can keep others out by filling the table, or displace users with more permissions.
     let rank = |grant: &Grant| (grant.apps.is_empty(), grant.role);
     let displaced = live.iter().min_by_key(|row| (rank(&row.value.session.grant), row.created));
-    let displaced = displaced.filter(|_| live.len() >= SESSIONS_MAX);
+    let app = record.session.grant.apps.first();
+    let of_app = Vec::from_iter(live.iter().filter(|row| app.is_some() && row.value.session.grant.apps.first() == app));
+    let displaced = match of_app.len() >= SESSIONS_PER_APP_MAX {
+        true => of_app.into_iter().min_by_key(|row| (rank(&row.value.session.grant), row.created)),
+        false => displaced.filter(|_| live.len() >= SESSIONS_MAX),
+    };
     if displaced.is_some_and(|row| rank(&row.value.session.grant) > rank(&record.session.grant)) {
-        let error = ApiError::new(Code::OverLimit, format!("there are {SESSIONS_MAX} sessions already"));
+        let error = ApiError::new(
+            Code::OverLimit,
+            format!("a cluster can have {SESSIONS_MAX} sessions, and one app {SESSIONS_PER_APP_MAX}"),
+        );
         return Err(error.hint("`slipway dashboard sessions` lists them, and `slipway dashboard revoke ID` ends one"));
     }
     let removed = own.skip(SESSIONS_PER_USER_MAX - 1).chain(displaced).chain(&expired).take(PRUNED_MAX);

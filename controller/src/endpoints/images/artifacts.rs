@@ -3,18 +3,21 @@
 use std::collections::BTreeSet;
 
 use api::controller::NewArtifact;
+use api::indexes::ARTIFACTS_BY_APP;
 use api::objects::{ARTIFACTS, GARBAGE};
 use controller_core::validate;
 use rpc_server::serve::Call;
 use types::access::Role;
 use types::app::{Artifact, ArtifactKind, ImageScope};
 use types::stack::SLUG_LAYERS_MAX;
-use types::{ApiError, AppId, ArtifactId, Code};
+use types::{ApiError, AppId, ArtifactId, Code, Fault};
 
 use super::upload::proof;
 use crate::changes::images;
+use crate::limits::{ARTIFACTS_BYTES_MAX, ARTIFACTS_MAX};
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
+use crate::records::index::Lookup;
 use crate::records::permissions;
 use crate::records::state::Controller;
 
@@ -97,6 +100,9 @@ pub(crate) fn create_for(
             images::check_use(controller, call, std::slice::from_ref(&artifact.id))?;
             return Ok((images::give(Change::new(), &row.value, &artifact.apps), row.value));
         }
+        if let Some(app) = artifact.apps.first().filter(|_| !call.by().grant.apps.is_empty()) {
+            check_room(controller, app)?;
+        }
         let mut change = Change::new().with(|txn| ARTIFACTS.put_in(txn, &[artifact.id.as_str()], &artifact));
         // A layer that is referred to again is not garbage.
         change =
@@ -112,6 +118,18 @@ pub(crate) fn create_for(
         return Err(error);
     }
     Ok(Artifact { apps: BTreeSet::new(), ..artifact })
+}
+
+fn check_room(controller: &Controller, app: &AppId) -> Result<(), ApiError> {
+    let entries = Lookup::new(&controller.store, &ARTIFACTS, &ARTIFACTS_BY_APP)?.entries(&[app.as_str()])?;
+    if entries.len() < ARTIFACTS_MAX && entries.iter().map(|entry| entry.bytes).sum::<usize>() < ARTIFACTS_BYTES_MAX {
+        return Ok(());
+    }
+    let text = format!(
+        "an app can have {ARTIFACTS_MAX} artifacts, whose records take at most {} MiB",
+        ARTIFACTS_BYTES_MAX >> 20
+    );
+    Err(Fault::OverLimit.error(text).hint("those that no release has are removed after an hour"))
 }
 
 pub(crate) fn list(controller: &Controller) -> Result<Vec<Artifact>, ApiError> {

@@ -3,13 +3,16 @@
 //! `APP-TYPE` alone does not identify the owner: `shop-api-web` is the type `api-web` of `shop` and the type `web` of
 //! `shop-api`. Instances are found by this name alone, so two owners would share their traffic.
 
+use api::indexes::SERVICES_BY_APP;
 use api::objects::{APPS, SERVICES};
 use stdx::IntoTree as _;
 use store_client::StoreClient;
 use types::app::{App, Release};
 use types::{ApiError, Fault, ServiceName};
 
+use crate::limits::SERVICE_NAMES_MAX;
 use crate::records::change::Change;
+use crate::records::index::Lookup;
 use crate::records::jobs::template;
 
 /// The app that has a name, unless it is `app` itself.
@@ -33,6 +36,7 @@ pub(crate) fn claim(
     app: &App,
     names: impl IntoIterator<Item = ServiceName>,
 ) -> Result<Change, ApiError> {
+    let mut claimed = None;
     for name in names.into_iter().into_set() {
         if let Some(owner) = owned_by_another(store, Some(app), &name)? {
             let text = format!("service {name} belongs to app {owner}");
@@ -42,6 +46,12 @@ pub(crate) fn claim(
         }
         let key = SERVICES.key(&[name.as_str()]);
         if SERVICES.get(store, &[name.as_str()])?.is_none() {
+            let count =
+                || Lookup::new(store, &SERVICES, &SERVICES_BY_APP)?.entries(&[app.id.as_str()]).map(|all| all.len());
+            if *claimed.insert(claimed.map_or_else(count, Ok)? + 1) > SERVICE_NAMES_MAX {
+                let text = format!("app {} has used {SERVICE_NAMES_MAX} service names, which is the limit", app.name);
+                return Err(Fault::OverLimit.error(text).hint("reuse the name of an earlier process type or service"));
+            }
             change = change.with(|txn| SERVICES.put_in(txn.if_absent(&key), &[name.as_str()], &app.id));
         }
     }

@@ -11,7 +11,9 @@ use types::{Fault, HostId};
 use super::datastores;
 use super::observation::Observation;
 use super::report::{Found, Report, cluster_subject, unowned};
-use crate::limits::{ENCRYPTION_CHANGE_MS_MAX, LONG_HOLD_MS, READ_MS_MAX, ROUTER_BEHIND_MS, SKEW_MS_MAX};
+use crate::limits::{
+    ENCRYPTION_CHANGE_MS_MAX, LONG_HOLD_MS, MEMORY_PERCENT_MAX, READ_MS_MAX, ROUTER_BEHIND_MS, SKEW_MS_MAX,
+};
 
 /// Every host reports its own side of a broken path, so one condition stands for all of them.
 const NETWORK: &str = "network";
@@ -39,6 +41,7 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
         }
         warnings(seen, id, status, report);
     }
+    memory(seen, report);
     clocks(seen, report);
     versions(seen, report);
     encryption(seen, report);
@@ -87,6 +90,24 @@ fn quorum(seen: &Observation, report: &mut Report) {
         }
         Some(_) => {}
         None => report.skip("store-latency"),
+    }
+}
+
+/// The store against its quota, and each system app's fullest job against its limit.
+fn memory(seen: &Observation, report: &mut Report) {
+    let statuses = || seen.cluster.hosts.iter().flat_map(|host| &host.status);
+    let smallest = statuses().map(|status| status.host.capacity.memory_bytes).filter(|bytes| *bytes > 0).min();
+    let quota = smallest.map(store_client::maintenance::quota_bytes);
+    let store = quota.map(|quota| ("store", seen.cluster.store.bytes, quota));
+    let jobs = statuses().flat_map(|status| &status.system_memory).map(|job| (&*job.app, job.bytes, job.limit_bytes));
+    let full = jobs
+        .chain(store)
+        .filter(|(_, bytes, limit)| bytes.saturating_mul(100) > limit.saturating_mul(MEMORY_PERCENT_MAX));
+    for (name, limit) in full.map(|(name, _, limit)| (name, limit)).into_map() {
+        let limit = types::units::format_size(limit);
+        let evidence = format!("the {name} uses more than {MEMORY_PERCENT_MAX} % of its {limit} of memory");
+        let found = of_cluster(&format!("memory/{name}"), Fault::PlatformMemoryLow, Warning, &evidence);
+        report.add(found.only_after(LONG_HOLD_MS));
     }
 }
 

@@ -77,6 +77,7 @@ fn healthy() -> Observation {
     let names = ["one", "two", "three"];
     let cluster = ClusterStatus {
         store: StoreStatus {
+            bytes: 0,
             leader: Some("one".to_owned()),
             voters: names.map(str::to_owned).into(),
             awaited: Vec::new(),
@@ -229,6 +230,17 @@ fn problems_of_the_cluster_have_one_alert_each() {
     let cases: &[(Fault, Severity, Inject)] = &[
         (Fault::StoreNoQuorum, Critical, |seen| seen.cluster.store.leader = None),
         (Fault::StoreSlow, Warning, |seen| objects(seen).read_ms = 900),
+        (Fault::PlatformMemoryLow, Warning, |seen| {
+            for status in seen.cluster.hosts.iter_mut().flat_map(|host| &mut host.status) {
+                status.host.capacity.memory_bytes = 4_000;
+            }
+            seen.cluster.store.bytes = 801;
+        }),
+        (Fault::PlatformMemoryLow, Warning, |seen| {
+            for (bytes, status) in (80..).zip(seen.cluster.hosts.iter_mut().flat_map(|host| &mut host.status)) {
+                status.system_memory = vec![api::host::SystemMemory { app: "router".into(), bytes, limit_bytes: 100 }];
+            }
+        }),
         (Fault::HostAbsent, Critical, |seen| {
             seen.cluster.hosts[1].status = None;
             warn(seen, 0, Fault::HostsCutOff);

@@ -663,6 +663,10 @@ faults! {
         HealthIncomplete = "health_incomplete", Unavailable,
             "A record in the store is damaged, or was written by a newer version. The conditions of those checks stay as they were.",
             ["finish the upgrade if hosts run different versions; otherwise delete and recreate the object that the message names"];
+        /// The store or a system app is running out of memory.
+        PlatformMemoryLow = "platform_memory_low", NoCapacity,
+            "It uses more than 80% of its limit. At the limit, a system app is restarted, and the store accepts only deletes. The store's limit is a quarter of the smallest host's memory, and at most 8 GiB.",
+            ["for a system app: `slipway process set TYPE memory=1G --app APP`", "for the store: delete apps and releases that are not needed, or add memory to the smallest host"];
         /// The store is responding slowly.
         StoreSlow = "store_slow", StoreUnavailable,
             "Every change waits for the disks of a majority of the members, and for the network between them.",

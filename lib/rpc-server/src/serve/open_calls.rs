@@ -1,13 +1,13 @@
-//! Re-authorizes long-running calls, such as streams and terminals, so that revoking a token ends them.
+//! The calls in progress. Long ones, such as streams and terminals, are authorized again, so that revoking a token ends them. No
+//! tenant gets more than a share of the threads, or of the memory that bodies take.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::Shutdown as Side;
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use host_types::{ApiError, Code};
+use host_types::{ApiError, AppId, Code};
 use rpc::endpoint::Needs;
 use stdx::Instant;
 
@@ -16,6 +16,11 @@ use super::grpc::Dialect;
 
 /// The interval between checks of an open call.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The open calls of the tokens of one app, and those among them with a large body, or one of unknown length.
+const TENANT_CALLS_MAX: usize = 128;
+const TENANT_LARGE_CALLS_MAX: usize = 8;
+const SMALL_BODY_BYTES: u64 = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct OpenCalls {
@@ -34,6 +39,18 @@ struct Entry {
     needs: Needs,
     stream: UnixStream,
     since: Instant,
+    is_large: bool,
+}
+
+/// The app that a call counts against, unless its caller has a role for all apps.
+fn tenant(call: &Call) -> Option<&AppId> {
+    call.by().grant.apps.first()
+}
+
+fn is_large(call: &Call) -> bool {
+    let length = call.header("content-length").and_then(|length| length.parse::<u64>().ok());
+    // gRPC has limits of its own.
+    Dialect::of(&call.head).is_none() && (length > Some(SMALL_BODY_BYTES) || call.header("transfer-encoding").is_some())
 }
 
 /// A call in progress. Dropping this unregisters it.
@@ -53,9 +70,27 @@ impl OpenCalls {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn add(&self, call: &Arc<Call>, needs: Needs, stream: &UnixStream) -> io::Result<Registration<'_>> {
-        let entry = Entry { call: Arc::clone(call), needs, stream: stream.try_clone()?, since: os::clock::now() };
+    pub(super) fn add(
+        &self,
+        call: &Arc<Call>,
+        needs: Needs,
+        stream: &UnixStream,
+    ) -> Result<Registration<'_>, ApiError> {
+        let no_file = |error| ApiError::retryable(Code::Unavailable, format!("too many open connections: {error}"));
+        let stream = stream.try_clone().map_err(no_file)?;
+        let entry = Entry { call: Arc::clone(call), needs, stream, since: os::clock::now(), is_large: is_large(call) };
         let mut open = self.open();
+        if let Some(app) = tenant(call) {
+            let own = || open.calls.values().filter(|other| tenant(&other.call) == Some(app));
+            let is_over = own().count() >= TENANT_CALLS_MAX
+                || (entry.is_large && own().filter(|other| other.is_large).count() >= TENANT_LARGE_CALLS_MAX);
+            if is_over {
+                let text = format!(
+                    "an app's tokens may have {TENANT_CALLS_MAX} requests open, {TENANT_LARGE_CALLS_MAX} of them with a large body"
+                );
+                return Err(ApiError::retryable(Code::RateLimited, text).hint("wait for the others to end"));
+            }
+        }
         open.last += 1;
         let number = open.last;
         open.calls.insert(number, entry);

@@ -6,7 +6,12 @@ use super::*;
 
 fn cluster(conditions: Option<Vec<Condition>>) -> ClusterStatus {
     ClusterStatus {
-        store: StoreStatus { leader: Some("one".to_owned()), voters: vec!["one".to_owned()], awaited: Vec::new() },
+        store: StoreStatus {
+            leader: Some("one".to_owned()),
+            voters: vec!["one".to_owned()],
+            awaited: Vec::new(),
+            bytes: 0,
+        },
         hosts: Vec::new(),
         draining: BTreeSet::new(),
         trouble: BTreeMap::new(),
