@@ -25,6 +25,8 @@ pub(crate) struct Draft<'a> {
     pub(crate) dyno_numbers: BTreeMap<crate::cell::GroupKey, BTreeSet<u32>>,
     /// By host number.
     taken: Vec<Capacity>,
+    /// The jobs that this plan places, by app and host.
+    placed: BTreeMap<AppId, BTreeMap<HostIx, u64>>,
     ports: BTreeMap<(HostIx, u16), AppId>,
     volumes: BTreeMap<VolumeName, HostId>,
     records: BTreeMap<AppId, usize>,
@@ -43,6 +45,7 @@ impl<'a> Draft<'a> {
             rng,
             dyno_numbers: BTreeMap::new(),
             taken: alloc::vec![Capacity::default(); cell.hosts().len()],
+            placed: BTreeMap::new(),
             ports: BTreeMap::new(),
             volumes: BTreeMap::new(),
             records: BTreeMap::new(),
@@ -116,6 +119,14 @@ impl<'a> Draft<'a> {
         crate::cell::add(self.cell.host(host).held, self.taken[host.0 as usize])
     }
 
+    /// The job slots that an app holds on a host, including this plan's placements.
+    pub(crate) fn jobs_of(&self, app: &AppId, host: HostIx) -> u64 {
+        let claims = self.cell.host(host).members.iter().map(|ix| self.cell.claim_at(*ix));
+        let held: u64 =
+            claims.filter(|claim| self.cell.group(claim.group).key.app == *app).map(|claim| claim.held.jobs).sum();
+        held + self.placed.get(app).and_then(|hosts| hosts.get(&host)).unwrap_or(&0)
+    }
+
     pub(crate) fn port_taken(&self, host: HostIx, port: u16, app: &AppId) -> bool {
         self.cell.host(host).port_taken(port, app) || self.ports.get(&(host, port)).is_some_and(|holder| holder != app)
     }
@@ -129,6 +140,7 @@ impl<'a> Draft<'a> {
         let spec = self.settled(host, spec);
         let taken = &mut self.taken[host.0 as usize];
         *taken = crate::cell::add(*taken, need(&spec.resources));
+        *self.placed.entry(spec.app.clone()).or_default().entry(host).or_default() += 1;
         for port in host_ports(&spec) {
             self.ports.insert((host, port), spec.app.clone());
         }

@@ -335,7 +335,13 @@ fn shortage(draft: &Draft<'_>, spec: &JobSpec, ix: HostIx) -> Option<Obstacle> {
     if need.cpu_milli > left.cpu_milli {
         return Some(Obstacle::Cpu);
     }
-    (need.jobs > left.jobs).then_some(Obstacle::Jobs)
+    (need.jobs > left.jobs || is_kept_for_others(draft, &spec.app, ix, left.jobs)).then_some(Obstacle::Jobs)
+}
+
+/// The last tenth of a host's job slots is not for an app that has half of them, so that other apps can still deploy.
+fn is_kept_for_others(draft: &Draft<'_>, app: &AppId, ix: HostIx, left: u64) -> bool {
+    let slots = draft.cell.host(ix).capacity().jobs;
+    left <= slots / 10 && draft.jobs_of(app, ix) * 2 >= slots
 }
 
 /// Whether a job is better off on another host than on this unfit one. A job that a volume ties to the host is not.

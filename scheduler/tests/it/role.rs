@@ -256,6 +256,18 @@ fn blocked_formation_says_why_and_starts_when_there_is_room() {
 }
 
 #[test]
+fn one_app_leaves_a_tenth_of_a_host_to_others() {
+    let mut cell = Cell::new();
+    cell.host("h1", 20);
+    cell.scheduler("h1-00000001");
+    cell.formation("greedy", 30);
+    wait_until("trouble", LIMIT, || TROUBLE.get(&cell.client, &["greedy", "r1"]).unwrap());
+    cell.wait_claims(18);
+    cell.formation("blog", 2);
+    assert_eq!(cell.wait_claims(20).iter().filter(|claim| claim.spec.app.as_str() == "blog").count(), 2);
+}
+
+#[test]
 fn one_off_runs_once_and_leaves_a_record() {
     let mut cell = Cell::new();
     cell.host("h1", 10);
