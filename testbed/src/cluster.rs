@@ -529,6 +529,21 @@ impl Cluster {
         self.controller().call(&api::controller::TOKEN_CREATE, &[], &new).unwrap().secret
     }
 
+    /// Make a token with these arguments of `token create`. Returns the variables by which the command line uses it.
+    ///
+    /// # Panics
+    /// If it is refused.
+    #[must_use]
+    pub fn login(&self, token: &[&str]) -> [(&'static str, String); 3] {
+        let made = self.json(&[&["token", "create"], token].concat());
+        let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
+        [
+            ("SLIPWAY_API_ADDRESS", text(&made["address"])),
+            ("SLIPWAY_API_PIN", text(&made["pin"])),
+            ("SLIPWAY_API_TOKEN", text(&made["token"]["secret"])),
+        ]
+    }
+
     /// The controller, as root.
     #[must_use]
     pub fn controller(&self) -> rpc::Client {

@@ -2,6 +2,7 @@
 //!
 //! The apps' jobs run on simulated hosts. One real app takes the pushes.
 
+pub mod tenant;
 pub mod upgrade;
 
 use std::collections::BTreeMap;
@@ -200,6 +201,10 @@ fn peak_mb(cluster: &Cluster, role: &str) -> u64 {
     let lines = cluster.inside("bash", &["-c", &script]).ok();
     lines.lines().filter_map(|line| line.parse::<u64>().ok()).max().unwrap_or_else(|| panic!("no {role}")) * 1_024
         / 1_000_000
+}
+
+fn text(bytes: usize) -> String {
+    std::iter::repeat_with(os::entropy::secret).flat_map(String::into_bytes).take(bytes).map(char::from).collect()
 }
 
 fn assert_no_restart(cluster: &Cluster) {

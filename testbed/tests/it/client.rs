@@ -5,13 +5,7 @@ use testbed::{Cluster, Hosts};
 
 /// Run scripts with the client as `slipway`, and a new token in the environment.
 fn user<'a>(host: &'a Cluster, token: &[&str]) -> impl Fn(&str) -> Output + use<'a> {
-    let made = host.json(&[&["token", "create"], token].concat());
-    let value = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
-    let variables = [
-        ("SLIPWAY_API_ADDRESS", value(&made["address"])),
-        ("SLIPWAY_API_PIN", value(&made["pin"])),
-        ("SLIPWAY_API_TOKEN", value(&made["token"]["secret"])),
-    ];
+    let variables = host.login(token);
     move |script| {
         let mut command = host.command("sh".as_ref());
         command.args(["-ec", &format!("cd ~; slipway() {{ \"$CLIENT\" \"$@\"; }}\n{script}")]);

@@ -76,13 +76,7 @@ struct Laptop<'a> {
 
 impl<'a> Laptop<'a> {
     fn new(host: &'a Cluster, dir: &str, role: &str) -> Laptop<'a> {
-        let made = host.json(&["token", "create", &format!("{role}-{:.8}", os::entropy::uuid()), "--role", role]);
-        let value = |value: &Value| value.as_str().unwrap().to_owned();
-        let variables = vec![
-            ("SLIPWAY_API_ADDRESS", value(&made["address"])),
-            ("SLIPWAY_API_PIN", value(&made["pin"])),
-            ("SLIPWAY_API_TOKEN", value(&made["token"]["secret"])),
-        ];
+        let variables = host.login(&[&format!("{role}-{:.8}", os::entropy::uuid()), "--role", role]).into();
         Laptop { host, dir: host.path(dir), variables }
     }
 

@@ -46,15 +46,7 @@ impl Terminal {
         let dir = host.path("model");
         let from = shell::root().join("testbed/tests/apps/model");
         let _ = shell::sh("cp", &["-r", from.to_str().unwrap(), dir.to_str().unwrap()]).ok();
-        let logins = ["app-read", "app-deploy", "app-admin"].map(|role| {
-            let made = host.json(&["token", "create", role, "--role", role]);
-            let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
-            [
-                ("SLIPWAY_API_ADDRESS", text(&made["address"])),
-                ("SLIPWAY_API_PIN", text(&made["pin"])),
-                ("SLIPWAY_API_TOKEN", text(&made["token"]["secret"])),
-            ]
-        });
+        let logins = ["app-read", "app-deploy", "app-admin"].map(|role| host.login(&[role, "--role", role]));
         let terminal = Terminal { dir, logins: logins.into() };
         let _ =
             shell::run(terminal.command(host, "git".as_ref()).args(["init", "--quiet", "--initial-branch=main"])).ok();

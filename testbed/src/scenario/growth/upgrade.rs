@@ -10,14 +10,11 @@ use testkit::wait_until;
 use types::access::Role;
 use types::app::{Map, Release};
 
+use super::text;
 use crate::cluster::Options;
 use crate::{Cluster, say};
 
 const LIMIT: Duration = Duration::from_secs(300);
-
-fn text(bytes: usize) -> String {
-    std::iter::repeat_with(os::entropy::secret).flat_map(String::into_bytes).take(bytes).map(char::from).collect()
-}
 
 /// Break the cluster in three ways, upgrade it, and check what was broken.
 ///
