@@ -96,17 +96,16 @@ impl Pipeline<'_> {
             build: id.to_owned(),
             submodules: self.revision.submodules.clone(),
             origin: self.origin()?,
-            pins: if self.options.contains(&BuildOption::UpdateBuildpacks) {
-                Map::new()
-            } else {
-                self.state.pins.clone()
-            },
+            pins: self.state.pins.clone(),
             known_layers: known.iter().map(|(content, _)| content.clone()).collect(),
             deployed: self.deployed(current.as_ref(), env)?,
             limits: context.builder.options.limits,
             is_preview: context.app.preview.is_some(),
             ..BuildRequest::default()
         };
+        if self.options.contains(&BuildOption::UpdateBuildpacks) {
+            request.pins.retain(|name, _| name == types::stack::PIN_PRUNED);
+        }
         let mut layers = self.first_layers(stack)?;
         for attempt in 0..ATTEMPTS_MAX {
             self.enter(if attempt == 0 { "Starting the build" } else { "Restarting on the app's layers" });

@@ -73,6 +73,7 @@ impl Pipeline<'_> {
         let Pipeline { context, output, .. } = *self;
         self.enter("Reading the Dockerfile");
         let deadline = &Deadline::start(context);
+        context.builder.cache_saves.abandon(context.builder, &context.app.id);
         let mut archive = Archive::spool(&context.builder.options.spool_dir, &mut self.source.archive()?)?;
         let directory = types::stack::app_dir(env).unwrap_or_default();
         let heroku = archive.read(&format!("{directory}{}", heroku_yml::FILE))?;
@@ -111,7 +112,6 @@ impl Pipeline<'_> {
         let root = stages.build(&plan);
         // The steps before a failed one are kept too.
         self.state.steps = cache.into_entries(context.builder.options.limits.disk_bytes / 4);
-        self.context.builder.cache_saves.abandon(self.context.builder, &self.context.app.id);
         self.state.cache = None;
         let root = root?;
         self.enter("Publishing");

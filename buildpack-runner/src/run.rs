@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, Write};
-use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::time::Duration;
 
@@ -208,6 +208,7 @@ fn become_app_user() -> Result<(), Failure> {
             // An earlier build may have locked itself out.
             fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).map_err(at("own", folder))?;
         }
+        own_parents(Path::new(APP_DIR)).map_err(at("own", Path::new(APP_DIR)))?;
         // The cache mounts of an earlier Dockerfile belong to other users.
         let mounts = Path::new(CACHE_DIR).join(types::step::CACHE_MOUNTS_DIR);
         files::remove_tree(&mounts).map_err(at("remove", &mounts))?;
@@ -219,6 +220,18 @@ fn become_app_user() -> Result<(), Failure> {
         nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).map_err(denied)?;
         // Buildpacks run as the same user, and must not trace this or write its reply.
         nix::sys::prctl::set_dumpable(false).map_err(denied)?;
+    }
+    Ok(())
+}
+
+/// Own the directories that lead to the dependencies of the running slug. Their layer has no entries for them, so they belong to root.
+fn own_parents(folder: &Path) -> std::io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.metadata().is_ok_and(|meta| meta.is_dir() && meta.uid() == 0) {
+            chown(entry.path(), Some(APP_UID), Some(APP_UID))?;
+            own_parents(&entry.path())?;
+        }
     }
     Ok(())
 }

@@ -23,38 +23,28 @@ function need(dir) {
   }
 }
 
-/**
- * @param {string} dir
- * @param {boolean} holdsPackages Whether the directories in it are installed packages.
- * @returns {number} The number of packages removed below it.
- */
-function sweep(dir, holdsPackages) {
-  let removed = 0;
-  for (const entry of fs.readdirSync(dir, { withFileTypes: true })) {
-    const at = path.join(dir, entry.name);
-    if (!entry.isDirectory()) continue;
-    if (entry.name === "node_modules" || (holdsPackages && entry.name.startsWith("@"))) {
-      removed += sweep(at, true);
-    } else if (entry.name.startsWith(".")) {
-      // The stores of pnpm and Bun. Others, such as .prisma and .output, are made by the build.
-      if ([".pnpm", ".bun"].includes(entry.name)) removed += sweep(at, false);
-    } else if (holdsPackages) {
-      // Packages within a package that stays may be bundled with it.
-      if (!needed.has(at) && fs.existsSync(path.join(at, "package.json"))) {
-        fs.rmSync(at, { recursive: true, force: true });
-        removed += 1;
-      }
-    } else if (dir.includes("/node_modules/") || isInstalledIn(at)) {
-      removed += sweep(at, false);
-    }
-  }
-  return removed;
+/** @param {string} dir @returns {string[]} The directories in it, without links. */
+function directories(dir) {
+  const entries = fs.existsSync(dir) ? fs.readdirSync(dir, { withFileTypes: true }) : [];
+  return entries.filter((entry) => entry.isDirectory()).map((entry) => path.join(dir, entry.name));
 }
 
-/** @param {string} dir Whether it may lead to packages of the workspace, and not to those in a build's output. */
-function isInstalledIn(dir) {
-  return !["dist", "build", "out", "standalone"].includes(path.basename(dir));
+/**
+ * @param {string} dir A node_modules directory, or a scope in one.
+ * @returns {string[]} Its packages. Those within a package are left out, because they may be bundled with it.
+ */
+function packages(dir) {
+  return directories(dir).flatMap((at) => {
+    const name = path.basename(at);
+    if (name.startsWith("@")) return packages(at);
+    // The stores of pnpm and Bun. Other hidden directories, such as .prisma, are made by the build.
+    if ([".pnpm", ".bun"].includes(name)) return directories(at).flatMap((one) => packages(path.join(one, "node_modules")));
+    return !name.startsWith(".") && fs.existsSync(path.join(at, "package.json")) ? [at] : [];
+  });
 }
 
 [app, top].forEach(need);
-console.log(`removed ${sweep(top, false)} packages that the app does not depend on`);
+const installed = [...new Set([app, top])].flatMap((dir) => packages(path.join(dir, "node_modules")));
+const unused = installed.filter((at) => !needed.has(at));
+unused.forEach((at) => fs.rmSync(at, { recursive: true, force: true }));
+console.log(`removed ${unused.length} packages that the app does not depend on`);

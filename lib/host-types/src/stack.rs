@@ -70,6 +70,9 @@ pub const BUILD_CONTEXT: &str = "SLIPWAY_BUILD_CONTEXT";
 /// The config variable with the stage of the Dockerfile to build.
 pub const BUILD_TARGET: &str = "SLIPWAY_BUILD_TARGET";
 
+/// The pin of an app whose slugs lose the JavaScript packages that it does not depend on.
+pub const PIN_PRUNED: &str = "pruned";
+
 /// The config variable that makes a Dockerfile build ignore the Procfile.
 pub const NO_PROCFILE: &str = "SLIPWAY_NO_PROCFILE";
 

@@ -98,6 +98,35 @@ fn shared_builds_are_kept_and_what_is_unchanged_is_not_done_again() {
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
 }
 
+/// The build of a monorepo's app changes and removes installed files, which the next build must find as they were installed.
+#[test]
+fn shared_build_takes_its_packages_from_the_running_slug() {
+    const BUILD: &str = "cd ../../node_modules; ls /build/previous | sed 's/^/left:/'; cat ms/package.json >/dev/null
+        test ! -e ms/added; ! grep changed ms/index.js || exit 1; touch ms/added; echo '// changed' >>ms/index.js; rm ms/readme.md";
+    let cluster = Shared::take();
+    let files = [
+        ("package.json", r#"{"workspaces": ["apps/*"]}"#),
+        (
+            "apps/api/package.json",
+            r#"{"name": "api", "dependencies": {"ms": "2.1.3"}, "scripts": {"build": "sh -e build.sh"}}"#,
+        ),
+        ("apps/api/build.sh", BUILD),
+        ("apps/api/Procfile", PROCFILE.1),
+        ("apps/site/package.json", r#"{"name": "site", "dependencies": {"left-pad": "1.3.0"}}"#),
+        ("tool/node_modules/own/package.json", "{}"),
+    ];
+    let app = App::from_files(&cluster, "monorepo", &files);
+    let _ = app.slipway_here(&["env", "set", "SLIPWAY_APP_DIR=apps/api"]).ok();
+    says(&app.deploy(&[]), &["removed 1 packages"]);
+    app.change(&[("apps/api/one.js", "")]);
+    let output = app.deploy(&[]);
+    assert!(!output.contains("left:node_modules"), "{output}");
+    let listed =
+        app.slipway_here(&["run", "cd /app; ls -d node_modules/{ms/added,left-pad} tool/node_modules/own; true"]).ok();
+    assert_eq!(listed, "node_modules/ms/added\ntool/node_modules/own\n");
+    let _ = app.slipway_here(&["delete", "--yes"]).ok();
+}
+
 #[test]
 fn shared_pusher_who_leaves_ends_the_build_by_either_protocol() {
     let cluster = Shared::take();

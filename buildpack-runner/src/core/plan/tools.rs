@@ -91,9 +91,9 @@ impl Plan {
         // An app that was deployed with all packages may use one that it does not declare.
         let is_pruned = match project.setting("SLIPWAY_PRUNE") {
             Some(value) => !["0", "false", "no", "off"].contains(&&*value.to_ascii_lowercase()),
-            None => *context.deployed == Default::default() || context.pins.contains_key("pruned"),
+            None => *context.deployed == Default::default() || context.pins.contains_key(types::stack::PIN_PRUNED),
         };
-        self.pins.extend(is_pruned.then(|| ("pruned".to_owned(), "yes".to_owned())));
+        self.pins.extend(is_pruned.then(|| (types::stack::PIN_PRUNED.to_owned(), "yes".to_owned())));
         self.set_if("NODE_PRUNE", is_pruned);
         self.set("NODE_KEEP_FOR", needed.find(|name| is_program(name)).unwrap_or_default());
         self.set_if(
