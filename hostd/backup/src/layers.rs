@@ -35,7 +35,10 @@ pub(crate) fn of_host(data_dir: &Path) -> StackOptions {
 /// The layers of the git receiver, which no artifact of a backup need have.
 fn of_receiver(options: &Options) -> Result<Vec<Digest>> {
     let controller = options.controller();
-    let release = controller.call(&api::controller::APP_RELEASE, &[api::receiver::SERVICE], &())?;
+    let release = match controller.call(&api::controller::APP_RELEASE, &[api::receiver::SERVICE], &()) {
+        Err(error) if error.code() == Some(types::Code::NotFound) => return Ok(Vec::new()),
+        release => release?,
+    };
     let Some(id) = release.artifacts.first() else { return Ok(Vec::new()) };
     Ok(controller.call(&api::controller::ARTIFACT, &[id.as_str()], &())?.layers)
 }

@@ -215,21 +215,14 @@ pub(super) fn save(task: &Task<'_>, repository: &Repository, settings: &Settings
     };
     let mut manifest = manifest(task, settings, &seen, head)?;
     // If the previous snapshot is gone or a drill has failed, all blobs are read again. restic uploads only those that it lacks.
-    let previous = results
-        .latest
-        .as_ref()
-        .filter(|_| results.drill_error.is_none() && (!seen.blobs.is_empty() || !seen.stack_layers.is_empty()));
+    let previous = results.latest.as_ref().filter(|_| results.drill_error.is_none());
     let previous = previous.and_then(|latest| format::manifest(repository, &latest.id, alive).ok());
     (manifest.blobs, manifest.stack) = previous.map(|old| (old.blobs, old.stack)).unwrap_or_default();
     let mut tags = vec![format!("history={}", settings.history), format!("at={at_ms}"), options.order_tag()?];
     let mut added_bytes = save_blobs(task, repository, &tags, &seen.blobs, &mut manifest.blobs)?;
-    if !seen.stack_layers.is_empty() {
-        match layers::save(options, repository, (&seen.stack_layers, manifest.stack.clone()), &tags, alive) {
-            Ok((saved, bytes)) => (manifest.stack, added_bytes) = (saved, added_bytes + bytes),
-            Err(error) => {
-                task.warn(&format!("new stack layers were not saved, so a restore would build them: {error}"))?
-            }
-        }
+    match layers::save(options, repository, (&seen.stack_layers, manifest.stack.clone()), &tags, alive) {
+        Ok((saved, bytes)) => (manifest.stack, added_bytes) = (saved, added_bytes + bytes),
+        Err(error) => task.warn(&format!("new stack layers were not saved, so a restore would build them: {error}"))?,
     }
     let saved_volumes = manifest.volumes.values().flatten();
     let previous_ms = results.latest.as_ref().map_or(0, |latest| latest.at_ms);
