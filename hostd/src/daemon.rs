@@ -144,11 +144,11 @@ fn start_bootstrap(
                 return;
             }
         }
-        if config.port.is_none() || members::is_leader(&config, &store, &shutdown) {
-            bootstrap::run(&config, &agent, &activity, &shutdown);
-        } else if !shutdown.asked() {
+        if config.port.is_some() && !members::is_leader(&config, &store, &shutdown) && !shutdown.asked() {
             activity.end();
+            members::wait_until_oldest(&config, &store, &shutdown);
         }
+        bootstrap::run(&config, &agent, &activity, &shutdown);
     })?;
     Ok(())
 }

@@ -136,17 +136,17 @@ fn install(store: &StoreClient, wanted: &SystemApp) -> Result<(Change, Formation
     // Versions before this one have noted it with the app.
     let is_wanted =
         |release: &Release| release.meta.get(META_INSTALLED).or_else(|| app.meta.get(META_INSTALLED)) == Some(&mark);
+    let (mut release, artifact) = new_release(store, &app, wanted)?;
     if let Some(known) = &known {
+        keep_settings(store, &app, &known.release, &mut release)?;
         let coming = known.under_way.as_ref().filter(|(one, _)| one.status != DeploymentStatus::RollingBack);
-        if is_wanted(coming.and_then(|(_, coming)| coming.as_ref()).unwrap_or(&known.release)) {
+        let coming = coming.and_then(|(_, coming)| coming.as_ref()).unwrap_or(&known.release);
+        let grows = AT_ONCE.contains(&app.name.as_str()) && memory_bytes(&release) > memory_bytes(coming);
+        if is_wanted(coming) && !grows {
             return Ok((Change::new(), template::formation(&app, &known.release, &known.artifacts, &known.counts)));
         }
     }
-    let (mut release, artifact) = new_release(store, &app, wanted)?;
     release.meta.insert(META_INSTALLED.to_owned(), mark);
-    if let Some(known) = &known {
-        keep_settings(store, &app, &known.release, &mut release)?;
-    }
     // Jobs of a version that forbade an overlap cannot run beside their successors, and other hosts may still start such jobs.
     let strategy = if app.strategy == Strategy::OneDownOneUp { app.strategy } else { wanted.strategy };
     app.strategy = wanted.strategy;
@@ -158,6 +158,10 @@ fn install(store: &StoreClient, wanted: &SystemApp) -> Result<(Change, Formation
         Some(known) if !AT_ONCE.contains(&app.name.as_str()) => roll(store, change, &app, &release, strategy, known),
         known => swap(store, change, app, &release, &[artifact], wanted, known),
     }
+}
+
+fn memory_bytes(release: &Release) -> u64 {
+    release.processes.values().filter_map(|process| process.resources.memory_bytes).sum()
 }
 
 /// Have the app move to a release at once; the scheduler replaces its jobs.
@@ -264,7 +268,7 @@ fn cut_short(change: Change, app: &App, release: &Release, deployment: Deploymen
 }
 
 /// A fingerprint of the installed spec, without the counts. A role's memory limit depends on the installing host, and a later install
-/// from another host does not change it.
+/// from another host does not change it, except to raise that of the controller or the scheduler.
 fn fingerprint(wanted: &SystemApp) -> String {
     let mut processes = wanted.processes.clone();
     processes.values_mut().for_each(|process| process.resources.memory_bytes = None);

@@ -56,6 +56,18 @@ fn system_apps_are_installed_once_and_brought_up_to_date() {
     assert_eq!(formations.into_iter().map(|row| row.value).collect::<Vec<_>>(), [newer]);
 }
 
+#[test]
+fn memory_of_the_scheduler_grows_and_never_shrinks() {
+    let world = World::without_controller();
+    let install = |megabytes: u64| {
+        let mut app = SystemApp { name: "scheduler".parse().unwrap(), ..router(&["slipway", "scheduler"]) };
+        app.processes.values_mut().for_each(|process| process.resources.memory_bytes = Some(megabytes << 20));
+        let spec = install_system_app(&world.store, &app).unwrap();
+        spec.processes.values().next().unwrap().template.spec.resources.memory_bytes.unwrap() >> 20
+    };
+    assert_eq!([64, 128, 64, 256].map(install), [64, 128, 128, 256]);
+}
+
 /// A new version of the platform comes as a deployment, keeps the operators' settings, and is not requested twice.
 #[test]
 fn upgrade_is_deployed_and_keeps_what_operators_have_set() {

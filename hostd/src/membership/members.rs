@@ -312,6 +312,18 @@ pub(crate) fn is_leader(config: &Config, store: &StoreClient, shutdown: &Shutdow
     false
 }
 
+/// Block until all hosts that joined before this one have been removed, or until the shutdown.
+pub(crate) fn wait_until_oldest(config: &Config, store: &StoreClient, shutdown: &Shutdown) {
+    let is_oldest = |hosts: Vec<store_client::table::Row<membership::HostRecord>>| {
+        leader(hosts.iter().map(|row| (row.value.joined_ms, row.id.as_str()))) == Some(config.host.as_str())
+    };
+    while !shutdown.wait_for(Duration::from_mins(10)) {
+        if membership::HOSTS.list(store, &[]).is_ok_and(|(hosts, _)| is_oldest(hosts)) {
+            return;
+        }
+    }
+}
+
 fn neighbour(host: &Host) -> Option<Neighbour> {
     let subnet = host.subnet.parse().ok()?;
     let mut addresses = vec![host.address.parse().ok()?];
