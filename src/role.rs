@@ -211,6 +211,7 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
                 http_port: args.http_port,
                 https_port: args.https_port,
                 ssh_port: args.ssh_port,
+                garbage_every: controller::GARBAGE_EVERY,
             };
             controller::run(options, &shutdown).context("controller")?;
         }

@@ -30,7 +30,7 @@ pub use changes::system::{
     InstallError, SystemApp, install_dashboard_route, install_receiver_route, install_system_app,
 };
 pub use endpoints::routes::acme::check_acme;
-pub use limits::GRACE_MS;
+pub use limits::{GARBAGE_EVERY, GRACE_MS};
 pub use records::apps::system::META_CRITICAL;
 pub use records::jobs::template::formation;
 pub use records::resources::datastores::install_providers;

@@ -28,6 +28,11 @@ pub(crate) const RELEASE_BASES_BYTES_MAX: usize = 40 << 20;
 /// the scheduler. It fits 1,000 jobs with 8 KiB of variables, or 45 with the largest environment.
 pub(crate) const JOB_SPECS_BYTES_MAX: usize = 16 << 20;
 
+/// Whether specs may grow from one size to another. Those that an earlier version has let exceed the limit can still be edited.
+pub(crate) fn specs_fit(before: usize, after: usize) -> bool {
+    after <= JOB_SPECS_BYTES_MAX || (before > JOB_SPECS_BYTES_MAX && after <= before + before / 100)
+}
+
 /// Interval between repairs of the indexes when nothing calls for one. They also remove the entries of changed keys.
 pub(crate) const REPAIR_EVERY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -47,7 +52,7 @@ pub(crate) const LAST_WORDS_WAIT: Duration = Duration::from_secs(5);
 pub(crate) const LAST_WORDS_LINES: usize = 1_000;
 
 /// Interval between garbage collections.
-pub(crate) const GARBAGE_EVERY: Duration = Duration::from_secs(600);
+pub const GARBAGE_EVERY: Duration = Duration::from_secs(600);
 
 /// A slug that nothing refers to is kept this long, so that no push that is under way loses it.
 pub(crate) const GARBAGE_GRACE: Duration = Duration::from_secs(24 * 3600);
@@ -307,7 +312,7 @@ pub(crate) const ARTIFACTS_BYTES_MAX: usize = 16 << 20;
 /// The service names that one app has ever claimed.
 pub(crate) const SERVICE_NAMES_MAX: usize = 1_000;
 
-/// The entries of one app in the trash, beyond which none of its volumes is added.
+/// The entries of one app in the trash, beyond which none of its volumes is added, and it gets no new resource.
 pub(crate) const TRASH_MAX: usize = 500;
 
 /// The sessions and links of the users of one app. A further one replaces the oldest.

@@ -32,6 +32,8 @@ pub struct Options {
     pub https_port: Option<u16>,
     /// The port for pushes by SSH.
     pub ssh_port: u16,
+    /// The interval between garbage collections: [`crate::GARBAGE_EVERY`], or less where time is sped up.
+    pub garbage_every: std::time::Duration,
 }
 
 /// A fatal error of the role.
@@ -77,6 +79,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
         http_port: options.http_port,
         https_port: options.https_port,
         ssh_port: options.ssh_port,
+        garbage_every: options.garbage_every,
         used: Mutex::default(),
         refused_at: Mutex::default(),
         sign_ins: Mutex::default(),

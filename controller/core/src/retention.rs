@@ -3,7 +3,7 @@
 //! A release is retained while it is current, has a formation, is the source or target of a running deployment, is the rollback
 //! target, or is among the newest.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -117,6 +117,21 @@ fn wanted<'a>(past: &Past<'a>) -> BTreeSet<&'a ReleaseId> {
     }
     wanted.extend(rollback_target(past.releases, past.deployments, past.current).map(|release| &release.id));
     wanted
+}
+
+/// The entries to remove from a shared log, given oldest first with their owners, so that `most` stay. Each owner keeps its newest, and
+/// loses one only if no other keeps more.
+#[must_use]
+pub fn beyond_fair_share<T, Owner: Ord>(entries: &[(T, Owner)], most: usize) -> Vec<&T> {
+    let mut newer: BTreeMap<&Owner, usize> = BTreeMap::new();
+    let mut ranked = Vec::with_capacity(entries.len());
+    for (entry, owner) in entries.iter().rev() {
+        let rank = newer.entry(owner).or_default();
+        ranked.push((*rank, entry));
+        *rank += 1;
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().skip(most).map(|(_, entry)| entry).collect()
 }
 
 #[cfg(test)]

@@ -15,15 +15,14 @@ use types::{ApiError, Code, Fault, ProcessType};
 
 use crate::changes::deployments::{nothing_to_run, queue};
 use crate::changes::shared_volumes;
-use crate::limits::JOB_SPECS_BYTES_MAX;
-use crate::limits::TAGS_BYTES_MAX;
+use crate::limits::{JOB_SPECS_BYTES_MAX, TAGS_BYTES_MAX, VOLUMES_MAX, specs_fit};
 use crate::records::apps::services;
 use crate::records::apps::system::{self, META_CRITICAL};
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::deployments::COMMAND_TYPE;
 use crate::records::flynn;
 use crate::records::formations::{self, Counts};
-use crate::records::jobs::template;
+use crate::records::jobs::{tasks, template};
 use crate::records::lookup::deployment_under_way;
 use crate::records::resources::datastores;
 use crate::records::state::Controller;
@@ -183,7 +182,8 @@ pub(crate) fn check(
 }
 
 /// Refuse counts whose jobs would take more than an app's share of the store and the scheduler: each has a copy of its settings. They
-/// take the place of the release's own formation, and of that of `replaced`. An app that is above the limit already is let be.
+/// take the place of the release's own formation, and of that of `replaced`. An app that is above the limit already may keep its
+/// size, and change its settings.
 pub(crate) fn check_bytes(
     controller: &Controller,
     app: &App,
@@ -194,15 +194,18 @@ pub(crate) fn check_bytes(
     let bytes_of = |spec: &FormationSpec| -> usize {
         spec.processes.values().map(|want| json(&want.template).len() * want.count.max(1) as usize).sum()
     };
-    let (mut before, mut after) =
-        (0, bytes_of(&template::formation(app, release, &controller.artifacts(release)?, counts)));
+    let artifacts = controller.artifacts(release)?;
+    tasks::check_release(&controller.store, app, release, &artifacts)?;
+    let formation = template::formation(app, release, &artifacts, counts);
+    check_volume_count(controller, app, &formation)?;
+    let (mut before, mut after) = (0, bytes_of(&formation));
     for row in cell::FORMATIONS.rows(controller.store.scan(&cell::FORMATIONS.key(&[app.id.as_str(), ""]))) {
         let spec = row?.value;
         let bytes = bytes_of(&spec);
         before += bytes;
         after += if spec.release == release.id || Some(&spec.release) == replaced { 0 } else { bytes };
     }
-    if after <= JOB_SPECS_BYTES_MAX || before > JOB_SPECS_BYTES_MAX {
+    if specs_fit(before, after) {
         return Ok(());
     }
     let text = format!(
@@ -214,6 +217,26 @@ pub(crate) fn check_bytes(
     Err(Fault::OverLimit
         .error(text)
         .hint("run fewer jobs, or keep large values in a volume instead of the environment"))
+}
+
+/// Refuse jobs whose new volumes would be more than an app may have.
+fn check_volume_count(controller: &Controller, app: &App, formation: &FormationSpec) -> Result<(), ApiError> {
+    let running = formation.processes.values().filter(|want| want.count > 0);
+    let mut new = running.flat_map(|want| &want.template.spec.volumes).map(|mount| &mount.volume).into_set();
+    if new.is_empty() {
+        return Ok(());
+    }
+    let present = cell::volumes_of(&controller.store, &app.id)?;
+    new.retain(|volume| present.iter().all(|(name, _)| name != *volume));
+    if new.is_empty() || present.len() + new.len() <= VOLUMES_MAX {
+        return Ok(());
+    }
+    let text = format!(
+        "{} would have {} volumes, and no app may have more than {VOLUMES_MAX}",
+        app.name,
+        present.len() + new.len()
+    );
+    Err(Fault::OverLimit.error(text).hint("`slipway volume` lists them: delete those that are not in use"))
 }
 
 fn nonzero(counts: &Counts) -> Counts {

@@ -12,7 +12,7 @@ use controller_core::retention::{self, Past, surplus};
 use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
-use types::app::{App, Deployment};
+use types::app::Deployment;
 use types::retention::EffectiveRetention;
 use types::{ApiError, AppId, DeploymentId, ReleaseId};
 
@@ -73,7 +73,15 @@ pub(crate) fn trim_app(
 }
 
 /// Trim an app's excess history when releases or deployments are created faster than the periodic collection runs.
-pub(crate) fn hurry(controller: &Controller, app: &App) -> Result<(), ApiError> {
+/// The change that has called for it is committed, so a failure is only logged.
+pub(crate) fn hurry(controller: &Controller, app: &AppId) {
+    if let Err(error) = trim_excess(controller, app) {
+        log::warn!(app:% = app, error:% = error; "history not trimmed");
+    }
+}
+
+fn trim_excess(controller: &Controller, app: &AppId) -> Result<(), ApiError> {
+    let Some(Row { value: app, .. }) = &find_app_by_id(&controller.store, app)? else { return Ok(()) };
     let kept = records::cluster::retention::of_cluster(&controller.store)?;
     let most = 2 * retention::of_app(app, &kept).releases as usize;
     let (store, id) = (&controller.store, [app.id.as_str()]);

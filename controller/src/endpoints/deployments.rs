@@ -67,7 +67,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewDeployment) 
     })?;
     log::info!(app:% = deployment.app, deployment:% = deployment.id, release:% = deployment.new_release;
         "deployment accepted");
-    changes::garbage::hurry(controller, &controller.app(deployment.app.as_str())?.value)?;
+    changes::garbage::hurry(controller, &deployment.app);
     Ok(deployment)
 }
 

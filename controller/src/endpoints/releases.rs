@@ -163,7 +163,7 @@ fn create_from(controller: &Controller, call: &Call, new: &NewRelease, origin: O
         Ok((change, (app, release)))
     })?;
     log::info!(app:% = release.app_id, release:% = release.id, version = release.version; "release created");
-    garbage::hurry(controller, &app)?;
+    garbage::hurry(controller, &app.id);
     secrets::shown(controller, call, &app, release)
 }
 

@@ -139,6 +139,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewResource) ->
         return if same { secrets::open_resource(controller, row.value) } else { Err(id_taken("resource", &row.id)) };
     }
     trash::check_absent(&controller.store, id.as_str())?;
+    for_apps.iter().try_for_each(|app| resources::check_room(&controller.store, app))?;
     let made = provider::make(controller, &Caller::of(call), &provider, &id, &new.config)?;
     let external = made.id.clone();
     let known = KnownResource { external_id: made.id, env: made.env, apps: new.apps.clone() };

@@ -19,14 +19,14 @@ use types::{ApiError, AppId};
 
 use crate::changes::garbage::{self, blob_store};
 use crate::changes::{apps, credentials, images, stack};
-use crate::limits::{AUDIT_AGE, AUDIT_MAX, EVENTS_SLACK, GARBAGE_EVERY, REPAIR_EVERY};
+use crate::limits::{AUDIT_AGE, AUDIT_MAX, EVENTS_SLACK, REPAIR_EVERY};
 use crate::records::change;
 use crate::records::cluster::{restore, retention};
 use crate::records::events::large;
 use crate::records::state::Controller;
 
-/// Interval between checks of the event count and of the remains of deleted apps.
-const TRIM_EVERY: Duration = Duration::from_secs(30);
+/// Checks of the event count and of the remains of deleted apps between two collections.
+const TRIMS_PER_SWEEP: u32 = 20;
 
 /// Rows deleted in one transaction.
 const ROWS_PER_TXN: usize = 60;
@@ -43,13 +43,13 @@ struct Trimmed {
 
 /// Collect until the term ends.
 pub(crate) fn run(controller: &Controller) {
-    let mut sweep_at = os::clock::now().after(GARBAGE_EVERY);
+    let mut sweep_at = os::clock::now().after(controller.garbage_every);
     let mut trimmed = None;
-    while !controller.shutdown.wait_for(TRIM_EVERY) {
+    while !controller.shutdown.wait_for(controller.garbage_every / TRIMS_PER_SWEEP) {
         told(often(controller));
         let now = os::clock::now();
         if now >= sweep_at {
-            sweep_at = now.after(GARBAGE_EVERY);
+            sweep_at = now.after(controller.garbage_every);
             told(sweep(controller, &mut trimmed));
         }
     }
@@ -100,8 +100,19 @@ fn trim_table<T: Serialize + DeserializeOwned>(
     Ok(())
 }
 
+/// Shorten the audit log to `most` entries at the cost of the apps that have the most, so that no app can erase the record of another.
+fn trim_busiest(store: &StoreClient, most: usize) -> Result<(), ApiError> {
+    if AUDIT.count(store, &[])? <= most + EVENTS_SLACK {
+        return Ok(());
+    }
+    let entries = AUDIT.select(store, |row| Some((row.id, row.value.app)))?;
+    let surplus = controller_core::retention::beyond_fair_share(&entries, most);
+    garbage::delete_keys(store, &Vec::from_iter(surplus.into_iter().map(|id| AUDIT.key(&[id]))))
+}
+
 fn often(controller: &Controller) -> Result<(), ApiError> {
     trim_events(&controller.store)?;
+    trim_busiest(&controller.store, AUDIT_MAX)?;
     trim_table(&controller.store, &AUDIT, AUDIT_MAX, AUDIT_AGE, |entry| Some(&entry.at))?;
     end_removals(controller)
 }

@@ -154,9 +154,7 @@ pub(crate) fn join(
     }
     let others = of_app(store, &app.id)?.into_iter().map(|row| row.value).filter(|other| other.id != resource.id);
     let others: Vec<Resource> = others.collect();
-    if others.len() >= RESOURCES_MAX {
-        return Err(ApiError::new(Code::OverLimit, format!("app {} has {RESOURCES_MAX} resources already", app.name)));
-    }
+    check_count(app, others.len())?;
     let is_taken =
         |name: &&String| provider.built_in().is_some() && others.iter().any(|other| other.env.contains_key(*name));
     if let Some(name) = resource.env.keys().find(is_taken) {
@@ -243,4 +241,17 @@ pub(crate) fn let_go(store: &StoreClient, app: &App) -> Result<(Change, bool), A
             change.with(|txn| RESOURCES.put_in(RESOURCES.unindex(txn, &[&row.id], &row.value), &[&row.id], &resource));
     }
     Ok((change, !rows.is_empty()))
+}
+
+/// Refuse a new resource of an app that has no room for it, before a provider is asked for one.
+pub(crate) fn check_room(store: &StoreClient, app: &App) -> Result<(), ApiError> {
+    check_count(app, of_app(store, &app.id)?.len())?;
+    crate::records::trash::check_room(store, app)
+}
+
+fn check_count(app: &App, count: usize) -> Result<(), ApiError> {
+    if count < RESOURCES_MAX {
+        return Ok(());
+    }
+    Err(ApiError::new(Code::OverLimit, format!("app {} has {RESOURCES_MAX} resources already", app.name)))
 }

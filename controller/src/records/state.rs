@@ -34,6 +34,7 @@ pub(crate) struct Controller {
     pub(crate) http_port: u16,
     pub(crate) https_port: Option<u16>,
     pub(crate) ssh_port: u16,
+    pub(crate) garbage_every: std::time::Duration,
     pub(crate) job: JobId,
     pub(crate) version: String,
     pub(crate) shutdown: Shutdown,

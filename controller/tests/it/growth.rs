@@ -302,6 +302,9 @@ fn shards_and_service_names_of_one_app_are_limited() {
     };
     assert_eq!(refusal(task(200)).code, Code::OverLimit);
     task(10).unwrap();
+    change(&world.client, &base, Map::new()).unwrap();
+    task(200).unwrap();
+    assert_eq!(refusal(change(&world.client, &base, variables(5, 49_000))).code, Code::OverLimit);
 
     let release = |round: usize| {
         let process = |number| {

@@ -47,3 +47,4 @@ mod system;
 mod trash;
 mod wire;
 mod world;
+mod years;

@@ -19,6 +19,9 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(90);
 pub(crate) const KILL_DIR: &str = "CONTROLLER_TEST_DIR";
 pub(crate) const KILL_JOB: &str = "CONTROLLER_TEST_JOB";
 
+/// The seconds by which the clock of such a process is ahead.
+pub(crate) const CLOCK_OFF: &str = "SLIPWAY_TEST_CLOCK_OFF";
+
 pub(crate) struct World {
     pub(crate) dir: TempDir,
     pub(crate) store: StoreClient,
@@ -82,10 +85,16 @@ impl World {
 
     /// The same, without waiting for it.
     pub(crate) fn spawn(&self, job: &str) -> Process {
+        self.spawn_in(job, None)
+    }
+
+    /// The same so many `days` from now. Such a controller collects garbage a thousand times as often.
+    pub(crate) fn spawn_in(&self, job: &str, days: Option<u64>) -> Process {
         let child = std::process::Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "restarts::serve_for_the_kill_test"])
             .env(KILL_DIR, self.dir.path())
             .env(KILL_JOB, job)
+            .envs(days.map(|days| (CLOCK_OFF, (days * 86_400).to_string())))
             .stdout(std::process::Stdio::null())
             .stderr(std::process::Stdio::null())
             .spawn()
@@ -120,6 +129,7 @@ impl World {
             http_port: 80,
             https_port: Some(8443),
             ssh_port: 2222,
+            garbage_every: controller::GARBAGE_EVERY,
         };
         let shutdown = Shutdown::new();
         let stop = shutdown.clone();

@@ -11,7 +11,7 @@ use types::cell::{Task, Work};
 use types::job::VolumeMount;
 use types::{ApiError, Code, Fault, ReleaseId, TaskName, VolumeName};
 
-use crate::limits::{JOB_SPECS_BYTES_MAX, TASK_PARALLEL_MAX, TASK_PARTS_MAX, TASK_RETRIES_MAX, TASKS_MAX};
+use crate::limits::{TASK_PARALLEL_MAX, TASK_PARTS_MAX, TASK_RETRIES_MAX, TASKS_MAX};
 use crate::records::change::{Change, json};
 use crate::records::jobs::{known_type, tasks};
 use crate::records::state::Controller;
@@ -115,27 +115,12 @@ pub(crate) fn set_for(
         }
         let task = build(controller, &app, &release, &name, new, before)?;
         let others = tasks.iter().map(|row| &row.value).filter(|other| other.name != name);
-        if others.chain([&task]).map(spec_bytes).sum::<usize>() > JOB_SPECS_BYTES_MAX
-            && before.is_none_or(|before| spec_bytes(before) < spec_bytes(&task))
-        {
-            let text = format!(
-                "the shards of the tasks of {} would hold more than {} MiB of settings, one copy each",
-                app.name,
-                JOB_SPECS_BYTES_MAX >> 20
-            );
-            return Err(Fault::OverLimit
-                .error(text)
-                .hint("run fewer shards at a time, or keep large values in a volume"));
-        }
+        let after = others.chain([&task]).map(|task| tasks::spec_bytes(task, &task.template)).sum();
+        tasks::check_bytes(&app, &tasks, after)?;
         Ok((tasks::put(Change::new(), &task, "task"), task))
     })?;
     log::info!(app:% = task.app, task:% = task.name; "task set");
     Ok(tasks::shown(task, None))
-}
-
-/// The size of the specs of the shards that a task runs at a time.
-fn spec_bytes(task: &Task) -> usize {
-    json(&task.template).len() * task.parallel.min(task.parts) as usize
 }
 
 /// The task that is asked for, in place of `before`.

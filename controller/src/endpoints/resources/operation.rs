@@ -57,6 +57,9 @@ pub(crate) fn start(
         };
         check_idle(controller, &deployed)?;
         let mut config = (new.action == ResourceAction::Add).then(|| json(&new.config));
+        if new.action == ResourceAction::Add {
+            resources::check_room(&controller.store, &app)?;
+        }
         secrets::seal_texts(controller, &id, config.iter_mut())?;
         let operation = ResourceOperation {
             id: id.clone(),

@@ -20,8 +20,12 @@ const RESERVED: [u16; 5] = [53, 80, 443, 7400, 7401];
 /// The port that is asked for if it can be had; for 0 the lowest that is free.
 pub(super) fn choose(controller: &Controller, call: &Call, app: &App, asked: u16) -> Result<u16, ApiError> {
     let (routes, used) = (named(&controller.store, "tcp:")?, used(controller)?);
-    let (parent, range) = (parent_of(app), format!("{} to {}", TCP_PORTS.start(), TCP_PORTS.end()));
-    if routes.iter().filter(|route| route.parent_ref == parent).count() >= TCP_ROUTES_MAX {
+    let range = format!("{} to {}", TCP_PORTS.start(), TCP_PORTS.end());
+    // The admins of an app are those of its previews too.
+    let owner = app.preview.as_ref().map_or(&app.id, |preview| &preview.parent);
+    let previews = crate::records::previews::of_app(&controller.store, owner)?.into_iter().map(|(preview, _)| preview);
+    let family = previews.chain([controller.app(owner.as_str())?.value]).map(|app| parent_of(&app)).into_set();
+    if routes.iter().filter(|route| family.contains(&route.parent_ref)).count() >= TCP_ROUTES_MAX {
         need_cluster_admin(call.by(), &format!("giving an app more than {TCP_ROUTES_MAX} TCP routes"))?;
     }
     let route_at = |port: u16| routes.iter().find(|route| route.port == port);

@@ -55,6 +55,7 @@ impl Fixture {
             http_port: 80,
             https_port: Some(8443),
             ssh_port: 2222,
+            garbage_every: crate::GARBAGE_EVERY,
             used: std::sync::Mutex::default(),
             refused_at: std::sync::Mutex::default(),
             sign_ins: std::sync::Mutex::default(),
@@ -328,4 +329,17 @@ fn expired_token_goes_a_week_later() {
         credentials::remove_expired(&fixture.controller, then).unwrap();
         assert_eq!(store.count("objects/tokens/").unwrap() + store.count("objects/index/").unwrap(), 2 * left);
     }
+}
+
+#[test]
+fn flood_of_one_app_leaves_the_audit_entries_of_others() {
+    let fixture = Fixture::new();
+    let owners = ["quiet"; 5].into_iter().chain(["busy"; 300]);
+    for (id, app) in (1..).zip(owners) {
+        let entry = serde_json::json!({"id": id, "at": "", "by": "", "request": "", "app": app});
+        AUDIT.put(fixture.store(), &[&format!("{id:020}")], &serde_json::from_value(entry).unwrap(), None).unwrap();
+    }
+    trim_busiest(fixture.store(), 20).unwrap();
+    let left = AUDIT.select(fixture.store(), |row| Some(row.value.id)).unwrap();
+    assert_eq!(left, Vec::from_iter((1..=5).chain(291..=305)));
 }

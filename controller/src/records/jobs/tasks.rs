@@ -9,10 +9,10 @@ use store_client::{Repeat, StoreClient, Txn};
 use types::app::{App, Artifact, Release};
 use types::cell::{JobTemplate, Task, TaskProgress, TaskVolume, Work};
 use types::job::VolumeMount;
-use types::{ApiError, Code, TaskName, VolumeName};
+use types::{ApiError, Code, Fault, TaskName, VolumeName};
 
 use super::template;
-use crate::limits::COMMIT_TRIES_MAX;
+use crate::limits::{COMMIT_TRIES_MAX, JOB_SPECS_BYTES_MAX, specs_fit};
 use crate::records::change::{Change, json};
 use crate::records::state::Controller;
 
@@ -66,6 +66,34 @@ pub(crate) fn template_of(
     };
     spec.volumes = work.volumes.iter().filter_map(mount).collect();
     JobTemplate { spec, omni: false, tags: std::collections::BTreeMap::new() }
+}
+
+/// The size of the specs of the shards that a task runs at a time.
+pub(crate) fn spec_bytes(task: &Task, template: &JobTemplate) -> usize {
+    json(template).len() * task.parallel.min(task.parts) as usize
+}
+
+/// Refuse a change after which the specs of these tasks would have `after` bytes, if that is too much.
+pub(crate) fn check_bytes(app: &App, tasks: &[Row<Task>], after: usize) -> Result<(), ApiError> {
+    if specs_fit(tasks.iter().map(|row| spec_bytes(&row.value, &row.value.template)).sum(), after) {
+        return Ok(());
+    }
+    let most = JOB_SPECS_BYTES_MAX >> 20;
+    let text =
+        format!("the shards of the tasks of {} would hold more than {most} MiB of settings, one copy each", app.name);
+    Err(Fault::OverLimit.error(text).hint("run fewer shards at a time, or keep large values in a volume"))
+}
+
+/// Refuse a release on which the app's tasks would be too large.
+pub(crate) fn check_release(
+    store: &StoreClient,
+    app: &App,
+    release: &Release,
+    artifacts: &[Artifact],
+) -> Result<(), ApiError> {
+    let tasks = rows(store, app)?;
+    let bytes = |task: &Task| spec_bytes(task, &template_of(app, release, artifacts, &task.name, &task.work));
+    check_bytes(app, &tasks, tasks.iter().map(|row| bytes(&row.value)).sum())
 }
 
 /// Have an app's tasks run on the release that becomes its current one, from their next part on. One after the other: all of them may
