@@ -3,8 +3,8 @@
 //! A round probes new and broken paths, and a few of the others in turn. A result that differs from the last one probably
 //! holds for more hosts, so the rest are then probed at once.
 
+use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 
 use stdx::IntoTree as _;
 
