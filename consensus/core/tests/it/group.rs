@@ -54,6 +54,8 @@ pub(crate) struct Group {
     pub(crate) busy: bool,
     reads: BTreeMap<RequestId, u64>,
     pub(crate) reads_served: u64,
+    /// The messages that members have received.
+    pub(crate) messages: u64,
     failure: Option<String>,
     /// The trace, for scripts.
     pub(crate) trace: Vec<String>,
@@ -70,18 +72,30 @@ pub(crate) fn learner() -> Member {
 impl Group {
     /// `voters` members that know one another, and `spares` that know nobody yet.
     pub(crate) fn new(seed: u64, voters: u64, spares: u64, canary: Option<Canary>) -> Group {
+        Group::with_learners(seed, (voters, 0), spares, canary)
+    }
+
+    /// The same with learners, which are members from the start.
+    pub(crate) fn with_learners(
+        seed: u64,
+        (voters, learners): (u64, u64),
+        spares: u64,
+        canary: Option<Canary>,
+    ) -> Group {
         let mut rng = Rng::new(seed);
         let world = World::new(rng.fork(1), Faults::none());
-        let members = (1..=voters).map(|id| (MemberId(id), member(MemberRole::Voter))).collect();
+        let known = voters + learners;
+        let role = |id| if id <= voters { MemberRole::Voter } else { MemberRole::Learner };
+        let members = (1..=known).map(|id| (MemberId(id), member(role(id)))).collect();
         let meta = |members| SnapshotMeta { index: 0, term: 0, membership: Arc::new(Membership { members }) };
         let first = meta(members);
-        let disks = (1..=voters + spares)
-            .map(|id| (id, Disk::new(if id <= voters { first.clone() } else { meta(BTreeMap::new()) })))
+        let disks = (1..=known + spares)
+            .map(|id| (id, Disk::new(if id <= known { first.clone() } else { meta(BTreeMap::new()) })))
             .collect();
         let mut group = Group {
             world,
             rng,
-            nodes: (1..=voters + spares).map(|id| (id, None)).collect(),
+            nodes: (1..=known + spares).map(|id| (id, None)).collect(),
             disks,
             canary,
             leaders: BTreeMap::new(),
@@ -94,10 +108,11 @@ impl Group {
             busy: false,
             reads: BTreeMap::new(),
             reads_served: 0,
+            messages: 0,
             failure: None,
             trace: Vec::new(),
         };
-        for id in 1..=voters + spares {
+        for id in 1..=known + spares {
             group.start(id);
         }
         group
@@ -150,7 +165,10 @@ impl Group {
     pub(crate) fn step(&mut self) -> Result<(), String> {
         if let Some(delivery) = self.world.next() {
             match delivery.message {
-                Step::Message(message) => self.feed(delivery.to, Event::Message(message)),
+                Step::Message(message) => {
+                    self.messages += 1;
+                    self.feed(delivery.to, Event::Message(message));
+                }
                 Step::Sync => self.sync(delivery.to),
                 Step::Tick => {
                     if let Some(node) = self.nodes.get_mut(&delivery.to).and_then(Option::as_mut) {

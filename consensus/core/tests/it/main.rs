@@ -6,3 +6,4 @@ mod group;
 mod model;
 mod script;
 mod sim;
+mod size;
