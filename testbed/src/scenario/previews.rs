@@ -160,7 +160,8 @@ impl Inventory {
         let rows = rows.filter(|row| !HISTORY.iter().any(|prefix| row.key.starts_with(prefix)));
         let rows = Vec::from_iter(rows.map(|row| format!("{} {}", row.key, String::from_utf8_lossy(&row.value))));
         // An artifact without a release is collected after an hour, and a cleared condition is remembered for a while.
-        let of_artifacts = ["objects/artifacts/", api::indexes::IMAGES.prefix()];
+        let of_artifacts =
+            ["objects/artifacts/", api::indexes::IMAGES.prefix(), api::indexes::ARTIFACTS_BY_APP.prefix()];
         let is_due =
             |row: &str| of_artifacts.iter().any(|prefix| row.starts_with(prefix)) || row.contains(r#""cleared_ms":1"#);
         let named = rows.iter().filter(|row| !is_due(row) && ids.iter().any(|id| row.contains(id)));
