@@ -120,7 +120,7 @@ fn status(agent: &Agent) -> Result<HostStatus, ApiError> {
 
 fn system_memory(job: &JobView) -> Option<endpoints::SystemMemory> {
     let spec = Some(&job.claim.spec).filter(|spec| spec.lifecycle == Lifecycle::System)?;
-    let bytes = os::memory::anonymous_bytes(job.status.pid?.try_into().ok()?);
+    let bytes = os::memory::anonymous_bytes(job.status.pid?);
     Some(endpoints::SystemMemory { app: spec.app_name.to_string(), bytes, limit_bytes: spec.resources.memory_bytes? })
 }
 
