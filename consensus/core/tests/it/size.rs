@@ -27,7 +27,6 @@ fn per_host(hosts: u32) -> (f64, f64) {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "the figures are for the manual")]
 fn host_costs_the_leader_no_more_among_a_thousand_than_among_a_hundred() {
     let (hundred, thousand) = (per_host(100), per_host(1_000));
     println!("messages per host, each second and for each write: {hundred:.1?} of 100 hosts, {thousand:.1?} of 1,000");
