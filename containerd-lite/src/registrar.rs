@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
 use discovery::agent::AgentError;
-use host_api::discovery::{Instance, OBSERVERS, Observer};
+use host_api::discovery::{Instance, OBSERVERS, Observer, observer_interval};
 use host_types::{JobId, ServiceName};
 use os::signal::Shutdown;
 use store_client::StoreClient;
@@ -73,17 +73,21 @@ impl Registrar {
 
 impl State {
     fn run(mut self, inbox: &Receiver<Order>) {
+        let mut pause = OBSERVERS_PAUSE;
         while !self.shutdown.asked() {
-            let pause = if self.waits.is_empty() { SHUTDOWN_CHECK } else { OBSERVERS_PAUSE };
-            match inbox.recv_timeout(pause) {
-                Ok(order) => self.execute(&order),
+            match inbox.recv_timeout(if self.waits.is_empty() { SHUTDOWN_CHECK } else { pause }) {
+                Ok(order) => {
+                    pause = OBSERVERS_PAUSE;
+                    self.execute(&order);
+                }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             while let Ok(order) = inbox.try_recv() {
                 self.execute(&order);
             }
-            self.ask_observers();
+            // A read that fails is repeated as rarely as one in the largest cluster.
+            pause = (pause * 4).min(observer_interval(self.ask_observers().unwrap_or(usize::MAX)));
         }
     }
 
@@ -124,16 +128,16 @@ impl State {
         Ok(())
     }
 
-    /// One request serves all waiting jobs, of which a deployment has many.
-    fn ask_observers(&mut self) {
+    /// One request serves all waiting jobs, of which a deployment has many. Returns the number of observers.
+    fn ask_observers(&mut self) -> Option<usize> {
         if self.waits.is_empty() {
-            return;
+            return None;
         }
         let observers: Vec<Observer> = match OBSERVERS.list(&self.store, &[]) {
             Ok((rows, _)) => rows.into_iter().map(|row| row.value).collect(),
             Err(error) => {
                 log::debug!(error:% = os::text::chain(&error); "observers not readable");
-                return;
+                return None;
             }
         };
         let emit = &self.emit;
@@ -149,5 +153,6 @@ impl State {
             }
             !is_done
         });
+        Some(observers.len())
     }
 }

@@ -11,7 +11,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use api::discovery::{INSTANCES, InstanceState, LOADS, OBSERVERS, Observer, SERVICES, SHARES, WANTED};
+use api::discovery::{
+    INSTANCES, InstanceState, LOADS, OBSERVERS, Observer, SERVICES, SHARES, WANTED, observer_interval,
+};
 use api::objects::ROUTES;
 use api::router::{TIMEOUTS, TIMEOUTS_ROW};
 use os::signal::Shutdown;
@@ -93,7 +95,8 @@ pub(crate) fn start(engine: &Arc<Engine>, options: &Options, shutdown: &Shutdown
     }
     if let Some(progress_changed) = engine.take_progress_signal() {
         let (engine, shutdown, id) = (Arc::clone(engine), shutdown.clone(), options.job.to_string());
-        let reporter = Reporter { store, engine, id, shutdown, listed, loads: Loads::default() };
+        let reporter =
+            Reporter { store, engine, id, shutdown, listed, loads: Loads::default(), observers: (0, Instant::START) };
         threads.push(spawn("observer", Box::new(move || reporter.run(&progress_changed, begin)))?);
     }
     Ok(Sync { threads })
@@ -213,6 +216,8 @@ struct Reporter {
     /// Of each table, whether the workers know it.
     listed: Vec<Arc<AtomicBool>>,
     loads: Loads,
+    /// The number of observers, and the time at which they are counted again.
+    observers: (usize, Instant),
 }
 
 impl Reporter {
@@ -232,21 +237,24 @@ impl Reporter {
             let _ = go.try_send(());
         }
         let (mut loads_at, mut waits, mut gap_from) = (Instant::START, 0, Instant::START);
+        let (mut report_at, mut is_due) = (Instant::START, false);
         while !self.shutdown.asked() {
             // Workers signal their progress and each request that starts waiting.
-            let wait = if is_open { loads_at.since(os::clock::now()) } else { Duration::from_millis(200) };
+            let next = if is_due { loads_at.min(report_at) } else { loads_at };
+            let wait = if is_open { next.since(os::clock::now()) } else { Duration::from_millis(200) };
             match progress_changed.recv_timeout(wait) {
                 Ok(()) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             let (progress, lease) = (self.engine.progress(), keeper.id());
             // Before the first listing there is nothing to report, nor when all workers have ended.
-            if progress.seen > 0 && progress.seen < u64::MAX && reported != Some((progress, lease)) {
+            is_due = progress.seen > 0 && progress.seen < u64::MAX && reported != Some((progress, lease));
+            if is_due && os::clock::now() >= report_at {
+                let start = os::clock::now();
                 if self.report(&quick, progress, lease) {
-                    reported = Some((progress, lease));
-                } else {
-                    self.engine.signal_progress();
+                    (reported, is_due) = (Some((progress, lease)), false);
                 }
+                report_at = start.after(observer_interval(self.observers(&quick)));
             }
             if !is_open && reported.is_some() && self.listed.iter().all(|listed| listed.load(Ordering::Acquire)) {
                 self.engine.open();
@@ -265,6 +273,16 @@ impl Reporter {
             os::clock::pause(gap_from.after(REPORT_GAP).since(now));
             gap_from = os::clock::now();
         }
+    }
+
+    /// The number of observers, as of a minute ago at most.
+    fn observers(&mut self, store: &StoreClient) -> usize {
+        let now = os::clock::now();
+        if now >= self.observers.1 {
+            self.observers =
+                (OBSERVERS.count(store, &[]).unwrap_or(self.observers.0), now.after(Duration::from_mins(1)));
+        }
+        self.observers.0
     }
 
     fn report(&self, store: &StoreClient, progress: Progress, lease: LeaseId) -> bool {

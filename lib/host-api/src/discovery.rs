@@ -11,6 +11,13 @@ use store_client::table::{SmallTable, Table};
 pub const INSTANCES: Table<Instance> = Table::new("discovery/instances/");
 /// The progress of each observer, by its job id, under its own lease.
 pub const OBSERVERS: SmallTable<Observer> = SmallTable::new("discovery/observers/");
+
+/// The interval between a series of reports by one of so many observers, and between a host's reads of them. Each report reaches every
+/// host, so the interval grows with their number, and the reports of all stay at fifty a second.
+#[must_use]
+pub fn observer_interval(observers: usize) -> std::time::Duration {
+    std::time::Duration::from_millis(20 * observers.saturating_sub(2).clamp(1, 100) as u64)
+}
 /// The split of new requests between a service's releases, by service name. Without a row, all instances are treated
 /// equally.
 pub const SHARES: Table<Share> = Table::new("discovery/shares/");
