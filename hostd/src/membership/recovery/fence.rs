@@ -22,6 +22,9 @@ use crate::membership::removal;
 /// Interval between probes of absent hosts.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The hosts that one round probes. Without a leader every host suspects all others, and their handshakes would delay the election.
+const PROBES_PER_ROUND: usize = 8;
+
 /// Time after a recovery for which the lost hosts are probed for a second recovery. Their addresses are reused eventually.
 const SPLIT_WATCH: Duration = Duration::from_secs(7 * 24 * 3_600);
 
@@ -35,6 +38,14 @@ pub(crate) struct Fence {
     members: Members,
     /// Set once the agent has started, which needs a quorum.
     agent: Arc<OnceLock<Agent>>,
+}
+
+/// The result of a round of probes.
+#[derive(PartialEq, Eq)]
+enum Finding {
+    Nothing,
+    Warning,
+    Removed,
 }
 
 /// The cause of a removal by a recovery, for the host's operator.
@@ -58,7 +69,7 @@ impl Fence {
         if config.port.is_none() || config.store.is_some() {
             return Ok((fence, members));
         }
-        if fence.check(&members.contacts())? {
+        if fence.check(&members.contacts())? == Finding::Removed {
             // Jobs may have outlived the last daemon.
             let _ = containerd_lite::sweep(&config.data_dir, &config.instance)?;
             net::remove(&crate::bootstrap::bridge(config), &config.instance)?;
@@ -77,10 +88,17 @@ impl Fence {
     }
 
     fn watch(&self, shutdown: &Shutdown) {
+        let mut last = self.config.host.clone();
         while !shutdown.wait_for(PROBE_INTERVAL) {
-            match self.check(&self.suspects()) {
-                Ok(false) => {}
-                Ok(true) => return removal::stop(self.agent.get(), shutdown),
+            let mut round = Vec::from_iter(self.suspects());
+            round.sort_by_key(|(host, _)| *host <= last);
+            round.truncate(PROBES_PER_ROUND);
+            let end = round.last().map(|(host, _)| host.clone());
+            match self.check(&round.into_iter().into_map()) {
+                Ok(Finding::Nothing) => last = end.unwrap_or(last),
+                // The same hosts are probed for as long as they cause it.
+                Ok(Finding::Warning) => {}
+                Ok(Finding::Removed) => return removal::stop(self.agent.get(), shutdown),
                 Err(error) => log::debug!(error:% = format!("{error:#}"); "cannot probe the other hosts"),
             }
         }
@@ -98,8 +116,8 @@ impl Fence {
         recent.flat_map(|recovery| recovery.lost).chain(hosts).into_map()
     }
 
-    /// Probes `hosts`. Returns true, after recording the removal, if one of them reports that this host was removed.
-    fn check(&self, hosts: &BTreeMap<HostId, Contact>) -> Result<bool> {
+    /// Probes `hosts`. If one of them reports that this host was removed, that is recorded.
+    fn check(&self, hosts: &BTreeMap<HostId, Contact>) -> Result<Finding> {
         let mut warning = None;
         for (host, response) in peers::probe(&self.config, hosts)? {
             let Response::State(state) = response else { continue };
@@ -109,7 +127,7 @@ impl Fence {
                 Verdict::Removed(_) | Verdict::Kept(_) if !self.members.contacts().contains_key(&host) => {}
                 Verdict::Removed(recovery) => {
                     removal::note_because(&self.config, &reason(recovery));
-                    return Ok(true);
+                    return Ok(Finding::Removed);
                 }
                 Verdict::Kept(Recovery { by, .. }) => {
                     let text =
@@ -125,9 +143,10 @@ impl Fence {
                 }
             }
         }
+        let finding = if warning.is_some() { Finding::Warning } else { Finding::Nothing };
         if let Some(agent) = self.agent.get() {
             agent.set_condition(CONDITION, warning);
         }
-        Ok(false)
+        Ok(finding)
     }
 }
