@@ -320,3 +320,15 @@ fn shards_and_service_names_of_one_app_are_limited() {
     assert_eq!(refusal(release(39)).message, "app big has used 1000 service names, which is the limit");
     release(0).unwrap();
 }
+
+#[test]
+fn releases_that_share_nothing_are_limited_in_bytes() {
+    let world = World::new();
+    wait_for_sharing(&world);
+    let base = with_history(&world, "big", &Map::new(), 1).remove(0);
+    let large = || Map::from_iter((0..5).map(|number| (format!("NAME_{number}"), os::entropy::secret().repeat(760))));
+    // A base whose id claims all but 900 kB of the limit stands for many releases.
+    RELEASE_BASES.put(&world.store, &[base.app_id.as_str(), "earlier-41000000"], &base, None).unwrap();
+    let accepted = (0..5).take_while(|_| change(&world.client, &base, large()).is_ok()).count();
+    assert_eq!((accepted, refusal(change(&world.client, &base, large())).code), (2, Code::OverLimit));
+}

@@ -15,6 +15,17 @@ pub fn now() -> Instant {
     Instant::START.after(start.elapsed())
 }
 
+/// The CPU time that this thread has used.
+#[cfg(target_os = "linux")]
+#[must_use]
+pub fn thread_cpu() -> Duration {
+    use nix::sys::resource::{UsageWho, getrusage};
+    use nix::sys::time::TimeValLike as _;
+    let micros =
+        getrusage(UsageWho::RUSAGE_THREAD).map(|used| (used.user_time() + used.system_time()).num_microseconds());
+    Duration::from_micros(micros.unwrap_or(0).unsigned_abs())
+}
+
 /// Sleep. Only for shells that poll a state for which the kernel has no notification.
 pub fn pause(wait: Duration) {
     std::thread::sleep(wait);

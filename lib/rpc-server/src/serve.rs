@@ -25,6 +25,7 @@ use crate::accept::{Connections, Limit};
 mod exchange;
 mod grpc;
 mod open_calls;
+mod pace;
 mod streams;
 
 use exchange::Form;

@@ -32,11 +32,13 @@ pub(crate) fn write(
     let previous = previous.map(|id| RELEASE_ROWS.get(store, &[id.as_str()])).transpose()?.flatten();
     let relation = previous.and_then(|row| row.value.base);
     let base = relation.as_ref().map(|base| RELEASE_BASES.get(store, &[app, &base.id])).transpose()?.flatten();
-    let new_id = &os::entropy::secret()[..12];
+    // The id has the size, so that an app's total is known without reading its bases.
+    let bytes = json(release).len();
+    let new_id = &format!("{:.12}-{bytes}", os::entropy::secret());
     let packed = pack(release, relation.as_ref().zip(base.as_ref().map(|row| &row.value)), new_id);
     let change = match (&packed.base, base) {
         (Some(new), _) => {
-            check_room(store, new)?;
+            check_room(store, &new.app_id, bytes)?;
             change.with(|txn| RELEASE_BASES.put_in(txn, &[app, new_id], new))
         }
         (None, Some(base)) => change.with(|txn| txn.if_unchanged(&RELEASE_BASES.key(&[&base.id]), base.revision)),
@@ -46,10 +48,9 @@ pub(crate) fn write(
     Ok(change.with(|txn| RELEASE_ROWS.put_in(txn, &id, &packed.row)))
 }
 
-fn check_room(store: &StoreClient, base: &Release) -> Result<(), ApiError> {
-    let mut bytes = json(base).len();
-    for record in store.scan(&RELEASE_BASES.key(&[base.app_id.as_str(), ""])) {
-        bytes += record?.value.len();
+fn check_room(store: &StoreClient, app: &AppId, mut bytes: usize) -> Result<(), ApiError> {
+    for record in store.scan(&RELEASE_BASES.key(&[app.as_str(), ""])).keys_only() {
+        bytes += record?.key.rsplit('-').next().and_then(|size| size.parse::<usize>().ok()).unwrap_or(0);
     }
     if bytes <= RELEASE_BASES_BYTES_MAX {
         return Ok(());

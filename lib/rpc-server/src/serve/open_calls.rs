@@ -1,5 +1,5 @@
 //! The calls in progress. Long ones, such as streams and terminals, are authorized again, so that revoking a token ends them. No
-//! tenant gets more than a share of the threads, or of the memory that bodies take.
+//! tenant gets more than a share of the threads, of their time, or of the memory that bodies take.
 
 use std::collections::BTreeMap;
 use std::net::Shutdown as Side;
@@ -13,6 +13,7 @@ use stdx::Instant;
 
 use super::Call;
 use super::grpc::Dialect;
+use super::pace::Pace;
 
 /// The interval between checks of an open call.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -31,6 +32,7 @@ pub(super) struct OpenCalls {
 struct Open {
     last: u64,
     calls: BTreeMap<u64, Entry>,
+    pace: Pace,
 }
 
 #[derive(Debug)]
@@ -57,11 +59,17 @@ fn is_large(call: &Call) -> bool {
 pub(super) struct Registration<'a> {
     calls: &'a OpenCalls,
     number: u64,
+    /// The CPU time of its thread at the start.
+    cpu: Duration,
 }
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        self.calls.open().calls.remove(&self.number);
+        let cpu = os::clock::thread_cpu().saturating_sub(self.cpu);
+        let mut open = self.calls.open();
+        if let Some(app) = open.calls.remove(&self.number).as_ref().and_then(|entry| tenant(&entry.call)) {
+            open.pace.charge(app, cpu, os::clock::now());
+        }
     }
 }
 
@@ -70,6 +78,7 @@ impl OpenCalls {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Register a call, and wait for its tenant's turn.
     pub(super) fn add(
         &self,
         call: &Arc<Call>,
@@ -94,7 +103,10 @@ impl OpenCalls {
         open.last += 1;
         let number = open.last;
         open.calls.insert(number, entry);
-        Ok(Registration { calls: self, number })
+        let delay = tenant(call).map(|app| open.pace.delay(app, os::clock::now()));
+        drop(open);
+        delay.filter(|delay| !delay.is_zero()).into_iter().for_each(os::clock::pause);
+        Ok(Registration { calls: self, number, cpu: os::clock::thread_cpu() })
     }
 
     pub(super) fn is_empty(&self) -> bool {
