@@ -57,8 +57,8 @@ fn floods(artifacts: Value) -> Vec<Flood> {
         flood("tokens", 1_100, post("/tokens"), |n| json!({"name": format!("g{n}"), "role": "app-read"})),
         flood("SSH keys", 600, post("/keys"), key),
         flood("sessions", 300, post("/sessions"), |_| json!({})),
-        flood("routes", 1_100, post("/apps/greedy/routes"), |n| json!({"domain": format!("g{n}.example.com")})),
         flood("TCP routes", 50, post("/apps/greedy/routes"), |_| json!({"type": "tcp"})),
+        flood("routes", 1_100, post("/apps/greedy/routes"), |n| json!({"domain": format!("g{n}.example.com")})),
         flood("tasks", 100, put("/apps/greedy/tasks/t#"), |_| json!({"args": ["true"], "schedule": "0 3 29 2 *"})),
         flood("registries", 50, put("/apps/greedy/registries/r#.invalid"), |_| json!({"plain_http": true})),
         flood("log sinks", 100, post("/sinks"), sink),
@@ -66,7 +66,7 @@ fn floods(artifacts: Value) -> Vec<Flood> {
             "alert destinations",
             20,
             post("/alert-destinations"),
-            |n| json!({"app": "greedy", "url": format!("https://a{n}.invalid/"), "settings": {}}),
+            |n| json!({"app": "greedy", "url": format!("https://a{n}.invalid/"), "settings": {"kind": "webhook"}}),
         ),
         flood("volumes", 250, put("/apps/greedy/volumes/v#"), |_| json!({})),
         flood("snapshots", 120, post("/apps/greedy/volumes/v0/snapshots"), |n| json!({"name": format!("s{n}")})),
@@ -106,10 +106,13 @@ pub fn run() -> String {
         Client::service(&cluster.path("run"), endpoints::OUTSIDE).header("Authorization", format!("Bearer {secret}"));
     let release = cluster.controller().call(&endpoints::APP_RELEASES, &["greedy"], &()).unwrap().remove(0);
     let other = Neighbour::new(&cluster);
+    // Its history is full from the start, or its commands would slow down by themselves.
+    let _ = cluster.slipway(&["releases", "keep", "releases=5", "builds=2", "--app", "other"]).ok();
     let alone = other.medians(|rounds| rounds >= 3 * ROUNDS);
     let mut lines = vec![
         format!("alone: {COMMANDS:?} take {alone:.0?}"),
-        "| the tenant creates | accepted | the other's slowest command | refusals |\n|---|---:|---:|---|".to_owned(),
+        "| the tenant creates | accepted | the other's times, as multiples | refusals |\n|---|---:|---:|---|"
+            .to_owned(),
     ];
     for flood in floods(json!(release.artifacts)) {
         let (sent, accepted, is_over) = (AtomicUsize::new(0), AtomicUsize::new(0), AtomicBool::new(false));
@@ -135,13 +138,9 @@ pub fn run() -> String {
             beside.unwrap()
         });
         let ratios = beside.iter().zip(&alone).map(|(beside, alone)| beside.as_secs_f64() / alone.as_secs_f64());
-        let (ratio, command) = ratios.zip(COMMANDS).max_by(|a, b| a.0.total_cmp(&b.0)).unwrap();
+        let ratios = Vec::from_iter(ratios.map(|ratio| format!("{ratio:.1}"))).join(", ");
         let refusals = Vec::from_iter(refusals.into_inner().unwrap().into_iter().take(2)).join("; ");
-        lines.push(format!(
-            "| {} | {} | `{command}`: {ratio:.1} times | {refusals} |",
-            flood.what,
-            accepted.into_inner()
-        ));
+        lines.push(format!("| {} | {} | {ratios} | {refusals} |", flood.what, accepted.into_inner()));
         say(&lines[lines.len() - 1]);
     }
     assert_no_restart(&cluster);
