@@ -182,11 +182,13 @@ fn page(cluster: &Cluster, path: &str) -> Duration {
     let link = cluster.json(&["dashboard"]);
     let (url, code) = link["url"].as_str().unwrap().split_once('#').unwrap();
     let origin = &url[..url.match_indices('/').nth(2).unwrap().0];
+    // curl keeps no secure cookie of a plain connection, so they are passed by hand.
     let script = format!(
-        r#"cd "$(mktemp -d)"; c() {{ curl -fsS --noproxy '*' --connect-to ::127.0.0.1: -b jar -c jar "$@"; }}
-        csrf=$(c {origin}/sign-in | sed -n 's/.*name="csrf" value="\([^"]*\)".*/\1/p' | head -1)
-        c -o /dev/null -H 'Origin: {origin}' -d "csrf=$csrf&code={code}" {origin}/sign-in/link
-        c -o /dev/null -w '%{{http_code}} %{{time_total}}' {origin}{path}; rm -r "$PWD""#
+        r#"c() {{ curl -fsS --noproxy '*' --connect-to ::127.0.0.1: "$@"; }}
+        csrf=$(c -b __Host-slipway-sign-in=one {origin}/sign-in | sed -n 's/.*name="csrf" value="\([^"]*\)".*/\1/p' | head -1)
+        session=$(c -i -b __Host-slipway-sign-in=one -H 'Origin: {origin}' -d "csrf=$csrf&code={code}" {origin}/sign-in/link |
+            grep -o '__Host-slipway-session=[^;]*')
+        c -b "$session" -o /dev/null -w '%{{http_code}} %{{time_total}}' {origin}{path}"#
     );
     let printed = cluster.inside("bash", &["-ec", &script]).ok();
     Duration::from_secs_f64(printed.trim().strip_prefix("200 ").unwrap_or_else(|| panic!("{printed}")).parse().unwrap())
