@@ -20,12 +20,12 @@ use crate::records::apps::services;
 use crate::records::apps::system::{self, META_CRITICAL};
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::deployments::COMMAND_TYPE;
-use crate::records::flynn;
 use crate::records::formations::{self, Counts};
 use crate::records::jobs::{tasks, template};
 use crate::records::lookup::deployment_under_way;
 use crate::records::resources::datastores;
 use crate::records::state::Controller;
+use crate::records::{flynn, previews};
 
 /// Store the requested tags with the app, so that later releases inherit them. Tags that the release already has stay with the release,
 /// since clients send back the tags that they read.
@@ -199,18 +199,22 @@ pub(crate) fn check_bytes(
     let formation = template::formation(app, release, &artifacts, counts);
     check_volume_count(controller, app, &formation)?;
     let (mut before, mut after) = (0, bytes_of(&formation));
-    for row in cell::FORMATIONS.rows(controller.store.scan(&cell::FORMATIONS.key(&[app.id.as_str(), ""]))) {
-        let spec = row?.value;
-        let bytes = bytes_of(&spec);
-        before += bytes;
-        after += if spec.release == release.id || Some(&spec.release) == replaced { 0 } else { bytes };
+    let siblings = previews::siblings(&controller.store, app)?;
+    for one in siblings.iter().chain([app]) {
+        for row in cell::FORMATIONS.rows(controller.store.scan(&cell::FORMATIONS.key(&[one.id.as_str(), ""]))) {
+            let spec = row?.value;
+            let bytes = bytes_of(&spec);
+            before += bytes;
+            after += if spec.release == release.id || Some(&spec.release) == replaced { 0 } else { bytes };
+        }
     }
     if specs_fit(before, after) {
         return Ok(());
     }
     let text = format!(
-        "the jobs of app {} would hold {} MiB of settings, one copy each; at most {} MiB are allowed",
+        "the jobs of app {}{} would hold {} MiB of settings, one copy each; at most {} MiB are allowed",
         app.name,
+        previews::and_siblings(!siblings.is_empty()),
         after.div_ceil(1 << 20),
         JOB_SPECS_BYTES_MAX >> 20
     );

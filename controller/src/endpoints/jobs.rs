@@ -33,7 +33,7 @@ use crate::records::jobs::{self, convert, template, view};
 use crate::records::lookup::find_app_by_id;
 use crate::records::resources::datastores;
 use crate::records::state::Controller;
-use crate::records::{audit, flynn, permissions, secrets};
+use crate::records::{audit, flynn, permissions, previews, secrets};
 
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Job>, ApiError> {
     let app = controller.app(call.param(0))?.value;
@@ -258,17 +258,18 @@ fn on_artifacts(controller: &Controller, call: &Call, app: &App, new: &NewJob) -
 /// Submit the request to the scheduler.
 pub(crate) fn ask(controller: &Controller, call: &Call, request: &OneOff) -> Result<Job, ApiError> {
     let uuid = request.id.uuid();
-    let (count, bytes) = controller.view.waiting(&request.spec.app);
+    let apps = previews::with_siblings(&controller.store, &request.spec.app)?;
+    let (count, bytes) = controller.view.waiting(&apps);
+    let name = format!("{}{}", request.spec.app_name, previews::and_siblings(apps.len() > 1));
     if bytes >= JOB_SPECS_BYTES_MAX {
         let text = format!(
-            "the {count} one-off jobs of app {} hold {} MiB of settings, which is the limit",
-            request.spec.app_name,
+            "the {count} one-off jobs of app {name} hold {} MiB of settings, which is the limit",
             JOB_SPECS_BYTES_MAX >> 20
         );
         return Err(Fault::OverLimit.error(text).hint("`slipway ps` lists them, `slipway kill` cancels them"));
     }
     if count >= WAITING_MAX {
-        let text = format!("{WAITING_MAX} jobs of app {} are already waiting for a host", request.spec.app_name);
+        let text = format!("{WAITING_MAX} jobs of app {name} are already waiting for a host");
         return Err(Fault::OverLimit.error(text).hint("`slipway ps` lists them, `slipway kill` cancels them"));
     }
     let app = request.spec.app.as_str();

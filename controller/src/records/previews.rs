@@ -24,6 +24,24 @@ pub(crate) fn of_app(store: &StoreClient, parent: &AppId) -> Result<Vec<(App, Pr
     Ok(found.into_iter().map(|(preview, app)| (app, preview)).collect())
 }
 
+/// The other previews of a preview's parent, and none for any other app. Together they have the size limits of one app, so that an
+/// admin cannot multiply those by the number of previews.
+pub(crate) fn siblings(store: &StoreClient, app: &App) -> Result<Vec<App>, ApiError> {
+    let Some(preview) = &app.preview else { return Ok(Vec::new()) };
+    Ok(of_app(store, &preview.parent)?.into_iter().map(|(other, _)| other).filter(|other| other.id != app.id).collect())
+}
+
+/// The ids of an app and its [`siblings`].
+pub(crate) fn with_siblings(store: &StoreClient, id: &AppId) -> Result<Vec<AppId>, ApiError> {
+    let others = find_app_by_id(store, id)?.map(|app| siblings(store, &app.value)).transpose()?;
+    Ok(others.into_iter().flatten().map(|other| other.id).chain([id.clone()]).collect())
+}
+
+/// The words that a refusal adds to an app's name if other previews count against the limit.
+pub(crate) fn and_siblings(has_some: bool) -> &'static str {
+    if has_some { " and the other previews" } else { "" }
+}
+
 /// The preview with this id.
 pub(crate) fn get(store: &StoreClient, id: &AppId) -> Result<(App, Preview), ApiError> {
     let app = find_app_by_id(store, id)?.map(|row| row.value);

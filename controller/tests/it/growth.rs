@@ -332,3 +332,43 @@ fn releases_that_share_nothing_are_limited_in_bytes() {
     let accepted = (0..5).take_while(|_| change(&world.client, &base, large()).is_ok()).count();
     assert_eq!((accepted, refusal(change(&world.client, &base, large())).code), (2, Code::OverLimit));
 }
+
+#[test]
+fn previews_of_one_app_share_the_size_limits_of_an_app() {
+    let world = World::new();
+    wait_for_sharing(&world);
+    world.app("blog");
+    send(&world.client, &Method::Put, "/apps/blog/preview-settings", &json!({}));
+    let [first, second] = ["first", "second"].map(|branch| {
+        let new = endpoints::NewPreview { branch: branch.to_owned(), ..Default::default() };
+        let app = world.client.call(&endpoints::PREVIEW_CREATE, &["blog"], &new).unwrap();
+        let phase = || world.client.call(&endpoints::APP, &[app.id.as_str()], &()).unwrap().preview.unwrap().phase;
+        wait_until("a ready preview", LIMIT, || (phase() == types::preview::PreviewPhase::Ready).then_some(()));
+        app.name.to_string()
+    });
+    let bases = [&first, &second, "blog"]
+        .map(|app| change(&world.client, &world.release(app, &[], &[]), variables(5, 49_000)).unwrap());
+
+    let task = |app: &str| {
+        let new = serde_json::from_value(json!({"args": ["true"], "parts": 40, "parallel": 40})).unwrap();
+        world.client.call(&endpoints::TASK_SET, &[app, "report"], &new)
+    };
+    task(&first).unwrap();
+    assert!(refusal(task(&second)).message.contains("and the other previews"));
+    task("blog").unwrap();
+
+    let env = variables(5, 49_000);
+    let scale = |app: &str| {
+        let release =
+            world.release(app, &["worker"], &Vec::from_iter(env.iter().map(|(name, value)| (&**name, &**value))));
+        world.set_formation(app, &release, &[("worker", 30)])
+    };
+    scale(&first).unwrap();
+    assert!(refusal(scale(&second)).message.contains("and the other previews"));
+
+    // A base whose id claims the whole limit stands for many releases.
+    RELEASE_BASES.put(&world.store, &[bases[0].app_id.as_str(), "earlier-42000000"], &bases[0], None).unwrap();
+    let large = || Map::from_iter((0..5).map(|number| (format!("NAME_{number}"), os::entropy::secret().repeat(760))));
+    assert!(refusal(change(&world.client, &bases[1], large())).message.contains("and the other previews"));
+    change(&world.client, &bases[2], large()).unwrap();
+}

@@ -18,8 +18,8 @@ use crate::limits::{ARTIFACTS_BYTES_MAX, ARTIFACTS_MAX};
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::index::Lookup;
-use crate::records::permissions;
 use crate::records::state::Controller;
+use crate::records::{permissions, previews};
 
 /// Whose a new artifact is. Root and others who speak for all apps may say so, or leave it to the first release that has it.
 fn owners(controller: &Controller, call: &Call, new: &NewArtifact) -> Result<BTreeSet<AppId>, ApiError> {
@@ -121,12 +121,18 @@ pub(crate) fn create_for(
 }
 
 fn check_room(controller: &Controller, app: &AppId) -> Result<(), ApiError> {
-    let entries = Lookup::new(&controller.store, &ARTIFACTS, &ARTIFACTS_BY_APP)?.entries(&[app.as_str()])?;
+    let apps = previews::with_siblings(&controller.store, app)?;
+    let keys = Vec::from_iter(apps.iter().map(AppId::as_str));
+    let mut entries = Lookup::new(&controller.store, &ARTIFACTS, &ARTIFACTS_BY_APP)?.entries(&keys)?;
+    // Previews share some artifacts.
+    entries.sort_by(|one, other| one.id.cmp(&other.id));
+    entries.dedup_by(|one, other| one.id == other.id);
     if entries.len() < ARTIFACTS_MAX && entries.iter().map(|entry| entry.bytes).sum::<usize>() < ARTIFACTS_BYTES_MAX {
         return Ok(());
     }
     let text = format!(
-        "an app can have {ARTIFACTS_MAX} artifacts, whose records take at most {} MiB",
+        "this app{} can have {ARTIFACTS_MAX} artifacts, whose records take at most {} MiB",
+        previews::and_siblings(apps.len() > 1),
         ARTIFACTS_BYTES_MAX >> 20
     );
     Err(Fault::OverLimit.error(text).hint("those that no release has are removed after an hour"))

@@ -116,7 +116,7 @@ pub(crate) fn set_for(
         let task = build(controller, &app, &release, &name, new, before)?;
         let others = tasks.iter().map(|row| &row.value).filter(|other| other.name != name);
         let after = others.chain([&task]).map(|task| tasks::spec_bytes(task, &task.template)).sum();
-        tasks::check_bytes(&app, &tasks, after)?;
+        tasks::check_bytes(&controller.store, &app, &tasks, after)?;
         Ok((tasks::put(Change::new(), &task, "task"), task))
     })?;
     log::info!(app:% = task.app, task:% = task.name; "task set");

@@ -11,7 +11,7 @@ use super::certificates;
 use crate::limits::{CERTIFICATES_BYTES_MAX, POLICIES_BYTES_MAX, RATES_MAX, ROUTES_MAX};
 use crate::records::change::json;
 use crate::records::state::Controller;
-use crate::records::{permissions, routes};
+use crate::records::{permissions, previews, routes};
 
 /// Check a new or changed route, and the certificate that comes with it.
 pub(super) fn check(
@@ -24,7 +24,10 @@ pub(super) fn check(
     if call.by().grant.role == Role::ClusterAdmin {
         return Ok(());
     }
-    let all = routes::of_app(&controller.store, app)?;
+    let mut all = routes::of_app(&controller.store, app)?;
+    for other in previews::siblings(&controller.store, app)? {
+        all.extend(routes::of_app(&controller.store, &other)?);
+    }
     let all = Vec::from_iter(&all);
     check_totals(call, &all, std::slice::from_ref(route))?;
     let others = all.iter().copied().filter(|other| other.id != route.id);

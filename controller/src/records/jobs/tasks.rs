@@ -14,6 +14,7 @@ use types::{ApiError, Code, Fault, TaskName, VolumeName};
 use super::template;
 use crate::limits::{COMMIT_TRIES_MAX, JOB_SPECS_BYTES_MAX, specs_fit};
 use crate::records::change::{Change, json};
+use crate::records::previews;
 use crate::records::state::Controller;
 
 pub(crate) fn rows(store: &StoreClient, app: &App) -> Result<Vec<Row<Task>>, ApiError> {
@@ -74,13 +75,16 @@ pub(crate) fn spec_bytes(task: &Task, template: &JobTemplate) -> usize {
 }
 
 /// Refuse a change after which the specs of these tasks would have `after` bytes, if that is too much.
-pub(crate) fn check_bytes(app: &App, tasks: &[Row<Task>], after: usize) -> Result<(), ApiError> {
-    if specs_fit(tasks.iter().map(|row| spec_bytes(&row.value, &row.value.template)).sum(), after) {
+pub(crate) fn check_bytes(store: &StoreClient, app: &App, tasks: &[Row<Task>], after: usize) -> Result<(), ApiError> {
+    let bytes =
+        |tasks: &[Row<Task>]| tasks.iter().map(|row| spec_bytes(&row.value, &row.value.template)).sum::<usize>();
+    let siblings = if after == 0 { Vec::new() } else { previews::siblings(store, app)? };
+    let others = siblings.iter().map(|other| Ok(bytes(&rows(store, other)?))).sum::<Result<usize, ApiError>>()?;
+    if specs_fit(others + bytes(tasks), others + after) {
         return Ok(());
     }
-    let most = JOB_SPECS_BYTES_MAX >> 20;
-    let text =
-        format!("the shards of the tasks of {} would hold more than {most} MiB of settings, one copy each", app.name);
+    let (name, most) = (format!("{}{}", app.name, previews::and_siblings(others > 0)), JOB_SPECS_BYTES_MAX >> 20);
+    let text = format!("the shards of the tasks of {name} would hold more than {most} MiB of settings, one copy each");
     Err(Fault::OverLimit.error(text).hint("run fewer shards at a time, or keep large values in a volume"))
 }
 
@@ -93,7 +97,7 @@ pub(crate) fn check_release(
 ) -> Result<(), ApiError> {
     let tasks = rows(store, app)?;
     let bytes = |task: &Task| spec_bytes(task, &template_of(app, release, artifacts, &task.name, &task.work));
-    check_bytes(app, &tasks, tasks.iter().map(|row| bytes(&row.value)).sum())
+    check_bytes(store, app, &tasks, tasks.iter().map(|row| bytes(&row.value)).sum())
 }
 
 /// Have an app's tasks run on the release that becomes its current one, from their next part on. One after the other: all of them may

@@ -162,10 +162,11 @@ impl View {
 }
 
 impl View {
-    /// The number and the stored size of an app's requests for jobs that run once.
-    pub(crate) fn waiting(&self, app: &AppId) -> (usize, usize) {
+    /// The number and the stored size of these apps' requests for jobs that run once.
+    pub(crate) fn waiting(&self, apps: &[AppId]) -> (usize, usize) {
         let state = self.state();
-        let asked = state.of_app.get(app).into_iter().flatten().filter_map(|key| state.asked.get(key));
+        let asked =
+            apps.iter().filter_map(|app| state.of_app.get(app)).flatten().filter_map(|key| state.asked.get(key));
         asked.fold((0, 0), |(count, bytes), made| (count + 1, bytes + made.footprint.bytes))
     }
 

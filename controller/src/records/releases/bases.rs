@@ -12,6 +12,7 @@ use types::{ApiError, AppId, Fault, ReleaseId};
 use crate::limits::RELEASE_BASES_BYTES_MAX;
 use crate::records::apps::system;
 use crate::records::change::{Change, json};
+use crate::records::previews;
 
 /// Bases deleted in one transaction.
 const BASES_PER_TXN: usize = 15;
@@ -49,13 +50,15 @@ pub(crate) fn write(
 }
 
 fn check_room(store: &StoreClient, app: &AppId, mut bytes: usize) -> Result<(), ApiError> {
-    for record in store.scan(&RELEASE_BASES.key(&[app.as_str(), ""])).keys_only() {
+    let apps = previews::with_siblings(store, app)?;
+    for record in apps.iter().flat_map(|app| store.scan(&RELEASE_BASES.key(&[app.as_str(), ""])).keys_only()) {
         bytes += record?.key.rsplit('-').next().and_then(|size| size.parse::<usize>().ok()).unwrap_or(0);
     }
     if bytes <= RELEASE_BASES_BYTES_MAX {
         return Ok(());
     }
-    let text = format!("the releases of this app hold more than {} MiB of settings", RELEASE_BASES_BYTES_MAX >> 20);
+    let (others, most) = (previews::and_siblings(apps.len() > 1), RELEASE_BASES_BYTES_MAX >> 20);
+    let text = format!("the releases of this app{others} hold more than {most} MiB of settings");
     Err(Fault::OverLimit
         .error(text)
         .hint("delete old ones with `slipway releases delete`, or keep fewer: `slipway releases keep releases=10`"))
