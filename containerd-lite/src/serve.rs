@@ -228,8 +228,8 @@ fn not_running(job: &JobView, error: &call::ShimCallError) -> ApiError {
 }
 
 fn attach(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
-    let _stream = streams::ATTACHED.open()?;
     let job = find(agent, call.param(0))?;
+    let _stream = streams::ATTACHED.open(Some(&job.claim.spec.app))?;
     if let JobState::Down(reason) = &job.status.state {
         return Err(down(&job.claim.job, reason));
     }
@@ -273,12 +273,12 @@ fn reach(agent: &Agent, job: &JobId, wish: &Request, client: &UnixStream) -> Res
 }
 
 fn exec(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
-    let _stream = streams::ATTACHED.open()?;
     let body: Exec = exchange.json_body()?;
     if body.args.is_empty() {
         return Err(ApiError::invalid("args", "names no program"));
     }
     let job = find(agent, call.param(0))?;
+    let _stream = streams::ATTACHED.open(Some(&job.claim.spec.app))?;
     refuse_paused(agent, &job)?;
     let spec = &job.claim.spec;
     let mut env: BTreeMap<String, String> =

@@ -9,7 +9,7 @@ use logs::{self, LogQuery, Logs};
 use rpc_server::serve::{Call, LineWriter};
 use serde::Serialize;
 
-use super::searches::{AppSearch, CORES};
+use super::searches::CORES;
 use super::streams::{FOLLOWED, SEARCHED};
 use crate::agent::Agent;
 
@@ -57,11 +57,10 @@ fn stream<R: Serialize>(
     mut item: impl FnMut(SearchEvent) -> Option<R>,
 ) -> Result<(), ApiError> {
     // Before the first line: after it nothing can be refused.
-    let slot = query.follow.then(|| FOLLOWED.open()).transpose();
+    let slot = query.follow.then(|| FOLLOWED.open(query.app.as_ref())).transpose();
     // A log forwarder would retry forever without showing the reason.
     let _slot = slot.map_err(|refusal| ApiError { retryable: false, ..refusal })?;
-    let share = query.app.as_ref().filter(|_| query.is_search()).map(AppSearch::open).transpose()?;
-    let mut searching = query.is_search().then(|| SEARCHED.open()).transpose()?.map(|slot| (slot, share));
+    let mut searching = query.is_search().then(|| SEARCHED.open(query.app.as_ref())).transpose()?;
     let mut permit = searching.as_ref().map(|_| CORES.acquire());
     let options = &agent.shared.options;
     let mut is_complete = false;

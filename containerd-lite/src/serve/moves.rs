@@ -57,7 +57,7 @@ fn must_exist(agent: &Agent, record: &VolumeMove) -> Result<(), ApiError> {
 }
 
 pub(super) fn send(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
-    let _stream = ATTACHED.open()?;
+    let _stream = ATTACHED.open(None)?;
     let record = current(agent, call, MovePhase::Copying, |record| &record.from)?;
     let (stream, early) = exchange.upgrade(MOVE)?;
     let mut source = Source { agent, record, controller: Wire::new(stream, early)?, total_bytes: 0, settled: i64::MIN };
@@ -152,7 +152,7 @@ fn connect(agent: &Agent, record: &VolumeMove) -> Result<Wire, ApiError> {
 }
 
 pub(super) fn receive(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
-    let _stream = ATTACHED.open()?;
+    let _stream = ATTACHED.open(None)?;
     let host = &agent.shared.options.host;
     let check = || current(agent, call, MovePhase::Copying, |record| &record.to);
     let incoming = agent.shared.tools.volumes.take_incoming(&check()?.app)?;

@@ -13,15 +13,14 @@ use net::Subnet;
 use rpc_server::pump::{OnEnd, pump};
 use rpc_server::serve::{Call, Exchange};
 
-use super::streams::ATTACHED;
+use super::streams::{ATTACHED, Stream};
 use crate::agent::Agent;
 use crate::limits::{SERVICE_CONNECT_TIMEOUT, SERVICE_SILENCE_MAX};
 
 /// A client can only name a service: it cannot reach this host's own ports or the host's network.
 pub(super) fn connect(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
-    let _stream = ATTACHED.open()?;
     let service = ServiceName::parse(call.param(0)).map_err(|error| ApiError::invalid("service", error.rule))?;
-    let job = reach(agent, &service, call.number("port")?, call.query("job"))?;
+    let (job, _stream) = reach(agent, &service, call.number("port")?, call.query("job"))?;
     let idle_timeout = call.query("job").is_none().then_some(SERVICE_SILENCE_MAX);
     let (client, early) = exchange.upgrade(BYTES)?;
     if let Err(error) = carry(client, &early, job, idle_timeout) {
@@ -30,7 +29,13 @@ pub(super) fn connect(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -
     Ok(())
 }
 
-fn reach(agent: &Agent, service: &ServiceName, port: Option<u64>, job: Option<&str>) -> Result<TcpStream, ApiError> {
+/// A connection to a job of the service, and the slot that it takes from the service's app.
+fn reach(
+    agent: &Agent,
+    service: &ServiceName,
+    port: Option<u64>,
+    job: Option<&str>,
+) -> Result<(TcpStream, Stream), ApiError> {
     let options = &agent.shared.options;
     let own = options.net.as_ref().map(net::Network::subnet);
     let others = HOSTS.list(&options.store, &[])?.0;
@@ -38,6 +43,7 @@ fn reach(agent: &Agent, service: &ServiceName, port: Option<u64>, job: Option<&s
         own.into_iter().chain(others.iter().filter_map(|row| row.value.subnet.parse().ok())).collect();
     let mut instances = INSTANCES.list(&options.store, &[service.as_str()])?.0;
     instances.retain(|row| job.is_none_or(|job| row.id.rsplit('/').next() == Some(job)));
+    let slot = ATTACHED.open(instances.first().and_then(|row| row.value.app.as_ref()))?;
     let up =
         instances.into_iter().map(|row| row.value).filter(|one| one.state == InstanceState::Up && one.app.is_some());
     let addresses: Vec<SocketAddr> =
@@ -50,7 +56,7 @@ fn reach(agent: &Agent, service: &ServiceName, port: Option<u64>, job: Option<&s
     let mut last = missing(format!("service {service} listens on port {}, and on no other", first.port()));
     for address in addresses.iter().filter(|address| port.is_none_or(|port| port == u64::from(address.port()))) {
         match TcpStream::connect_timeout(address, SERVICE_CONNECT_TIMEOUT) {
-            Ok(stream) => return Ok(stream),
+            Ok(stream) => return Ok((stream, slot)),
             Err(error) => {
                 last = missing(format!("service {service} does not accept connections at {address}: {error}"))
             }
