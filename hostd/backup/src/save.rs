@@ -68,12 +68,13 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, since_ms:
         task.step(&format!("Backing up the volumes on {host}"))?;
         task.start_step(host.as_str(), host, HostStep::SaveVolumes(since_ms), None)?;
     }
-    let mut due_ms = now_ms() + schedule::PAUSE_MS;
+    let pause_ms = schedule::change_pause_ms(&backup_tables::results(store)?);
+    let mut due_ms = now_ms() + pause_ms;
     // Large volumes and datastores take hours, and a new datastore's key must not wait for them.
     let mut meanwhile = || {
         if now_ms() >= due_ms {
             let _ = objects::save_if_changed(task, repository, settings);
-            due_ms = now_ms() + schedule::PAUSE_MS;
+            due_ms = now_ms() + pause_ms;
         }
     };
     errors.extend(std::thread::scope(|scope| {

@@ -3,10 +3,14 @@
 use api::controller::{BackupResults, BackupSchedule, BackupWork};
 
 /// Minimum time between attempts. It limits the backups that changes cause, and doubles after each failure.
-pub(crate) const PAUSE_MS: u64 = 30_000;
+const PAUSE_MS: u64 = 30_000;
 
 /// Maximum time between attempts while they fail.
 const PAUSE_MS_MAX: u64 = 120_000;
+
+/// Minimum time between the backups that changes cause, for each app. Each writes all objects, in a fifth of this time if the apps
+/// have a full history.
+const PAUSE_MS_PER_APP: u64 = 200;
 
 /// Maximum time before a failed drill is repeated.
 const DRILL_RETRY_MS: u64 = 3_600_000;
@@ -30,7 +34,14 @@ pub(crate) fn backup(
     if since(results.interval_ms, now_ms) >= schedule.every_s * 1_000 {
         return Some(BackupWork::Backup(now_ms));
     }
-    (results.failures > 0 || results.fingerprint != fingerprint).then_some(BackupWork::Backup(results.interval_ms))
+    let is_changed =
+        results.fingerprint != fingerprint && since(results.attempt_ms, now_ms) >= change_pause_ms(results);
+    (results.failures > 0 || is_changed).then_some(BackupWork::Backup(results.interval_ms))
+}
+
+/// The time from one backup of the objects to the next that a change causes.
+pub(crate) fn change_pause_ms(results: &BackupResults) -> u64 {
+    results.latest.as_ref().map_or(0, |latest| u64::from(latest.apps) * PAUSE_MS_PER_APP).max(PAUSE_MS)
 }
 
 /// The drill that is due. The first follows the first scheduled interval, when there is likely to be data.
@@ -63,6 +74,17 @@ mod tests {
     use stdx::Rng;
 
     use super::*;
+
+    #[test]
+    fn changes_cause_backups_less_often_among_many_apps() {
+        let schedule = BackupSchedule { every_s: 3_600, drill_every_s: 0, keep_days: 7 };
+        for (apps, pause_ms) in [(20, 30_000), (1_000, 200_000)] {
+            let latest = Some(api::controller::BackupEntry { apps, ..Default::default() });
+            let results = BackupResults { latest, ..BackupResults::default() };
+            let is_due = |now_ms| backup(&schedule, &results, "changed", now_ms).is_some();
+            assert_eq!((is_due(pause_ms - 1), is_due(pause_ms)), (false, true));
+        }
+    }
 
     #[test]
     fn backups_catch_up_after_outages_and_clock_steps_and_are_never_hasty() {

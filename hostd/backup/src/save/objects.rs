@@ -31,7 +31,6 @@ const BATCH_BYTES: u64 = 256 << 20;
 pub(crate) fn fingerprint(store: &StoreClient) -> Result<String> {
     let prefixes = [
         objects::APPS.prefix(),
-        objects::APP_RELEASES.prefix(),
         objects::FORMATIONS.prefix(),
         objects::ROUTES.prefix(),
         objects::RESOURCES.prefix(),
@@ -42,6 +41,7 @@ pub(crate) fn fingerprint(store: &StoreClient) -> Result<String> {
         objects::SINKS.prefix(),
         objects::REGISTRIES.prefix(),
         objects::CONNECTIONS.prefix(),
+        // Its counter of events stands for the releases, which are too many to list for each check.
         objects::SETTINGS.prefix(),
         objects::NETWORK.prefix(),
         objects::APP_NETWORKS.prefix(),
