@@ -19,6 +19,9 @@ run(async (browser) => {
   assert.match((await post(page, "/new/compose", { name: "shop", file })).error, /exists already/);
   const refused = await post(page, "/new/compose", { name: "local", file: "services:\n  web:\n    build: .\n" });
   assert.match(refused.error, /needs files from the project/);
+  // 630 KB, which take far more memory once parsed.
+  const large = await post(page, "/new/compose", { name: "large", file: `${file}x-data:\n${"- a: b\n".repeat(90000)}` });
+  assert.match(large.error, /expands to more than 32 MiB/);
   // The form can be sent again after a failure, because no app is left of it.
   assert((await post(page, "/new/image", { name: "missing", image: `${image}-missing` })).error);
   assert(!slipway("apps").includes("missing"));

@@ -192,3 +192,22 @@ fn cluster_upgrade_undoes_a_bad_build_and_continues_after_its_command_is_killed(
     let outcomes = upgrades::run(None, &["bad", "killed-command"], 12);
     assert!(outcomes.iter().all(upgrades::Outcome::is_clean), "{outcomes:?}");
 }
+
+#[test]
+fn prepared_downgrade_leaves_releases_that_earlier_versions_read() {
+    let host = Cluster::start(Options::default());
+    let store = StoreClient::new(&host.path("run/store.sock"));
+    let whole = || store_client::table::Table::<types::app::Release>::new("objects/releases/").select(&store, Some);
+    let _ = host.slipway(&["create", "shop", "--no-remote"]).ok();
+    let mut changes = (0..).map(|number| format!("N={number}"));
+    let mut change = || host.slipway(&["env", "set", &changes.next().unwrap(), "--app", "shop"]).ok();
+    wait_until("a release that shares its values", PATIENCE, || (change(), whole()).1.err());
+    let before = host.json(&["releases", "--app", "shop"]);
+
+    let _ = host.slipway(&["upgrade", "--prepare-downgrade"]).ok();
+    assert_eq!(host.json(&["releases", "--app", "shop"]), before);
+    change();
+    let app = host.controller().call(&api::controller::APP, &["shop"], &()).unwrap();
+    let own = whole().unwrap().into_iter().filter(|row| row.value.app_id == app.id);
+    assert_eq!(own.count(), before.as_array().unwrap().len() + 1);
+}
