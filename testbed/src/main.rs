@@ -20,7 +20,8 @@ use testbed::{Cluster, Hosts, persistent, say};
 const USAGE: &str = "\
 cargo xtask testbed VERB
 
-  push-examples [--peer LINE] push every example: cold, with one line changed, unchanged; beside the bare steps and another platform
+  push-examples [--peer LINE] [--only NAME,..]
+                              push every example, Django and Next.js: cold, with one line changed, unchanged; beside the bare steps and another platform
   push-matrix [N]             every git client by SSH and HTTPS; N pushes (20) at once to N apps, and to one
   push-samples SAMPLE...      push third-party apps unchanged, each GIT-URL[#DIR][,NAME=VALUE]...
   push-large [N]              N times (3) 100,000 files and 1 GB, beside plain git over ssh
@@ -305,7 +306,7 @@ fn pushes(kind: &str, args: &[String]) -> Result<()> {
     let number = |usual: u32| args.first().and_then(|text| text.parse().ok()).unwrap_or(usual);
     let mut cluster = Cluster::start(Options::default());
     let (told, failed) = match kind {
-        "examples" => (examples::run(&cluster, flag(args, "--peer")?), 0),
+        "examples" => (examples::run(&cluster, flag(args, "--peer")?, flag(args, "--only")?), 0),
         "samples" => (samples::run(&cluster, args), 0),
         "large" => (large::run(&cluster, number(3)), 0),
         "matrix" => {

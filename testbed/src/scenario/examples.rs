@@ -43,16 +43,19 @@ const FRAMEWORKS: [(&str, &[(&str, &str)]); 2] = [
 const ROUNDS: usize = 3;
 
 /// Push each example to a new app, with one line changed, and with no change, in turns with the bare steps and with `peer`: a line
-/// for the shell that deploys the repository it is run in as the app `$0`, and ends when that is live. Gives the table.
+/// for the shell that deploys the repository it is run in as the app `$0`, and ends when that is live. `only` names some
+/// examples, with commas between them. Gives the table.
 ///
 /// # Panics
 /// If one does not answer.
 #[must_use]
-pub fn run(cluster: &Cluster, peer: Option<&str>) -> String {
+pub fn run(cluster: &Cluster, peer: Option<&str>, only: Option<&str>) -> String {
     cluster.load_layers(&["nodejs", "go", "build"]);
     let heads = ["cold", "bare", "peer", "one line", "bare", "peer", "no change", "told"];
     let mut table = format!("{:<16}{}\n", "seconds", heads.map(|head| format!("{head:>10}")).concat());
-    for (example, name) in EXAMPLES.into_iter().chain(FRAMEWORKS.map(|(name, _)| (name, name))) {
+    let all = EXAMPLES.into_iter().chain(FRAMEWORKS.map(|(name, _)| (name, name)));
+    for (example, name) in all.filter(|(example, _)| only.is_none_or(|only| only.split(',').any(|one| one == *example)))
+    {
         // The first push of a language makes its stack layer, which is not the app's time.
         let rounds: Vec<_> = (0..=ROUNDS).map(|round| one(cluster, example, &format!("{name}{round}"), peer)).collect();
         let median =

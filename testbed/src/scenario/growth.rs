@@ -8,7 +8,7 @@ pub mod upgrade;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::cell::ENDED;
+use api::cell::{CLAIMS, ENDED, HOSTS};
 use api::controller::{self as endpoints, NewApp, NewArtifact, NewFormation, NewRelease};
 use http1::Method;
 use os::signal::Shutdown;
@@ -48,7 +48,7 @@ pub fn run(apps: usize, rounds: u32) -> String {
     let shutdown = Shutdown::new();
     let sizes = [FEW_APPS, apps];
     let mut clusters = sizes.map(|_| Cluster::start(Options::default()));
-    let sites = [0, 1].map(|at| fill(&clusters[at], sizes[at], &shutdown));
+    let sites = [0, 1].map(|at| fill(&clusters[at], sizes[at], rounds, &shutdown));
     let mut times: BTreeMap<&str, [Vec<Duration>; 2]> = BTreeMap::new();
     for round in 0..rounds {
         for at in 0..2 {
@@ -74,7 +74,8 @@ pub fn run(apps: usize, rounds: u32) -> String {
     lines.join("\n")
 }
 
-fn fill<'a>(cluster: &'a Cluster, apps: usize, shutdown: &Shutdown) -> App<'a> {
+/// Add so many apps, and one for each round to delete. Returns the real app.
+fn fill<'a>(cluster: &'a Cluster, apps: usize, rounds: u32, shutdown: &Shutdown) -> App<'a> {
     let site = App::from_example(cluster, "site", "static");
     let _ = site.push().ok();
     let (store, controller) = (StoreClient::new(&cluster.path("run/store.sock")), cluster.controller());
@@ -92,6 +93,16 @@ fn fill<'a>(cluster: &'a Cluster, apps: usize, shutdown: &Shutdown) -> App<'a> {
             });
         }
     });
+    (0..rounds).for_each(|round| add_app(&store, &controller, &format!("doomed{round}")));
+    let claims = || CLAIMS.count(&store, &[]).unwrap();
+    testkit::wait_until("a job of each app", Duration::from_secs(60), || (claims() > apps).then_some(()));
+    // A build or a job of the real app would never run on a simulated host, so those get no further job.
+    for mut host in HOSTS.list(&store, &[]).unwrap().0.into_iter().map(|row| row.value) {
+        if host.tags.contains_key(TAG.0) {
+            host.capacity.jobs = CLAIMS.count(&store, &[host.id.as_str()]).unwrap() as u64;
+            HOSTS.put(&store, &[host.id.as_str()], &host, None).unwrap();
+        }
+    }
     site
 }
 
@@ -158,8 +169,6 @@ fn measure(cluster: &Cluster, site: &App<'_>, round: u32) -> Vec<(&'static str, 
         took
     };
     let run = |line: String| took(cluster.slipway(&Vec::from_iter(line.split(' '))));
-    let doomed = format!("doomed{round}");
-    add_app(&StoreClient::new(&cluster.path("run/store.sock")), &cluster.controller(), &doomed);
     site.change(&[("round.txt", &round.to_string())]);
     let snapshot = os::clock::now();
     let objects = cluster.controller().request(&Method::Get, endpoints::BACKUP_OBJECTS.path, &[], Body::None);
@@ -167,7 +176,7 @@ fn measure(cluster: &Cluster, site: &App<'_>, round: u32) -> Vec<(&'static str, 
     vec![
         ("a backup's snapshot of all objects", os::clock::now().since(snapshot)),
         ("`create`", run(format!("create new{round} --no-remote"))),
-        ("`delete`", run(format!("delete {doomed} --yes"))),
+        ("`delete`", run(format!("delete doomed{round} --yes"))),
         ("`env set`", run(format!("env set ROUND={round} --app site"))),
         ("a push", took(site.push())),
         ("`image list`", run("image list".into())),

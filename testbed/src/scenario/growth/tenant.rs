@@ -27,6 +27,9 @@ const ROUNDS: usize = 5;
 const COMMANDS: [&str; 5] =
     ["env set ROUND=#", "releases", "ps", "route add r#.example.org", "token create t# --role app-read --for other"];
 
+/// The commands that keep the other app's size constant. They are not timed.
+const CLEAN_UP: [&str; 2] = ["route remove r#.example.org --app other", "token revoke t#"];
+
 /// One way to fill the cluster.
 struct Flood {
     what: &'static str,
@@ -181,6 +184,9 @@ impl<'a> Neighbour<'a> {
                 let output = shell::run(command.env("SLIPWAY_APP", "other"));
                 times.push(output.took);
                 let _ = output.ok();
+            }
+            for line in CLEAN_UP {
+                let _ = self.cluster.slipway(&Vec::from_iter(line.replace('#', &number).split(' '))).ok();
             }
         }
         times.map(|times| percentile(times, 50))
