@@ -138,9 +138,14 @@ impl Stack {
     ) -> Result<Vec<Result<Digest, ApiError>>, ApiError> {
         let host = context.builder.host.clone().timeout(Some(LAYER_IDLE_TIMEOUT));
         let names = Vec::from_iter(layers.iter().map(Layer::to_string));
+        let app = context.app.preview.as_ref().map_or(&context.app.id, |preview| &preview.parent).clone();
         // The host may be silent for minutes. It finishes a layer for the next build even if this one is cancelled.
         let create = move |sender: &SyncSender<_>| {
-            let query = [("generation", &*self.generation.to_string()), ("distribution", self.distribution.as_str())];
+            let query = [
+                ("generation", &*self.generation.to_string()),
+                ("distribution", self.distribution.as_str()),
+                ("app", app.as_str()),
+            ];
             let one = |at: usize| match host.lines(&host_api::STACK, &[&names[at]], &query, &()) {
                 Ok(mut lines) => drop(lines.try_for_each(|line| sender.send((at, line)).ok())),
                 Err(error) => drop(sender.send((at, Err(error)))),

@@ -4,6 +4,7 @@ pub mod disk_pressure;
 pub mod host_health;
 pub mod job;
 pub mod limit_monitor;
+pub(crate) mod package_layers;
 pub mod plan;
 pub mod scratch;
 pub mod shutdown;

@@ -280,3 +280,10 @@ pub(crate) const STRAY_PATHS_MAX: usize = 8;
 
 /// Time for which the files of any replaced job are kept, so that its replacement can copy them into a new volume.
 pub(crate) const REPLACED_FILES_KEPT: Duration = Duration::from_mins(10);
+
+/// The layers of system packages that one app may have a host build while unused ones are kept, and their size: a day of trial and
+/// error, or five of the largest.
+pub const PACKAGE_LAYERS_MAX: usize = 50;
+
+/// See [`PACKAGE_LAYERS_MAX`].
+pub const PACKAGE_LAYERS_BYTES_MAX: u64 = 15 << 30;

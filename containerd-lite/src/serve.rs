@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
-use std::sync::PoisonError;
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use data_dir::disk;
@@ -12,7 +12,7 @@ use host_api::host::{
 use host_types::job::{DownReason, Isolation, JobSpec, JobState, JobStatus, LayerForm, Lifecycle, Stdio};
 use host_types::secret;
 use host_types::stack::{Distribution, Layer};
-use host_types::{ApiError, Code, Digest, Fault, JobId};
+use host_types::{ApiError, AppId, Code, Digest, Fault, JobId};
 use rpc::attach::{Frame, PROTOCOL, write_frame};
 use rpc_server::serve::{Call, Exchange, LineWriter, Service};
 use runtime::cgroup::Cgroup;
@@ -22,6 +22,7 @@ use stdx::IntoTree as _;
 use crate::agent::Agent;
 use crate::container_spec;
 use crate::core::job::Hold;
+use crate::core::package_layers::PackageLayers;
 use crate::limits::{ATTACH_WAIT, CRASH_LOOP_RUN, FREEZE_MAX};
 use crate::secrets;
 use crate::shim::call;
@@ -324,6 +325,8 @@ fn stack_options(agent: &Agent, call: &Call) -> Result<StackOptions, ApiError> {
     Ok(StackOptions { generation, distribution, ..agent.shared.tools.stack.clone() })
 }
 
+static PACKAGE_LAYERS: LazyLock<Mutex<PackageLayers>> = LazyLock::new(Mutex::default);
+
 fn make_layer(agent: &Agent, call: &Call, out: &mut LineWriter<'_, '_, StackProgress>) -> Result<(), ApiError> {
     let layer = Layer::parse(call.param(0)).ok_or_else(|| ApiError::not_found("stack layer", call.param(0)))?;
     let options = &stack_options(agent, call)?;
@@ -337,8 +340,17 @@ fn make_layer(agent: &Agent, call: &Call, out: &mut LineWriter<'_, '_, StackProg
         );
     }
     disk::check_space(&agent.shared.options.data_dir)?;
+    let is_missing = || !stack::all(options).iter().any(|found| found.name == layer);
+    let app = call.query("app").filter(|_| matches!(layer, Layer::Packages(_)) && is_missing());
+    let app = app.map(AppId::parse).transpose().map_err(|error| ApiError::invalid("app", error.rule))?;
+    let counted = || PACKAGE_LAYERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let build = app.map(|app| counted().begin(&app, os::clock::now())).transpose()?;
     // Finish the layer even if the client disconnects: others may be waiting for it.
-    let layer = stack::ensure(options, &layer, &mut |line| drop(out.send(&StackProgress::Step(line.to_owned()))))?;
+    let layer = stack::ensure(options, &layer, &mut |line| drop(out.send(&StackProgress::Step(line.to_owned()))));
+    if let Some(build) = build {
+        counted().finish(build, layer.as_ref().ok().map(|layer| layer.manifest.bytes));
+    }
+    let layer = layer?;
     out.send(&StackProgress::Ready(describe_layer(layer)))
 }
 

@@ -114,7 +114,7 @@ pub fn all(options: &StackOptions) -> Vec<StackLayer> {
 }
 
 /// Retention of an app's package layer after its last build, if no release uses it.
-const UNUSED_PACKAGES_AGE_MAX: Duration = Duration::from_secs(6 * 3600);
+pub const UNUSED_PACKAGES_AGE_MAX: Duration = Duration::from_secs(6 * 3600);
 
 /// Remove the layers of earlier generations, and idle layers of apps' packages, except those that are `used`.
 ///

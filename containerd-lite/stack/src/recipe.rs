@@ -7,7 +7,7 @@ use serde::Serialize;
 pub(super) const RECIPE_VERSION: u32 = 1;
 
 /// Maximum installed size of one app's packages.
-pub(super) const PACKAGES_KIB_MAX: u64 = 3 << 20;
+pub const PACKAGES_KIB_MAX: u64 = 3 << 20;
 
 /// The packages that a layer adds to its lower layers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

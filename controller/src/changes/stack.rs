@@ -7,7 +7,7 @@ use api::host::{STACK, STACK_PRUNE, StackProgress};
 use api::objects::{ARTIFACTS, STACK_LAYERS};
 use rpc::CallError;
 use types::stack::{Distribution, Layer};
-use types::{ApiError, Code};
+use types::{ApiError, AppId, Code};
 
 use crate::records::cluster::hosts::hosts;
 use crate::records::state::Controller;
@@ -37,6 +37,8 @@ pub(crate) struct LayerRequest<'a> {
     pub(crate) generation: u64,
     /// The digest of a layer whose release of the distribution it must have.
     pub(crate) replaces: Option<&'a str>,
+    /// The app against whose limit it counts.
+    pub(crate) app: Option<&'a AppId>,
 }
 
 /// Have a layer made if it is not there.
@@ -48,6 +50,7 @@ pub(crate) fn make(
     let generation = request.generation.to_string();
     let mut query = vec![("generation", generation.as_str()), ("distribution", request.distribution.as_str())];
     query.extend(request.replaces.map(|digest| ("replaces", digest)));
+    query.extend(request.app.map(|app| ("app", app.as_str())));
     let mut last = ApiError::retryable(Code::Unavailable, "no host is available to build the layer");
     for (host, client) in hosts(controller, QUIET_MAX)? {
         match client.lines(&STACK, &[&request.layer.to_string()], &query, &()) {

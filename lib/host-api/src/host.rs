@@ -37,8 +37,8 @@ pub const JOB_LOG: Endpoint<(), Lines<LogMessage>> = Endpoint::get("/host/jobs/:
 /// The logs of all of an app's jobs on this host, by time. Queries as above, and `process_type`, `job_id`.
 pub const APP_LOG: Endpoint<(), Lines<LogMessage>> = Endpoint::get("/host/apps/:app/log");
 /// Build a stack layer unless it exists. Streams progress, then the layer. Queries: `generation` (default: 0),
-/// `distribution` (default: the host's), and `replaces`, the digest of a layer whose distribution release it must
-/// match.
+/// `distribution` (default: the host's), `replaces`, the digest of a layer whose distribution release it must
+/// match, and `app`, against whose limit a new layer of packages counts.
 pub const STACK: Endpoint<(), Lines<StackProgress>> = Endpoint::post("/host/stack/:layer");
 /// A stack layer that this host or another has, by its digest.
 pub const STACK_LAYER: Endpoint<(), StackLayer> = Endpoint::get("/host/stack/:layer");

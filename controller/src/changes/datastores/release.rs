@@ -38,7 +38,7 @@ pub(crate) fn stack(
     let mut major = None;
     for name in names {
         let mut made = None;
-        let request = LayerRequest { layer: name.clone(), distribution, generation, replaces: None };
+        let request = LayerRequest { layer: name.clone(), distribution, generation, replaces: None, app: None };
         stack::make(controller, &request, &mut |progress| {
             if let StackProgress::Ready(layer) = progress {
                 made = Some(layer.clone());

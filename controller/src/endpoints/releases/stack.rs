@@ -63,7 +63,13 @@ pub(crate) fn layer(
     let distribution = Distribution::of_query(call.query("distribution"))?;
     stack::make(
         controller,
-        &LayerRequest { layer, distribution, generation, replaces: call.query("replaces") },
+        &LayerRequest {
+            layer,
+            distribution,
+            generation,
+            replaces: call.query("replaces"),
+            app: call.by().grant.apps.first(),
+        },
         &mut |line| out.send(line),
     )
 }
