@@ -372,3 +372,20 @@ fn previews_of_one_app_share_the_size_limits_of_an_app() {
     assert!(refusal(change(&world.client, &bases[1], large())).message.contains("and the other previews"));
     change(&world.client, &bases[2], large()).unwrap();
 }
+
+#[test]
+fn volumes_that_a_release_declares_count_against_the_limit() {
+    let world = World::new();
+    let base = with_history(&world, "big", &Map::new(), 1).remove(0);
+    let volumes = |kind| {
+        Vec::from_iter(
+            (0..16).map(|number| json!({"name": format!("v{kind}x{number}"), "path": format!("/v{number}")})),
+        )
+    };
+    let processes = BTreeMap::from_iter((0..13).map(|kind| (format!("p{kind}"), json!({"volumes": volumes(kind)}))));
+    let new = json!({"app_id": "big", "artifacts": base.artifacts, "processes": processes});
+    let release = world.client.call(&endpoints::RELEASE_CREATE, &[], &serde_json::from_value(new).unwrap()).unwrap();
+    let counts = Vec::from_iter(processes.keys().map(|kind| (kind.as_str(), 1)));
+    assert!(refusal(world.set_formation("big", &release, &counts)).message.contains("would have 208 volumes"));
+    world.set_formation("big", &release, &counts[..1]).unwrap();
+}

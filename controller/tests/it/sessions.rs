@@ -100,6 +100,18 @@ fn sign_ins_and_sessions_of_one_user_are_limited() {
 }
 
 #[test]
+fn sessions_of_one_app_displace_only_each_other() {
+    let world = World::new();
+    let (_, _) = (world.app("busy"), world.app("other"));
+    let user = |name: &str, role, app| client(&world, &token(&world, name, role, &[app]));
+    let other = sign_in(&world, &user("other", Role::AppRead, "other")).unwrap();
+    let admins = Vec::from_iter((0..21).map(|number| user(&format!("admin{number}"), Role::AppAdmin, "busy")));
+    let sessions = Vec::from_iter((0..201).map(|number| sign_in(&world, &admins[number / 10]).unwrap()));
+    assert_eq!([&sessions[0], &sessions[1], &other].map(works), [false, true, true]);
+    assert_eq!(refusal(sign_in(&world, &user("reader", Role::AppRead, "busy")).map(drop)).code, Code::OverLimit);
+}
+
+#[test]
 fn app_named_dashboard_keeps_its_address_also_from_a_backup() {
     let old = World::new();
     let app = old.app("dashboard");

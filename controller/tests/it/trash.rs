@@ -322,6 +322,21 @@ fn deleted_notes(world: &World) -> (TrashRecord, types::VolumeName) {
 }
 
 #[test]
+fn app_with_its_share_of_the_trash_keeps_its_next_volume() {
+    let world = World::new();
+    let (entry, _) = deleted_notes(&world);
+    for id in (1..500).map(|_| os::entropy::uuid()) {
+        TRASH.put(&world.store, &[&id], &TrashRecord { id: id.clone(), ..entry.clone() }, None).unwrap();
+    }
+    let lines = world.client.lines(&endpoints::VOLUME_CREATE, &["blog", "more"], &[], &Default::default());
+    lines.unwrap().for_each(|line| drop(line.unwrap()));
+    let delete = || world.client.call(&endpoints::VOLUME_DELETE, &["blog", "more"], &());
+    assert_eq!(refusal(delete()).code, Code::OverLimit);
+    TRASH.delete(&world.store, &[&entry.id]).unwrap();
+    delete().unwrap();
+}
+
+#[test]
 fn volume_on_a_lost_host_leaves_no_unfinished_entry() {
     let world = World::new();
     let (entry, notes) = deleted_notes(&world);
