@@ -120,6 +120,7 @@ fn cluster_images_are_deployed_from_anywhere() {
         logins_are_sealed_and_per_app(&site);
         throttled_pulls_wait(&site);
         base_images_are_pulled(&site);
+        project_downloads_a_layer_once(&site);
     }
     let report = image_transfer::run(host, laptop, 10);
     assert!(report.first.sent > 10_000_000 && report.holds(), "{report}");
@@ -257,6 +258,22 @@ fn throttled_pulls_wait(site: &Site<'_>) {
     has(&all(on_host), &[&waiting, "Pulled"]);
     let script = format!("slipway registry trust {registry} --plain-http; slipway image pull {registry}/job:1");
     has(&all((site.one)(&script)), &["in a job of one", &waiting, "Pulled"]);
+}
+
+fn project_downloads_a_layer_once(site: &Site<'_>) {
+    site.publish("5000/library/front:1", "front");
+    site.publish("5000/library/back:1", "back");
+    let file = site.laptop.path("project.yaml");
+    let services = ["front", "back"].map(|name| format!("  {name}: {{image: 'docker.io/library/{name}:1'}}\n"));
+    std::fs::write(&file, format!("services:\n{}", services.concat())).unwrap();
+    let before = site.requests().len();
+    let _ = site.host.slipway(&["compose", "--file", file.to_str().unwrap(), "--project-name", "shop", "up"]).ok();
+    // Two configurations, two pages, and the layer that both images have.
+    let blobs = wait_until("the registry's log", ANSWER, || {
+        let requests = site.requests().split_off(before).into_iter();
+        Some(Vec::from_iter(requests.filter(|line| line.contains("/blobs/")))).filter(|blobs| blobs.len() >= 5)
+    });
+    assert_eq!(blobs.len(), 5, "{blobs:#?}");
 }
 
 fn base_images_are_pulled(site: &Site<'_>) {

@@ -199,6 +199,8 @@ fn prepared_downgrade_leaves_releases_that_earlier_versions_read() {
     let store = StoreClient::new(&host.path("run/store.sock"));
     let whole = || store_client::table::Table::<types::app::Release>::new("objects/releases/").select(&store, Some);
     let _ = host.slipway(&["create", "shop", "--no-remote"]).ok();
+    // Small releases are stored whole anyway.
+    let _ = host.slipway(&["env", "set", &format!("BUNDLE={}", "x".repeat(2_000)), "--app", "shop"]).ok();
     let mut changes = (0..).map(|number| format!("N={number}"));
     let mut change = || host.slipway(&["env", "set", &changes.next().unwrap(), "--app", "shop"]).ok();
     wait_until("a release that shares its values", PATIENCE, || (change(), whole()).1.err());
