@@ -4,17 +4,19 @@
 //! Only blobs that an artifact once referred to, or that were announced for one, are removed from the blob store, so other users' blobs
 //! are safe. A grace period protects pushes in progress.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::controller::AuditEntry;
 use api::indexes::ALL_EVENTS;
-use api::objects::{APP_NAMES, AUDIT, DELETING, EVENTS, KEEP_SETTING, SETTINGS};
+use api::objects::{APP_NAMES, APPS, AUDIT, DELETING, EVENTS, KEEP_SETTING, SETTINGS};
 use os::clock::WallTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stdx::{Instant, IntoTree as _};
 use store_client::table::Table;
 use store_client::{Repeat, StoreClient, Txn};
+use types::app::App;
 use types::{ApiError, AppId};
 
 use crate::changes::garbage::{self, blob_store};
@@ -100,13 +102,33 @@ fn trim_table<T: Serialize + DeserializeOwned>(
     Ok(())
 }
 
+/// The holder of a share of the audit log.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum AuditOwner {
+    Cluster,
+    /// An app with its previews.
+    App(AppId),
+    /// All deleted apps and ended previews, and the artifacts, whose entries name no app.
+    Nobody,
+}
+
 /// Shorten the audit log to `most` entries at the cost of the apps that have the most, so that no app can erase the record of another.
 fn trim_busiest(store: &StoreClient, most: usize) -> Result<(), ApiError> {
     if AUDIT.count(store, &[])? <= most + EVENTS_SLACK {
         return Ok(());
     }
-    let entries = AUDIT.select(store, |row| Some((row.id, row.value.app)))?;
-    let surplus = controller_core::retention::beyond_fair_share(&entries, most);
+    let family = |app: App| (app.id.clone(), app.preview.map_or(app.id, |preview| preview.parent));
+    let families: BTreeMap<AppId, AppId> = APPS.select(store, |row| Some(family(row.value)))?.into_iter().into_map();
+    let owner = |entry: AuditEntry| match entry.app {
+        Some(app) => families.get(&app).map_or(AuditOwner::Nobody, |app| AuditOwner::App(app.clone())),
+        None if entry.changed.iter().any(|object| object.starts_with("artifact ")) => AuditOwner::Nobody,
+        None => AuditOwner::Cluster,
+    };
+    let mut entries = AUDIT.select(store, |row| Some((row.id, owner(row.value))))?;
+    // Among many apps a fair share is small, and recent entries are the ones that people look for.
+    let recent = most / 4;
+    entries.truncate(entries.len().saturating_sub(recent));
+    let surplus = controller_core::retention::beyond_fair_share(&entries, most - recent);
     garbage::delete_keys(store, &Vec::from_iter(surplus.into_iter().map(|id| AUDIT.key(&[id]))))
 }
 

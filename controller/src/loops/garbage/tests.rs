@@ -332,14 +332,20 @@ fn expired_token_goes_a_week_later() {
 }
 
 #[test]
-fn flood_of_one_app_leaves_the_audit_entries_of_others() {
-    let fixture = Fixture::new();
-    let owners = ["quiet"; 5].into_iter().chain(["busy"; 300]);
-    for (id, app) in (1..).zip(owners) {
-        let entry = serde_json::json!({"id": id, "at": "", "by": "", "request": "", "app": app});
-        AUDIT.put(fixture.store(), &[&format!("{id:020}")], &serde_json::from_value(entry).unwrap(), None).unwrap();
+fn flood_of_one_app_or_of_many_deleted_ones_leaves_the_audit_entries_of_others() {
+    for deleted_apps in [0, 300] {
+        let fixture = Fixture::new();
+        for name in ["quiet", "busy"] {
+            let app = App { id: name.parse().unwrap(), ..blog() };
+            APPS.put(fixture.store(), &[name], &app, None).unwrap();
+        }
+        let flood = (0..300).map(|number| if number < deleted_apps { format!("gone{number}") } else { "busy".into() });
+        for (id, app) in (1..).zip(vec!["quiet".to_owned(); 5].into_iter().chain(flood)) {
+            let entry = serde_json::json!({"id": id, "at": "", "by": "", "request": "", "app": app});
+            AUDIT.put(fixture.store(), &[&format!("{id:020}")], &serde_json::from_value(entry).unwrap(), None).unwrap();
+        }
+        trim_busiest(fixture.store(), 20).unwrap();
+        let left = AUDIT.select(fixture.store(), |row| Some(row.value.id)).unwrap();
+        assert_eq!(left, Vec::from_iter((1..=5).chain(291..=305)));
     }
-    trim_busiest(fixture.store(), 20).unwrap();
-    let left = AUDIT.select(fixture.store(), |row| Some(row.value.id)).unwrap();
-    assert_eq!(left, Vec::from_iter((1..=5).chain(291..=305)));
 }
