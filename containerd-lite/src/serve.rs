@@ -344,7 +344,7 @@ fn make_layer(agent: &Agent, call: &Call, out: &mut LineWriter<'_, '_, StackProg
     let app = call.query("app").filter(|_| matches!(layer, Layer::Packages(_)) && is_missing());
     let app = app.map(AppId::parse).transpose().map_err(|error| ApiError::invalid("app", error.rule))?;
     let counted = || PACKAGE_LAYERS.lock().unwrap_or_else(PoisonError::into_inner);
-    let build = app.map(|app| counted().begin(&app, os::clock::now())).transpose()?;
+    let build = app.map(|app| counted().begin(&app, layer.label(), os::clock::now())).transpose()?.flatten();
     // Finish the layer even if the client disconnects: others may be waiting for it.
     let layer = stack::ensure(options, &layer, &mut |line| drop(out.send(&StackProgress::Step(line.to_owned()))));
     if let Some(build) = build {

@@ -19,17 +19,22 @@ pub(crate) struct PackageLayers {
 #[derive(Debug)]
 struct Build {
     app: AppId,
+    layer: String,
     began: Instant,
     bytes: u64,
 }
 
 impl PackageLayers {
-    /// Count a build at the largest size of a layer, and return its number for [`PackageLayers::finish`].
+    /// Count a build at the largest size of a layer, and return its number for [`PackageLayers::finish`]. A request for a
+    /// layer that is counted already gets none.
     ///
     /// # Errors
     /// If the app has reached a limit.
-    pub(crate) fn begin(&mut self, app: &AppId, now: Instant) -> Result<u64, ApiError> {
+    pub(crate) fn begin(&mut self, app: &AppId, layer: String, now: Instant) -> Result<Option<u64>, ApiError> {
         self.builds.retain(|_, build| now.since(build.began) < UNUSED_PACKAGES_AGE_MAX);
+        if self.builds.values().any(|build| build.layer == layer) {
+            return Ok(None);
+        }
         let own = Vec::from_iter(self.builds.values().filter(|build| build.app == *app));
         if own.len() >= PACKAGE_LAYERS_MAX
             || own.iter().map(|build| build.bytes).sum::<u64>() >= PACKAGE_LAYERS_BYTES_MAX
@@ -43,8 +48,8 @@ impl PackageLayers {
         }
         self.next += 1;
         let bytes = stack::recipe::PACKAGES_KIB_MAX << 10;
-        self.builds.insert(self.next, Build { app: app.clone(), began: now, bytes });
-        Ok(self.next)
+        self.builds.insert(self.next, Build { app: app.clone(), layer, began: now, bytes });
+        Ok(Some(self.next))
     }
 
     /// Record the size of a build's layer. A failed build has none, and does not count.
@@ -64,16 +69,22 @@ mod tests {
         let [shop, blog] = ["shop", "blog"].map(|name| AppId::parse(name).unwrap());
         for (bytes, expected) in [(Some(1 << 20), 50), (Some(1 << 30), 15), (None, 100)] {
             let mut layers = PackageLayers::default();
-            let mut build = || layers.begin(&shop, Instant::START).map(|number| layers.finish(number, bytes));
-            assert_eq!((0..100).take_while(|_| build().is_ok()).count(), expected);
-            layers.begin(&blog, Instant::START).unwrap();
-            layers.begin(&shop, Instant::START.after(UNUSED_PACKAGES_AGE_MAX)).unwrap();
+            let mut build = |name: &u32| {
+                layers
+                    .begin(&shop, name.to_string(), Instant::START)
+                    .map(|number| layers.finish(number.unwrap(), bytes))
+            };
+            assert_eq!((0..100).take_while(|name| build(name).is_ok()).count(), expected);
+            layers.begin(&blog, "other".into(), Instant::START).unwrap();
+            layers.begin(&shop, "later".into(), Instant::START.after(UNUSED_PACKAGES_AGE_MAX)).unwrap();
         }
     }
 
     #[test]
-    fn unfinished_builds_count_at_the_largest_size() {
+    fn unfinished_layers_count_once_at_the_largest_size() {
         let (mut layers, shop) = (PackageLayers::default(), AppId::parse("shop").unwrap());
-        assert_eq!((0..100).take_while(|_| layers.begin(&shop, Instant::START).is_ok()).count(), 5);
+        let mut begin = |name: u32| layers.begin(&shop, name.to_string(), Instant::START);
+        assert_eq!((0..100).take_while(|name| begin(*name).is_ok()).count(), 5);
+        assert_eq!(begin(0).unwrap(), None);
     }
 }
