@@ -195,7 +195,10 @@ pub(crate) fn check_bytes(
         spec.processes.values().map(|want| json(&want.template).len() * want.count.max(1) as usize).sum()
     };
     let artifacts = controller.artifacts(release)?;
-    tasks::check_release(&controller.store, app, release, &artifacts)?;
+    // Tasks move only to a release that replaces the current one.
+    if replaced.is_some() {
+        tasks::check_release(&controller.store, app, release, &artifacts)?;
+    }
     let formation = template::formation(app, release, &artifacts, counts);
     check_volume_count(controller, app, &formation)?;
     let (mut before, mut after) = (0, bytes_of(&formation));

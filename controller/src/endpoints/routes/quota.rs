@@ -46,7 +46,8 @@ pub(crate) fn check_totals(call: &Call, before: &[&Route], written: &[Route]) ->
     if after.len() > ROUTES_MAX.max(before.len()) {
         return exceeded(call, ROUTES_MAX, "routes of one app");
     }
-    if after.iter().map(|route| json(&route.policy).len()).sum::<usize>() > POLICIES_BYTES_MAX {
+    let policy_bytes = |routes: &[&Route]| routes.iter().map(|route| json(&route.policy).len()).sum::<usize>();
+    if policy_bytes(&after) > POLICIES_BYTES_MAX.max(policy_bytes(before)) {
         return exceeded(call, POLICIES_BYTES_MAX, "bytes of policies of one app");
     }
     let rates_before = before.iter().filter(|route| route.policy.rate.is_some()).count();
