@@ -40,7 +40,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DIGEST", requires = "source")]
     sha256: Option<String>,
     /// Verify the file on every host and show the changes, without installing
-    #[arg(long, requires = "source")]
+    // clap waives `requires` beside an option that conflicts with the required one.
+    #[arg(long, requires = "source", conflicts_with_all = ["rollback", "prepare_downgrade"])]
     dry_run: bool,
     /// Allow a version that is older than the running one
     #[arg(long, requires = "source")]

@@ -206,6 +206,10 @@ fn prepared_downgrade_leaves_releases_that_earlier_versions_read() {
     wait_until("a release that shares its values", PATIENCE, || (change(), whole()).1.err());
     let before = host.json(&["releases", "--app", "shop"]);
 
+    for action in ["--prepare-downgrade", "--rollback"] {
+        assert_eq!(host.slipway(&["upgrade", action, "--dry-run"]).code, 2);
+    }
+    assert!(whole().is_err());
     let _ = host.slipway(&["upgrade", "--prepare-downgrade"]).ok();
     assert_eq!(host.json(&["releases", "--app", "shop"]), before);
     change();
