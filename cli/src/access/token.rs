@@ -3,6 +3,7 @@
 use anyhow::Result;
 use api::controller::{self as endpoints, NewToken};
 use clap::{Args, Subcommand};
+use os::clock::WallTime;
 use types::access::{METRICS_SCOPE, Role};
 
 use crate::access::grant;
@@ -91,7 +92,12 @@ fn list(context: &Context) -> Result<()> {
                 token.grant.role.to_string(),
                 grant::scope(&token.grant, &apps),
                 term::age_of(token.last_used_at.as_deref()),
-                token.expires_at.clone().unwrap_or_else(|| "never".to_owned()),
+                match token.expires_at.as_deref() {
+                    Some(at) if WallTime::parse(at).is_some_and(|at| at <= os::clock::wall()) => {
+                        format!("{at} (expired)")
+                    }
+                    at => at.unwrap_or("never").to_owned(),
+                },
                 token.created_by.clone(),
             ]
         })

@@ -148,6 +148,9 @@ pub(crate) fn releases(context: &Context, args: &Releases) -> Result<()> {
         })
         .collect();
     term::table(&["RELEASE", "AGE", "BY", "WHAT", ""], &rows);
+    if releases.len() > rows.len() {
+        term::note(&format!("`slipway releases -n {}` lists the older ones too", releases.len()));
+    }
     Ok(())
 }
 

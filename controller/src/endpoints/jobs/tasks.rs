@@ -104,7 +104,8 @@ pub(crate) fn set_for(
         let tasks = tasks::rows(&controller.store, &app)?;
         let before = tasks.iter().find(|row| row.value.name == name).map(|row| &row.value);
         if before.is_none() && tasks.len() >= TASKS_MAX {
-            return Err(ApiError::new(Code::Conflict, format!("app {} has {TASKS_MAX} tasks already", app.name)));
+            let error = ApiError::new(Code::Conflict, format!("app {} has {TASKS_MAX} tasks already", app.name));
+            return Err(error.hint("`slipway task` lists them, and `slipway task remove NAME` removes one"));
         }
         let Some(release) = app.release.as_ref().or(first) else {
             return Err(Fault::NothingToRun.error(format!("app {} has no release to run", app.name)));
