@@ -138,7 +138,9 @@ fn one(
     let _ = fs::remove_dir_all(&maker.work);
     kept?;
     let made = manifest::read(&dir).ok_or_else(|| at("read", &dir)(io::ErrorKind::InvalidData.into()))?;
-    let Manifest { bytes, files, millis, .. } = made.manifest;
+    let Manifest { bytes, files, .. } = made.manifest;
+    // With the sync and the clean-up, which the time in the manifest leaves out.
+    let millis = u64::try_from(os::clock::now().since(started).as_millis()).unwrap_or(u64::MAX);
     log::info!(layer:% = layer, digest:% = made.digest, bytes, files, millis; "stack layer made");
     steps.report(&format!("made in {}.{} s, {} MB", millis / 1000, millis % 1000 / 100, bytes / 1_000_000));
     Ok(made)
