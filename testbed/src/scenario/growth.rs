@@ -67,6 +67,8 @@ pub fn run(apps: usize, rounds: u32) -> String {
         let [few, many] = [0, 1].map(|at| peak_mb(&clusters[at], role));
         lines.push(format!("peak resident memory of {role}: {few} MB and {many} MB"));
     }
+    let [few, many] = [0, 1].map(|at| api::overview::store(&clusters[at].path("run")).unwrap().bytes / 1_000_000);
+    lines.push(format!("keys and values in the store, with their history: {few} MB and {many} MB"));
     clusters.iter().for_each(assert_no_restart);
     shutdown.ask();
     drop(sites);
