@@ -60,6 +60,8 @@ pub struct Options {
     pub is_bare: bool,
     /// It has no configuration: neither `init` nor `join` has run.
     pub is_blank: bool,
+    /// The total memory that its kernel seems to have, from which the limits of its system apps and its store follow.
+    pub memory_mb: Option<u64>,
     /// The binary of an earlier release, which it runs until [`Cluster::upgrade`].
     pub earlier_release: Option<PathBuf>,
 }
@@ -217,6 +219,11 @@ impl Cluster {
         // It says when the namespaces are there.
         hear(&mut first);
         self.first = Some(first);
+        if let Some(mb) = self.options.memory_mb {
+            let (file, kib) = (self.path("meminfo"), mb * 1_000_000 / 1_024);
+            std::fs::write(&file, format!("MemTotal: {kib} kB\nMemAvailable: {kib} kB\n")).unwrap();
+            let _ = self.inside("mount", &["--bind", file.to_str().unwrap(), "/proc/meminfo"]).ok();
+        }
     }
 
     /// The number, on this machine, of the first process in the cluster's pid namespace. None once all its processes have ended.

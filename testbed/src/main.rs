@@ -64,7 +64,9 @@ cargo xtask testbed VERB
   density [N]                 memory overhead of each of N idle jobs (200)
   crowd [APPS]                APPS apps (1000) with 5 releases and 10 jobs each, on simulated hosts: listing time, and event
                               latency on 100 streams
-  growth [APPS] [ROUNDS]      common commands among APPS apps (1000) with variables and history, alternating with 20 such apps
+  growth [APPS] [ROUNDS] [--memory MB]
+                              common commands among APPS apps (1000) with variables and history, alternating with 20 such apps,
+                              with the limits of a host of MB megabytes
   growth-tenant               one app's admin fills each of its limits, while the commands of another app's admin are timed
   growth-upgrade BINARY       break a cluster of an earlier release with large releases, events and tokens, and upgrade it
   dashboard [APPS]            the same crowd in Chromium: time and weight of each page, time until a change shows, a flood of
@@ -181,7 +183,9 @@ fn run() -> Result<()> {
         Some("problems") => return inject_problems(&args[1..]),
         Some("image-transfer") => return image_transfer(number(1, 500)),
         Some("crowd") => crowded(number(1, 1_000)),
-        Some("growth") => println!("{}", growth::run(number(1, 1_000) as usize, number(2, 9))),
+        Some("growth") => {
+            println!("{}", growth::run(number(1, 1_000) as usize, number(2, 9), number_flag(&args, "--memory")?))
+        }
         Some("growth-tenant") => println!("{}", growth::tenant::run()),
         Some("growth-upgrade") => growth::upgrade::run(args.get(1).context("name the earlier binary")?.as_ref()),
         Some("dashboard") => testbed::scenario::dashboard::run(number(1, 1_000) as usize),

@@ -39,15 +39,16 @@ const WRITERS: usize = 4;
 /// The roles whose memory is reported, as their command lines name them. The daemon holds the store.
 const ROLES: [&str; 4] = ["controller", "scheduler", "slipway-dashboard", "host"];
 
-/// A report of the median times of so many `rounds` in both clusters, and their memory.
+/// A report of the median times of so many `rounds` in both clusters, and their memory. With `memory_mb`, the system apps
+/// and the store get the limits of a host of that size.
 ///
 /// # Panics
 /// If a command fails, or a system app is restarted.
 #[must_use]
-pub fn run(apps: usize, rounds: u32) -> String {
+pub fn run(apps: usize, rounds: u32, memory_mb: Option<u64>) -> String {
     let shutdown = Shutdown::new();
     let sizes = [FEW_APPS, apps];
-    let mut clusters = sizes.map(|_| Cluster::start(Options::default()));
+    let mut clusters = sizes.map(|_| Cluster::start(Options { memory_mb, ..Options::default() }));
     let sites = [0, 1].map(|at| fill(&clusters[at], sizes[at], rounds, &shutdown));
     let mut times: BTreeMap<&str, [Vec<Duration>; 2]> = BTreeMap::new();
     for round in 0..rounds {
@@ -69,6 +70,10 @@ pub fn run(apps: usize, rounds: u32) -> String {
     }
     let [few, many] = [0, 1].map(|at| api::overview::store(&clusters[at].path("run")).unwrap().bytes / 1_000_000);
     lines.push(format!("keys and values in the store, with their history: {few} MB and {many} MB"));
+    let [few, many] = [0, 1].map(|at| {
+        super::idle::sample(&clusters[at]).into_iter().map(|(_, used)| used.pss_kib).sum::<u64>() * 1_024 / 1_000_000
+    });
+    lines.push(format!("proportional memory of all processes: {few} MB and {many} MB"));
     clusters.iter().for_each(assert_no_restart);
     shutdown.ask();
     drop(sites);

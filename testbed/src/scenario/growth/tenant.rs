@@ -28,7 +28,7 @@ const COMMANDS: [&str; 5] =
     ["env set ROUND=#", "releases", "ps", "route add r#.example.org", "token create t# --role app-read --for other"];
 
 /// The commands that keep the other app's size constant. They are not timed.
-const CLEAN_UP: [&str; 2] = ["route remove r#.example.org --app other", "token revoke t#"];
+const CLEAN_UP: [&str; 2] = ["route remove r#.example.org --app other", "token remove t#"];
 
 /// One way to fill the cluster.
 struct Flood {
