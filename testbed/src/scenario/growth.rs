@@ -71,7 +71,7 @@ pub fn run(apps: usize, rounds: u32, memory_mb: Option<u64>) -> String {
     let [few, many] = [0, 1].map(|at| api::overview::store(&clusters[at].path("run")).unwrap().bytes / 1_000_000);
     lines.push(format!("keys and values in the store, with their history: {few} MB and {many} MB"));
     let [few, many] = [0, 1].map(|at| {
-        super::idle::sample(&clusters[at]).into_iter().map(|(_, used)| used.pss_kib).sum::<u64>() * 1_024 / 1_000_000
+        super::idle::sample(&clusters[at]).into_values().map(|used| used.pss_kib).sum::<u64>() * 1_024 / 1_000_000
     });
     lines.push(format!("proportional memory of all processes: {few} MB and {many} MB"));
     clusters.iter().for_each(assert_no_restart);
