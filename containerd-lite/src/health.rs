@@ -64,7 +64,13 @@ impl Health {
     /// Write the presence record under a new lease.
     pub(crate) fn announce(&self, run: u64, lease: LeaseId) -> Result<(), StoreError> {
         let mut published = self.0.published.lock().unwrap_or_else(PoisonError::into_inner);
-        let presence = Presence { host: self.0.host.clone(), run, unfit: self.state().unfit(), has_previews: true };
+        let presence = Presence {
+            host: self.0.host.clone(),
+            run,
+            unfit: self.state().unfit(),
+            has_previews: true,
+            has_failover: true,
+        };
         PRESENCE.put(&self.0.store, &[self.0.host.as_str()], &presence, Some(lease))?;
         *published = Some((presence, lease));
         Ok(())

@@ -2,8 +2,10 @@
 
 use std::io::Write;
 use std::path::Path;
+use std::sync::Arc;
 
 use api::controller::{Rows, Tool};
+use nix::sys::signal::Signal;
 use pg_appliance_core::archive::Backup;
 use pg_appliance_core::{Commits, Health};
 use types::datastore::View;
@@ -22,9 +24,15 @@ pub trait Appliance: Send + 'static {
     /// A subdirectory of the database without which the copy counts as lost.
     const VITAL: &'static str = ".";
 
+    /// The first signal that fences the database. It must not let a waiting commit be acknowledged.
+    const FENCE_SIGNAL: Signal = Signal::SIGKILL;
+
     /// Create an appliance without starting anything. Each thread and each tool has its own instance; only one of them starts and stops the
     /// database.
     fn new(site: Site) -> Self;
+
+    /// Take note of the latest view. Called before every order and health check.
+    fn observe(&mut self, _view: &Arc<View>) {}
 
     /// Create an empty database in `dir`.
     fn provision(&mut self, dir: &Path) -> Result<()>;

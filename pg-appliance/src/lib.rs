@@ -12,7 +12,8 @@
 //! Invariants: only the state machine's orders change a database's role. A new copy is built beside the old one and
 //! replaces it atomically. A member whose copy is damaged exits, and restarts with a new identity.
 //!
-//! Tested on real clusters by `testbed/tests/it/datastores.rs` and `cargo xtask testbed pg-faults`.
+//! Tested on real clusters by `testbed/tests/it/datastores.rs` and `engines.rs`, and by `cargo xtask testbed pg-faults` and
+//! `engine-faults`.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -23,6 +24,7 @@ mod limits;
 mod member;
 pub mod member_api;
 mod mysql;
+mod peers;
 mod postgres;
 mod program;
 mod redis;

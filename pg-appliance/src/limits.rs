@@ -30,6 +30,15 @@ pub(crate) const FENCE_WAIT: Duration = Duration::from_millis(100);
 /// How long commits wait for a new copy that has replayed everything, and does not start.
 pub(crate) const COPY_START_WAIT: Duration = Duration::from_secs(4);
 
+/// Timeout for a connection between members, and for a short message on it.
+pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The time after its last confirmation for which a standby still counts as a follower.
+pub(crate) const FOLLOWER_SILENCE_MAX: Duration = Duration::from_millis(1_600);
+
+/// The time without a byte from its upstream after which a standby no longer counts as streaming. Heartbeats come every second.
+pub(crate) const UPSTREAM_SILENCE_MAX: Duration = Duration::from_secs(3);
+
 /// Interval between log shipments. Together with the upload time, it bounds the data lost if all members are.
 pub(crate) const SHIP_EVERY: Duration = Duration::from_secs(3);
 

@@ -14,7 +14,7 @@ use types::datastore::{ClusterState, MemberId, Report, View};
 use crate::appliance::Appliance;
 use crate::error::{Error, Result, Tried as _};
 use crate::limits::EVENTS_MAX;
-use crate::program::end_all_in;
+use crate::program::signal_all_in;
 use crate::site::{Options, Site};
 use crate::volume::Volume;
 
@@ -39,6 +39,7 @@ struct Latest {
 #[derive(Debug)]
 struct SharedState {
     options: Arc<Options>,
+    me: MemberId,
     run: u64,
     latest: Mutex<Latest>,
     changed: Condvar,
@@ -74,7 +75,8 @@ impl SharedState {
         name: &str,
         body: impl FnOnce(&Arc<SharedState>, &Site) -> Result<()> + Send + 'static,
     ) -> Result<Site> {
-        let (shared, site) = (Arc::clone(self), Site::new(&self.options));
+        let shared = Arc::clone(self);
+        let site = Site::new(&self.options).of_member(self.me);
         let own = site.clone();
         let run = move || body(&shared, &own).unwrap_or_else(|error| drop(shared.events.send(Err(error))));
         os::thread::spawn(name, run).tried("start a thread").map(|_| site)
@@ -119,6 +121,7 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
         Mutex::new(Latest { view: None, order: (0, Config::Fenced), pool: None, report: None, proposal: (0, None) });
     let shared = Arc::new(SharedState {
         options: Arc::new(options),
+        me,
         run: os::entropy::seed(),
         latest,
         changed: Condvar::new(),
@@ -146,7 +149,7 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
                     log::info!(order:? = config; "changing the database's state");
                     if config == Config::Fenced {
                         // Not left to the worker, which may be waiting for the database.
-                        end_all_in(&worker.database());
+                        signal_all_in(&worker.database(), A::FENCE_SIGNAL);
                     }
                     shared.post(|latest| {
                         latest.order = (number, config);
@@ -160,7 +163,8 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
                 Effect::Announce(report) => shared.post(|latest| {
                     // The archiver maintains this field.
                     let backup_error = latest.report.take().and_then(|old| old.backup_error);
-                    latest.report = Some(Report { backup_error, applies_settings: true, ..report });
+                    latest.report =
+                        Some(Report { backup_error, applies_settings: true, can_replicate: true, ..report });
                 }),
                 Effect::Propose(revision, state) => {
                     shared.post(|latest| latest.proposal = (latest.proposal.0 + 1, Some((revision, state))))

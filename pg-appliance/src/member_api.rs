@@ -218,7 +218,7 @@ impl MemberApi {
                     // A pool queues its clients itself.
                     let leads = place > 0 || report.status == Status::Serving;
                     let record = if leads {
-                        ServiceRecord { leader: Some(job.clone()), ..ServiceRecord::default() }
+                        ServiceRecord { leader: Some(job.clone()), data: endpoints::PRIMARY.into() }
                     } else {
                         endpoints::leaderless()
                     };

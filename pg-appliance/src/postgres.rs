@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use api::controller::{Rows, Tool};
+use nix::sys::signal::Signal;
 use pg_appliance_core::archive::Backup;
 use pg_appliance_core::{Commits, Health};
 use stdx::Instant;
@@ -177,6 +178,7 @@ impl Postgres {
 
 impl Appliance for Postgres {
     const VITAL: &'static str = "pg_wal";
+    const FENCE_SIGNAL: Signal = Signal::SIGQUIT;
 
     fn new(site: Site) -> Postgres {
         let (server, (settings, was_alone, watch, shipper, pool)) =

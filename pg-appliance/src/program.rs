@@ -119,6 +119,11 @@ fn forward_output(output: impl Read, kept: &Mutex<String>) {
 /// Kill every process whose working directory is inside `dir`. Postgres backends each have their own session and may
 /// outlive their postmaster, but none leaves its directory. SIGQUIT is Postgres's immediate shutdown.
 pub(crate) fn end_all_in(dir: &Path) {
+    signal_all_in(dir, Signal::SIGQUIT);
+}
+
+/// The same, beginning with the given signal.
+pub(crate) fn signal_all_in(dir: &Path, first: Signal) {
     let signal_all = |signal: Option<Signal>| {
         let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
         // Compared as text, because the kernel appends to the name of a deleted directory.
@@ -127,7 +132,7 @@ pub(crate) fn end_all_in(dir: &Path) {
         let pids = inside.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         (pids.filter(|pid| kill(Pid::from_raw(*pid), signal).is_ok()).count() == 0).then_some(())
     };
-    if signal_all(Some(Signal::SIGQUIT)).or_else(|| os::clock::wait_for(FENCE_WAIT, || signal_all(None))).is_none() {
+    if signal_all(Some(first)).or_else(|| os::clock::wait_for(FENCE_WAIT, || signal_all(None))).is_none() {
         while os::clock::wait_for(WATCHDOG, || signal_all(Some(Signal::SIGKILL))).is_none() {
             log::warn!(dir:% = dir.display(); "killed processes have not exited; the disk may be hung");
         }

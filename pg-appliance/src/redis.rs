@@ -1,26 +1,51 @@
-//! Redis, the minimal appliance. It is always a singleton, because its replication cannot hold back a commit.
+//! Redis as an appliance.
+//!
+//! A single member's server listens on the apps' port itself. With several members, servers replicate on a port of their
+//! own, and apps reach the primary through the `gate`, which passes replies only while the `followers` confirm its writes.
 
 use std::io::{Read, Write};
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 
 use api::controller::{Rows, Tool};
 use nix::sys::signal::Signal;
 use pg_appliance_core::archive::Backup;
+use pg_appliance_core::window::Window;
 use pg_appliance_core::{Commits, Health};
-use types::datastore::{Position, View};
+use types::datastore::{Kind, Lsn, Position, View};
 
 use crate::appliance::Appliance;
 use crate::archive::Archive;
-use crate::error::{Error, Result, Tried as _};
-use crate::program::{Program, end_all_in};
+use crate::error::{Error, Result, Tried as _, refused};
+use crate::limits::{FOLLOWER_SILENCE_MAX, UPSTREAM_SILENCE_MAX};
+use crate::peers;
+use crate::program::{Program, signal_all_in};
 use crate::site::{self, Site};
 
 mod client;
+mod followers;
+mod gate;
 mod import;
 mod torn_tail;
 
-use client::{ADMIN, Client};
+use client::{ADMIN, Client, field, number};
+use followers::Followers;
+use gate::Gate;
+
+const SOCKET: &str = "redis.sock";
+
+/// The port on which the servers of several members reach one another.
+const REPLICATION_PORT: u16 = 6380;
+
+/// Timeout for the sync to receive all data after an import.
+const CONFIRMATION_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(5);
+
+/// The upstream of a standby that has none. Nothing listens there, and the server stays a replica.
+const NOWHERE: (&str, u16) = ("127.0.0.1", 1);
+
+/// A file that exists once a server of several has created its log. Without that log, it would start empty.
+const HAS_LOG: &str = "has-log";
 
 /// Redis takes a snapshot of this name for the beginning of its log.
 const FIRST_LOG: &str = "appendonly.aof";
@@ -45,6 +70,46 @@ pub struct Redis {
     server: Option<Program>,
     /// The desired settings, under their names in Redis.
     settings: Vec<(String, String)>,
+    view: Option<Arc<View>>,
+    /// The role of the running server.
+    role: Role,
+    /// Whether the running server was started for several members.
+    replicates: bool,
+    serves_peers: bool,
+    /// On a replicated primary.
+    gate: Option<(Gate, Followers)>,
+    /// The last position that the server reported.
+    position: Position,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Role {
+    Primary(Commits),
+    Standby(Option<String>),
+}
+
+/// The arguments of `REPLICAOF`.
+fn source(upstream: Option<&str>) -> [String; 2] {
+    let (address, port) = upstream.map_or(NOWHERE, |address| (address, REPLICATION_PORT));
+    [address.to_owned(), port.to_string()]
+}
+
+/// Write a snapshot of the running server. It passes through the file `name`, because only there does `redis-cli` cut off the
+/// mark that ends the transfer.
+fn snapshot(site: &Site, name: &str, out: &mut dyn Write) -> Result<()> {
+    let client = Client::new(site, SOCKET);
+    let file = site.options.volume.join(name);
+    let mut command = Command::new("redis-cli");
+    command.env("REDISCLI_AUTH", &client.password).args(["--user", ADMIN]).arg("-s").arg(&client.socket);
+    Program::run(site, command.arg("--rdb").arg(&file))?;
+    let copied = std::fs::File::open(&file).and_then(|mut file| std::io::copy(&mut file, out));
+    os::file::remove_if_exists(&file)?;
+    copied.map(drop).tried("write the backup")
+}
+
+fn unpack(content: &mut dyn Read, dir: &Path) -> Result<()> {
+    let file = std::fs::File::create(dir.join(FIRST_LOG));
+    file.and_then(|mut file| std::io::copy(content, &mut file)).map(drop).tried("unpack the backup")
 }
 
 /// The memory for keys. The other half is for the child that rewrites the log.
@@ -68,35 +133,164 @@ impl Redis {
         format!("on resetpass{passwords} {APP_RULES}")
     }
 
-    /// Start the server unless it runs, and wait until it has loaded its data.
+    fn wants_replication(&self) -> bool {
+        self.view.as_ref().is_some_and(|view| view.wanted.replicates())
+    }
+
+    fn state(&self) -> (u32, u64) {
+        let state = self.view.as_ref().and_then(|view| view.state.as_ref());
+        state.map_or((0, 0), |state| (u32::try_from(state.generation).unwrap_or(u32::MAX), state.epoch))
+    }
+
+    fn command(&self) -> Command {
+        let mut command = server_command(&self.site, &self.client);
+        command.args("--appendonly yes --appendfsync always --repl-diskless-sync-delay 0".split(' '));
+        command.args(["--protected-mode", "no"]);
+        command.args(self.settings.iter().flat_map(|(name, value)| [format!("--{name}"), value.clone()]));
+        if self.replicates {
+            let [backlog, buffer] = [64, 8].map(|share| (self.site.options.memory_bytes / share).to_string());
+            command.args([
+                "--port",
+                &REPLICATION_PORT.to_string(),
+                "--masteruser",
+                ADMIN,
+                "--masterauth",
+                &self.client.password,
+            ]);
+            command.args([
+                "--repl-ping-replica-period",
+                "1",
+                "--shutdown-timeout",
+                "3",
+                "--repl-backlog-size",
+                &backlog,
+            ]);
+            command.args(["--client-output-buffer-limit", "replica", &buffer, "0", "0"]);
+        }
+        if let Role::Standby(upstream) = &self.role {
+            command.arg("--replicaof").args(source(upstream.as_deref()));
+        }
+        command
+    }
+
+    /// Start the server in its role unless it runs, and wait until it has loaded its data.
     fn start(&mut self) -> Result<()> {
-        let mut server = match self.server.take() {
-            Some(server) => server,
-            None => {
-                torn_tail::trim(&self.site.database().join(LOG_DIR)).tried("repair the append-only file")?;
-                let mut command = server_command(&self.site, &self.client);
-                command.args("--appendonly yes --appendfsync always --repl-diskless-sync-delay 0".split(' '));
-                command.args(["--protected-mode", "no"]);
-                command.args(self.settings.iter().flat_map(|(name, value)| [format!("--{name}"), value.clone()]));
-                Program::start(command.current_dir(self.site.database()))?
+        let dir = self.site.database();
+        if self.server.is_none() {
+            self.replicates = self.wants_replication() || matches!(self.role, Role::Standby(_));
+            if self.replicates
+                && dir.join(HAS_LOG).exists()
+                && !dir.join(LOG_DIR).join("appendonly.aof.manifest").exists()
+            {
+                return Err(refused("Redis", "its append-only files are missing, so it would start empty"));
             }
-        };
-        self.site.wait(|| server.check().map(|()| self.client.call("PING").is_ok()))?;
-        self.server = Some(server);
+            torn_tail::trim(&dir.join(LOG_DIR)).tried("repair the append-only file")?;
+            self.server = Some(Program::start(self.command().current_dir(&dir))?);
+        }
+        let Redis { site, server, client, .. } = self;
+        site.wait(|| {
+            server.as_mut().map_or(Ok(()), Program::check)?;
+            Ok(client.call("PING").map_or_else(|error| error.to_string().contains("-BUSY"), |_| true))
+        })?;
+        if self.replicates && !dir.join(HAS_LOG).exists() {
+            site::write(&dir.join(HAS_LOG), "")?;
+        }
+        if self.replicates && !self.serves_peers {
+            peers::serve(&self.site, |site, out| snapshot(site, "copy.rdb", out), |_, _| Ok(()))?;
+            self.serves_peers = true;
+        }
+        Ok(())
+    }
+
+    /// Run as primary, in the form that the number of members needs.
+    fn lead(&mut self, commits: Commits) -> Result<()> {
+        if self.replicates != self.wants_replication() {
+            self.stop()?;
+        }
+        let was_standby = self.server.is_some() && matches!(self.role, Role::Standby(_));
+        if self.server.is_none() {
+            self.role = Role::Primary(commits);
+        }
+        self.start()?;
+        if was_standby {
+            self.client.call("REPLICAOF NO ONE")?;
+        }
+        self.role = Role::Primary(commits);
+        if self.replicates && self.gate.is_none() {
+            let window = Window::new((was_standby || commits != Commits::Alone).then(os::clock::now));
+            let listener = Gate::listen(Kind::Redis.engine().ports[0])?;
+            self.gate = Some((Gate::open(listener, &self.client.socket, window)?, Followers::default()));
+        }
+        self.gate.iter().for_each(|(gate, _)| gate.window.change(|window| window.set(commits)));
         Ok(())
     }
 
     /// Load the upload that waits, with the server stopped.
     fn load_upload(&mut self) -> Result<()> {
+        let Role::Primary(commits) = self.role else {
+            return import::report(&self.site, &Err(refused("Redis", "this member is not the primary")));
+        };
         let loaded = self.stop().and_then(|()| import::replace_data(&self.site));
-        let started = self.start();
+        let started = self.lead(commits);
         import::report(&self.site, &loaded).and(started)
+    }
+
+    fn standby_health(&mut self, info: &str) -> Health {
+        let is_recent =
+            |name| field(info, name).parse().is_ok_and(|seconds: u64| seconds <= UPSTREAM_SILENCE_MAX.as_secs());
+        // Without a position it cannot take over, and is not copied again for lack of progress.
+        let is_receiving = number(info, "master_sync_in_progress") == 1 && is_recent("master_sync_last_io_seconds_ago");
+        if is_receiving || number(info, "loading") == 1 {
+            return Health::default();
+        }
+        let streams = field(info, "master_link_status") == "up" && is_recent("master_last_io_seconds_ago");
+        if streams {
+            self.position =
+                Position { epoch: 0, timeline: self.state().0, lsn: Lsn(number(info, "slave_repl_offset")) };
+        }
+        Health {
+            position: Some(self.position),
+            streams: streams.then_some(self.position.timeline),
+            ..Health::default()
+        }
+    }
+
+    /// `info` is `None` while the server is busy with a script.
+    fn primary_health(&mut self, info: Option<&str>) -> Result<Health> {
+        self.position.timeline = self.state().0;
+        self.position.lsn = info.map_or(self.position.lsn, |info| Lsn(number(info, "master_repl_offset")));
+        let mut health = Health { position: Some(self.position), ..Health::default() };
+        if let (Some((gate, followers)), Some(view)) = (&mut self.gate, &self.view) {
+            followers.follow(&self.site, view, &gate.window)?;
+            let found =
+                gate.window.lock().as_ref().map(|window| window.followers(os::clock::now(), FOLLOWER_SILENCE_MAX));
+            // The position of a busy server is out of date, so no member may become the sync by reaching it.
+            let may_count = |id: &_| info.is_some() || self.role == Role::Primary(Commits::Confirmed(*id));
+            health.followers = found.unwrap_or_default();
+            health.followers.retain(|id, _| may_count(id));
+        }
+        Ok(health)
     }
 }
 
 impl Appliance for Redis {
     fn new(site: Site) -> Redis {
-        Redis { client: Client::new(&site, "redis.sock"), site, server: None, settings: Vec::new() }
+        Redis {
+            client: Client::new(&site, SOCKET),
+            site,
+            server: None,
+            settings: Vec::new(),
+            view: None,
+            role: Role::Standby(None),
+            replicates: false,
+            serves_peers: false,
+            gate: None,
+            position: Position::default(),
+        }
+    }
+
+    fn observe(&mut self, view: &Arc<View>) {
+        self.view = Some(Arc::clone(view));
     }
 
     fn provision(&mut self, _: &Path) -> Result<()> {
@@ -116,6 +310,13 @@ impl Appliance for Redis {
             (name.replace('_', "-"), view.wanted.settings.get(name).map_or(default, String::as_str).to_owned())
         };
         self.settings = SETTINGS.map(chosen).into();
+        if let Role::Primary(commits) = self.role
+            && self.server.is_some()
+            && self.replicates != self.wants_replication()
+        {
+            log::info!(members = view.wanted.members; "restarting the server for another number of members");
+            self.lead(commits)?;
+        }
         if self.server.is_some() {
             let pairs: String = self.settings.iter().map(|(name, value)| format!(" {name} \"{value}\"")).collect();
             self.client.call(&format!("CONFIG SET{pairs}"))?;
@@ -138,21 +339,36 @@ impl Appliance for Redis {
         Ok(())
     }
 
-    fn promote(&mut self, _: Commits) -> Result<()> {
+    fn promote(&mut self, commits: Commits) -> Result<()> {
         if self.server.is_none() {
             crate::volume::clear(&import::work_dir(&self.site))?;
         }
-        self.start()
+        self.lead(commits)
+    }
+
+    fn replicate(&mut self, upstream: Option<&str>) -> Result<()> {
+        if matches!(self.role, Role::Primary(_)) {
+            self.fence();
+        }
+        self.role = Role::Standby(upstream.map(str::to_owned));
+        self.start()?;
+        self.client.call(&format!("REPLICAOF {}", source(upstream).join(" "))).map(drop)
+    }
+
+    fn copy(&mut self, from: &str, dir: &Path) -> Result<()> {
+        peers::fetch_copy(&self.site, from, self.state().1, |content| unpack(content, dir))
     }
 
     fn stop(&mut self) -> Result<()> {
+        self.gate = None;
         let Some(mut server) = self.server.take() else { return Ok(()) };
         server.signal(Signal::SIGTERM);
         self.site.wait(|| server.has_ended())
     }
 
     fn fence(&mut self) {
-        end_all_in(&self.site.database());
+        signal_all_in(&self.site.database(), Self::FENCE_SIGNAL);
+        self.gate = None;
         self.server = None;
     }
 
@@ -162,28 +378,24 @@ impl Appliance for Redis {
         if self.server.is_some() && import::take_request(&self.site) {
             self.load_upload()?;
         }
-        match self.client.call("PING") {
+        let info = match self.client.call(if self.replicates { "INFO replication persistence" } else { "PING" }) {
+            Ok(info) => Some(info),
             // One that is busy with a script, or has all the clients that it takes, is alive.
-            Ok(_) | Err(Error::Refused { .. }) => {
-                Ok(Health { position: Some(Position::default()), ..Health::default() })
-            }
-            Err(error) => Err(error),
+            Err(Error::Refused { .. }) => None,
+            Err(error) => return Err(error),
+        };
+        match self.role {
+            Role::Primary(_) => self.primary_health(info.as_deref()),
+            Role::Standby(_) => Ok(self.standby_health(&info.unwrap_or_default())),
         }
     }
 
     fn backup(&mut self, out: &mut dyn Write) -> Result<u64> {
-        // Only in a file does it cut off the mark that ends the transfer.
-        let file = self.site.options.volume.join("backup.rdb");
-        let mut command = Command::new("redis-cli");
-        command.env("REDISCLI_AUTH", &self.client.password).args(["--user", ADMIN]).arg("-s").arg(&self.client.socket);
-        Program::run(&self.site, command.arg("--rdb").arg(&file))?;
-        std::fs::File::open(&file).and_then(|mut file| std::io::copy(&mut file, out)).tried("write the backup")?;
-        Ok(os::file::remove_if_exists(&file).map(|()| 0)?)
+        snapshot(&self.site, "backup.rdb", out).map(|()| 0)
     }
 
     fn restore(&mut self, archive: &Archive, backup: &Backup, _: Option<u64>, dir: &Path) -> Result<()> {
-        let mut file = std::fs::File::create(dir.join(FIRST_LOG)).tried("unpack the backup")?;
-        archive.read(backup, |content| std::io::copy(content, &mut file).map(drop).tried("unpack the backup"))
+        archive.read(backup, |content| unpack(content, dir))
     }
 
     fn verify(&mut self, dir: &Path) -> Result<String> {
@@ -192,7 +404,15 @@ impl Appliance for Redis {
     }
 
     fn import(&mut self, content: &mut dyn Read, bytes: u64) -> Result<String> {
-        import::receive(&self.site, content, bytes).map(|keys| format!("{keys} keys"))
+        let keys = import::receive(&self.site, content, bytes)?;
+        // The gate replies once the sync has the new data too.
+        let stream = peers::connect("127.0.0.1", Kind::Redis.engine().ports[0]);
+        match client::Connection::new(stream, &self.client.password, CONFIRMATION_TIMEOUT) {
+            Ok(_) => Ok(format!("{keys} keys")),
+            Err(_) => {
+                Err(refused("Redis", "the file was loaded, but no standby has confirmed it, so a failover may undo it"))
+            }
+        }
     }
 
     fn inspect(&mut self, tool: Tool) -> Result<Rows> {

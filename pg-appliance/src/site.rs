@@ -9,6 +9,7 @@ use std::time::Duration;
 use api::keyring::Confidential;
 use os::file::Durability;
 use rpc::Client;
+use types::datastore::MemberId;
 
 use crate::archive::ArchiveLocation;
 use crate::error::{Error, Result, Tried as _};
@@ -40,13 +41,24 @@ pub struct Options {
 pub struct Site {
     /// The startup options of a member's job.
     pub options: Arc<Options>,
+    /// The member's identity. Tools do not know it.
+    pub(crate) member: MemberId,
     pub(crate) superseded: Arc<AtomicBool>,
     was_full: Arc<AtomicBool>,
 }
 
 impl Site {
     pub(crate) fn new(options: &Arc<Options>) -> Site {
-        Site { options: Arc::clone(options), superseded: Arc::default(), was_full: Arc::default() }
+        Site {
+            options: Arc::clone(options),
+            member: MemberId::default(),
+            superseded: Arc::default(),
+            was_full: Arc::default(),
+        }
+    }
+
+    pub(crate) fn of_member(self, member: MemberId) -> Site {
+        Site { member, ..self }
     }
 
     /// The directory of the live database.

@@ -39,6 +39,11 @@ pub(crate) fn clear(dir: &Path) -> Result<()> {
     if dir.exists() { fs::remove_dir_all(dir).tried("remove an old copy") } else { Ok(()) }
 }
 
+/// The epoch of the copy on a volume that another thread has open.
+pub(crate) fn epoch_on(volume: &Path) -> Option<u64> {
+    fs::read_to_string(volume.join("current/epoch")).ok()?.parse().ok()
+}
+
 fn walk(path: &Path, visit: &mut dyn FnMut(&File) -> std::io::Result<()>) -> std::io::Result<()> {
     if path.is_dir() {
         fs::read_dir(path)?.try_for_each(|entry| walk(&entry?.path(), visit))?;

@@ -99,14 +99,14 @@ impl Volumes {
     }
 }
 
-/// Whether a job is a datastore's member that has no data yet. A controller of an earlier version does not mark its volume as blank.
+/// Whether a job is a datastore's member that has no data yet, or whose data other members have. A controller of an earlier version does not mark its volume as blank.
 fn is_new_member(store: &StoreClient, spec: &JobSpec) -> Result<bool, ApiError> {
     if spec.platform != PlatformAccess::MemberApi {
         return Ok(false);
     }
     let state = host_api::datastore::view(store, spec.app.as_str())?.and_then(|view| view.state);
     let slot = host_api::datastore::slot_of(&spec.process_type);
-    Ok(state.is_none_or(|state| state.source.is_some() || Some(state.primary.seat) != slot))
+    Ok(state.is_none_or(|state| state.source.is_some() || !state.singleton || Some(state.primary.seat) != slot))
 }
 
 /// Whether the record was created together with the claim. A scheduler of an earlier version does not mark a new

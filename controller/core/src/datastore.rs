@@ -20,9 +20,6 @@ pub const MEMBERS_MAX: u8 = 7;
 /// Number of available slot numbers. A number stays in use until its volume is deleted.
 pub const SLOTS_MAX: u8 = 12;
 
-/// Name, members, and megabytes of memory for each.
-const PLANS: [(&str, u8, u64); 3] = [("single", 1, 512), ("standard", 3, 1_024), ("large", 3, 4_096)];
-
 /// Extensions that need a superuser to install them, and give none of its powers. Those that Postgres itself trusts need no list.
 const EXTENSIONS: [&str; 7] =
     ["bloom", "earthdistance", "insert_username", "moddatetime", "pg_prewarm", "pg_stat_statements", "sslinfo"];
@@ -61,8 +58,9 @@ const SETTINGS: [Setting; 13] = [
 /// # Errors
 /// When the datastore kind has no such plan.
 pub fn plan(kind: Kind, name: Option<&str>, hosts: usize) -> Result<(u8, u64), ApiError> {
-    let plans = &PLANS[..if kind.engine().replicates { PLANS.len() } else { 1 }];
-    let name = name.unwrap_or(if hosts >= 3 && plans.len() > 1 { "standard" } else { "single" });
+    // Name, members, and megabytes of memory for each.
+    let plans = [("single", 1, 512), ("standard", 3, kind.engine().standard_megabytes), ("large", 3, 4_096)];
+    let name = name.unwrap_or(if hosts >= 3 { "standard" } else { "single" });
     let found = plans.iter().find(|plan| plan.0 == name).map(|(_, members, megabytes)| (*members, megabytes << 20));
     found.ok_or_else(|| {
         ApiError::invalid("plan", &format!("must be {}", Vec::from_iter(plans.iter().map(|plan| plan.0)).join(" or ")))
@@ -141,9 +139,9 @@ pub fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(), ApiErr
             wanted.origin = Some(types::datastore::Origin { history, chosen: true });
         }
         ("keep_days", _) => wanted.keep_days = amount(("keep_days", Quantity::Count, 1, 365), value)?,
-        _ if wanted.kind.engine().settings.is_some() => declared::set(wanted, name, value)?,
         ("members", _) => wanted.members = amount(("members", Quantity::Count, 1, MEMBERS_MAX.into()), value)?,
         ("frozen", _) => wanted.frozen = !value.is_empty() && switch()?,
+        _ if wanted.kind.engine().settings.is_some() => declared::set(wanted, name, value)?,
         ("topology", _) => wanted.topology = if either("star", "chain")? { Topology::Chain } else { Topology::Star },
         ("extensions", _) => {
             wanted.extensions = value.split_terminator(',').map(String::from).into_set();
@@ -158,7 +156,8 @@ pub fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(), ApiErr
         ("require_tls", _) => drop(wanted.settings.insert(name.into(), if switch()? { "on" } else { "off" }.into())),
         (_, Some(setting)) => drop(wanted.settings.insert(name.into(), canonical(setting, value)?)),
         (_, None) => {
-            let own = "members, memory, frozen, topology, extensions, postgis, require_tls, keep_days, backup_url";
+            let own =
+                "plan, members, memory, frozen, topology, extensions, postgis, require_tls, keep_days, backup_url";
             return Err(ApiError::invalid(name, "cannot be set")
                 .hint(format!("the settings are {own}, {}", SETTINGS.map(|one| one.0).join(", "))));
         }

@@ -23,6 +23,7 @@ use types::{ApiError, Fault, ResourceId, ServiceName};
 use crate::changes::{self, resources};
 use crate::records::apps::{self, services};
 use crate::records::change::{By, Caller, Change};
+use crate::records::cluster::hosts::need_failover;
 use crate::records::ids::id_taken;
 use crate::records::resources::Made;
 use crate::records::resources::datastores::{self, BACKUP_KEY, BACKUP_URL, SECRET};
@@ -122,7 +123,14 @@ pub(crate) fn draft(
         return Err(ApiError::invalid("alias", "must be 1 to 40 capital letters and underscores"));
     }
     let hosts = Vec::from_iter(api::cell::HOSTS.list(store, &[])?.0.iter().map(|row| row.value.capacity.memory_bytes));
-    let (members, memory) = controller_core::datastore::plan(kind, new.plan.as_deref(), hosts.len())?;
+    // While an upgrade is under way, the default is a single member.
+    let ready =
+        if kind.engine().always_replicates { Ok(()) } else { need_failover(store, "replication for this engine") };
+    let count = if ready.is_ok() { hosts.len() } else { 1 };
+    let (members, memory) = controller_core::datastore::plan(kind, new.plan.as_deref(), count)?;
+    if members > 1 {
+        ready?;
+    }
     let memory = if new.plan.is_none() { controller_core::datastore::fit(memory, &hosts) } else { memory };
     let mut wanted =
         Datastore { members, alias: new.alias.clone(), ..Datastore::new(app.id.clone(), app.name.clone(), kind) };

@@ -18,6 +18,7 @@ use crate::changes::volume_moves;
 use crate::records::change::By;
 use crate::records::jobs::template;
 use crate::records::lookup::find_app_by_id;
+use crate::records::resources::datastores;
 use crate::records::state::Controller;
 
 /// Moves that copy from one host at a time. More would share its disk, and keep jobs stopped for longer.
@@ -144,7 +145,7 @@ fn volumes_by_app(store: &StoreClient, host: &HostId) -> Result<BTreeMap<AppId, 
     let nobody = AppId::parse("deleted").expect("a literal that obeys the rule");
     for volume in rows.iter().filter_map(|row| VolumeName::parse(&row.id).ok()) {
         let owner = match apps.iter().map(|row| &row.value).find(|app| volume.is_of(&app.id)) {
-            Some(app) if template::is_system(app) || app.datastore().is_some_and(|kind| kind.engine().replicates) => {
+            Some(app) if template::is_system(app) || datastores::replicates(store, app)? => {
                 continue;
             }
             Some(app) => &app.id,

@@ -52,7 +52,9 @@ pub(crate) fn add(store: &StoreClient, name: &str, tags: &[(&str, &str)]) -> Hos
         started_ms: 0,
         restarting: false,
     };
-    PRESENCE.put(store, &[name], &Presence { host, run: 1, unfit: None, has_previews: true }, None).unwrap();
+    PRESENCE
+        .put(store, &[name], &Presence { host, run: 1, unfit: None, has_previews: true, has_failover: true }, None)
+        .unwrap();
     HOSTS.put(store, &[name], &record, None).unwrap();
     record
 }

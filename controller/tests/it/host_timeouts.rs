@@ -48,8 +48,13 @@ fn host_timeouts_are_validated_restart_nothing_and_go_with_their_app() {
 fn deployment_of_a_process_on_each_host_does_not_wait_for_an_unfit_one() {
     let world = World::new();
     let host = crate::host::add(&world.store, "h2", &[]).id;
-    let mut presence =
-        Presence { host, run: 1, unfit: Some("the disk is full (disk_full)".to_owned()), has_previews: true };
+    let mut presence = Presence {
+        host,
+        run: 1,
+        unfit: Some("the disk is full (disk_full)".to_owned()),
+        has_previews: true,
+        has_failover: true,
+    };
     PRESENCE.put(&world.store, &["h2"], &presence, None).unwrap();
     world.app("blog");
     let new = NewRelease {

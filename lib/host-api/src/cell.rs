@@ -64,6 +64,9 @@ pub struct Presence {
     /// Whether its version knows previews. An earlier one would ignore their passwords, and drop their fields from records.
     #[serde(default)]
     pub has_previews: bool,
+    /// Whether its version knows replicated Redis and MariaDB, standby volumes and the name server.
+    #[serde(default)]
+    pub has_failover: bool,
 }
 
 /// The hosts among `present` to choose from for new work. Unfit hosts are included only if all are unfit: such a host

@@ -38,6 +38,9 @@ pub const LEASE_TTL: Duration = Duration::from_secs(3);
 /// The largest object of an archive: a segment of the log that does not compress.
 pub const OBJECT_BYTES_MAX: u64 = 20 << 20;
 
+/// The `data` of the record of a datastore's service while it has a leader, which is the primary.
+pub const PRIMARY: &str = "primary";
+
 /// The process type of a drill's job, which has no network and may only read its datastore's view and archive.
 pub const DRILL: &str = "drill";
 /// The variable of a drill's job with the URL of its datastore's own bucket, from which the host reads for it.

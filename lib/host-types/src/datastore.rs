@@ -160,6 +160,12 @@ impl Datastore {
         }
     }
 
+    /// Whether its members replicate, and so move to other hosts by themselves.
+    #[must_use]
+    pub fn replicates(&self) -> bool {
+        self.kind.engine().always_replicates || self.members > 1 || self.seats.len() > 1
+    }
+
     /// Its services, in the order of [`Engine::ports`].
     #[must_use]
     pub fn services(&self) -> Vec<(ServiceName, u16)> {

@@ -70,6 +70,8 @@ pub struct Health {
     pub forks: BTreeMap<u32, Lsn>,
     /// Of a primary: the standbys that receive its log and have responded recently.
     pub followers: BTreeMap<MemberId, Follower>,
+    /// For a standby: the primary's log does not continue this copy, and the engine cannot rewind it.
+    pub needs_copy: bool,
     /// Its disk is nearly full.
     pub full: bool,
 }

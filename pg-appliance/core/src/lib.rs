@@ -19,7 +19,8 @@
 //! 3. So the sync may take over at any time: the old primary can acknowledge nothing that the sync has not received,
 //!    and cannot replace it.
 //!
-//! Safety needs no clock. Leases only determine when to attempt a takeover, and limit stale reads.
+//! Safety needs no clock. Leases only determine when to attempt a takeover, and limit stale reads. An engine that cannot
+//! hold back a commit keeps the invariant for all but the last second, with a [`window`].
 //!
 //! Failure model: members crash, stall and lose their disks; messages are lost, delayed and duplicated. If the data of
 //! both primary and sync is lost, the most advanced other member is promoted, or the backups are restored if there is
@@ -39,6 +40,7 @@ pub mod limits;
 pub mod lineage;
 pub mod packing;
 mod peer;
+pub mod window;
 
 pub use event::{Commits, Config, Effect, Event, Follower, Health, Outcome, Spare};
 pub use peer::Peer;

@@ -46,6 +46,7 @@ pub(super) fn run<A: Appliance>(shared: &SharedState, site: &Site, volume: Volum
         let (is_new, (number, config), Some(view)) = (is_new(&latest), latest.order, latest.view) else { continue };
         let view = known.insert(view);
         worker.volume.check()?;
+        worker.appliance.observe(view);
         if std::mem::replace(&mut order, number) != number {
             outcome = match worker.carry_out(&config, view) {
                 Ok(()) => Outcome::Done,
@@ -63,6 +64,7 @@ pub(super) fn run<A: Appliance>(shared: &SharedState, site: &Site, volume: Volum
             }
             match worker.appliance.health() {
                 Ok(found) => health = found,
+                Err(Error::Superseded) => continue,
                 Err(error) => outcome = worker.fail(&error)?,
             }
         }

@@ -10,16 +10,32 @@ const DATABASES: [&str; 4] = ["app", r"app\_%", r"test\_%", r"prisma\_migrate\_s
 
 const UNLOCKED: &str = "from mysql.global_priv where host = '%' and json_extract(priv, '$.account_locked') <=> 'false'";
 
+fn create_locked(user: &str, query: &mut dyn FnMut(&str) -> Result<Rows>) -> Result<()> {
+    query(&format!("create user if not exists {user} account lock"))?;
+    DATABASES.iter().try_for_each(|database| query(&format!("grant all on `{database}`.* to {user}")).map(drop))
+}
+
 /// Give each login its password, and lock all other accounts. Names and passwords are derived, and are alphanumeric.
-pub(super) fn apply(logins: &[(String, String)], query: &mut dyn FnMut(&str) -> Result<Rows>) -> Result<()> {
+/// `first` is the number of the oldest valid login.
+pub(super) fn apply(
+    logins: &[(String, String)],
+    first: u32,
+    query: &mut dyn FnMut(&str) -> Result<Rows>,
+) -> Result<()> {
+    if first > 1 {
+        // A standby may have been down for as long as a login was valid.
+        let granted =
+            query(&format!("select user from mysql.db group by user having count(*) >= {}", DATABASES.len()))?
+                .rows
+                .concat();
+        let mut revoked = (1..first).map(|number| format!("u{number}")).filter(|user| !granted.contains(user));
+        revoked.try_for_each(|user| create_locked(&user, query))?;
+    }
     for (user, password) in logins {
         let has_password = format!("json_value(priv, '$.authentication_string') = password('{password}')");
         if query(&format!("select 1 {UNLOCKED} and user = '{user}' and {has_password}"))?.rows.is_empty() {
             // Unlocking comes last, so that an interrupted attempt is repeated.
-            query(&format!("create user if not exists {user} account lock"))?;
-            for database in DATABASES {
-                query(&format!("grant all on `{database}`.* to {user}"))?;
-            }
+            create_locked(user, query)?;
             query(&format!("alter user {user} identified by '{password}' account unlock"))?;
         }
     }

@@ -12,7 +12,7 @@ const OVERHEAD_BYTES: u64 = 160 << 20;
 /// Memory allowed for a connection: its stack, and buffers for a join and a sort.
 const CONNECTION_BYTES: u64 = 2 << 20;
 
-/// Connections beyond the apps' limit, for health checks, tools and backups.
+/// Connections beyond the apps' limit, for health checks, standbys, tools and backups.
 const ADMIN_CONNECTIONS: u64 = 10;
 
 /// Options of every server, including those that run briefly on a copy. Without symbolic links, the server ignores
@@ -29,6 +29,38 @@ pub(super) const FIXED: [&str; 10] = [
     "character-set-server=utf8mb4",
     "wsrep-node-address=localhost",
 ];
+
+/// Options of a server that has a binary log. It waits for a confirmation for about ten years, and so never falls back to
+/// asynchronous replication. A standby that lags by more than the retained log is copied again.
+pub(super) const REPLICATION: [&str; 22] = [
+    "log-bin=binlog",
+    "relay-log=relay",
+    "sync-binlog=1",
+    "binlog-format=row",
+    "binlog-annotate-row-events=0",
+    "max-binlog-size=64M",
+    "max-binlog-total-size=512M",
+    "binlog-expire-logs-seconds=86400",
+    "log-bin-trust-function-creators",
+    "log-slave-updates",
+    "gtid-strict-mode",
+    "skip-slave-start",
+    "read-only",
+    "event-scheduler=off",
+    "slave-net-timeout=4",
+    "slave-parallel-mode=conservative",
+    "slave-parallel-max-queued=1M",
+    "master-retry-count=0",
+    "rpl-semi-sync-master-wait-point=AFTER_SYNC",
+    "rpl-semi-sync-master-timeout=300000000000",
+    "rpl-semi-sync-slave-enabled",
+    "rpl-semi-sync-slave-kill-conn-timeout=1",
+];
+
+/// The server id of a standby. Primaries use their generation, which is far lower.
+pub(super) fn standby_id(site: &Site) -> u32 {
+    u32::MAX - u32::from(site.options.seat)
+}
 
 /// The size of the buffer pool, and also the memory left for connections.
 fn share(memory_bytes: u64) -> u64 {

@@ -22,9 +22,9 @@ const OK: u8 = 0x00;
 const EOF: u8 = 0xfe;
 const ERR: u8 = 0xff;
 
-/// Overrides the tenant's settings. Lock waits end before [`WATCHDOG`] does.
+/// Overrides the tenant's settings. Lock waits end before [`WATCHDOG`] does, and no statement waits for a standby.
 const OWN_SETTINGS: &str = "set sql_mode = '', max_statement_time = 0, wait_timeout = 86400, lock_wait_timeout = 5, \
-                            transaction_read_only = 0";
+                            transaction_read_only = 0, sql_log_bin = 0";
 
 /// A session of the administrator.
 #[derive(Debug)]

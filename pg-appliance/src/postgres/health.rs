@@ -1,7 +1,6 @@
 //! Health checks of a running server.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use pg_appliance_core::{Follower, Health};
 use stdx::Instant;
@@ -10,10 +9,7 @@ use types::datastore::{Lsn, MemberId, Position};
 
 use super::server::Server;
 use crate::error::{Error, Result, Tried as _, refused};
-use crate::limits::TEND_EVERY;
-
-/// Response timeout for a follower, which replies every second.
-const SILENCE_MAX: Duration = Duration::from_millis(1_600);
+use crate::limits::{FOLLOWER_SILENCE_MAX, TEND_EVERY};
 
 /// Maximum timeline fork points to report. A copy on an older timeline is recreated.
 const FORKS_MAX: usize = 32;
@@ -79,7 +75,7 @@ impl Watch {
             let id = MemberId::parse(&name)?;
             let heard = before.remove(&id).filter(|(last, _)| *last == answer).map_or(now, |(_, at)| at);
             self.answers.insert(id, (answer, heard));
-            (now.since(heard) < SILENCE_MAX)
+            (now.since(heard) < FOLLOWER_SILENCE_MAX)
                 .then_some((id, Follower { flushed: flushed.parse().ok()?, replayed: replayed.parse().ok()? }))
         };
         Ok(found.rows.into_iter().filter_map(follower).into_map())

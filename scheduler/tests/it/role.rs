@@ -77,7 +77,14 @@ impl Cell {
             started_ms: 0,
             restarting: false,
         };
-        PRESENCE.put(&self.client, &[id], &Presence { host, run: 1, unfit: None, has_previews: true }, None).unwrap();
+        PRESENCE
+            .put(
+                &self.client,
+                &[id],
+                &Presence { host, run: 1, unfit: None, has_previews: true, has_failover: true },
+                None,
+            )
+            .unwrap();
         HOSTS.put(&self.client, &[id], &record, None).unwrap();
     }
 
@@ -229,6 +236,7 @@ fn scheduler_on_an_unfit_host_hands_over_and_its_host_gets_no_jobs() {
         run: 1,
         unfit: Some("the disk is full".to_owned()),
         has_previews: true,
+        has_failover: true,
     };
     PRESENCE.put(&cell.client, &["h1"], &unfit, None).unwrap();
     wait_until("the other leads", LIMIT, || cell.leader().filter(|job| job.as_str() == "h2-00000002"));

@@ -298,7 +298,7 @@ pub(super) fn pretend(store: &StoreClient, count: usize, shutdown: &Shutdown) {
             .put(
                 store,
                 &[host.as_str()],
-                &Presence { host: host.clone(), run: 1, unfit: None, has_previews: true },
+                &Presence { host: host.clone(), run: 1, unfit: None, has_previews: true, has_failover: true },
                 None,
             )
             .unwrap();

@@ -16,6 +16,7 @@ use types::{ApiError, Fault};
 use crate::data::resource::{self, path};
 use crate::jobs::{log, run};
 use crate::support::context::Context;
+use crate::support::input::confirm;
 use crate::support::term;
 
 #[derive(Debug, Args)]
@@ -41,7 +42,7 @@ pub(super) enum Verb {
     Logs(log::Log),
     /// Show its metrics
     Metrics,
-    /// Change memory, settings, or the number of PostgreSQL members; see docs/postgres.md, docs/redis.md and docs/mysql.md
+    /// Change its plan, memory or settings; see docs/postgres.md, docs/redis.md and docs/mysql.md
     Set {
         /// Settings to change
         #[arg(required = true, value_name = "NAME=VALUE")]
@@ -49,6 +50,20 @@ pub(super) enum Verb {
     },
     /// Restart its members, one at a time
     Restart,
+    /// Switch the primary role to the synchronous replica. No data is lost, and clients of PostgreSQL's pool only wait
+    Switchover,
+    /// Switch the primary role to a given member
+    Promote {
+        /// Member name, as in `info`: m2
+        #[arg(required_unless_present = "force")]
+        member: Option<types::ProcessType>,
+        /// Abandon unreachable or broken members, and continue from the best remaining one or from the backups. Commits may be lost
+        #[arg(long, conflicts_with = "member")]
+        force: bool,
+        /// Skip the confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// List or create backups, verify or export the latest, list their histories, or print their encryption key
     Backups {
         /// The action
@@ -149,6 +164,18 @@ impl<'a> Chosen<'a> {
                 self.change("Changing settings", &DatastoreChange::Set(pairs.collect::<Result<_, _>>()?))
             }
             Verb::Restart => self.change("Restarting the members", &DatastoreChange::Restart),
+            Verb::Switchover => self.change("Switching over", &DatastoreChange::Switchover(None)),
+            Verb::Promote { member: Some(member), .. } => {
+                let seat = api::datastore::slot_of(&member)
+                    .ok_or_else(|| ApiError::invalid("member", "must be one such as m2"))?;
+                self.change("Switching over", &DatastoreChange::Switchover(Some(seat)))
+            }
+            Verb::Promote { yes, .. } => {
+                if !yes {
+                    confirm("abandoning members, with any commits that only they have", self.app.name.as_str())?;
+                }
+                self.change("Continuing with the remaining members", &DatastoreChange::Abandon)
+            }
             Verb::Backups { what } if what == "export" => self.export(),
             Verb::Backups { what } => self.print(match what.as_str() {
                 "histories" => Tool::Histories,

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use types::app::{ArtifactKind, Map};
 use types::datastore::{Kind, PostgresSpec};
 use types::stack::PostgresServer;
-use types::{ApiError, ArtifactId, Fault};
+use types::{ArtifactId, Fault};
 
 use super::chosen::{Chosen, Passed, Verb, Which, moment};
 use crate::data::resource::{build_layers, path};
@@ -53,20 +53,6 @@ enum PgVerb {
         /// Show the statements with the most total time instead
         #[arg(long)]
         slow: bool,
-    },
-    /// Switch the primary role to the synchronous replica. No data is lost, and clients of the pool only wait
-    Switchover,
-    /// Switch the primary role to a given member
-    Promote {
-        /// Member name, as in `info`: m2
-        #[arg(required_unless_present = "force")]
-        member: Option<types::ProcessType>,
-        /// Abandon unreachable or broken members, and continue from the best remaining one or from the backups. Commits may be lost
-        #[arg(long, conflicts_with = "member")]
-        force: bool,
-        /// Skip the confirmation
-        #[arg(short, long)]
-        yes: bool,
     },
     /// Restore the database to a point in time; `fork --at` restores a copy instead
     #[command(hide = true)]
@@ -139,16 +125,6 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
         PgVerb::Any(Verb::Set { settings }) => set(&chosen, settings),
         PgVerb::Any(verb) => chosen.any(verb),
         PgVerb::Top { slow } => chosen.print(if slow { Tool::Slow } else { Tool::Sessions }),
-        PgVerb::Switchover => chosen.change("Switching over", &DatastoreChange::Switchover(None)),
-        PgVerb::Promote { member: Some(member), .. } => {
-            let seat = api::datastore::slot_of(&member)
-                .ok_or_else(|| ApiError::invalid("member", "must be one such as m2"))?;
-            chosen.change("Switching over", &DatastoreChange::Switchover(Some(seat)))
-        }
-        PgVerb::Promote { yes, .. } => {
-            ask(yes, "abandoning members, with any commits that only they have")?;
-            chosen.change("Continuing with the remaining members", &DatastoreChange::Abandon)
-        }
         PgVerb::Restore { at: Some(time), consent: Consent { yes }, .. } | PgVerb::Pitr { time, yes } => {
             let time = moment(&time)?;
             chosen.check_may_restore()?;

@@ -31,7 +31,9 @@ impl Chosen<'_> {
                 (_, Some(deployment)) if restarts && !deployment.status.is_final() => Ok(false),
                 (_, Some(types::app::Deployment { error: Some(why), .. })) if restarts => Err(failed(view, why)),
                 (DatastoreChange::Set(settings), _) if settings.contains_key("history") => Ok(view.serving().is_some()),
-                (DatastoreChange::Set(settings), _) => Ok(!settings.contains_key("members") || view.is_settled()),
+                (DatastoreChange::Set(settings), _) => {
+                    Ok(view.is_settled() || !["members", "plan"].iter().any(|name| settings.contains_key(*name)))
+                }
                 (DatastoreChange::Switchover(_) | DatastoreChange::Restore(_) | DatastoreChange::Upgrade, _) => {
                     match view.state.as_ref().and_then(|state| state.refusal.as_ref()) {
                         _ if view.open_request().is_some() => Ok(false),

@@ -13,7 +13,7 @@ pub(super) fn set(wanted: &mut Datastore, name: &str, text: &str) -> Result<(), 
     let Some(EngineSetting { name, values }) = known.iter().find(|one| one.name == name.replace('-', "_")) else {
         let names = Vec::from_iter(known.iter().map(|one| one.name)).join(", ");
         return Err(ApiError::invalid(name, "is not a setting")
-            .hint(format!("the settings are memory, keep_days, backup_url, {names}")));
+            .hint(format!("the settings are plan, members, memory, frozen, keep_days, backup_url, {names}")));
     };
     if text.is_empty() {
         wanted.settings.remove(*name);
@@ -86,7 +86,9 @@ mod tests {
         ] {
             assert_eq!(stored(kind, name, typed).unwrap().as_deref(), expected, "{name}={typed}");
         }
-        for (name, typed) in [("appendfsync", "no"), ("members", "3"), ("timeout", "-1"), ("maxmemory_policy", "lru")] {
+        for (name, typed) in
+            [("appendfsync", "no"), ("topology", "chain"), ("timeout", "-1"), ("maxmemory_policy", "lru")]
+        {
             assert!(stored(Kind::Redis, name, typed).is_err(), "{name}={typed}");
         }
     }

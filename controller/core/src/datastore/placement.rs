@@ -54,8 +54,7 @@ pub fn seats(view: &View, hosts: &BTreeMap<HostId, CandidateHost>, unused: &[u8]
         )
     });
     let has_better = hosts.iter().any(|(id, host)| host.room > 0 && on(&seats, &|other| other == id) == 0);
-    let can_move =
-        view.wanted.kind.engine().replicates && !view.wanted.frozen && !view.members.is_empty() && !unused.is_empty();
+    let can_move = view.wanted.replicates() && !view.wanted.frozen && !view.members.is_empty() && !unused.is_empty();
     let must_leave = staying.first().is_some_and(|number| hosts[&seats[number].host].is_draining);
     let should_leave =
         staying.first().map(misfit).is_some_and(|(is_left, is_shared)| is_left || (is_shared && view.is_settled()));

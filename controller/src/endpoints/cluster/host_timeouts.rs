@@ -39,9 +39,10 @@ pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller
 /// The app of the datastore that the path names.
 fn datastore(controller: &Controller, call: &Call, role: Role) -> Result<App, ApiError> {
     let wanted = datastores::view(controller, resources::allowed(controller, call, role)?.id.as_str())?.wanted;
-    if !wanted.kind.engine().replicates {
-        let why = format!("is {}, which has no failover and always waits for its host", wanted.kind.as_str());
-        return Err(ApiError::invalid("resource", &why));
+    if !wanted.replicates() {
+        let error =
+            ApiError::invalid("resource", "has one member, which has no failover and always waits for its host");
+        return Err(error.hint(format!("`slipway {} set plan=standard` adds standbys", wanted.kind.engine().command)));
     }
     Ok(datastores::running(controller, &wanted.app)?.0)
 }

@@ -7,7 +7,7 @@ use api::objects::{ACTIVE_DEPLOYMENTS, ARTIFACTS};
 use rpc_server::serve::{Call, LineWriter};
 use types::access::Role;
 use types::app::{Artifact, Map, Release};
-use types::datastore::{Action, Member, Request, Source, Status, View};
+use types::datastore::{Action, Member, Report, Request, Source, Status, View};
 use types::{ApiError, Fault};
 
 use crate::changes::datastores::tool::{NO_RESULT, run};
@@ -17,6 +17,7 @@ use crate::changes::{self, resources};
 use crate::endpoints::jobs::logs;
 use crate::operations::datastore_restore;
 use crate::records::change::{Change, json, now_text};
+use crate::records::cluster::hosts;
 use crate::records::resources::datastores::{self, BACKUP_URL, running, view, want};
 use crate::records::state::Controller;
 use crate::records::{audit, deployments, permissions, releases, secrets};
@@ -51,7 +52,8 @@ pub(crate) fn change(
 ) -> Result<DatastoreStatus, ApiError> {
     let found = find(controller, call, Role::AppAdmin)?;
     let id = found.wanted.app.as_str();
-    check_members(&found, asked)?;
+    let asked = &without_plan(controller, &found, asked)?;
+    check_members(controller, &found, asked)?;
     if found.wanted.temporary && matches!(asked, DatastoreChange::Restore(_) | DatastoreChange::Upgrade) {
         return Err(changes::datastores::no_archive(&found));
     }
@@ -120,15 +122,39 @@ pub(crate) fn change(
     status(controller, call)
 }
 
+/// Replace the setting `plan` with its number of members, and with its memory if that is more than the datastore has.
+fn without_plan(controller: &Controller, view: &View, asked: &DatastoreChange) -> Result<DatastoreChange, ApiError> {
+    let mut asked = asked.clone();
+    if let DatastoreChange::Set(settings) = &mut asked
+        && let Some(plan) = settings.remove("plan")
+    {
+        let (members, memory_bytes) = controller_core::datastore::plan(view.wanted.kind, Some(&plan), 0)?;
+        settings.entry("members".to_owned()).or_insert_with(|| members.to_string());
+        let specs = running(controller, &view.wanted.app)?.1.processes.into_values();
+        if members > 1 && specs.filter_map(|spec| spec.resources.memory_bytes).max() < Some(memory_bytes) {
+            settings.entry("memory".to_owned()).or_insert_with(|| format!("{}MB", memory_bytes >> 20));
+        }
+    }
+    Ok(asked)
+}
+
 /// Refuse a change that a member of an older version would ignore.
-fn check_members(view: &View, asked: &DatastoreChange) -> Result<(), ApiError> {
+fn check_members(controller: &Controller, view: &View, asked: &DatastoreChange) -> Result<(), ApiError> {
     const SETTINGS: [&str; 4] = ["max_connections", "shared_buffers", "maxmemory_policy", "notify_keyspace_events"];
     let is_new = match asked {
         DatastoreChange::Set(settings) => SETTINGS.iter().any(|name| settings.contains_key(*name)),
         DatastoreChange::AddLogin { .. } => true,
         _ => false,
     };
-    if is_new && view.members.values().any(|member| !member.report.applies_settings) {
+    let adds_members =
+        matches!(asked, DatastoreChange::Set(settings) if settings.get("members").is_some_and(|count| count != "1"));
+    let starts_replication = adds_members && !view.wanted.replicates();
+    if starts_replication {
+        hosts::need_failover(&controller.store, "replication for this engine")?;
+    }
+    let is_too_old =
+        |report: &Report| (is_new && !report.applies_settings) || (starts_replication && !report.can_replicate);
+    if view.members.values().any(|member| is_too_old(&member.report)) {
         let hint = format!("upgrade every host, then run `slipway {} restart`", view.wanted.kind.engine().command);
         return Err(datastores::not_now(view, "has members that an older version of Slipway started").hint(hint));
     }
@@ -187,8 +213,10 @@ fn is_idle(controller: &Controller, view: &View) -> Result<(), ApiError> {
 fn successor(view: &View, asked: Option<u8>) -> Result<u8, ApiError> {
     datastores::serving(view)?;
     let seat = asked.or_else(|| Some(view.state.as_ref()?.sync?.seat));
-    let seat = seat
-        .ok_or_else(|| datastores::not_now(view, "has no other member").hint("`slipway pg set members=3` adds some"))?;
+    let seat = seat.ok_or_else(|| {
+        let hint = format!("`slipway {} set plan=standard` adds some", view.wanted.kind.engine().command);
+        datastores::not_now(view, "has no other member").hint(hint)
+    })?;
     if view.is_ready(seat) {
         Ok(seat)
     } else {

@@ -10,6 +10,7 @@ use types::{ApiError, Code, Fault, VolumeName};
 use super::storage::full;
 use crate::changes::volume_moves;
 use crate::records::jobs::template;
+use crate::records::resources::datastores;
 use crate::records::state::Controller;
 
 /// `POST /apps/:app/volumes/:volume/move`
@@ -29,7 +30,7 @@ pub(crate) fn start(controller: &Controller, call: &Call, new: &NewVolumeMove) -
         let error = ApiError::new(Code::Conflict, format!("each host has a volume {name} of its own"));
         return Err(error.hint("it needs no move: another host creates one when a job mounts it"));
     }
-    if app.datastore().is_some_and(|kind| kind.engine().replicates) {
+    if datastores::replicates(store, &app)? {
         let error = Fault::PartOfPlatform.error(format!("the members of {} move by replication", app.name));
         return Err(error.hint(format!("`slipway host drain {}` moves them", home.host)));
     }

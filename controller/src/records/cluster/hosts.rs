@@ -38,3 +38,14 @@ pub(crate) fn hosts(controller: &Controller, wait: Duration) -> Result<Vec<(Host
 pub(crate) fn fittest(store: &store_client::StoreClient) -> Result<std::collections::BTreeSet<HostId>, ApiError> {
     Ok(api::cell::fittest(PRESENCE.list(store, &[])?.0.iter().map(|row| &row.value)))
 }
+
+/// Refuse `feature` while a live host runs a version without [`api::cell::Presence::has_failover`].
+pub(crate) fn need_failover(store: &store_client::StoreClient, feature: &str) -> Result<(), ApiError> {
+    match PRESENCE.list(store, &[])?.0.iter().find(|row| !row.value.has_failover) {
+        Some(row) => {
+            let error = Fault::VersionsDiffer.error(format!("host {} runs a version without {feature}", row.id));
+            Err(error.hint("finish the upgrade of the cluster first"))
+        }
+        None => Ok(()),
+    }
+}

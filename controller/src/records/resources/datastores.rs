@@ -145,3 +145,12 @@ pub(crate) fn lends(
     let mut linked = links.iter().filter_map(|id| running(controller, id).ok());
     Ok(linked.any(|(other, release)| other.datastore().is_some() && release.artifacts == artifacts))
 }
+
+/// Whether an app is a datastore whose members move by replication, and not with their volumes.
+pub(crate) fn replicates(store: &store_client::StoreClient, app: &App) -> Result<bool, ApiError> {
+    if app.datastore().is_none() {
+        return Ok(false);
+    }
+    let wanted = api::datastore::WANTED.get(store, &[app.id.as_str(), api::datastore::WANTED_ID])?;
+    Ok(wanted.is_some_and(|row| row.value.replicates()))
+}

@@ -13,7 +13,7 @@ use crate::keyring::Confidential;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewDatastore {
-    /// `single`, `standard` or `large`. Default: `standard` for PostgreSQL in a cluster with three hosts, otherwise
+    /// `single`, `standard` or `large`. Default: `standard` in a cluster with three hosts, otherwise
     /// `single`.
     pub plan: Option<String>,
     /// A prefix for the config variables, which become `ALIAS_URL` and `ALIAS_POOL_URL`.

@@ -21,8 +21,10 @@ pub struct Engine {
     pub addon_prefixes: &'static [(&'static str, &'static str)],
     /// Whether users cannot give its name to a provider of their own.
     pub reserves_name: bool,
-    /// Whether it can have several members.
-    pub replicates: bool,
+    /// Whether a single member is ready for standbys too. If not, its server restarts when it gets the first or loses the last.
+    pub always_replicates: bool,
+    /// The memory of a member of the plan `standard`, in megabytes.
+    pub standard_megabytes: u64,
     /// Whether it archives a continuous log. Without one, it can be restored only to the time of a backup.
     pub has_log: bool,
     /// Its settings beyond memory and backups. `None` if they need rules of their own in the controller.
@@ -74,7 +76,8 @@ pub(super) const POSTGRES: Engine = Engine {
     addon_names: &["postgres", "postgresql"],
     addon_prefixes: &[],
     reserves_name: true,
-    replicates: true,
+    always_replicates: true,
+    standard_megabytes: 1_024,
     has_log: true,
     settings: None,
     has_libpq_variables: true,
@@ -101,7 +104,8 @@ pub(super) const REDIS: Engine = Engine {
     addon_names: &["redis", "key-value-store", "rediscloud"],
     addon_prefixes: &[("rediscloud", "REDISCLOUD")],
     reserves_name: true,
-    replicates: false,
+    always_replicates: false,
+    standard_megabytes: 512,
     has_log: false,
     settings: Some(&[
         setting("maxmemory_policy", SettingValues::OneOf(EVICTION_POLICIES)),
@@ -144,7 +148,8 @@ pub(super) const MYSQL: Engine = Engine {
     addon_names: &["mysql", "mariadb", "jawsdb", "jawsdb-maria", "cleardb"],
     addon_prefixes: &[("jawsdb", "JAWSDB"), ("jawsdb-maria", "JAWSDB_MARIA"), ("cleardb", "CLEARDB_DATABASE")],
     reserves_name: false,
-    replicates: false,
+    always_replicates: false,
+    standard_megabytes: 512,
     has_log: false,
     settings: Some(&[
         setting("max_connections", SettingValues::Count(1, 1_500)),

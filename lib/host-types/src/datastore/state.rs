@@ -185,6 +185,9 @@ pub struct Report {
     /// was started by an older version does not.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub applies_settings: bool,
+    /// Whether it can replicate every engine. A member that was started by an older version replicates only PostgreSQL.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub can_replicate: bool,
 }
 
 /// A member that holds its lease.

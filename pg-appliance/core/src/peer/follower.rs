@@ -85,7 +85,7 @@ impl Peer {
         if goes_on && self.outcome.is_none() {
             return Some(self.ordered.clone());
         }
-        let is_broken = self.failures >= FAILURES_MAX && !self.health.full;
+        let is_broken = (self.failures >= FAILURES_MAX || self.health.needs_copy) && !self.health.full;
         if self.health.epoch != Some(state.epoch) || is_broken {
             return Some(copied);
         }

@@ -46,7 +46,7 @@ pub(super) fn of_host(store: &StoreClient, host: &str) -> Result<Vec<Holding>> {
             (None, Some(deleted)) => format!("{} in the trash", deleted.name),
             (None, None) => row.id,
         };
-        let view = views.iter().find(|view| volume.is_of(&view.wanted.app) && view.wanted.kind.engine().replicates);
+        let view = views.iter().find(|view| volume.is_of(&view.wanted.app) && view.wanted.replicates());
         found.push(Holding { volume, home: row.value, name, member: view.map(|view| member(view, host)) });
     }
     Ok(found)
